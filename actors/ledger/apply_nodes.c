@@ -373,6 +373,8 @@ static void take_heard (worker_t *worker, const worker_t *said)
 {
     worker->resources = said->resources;
     worker->lane = said->lane;
+    worker->addresses = said->addresses;
+    worker->door = said->door;
     worker->address = said->address;
     worker->gpus.items = said->gpus.items;
     worker->gpus.count = said->gpus.count;

@@ -10,7 +10,9 @@
 #include "actors/protocol/profile.h"
 #include "actors/protocol/api.h"
 #include "actors/protocol/snapshot.h"
+#include "transport/path.h"
 #include "transport/shared_memory.h"
+#include "transport/tunnel_host.h"
 
 enum {
     MASTER = ROLE_BIT (ROLE_MASTER),
@@ -81,6 +83,14 @@ static const catalog_entry_t entries[] = {
     {&audit_memory_record, WORKER},
     {&metrics_request_record, MASTER},
     {&metrics_text_record, WORKER},
+    {&tunnel_expect_record, MASTER},
+    {&tunnel_end_record, MASTER},
+    {&path_find_record, TASK},
+    {&path_found_record, WORKER},
+    {&path_changed_record, WORKER},
+    {&path_report_record, TASK},
+    {&paths_get_record, MASTER},
+    {&path_list_record, WORKER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};

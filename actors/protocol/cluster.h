@@ -42,7 +42,9 @@ RECORD_DECLARE (gpu, GPU)
     F (UINT, session, _, .doc = "Of its present run, chosen by it at random; another one means that it was restarted and has lost what it ran.") \
     F (BOOL, drain, _, .doc = "An operator has taken it out of service; kept while it is lost.") \
     F (STRING, address, _, .since = 1, .max = 255, .doc = "Address at which ranks on other workers reach those on this one.") \
-    F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.")
+    F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
+    F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
+    F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.")
 RECORD_DECLARE (worker, WORKER)
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
@@ -292,14 +294,17 @@ RECORD_DECLARE (shard_state, SHARD_STATE)
     F (RECORDS, tasks, task_state, .max = 4096, .doc = "Every task that it has or had since its assignment named it.") \
     F (RECORDS, shards, shard_state, .max = 4096, .doc = "Every aggregator.") \
     F (STRING, address, _, .since = 1, .max = 255, .doc = "Address at which ranks on other workers reach those on this one.") \
-    F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.")
+    F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
+    F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
+    F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.")
 RECORD_DECLARE (worker_report, WORKER_REPORT)
 /*  Acknowledges a worker_report. */
 #define REPORT_ACK(F) \
     F (UINT, stamp, _, .doc = "For the next report.") \
     F (BOOL, leading, _, .doc = "This master leads: it takes worker_metrics.") \
     F (BOOL, removed, _, .doc = "The worker was removed from the cluster: it stops its tasks and ends.") \
-    F (BOOL, alive, _, .since = 1, .doc = "The ledger has the worker as alive, with this session: it can get work.")
+    F (BOOL, alive, _, .since = 1, .doc = "The ledger has the worker as alive, with this session: it can get work.") \
+    F (STRING, seen, _, .since = 2, .max = 63, .doc = "The address from which the worker has connected to this master; empty: unknown.")
 RECORD_DECLARE (report_ack, REPORT_ACK)
 
 #define METRIC_REPORT(F) \
@@ -332,7 +337,10 @@ RECORD_DECLARE (group_shard, GROUP_SHARD)
 #define GROUP_HOST(F) \
     F (KEY, node, _, .doc = "Key of the worker.") \
     F (STRING, site, _, .max = 63, .doc = "Its site.") \
-    F (STRING, endpoint, _, .max = 200, .doc = "Its data lane; empty: it hosts no aggregators.")
+    F (STRING, endpoint, _, .max = 200, .doc = "Its data lane; empty: it hosts no aggregators.") \
+    F (STRING, name, _, .since = 2, .max = 63, .doc = "Its name.") \
+    F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
+    F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.")
 RECORD_DECLARE (group_host, GROUP_HOST)
 #define GROUP_VIEW(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

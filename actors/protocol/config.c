@@ -20,6 +20,9 @@ RECORD_DEFINE (output_config, 0, 0, "The output of ranks.", OUTPUT_CONFIG)
 #define RECORD_SELF files_config_t
 RECORD_DEFINE (files_config, 0, 0, "The files of jobs on a master.", FILES_CONFIG)
 #undef RECORD_SELF
+#define RECORD_SELF tunnel_config_t
+RECORD_DEFINE (tunnel_config, 0, 0, "Tunnels through a master.", TUNNEL_CONFIG)
+#undef RECORD_SELF
 #define RECORD_SELF master_config_t
 RECORD_DEFINE (master_config, 0, 0, "Configuration file of a master.", MASTER_CONFIG)
 #undef RECORD_SELF

@@ -33,7 +33,8 @@ RECORD_DECLARE (peer_config, PEER_CONFIG)
     F (STRING, key, _, .max = 1024, .doc = "PEM file; empty: api-key.pem in the node's directory.") \
     F (STRING, tokens, _, .max = 1024, .doc = "File of the first administrators' tokens, which are valid on this master only: one BLAKE2b-256 hash (hex), a name and a role (viewer, submitter, operator, admin or joiner) a line. Empty: api-tokens in the node's directory.") \
     F (STRING, client_authority, _, .max = 1024, .doc = "PEM file of the authorities whose client certificates let workers join, and of their revocation lists (CRL). Empty: client certificates are not used.") \
-    F (UINT, grpc_port, _, .def = "7444", .max = 65535, .doc = "Port of the gRPC API; 0: any free one.")
+    F (UINT, grpc_port, _, .def = "7444", .max = 65535, .doc = "Port of the gRPC API; 0: any free one.") \
+    F (STRINGS, names, _, .since = 2, .max = 16, .doc = "Further DNS names or addresses for the certificate, such as one name for all masters.")
 RECORD_DECLARE (api_config, API_CONFIG)
 
 /*  The output of ranks, on a worker or a master. */
@@ -51,6 +52,10 @@ RECORD_DECLARE (output_config, OUTPUT_CONFIG)
     F (UINT, bytes_per_second, _, .name = "bandwidth", .def = "64MiB", .min = 1048576, .max = 10485760000, .unit = "bytes", .doc = "What other nodes may read from this master, per second.") \
     F (UINT, checkpoint_bytes, _, .name = "checkpoints", .def = "32GiB", .unit = "bytes", .doc = "Limit for the copies of the checkpoints of all jobs together. One rank may use a quarter of it. 0: none are kept.")
 RECORD_DECLARE (files_config, FILES_CONFIG)
+
+#define TUNNEL_CONFIG(F) \
+    F (UINT, bytes_per_second, _, .name = "bandwidth", .def = "12MiB", .max = 10485760000, .unit = "bytes", .doc = "What this master forwards between workers that cannot reach each other, per second. Jobs share it equally. 0: no limit.")
+RECORD_DECLARE (tunnel_config, TUNNEL_CONFIG)
 
 #define MASTER_CONFIG(F) \
     F (STRING, name, _, .flags = RECORD_REQUIRED, .min = 1, .max = 63, .doc = "Unique in the cluster; must be among masters.") \
@@ -74,7 +79,8 @@ RECORD_DECLARE (files_config, FILES_CONFIG)
     F (UINT, unreachable_ms, _, .name = "unreachable_timeout", .def = "5m", .max = 2592000000, .unit = "ms", .doc = "When more than half of the workers of a site, or of the cluster, fall silent together, the masters suspect the network: these workers are unreachable, and count as lost only after this time. 0: at once.") \
     F (UINT, workers_max, _, .name = "max_workers", .max = 1000000, .doc = "No more workers than this may join. Use the same value on all masters. 0: no limit.") \
     F (RECORD, log, log_config, .doc = "Log.") \
-    F (RECORD, output, output_config, .doc = "The output of ranks.")
+    F (RECORD, output, output_config, .doc = "The output of ranks.") \
+    F (RECORD, tunnel, tunnel_config, .since = 2, .doc = "Tunnels through this master.")
 RECORD_DECLARE (master_config, MASTER_CONFIG)
 
 #define LANE_CONFIG(F) \

@@ -175,6 +175,8 @@ static void compare_report (context_t *ctx, member_t *member)
     worker.resources = report->resources;
     worker.lane = report->lane;
     worker.address = report->address;
+    worker.addresses = report->addresses;
+    worker.door = report->door;
     worker.gpus.items = report->gpus.items;
     worker.gpus.count = report->gpus.count;
     worker.labels = report->labels;

@@ -933,6 +933,10 @@ class Worker(Record):
     """Address at which ranks on other workers reach those on this one."""
     gpus: list[Gpu] = field(default_factory=list)
     """Its GPUs, also broken ones, which resources does not count."""
+    addresses: list[str] = field(default_factory=list)
+    """Each tcp://HOST:PORT at which its data lane may answer."""
+    door: int = 0
+    """Port at which it hosts tunnels, on the same hosts; 0: none."""
 
     _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json)
 
