@@ -1,25 +1,21 @@
-/*  proxy - which connections to masters use the proxy that HTTPS_PROXY or ALL_PROXY names
-
-    libcurl reads these variables and NO_PROXY. It would also send connections to this machine
-    through the proxy, which cannot reach it.
-*/
+/*  proxy - makes libcurl follow the rules of transport/proxy.h, and explains a proxy's failures */
 #pragma once
 
 #include "runtime/error.h"
+#include "transport/proxy.h"
 
 #include <curl/curl.h>
-#include <stdbool.h>
 
-/*  What a transfer has tried to reach. */
+/*  The way that a transfer takes. */
 typedef struct {
-    long port;         /* of the URL */
-    long dialled_port; /* of the last new connection; 0: there was none */
+    host_port_t server;
+    proxy_t proxy; /* without a variable: there is none */
 } proxy_route_t;
 
-/*  Keeps a transfer to a loopback address away from the proxy. route must outlive the transfer. */
+/*  Chooses the proxy for a transfer to this URL, or none. */
 void proxy_prepare (CURL *curl, const char *url, proxy_route_t *route);
 
-/*  If the transfer has failed on its way through a proxy, sets an error that names the proxy,
-    without its password, and returns true. */
+/*  If the failed transfer went through a proxy, sets an error that names the proxy, without its
+    password, and returns true. */
 bool proxy_explain (CURL *curl, const char *url, const proxy_route_t *route, CURLcode code,
                     const char *reason, nexus_error_t *error);
