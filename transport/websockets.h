@@ -1,0 +1,30 @@
+/*  websockets - the actor that carries byte streams in WebSockets inside TLS
+
+    For each WebSocket it has a pair of local sockets. What is written to the other end of the pair
+    goes to the peer in binary frames, and the content of the peer's frames can be read there. If either
+    side ends, the actor passes on what is left and ends the other one. So whoever has that end decides
+    how long the connection lives: for a client of a master that is the door, with its budgets.
+
+    The actor is a child of the one that opens the first WebSocket, on a thread of its own. For each
+    WebSocket it holds 16 KiB in each direction. A peer has 10 s to take the last bytes, and only 64
+    connections may wait for that.
+*/
+#pragma once
+
+#include "runtime/behaviour.h"
+#include "transport/origin.h"
+
+#include <gnutls/gnutls.h>
+
+enum { WEBSOCKETS_CLOSING_MS = 10000, WEBSOCKETS_CLOSING_MAX = 64 };
+
+/*  Part of the parent's state. */
+typedef struct {
+    bool serves;       /* this is the side of the server */
+    uint64_t instance; /* of the child; 0: it has not started */
+} websockets_t;
+
+/*  Takes over a connection whose upgrade is complete, also if it fails. origin is its peer; NULL: the
+    other end of fd. Returns the local end as a handover (handover.h), or NULL. */
+payload_t *websockets_open (websockets_t *self, context_t *ctx, int fd, gnutls_session_t tls,
+                            const origin_t *origin, nexus_error_t *error);
