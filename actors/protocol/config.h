@@ -117,7 +117,8 @@ RECORD_DECLARE (task_files_config, TASK_FILES_CONFIG)
     F (RECORD, files, task_files_config, .doc = "The files of jobs.") \
     F (UINT, heartbeat_ms, _, .name = "heartbeat_interval", .def = "500ms", .min = 10, .max = 60000, .unit = "ms", .former = "heartbeat_ms", .doc = "It reports to the masters at least so often.") \
     F (RECORD, log, log_config, .doc = "Log.") \
-    F (RECORD, output, output_config, .doc = "The output of ranks.")
+    F (RECORD, output, output_config, .doc = "The output of ranks.") \
+    F (STRINGS, master_urls, _, .since = 2, .max = 9, .doc = "Further addresses at which the worker tries each master: https://HOST:PORT. nexus worker --master URL writes the one by which it has joined.")
 RECORD_DECLARE (worker_config, WORKER_CONFIG)
 
 /*  The configuration of `nexus` as a client. nexus up writes it. */
