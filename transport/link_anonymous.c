@@ -1,12 +1,10 @@
 #include "transport/link_anonymous.h"
 
 #include "runtime/array.h"
+#include "transport/origin.h"
 
-#include <netinet/in.h>
 #include <stdbool.h>
 #include <stdlib.h>
-#include <string.h>
-#include <sys/socket.h>
 
 /*  Addresses that share a place share its limit. */
 #define PLACES 4096
@@ -44,22 +42,9 @@ void link_anonymous_destroy (link_anonymous_t **self_p)
 
 static uint32_t place_of (int fd)
 {
-    union {
-        struct sockaddr any;
-        struct sockaddr_in v4;
-        struct sockaddr_in6 v6;
-        struct sockaddr_storage room;
-    } address = {0};
-    socklen_t size = sizeof address;
-    uint64_t hash = 0;
-    getpeername (fd, &address.any, &size);
-    if (address.any.sa_family == AF_INET)
-        hash = address.v4.sin_addr.s_addr;
-    else if (address.any.sa_family == AF_INET6 && IN6_IS_ADDR_V4MAPPED (&address.v6.sin6_addr))
-        memcpy (&hash, address.v6.sin6_addr.s6_addr + 12, 4);
-    else if (address.any.sa_family == AF_INET6)
-        memcpy (&hash, address.v6.sin6_addr.s6_addr, 8);
-    return (uint32_t)(hash * UINT64_C (0x9e3779b97f4a7c15) >> 32) % PLACES;
+    origin_t origin = {.wire = -1};
+    origin_of (fd, &origin);
+    return origin_hash (&origin) % PLACES;
 }
 
 static int oldest_of (const link_anonymous_t *self, uint32_t place)

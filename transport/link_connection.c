@@ -1,12 +1,10 @@
 #include "transport/link_private.h"
 
+#include "transport/origin.h"
+
 #include <errno.h>
-#include <netdb.h>
-#include <stdio.h>
 #include <string.h>
 #include <sys/socket.h>
-
-#define MAPPED "::ffff:" /* the start of an IPv4 address on a socket of IPv6 */
 
 /*  ---- limits ----------------------------------------------------------------- */
 
@@ -22,36 +20,17 @@ uint64_t connection_bytes_max (const link_t *self)
     return self->window + (uint64_t)self->profile.frame_max + MIB;
 }
 
-/*  Returns false if the descriptor is not a TCP connection. */
-static bool remote_address (int fd, char host[200], char port[16], int *ret_family)
-{
-    struct sockaddr_storage address;
-    socklen_t size = sizeof address;
-    if (fd == -1 || getpeername (fd, (struct sockaddr *)&address, &size) == -1 ||
-        getnameinfo ((struct sockaddr *)&address, size, host, 200, port, 16,
-                     NI_NUMERICHOST | NI_NUMERICSERV) != 0)
-        return false;
-    *ret_family = address.ss_family;
-    return address.ss_family == AF_INET || address.ss_family == AF_INET6;
-}
-
 const char *connection_address (int fd, const char *otherwise, char text[256])
 {
-    char host[200], port[16];
-    int family;
-    if (!remote_address (fd, host, port, &family))
-        return otherwise;
-    bool mapped = strncmp (host, MAPPED, strlen (MAPPED)) == 0;
-    snprintf (text, 256, family == AF_INET6 && !mapped ? "[%s]:%s" : "%s:%s",
-              mapped ? host + strlen (MAPPED) : host, port);
-    return text;
+    origin_t origin;
+    return origin_of (fd, &origin) ? origin_text (&origin, text) : otherwise;
 }
 
 void connection_shut (int fd, const char *address)
 {
-    char host[200], port[16];
-    int family;
-    if (remote_address (fd, host, port, &family) && strcmp (host, address) == 0)
+    origin_t found, expected;
+    if (origin_of (fd, &found) && origin_of_host (address, &expected) &&
+        memcmp (found.address, expected.address, sizeof found.address) == 0)
         shutdown (fd, SHUT_RDWR);
 }
 

@@ -1,5 +1,6 @@
 #include "transport/zap.h"
 #include "transport/identity.h"
+#include "transport/origin.h"
 
 #include "runtime/host.h"
 
@@ -73,7 +74,10 @@ static bool take_token (zap_t *self, const frame_t *address, int64_t now)
 {
     double rate = self->config->rate_per_s > 0 ? self->config->rate_per_s : 100;
     double burst = self->config->burst > 0 ? self->config->burst : 1000;
-    uint64_t h = hash (address->data, address->size);
+    origin_t origin;
+    uint64_t h = origin_of_host ((const char *)address->data, &origin)
+                     ? hash (origin.address, sizeof origin.address)
+                     : hash (address->data, address->size);
     bucket_t *bucket = &self->buckets[h % BUCKETS];
     if (bucket->address != h)
         *bucket = (bucket_t){h, burst, now};
