@@ -2,6 +2,8 @@
 
 #include <errno.h>
 #include <poll.h>
+#include <stdio.h>
+#include <string.h>
 #include <sys/socket.h>
 
 /*  ---- connections -------------------------------------------------------------- */
@@ -56,10 +58,27 @@ void accept_read_events (link_t *self)
 
 /*  ---- start and stop ------------------------------------------------------------- */
 
+/*  "*" takes IPv4, and IPv6 if the machine has it. libzmq would take only IPv4 for 0.0.0.0, and
+    fail for [::] on a machine without IPv6. Returns -1 for any other address. */
+static int bind_all_addresses (link_t *self, const char *endpoint)
+{
+    static const char *const prefixes[] = {"tcp://0.0.0.0:", "tcp://[::]:"};
+    char all[64];
+    for (size_t i = 0; i < sizeof prefixes / sizeof prefixes[0]; i++)
+        if (strncmp (endpoint, prefixes[i], strlen (prefixes[i])) == 0) {
+            snprintf (all, sizeof all, "tcp://*:%.16s", endpoint + strlen (prefixes[i]));
+            return zmq_bind (self->server.socket, all);
+        }
+    return -1;
+}
+
 /*  After a restart of the link, its old socket may still be closing. */
 static int bind_endpoint (link_t *self, const char *endpoint, nexus_error_t *error)
 {
-    int rc = -1;
+    /*  A door connects for many peers at once, and libzmq's default is 100. */
+    const int backlog = SOMAXCONN;
+    zmq_setsockopt (self->server.socket, ZMQ_BACKLOG, &backlog, sizeof backlog);
+    int rc = bind_all_addresses (self, endpoint);
     for (int i = 0; i < 20 && rc == -1; i++) {
         rc = zmq_bind (self->server.socket, endpoint);
         if (rc == -1 && errno != EADDRINUSE)
