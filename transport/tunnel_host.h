@@ -2,13 +2,36 @@
 
     Each end connects to the door of the host, and sends TUNNEL_MAGIC and its ticket. When both ends
     are there, each gets the byte TUNNEL_JOINED, and from then on what the other one sends.
+
+    A ticket is valid once, for 30 s. An end may come up to 2 s before its tunnel_expect. So a wrong
+    ticket is refused after that time, and counts as anonymous until then (door_waiting.h).
+
+    The host never dials, and reads nothing of what it forwards. A tunnel ends with one of its
+    sockets, with a dead peer (bridge.h), or on a tunnel_end.
+
+    Actor name: "tunnels", on its own thread, so that a full tunnel delays no other actor.
 */
 #pragma once
 
 #include "runtime/behaviour.h"
 
 #define TUNNEL_MAGIC "NXT1"
-enum { TUNNEL_JOINED = 1, TUNNEL_TICKET_MS = 30000 };
+enum {
+    TUNNEL_JOINED = 1,
+    TUNNEL_TICKET_MS = 30000,
+    TUNNEL_EARLY_MS = 2000,
+    /*  Tunnels count from their tunnel_expect. */
+    TUNNELS_PER_NODE_MAX = 256,
+    TUNNELS_MAX = 4096 /* and at most a quarter of the files that the process may open */
+};
+
+typedef struct {
+    uint64_t bytes_per_s; /* for both directions of all tunnels (tunnel_shares.h); 0: no limit */
+    bool paced;           /* this node is a worker: "pacer" is told about the sockets */
+    int64_t ticket_ms;    /* 0: TUNNEL_TICKET_MS */
+} tunnel_host_args_t;
+
+extern const behaviour_t tunnel_host_behaviour;
 
 /* clang-format off */
 
@@ -30,5 +53,21 @@ RECORD_DECLARE (tunnel_attach, TUNNEL_ATTACH)
     F (STRING, job_id, _, .max = 63, .doc = "The job; empty: none.") \
     F (KEY, node, _, .doc = "The worker; zero: none.")
 RECORD_DECLARE (tunnel_end, TUNNEL_END)
+
+/*  A request to "tunnels". The reply is a tunnel_usage. */
+#define TUNNEL_USAGE_GET(F) F (STRING, job_id, _, .max = 63, .doc = "The job; empty: all.")
+RECORD_DECLARE (tunnel_usage_get, TUNNEL_USAGE_GET)
+
+#define TUNNEL_JOB(F) \
+    F (STRING, job_id, _, .max = 63, .doc = "The job.") \
+    F (UINT, tunnels, _, .doc = "Its open tunnels.") \
+    F (UINT, bytes_per_s, _, .unit = "bytes", .doc = "What they have carried each second, lately.") \
+    F (BOOL, limited, _, .doc = "tunnel.bandwidth has slowed them down in the last 10 s.")
+RECORD_DECLARE (tunnel_job, TUNNEL_JOB)
+
+#define TUNNEL_USAGE(F) \
+    F (UINT, bytes_per_s_max, _, .unit = "bytes", .doc = "The host's tunnel.bandwidth; 0: no limit.") \
+    F (RECORDS, jobs, tunnel_job, .max = 4096, .doc = "The jobs that have open tunnels.")
+RECORD_DECLARE (tunnel_usage, TUNNEL_USAGE)
 
 /* clang-format on */

@@ -2,7 +2,7 @@
 #include "actors/gateway/grpc/server.h"
 
 #include "actors/gateway/grpc/service.h"
-#include "actors/gateway/tls/listener.h"
+#include "transport/listener.h"
 #include "runtime/array.h"
 
 #include <poll.h>
@@ -257,7 +257,8 @@ static void grpc_receive (void *state, context_t *ctx, const message_t *message)
 static int open_listener (grpc_t *self, nexus_error_t *error)
 {
     const api_config_t *config = self->server.args->config;
-    listener_config_t listener = {config->bind, config->grpc_port, "api.grpc_port"};
+    listener_config_t listener = {config->bind, config->grpc_port, "the API", "api.bind",
+                                  "api.grpc_port"};
     api_config_t defaults;
     record_init (&api_config_record, &defaults);
     int fd = listener_open (&listener, &self->server.port, error);
@@ -318,8 +319,11 @@ static int grpc_start (void *state, context_t *ctx, const void *args, nexus_erro
                                 "Connections to the gRPC API that were closed: too slow, or too "
                                 "many without a valid token.",
                                 NULL)};
-    self->server.listen_fd = open_listener (self, error);
-    if (self->server.listen_fd < 0 || api_server_start (&self->server, &clients, error))
+    const api_server_args_t *own = args;
+    bool shares = own->door_port && own->config->grpc_port == own->door_port;
+    self->server.port = shares ? own->door_port : 0;
+    self->server.listen_fd = shares ? -1 : open_listener (self, error);
+    if (!self->server.port || api_server_start (&self->server, &clients, error))
         return -1;
     listener_address (self->server.args->config->bind, self->server.port, address);
     log_info (context_log (ctx), "gRPC API listens", LOG_TEXT ("address", address));

@@ -1,8 +1,8 @@
 /*  server - the actor that serves the gRPC API
 
     It serves the same operations as the HTTPS API (actors/gateway/http), with the same tokens, on
-    its own port: gRPC over HTTP/2 and TLS 1.2 or 1.3. It sends each call as an api_call to
-    "gateway".
+    the API port and on a port of its own: gRPC over HTTP/2 and TLS 1.2 or 1.3. It sends each call
+    as an api_call to "gateway".
 
         session.h     one connection: HTTP/2 and the framing of gRPC
         service.h     answers the calls

@@ -6,7 +6,7 @@
 #include "actors/gateway/http/plugin_exchange.h"
 #include "actors/gateway/http/problem.h"
 #include "actors/gateway/http/uri.h"
-#include "actors/gateway/tls/listener.h"
+#include "transport/listener.h"
 
 #include <poll.h>
 #include <stdio.h>
@@ -572,9 +572,11 @@ static int http_start (void *state, context_t *ctx, const void *args, nexus_erro
                                 "many without a valid token.",
                                 NULL)};
     const api_config_t *config = self->server.args->config;
-    listener_config_t listener = {config->bind, config->port, "api.port"};
-    self->server.listen_fd = listener_open (&listener, &self->server.port, error);
-    if (self->server.listen_fd < 0 || api_server_start (&self->server, &clients, error))
+    listener_config_t listener = {config->bind, config->port, "the API", "api.bind", "api.port"};
+    self->server.port = self->server.args->door_port;
+    self->server.listen_fd =
+        self->server.port ? -1 : listener_open (&listener, &self->server.port, error);
+    if (!self->server.port || api_server_start (&self->server, &clients, error))
         return -1;
     listener_address (config->bind, self->server.port, address);
     snprintf (url, sizeof (url), "https://%s", address);

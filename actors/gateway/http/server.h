@@ -1,6 +1,6 @@
 /*  server - the actor that serves the HTTPS API
 
-    It owns the API's listening socket, and serves HTTP/1.1 over TLS 1.2 and 1.3. It checks the
+    It gets connections from the door, and serves HTTP/1.1 over TLS 1.2 and 1.3. It checks the
     token (actors/gateway/access), sends each request as an api_call to "gateway", and returns the
     answer as the HTTP response (exchange.h).
 

@@ -2,7 +2,9 @@
 #include "actors/gateway/server/api_server.h"
 
 #include "actors/gateway/tls/client_certificate.h"
-#include "actors/gateway/tls/listener.h"
+#include "transport/door.h"
+#include "transport/handover.h"
+#include "transport/listener.h"
 
 #include <errno.h>
 #include <poll.h>
@@ -69,7 +71,8 @@ int api_server_start (api_server_t *self, const clients_config_t *clients, nexus
         api_server_stop (self);
         return -1;
     }
-    context_poll (self->ctx, NULL, self->listen_fd, POLLIN, on_connections);
+    if (self->listen_fd >= 0)
+        context_poll (self->ctx, NULL, self->listen_fd, POLLIN, on_connections);
     for (int group = 0; group < CLIENT_GROUPS; group++)
         context_poll (self->ctx, NULL, self->clients.groups[group].epoll_fd, POLLIN, on_ready);
     refresh_files (self);
@@ -103,14 +106,36 @@ int api_server_identify (const api_server_t *self, const client_t *client,
                : access_check (self->access, token, found ? certificate : NULL, ret_caller, error);
 }
 
-bool api_server_answer (const api_server_t *self, const message_t *message)
+static void take_connection (api_server_t *self, const message_t *message)
+{
+    const door_connection_t *connection = message->body;
+    int fd = handover_take (message, NULL);
+    if (fd >= 0)
+        clients_add (&self->clients, fd,
+                     context_now (self->ctx) - MS_TO_NS (connection->waited_ms));
+    clients_collect (&self->clients);
+}
+
+static void tell_endpoint (const api_server_t *self, const message_t *request)
 {
     char address[190], url[200];
-    if (!message_body (message, http_endpoint_get) || message->role != ROLE_LOCAL)
-        return false;
     listener_address (self->args->config->bind, self->port, address);
     snprintf (url, sizeof (url), "https://%s", address);
     http_endpoint_t endpoint = {url, self->port, self->identity.certificate_path};
-    context_reply (self->ctx, message, &http_endpoint_record, &endpoint);
+    context_reply (self->ctx, request, &http_endpoint_record, &endpoint);
+}
+
+bool api_server_answer (api_server_t *self, const message_t *message)
+{
+    if (message->role != ROLE_LOCAL)
+        return false;
+    if (message_body (message, door_connection))
+        take_connection (self, message);
+    else if (message_body (message, door_flush))
+        context_reply (self->ctx, message, &done_record, &(done_t){0});
+    else if (message_body (message, http_endpoint_get))
+        tell_endpoint (self, message);
+    else
+        return false;
     return true;
 }

@@ -1,8 +1,9 @@
 /*  api_server - what the HTTPS server and the gRPC server have in common
 
-    Both listen, limit their connections, load the certificate and identify callers in the same way.
+    Both get connections from the door (transport/door.h) or from a socket of their own. They limit
+    them, load the certificate and identify callers in the same way.
     The state of such an actor begins with an api_server_t. The actor sets args, ctx and serve, and
-    opens the listening socket. Then it calls
+    opens the listening socket, if it has one. Then it calls
 
         api_server_start    once
         api_server_tick     every second
@@ -21,6 +22,7 @@ typedef struct {
     const char *dir;            /* the node's; for files that the configuration does not name */
     const char *const *names;   /* further names for the certificate, NULL-terminated; or NULL */
     const cluster_root_t *root; /* from which the authority of the certificate is derived */
+    uint16_t door_port;         /* the API port, if a door has it; 0: "http" listens itself */
 } api_server_args_t;
 
 /*  Limits of requests and answers. Bytes are those of an HTTP body or of gRPC messages. */
@@ -62,5 +64,5 @@ int api_server_identify (const api_server_t *self, const client_t *client,
                          const char *authorization, access_caller_t *ret_caller,
                          nexus_error_t *error);
 
-/*  Answers an http_endpoint_get. Returns false if the message is another one. */
-bool api_server_answer (const api_server_t *self, const message_t *message);
+/*  Handles an http_endpoint_get, and the messages of the door. Returns false for other messages. */
+bool api_server_answer (api_server_t *self, const message_t *message);

@@ -1,8 +1,10 @@
 /*  clients - limits the connections of a server of the API */
 #include "actors/gateway/tls/clients.h"
 
-#include <arpa/inet.h>
+#include "transport/origin.h"
+
 #include <errno.h>
+#include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -141,39 +143,24 @@ bool clients_authenticate (clients_t *self, client_t *client, bool admin)
 
 /*  ---- accepting -------------------------------------------------------------------------- */
 
-/*  Sets the address that the limit counts. For IPv6 that is the /64 network, because one
-    customer usually has all of it. */
-static void describe (client_t *client, const struct sockaddr_storage *from)
+static void describe (client_t *client)
 {
-    char host[INET6_ADDRSTRLEN] = "?";
-    unsigned port = 0;
-    if (from->ss_family == AF_INET) {
-        struct sockaddr_in in;
-        memcpy (&in, from, sizeof (in));
-        memcpy (client->address + 12, &in.sin_addr, 4);
-        inet_ntop (AF_INET, &in.sin_addr, host, sizeof (host));
-        port = ntohs (in.sin_port);
-    } else if (from->ss_family == AF_INET6) {
-        struct sockaddr_in6 in;
-        memcpy (&in, from, sizeof (in));
-        bool four = IN6_IS_ADDR_V4MAPPED (&in.sin6_addr);
-        memcpy (client->address + (four ? 12 : 0), in.sin6_addr.s6_addr + (four ? 12 : 0),
-                four ? 4 : 8);
-        inet_ntop (AF_INET6, &in.sin6_addr, host, sizeof (host));
-        port = ntohs (in.sin6_port);
-    }
-    snprintf (client->peer, sizeof (client->peer), "%s %u", host, port);
+    char host[ORIGIN_TEXT_MAX];
+    origin_t origin = {.wire = -1};
+    bool known = origin_of (client->stream.fd, &origin);
+    client->sender = origin_hash (&origin);
+    snprintf (client->peer, sizeof (client->peer), "%.45s %u",
+              known ? origin_host (&origin, host) : "?", origin.port);
 }
 
 /*  Finds the anonymous client to close when a new one connects: the oldest one that has sent
-    nothing, or else the oldest one. If address is not NULL, only clients with that address
-    count. */
-static client_t *find_oldest (const clients_t *self, const uint8_t address[16], size_t *ret_count)
+    nothing, or else the oldest one. If added is not NULL, only clients with its address count. */
+static client_t *find_oldest (const clients_t *self, const client_t *added, size_t *ret_count)
 {
     client_t *oldest = NULL, *silent = NULL;
     *ret_count = 0;
     for (client_t *client = self->groups[CLIENT_ANONYMOUS].last; client; client = client->prev) {
-        if (address && memcmp (client->address, address, sizeof (client->address)) != 0)
+        if (added && client->sender != added->sender)
             continue;
         oldest = client;
         silent = client->stream.session ? silent : client;
@@ -186,7 +173,7 @@ static void make_room (clients_t *self, const client_t *added)
 {
     const client_list_t *anonymous = &self->groups[CLIENT_ANONYMOUS];
     size_t count;
-    client_t *oldest = find_oldest (self, added->address, &count);
+    client_t *oldest = find_oldest (self, added, &count);
     bool full = count >= CLIENTS_PER_ADDRESS_MAX || count >= anonymous->max / 2;
     if (!full && anonymous->count >= anonymous->max) {
         oldest = find_oldest (self, NULL, &count);
@@ -209,7 +196,7 @@ static void watch_peer (int fd)
         (void)setsockopt (fd, IPPROTO_TCP, options[i][0], &options[i][1], sizeof (int));
 }
 
-static void admit (clients_t *self, int fd, const struct sockaddr_storage *from, int64_t now_ns)
+void clients_add (clients_t *self, int fd, int64_t accepted_ns)
 {
     const int yes = 1;
     client_t *client = calloc (1, self->config.client_size);
@@ -220,10 +207,10 @@ static void admit (clients_t *self, int fd, const struct sockaddr_storage *from,
     (void)setsockopt (fd, IPPROTO_TCP, TCP_NODELAY, &yes, sizeof (yes));
     watch_peer (fd);
     client->stream.fd = fd;
-    describe (client, from);
+    describe (client);
     make_room (self, client);
     client->watched = EPOLLIN;
-    client->deadline_ns = now_ns + (int64_t)CLIENTS_ANONYMOUS_MS * 1000000;
+    client->deadline_ns = accepted_ns + (int64_t)CLIENTS_ANONYMOUS_MS * 1000000;
     metric_add (self->config.open, 1);
     join (self, client, CLIENT_ANONYMOUS);
     if (self->config.begin)
@@ -233,11 +220,9 @@ static void admit (clients_t *self, int fd, const struct sockaddr_storage *from,
 bool clients_accept (clients_t *self, int listen_fd, int64_t now_ns)
 {
     for (int i = 0; i < ACCEPTED_MAX; i++) {
-        struct sockaddr_storage from = {0};
-        socklen_t size = sizeof (from);
-        int fd = accept4 (listen_fd, (struct sockaddr *)&from, &size, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        int fd = accept4 (listen_fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
         if (fd >= 0) {
-            admit (self, fd, &from, now_ns);
+            clients_add (self, fd, now_ns);
             continue;
         }
         if (errno == EAGAIN)

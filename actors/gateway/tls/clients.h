@@ -37,8 +37,8 @@ typedef struct client {
     int64_t deadline_ns; /* closed at this time; does not change while it is anonymous */
     bool idle;           /* it waits for no answer */
     bool gone;           /* dropped: only clients_collect may use it */
-    uint8_t address[16];
-    char peer[64]; /* "ADDRESS PORT" */
+    uint32_t sender;     /* its address as the limits count it: origin_hash */
+    char peer[64];       /* "ADDRESS PORT" */
 } client_t;
 
 typedef struct {
@@ -69,6 +69,8 @@ int clients_init (clients_t *self, const clients_config_t *config);
 /*  Closes all connections. */
 void clients_free (clients_t *self);
 
+/*  Takes over a connection that was accepted at that time. It must be non-blocking. */
+void clients_add (clients_t *self, int fd, int64_t accepted_ns);
 /*  Accepts the connections that wait at the listening socket. Returns false if the process has
     no free descriptor for them; then try again later. */
 bool clients_accept (clients_t *self, int listen_fd, int64_t now_ns);
