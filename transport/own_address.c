@@ -4,6 +4,7 @@
 #include "transport/resolve.h"
 
 #include <ifaddrs.h>
+#include <linux/rtnetlink.h>
 #include <netdb.h>
 #include <netinet/in.h>
 #include <stdio.h>
@@ -70,4 +71,48 @@ bool own_address_interface (const char *address, char name[IF_NAMESIZE])
     freeifaddrs (own);
     freeaddrinfo (list);
     return found;
+}
+
+/*  Bridges for containers have no carrier while they are unused, so IFF_RUNNING leaves them out. */
+static bool write_usable (const struct ifaddrs *own, int family, char address[OWN_ADDRESS_MAX])
+{
+    socklen_t size = family == AF_INET ? sizeof (struct sockaddr_in) : sizeof (struct sockaddr_in6);
+    return own->ifa_addr && own->ifa_addr->sa_family == family && (own->ifa_flags & IFF_RUNNING) &&
+           !getnameinfo (own->ifa_addr, size, address, OWN_ADDRESS_MAX, NULL, 0, NI_NUMERICHOST) &&
+           strncmp (address, "127.", 4) != 0 && strcmp (address, "::1") != 0 &&
+           strncmp (address, "169.254.", 8) != 0 && strncmp (address, "fe80:", 5) != 0;
+}
+
+size_t own_address_list (const char **ret_addresses, size_t max, arena_t *arena)
+{
+    static const int families[] = {AF_INET, AF_INET6};
+    char address[OWN_ADDRESS_MAX];
+    struct ifaddrs *own = NULL;
+    size_t count = 0;
+    if (getifaddrs (&own))
+        return 0;
+    for (size_t k = 0; k < sizeof (families) / sizeof (families[0]); k++)
+        for (const struct ifaddrs *i = own; i && count < max; i = i->ifa_next)
+            if (write_usable (i, families[k], address))
+                ret_addresses[count++] = arena_strdup (arena, address);
+    freeifaddrs (own);
+    return count;
+}
+
+int own_address_watch (void)
+{
+    const struct sockaddr_nl groups = {
+        .nl_family = AF_NETLINK, .nl_groups = RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR};
+    int fd = socket (AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, NETLINK_ROUTE);
+    if (fd < 0 || !bind (fd, (const struct sockaddr *)&groups, sizeof (groups)))
+        return fd;
+    close (fd);
+    return -1;
+}
+
+void own_address_drain (int fd)
+{
+    char unread;
+    while (recv (fd, &unread, sizeof (unread), 0) > 0)
+        continue;
 }

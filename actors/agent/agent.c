@@ -47,6 +47,7 @@ typedef struct {
 typedef struct {
     record_key_t master;
     report_ack_t ack;
+    char seen[64]; /* a copy of ack.seen */
     int64_t received_ns;
 } answer_t;
 
@@ -59,6 +60,7 @@ typedef struct {
     const message_t *tasks;      /* the executor's newest task_states, retained; or NULL */
     const message_t *gpus;       /* the newest gpu_states, retained; or NULL */
     const message_t *shards;     /* the aggregator's newest shard_states, retained; or NULL */
+    const message_t *addresses;  /* the newest lane_addresses, retained; or NULL */
     ARRAY (client_t) clients;
     ARRAY (shard_profile_t) profiles;
     ARRAY (pending_t) points; /* metric values that wait for the leader, oldest first */
@@ -125,6 +127,17 @@ static resources_t find_resources (const agent_t *self)
     return resources;
 }
 
+static void list_addresses (const agent_t *self, arena_t *arena, worker_report_t *out)
+{
+    const lane_addresses_t *own = self->addresses ? self->addresses->body : &self->args->addresses;
+    out->lane = own->endpoints.count ? own->endpoints.items[0] : "";
+    out->address = own->address;
+    out->addresses = own->endpoints;
+    out->door = self->args->door;
+    for (size_t i = 0; i < self->answers.count; i++)
+        addresses_add_seen (&out->addresses, self->answers.items[i].seen, own->port, arena);
+}
+
 /*  Sends every master the same report, except for the timestamp that each master uses to measure
     its round-trip time. */
 static void send_report (agent_t *self, context_t *ctx)
@@ -135,14 +148,15 @@ static void send_report (agent_t *self, context_t *ctx)
                            .interval_ms = (uint64_t)args->heartbeat_ms,
                            .assignment = get_assignment (self) ? get_assignment (self)->version : 0,
                            .resources = find_resources (self),
-                           .lane = args->lane,
-                           .address = args->address,
                            .labels = args->labels,
                            .load = args->load ? args->load () : 0};
     const gpu_states_t *gpus = self->gpus ? self->gpus->body : NULL;
     out.gpus.items = gpus ? gpus->gpus.items : NULL;
     out.gpus.count = gpus ? gpus->gpus.count : 0;
     list_tasks (self, &out);
+    arena_t arena;
+    arena_init (&arena, 0, NULL, 0);
+    list_addresses (self, &arena, &out);
     if (self->tasks && ((const task_states_t *)self->tasks->body)->closing)
         out.resources = (resources_t){.cpu = 0}; /* so that masters place no new tasks here */
     if (shards) {
@@ -159,6 +173,7 @@ static void send_report (agent_t *self, context_t *ctx)
         context_send (ctx, &to, &worker_report_record, &out);
     }
     free (out.tasks.items);
+    arena_reset (&arena);
     self->changed = false;
 }
 
@@ -497,7 +512,11 @@ static void take_ack (agent_t *self, context_t *ctx, const message_t *message)
         if (!answer)
             answer = array_add (&self->answers);
     }
-    *answer = (answer_t){*master, *(const report_ack_t *)message->body, context_now (ctx)};
+    const report_ack_t *ack = message->body;
+    const char *seen = ack->seen ? ack->seen : "";
+    self->changed |= strcmp (answer->seen, seen) != 0;
+    *answer = (answer_t){.master = *master, .ack = *ack, .received_ns = context_now (ctx)};
+    snprintf (answer->seen, sizeof (answer->seen), "%s", seen);
     if (answer->ack.removed && !self->removed_ns)
         retire (self, ctx);
     if (answer->ack.alive && !self->alive)
@@ -561,6 +580,9 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
         } else if (message_body (message, gpu_states)) {
             retain (&self->gpus, message);
             self->changed = true;
+        } else if (message_body (message, lane_addresses)) {
+            retain (&self->addresses, message);
+            self->changed = true;
         } else if (message_body (message, shard_states)) {
             retain (&self->shards, message);
             self->changed = true;
@@ -608,8 +630,9 @@ static void agent_stop (void *state, context_t *ctx)
 {
     agent_t *self = state;
     (void)ctx;
-    const message_t **retained[] = {&self->assignment, &self->tasks, &self->shards, &self->gpus};
-    for (size_t i = 0; i < 4; i++)
+    const message_t **retained[] = {&self->assignment, &self->tasks, &self->shards, &self->gpus,
+                                    &self->addresses};
+    for (size_t i = 0; i < sizeof (retained) / sizeof (retained[0]); i++)
         if (*retained[i])
             message_release ((message_t **)retained[i]);
     known_masters_clear (&self->masters);

@@ -19,11 +19,12 @@
            "auditor"; link_dial,
            link_hangup to "link".
     Takes: assignment, report_ack, master_list, profiles_read; task_states, shard_states,
-           gpu_states; task_join, task_metrics, memory_ask; exchange_profile from tasks and
+           gpu_states, lane_addresses; task_join, task_metrics, memory_ask; exchange_profile from tasks and
            aggregators.
 */
 #pragma once
 
+#include "actors/agent/addresses.h"
 #include "actors/protocol/cluster.h"
 #include "runtime/behaviour.h"
 #include "transport/shared_memory.h"
@@ -31,8 +32,8 @@
 /*  All pointers are borrowed. */
 typedef struct {
     resources_t resources; /* that this worker offers, apart from GPUs: gpu_states names them */
-    const char *lane;      /* endpoint of its data lane; "" if it has none */
-    const char *address;   /* at which ranks on other workers reach those on this one */
+    lane_addresses_t addresses; /* at the start; "addresses" sends newer ones */
+    uint16_t door;              /* port at which it hosts tunnels; 0: none */
     record_map_t labels;
     const master_t *masters; /* the masters known at the start; masters send newer lists */
     size_t master_count;

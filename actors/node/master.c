@@ -14,6 +14,7 @@
 #include "actors/protocol/catalog.h"
 #include "actors/protocol/consensus.h"
 #include "actors/protocol/known_masters.h"
+#include "actors/registry/prober.h"
 #include "actors/registry/registry.h"
 #include "actors/scheduler/scheduler.h"
 #include "actors/snapshots/snapshot_files.h"
@@ -21,6 +22,7 @@
 #include "runtime/memory.h"
 #include "runtime/supervisor.h"
 #include "storage/raft_log_actor.h"
+#include "transport/probe.h"
 #include "transport/resolve.h"
 #include "transport/secret_file.h"
 #include "transport/zap.h"
@@ -65,13 +67,14 @@ struct master_node {
     snapshots_args_t snapshots;
     registry_args_t registry;
     scheduler_args_t scheduler;
+    prober_args_t prober;
     gateway_args_t gateway;
     plugins_args_t plugins;
     api_server_args_t api;
     chunks_args_t chunks, checkpoints;
     logs_args_t logs;
     const char *api_names[2]; /* host name for the API's certificate; NULL-terminated */
-    child_t services[9];
+    child_t services[20];
     supervisor_spec_t supervisor;
     child_t children[7];
     node_args_t node;
@@ -364,6 +367,7 @@ static void compose (master_node_t *self, size_t me)
         .workers_max = config->workers_max,
         .unreachable_ms = (int64_t)config->unreachable_ms};
     self->scheduler = (scheduler_args_t){.tables = self->tables};
+    self->prober = (prober_args_t){.tables = self->tables};
     self->gateway = (gateway_args_t){.tables = self->tables,
                                      .root = &self->root,
                                      .name = config->name,
@@ -395,6 +399,8 @@ static void compose (master_node_t *self, size_t me)
     const child_t services[] = {
         {.behaviour = &registry_behaviour, .name = "registry", .args = &self->registry},
         {.behaviour = &scheduler_behaviour, .name = "scheduler", .args = &self->scheduler},
+        {.behaviour = &probe_behaviour, .name = "probe"},
+        {.behaviour = &prober_behaviour, .name = "prober", .args = &self->prober},
         {.behaviour = &chunks_behaviour, .name = "chunks", .args = &self->chunks},
         {.behaviour = &chunks_behaviour, .name = "checkpoints", .args = &self->checkpoints},
         {.behaviour = &logs_behaviour, .name = "logs", .args = &self->logs},
@@ -404,7 +410,7 @@ static void compose (master_node_t *self, size_t me)
         {.behaviour = &plugins_behaviour, .name = "plugins", .args = &self->plugins},
         {.behaviour = &http_behaviour, .name = "http", .args = &self->api},
     };
-    _Static_assert(sizeof (services) == sizeof (self->services), "one entry for each service");
+    _Static_assert(sizeof (services) <= sizeof (self->services), "room for each service");
     memcpy (self->services, services, sizeof (services));
     for (size_t i = 0; i < sizeof (services) / sizeof (services[0]); i++)
         self->services[i].thread = true;

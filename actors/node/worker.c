@@ -12,6 +12,7 @@
 #include "actors/node/capacity.h"
 #include "actors/node/former_checkpoints.h"
 #include "actors/node/join.h"
+#include "actors/node/lane_plan.h"
 #include "actors/node/masters_file.h"
 #include "actors/node/program_dir.h"
 #include "actors/protocol/catalog.h"
@@ -19,6 +20,7 @@
 #include "runtime/supervisor.h"
 #include "storage/state_store.h"
 #include "transport/own_address.h"
+#include "transport/probe.h"
 #include "transport/resolve.h"
 #include "transport/shared_memory.h"
 #include "transport/zap.h"
@@ -55,9 +57,11 @@ struct worker_node {
     const char *agent_endpoint;
     zap_config_t zap;
     link_config_t link, lane;
+    lane_plan_t lane_plan;
     child_t link_children[3];
     node_args_t link_node;
 
+    addresses_args_t addresses;
     agent_args_t agent;
     gpus_args_t gpus;
     aggregator_args_t aggregator;
@@ -68,7 +72,7 @@ struct worker_node {
     logs_args_t logs;
     task_files_args_t files;
     auditor_args_t auditor;
-    child_t service_children[10];
+    child_t service_children[20];
     node_args_t service_node;
 };
 
@@ -122,8 +126,8 @@ static void compose_links (worker_node_t *self)
                                  .witness_count = self->peers.witness_count};
     self->lane = (link_config_t){.name = config->name,
                                  .key = &self->key,
-                                 .endpoints = &config->lane.bind,
-                                 .endpoint_count = config->lane.bind && *config->lane.bind,
+                                 .endpoints = self->lane_plan.endpoints,
+                                 .endpoint_count = self->lane_plan.count,
                                  .domain = LANE_DOMAIN,
                                  .keyring = self->keyring,
                                  .catalog = &protocol_catalog,
@@ -141,8 +145,8 @@ static void compose_links (worker_node_t *self)
 }
 
 /*  Finds the endpoint of a link, with the port that the system has chosen. */
-static int bound_endpoint (worker_node_t *self, const char *link, const char **ret_endpoint,
-                           nexus_error_t *error)
+static int bound_endpoint (worker_node_t *self, const char *link, size_t index,
+                           const char **ret_endpoint, nexus_error_t *error)
 {
     address_t to = address_local (link, 0);
     message_t *reply = runtime_call (self->runtime, &to, &link_status_record,
@@ -151,8 +155,8 @@ static int bound_endpoint (worker_node_t *self, const char *link, const char **r
         return -1;
     const link_status_t *status = message_body (reply, link_status);
     int rc = 0;
-    if (status && status->endpoints.count)
-        *ret_endpoint = arena_strdup (&self->arena, status->endpoints.items[0]);
+    if (status && status->endpoints.count > index)
+        *ret_endpoint = arena_strdup (&self->arena, status->endpoints.items[index]);
     else
         rc =
             nexus_error_set (error, NEXUS_INVALID, "%s: the link has not bound any endpoint", link);
@@ -160,39 +164,37 @@ static int bound_endpoint (worker_node_t *self, const char *link, const char **r
     return rc;
 }
 
-/*  Finds the endpoint at which others reach the data lane: the configured one, or the one that
-    the link uses. */
-static int lane_endpoint (worker_node_t *self, const char **ret_endpoint, nexus_error_t *error)
+static int start_links (worker_node_t *self, nexus_error_t *error)
 {
-    const lane_config_t *lane = &self->config->lane;
-    *ret_endpoint = lane->advertise && *lane->advertise ? lane->advertise : "";
-    if (!lane->bind || !*lane->bind || **ret_endpoint)
-        return 0;
-    if (bound_endpoint (self, "lane", ret_endpoint, error))
-        return -1;
-    if (resolve_is_wildcard (*ret_endpoint))
-        return nexus_error_set (
-            error, NEXUS_INVALID,
-            "lane.advertise: missing. Other nodes cannot connect to lane.bind (%s): set "
-            "the address that they can use",
-            lane->bind);
-    return 0;
+    child_t child = {.behaviour = &node_behaviour, .name = "links", .args = &self->link_node};
+    nexus_error_t why;
+    self->lane_plan = lane_plan (&self->config->lane);
+    do {
+        compose_links (self);
+        self->links = host_new (self->runtime, &child, &why);
+    } while (!self->links && why.code == NEXUS_EXISTS && lane_plan_move (&self->lane_plan));
+    return self->links ? 0 : nexus_error_set (error, why.code, "%s", why.text);
 }
 
-/*  Finds the address at which ranks on other workers reach those on this one: the configured one,
-    that of the data lane, or the one that leads to the masters. */
-static const char *find_address (worker_node_t *self, const char *lane)
+static const char *address_toward_masters (worker_node_t *self)
 {
-    const worker_config_t *config = self->config;
-    char address[OWN_ADDRESS_MAX], port[16];
-    if (config->address && *config->address)
-        return config->address;
-    if (resolve_split (lane, address, port) >= 0)
-        return arena_strdup (&self->arena, address);
+    char address[OWN_ADDRESS_MAX];
     for (size_t i = 0; i < self->masters.masters.count; i++)
         if (own_address_toward (self->masters.masters.items[i].endpoint, address))
             return arena_strdup (&self->arena, address);
     return "";
+}
+
+static int find_addresses (worker_node_t *self, nexus_error_t *error)
+{
+    const worker_config_t *config = self->config;
+    self->addresses =
+        (addresses_args_t){.bound = "",
+                           .advertise = config->lane.advertise ? config->lane.advertise : "",
+                           .toward = address_toward_masters (self),
+                           .address = config->address ? config->address : ""};
+    return self->lane_plan.count ? bound_endpoint (self, "lane", 0, &self->addresses.bound, error)
+                                 : 0;
 }
 
 /*  ---- services -------------------------------------------------------------------------- */
@@ -212,9 +214,8 @@ static const char *find_nexus (worker_node_t *self, const char *program_dir)
 static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *error)
 {
     const worker_config_t *config = self->config;
-    const char *lane;
-    if (lane_endpoint (self, &lane, error) ||
-        bound_endpoint (self, "link", &self->agent_endpoint, error))
+    if (find_addresses (self, error) ||
+        bound_endpoint (self, "link", 0, &self->agent_endpoint, error))
         return -1;
     self->memory = shared_memory_new ();
     self->states = state_store_new (path_in (self, "aggregators"), log, error);
@@ -225,8 +226,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     if (!self->sandbox)
         return -1;
     self->agent = (agent_args_t){.resources = config->resources,
-                                 .lane = lane,
-                                 .address = find_address (self, lane),
+                                 .addresses = addresses_find (&self->addresses, &self->arena),
                                  .labels = config->labels,
                                  .masters = self->masters.masters.items,
                                  .master_count = self->masters.masters.count,
@@ -246,7 +246,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                .program = find_nexus (self, program_dir),
                                .names = gpu_names_new ()};
     char interface[IF_NAMESIZE];
-    bool found = own_address_interface (self->agent.address, interface);
+    bool found = own_address_interface (self->agent.addresses.address, interface);
     self->aggregator = (aggregator_args_t){.keyring = self->keyring,
                                            .domain = LANE_DOMAIN,
                                            .memory = self->memory,
@@ -298,10 +298,13 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
          .name = "auditor",
          .args = &self->auditor,
          .thread = true},
+        {.behaviour = &probe_behaviour, .name = "probe", .thread = true},
         /*  The agent starts last, because the others must run when it sends the first orders. */
         {.behaviour = &agent_behaviour, .name = "agent", .args = &self->agent, .thread = true},
         {.behaviour = &gpus_behaviour, .name = "gpus", .args = &self->gpus, .thread = true},
+        {.behaviour = &addresses_behaviour, .name = "addresses", .args = &self->addresses},
     };
+    _Static_assert(sizeof (children) <= sizeof (self->service_children), "room for each service");
     memcpy (self->service_children, children, sizeof (children));
     self->service_node = (node_args_t){.children = self->service_children,
                                        .count = sizeof (children) / sizeof (children[0])};
@@ -327,11 +330,7 @@ static int start (worker_node_t *self, log_t *log, nexus_error_t *error)
         return -1;
     runtime_route (self->runtime, false, "link");
     runtime_route (self->runtime, true, "lane");
-    compose_links (self);
-    self->links = host_new (
-        self->runtime,
-        &(child_t){.behaviour = &node_behaviour, .name = "links", .args = &self->link_node}, error);
-    if (!self->links || compose_services (self, log, error))
+    if (start_links (self, error) || compose_services (self, log, error))
         return -1;
     self->services = host_new (
         self->runtime,

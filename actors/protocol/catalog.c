@@ -11,6 +11,7 @@
 #include "actors/protocol/api.h"
 #include "actors/protocol/snapshot.h"
 #include "transport/path.h"
+#include "transport/probe.h"
 #include "transport/shared_memory.h"
 #include "transport/tunnel_host.h"
 
@@ -91,6 +92,8 @@ static const catalog_entry_t entries[] = {
     {&path_report_record, TASK},
     {&paths_get_record, MASTER},
     {&path_list_record, WORKER},
+    {&probe_ask_record, MASTER},
+    {&probe_answer_record, WORKER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};

@@ -84,8 +84,8 @@ RECORD_DECLARE (tunnel_config, TUNNEL_CONFIG)
 RECORD_DECLARE (master_config, MASTER_CONFIG)
 
 #define LANE_CONFIG(F) \
-    F (STRING, bind, _, .max = 200, .doc = "tcp://ADDRESS:PORT of the data lane (port *: any free one); empty: this worker hosts no aggregators.") \
-    F (STRING, advertise, _, .max = 200, .doc = "What others connect to, if that is not the bound address.")
+    F (STRING, bind, _, .def = "auto", .max = 200, .doc = "tcp://ADDRESS:PORT of the data lane (port *: any free one). auto: all addresses, at port 7500 or else a free one. none, or empty: this worker hosts no aggregators and no tunnels.") \
+    F (STRING, advertise, _, .max = 200, .doc = "A further tcp://HOST:PORT at which others reach it, such as a port that a router forwards.")
 RECORD_DECLARE (lane_config, LANE_CONFIG)
 
 #define TASKS_CONFIG(F) \

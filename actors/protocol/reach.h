@@ -1,17 +1,22 @@
 /*  reach - which workers can be reached from where */
 #pragma once
 
-#include "runtime/message.h"
+#include "actors/protocol/cluster.h"
 
 /* clang-format off */
 
 /*  Reports what this master has found when it dialled a worker. "prober" sends it to "broker" and
-    "scheduler" on the same master, after each change and every 10 s for each open worker. */
+    "scheduler" on the same master, after each change and every 10 s for each connected worker. */
 #define WORKER_REACH(F) \
     F (KEY, key, _, .doc = "Which worker.") \
     F (BOOL, open, _, .doc = "Its lane answers at a public address.") \
     F (STRING, door, _, .max = 255, .doc = "tcp://HOST:PORT at which its door answers this master, public if possible; empty: at none, so it hosts no tunnels.") \
-    F (UINT, round_trip_us, _, .unit = "us", .doc = "Between this master and that door.")
+    F (UINT, round_trip_us, _, .unit = "us", .doc = "Between this master and that door.") \
+    F (BOOL, answers, _, .doc = "Its lane answers at any address.") \
+    F (UINT, network, _, .doc = "The same for workers that connect from the same address; 0: from this machine.")
 RECORD_DECLARE (worker_reach, WORKER_REACH)
 
 /* clang-format on */
+
+/*  Returns a number that changes when earlier tests of this worker say nothing any more. */
+uint64_t reach_version (const worker_t *worker);

@@ -292,7 +292,8 @@ static void acknowledge_report (const registry_t *self, context_t *ctx, const me
                         .leading = self->leadership.leading,
                         .removed = message->role == ROLE_REMOVED,
                         .alive = worker && !worker_is_silent (worker) &&
-                                 worker->session == report->session};
+                                 worker->session == report->session,
+                        .seen = worker_monitor_address (self->monitor, &message->from.node)};
     context_send (ctx, &message->from, &report_ack_record, &ack);
 }
 
@@ -315,7 +316,7 @@ static void take_peer_event (registry_t *self, context_t *ctx, const peer_event_
         send_masters (self, ctx, &to);
     }
     if (event->role == ROLE_WORKER)
-        worker_monitor_take_connection (self->monitor, ctx, &event->node, event->up);
+        worker_monitor_take_connection (self->monitor, ctx, event);
 }
 
 static void take_reply (registry_t *self, context_t *ctx, const message_t *reply)

@@ -24,6 +24,7 @@ typedef struct {
     bool joined;             /* the ledger has it */
     bool unchecked;          /* the last report has not been compared with the ledger */
     const message_t *report; /* the last one, retained; or NULL */
+    char address[64];        /* from which it has connected */
     liveness_t liveness;
     failed_starts_t health;
     worker_gate_t gate; /* as sent to the scheduler */
@@ -298,11 +299,21 @@ void worker_monitor_take_report (worker_monitor_t *self, context_t *ctx, const m
 }
 
 void worker_monitor_take_connection (worker_monitor_t *self, const context_t *ctx,
-                                     const record_key_t *worker, bool up)
+                                     const peer_event_t *event)
 {
-    member_t *member = key_table_find (&self->members, worker);
-    if (member)
-        liveness_record_connection (&member->liveness, context_now (ctx), up);
+    member_t *member = key_table_find (&self->members, &event->node);
+    if (!member)
+        return;
+    liveness_record_connection (&member->liveness, context_now (ctx), event->up);
+    if (event->up)
+        snprintf (member->address, sizeof (member->address), "%s",
+                  event->address ? event->address : "");
+}
+
+const char *worker_monitor_address (const worker_monitor_t *self, const record_key_t *worker)
+{
+    const member_t *member = key_table_find (&self->members, worker);
+    return member ? member->address : "";
 }
 
 /*  ---- workers that have stopped sending reports ----------------------------------------- */

@@ -18,6 +18,7 @@
 #include "actors/protocol/ledger.h"
 #include "actors/registry/liveness.h"
 #include "runtime/behaviour.h"
+#include "transport/link.h"
 
 typedef struct worker_monitor worker_monitor_t;
 
@@ -40,7 +41,9 @@ void worker_monitor_send_all (const worker_monitor_t *self, context_t *ctx, cons
 void worker_monitor_take_report (worker_monitor_t *self, context_t *ctx, const message_t *message);
 /*  Records that a worker's connection is up, or broke. */
 void worker_monitor_take_connection (worker_monitor_t *self, const context_t *ctx,
-                                     const record_key_t *worker, bool up);
+                                     const peer_event_t *event);
+/*  Returns the address from which a worker has connected last, or "". */
+const char *worker_monitor_address (const worker_monitor_t *self, const record_key_t *worker);
 /*  Takes the reply to a proposal. What failed is tried again later. */
 void worker_monitor_take_reply (worker_monitor_t *self, const message_t *reply);
 /*  Records whether this master leads. A new leader gives each worker the full time to report. */

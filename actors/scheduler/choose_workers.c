@@ -1,6 +1,7 @@
 /*  choose_workers - which worker runs each rank and each aggregator of a job */
 #include "actors/scheduler/choose_workers.h"
 
+#include "actors/scheduler/reach_table.h"
 #include "actors/scheduler/resources.h"
 
 #include <string.h>
@@ -12,6 +13,7 @@ typedef struct {
     size_t *ranks;      /* by worker */
     size_t *shards;     /* by worker */
     size_t *site_ranks; /* by site */
+    size_t *detours;    /* by worker: how much tunnelling it would need as a host */
     bool *planned;      /* by rank: it has a worker in the plan */
     size_t *hosts;      /* by shard: its worker, or worker_count if it has none */
 } share_t;
@@ -24,9 +26,11 @@ static bool count_share (share_t *self, const cluster_state_t *cluster, const cl
     self->ranks = arena_alloc (arena, size);
     self->shards = arena_alloc (arena, size);
     self->site_ranks = arena_alloc (arena, size);
+    self->detours = arena_alloc (arena, size);
     self->planned = arena_alloc (arena, job->task_count + 1);
     self->hosts = arena_alloc (arena, (job->shard_count + 1) * sizeof (size_t));
-    if (!self->ranks || !self->shards || !self->site_ranks || !self->planned || !self->hosts)
+    if (!self->ranks || !self->shards || !self->site_ranks || !self->detours || !self->planned ||
+        !self->hosts)
         return false;
     for (size_t i = 0; i < job->task_count; i++) {
         const cluster_worker_t *worker = cluster_worker_of_task (cluster, &job->tasks[i]);
@@ -153,13 +157,15 @@ static bool can_host (const cluster_state_t *cluster, const share_t *share,
            find_other_host (cluster, share, job, shard) != worker;
 }
 
-/*  Returns true if worker a is a better choice than b. A second copy goes to the site of the first
-    one, and to a worker with ranks of the job, which then need no new connections for it. Apart
+/*  Returns true if worker a is a better choice than b. The one that more ranks reach directly wins.
+    Else a second copy goes to the site of the first one, and to a worker with ranks of the job, which then need no new connections for it. Apart
     from that, the worker with the fewest aggregators is the best; of those, the one with the most
     ranks. */
 static bool is_better_host (const cluster_state_t *cluster, const share_t *share, size_t first,
                             size_t a, size_t b)
 {
+    if (share->detours[a] != share->detours[b])
+        return share->detours[a] < share->detours[b];
     if (first < cluster->worker_count) {
         size_t site = cluster->workers[first].site;
         bool near_a = cluster->workers[a].site == site, near_b = cluster->workers[b].site == site;
@@ -222,6 +228,8 @@ static bool place_copies (const cluster_state_t *cluster, const cluster_job_t *j
 static bool place_shards (const cluster_state_t *cluster, const cluster_job_t *job, share_t *share,
                           place_job_t *plan)
 {
+    if (job->shard_count)
+        reach_table_costs (cluster->reach, cluster, share->ranks, share->detours);
     for (size_t s = 0; s < job->shard_count; s++) {
         const cluster_worker_t *last = cluster_find_worker (cluster, &job->shards[s].last_worker);
         if (share->hosts[s] == cluster->worker_count && last &&
@@ -327,8 +335,8 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, bool lost
         cluster->workers[i].free = before[i];
     if (ranks) {
         *ret_reason = "NoMatchingWorker";
-        *ret_message = "no active worker can host its aggregators: set lane.bind in the "
-                       "configuration of workers";
+        *ret_message = "no active worker can host its aggregators: start one without --lane none "
+                       "(lane.bind: none)";
     } else
         explain (cluster, job, lost, plan->tasks.count, arena, ret_reason, ret_message);
     return false;

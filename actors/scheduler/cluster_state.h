@@ -41,6 +41,8 @@ typedef struct {
         *rejected; /* by worker: it could not start the job, and there are others to try; or NULL */
 } cluster_job_t;
 
+typedef struct reach_table reach_table_t;
+
 /*  All zero: empty. */
 typedef struct {
     cluster_worker_t *workers; /* by key */
@@ -48,6 +50,7 @@ typedef struct {
     cluster_job_t **jobs; /* by id */
     size_t job_count;
     arena_t arena; /* of the workers */
+    const reach_table_t *reach; /* set by the caller before planning; or NULL */
 } cluster_state_t;
 
 /*  Reads the ledger; of jobs, only those that have changed since the last call. Returns -1 if the

@@ -3,6 +3,7 @@
 
 #include "actors/protocol/cluster_clock.h"
 #include "actors/scheduler/queue.h"
+#include "actors/scheduler/reach_table.h"
 #include "actors/scheduler/worker_sync.h"
 
 enum {
@@ -18,6 +19,7 @@ typedef struct {
     cluster_clock_t clock;
     uint64_t clock_request; /* proposal of the clock in flight; 0: none */
     worker_sync_t workers;
+    reach_table_t reach;
 
     cluster_state_t cluster; /* the ledger as it was at cluster_index */
     uint64_t cluster_index;
@@ -93,6 +95,8 @@ static void plan (scheduler_t *self, context_t *ctx)
         return;
     arena_init (&arena, MEMORY_MAX, NULL, 0);
     worker_sync_apply_gates (&self->workers, &self->cluster);
+    reach_table_expire (&self->reach, &self->cluster, context_now (ctx));
+    self->cluster.reach = &self->reach;
     queue_plan (&self->cluster, &self->reservation, clock_ms, figures, &arena, &decisions);
     for (size_t i = 0; i < decisions.count; i++) {
         queue_decision_t *decision = &decisions.items[i];
@@ -102,7 +106,11 @@ static void plan (scheduler_t *self, context_t *ctx)
                              .clock_ms = clock_ms};
         decision->places.time_ms = context_wall_ms (ctx);
         decision->places.clock_ms = clock_ms;
-        if (decision->placed)
+        /*  A job that has run is not held up: its ranks wait for what is placed. */
+        if (decision->placed && !decision->job->job.started_ms &&
+            reach_table_test (&self->reach, ctx, &self->cluster, &decision->places))
+            plan_at (self, clock_ms + TICK_MS);
+        else if (decision->placed)
             propose_plan (self, ctx, &place_job_record, &decision->places);
         else
             propose_plan (self, ctx, &explain_job_record, &why);
@@ -171,7 +179,10 @@ static void take_reply (scheduler_t *self, context_t *ctx, const message_t *repl
             self->rejected |= !proposed;
             return;
         }
-    worker_sync_take_reply (&self->workers, ctx, reply);
+    if (reach_table_take_reply (&self->reach, reply))
+        self->stale = true;
+    else
+        worker_sync_take_reply (&self->workers, ctx, reply);
 }
 
 static void take_leadership (scheduler_t *self, context_t *ctx, const leadership_t *leadership)
@@ -200,6 +211,8 @@ static void scheduler_receive (void *state, context_t *ctx, const message_t *mes
         return;
     else if (message_body (message, ledger_changed))
         self->stale = true;
+    else if (message_body (message, worker_reach))
+        reach_table_take (&self->reach, message->body);
     else if (message_body (message, worker_health)) {
         worker_sync_take_health (&self->workers, message->body);
         self->stale = true;
@@ -285,6 +298,7 @@ static void scheduler_stop (void *state, context_t *ctx)
     worker_sync_clear (&self->workers, ctx);
     cluster_state_clear (&self->cluster);
     reservation_clear (&self->reservation);
+    reach_table_clear (&self->reach);
 }
 
 const behaviour_t scheduler_behaviour = {

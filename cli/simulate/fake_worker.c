@@ -260,12 +260,12 @@ static int boot_worker (simulator_t *sim, unsigned node, void *context, nexus_er
 {
     fake_worker_t *self = context;
     simulation_t *simulation = self->workload->simulation;
+    static const char *lane[] = {"tcp://simulated:1"};
     simulation->boots++;
     self->agent = (agent_args_t){.masters = simulation->records,
                                  .master_count = simulation->options.masters,
                                  .heartbeat_ms = HEARTBEAT_MS,
-                                 .lane = "tcp://simulated:1",
-                                 .address = self->name,
+                                 .addresses = {.endpoints = {lane, 1}, .address = self->name},
                                  .resources = {.cpu = WORKER_CPU}};
     self->children[0] =
         (child_t){.behaviour = &processes_behaviour, .name = "process", .args = self};

@@ -26,8 +26,9 @@ static double load (void)
 static int setup (void **state)
 {
     (void)state;
+    static const char *lane[] = {"tcp://10.0.0.1:9"};
     args = (agent_args_t){.resources = {.cpu = 4},
-                          .lane = "tcp://10.0.0.1:9",
+                          .addresses = {.endpoints = {lane, 1}, .port = 9},
                           .masters = masters,
                           .master_count = 2,
                           .heartbeat_ms = 1000,

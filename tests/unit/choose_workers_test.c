@@ -333,7 +333,7 @@ static void test_aggregators_are_spread_over_workers_with_a_lane (void **state)
     set_state (2, WORKER_LOST);
     assert_false (plan_it (job));
     assert_string_equal (reason, "NoMatchingWorker");
-    assert_non_null (strstr (message, "lane.bind"));
+    assert_non_null (strstr (message, "--lane none"));
     assert_true (cluster.workers[0].free.cpu > 3.9); /* its resources are free again */
     set_state (2, WORKER_ACTIVE);
     assert_true (plan_it (job));
