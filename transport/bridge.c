@@ -36,6 +36,7 @@ struct bridge {
     side_t timer; /* while sides[1] listens: its deadline; else fd is -1 */
     origin_alias_t alias;
     int64_t *allowance;
+    int next_side; /* the one that gets the allowance first after a pause */
     bool paused, closed;
 };
 
@@ -74,7 +75,8 @@ static bool watch_both (bridge_t *self)
     bool done = true;
     if (self->timer.fd != -1)
         return watch (&self->sides[1], EPOLLIN) && watch (&self->timer, EPOLLIN);
-    for (side_t *side = self->sides; side < self->sides + 2; side++) {
+    for (int i = 0; i < 2; i++) {
+        side_t *side = &self->sides[self->next_side ^ i]; /* epoll reports them in this order */
         bool reads = !side->held && !side->deaf && !self->paused;
         done &= watch (side, (reads ? EPOLLIN : 0u) | (other_side (side)->held ? EPOLLOUT : 0u));
     }
@@ -122,6 +124,7 @@ static bool pass_on (side_t *from)
     from->bytes += (uint64_t)size;
     if (self->allowance) {
         *self->allowance -= size;
+        self->next_side = from == self->sides;
         TAILQ_REMOVE (&self->set->open, self, in_set);
         TAILQ_INSERT_TAIL (&self->set->open, self, in_set);
     }
