@@ -1,6 +1,7 @@
 /*  Each frame is checked in this order: its key, its connection, its format, the permission of the
     sender. No memory is allocated for a message before that. */
 #include "transport/link_private.h"
+#include "transport/origin.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -337,8 +338,10 @@ static connection_t connection_of (zmq_msg_t *route, zmq_msg_t *head)
 {
     connection_t connection = {.fd = descriptor_of (head)};
     const char *address = zmq_msg_gets (head, "Peer-Address");
+    origin_t origin;
     memcpy (connection.route, zmq_msg_data (route), ROUTE_SIZE);
-    snprintf (connection.address, sizeof connection.address, "%s", address ? address : "");
+    if (address && origin_of_host (address, &origin))
+        origin_host (&origin, connection.address);
     return connection;
 }
 
