@@ -22,9 +22,12 @@
 #include "runtime/memory.h"
 #include "runtime/supervisor.h"
 #include "storage/raft_log_actor.h"
+#include "transport/door.h"
+#include "transport/listener.h"
 #include "transport/probe.h"
 #include "transport/resolve.h"
 #include "transport/secret_file.h"
+#include "transport/tunnel_host.h"
 #include "transport/zap.h"
 
 #include <stdlib.h>
@@ -34,6 +37,7 @@
 #define LOG_MAP_SIZE    ((size_t)16 << 30)
 #define LEDGER_MAP_SIZE ((size_t)16 << 30)
 #define DOMAIN          "control"
+#define DOOR_BIND       "tcp://127.0.0.1:*" /* where the link takes the peers of the door */
 
 enum {
     MASTERS_MAX = 96, /* as in the ledger */
@@ -61,7 +65,11 @@ struct master_node {
     size_t master_count;
     node_masters_t peers;
     zap_config_t zap;
+    const char *endpoints[2];
     link_config_t link;
+    door_args_t door;
+    uint16_t api_port;
+    tunnel_host_args_t tunnels;
     ledger_args_t ledger;
     election_args_t election;
     snapshots_args_t snapshots;
@@ -324,10 +332,12 @@ static void compose (master_node_t *self, size_t me)
     raft_log_state_t log;
     raft_log_state (self->raft_log, &log);
     self->zap = (zap_config_t){.keyring = self->keyring};
+    self->endpoints[0] = config->bind;
+    self->endpoints[1] = DOOR_BIND;
     self->link = (link_config_t){.name = config->name,
                                  .key = &self->key,
-                                 .endpoints = &config->bind,
-                                 .endpoint_count = 1,
+                                 .endpoints = self->endpoints,
+                                 .endpoint_count = 2,
                                  .domain = DOMAIN,
                                  .keyring = self->keyring,
                                  .catalog = &protocol_catalog,
@@ -379,7 +389,9 @@ static void compose (master_node_t *self, size_t me)
                                     .tables = self->tables,
                                     .dir = config->dir,
                                     .names = self->api_names,
-                                    .root = &self->root};
+                                    .root = &self->root,
+                                    .door_port = self->api_port};
+    self->tunnels = (tunnel_host_args_t){.bytes_per_s = config->tunnel.bytes_per_second};
 
     self->chunks = (chunks_args_t){.name = "chunks",
                                    .dir = path_in (self, "chunks"),
@@ -409,6 +421,8 @@ static void compose (master_node_t *self, size_t me)
         {.behaviour = &gateway_behaviour, .name = "gateway", .args = &self->gateway},
         {.behaviour = &plugins_behaviour, .name = "plugins", .args = &self->plugins},
         {.behaviour = &http_behaviour, .name = "http", .args = &self->api},
+        {.behaviour = &tunnel_host_behaviour, .name = "tunnels", .args = &self->tunnels},
+        {.behaviour = &door_behaviour, .name = "door", .args = &self->door},
     };
     _Static_assert(sizeof (services) <= sizeof (self->services), "room for each service");
     memcpy (self->services, services, sizeof (services));
@@ -455,11 +469,23 @@ static int admit_masters (master_node_t *self, nexus_error_t *error)
     return keyring_replace (self->keyring, DOMAIN, entries, self->master_count, error);
 }
 
+static int open_api_port (master_node_t *self, nexus_error_t *error)
+{
+    const api_config_t *api = &self->config->api;
+    listener_config_t listener = {api->bind, api->port, "the API", "api.bind", "api.port"};
+    self->door = (door_args_t){.listen_fd = listener_open (&listener, &self->api_port, error),
+                               .link = "link",
+                               .tunnels = "tunnels",
+                               .api = true};
+    return self->door.listen_fd < 0 ? -1 : 0;
+}
+
 static int start (master_node_t *self, log_t *log, nexus_error_t *error)
 {
     size_t me = 0;
     if (check_addresses (self->config, error) || open_files (self, log, error) ||
-        find_self (self, &me, error) || know_masters (self, log, error))
+        find_self (self, &me, error) || know_masters (self, log, error) ||
+        open_api_port (self, error))
         return -1;
     node_plan_dials (self->masters, self->master_count, &self->key.public_key, &self->arena,
                      &self->peers);
@@ -481,7 +507,7 @@ master_node_t *master_node_new (const master_config_t *config, log_t *log, nexus
 {
     master_node_t *self = memory_new (sizeof (*self));
     self->config = config;
-    self->lock = -1;
+    self->lock = self->door.listen_fd = -1;
     arena_init (&self->arena, 0, NULL, 0);
     if (start (self, log, error))
         master_node_destroy (&self);
@@ -511,6 +537,8 @@ void master_node_destroy (master_node_t **self_p)
         transfer_leadership (self);
     zactor_destroy (&self->host);
     runtime_destroy (&self->runtime);
+    if (self->door.listen_fd >= 0)
+        close (self->door.listen_fd);
     if (self->keyring)
         keyring_release (&self->keyring);
     last_processes_close (&self->processes);

@@ -86,6 +86,8 @@ static const catalog_entry_t entries[] = {
     {&metrics_text_record, WORKER},
     {&tunnel_expect_record, MASTER},
     {&tunnel_end_record, MASTER},
+    {&tunnel_usage_get_record, MASTER},
+    {&tunnel_usage_record, MASTER | WORKER},
     {&path_find_record, TASK},
     {&path_found_record, WORKER},
     {&path_changed_record, WORKER},
