@@ -41,7 +41,7 @@ RECORD_DEFINE (link_status, 22, 0, "The status of a link.", LINK_STATUS)
 
 #define TICK_MS     100 /* also the interval of pace_step */
 #define BUDGET_MS   20
-#define PROBE_TICKS 50
+#define WATCH_TICKS (STALL_STEP_MS / TICK_MS)
 #define LOAD_TICKS  20
 
 /*  The data of a timer: a peer_t *, or one of these. */
@@ -71,8 +71,8 @@ static const char *bad_endpoint (const link_dial_t *dial)
     char host[256], port[16];
     for (size_t i = 0; i < dial->endpoints.count; i++) {
         const char *endpoint = dial->endpoints.items[i];
-        if (strlen (endpoint) >= sizeof ((dial_t *)0)->endpoints[0] ||
-            resolve_split (endpoint, host, port) == -1)
+        if (strlen (endpoint) >= sizeof ((endpoints_t *)0)->items[0] ||
+            resolve_split_dialled (endpoint, host, port) == -1)
             return endpoint;
     }
     return NULL;
@@ -107,16 +107,23 @@ static void on_dial (link_t *self, const message_t *message, const link_dial_t *
         return;
     }
     dial_start (self, peer, &dial->endpoints);
+    holders_add (self, peer, dial->held ? &message->from : NULL);
     reply_done (self->ctx, message);
+}
+
+static void hang_up (link_t *self, peer_t *peer)
+{
+    send_flush (self, peer);
+    dial_stop (self, peer);
+    if (!peer->route)
+        send_drop_all (self, peer, DROP_HANGUP);
 }
 
 static void on_hangup (link_t *self, const message_t *message, const link_hangup_t *hangup)
 {
     peer_t *peer = peer_find (self, &hangup->node);
-    if (peer)
-        dial_stop (self, peer);
-    if (peer && !peer->route)
-        send_drop_all (self, peer, DROP_HANGUP);
+    if (peer && holders_hang_up (peer, &message->from))
+        hang_up (self, peer);
     reply_done (self->ctx, message);
 }
 
@@ -153,9 +160,22 @@ static void on_status (link_t *self, const message_t *message)
 static void on_down (link_t *self, const down_t *down)
 {
     address_t address = address_local (down->actor, down->instance);
-    if (address_equal (&address, &self->resolver_address))
-        self->resolver = false; /* the next lookup starts it again */
+    /*  A child is started again when it is needed. */
+    if (address_equal (&address, &self->resolver))
+        self->resolver = (address_t){0};
+    if (address_equal (&address, &self->bridge))
+        self->bridge = (address_t){0};
     subscribers_remove (&self->subscribers, &address);
+    for (peer_t *peer = self->peers; peer; peer = peer->next)
+        if (holders_end (peer, &address))
+            hang_up (self, peer);
+}
+
+static bool is_from_directory (const link_t *self, const message_t *message)
+{
+    const address_t *directory = &self->config->directory;
+    return *directory->actor && (message->role == ROLE_LOCAL ||
+                                 record_key_equal (&message->from.node, &directory->node));
 }
 
 static void link_receive (void *state, context_t *ctx, const message_t *message)
@@ -171,10 +191,14 @@ static void link_receive (void *state, context_t *ctx, const message_t *message)
     const link_hangup_t *hangup;
     const link_subscribe_t *subscribe;
     const down_t *down;
-    if (message->role != ROLE_LOCAL)
-        link_drop (self, peer_find (self, &message->from.node), DROP_ROLE, "for the link itself");
-    else if (message->flags & MESSAGE_REPLY)
+    const path_changed_t *changed = message_body (message, path_changed);
+    bool from_directory = is_from_directory (self, message);
+    if (message->flags & MESSAGE_REPLY && (message->role == ROLE_LOCAL || from_directory))
         dial_reply (self, message);
+    else if (changed && from_directory)
+        dial_path_changed (self, changed);
+    else if (message->role != ROLE_LOCAL)
+        link_drop (self, peer_find (self, &message->from.node), DROP_ROLE, "for the link itself");
     else if ((dial = message_body (message, link_dial)))
         on_dial (self, message, dial);
     else if ((hangup = message_body (message, link_hangup)))
@@ -253,7 +277,9 @@ static void count_load (link_t *self)
 
 static void tick (link_t *self)
 {
-    bool probe = ++self->ticks % PROBE_TICKS == 0;
+    /*  Control connections also have heartbeats, and a master has thousands of them. */
+    bool probe = ++self->ticks % ((self->config->data ? 2U : 5U) * WATCH_TICKS) == 0;
+    accept_read_events (self); /* a descriptor may belong to another connection now */
     for (peer_t *peer = self->peers, *next; peer; peer = next) {
         next = peer->next;
         if (peer->permitted && peer->entry.not_after_ms && !peer_is_permitted (self, peer))
@@ -262,11 +288,16 @@ static void tick (link_t *self)
             send_expire (self, peer);
         if (self->config->data)
             pace_peer (self, peer);
-        /*  Finds a connection that has ended, if its event came before its hello was handled. */
+        if (self->ticks % WATCH_TICKS == peer->key.bytes[2] % WATCH_TICKS)
+            watch_peer (self, peer);
+        peer_report_interruption (self, peer);
+        /*  Shows the peer that the connection works. Also finds one that has ended, if its event
+            came before its hello was handled. */
         if (probe && peer->in.open)
             connection_send_credit (self, peer, &peer->in);
-        /*  Heartbeats count for the budget until a message follows: see link_budget.h. */
-        if (probe && peer->out.open && !self->config->data)
+        /*  A NAT router that has forgotten the connection answers with a reset. And heartbeats count
+            for the budget until a message follows: see link_budget.h. */
+        if (probe && peer->out.open)
             connection_send_credit (self, peer, &peer->out);
         if (!peer->dial && !peer->waiting && !peer->in.open && !peer->up)
             peer_forget (self, peer);
@@ -285,8 +316,8 @@ static void link_timer (void *state, context_t *ctx, uint64_t timer, uint64_t da
     } else if (data == TIMER_TICK) {
         tick (self);
         context_after (ctx, MS_TO_NS (TICK_MS), TIMER_TICK);
-    } else if (peer->dial && peer->dial->timer == timer)
-        dial_timer (self, peer);
+    } else
+        dial_timer (self, peer, timer);
 }
 
 /*  ---- start and stop ------------------------------------------------------ */

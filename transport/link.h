@@ -18,8 +18,9 @@
     the first one serves only the control link.
 
     Connections. Messages in both directions use one connection, no matter which node has opened it.
-    So a node behind NAT connects to the others, and they reach it over that connection. A lost
-    connection is opened again after 200 ms to 5 s. The host name is resolved each time.
+    So a node behind NAT connects to the others, and they reach it over that connection. All ways to
+    a peer are raced (race.h), and the first with the right key wins. A connection that is lost or
+    makes no progress (stall.h) is opened again. Host names are resolved each time.
 
     Security. Connections use CURVE. The sender of a message is the key that its connection has
     authenticated. The keyring tells the role of that key, and the catalog which messages the role
@@ -71,6 +72,8 @@ typedef struct {
     size_t witness_count;        /* at most LINK_WITNESSES_MAX */
     uint64_t progress;           /* of this node's Raft log: claim_progress */
     last_processes_t *processes; /* only for masters; else NULL */
+    address_t directory;         /* knows the ways to peers (path.h); without a name: none */
+    record_strings_t shared_endpoints; /* tried for each master, after its own endpoints */
 } link_config_t;
 
 enum { LINK_WITNESSES_MAX = 96 };
@@ -82,13 +85,14 @@ extern const behaviour_t link_behaviour;
 /* clang-format off */
 
 /*  Keeps a connection to a node open. Its key is added to the keyring with this role, unless the
-    keyring has it. A repeated request replaces the endpoints. The reply is done; it does not wait
-    for the connection. */
+    keyring has it. A link with a directory uses the endpoints only if that does not answer. A
+    repeated request replaces them. The reply is done; it does not wait for the connection. */
 #define LINK_DIAL(F)                                                                                   \
     F (KEY,     node,      _, .flags = RECORD_REQUIRED, .doc = "The public key of the node.")          \
-    F (STRINGS, endpoints, _, .min = 1, .max = 16, .doc = "tcp://HOST:PORT, tried one after another.") \
+    F (STRINGS, endpoints, _, .min = 1, .max = 16, .doc = "tcp://HOST:PORT, or https://HOST:PORT for the door of a master.") \
     F (ENUM,    role,      role, .doc = "The role of the node.")                                       \
-    F (STRING,  name,      _, .max = 63, .doc = "The name of the node, for logs.")
+    F (STRING,  name,      _, .max = 63, .doc = "The name of the node, for logs.")                     \
+    F (BOOL,    held,      _, .since = 2, .doc = "The connection ends when all actors that have set this have hung up or ended.")
 RECORD_DECLARE (link_dial, LINK_DIAL)
 
 /*  Closes the connection that this node has opened, and does not open it again. Messages that wait
@@ -97,7 +101,8 @@ RECORD_DECLARE (link_dial, LINK_DIAL)
     F (KEY, node, _, .flags = RECORD_REQUIRED, .doc = "The public key of the node.")
 RECORD_DECLARE (link_hangup, LINK_HANGUP)
 
-/*  Sends the sender a peer_event for each peer that is connected, and one for each later change. */
+/*  Sends the sender a peer_event for each peer that is connected, and one for each later change. An
+    event with up is repeated when a connection was replaced: then messages may have been lost. */
 #define LINK_SUBSCRIBE(F)                                                                              \
     F (BOOL, off, _, .doc = "Stop the events.")
 RECORD_DECLARE (link_subscribe, LINK_SUBSCRIBE)
@@ -108,7 +113,10 @@ RECORD_DECLARE (link_subscribe, LINK_SUBSCRIBE)
     F (BOOL,   up,          _, .doc = "The peer is connected.")                                        \
     F (STRING, address,     _, .max = 255, .doc = "The address of the peer.")                          \
     F (STRING, name,        _, .max = 63, .doc = "The name in the peer's hello.")                      \
-    F (UINT,   incarnation, _, .doc = "Changes when the link of the peer restarts.")
+    F (UINT,   incarnation, _, .doc = "Changes when the link of the peer restarts.")            \
+    F (STRING, endpoint,    _, .since = 2, .max = 255, .doc = "The endpoint that this node has dialled, if it sends on that connection.") \
+    F (BOOL,   websocket,   _, .since = 2, .doc = "That connection is inside a WebSocket.")            \
+    F (BOOL,   proxy,       _, .since = 2, .doc = "It passes the proxy, without a WebSocket.")
 RECORD_DECLARE (peer_event, PEER_EVENT)
 
 /*  Tells the same subscribers, on a link for data, how busy its slow connections are: every 2 s,
@@ -150,7 +158,8 @@ RECORD_DECLARE (link_refusal, LINK_REFUSAL)
 
 /*  Each frame costs its size and 1/1,024 of the window. */
 #define LINK_CREDIT(F)                                                                                 \
-    F (UINT, received, _, .unit = "bytes", .doc = "The cost of all frames received on this connection.")
+    F (UINT, received, _, .unit = "bytes", .doc = "The cost of all frames received on this connection.") \
+    F (UINT, arrived,  _, .since = 2, .unit = "bytes", .doc = "What the kernel has received on it. It also grows within a frame.")
 RECORD_DECLARE (link_credit, LINK_CREDIT)
 
 /* clang-format on */

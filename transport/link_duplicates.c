@@ -186,6 +186,8 @@ bool duplicate_check (link_t *self, peer_t *peer, connection_t *connection,
     if (verdict != CLAIM_ASK) {
         if (peer->claim.incarnation != claim.incarnation)
             peer->answered_ns = 0;
+        if (peer->in.open && connection != &peer->out && peer->entry.role != ROLE_JOINER)
+            peer->interrupted = true; /* the new connection replaces that one */
         if (note_claim (self, peer, &claim))
             return true;
     }

@@ -86,6 +86,7 @@ void peer_forget (link_t *self, peer_t *peer)
 peer_event_t peer_event_of (const peer_t *peer)
 {
     const connection_t *route = peer->route ? peer->route : &peer->in;
+    const way_name_t *way = route == &peer->out ? &peer->dial->way : &(way_name_t){0};
     return (peer_event_t){
         .node = peer->key,
         .role = (int)peer->entry.role,
@@ -93,6 +94,9 @@ peer_event_t peer_event_of (const peer_t *peer)
         .address = route->address,
         .name = peer->name,
         .incarnation = peer->claim.incarnation,
+        .endpoint = route == &peer->out ? way->endpoint : "",
+        .websocket = way->kind == WAY_WEBSOCKET,
+        .proxy = way->kind == WAY_PROXY,
     };
 }
 
@@ -101,6 +105,7 @@ static void report (link_t *self, peer_t *peer, bool up)
     if (peer->up == up)
         return;
     peer->up = up;
+    peer->interrupted = false;
     self->up_count = up ? self->up_count + 1 : self->up_count - 1;
     metric_set (self->metrics.peers, (double)self->up_count);
     log_info (context_log (self->ctx), up ? "peer connected" : "peer disconnected", LOG_PEER (peer),
@@ -120,10 +125,20 @@ void peer_update (link_t *self, peer_t *peer)
 
 void peer_close_connection (link_t *self, peer_t *peer, connection_t *connection)
 {
+    peer->interrupted |= connection->open;
     connection->open = false;
     connection->fd = -1;
     if (peer->route == connection)
         peer_update (self, peer);
+}
+
+void peer_report_interruption (link_t *self, peer_t *peer)
+{
+    if (peer->interrupted && peer->up) {
+        peer_event_t event = peer_event_of (peer);
+        subscribers_send (&self->subscribers, self->ctx, SUBSCRIBE_ALL, &peer_event_record, &event);
+    }
+    peer->interrupted = false;
 }
 
 /*  ---- dropped messages --------------------------------------------------------- */

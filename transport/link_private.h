@@ -1,14 +1,17 @@
 /*  link_private - what the files of the link share
 
     A file calls only files that come before it in this list. (Callbacks for sockets are the
-    exception: link_accept.c and link_dial.c register functions of link_receive.c.)
+    exception: link_accept.c and the files of link_dial.h use those of link_receive.c.)
 
-    link_peers.c       the table of peers, and which of them are connected link_connection.c  frames
-    and the link's own records on one connection link_service.c     when this process may send: its
-    service number link_send.c        messages that wait for a peer, and how they become frames
-    link_dial.c        connections that this node opens link_accept.c      connections that peers
-    open link_duplicates.c  rejects the second process with one key link_receive.c     how frames
-    become messages link.c             the actor
+    - link_peers.c: the table of peers, and which of them are connected
+    - link_connection.c: frames and the link's own records on one connection
+    - link_service.c: when this process may send: its service number
+    - link_send.c: messages that wait for a peer, and how they become frames
+    - the files of link_dial.h: connections that this node opens
+    - link_accept.c: connections that peers open
+    - link_duplicates.c: rejects the second process with one key
+    - link_receive.c: how frames become messages
+    - link.c: the actor
 
     The comments in the structs name the file that changes a group of fields.
 */
@@ -26,7 +29,10 @@
 #include "transport/link_pace.h"
 #include "transport/link_queue.h"
 #include "transport/link_socket.h"
+#include "transport/path.h"
+#include "transport/race.h"
 #include "transport/resolve.h"
+#include "transport/stall.h"
 
 #include <zmq.h>
 
@@ -63,6 +69,16 @@ typedef enum {
     DROPS
 } drop_t;
 
+/*  For link_watch.c. */
+typedef struct {
+    stall_t stall;
+    uint64_t bytes;       /* in both directions */
+    uint64_t received;    /* bytes, by the kernel here */
+    uint64_t arrived;     /* the same at the peer; 0: it does not tell */
+    int extra_timeout_ms; /* added to ZMQ_TCP_MAXRT */
+    bool small_segments;
+} connection_watch_t;
+
 /*  A connection, opened by this node or by the peer. */
 typedef struct {
     bool open;                 /* the peer's hello was accepted */
@@ -74,26 +90,73 @@ typedef struct {
     uint64_t sent, acknowledged; /* cost of frames to the peer */
     uint64_t received, credited; /* cost of frames from the peer, and what it knows of that */
     pace_t pace;                 /* for data */
+    connection_watch_t watch;
 } connection_t;
 
-/*  For link_dial.c. */
+typedef struct {
+    char items[ENDPOINTS_MAX][256];
+    size_t count;
+} endpoints_t;
+
+typedef struct {
+    way_name_t way;
+    char reason[200];
+    bool recent;    /* it has failed since the last connection */
+    bool explained; /* the resolver was asked why it cannot connect */
+    uint64_t query; /* that request; 0: none */
+} way_failure_t;
+
+/*  Keeps one connection open: see link_dial.h. */
 typedef struct {
     peer_t *next; /* in the list of peers with a dial_t */
-    char endpoints[ENDPOINTS_MAX][256];
-    size_t endpoint_count;
-    size_t endpoint_next;
-    char addresses[RESOLVED_MAX][80]; /* of the current endpoint */
-    size_t address_count;
-    size_t address_next;
-    unsigned failures; /* since the last hello */
-    uint64_t query;    /* a lookup that is pending; 0: none */
-    uint64_t timer;    /* of the next attempt, or of the end of this one */
-    link_socket_t socket;
+    peer_t *peer;
+    connection_t *connection;
+    link_socket_t socket; /* of the connection; the winner of the last race */
+    endpoints_t given;
+
+    /* link_dial.c */
+    way_name_t way;   /* of the connection, or the last one that led to the peer */
+    int64_t hello_us; /* from our hello to that of the peer */
+    int64_t won_ns;   /* when its handshake ended */
+    unsigned agains;  /* calls of dial_again since the last hello */
+    unsigned retries; /* of better ways */
+    int64_t retry_ms; /* when they are tried next; 0: never */
+    bool stalled;     /* the connection is open, but makes no progress */
+    bool suspect;     /* the connection before this one has stalled */
+    bool small_segments;
+
+    /* link_holders.c */
+    ARRAY (address_t) holders;
+    bool permanent; /* it was dialled without a holder */
+
+    /* link_race.c */
+    struct {
+        bool on;
+        bool once;        /* it has one round only, beside a connection that works */
+        way_kind_t worst; /* that may be tried */
+        ways_t ways;
+        unsigned rounds;
+        unsigned misses; /* other masters that have answered at a shared endpoint */
+        bool begun, rejected;
+        int64_t round_ms;  /* when the next round may begin */
+        int64_t asking_ms; /* until when the round waits for the directory; 0: it does not */
+        uint64_t timer;
+    } race;
+
+    /* link_directory.c */
+    struct {
+        bool knows; /* it has answered */
+        endpoints_t endpoints;
+        char detour[64];
+        uint64_t query;
+        uint64_t bytes; /* of the connection, at the last report */
+        int64_t reported_ms;
+    } directory;
+
+    /* link_failures.c */
+    ARRAY (way_failure_t) failures;
     int64_t failing_ns; /* since when the peer can't be reached; 0: it can */
     log_repeat_t unreachable, rejected;
-    uint64_t reach; /* a question to the resolver why an address fails; 0: none */
-    uint64_t reach_times;
-    char reach_address[256];
 } dial_t;
 
 struct link_peer {
@@ -106,6 +169,7 @@ struct link_peer {
     bool permitted;
     connection_t *route; /* the connection to send on; NULL: not connected */
     bool up;             /* as reported to subscribers */
+    bool interrupted;    /* it stays up, but messages may have been lost */
     log_repeat_t dropped[DROPS];
     log_repeat_t exceeded;
 
@@ -184,8 +248,7 @@ struct link_state {
 
     /* link_dial.c */
     peer_t *dialled;
-    bool resolver; /* it runs */
-    address_t resolver_address;
+    address_t resolver, bridge; /* children; without a name while they do not run */
 
     /* link_accept.c */
     link_socket_t server;
@@ -219,6 +282,8 @@ void peer_forget (link_t *self, peer_t *peer);
     disconnected now. */
 void peer_update (link_t *self, peer_t *peer);
 void peer_close_connection (link_t *self, peer_t *peer, connection_t *connection);
+/*  Tells subscribers if a connection has ended or was replaced while the peer stayed connected. */
+void peer_report_interruption (link_t *self, peer_t *peer);
 peer_event_t peer_event_of (const peer_t *peer);
 /*  Counts a dropped message, and logs it now and then. peer may be NULL: unknown. */
 void link_drop (link_t *self, peer_t *peer, drop_t reason, const char *detail);
@@ -283,6 +348,8 @@ void send_note_joiner (link_t *self, const peer_t *peer, link_frame_t frame,
 
 /*  Connects to the peer, at one of these endpoints, until dial_stop. */
 void dial_start (link_t *self, peer_t *peer, const record_strings_t *endpoints);
+/*  Connects to what first->dial connects to, and tries its way first. */
+void dial_start_beside (link_t *self, peer_t *peer, const peer_t *first);
 void dial_stop (link_t *self, peer_t *peer);
 /*  Closes the connection and opens another one soon. */
 void dial_again (link_t *self, peer_t *peer);
@@ -291,9 +358,23 @@ void dial_hello_received (link_t *self, peer_t *peer);
 bool dial_read_events (link_t *self, peer_t *peer, link_event_t *ret_end);
 /*  Logs the end of the connection, and opens another one after a pause. */
 void dial_ended (link_t *self, peer_t *peer, link_event_t end);
-void dial_timer (link_t *self, peer_t *peer);
-/*  Handles a reply of the resolver. */
+void dial_timer (link_t *self, peer_t *peer, uint64_t timer);
+/*  Handles a reply of the directory or of a child. */
 void dial_reply (link_t *self, const message_t *reply);
+void dial_path_changed (link_t *self, const path_changed_t *changed);
+
+/*  ---- link_holders.c ------------------------------------------------------- */
+
+/*  Notes who needs the dial of a peer. actor is NULL if it lasts until a hangup. */
+void holders_add (link_t *self, peer_t *peer, const address_t *actor);
+/*  An actor has hung up, or has ended. These return true if the dial must stop now. */
+bool holders_hang_up (peer_t *peer, const address_t *actor);
+bool holders_end (peer_t *peer, const address_t *actor);
+
+/*  ---- link_watch.c --------------------------------------------------------- */
+
+/*  Checks the connections of a peer. Call it every STALL_STEP_MS, after accept_read_events. */
+void watch_peer (link_t *self, peer_t *peer);
 
 /*  ---- link_accept.c -------------------------------------------------------- */
 

@@ -36,8 +36,8 @@ static bool set_common (void *socket, const link_profile_t *profile)
 /*  Something is sent every few seconds: that finds a dead peer and keeps NAT entries alive.
 
     libzmq ends a connection on which no whole message has arrived within its timeout. Over a slow
-    link a large frame takes longer than any sensible timeout, so data connections leave this to
-    TCP, which sees every segment.
+    link a large frame takes longer than any sensible timeout. So the link watches the bytes
+    (link_watch.c), and the timeout is only for connections without a hello.
 
     A socket with heartbeats has no receive mark: libzmq aborts if a heartbeat is due on a
     connection that has ended while its queue was full (zeromq/libzmq#4364, still in 4.3.5). Credit
@@ -51,8 +51,7 @@ static bool set_heartbeat (void *socket, const link_profile_t *profile)
                set_int (socket, ZMQ_TCP_KEEPALIVE_INTVL, 5) &&
                set_int (socket, ZMQ_TCP_KEEPALIVE_CNT, 3);
     return set_int (socket, ZMQ_RCVHWM, 0) && set_int (socket, ZMQ_HEARTBEAT_IVL, 2000) &&
-           set_int (socket, ZMQ_HEARTBEAT_TIMEOUT, 10000) &&
-           set_int (socket, ZMQ_HEARTBEAT_TTL, 10000);
+           set_int (socket, ZMQ_HEARTBEAT_TIMEOUT, 300000);
 }
 
 static bool set_server (void *socket, const link_profile_t *profile)
@@ -67,15 +66,13 @@ static bool set_server (void *socket, const link_profile_t *profile)
            set_int (socket, ZMQ_ROUTER_HANDOVER, 0);
 }
 
-/*  ZMQ_IMMEDIATE stays off: the socket lives for one connection, and the hello
-    must wait in it as the first frame. */
 static bool set_client (void *socket, const record_key_t *server)
 {
     return zmq_setsockopt (socket, ZMQ_CURVE_SERVERKEY, server->bytes, 32) == 0 &&
            set_int (socket, ZMQ_RECONNECT_IVL, -1) && set_int (socket, ZMQ_CONNECT_TIMEOUT, 10000);
 }
 
-static int open_monitor (link_socket_t *self, void *zmq)
+static int open_monitor (link_socket_t *self, void *zmq, int type)
 {
     static _Atomic uint64_t counter;
     char endpoint[64];
@@ -84,7 +81,8 @@ static int open_monitor (link_socket_t *self, void *zmq)
     int events = ZMQ_EVENT_ACCEPTED | ZMQ_EVENT_CONNECTED | ZMQ_EVENT_CLOSED |
                  ZMQ_EVENT_DISCONNECTED | ZMQ_EVENT_CONNECT_RETRIED |
                  ZMQ_EVENT_HANDSHAKE_FAILED_NO_DETAIL | ZMQ_EVENT_HANDSHAKE_FAILED_PROTOCOL |
-                 ZMQ_EVENT_HANDSHAKE_FAILED_AUTH;
+                 ZMQ_EVENT_HANDSHAKE_FAILED_AUTH |
+                 (type == ZMQ_DEALER ? ZMQ_EVENT_HANDSHAKE_SUCCEEDED : 0);
     if (zmq_socket_monitor (self->socket, endpoint, events) == -1)
         return -1;
     self->monitor = zmq_socket (zmq, ZMQ_PAIR);
@@ -100,7 +98,7 @@ static int open_socket (link_socket_t *self, void *zmq, int type, nexus_error_t 
 {
     *self = (link_socket_t){.fd = -1};
     self->socket = zmq_socket (zmq, type);
-    if (self->socket && open_monitor (self, zmq) == 0)
+    if (self->socket && open_monitor (self, zmq, type) == 0)
         return 0;
     nexus_error_set (error, NEXUS_EXHAUSTED, "can't open a socket: %s", zmq_strerror (errno));
     link_socket_close (self);
@@ -165,6 +163,8 @@ static link_event_t translate (unsigned event)
         return LINK_EVENT_CLOSED;
     case ZMQ_EVENT_DISCONNECTED:
         return LINK_EVENT_DISCONNECTED;
+    case ZMQ_EVENT_HANDSHAKE_SUCCEEDED:
+        return LINK_EVENT_HANDSHAKE_DONE;
     case ZMQ_EVENT_HANDSHAKE_FAILED_AUTH:
         return LINK_EVENT_REFUSED;
     case ZMQ_EVENT_HANDSHAKE_FAILED_NO_DETAIL:

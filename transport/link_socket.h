@@ -39,6 +39,7 @@ typedef enum {
     LINK_EVENT_CONNECTED,       /* the same, of a client */
     LINK_EVENT_CLOSED,          /* could not connect */
     LINK_EVENT_DISCONNECTED,    /* value: descriptor */
+    LINK_EVENT_HANDSHAKE_DONE,  /* of a client: both keys are accepted */
     LINK_EVENT_REFUSED,         /* by ZAP; value: its status */
     LINK_EVENT_HANDSHAKE_FAILED /* wrong key, wrong protocol, silence */
 } link_event_t;

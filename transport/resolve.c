@@ -46,6 +46,25 @@ int resolve_split (const char *endpoint, char host[256], char port[16])
     return inet_pton (AF_INET, host, &address) == 1 ? 0 : 1;
 }
 
+bool resolve_is_door (const char *endpoint)
+{
+    return strncmp (endpoint, "https://", 8) == 0;
+}
+
+int resolve_split_dialled (const char *endpoint, char host[256], char port[16])
+{
+    char plain[300];
+    if (!resolve_is_door (endpoint))
+        return resolve_split (endpoint, host, port);
+    const char *server = endpoint + 8;
+    size_t size = strcspn (server, "/");
+    if (size == 0 || size > 255)
+        return -1;
+    bool has_port = server[size - 1] != ']' && memchr (server, ':', size);
+    snprintf (plain, sizeof plain, "tcp://%.*s%s", (int)size, server, has_port ? "" : ":443");
+    return resolve_split (plain, host, port);
+}
+
 bool resolve_is_wildcard (const char *endpoint)
 {
     static const char *const hosts[] = {"*", "0.0.0.0", "::", "::ffff:0.0.0.0"};

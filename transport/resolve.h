@@ -37,6 +37,11 @@ extern const behaviour_t resolve_behaviour;
     -1 if the endpoint is invalid. */
 int resolve_split (const char *endpoint, char host[256], char port[16]);
 
+/*  Returns whether the endpoint is the door of a master: "https://HOST[:PORT]". */
+bool resolve_is_door (const char *endpoint);
+/*  Does the same as resolve_split, but also accepts a door. */
+int resolve_split_dialled (const char *endpoint, char host[256], char port[16]);
+
 /*  Returns whether the endpoint is only for listening: all addresses of a machine, or any port. */
 bool resolve_is_wildcard (const char *endpoint);
 

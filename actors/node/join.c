@@ -17,8 +17,7 @@ enum {
     JOIN_TIMEOUT_MS = 90000, /* the connection alone can take 30 s over a very slow link */
     ASK_TIMEOUT_MS = 3000,   /* for each master in the first round; longer in later rounds */
     PAUSE_US = 300000,
-    CERTIFICATE_MAX = 1024,
-    MASTERS_MAX = 32
+    CERTIFICATE_MAX = 1024
 };
 
 /*  Returns true if the file has a certificate for this key. */
@@ -140,23 +139,20 @@ int node_join (const worker_config_t *config, const keypair_t *node_key, const c
     if (read_token (config->token, &token, error))
         return -1;
     keyring_t *keyring = keyring_new ();
-    const char *endpoints[MASTERS_MAX];
-    link_dial_t dials[MASTERS_MAX];
-    for (size_t i = 0; i < config->masters.count; i++) {
-        endpoints[i] = config->masters.items[i].endpoint;
-        dials[i] = (link_dial_t){.node = config->masters.items[i].key,
-                                 .role = ROLE_MASTER,
-                                 .name = config->masters.items[i].name,
-                                 .endpoints = {&endpoints[i], 1}};
-    }
+    node_masters_t masters = {0};
+    arena_t arena;
+    arena_init (&arena, 0, NULL, 0);
+    node_plan_dials (node_configured_masters (config->masters.items, config->masters.count, &arena),
+                     config->masters.count, &token.pair.public_key, &arena, &masters);
     link_config_t link = {.name = config->name,
                           .key = &token.pair,
                           .domain = "control",
                           .keyring = keyring,
-                          .catalog = &protocol_catalog};
+                          .catalog = &protocol_catalog,
+                          .shared_endpoints = config->master_urls};
     child_t child = {.behaviour = &link_behaviour, .name = "link", .args = &link, .thread = true};
     node_args_t node = {
-        .children = &child, .count = 1, .dials = dials, .dial_count = config->masters.count};
+        .children = &child, .count = 1, .dials = masters.dials, .dial_count = masters.dial_count};
     runtime_t *runtime = runtime_new (
         &(runtime_config_t){.name = config->name, .key = token.pair.public_key, .log = log}, error);
     zactor_t *host = NULL;
@@ -172,6 +168,7 @@ int node_join (const worker_config_t *config, const keypair_t *node_key, const c
     zactor_destroy (&host);
     runtime_destroy (&runtime);
     keyring_release (&keyring);
+    arena_reset (&arena);
     join_token_wipe (&token);
     return rc;
 }

@@ -2,6 +2,7 @@
 #include "actors/node/node.h"
 
 #include "actors/executor/messages.h"
+#include "actors/protocol/known_masters.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -98,10 +99,7 @@ void node_plan_dials (const master_t *masters, size_t count, const record_key_t 
         if (master->role == MASTER_VOTER && out->witness_count < LINK_WITNESSES_MAX)
             out->witnesses[out->witness_count++] = master->key;
         out->dials[out->dial_count++] =
-            (link_dial_t){.node = master->key,
-                          .role = ROLE_MASTER,
-                          .name = master->name,
-                          .endpoints = {(const char **)(uintptr_t)&master->endpoint, 1}};
+            known_masters_dial (master, arena_alloc (arena, 2 * sizeof (char *)));
     }
 }
 

@@ -1,7 +1,6 @@
 /*  known_masters - the masters of the cluster, as this node knows them */
 #include "actors/protocol/known_masters.h"
 
-#include "transport/link.h"
 #include "transport/resolve.h"
 
 #include <stdlib.h>
@@ -48,23 +47,33 @@ void known_masters_clear (known_masters_t *self)
     self->count = 0;
 }
 
-static const char *endpoint_of (const master_t *master)
+link_dial_t known_masters_dial (const master_t *master, const char *endpoints[2])
 {
-    return master && master->endpoint ? master->endpoint : "";
+    char host[256], port[16];
+    bool has_door = master->api && resolve_split_dialled (master->api, host, port) >= 0;
+    endpoints[0] = master->endpoint;
+    endpoints[1] = master->api;
+    return (link_dial_t){.node = master->key,
+                         .endpoints = {endpoints, has_door ? 2 : 1},
+                         .role = ROLE_MASTER,
+                         .name = master->name};
 }
 
-/*  Opens a link to a master that is new or has another endpoint. */
+static bool same_text (const char *a, const char *b)
+{
+    return strcmp (a ? a : "", b ? b : "") == 0;
+}
+
+/*  Opens a link to a master that is new or has other addresses. */
 static void dial (context_t *ctx, const master_t *before, const master_t *master)
 {
-    const char *endpoint = endpoint_of (master);
+    const char *endpoints[2];
     address_t link = address_local ("link", 0);
-    if (same_key (&master->key, context_node (ctx)) || !*endpoint ||
-        strcmp (endpoint, endpoint_of (before)) == 0)
+    if (same_key (&master->key, context_node (ctx)) || same_text (master->endpoint, "") ||
+        (before && same_text (master->endpoint, before->endpoint) &&
+         same_text (master->api, before->api)))
         return;
-    link_dial_t body = {.node = master->key,
-                        .endpoints = {&endpoint, 1},
-                        .role = ROLE_MASTER,
-                        .name = master->name};
+    link_dial_t body = known_masters_dial (master, endpoints);
     context_send (ctx, &link, &link_dial_record, &body);
 }
 

@@ -11,6 +11,7 @@
 
 #include "actors/protocol/cluster.h"
 #include "runtime/behaviour.h"
+#include "transport/link.h"
 
 enum { KNOWN_MASTERS_MAX = 96 };
 
@@ -35,6 +36,10 @@ bool known_masters_take (known_masters_t *self, context_t *ctx, uint64_t index,
 /*  Checks the addresses of a master. Returns -1 and "endpoint: expected ..." or "api: expected ..."
     if other nodes can't connect to them. api may be NULL or empty. */
 int known_masters_check_addresses (const char *endpoint, const char *api, nexus_error_t *error);
+
+/*  Returns the request that connects to a master: at its endpoint, and at the door of its API. It
+    borrows the texts of master, and the array endpoints. */
+link_dial_t known_masters_dial (const master_t *master, const char *endpoints[2]);
 
 /*  Returns the master with this key, or NULL. */
 const master_t *known_masters_find (const known_masters_t *self, const record_key_t *key);

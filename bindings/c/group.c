@@ -10,6 +10,7 @@
 #include "nexus_version.h"
 #include "runtime/memory.h"
 #include "storage/checkpoint.h"
+#include "transport/path.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -35,7 +36,8 @@ enum {
 static const catalog_entry_t kinds[] = {
     {&chunk_result_record, ROLE_BIT (ROLE_WORKER)}, {&sum_order_record, ROLE_BIT (ROLE_WORKER)},
     {&group_view_record, ROLE_BIT (ROLE_WORKER)},   {&task_stop_record, ROLE_BIT (ROLE_WORKER)},
-    {&memory_offer_record, ROLE_BIT (ROLE_WORKER)},
+    {&memory_offer_record, ROLE_BIT (ROLE_WORKER)}, {&path_found_record, ROLE_BIT (ROLE_WORKER)},
+    {&path_changed_record, ROLE_BIT (ROLE_WORKER)},
 };
 static const catalog_t catalog = {kinds, sizeof (kinds) / sizeof (kinds[0])};
 
@@ -228,6 +230,7 @@ static int start_actors (nexus_group_t *self, nexus_error_t *error)
     self->link_config = config;
     self->lane_config = config;
     self->lane_config.data = true;
+    self->lane_config.directory = address_remote (&self->task.agent, "paths", 0);
     runtime_route (self->runtime, false, "link");
     runtime_route (self->runtime, true, "lane");
     self->link = start_actor (self, &link_behaviour, "link", &self->link_config, error);

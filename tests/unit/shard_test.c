@@ -1107,6 +1107,7 @@ static void test_copy_takes_over (void **state)
     f.shards[0].node = (record_key_t){{0}};
     f.shards[1].ready = true;
     give_view (&f);
+    assert_non_null (harness_find (f.h, link_hangup));
     f.push.terms.step = 6;
     for (unsigned rank = 0; rank < WORLD; rank++)
         contribute (&f, rank, 1);
@@ -1128,9 +1129,13 @@ static void test_new_copy (void **state)
     expect_push (&f, PUSH_MIRROR, 3);
     answer_as_copy (&f, CHUNK_DONE);
     expect_all (&f, 1, 7);
+    record_key_t before = f.shards[1].node;
     f.shards[1].node = key_of ('s', 9, 0);
     give_view (&f);
-    harness_find (f.h, link_dial);
+    const link_hangup_t *hangup = harness_find (f.h, link_hangup);
+    assert_true (hangup && record_key_equal (&hangup->node, &before));
+    const link_dial_t *dial = harness_find (f.h, link_dial);
+    assert_true (dial && dial->held && record_key_equal (&dial->node, &f.shards[1].node));
     expect_push (&f, PUSH_STATE, 10);
     answer_as_copy (&f, CHUNK_DONE);
     expect_push (&f, PUSH_STATE, 7);
@@ -1217,6 +1222,7 @@ static void test_copy_overrules (void **state)
     f.shards[1].ready = false;
     f.shards[1].node = (record_key_t){{0}};
     give_view (&f);
+    assert_non_null (harness_find (f.h, link_hangup));
     push (&f, 1, PUSH_ASK, NULL);
     expect_floats (&f, 1, 1, 7);
     tear_down (&f);

@@ -170,13 +170,21 @@ static bool mark_replaced (shard_actor_t *self, const member_t *before)
     return any;
 }
 
-void shard_dial (context_t *ctx, const record_key_t *node, const char *endpoint)
+void shard_set_peer (shard_actor_t *self, context_t *ctx, const shard_address_t *address,
+                     const char *endpoint)
 {
-    const char *endpoints[1] = {endpoint};
-    link_dial_t dial = {.node = *node, .endpoints = {endpoints, 1}, .role = ROLE_WORKER};
     address_t lane = address_local ("lane", 0);
-    if (endpoint && *endpoint && !record_key_is_zero (node))
+    record_key_t node = address->node;
+    if (record_key_equal (&node, context_node (ctx)) || !endpoint || !*endpoint)
+        node = (record_key_t){{0}};
+    link_dial_t dial = {
+        .node = node, .endpoints = {&endpoint, 1}, .role = ROLE_WORKER, .held = true};
+    if (!record_key_is_zero (&self->dialled) && !record_key_equal (&self->dialled, &node))
+        context_send (ctx, &lane, &link_hangup_record, &(link_hangup_t){.node = self->dialled});
+    if (!record_key_is_zero (&node))
         context_send (ctx, &lane, &link_dial_record, &dial);
+    self->dialled = node;
+    uplink_set_peer (&self->up, ctx, 0, address);
 }
 
 void shard_become_ready (shard_actor_t *self, context_t *ctx)

@@ -57,9 +57,7 @@ void copy_set_view (shard_actor_t *self, context_t *ctx)
                                .shard = other,
                                .generation = copy->generation,
                                .ready = other != self->index && !record_key_is_zero (&copy->node)};
-    if (address.ready && !record_key_equal (&copy->node, context_node (ctx)))
-        shard_dial (ctx, &copy->node, copy->endpoint);
-    uplink_set_peer (&self->up, ctx, 0, &address);
+    shard_set_peer (self, ctx, &address, address.ready ? copy->endpoint : NULL);
     bool before = self->in_use;
     self->in_use = level_copy_in_use (&self->view, self->index % self->parts) == self->index;
     if (!before || self->in_use)

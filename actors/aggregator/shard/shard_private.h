@@ -131,6 +131,7 @@ typedef struct {
     ARRAY (series_t *) series;
     uint64_t bytes, bytes_max;
     uplink_t up;             /* of a relay: to the shard; else to the other copy */
+    record_key_t dialled;    /* the node of that shard, if the lane connects to it */
     bool in_use;             /* by the last view; false: a relay, or the other copy is */
     rendezvous_t rendezvous; /* of the relay for part 0 of a worker */
     codec_auto_t encoding;   /* on the way to other workers */
@@ -165,8 +166,10 @@ const char *shard_find_fault (const shard_actor_t *self, const chunk_push_t *pus
 
 /*  Tells the aggregator that this shard can serve. */
 void shard_become_ready (shard_actor_t *self, context_t *ctx);
-/*  Connects this worker to another one. */
-void shard_dial (context_t *ctx, const record_key_t *node, const char *endpoint);
+/*  Sets the shard above, or the other copy. The lane finds its node by the key; the endpoint is for
+    a lane whose directory does not know it. */
+void shard_set_peer (shard_actor_t *self, context_t *ctx, const shard_address_t *address,
+                     const char *endpoint);
 
 /*  Counts data that was sent to, or came from, a node. */
 void shard_count_traffic (shard_actor_t *self, context_t *ctx, const record_key_t *node,

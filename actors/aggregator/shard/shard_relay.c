@@ -49,9 +49,7 @@ void relay_set_view (shard_actor_t *self, context_t *ctx, const level_t *level)
     uplink_set_identity (&self->up, ctx, first, members[first].incarnation);
     combined_set_members (self, ctx);
     free (members);
-    if (!record_key_equal (&address.node, context_node (ctx)))
-        shard_dial (ctx, &address.node, find_endpoint (&self->view, &address.node));
-    uplink_set_peer (&self->up, ctx, 0, &address);
+    shard_set_peer (self, ctx, &address, find_endpoint (&self->view, &address.node));
 }
 
 /*  ---- upward --------------------------------------------------------------------------------- */

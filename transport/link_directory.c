@@ -1,0 +1,70 @@
+/*  The link's side of path.h. */
+#include "transport/link_dial.h"
+
+#include <stdio.h>
+
+enum { FIND_MS = 10000, FAILURES_MAX = 500 };
+
+bool directory_ask (link_t *self, dial_t *dial)
+{
+    if (!*self->config->directory.actor)
+        return false;
+    path_find_t find = {.node = dial->peer->key, .small_segments = dial->small_segments};
+    dial->directory.query =
+        context_request (self->ctx, &self->config->directory, &path_find_record, &find, FIND_MS);
+    return true;
+}
+
+bool directory_take_reply (dial_t *dial, const message_t *reply)
+{
+    const path_found_t *found = message_body (reply, path_found);
+    char host[256], port[16];
+    if (dial->directory.query != reply->correlation)
+        return false;
+    dial->directory.query = 0;
+    if (!found)
+        return true;
+    bool has_detour = found->detour && resolve_split (found->detour, host, port) == 0;
+    dial->directory.knows = true;
+    endpoints_set (&dial->directory.endpoints, &found->endpoints);
+    failures_keep (dial, &dial->directory.endpoints);
+    snprintf (dial->directory.detour, sizeof dial->directory.detour, "%s",
+              has_detour ? found->detour : "");
+    return true;
+}
+
+const endpoints_t *directory_endpoints (const dial_t *dial)
+{
+    return dial->directory.knows ? &dial->directory.endpoints : &dial->given;
+}
+
+/*  Returns the rate since the last report. */
+static uint64_t measure_rate (link_t *self, dial_t *dial)
+{
+    uint64_t bytes = dial->connection->watch.bytes, before = dial->directory.bytes;
+    int64_t elapsed_ms = link_now_ms (self) - dial->directory.reported_ms;
+    dial->directory.bytes = bytes;
+    dial->directory.reported_ms = link_now_ms (self);
+    if (elapsed_ms < STALL_STEP_MS) /* the bytes are counted only that often */
+        elapsed_ms = STALL_STEP_MS;
+    return bytes > before ? (bytes - before) * 1000 / (uint64_t)elapsed_ms : 0;
+}
+
+void directory_report (link_t *self, dial_t *dial, bool wanted)
+{
+    char failures[FAILURES_MAX + 1];
+    if (!dial->directory.knows)
+        return;
+    path_report_t report = {.node = dial->peer->key,
+                            .wanted = wanted,
+                            .endpoint = "",
+                            .failures = failures_text (dial, failures, sizeof failures)};
+    uint64_t rate = measure_rate (self, dial);
+    if (dial->connection->open && !dial->stalled) {
+        int64_t measured_us = dial->connection->watch.stall.last.round_trip_us;
+        report.endpoint = dial->way.endpoint;
+        report.round_trip_us = (uint64_t)(measured_us ? measured_us : dial->hello_us);
+        report.bytes_per_s = rate;
+    }
+    context_send (self->ctx, &self->config->directory, &path_report_record, &report);
+}
