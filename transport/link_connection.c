@@ -127,7 +127,8 @@ void connection_send_hello (link_t *self, peer_t *peer, connection_t *connection
 
 void connection_send_credit (link_t *self, peer_t *peer, connection_t *connection)
 {
-    link_credit_t credit = {.received = connection->received};
+    link_credit_t credit = {.received = connection->received,
+                            .arrived = connection->watch.received};
     if (connection_send_record (self, peer, connection, &link_credit_record, &credit) == 0)
         connection->credited = connection->received;
     else if (errno != EAGAIN)

@@ -282,6 +282,7 @@ static void read_credit (link_t *self, peer_t *peer, connection_t *connection,
         link_drop (self, peer, DROP_MALFORMED, "invalid record for the link");
     else {
         service_note_witness (self, peer, WITNESS_ACCEPTS);
+        connection->watch.arrived = credit.arrived;
         if (credit.received > connection->acknowledged && credit.received <= connection->sent)
             connection->acknowledged = credit.received;
     }

@@ -123,7 +123,8 @@ static void compose_links (worker_node_t *self)
                                  .keyring = self->keyring,
                                  .catalog = &protocol_catalog,
                                  .witnesses = self->peers.witnesses,
-                                 .witness_count = self->peers.witness_count};
+                                 .witness_count = self->peers.witness_count,
+                                 .shared_endpoints = config->master_urls};
     self->lane = (link_config_t){.name = config->name,
                                  .key = &self->key,
                                  .endpoints = self->lane_plan.endpoints,
@@ -131,7 +132,8 @@ static void compose_links (worker_node_t *self)
                                  .domain = LANE_DOMAIN,
                                  .keyring = self->keyring,
                                  .catalog = &protocol_catalog,
-                                 .data = true};
+                                 .data = true,
+                                 .directory = address_local ("paths", 0)};
     const child_t children[] = {
         {.behaviour = &zap_behaviour, .name = "zap", .args = &self->zap, .thread = true},
         {.behaviour = &link_behaviour, .name = "link", .args = &self->link, .thread = true},
