@@ -140,7 +140,7 @@ static bool pass_on (side_t *from)
 
 /*  ---- sockets ---------------------------------------------------------------- */
 
-static void set_options (int fd)
+void bridge_tune (int fd)
 {
     static const struct {
         int level, name, value;
@@ -173,7 +173,7 @@ static bool accept_other (bridge_t *self)
     close_side (&self->timer);
     close_side (&self->sides[1]);
     self->sides[1].fd = fd;
-    set_options (fd);
+    bridge_tune (fd);
     return true;
 }
 
@@ -205,8 +205,8 @@ static bridge_t *open_bridge (bridge_t model, int a, int b, bool listens)
     self->timer = (side_t){.bridge = self, .fd = -1};
     TAILQ_INSERT_HEAD (&self->set->open, self, in_set);
     if (b != -1) {
-        set_options (a);
-        set_options (b);
+        bridge_tune (a);
+        bridge_tune (b);
         if (listens)
             self->timer.fd = timerfd_create (CLOCK_MONOTONIC, TFD_CLOEXEC);
         if ((!listens || timerfd_settime (self->timer.fd, 0, &deadline, NULL) == 0) &&

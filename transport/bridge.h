@@ -40,6 +40,9 @@ bridge_t *bridge_outward (bridges_t *set, int fd, const origin_t *origin,
 /*  Closes both sockets, without calling ended. */
 void bridge_close (bridge_t **self_p);
 
+/*  Gives a socket the options of a bridge: no delay, and an end when its peer is dead. */
+void bridge_tune (int fd);
+
 void *bridge_data (const bridge_t *self);
 /*  Side 0 is the first socket of the functions above, side 1 the other one. */
 int bridge_socket (const bridge_t *self, int side);

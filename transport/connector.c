@@ -60,7 +60,7 @@ static void *run_attempt (void *argument)
         response_head_t head;
         attempt->tls = outbound_start_tls (outbound, attempt->fd, &attempt->error);
         if (!attempt->tls ||
-            outbound_upgrade (outbound, attempt->fd, attempt->tls, &head, &attempt->error))
+            outbound_upgrade (outbound, attempt->fd, attempt->tls, false, &head, &attempt->error))
             close_connection (attempt);
     }
     attempt->finished = true;
@@ -136,8 +136,8 @@ static void reply (connector_t *self, context_t *ctx, attempt_t *attempt)
 {
     payload_t *socket = NULL;
     if (attempt->tls)
-        socket = websockets_open (&self->websockets, ctx, attempt->fd, attempt->tls, NULL,
-                                  &attempt->error);
+        socket =
+            websockets_open (&self->websockets, ctx, attempt->fd, attempt->tls, &attempt->error);
     else if (attempt->fd >= 0)
         socket = handover_new (attempt->fd, NULL);
     if (socket)

@@ -27,7 +27,7 @@ static int fail_with (nexus_code_t code, const char *reason, nexus_error_t *erro
     return nexus_error_set (error, code, "%c%s", tolower ((unsigned char)*reason), reason + 1);
 }
 
-int outbound_fail (int code, nexus_error_t *error)
+static int fail_with_errno (int code, nexus_error_t *error)
 {
     char text[128];
     return fail_with (code == ETIMEDOUT ? NEXUS_DEADLINE : NEXUS_UNAVAILABLE,
@@ -40,7 +40,7 @@ static int poll_until (const outbound_t *self, struct pollfd *fds, size_t count,
 {
     int64_t now = clock_now_ns ();
     if (now >= self->deadline_ns)
-        return outbound_fail (ETIMEDOUT, error);
+        return fail_with_errno (ETIMEDOUT, error);
     int64_t left = (until_ns < self->deadline_ns ? until_ns : self->deadline_ns) - now;
     struct timespec timeout = {0, 0};
     if (left > 0)
@@ -49,11 +49,11 @@ static int poll_until (const outbound_t *self, struct pollfd *fds, size_t count,
     for (size_t i = 0; i < count; i++)
         fds[i].revents = 0;
     if (ppoll (fds, count + 1, &timeout, NULL) < 0 && errno != EINTR)
-        return outbound_fail (errno, error);
+        return fail_with_errno (errno, error);
     return fds[count].revents ? nexus_error_set (error, NEXUS_CANCELLED, "cancelled") : 0;
 }
 
-int outbound_wait (const outbound_t *self, int fd, short events, nexus_error_t *error)
+static int await_socket (const outbound_t *self, int fd, short events, nexus_error_t *error)
 {
     struct pollfd fds[2] = {{.fd = fd, .events = events}};
     while (!fds[0].revents)
@@ -114,7 +114,7 @@ static int ask_resolver (const outbound_t *self, const host_port_t *server,
 {
     int ends[2];
     if (socketpair (AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends))
-        return outbound_fail (errno, error);
+        return fail_with_errno (errno, error);
     lookup_t *lookup = memory_new (sizeof *lookup);
     *lookup = (lookup_t){*server, ends[1]};
     pthread_t thread;
@@ -122,13 +122,13 @@ static int ask_resolver (const outbound_t *self, const host_port_t *server,
     if (rc) {
         free (lookup);
         close (ends[1]);
-        rc = outbound_fail (rc, error);
+        rc = fail_with_errno (rc, error);
     } else {
         pthread_detach (thread);
-        rc = outbound_wait (self, ends[0], POLLIN, error);
+        rc = await_socket (self, ends[0], POLLIN, error);
     }
     if (!rc && recv (ends[0], ret_found, sizeof *ret_found, 0) != sizeof *ret_found)
-        rc = outbound_fail (EIO, error);
+        rc = fail_with_errno (EIO, error);
     close (ends[0]);
     return rc;
 }
@@ -222,7 +222,7 @@ static int connect_to (const outbound_t *self, const host_port_t *server, nexus_
                 race.next_ns = clock_now_ns () + STAGGER_NS;
             }
         } else if (!more && !race.open)
-            rc = outbound_fail (race.reason, error);
+            rc = fail_with_errno (race.reason, error);
         else {
             rc = poll_until (self, race.fds, race.started, more ? race.next_ns : INT64_MAX, error);
             winner = rc ? -1 : take_winner (&race);
@@ -243,7 +243,7 @@ static int await_tls (const outbound_t *self, int fd, gnutls_session_t tls, int 
     if (result == 0 || result == GNUTLS_E_PREMATURE_TERMINATION)
         return nexus_error_set (error, NEXUS_UNAVAILABLE, "the connection was closed");
     if (result == GNUTLS_E_PULL_ERROR || result == GNUTLS_E_PUSH_ERROR)
-        return outbound_fail (errno ? errno : ECONNRESET, error);
+        return fail_with_errno (errno ? errno : ECONNRESET, error);
     if (result == GNUTLS_E_FATAL_ALERT_RECEIVED)
         return nexus_error_set (error, NEXUS_UNAVAILABLE, "the server sent the alert \"%s\"",
                                 gnutls_alert_get_name (gnutls_alert_get (tls)));
@@ -252,7 +252,7 @@ static int await_tls (const outbound_t *self, int fd, gnutls_session_t tls, int 
         return fail_with (NEXUS_UNAVAILABLE, gnutls_strerror (result), error);
     if (gnutls_record_check_pending (tls))
         return 0;
-    return outbound_wait (self, fd, gnutls_record_get_direction (tls) ? POLLOUT : POLLIN, error);
+    return await_socket (self, fd, gnutls_record_get_direction (tls) ? POLLOUT : POLLIN, error);
 }
 
 /*  All sessions share these, which are empty and never freed. */
@@ -296,8 +296,8 @@ gnutls_session_t outbound_start_tls (const outbound_t *self, int fd, nexus_error
 }
 
 /*  Sends (POLLOUT) or receives (POLLIN) at least one byte. Returns how many, or -1. */
-static ssize_t transfer (const outbound_t *self, int fd, gnutls_session_t tls, short direction,
-                         void *data, size_t size, nexus_error_t *error)
+static ssize_t transfer_some (const outbound_t *self, int fd, gnutls_session_t tls, short direction,
+                              void *data, size_t size, nexus_error_t *error)
 {
     for (;;) {
         ssize_t done;
@@ -310,36 +310,46 @@ static ssize_t transfer (const outbound_t *self, int fd, gnutls_session_t tls, s
         if (done > 0)
             return done;
         if (!tls && done < 0 && errno != EAGAIN && errno != EINTR)
-            return outbound_fail (errno, error);
+            return fail_with_errno (errno, error);
         if (tls || !done ? await_tls (self, fd, tls, (int)done, error)
-                         : outbound_wait (self, fd, direction, error))
+                         : await_socket (self, fd, direction, error))
             return -1;
     }
+}
+
+int outbound_transfer (const outbound_t *self, int fd, gnutls_session_t tls, short direction,
+                       void *data, size_t size, nexus_error_t *error)
+{
+    for (size_t at = 0; at < size;) {
+        ssize_t done =
+            transfer_some (self, fd, tls, direction, (char *)data + at, size - at, error);
+        if (done < 0)
+            return -1;
+        at += (size_t)done;
+    }
+    return 0;
 }
 
 int outbound_ask (const outbound_t *self, int fd, gnutls_session_t tls, const char *request,
                   response_head_t *ret_head, nexus_error_t *error)
 {
     *ret_head = (response_head_t){.size = 0};
-    for (ssize_t sent; *request; request += sent) {
-        sent = transfer (self, fd, tls, POLLOUT, (char *)request, strlen (request), error);
-        if (sent < 0)
-            return -1;
-    }
+    if (outbound_transfer (self, fd, tls, POLLOUT, (char *)request, strlen (request), error))
+        return -1;
     response_state_t state = RESPONSE_INCOMPLETE;
     for (char byte = 0; state == RESPONSE_INCOMPLETE; state = response_head_add (ret_head, byte))
-        if (transfer (self, fd, tls, POLLIN, &byte, 1, error) < 0)
+        if (transfer_some (self, fd, tls, POLLIN, &byte, 1, error) < 0)
             return -1;
     return state == RESPONSE_COMPLETE
                ? 0
                : nexus_error_set (error, NEXUS_UNAVAILABLE, "the answer is not HTTP");
 }
 
-int outbound_upgrade (const outbound_t *self, int fd, gnutls_session_t tls,
+int outbound_upgrade (const outbound_t *self, int fd, gnutls_session_t tls, bool padded,
                       response_head_t *ret_head, nexus_error_t *error)
 {
     char key[WEBSOCKET_KEY_SIZE], expected[WEBSOCKET_ACCEPT_SIZE] = "?", accept[64];
-    char server[HOST_PORT_TEXT_SIZE], request[640];
+    char server[HOST_PORT_TEXT_SIZE], request[640 + WEBSOCKET_PADDING_MAX];
     uint8_t nonce[16];
     randombytes_buf (nonce, sizeof nonce);
     sodium_bin2base64 (key, sizeof key, nonce, sizeof nonce, sodium_base64_VARIANT_ORIGINAL);
@@ -348,8 +358,10 @@ int outbound_upgrade (const outbound_t *self, int fd, gnutls_session_t tls,
                     "GET " WEBSOCKET_PATH " HTTP/1.1\r\nHost: %s\r\n"
                     "User-Agent: nexus/" NEXUS_VERSION "\r\n"
                     "Connection: Upgrade\r\nUpgrade: websocket\r\n"
-                    "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: %s\r\n\r\n",
-                    host_port_text (self->server.host, self->server.port, server), key);
+                    "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: %s\r\n%s%.*d%s\r\n",
+                    host_port_text (self->server.host, self->server.port, server), key,
+                    padded ? WEBSOCKET_PADDING_HEADER ": " : "", padded ? WEBSOCKET_PADDING_MAX : 0,
+                    0, padded ? "\r\n" : "");
     if (outbound_ask (self, fd, tls, request, ret_head, error))
         return nexus_error_prefix (error, "the request for a WebSocket failed: ");
     if (ret_head->status != 101)

@@ -44,17 +44,15 @@ int outbound_connect (const outbound_t *self, nexus_error_t *error);
 /*  Starts TLS on such a descriptor. Accepts every certificate. Free the result with gnutls_deinit. */
 gnutls_session_t outbound_start_tls (const outbound_t *self, int fd, nexus_error_t *error);
 
-/*  Sends a request inside TLS or, if tls is NULL, as it is, and reads no more than the head of the
-    response. */
+/*  Sends (POLLOUT) or receives (POLLIN) exactly size bytes; inside TLS, unless tls is NULL. */
+int outbound_transfer (const outbound_t *self, int fd, gnutls_session_t tls, short direction,
+                       void *data, size_t size, nexus_error_t *error);
+
+/*  Sends a request, and reads no more than the head of the response. */
 int outbound_ask (const outbound_t *self, int fd, gnutls_session_t tls, const char *request,
                   response_head_t *ret_head, nexus_error_t *error);
 
 /*  Upgrades a TLS connection to the WebSocket of a master. *ret_head is the response, also if it is
-    a refusal; its status is 0 if there was none. */
-int outbound_upgrade (const outbound_t *self, int fd, gnutls_session_t tls,
+    a refusal; its status is 0 if there was none. padded: see WEBSOCKET_PADDING_HEADER. */
+int outbound_upgrade (const outbound_t *self, int fd, gnutls_session_t tls, bool padded,
                       response_head_t *ret_head, nexus_error_t *error);
-
-/*  Waits for POLLIN or POLLOUT. */
-int outbound_wait (const outbound_t *self, int fd, short events, nexus_error_t *error);
-/*  Sets an error whose text is that of an errno, in lower case. Returns -1. */
-int outbound_fail (int code, nexus_error_t *error);

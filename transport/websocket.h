@@ -12,10 +12,13 @@
 #define WEBSOCKET_PATH "/api/v1/tunnel"
 /*  A header of the server's response: the address of the client, as the server sees it. */
 #define WEBSOCKET_ADDRESS_HEADER "X-Nexus-Client-Address"
+/*  A header that the server sends back, so that a client can test whether large packets pass. */
+#define WEBSOCKET_PADDING_HEADER "X-Nexus-Padding"
 
 enum {
     WEBSOCKET_KEY_SIZE = 25,    /* of Sec-WebSocket-Key, with the NUL */
     WEBSOCKET_ACCEPT_SIZE = 29, /* of Sec-WebSocket-Accept */
+    WEBSOCKET_PADDING_MAX = 3000,
     WEBSOCKET_HEADER_MAX = 14,
     WEBSOCKET_CONTROL_MAX = 125 /* content of a ping, a pong or a close frame */
 };

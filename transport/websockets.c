@@ -1,6 +1,7 @@
 #include "transport/websockets.h"
 
 #include "runtime/array.h"
+#include "transport/bridge.h"
 #include "transport/handover.h"
 #include "transport/websocket.h"
 
@@ -327,7 +328,7 @@ static int open_pair (int ends[2], nexus_error_t *error)
 }
 
 payload_t *websockets_open (websockets_t *self, context_t *ctx, int fd, gnutls_session_t tls,
-                            const origin_t *origin, nexus_error_t *error)
+                            nexus_error_t *error)
 {
     child_t child = {.behaviour = &pump_behaviour,
                      .name = "websockets",
@@ -346,10 +347,10 @@ payload_t *websockets_open (websockets_t *self, context_t *ctx, int fd, gnutls_s
     }
     stream->local.fd = ends[0];
     gnutls_transport_set_int (tls, fd);
+    bridge_tune (fd);
 
-    origin_t peer = origin ? *origin : (origin_t){.port = 0};
-    if (!origin)
-        origin_of (fd, &peer);
+    origin_t peer = {.port = 0};
+    origin_of (fd, &peer);
     peer.bridged = true;
     peer.wire = fd;
     stream_t **stream_p = memory_new (sizeof *stream_p);

@@ -12,7 +12,6 @@
 #pragma once
 
 #include "runtime/behaviour.h"
-#include "transport/origin.h"
 
 #include <gnutls/gnutls.h>
 
@@ -24,7 +23,6 @@ typedef struct {
     uint64_t instance; /* of the child; 0: it has not started */
 } websockets_t;
 
-/*  Takes over a connection whose upgrade is complete, also if it fails. origin is its peer; NULL: the
-    other end of fd. Returns the local end as a handover (handover.h), or NULL. */
+/*  Takes over a connection whose upgrade is complete, also if it fails. Returns the local end as a handover (handover.h), or NULL. */
 payload_t *websockets_open (websockets_t *self, context_t *ctx, int fd, gnutls_session_t tls,
-                            const origin_t *origin, nexus_error_t *error);
+                            nexus_error_t *error);

@@ -159,7 +159,7 @@ void http_connection_answer (http_connection_t *self, const http_answer_t *answe
                                     "\r\n")]) /* a line break would start another header */
             buffer_printf (out, "%s: %s\r\n", header->key, header->value);
     }
-    if (answer->status == 204 || answer->status == 304)
+    if (answer->status == 101 || answer->status == 204 || answer->status == 304)
         ; /* has no content: RFC 9110, section 8.6 */
     else if (!answer->more)
         buffer_printf (out, "Content-Length: %zu\r\n", answer->size);

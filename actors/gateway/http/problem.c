@@ -7,6 +7,7 @@ const char *problem_title (int status)
         int status;
         const char *title;
     } titles[] = {
+        {101, "Switching Protocols"},
         {200, "OK"},
         {201, "Created"},
         {202, "Accepted"},

@@ -5,6 +5,7 @@
 #include "actors/gateway/http/pages.h"
 #include "actors/gateway/http/plugin_exchange.h"
 #include "actors/gateway/http/problem.h"
+#include "actors/gateway/http/upgrade.h"
 #include "actors/gateway/http/uri.h"
 #include "transport/listener.h"
 
@@ -56,6 +57,7 @@ struct request {
     int64_t begun_ns;
     size_t reserved; /* the part of http_t.reserved that this request uses */
     bool streams;    /* the first piece of its response is sent */
+    bool upgrades;   /* after its response, the connection is a WebSocket */
     arena_t arena;
 };
 
@@ -66,6 +68,7 @@ typedef struct {
     bool continues;                        /* the timer ANSWERS_WAIT runs */
     size_t reserved;                       /* memory for large bodies and responses, in bytes */
     metric_t *seconds;
+    websockets_t websockets;
 } http_t;
 
 /*  Reserves memory for a large body or response. Returns false if the limit is exceeded. */
@@ -302,6 +305,17 @@ static void admit (http_t *self, request_t *request, const http_head_t *head)
     }
 }
 
+static void upgrade (http_t *self, request_t *request)
+{
+    http_upgrade_t found;
+    http_upgrade_begin (&found, &request->client->connection, request->http.address);
+    request->upgrades = !found.fault;
+    if (found.fault)
+        refuse (self, request, 400, "invalid", found.fault);
+    else
+        respond (self, request, &(http_answer_t){.status = 101}, NULL, &found.headers);
+}
+
 /*  Checks the head of a request before the body is read. */
 static void take_head (http_t *self, http_client_t *client)
 {
@@ -319,6 +333,8 @@ static void take_head (http_t *self, http_client_t *client)
     http->method = arena_strdup (&request->arena, head->method);
     if (uri_parse (head->target, &request->arena, &http->path, &http->query, &error))
         refuse (self, request, 400, "invalid", error.text);
+    else if (strcmp (http->path, WEBSOCKET_PATH) == 0)
+        upgrade (self, request);
     else {
         request->operation = routes_find (http->method, http->path, NULL, NULL);
         request->page = pages_find (http->method, http->path);
@@ -430,6 +446,11 @@ static void serve (http_t *self, http_client_t *client)
             ask (self, client->request);
             break;
         case HTTP_ANSWERED:
+            if (client->request->upgrades) {
+                http_upgrade_end (&self->websockets, self->server.ctx, &client->base.stream);
+                clients_drop (&self->server.clients, &client->base);
+                break;
+            }
             end_request (self, client);
             client->base.idle = true;
             set_deadline (self, client, API_CLIENT_MS);

@@ -142,7 +142,7 @@ static void server_receive (void *state, context_t *ctx, const message_t *messag
     int fd = gnutls_transport_get_int (tls);
     fcntl (fd, F_SETFL, O_NONBLOCK);
     self->serves = true;
-    payload_t *socket = websockets_open (self, ctx, fd, tls, NULL, NULL);
+    payload_t *socket = websockets_open (self, ctx, fd, tls, NULL);
     context_reply_payload (ctx, message, &done_record, &(done_t){0}, &socket);
 }
 
