@@ -26,6 +26,7 @@ extern const command_t command_up;
 extern const command_t command_down;
 extern const command_t command_master;
 extern const command_t command_worker;
+extern const command_t command_doctor;
 extern const command_t command_login;
 extern const command_t command_logout;
 extern const command_t command_context;

@@ -83,6 +83,7 @@ const command_t *const commands[] = {
     &command_plugin_remove,
     &command_master,
     &command_worker,
+    &command_doctor,
     &command_key,
     &command_root,
     &command_completion,

@@ -1,0 +1,94 @@
+/*  doctor - nexus doctor: checks whether this machine can join a cluster and train */
+#include "cli/command.h"
+#include "cli/doctor_findings.h"
+#include "cli/printable.h"
+
+#include <jansson.h>
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+#include <unistd.h>
+
+enum { API_PORT = 7443, HTTPS_PORT = 443 };
+
+static const option_t doctor_options[] = {{"json", 'j', .doc = "Print JSON."}, {0}};
+
+static const struct {
+    const char *name, *colour;
+} levels[] = {[FINDING_OK] = {"ok", "\033[32m"},
+              [FINDING_WARNING] = {"warning", "\033[33m"},
+              [FINDING_FAILED] = {"failed", "\033[31m"}};
+
+static bool read_url (const char *url, host_port_t *ret_master)
+{
+    url += strspn (url, " \t");
+    bool has_scheme = strncasecmp (url, "https://", 8) == 0;
+    const char *server = url + (has_scheme ? 8 : 0);
+    if (!host_port_parse (server, strcspn (server, "/?# \t\r\n"), ret_master))
+        return false;
+    if (!ret_master->port)
+        ret_master->port = has_scheme ? HTTPS_PORT : API_PORT;
+    return true;
+}
+
+static void print_lines (const findings_t *findings)
+{
+    bool colours = command_colours (STDOUT_FILENO);
+    for (size_t i = 0; i < findings->count; i++) {
+        const finding_t *finding = &findings->items[i];
+        printf ("%s%-7s%s  %-11s  ", colours ? levels[finding->level].colour : "",
+                levels[finding->level].name, colours ? "\033[0m" : "", finding->check);
+        printable_print (stdout, "%s%s%s\n", finding->text, *finding->remedy ? ". Remedy: " : "",
+                         finding->remedy);
+    }
+    printf ("\nThis machine %s.\n", findings->ready ? "can join and train" : "cannot join");
+}
+
+static void print_json (const findings_t *findings)
+{
+    json_t *items = json_array ();
+    for (size_t i = 0; i < findings->count; i++) {
+        const finding_t *finding = &findings->items[i];
+        char *text = printable_copy (finding->text);
+        json_array_append_new (items, json_pack ("{ss ss ss ss}", "check", finding->check, "level",
+                                                 levels[finding->level].name, "text", text,
+                                                 "remedy", finding->remedy));
+        free (text);
+    }
+    json_t *all = json_pack ("{sb so}", "ready", findings->ready, "findings", items);
+    json_dumpf (all, stdout, JSON_COMPACT);
+    putchar ('\n');
+    json_decref (all);
+}
+
+static int run_doctor (options_t *options)
+{
+    host_port_t master;
+    doctor_survey_t survey;
+    findings_t findings;
+    if (!read_url (options_argument (options, 0), &master))
+        return command_fail_usage (
+            "URL: expected the API of a master: https://HOST:PORT, HOST:PORT or HOST");
+    doctor_survey (&master, &survey);
+    doctor_judge (&survey, &findings);
+    if (options_flag (options, "json"))
+        print_json (&findings);
+    else
+        print_lines (&findings);
+    return findings.ready ? EXIT_SUCCESS : EXIT_FAILURE;
+}
+
+const command_t command_doctor = {
+    .name = "doctor",
+    .arguments = "URL",
+    .summary = "Check whether this machine can join and train",
+    .details = "URL is the API of a master. HOST alone means port 7443, and https://HOST 443.\n"
+               "The command needs no token, and ends within 15 s. It checks the name, the proxy,\n"
+               "which protocols pass, the certificate, the round trip, the clock, the MTU, NAT,\n"
+               "the ports of a worker, and BBR. Each warning or failure has a remedy.\n"
+               "\n"
+               "Exit code: 0 if this machine can join and train, else 1.",
+    .example = "nexus doctor https://nexus.example.org:7443",
+    .options = doctor_options,
+    .run = run_doctor,
+};

@@ -1,0 +1,27 @@
+/*  doctor_findings - says what a survey means, and what to do; without I/O */
+#pragma once
+
+#include "cli/doctor_probe.h"
+
+typedef enum {
+    FINDING_OK,
+    FINDING_WARNING, /* the machine can train, but something could be better */
+    FINDING_FAILED   /* it cannot join, or cannot train */
+} finding_level_t;
+
+typedef struct {
+    const char *check; /* "proxy" */
+    finding_level_t level;
+    char text[1024];  /* may contain text of the server */
+    char remedy[512]; /* empty with FINDING_OK */
+} finding_t;
+
+enum { FINDINGS_MAX = 12 };
+
+typedef struct {
+    finding_t items[FINDINGS_MAX];
+    size_t count;
+    bool ready; /* no check has failed */
+} findings_t;
+
+void doctor_judge (const doctor_survey_t *survey, findings_t *ret_findings);
