@@ -76,6 +76,7 @@ static void push (uplink_t *self, context_t *ctx, transfer_t *transfer, push_mod
     address_t to = address_of (ctx, &peer->address);
     context_send_payload (ctx, &to, &chunk_push_record, &push, &payload);
     transfer->sent = true;
+    transfer->answered = false;
     transfer->lost = false;
 }
 
@@ -145,9 +146,10 @@ void uplink_tick (uplink_t *self, context_t *ctx)
         if (!transfer || transfer->due_ns > now || transfer->peer >= self->peers.count ||
             !self->peers.items[transfer->peer].address.ready)
             continue;
-        if (transfer->push.mode == PUSH_HOLD && transfer->tries >= HOLDS_MAX)
+        if (transfer->push.mode == PUSH_HOLD && transfer->tries >= HOLDS_MAX) {
+            self->peers.items[transfer->peer].misses_offers |= !transfer->answered;
             uplink_cancel (self, transfer);
-        else if (transfer->sent && !transfer->lost && flows (self, ctx, transfer->peer))
+        } else if (transfer->sent && !transfer->lost && flows (self, ctx, transfer->peer))
             transfer->due_ns = now + MS_TO_NS (FLOWS_MS);
         else
             send_transfer (self, ctx, transfer);
@@ -170,6 +172,7 @@ static void start_anew (uplink_t *self, context_t *ctx, size_t peer)
         transfer->tries = 0;
         transfer->due_ns = context_now (ctx);
     }
+    self->peers.items[peer].misses_offers = false;
     self->events->replaced (self->owner, ctx, peer);
 }
 
@@ -246,9 +249,15 @@ static void doubt_transfers (uplink_t *self, context_t *ctx, size_t peer)
 
 void uplink_reconnected (uplink_t *self, context_t *ctx, const record_key_t *node)
 {
-    for (size_t i = 0; i < self->peers.count; i++)
-        if (record_key_equal (&self->peers.items[i].address.node, node))
-            doubt_transfers (self, ctx, i);
+    for (size_t i = 0; i < self->peers.count; i++) {
+        if (!record_key_equal (&self->peers.items[i].address.node, node))
+            continue;
+        doubt_transfers (self, ctx, i);
+        if (self->peers.items[i].misses_offers) {
+            self->peers.items[i].misses_offers = false;
+            self->events->replaced (self->owner, ctx, i);
+        }
+    }
     uplink_tick (self, ctx);
 }
 
@@ -266,6 +275,7 @@ static void handle (uplink_t *self, context_t *ctx, transfer_t *transfer,
                     const chunk_result_t *result, payload_t *payload)
 {
     uplink_peer_t *peer = &self->peers.items[transfer->peer];
+    transfer->answered = true;
     switch ((chunk_status_t)result->status) {
     case CHUNK_DONE:
     case CHUNK_REFUSED:

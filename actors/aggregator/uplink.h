@@ -35,6 +35,7 @@ typedef struct {
     int64_t due_ns; /* when it is sent, or asked about */
     uint8_t tries;
     bool sent;
+    bool answered; /* its last push */
     bool lost; /* an answer may have got lost with its connection */
 } transfer_t;
 
@@ -60,6 +61,7 @@ typedef struct {
     uint64_t start;    /* as in its results; 0: not known */
     int64_t heard_ns;  /* when its last result came */
     bool changed;      /* it is another one than when it was ready last */
+    bool misses_offers; /* there was no path to it while the owner offered its results */
     char waiting[300]; /* what it waits for, as it said last */
 } uplink_peer_t;
 

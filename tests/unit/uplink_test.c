@@ -304,6 +304,11 @@ static void test_offers (void **state)
     assert_in_range (harness_count (f.h, &chunk_push_record), 2, 10);
     assert_int_equal (f.owner->dropped, 1);
     assert_int_equal (f.owner->up.count, 0);
+    /*  No question has reached the shard. So the owner offers again when there is a path. */
+    unsigned before = f.owner->replaced;
+    for (int i = 0; i < 2; i++)
+        uplink_reconnected (&f.owner->up, harness_context (f.h), &f.shard.node);
+    assert_int_equal (f.owner->replaced, before + 1);
     tear_down (&f);
 }
 
