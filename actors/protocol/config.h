@@ -76,7 +76,7 @@ RECORD_DECLARE (tunnel_config, TUNNEL_CONFIG)
     F (ENUM, durability, durability, .def = "journaled", .doc = "How the log reaches the disk, always safe. journaled: one flush a write, of a small file in front of LMDB; pipelined: LMDB only, one flush a write under load, two otherwise; strict: two.") \
     F (UINT, lost_ms_min, _, .name = "lost_after_min", .def = "3s", .min = 100, .max = 3600000, .unit = "ms", .former = "lost_after_ms", .doc = "Silence after which a worker is lost. The masters fit it to each worker's round trips, but it is never shorter; a third of it if the connection broke.") \
     F (UINT, lost_ms_max, _, .name = "lost_after_max", .def = "1m", .min = 100, .max = 3600000, .unit = "ms", .doc = "And never longer.") \
-    F (UINT, unreachable_ms, _, .name = "unreachable_timeout", .def = "5m", .max = 2592000000, .unit = "ms", .doc = "When more than half of the workers of a site, or of the cluster, fall silent together, the masters suspect the network: these workers are unreachable, and count as lost only after this time. 0: at once.") \
+    F (UINT, unreachable_ms, _, .name = "unreachable_timeout", .def = "15m", .max = 2592000000, .unit = "ms", .doc = "When more than half of the workers of a site, or of the cluster, fall silent together, the masters suspect the network: these workers are unreachable, and count as lost only after this time. 0: at once.") \
     F (UINT, workers_max, _, .name = "max_workers", .max = 1000000, .doc = "No more workers than this may join. Use the same value on all masters. 0: no limit.") \
     F (RECORD, log, log_config, .doc = "Log.") \
     F (RECORD, output, output_config, .doc = "The output of ranks.") \

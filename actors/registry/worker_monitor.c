@@ -28,7 +28,10 @@ typedef struct {
     liveness_t liveness;
     failed_starts_t health;
     worker_gate_t gate; /* as sent to the scheduler */
+    bool awaits;        /* it is closed only because of awaits_others */
     int64_t alone_ns;   /* unreachable, while others have been back since then; 0: not so */
+    int64_t back_ns;    /* when it returned after it was lost, without a restart; 0: never */
+    int64_t cut_ns;     /* its last contact before that */
     uint64_t request;   /* proposal in flight; 0: none */
     int64_t changes_ns; /* for rate_limit_take */
 } member_t;
@@ -241,18 +244,39 @@ static int64_t round_trip_ns (const context_t *ctx, const worker_report_t *repor
     return (int64_t)(passed - report->stamp_age_us) * 1000;
 }
 
+/*  Returns true if the worker has just returned, and others that were lost with it have not yet.
+    Their ranks would move to it in the last seconds of a network failure. */
+static bool awaits_others (const worker_monitor_t *self, const member_t *member, int64_t now_ns)
+{
+    if (!member->back_ns || now_ns - member->back_ns > MS_TO_NS (2 * RECONNECT_MS))
+        return false;
+    for (size_t i = 0; i < self->members.count; i++) {
+        const member_t *other = self->members.items[i].value;
+        if (other != member && other->joined && other->ledger.state == WORKER_LOST &&
+            llabs ((other->back_ns > member->cut_ns ? other->cut_ns
+                                                    : other->liveness.last_contact_ns) -
+                   member->cut_ns) <= MS_TO_NS (self->lost_after.min_ms))
+            return true;
+    }
+    return false;
+}
+
 /*  Tells the scheduler whether the worker gets new ranks, if that has changed. The leader logs
     it. */
 static void update_gate (const worker_monitor_t *self, context_t *ctx, member_t *member)
 {
     worker_gate_t gate = failed_starts_gate (&member->health, context_now (ctx));
     address_t scheduler = address_local ("scheduler", 0);
+    bool awaits = gate == GATE_OPEN && awaits_others (self, member, context_now (ctx));
+    bool is_quiet = awaits || (member->awaits && gate == GATE_OPEN);
+    member->awaits = awaits;
+    gate = awaits ? GATE_CLOSED : gate;
     if (gate == member->gate)
         return;
     member->gate = gate;
     context_send (ctx, &scheduler, &worker_health_record,
                   &(worker_health_t){.key = member->key, .gate = (int)gate});
-    if (!self->leading)
+    if (!self->leading || is_quiet)
         return;
     if (gate == GATE_CLOSED)
         log_warning (context_log (ctx),
@@ -289,6 +313,11 @@ void worker_monitor_take_report (worker_monitor_t *self, context_t *ctx, const m
     const worker_report_t *last = member->report ? member->report->body : NULL;
     if (last && last->session != report->session)
         liveness_record_restart (&member->liveness);
+    else if (last && member->ledger.state == WORKER_LOST &&
+             liveness_is_lost (&member->liveness, context_now (ctx), 0, &self->lost_after)) {
+        member->cut_ns = member->liveness.last_contact_ns;
+        member->back_ns = context_now (ctx);
+    }
     update_health (self, ctx, member, report);
     if (member->report)
         message_release ((message_t **)&member->report);
@@ -514,6 +543,10 @@ void worker_monitor_reply_view (const worker_monitor_t *self, context_t *ctx,
         if (!member->joined || !member->report)
             continue;
         failed_starts_explain (&member->health, context_now (ctx), reasons[i], REASON_MAX);
+        if (member->awaits)
+            snprintf (reasons[i], REASON_MAX,
+                      "it has just returned; the workers that were lost with it get some seconds "
+                      "to follow");
         view.workers.items[view.workers.count] = view_worker (self, ctx, member);
         view.workers.items[view.workers.count++].suspended = reasons[i];
         if (job_id && *job_id)

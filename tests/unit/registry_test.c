@@ -643,6 +643,22 @@ static void test_unreachable_workers_are_lost_after_unreachable_ms (void **state
     assert_int_equal (state_of (2), WORKER_LOST);
 }
 
+static void test_the_first_worker_that_returns_does_not_get_the_ranks_of_the_others (void **state)
+{
+    (void)state;
+    begin_workers (3);
+    pass (2000, 0xe);
+    pass (UNREACHABLE_MS + 5000, 0);
+    pass (8000, 0x2);
+    assert_int_equal (state_of (1), WORKER_ACTIVE);
+    assert_non_null (strstr (view_of (1, "")->suspended, "it has just returned"));
+    pass (2000, 0x6);
+    assert_non_null (strstr (view_of (2, "")->suspended, "it has just returned"));
+    pass (20000, 0x6); /* the last one does not return */
+    assert_string_equal (view_of (1, "")->suspended, "");
+    assert_string_equal (view_of (2, "")->suspended, "");
+}
+
 static void test_a_worker_is_lost_if_only_the_others_return (void **state)
 {
     (void)state;
@@ -930,6 +946,9 @@ int main (void)
                                          teardown),
         cmocka_unit_test_setup_teardown (test_workers_that_stop_together_are_unreachable_not_lost,
                                          setup, teardown),
+        cmocka_unit_test_setup_teardown (
+            test_the_first_worker_that_returns_does_not_get_the_ranks_of_the_others, setup,
+            teardown),
         cmocka_unit_test_setup_teardown (test_unreachable_workers_are_lost_after_unreachable_ms,
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_is_lost_if_only_the_others_return, setup,
