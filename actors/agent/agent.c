@@ -1,6 +1,7 @@
 /*  agent - the actor that represents a worker to the masters */
 #include "actors/agent/agent.h"
 
+#include "actors/agent/waits.h"
 #include "actors/protocol/api.h"
 #include "actors/protocol/known_masters.h"
 #include "actors/protocol/metric_name.h"
@@ -62,6 +63,7 @@ typedef struct {
     const message_t *shards;     /* the aggregator's newest shard_states, retained; or NULL */
     const message_t *addresses;  /* the newest lane_addresses, retained; or NULL */
     ARRAY (client_t) clients;
+    waits_t waits;
     ARRAY (shard_profile_t) profiles;
     ARRAY (pending_t) points; /* metric values that wait for the leader, oldest first */
     size_t points_sent;       /* number of values in the current request */
@@ -139,8 +141,8 @@ static void list_addresses (const agent_t *self, arena_t *arena, worker_report_t
 }
 
 /*  Sends every master the same report, except for the timestamp that each master uses to measure
-    its round-trip time. */
-static void send_report (agent_t *self, context_t *ctx)
+    its round-trip time. Returns true if the tasks need new views. */
+static bool send_report (agent_t *self, context_t *ctx)
 {
     const shard_states_t *shards = self->shards ? self->shards->body : NULL;
     const agent_args_t *args = self->args;
@@ -157,6 +159,7 @@ static void send_report (agent_t *self, context_t *ctx)
     arena_t arena;
     arena_init (&arena, 0, NULL, 0);
     list_addresses (self, &arena, &out);
+    bool has_news = waits_update (&self->waits, get_assignment (self), &out, context_now (ctx));
     if (self->tasks && ((const task_states_t *)self->tasks->body)->closing)
         out.resources = (resources_t){.cpu = 0}; /* so that masters place no new tasks here */
     if (shards) {
@@ -175,6 +178,7 @@ static void send_report (agent_t *self, context_t *ctx)
     free (out.tasks.items);
     arena_reset (&arena);
     self->changed = false;
+    return has_news;
 }
 
 /*  ---- to the tasks ---------------------------------------------------------------------- */
@@ -204,8 +208,12 @@ static void update_client (agent_t *self, context_t *ctx, client_t *client)
 {
     const group_view_t *view = find_group (self, client->job_id);
     const task_order_t *order = find_order (self, client);
-    if (view)
-        context_send (ctx, &client->address, &group_view_record, view);
+    if (view) {
+        char text[WAITS_TEXT_MAX];
+        group_view_t own = *view;
+        own.waits_for = waits_explain (&self->waits, view, text);
+        context_send (ctx, &client->address, &group_view_record, &own);
+    }
     if ((!order || order->stop) && !client->stop_sent) {
         client->stop_sent = true;
         task_stop_t stop = {.grace_ms = order ? order->spec.stop.grace_ms : 0};
@@ -517,6 +525,8 @@ static void take_ack (agent_t *self, context_t *ctx, const message_t *message)
     self->changed |= strcmp (answer->seen, seen) != 0;
     *answer = (answer_t){.master = *master, .ack = *ack, .received_ns = context_now (ctx)};
     snprintf (answer->seen, sizeof (answer->seen), "%s", seen);
+    if (answer->ack.leading)
+        waits_take_leader (&self->waits, context_now (ctx));
     if (answer->ack.removed && !self->removed_ns)
         retire (self, ctx);
     if (answer->ack.alive && !self->alive)
@@ -588,6 +598,8 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
             self->changed = true;
         } else if (message_body (message, exchange_profile)) {
             take_shard_profile (self, ctx, message);
+        } else if (message_body (message, path_list)) {
+            waits_take_paths (&self->waits, message, context_now (ctx));
         }
     }
 }
@@ -597,8 +609,9 @@ static void agent_end_turn (void *state, context_t *ctx)
     agent_t *self = state;
     if (self->removed_ns)
         return;
-    if (self->changed)
-        send_report (self, ctx);
+    if (self->changed && send_report (self, ctx))
+        for (size_t i = 0; i < self->clients.count; i++)
+            update_client (self, ctx, &self->clients.items[i]);
     send_metrics (self, ctx);
 }
 
@@ -645,6 +658,7 @@ static void agent_stop (void *state, context_t *ctx)
     array_free (&self->answers);
     array_free (&self->clients);
     array_free (&self->points);
+    waits_free (&self->waits);
 }
 
 const behaviour_t agent_behaviour = {

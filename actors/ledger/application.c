@@ -277,6 +277,15 @@ static void free_leaving (application_t *self, job_state_t *state)
     }
 }
 
+void application_note_job (application_t *self, const job_t *job)
+{
+    bool names_reason = job_is_stalled (job) && !strcmp (job->reason, job->stall.reason);
+    application_add_event (
+        self, EVENT_JOB, job->id, -1, record_choice_name (&job_phase_choices, job->phase),
+        names_reason ? arena_printf (&self->arena, "%s: %s", job->reason, job->message)
+                     : job->message);
+}
+
 void application_update_phase (application_t *self, job_state_t *state, int64_t time_ms)
 {
     job_t *job = &state->job;
@@ -287,6 +296,10 @@ void application_update_phase (application_t *self, job_state_t *state, int64_t 
         application_explain (self, job, "Finished", describe_success (self, state));
     else if (phase == JOB_RUNNING && job->phase != JOB_RUNNING)
         application_explain (self, job, "Placed", "every rank has a worker");
+    else if (phase == JOB_RECOVERING && !job_count_waiting (state))
+        application_explain (self, job, job->stall.reason, job->stall.message);
+    if (phase != JOB_RECOVERING)
+        job->stall = (job_stall_t){.reason = "", .message = ""};
     if (!job_count_waiting (state))
         job->waiting_clock_ms = 0;
     if (job_phase_ended (phase)) {
@@ -299,8 +312,7 @@ void application_update_phase (application_t *self, job_state_t *state, int64_t 
     job->phase = (int)phase;
     application_put_job (self, job);
     if (job->phase != self->phase_before)
-        application_add_event (self, EVENT_JOB, job->id, -1,
-                               record_choice_name (&job_phase_choices, job->phase), job->message);
+        application_note_job (self, job);
     self->phase_before = job->phase;
     if (!self->fatal && ledger_check_job (state, self->error)) {
         nexus_error_prefix (self->error, "a command has broken the ledger (a bug in Nexus): ");

@@ -113,6 +113,8 @@ void application_free_port (application_t *self, job_t *job);
 /*  Asks all ranks to stop; application_update_phase must follow. */
 void application_stop (application_t *self, job_state_t *state, job_phase_t ending,
                        const char *reason, const char *message);
+/*  Adds the event that says what the job's phase is, and why. */
+void application_note_job (application_t *self, const job_t *job);
 /*  Updates the job's phase after ranks or aggregators have changed, and writes the job. */
 void application_update_phase (application_t *self, job_state_t *state, int64_t time_ms);
 
@@ -122,6 +124,7 @@ int apply_submit_job (application_t *self, const void *body);
 int apply_end_job (application_t *self, const void *body);
 int apply_place_job (application_t *self, const void *body);
 int apply_explain_job (application_t *self, const void *body);
+int apply_set_stall (application_t *self, const void *body);
 int apply_update_tasks (application_t *self, const void *body);
 int apply_advance_clock (application_t *self, const void *body);
 int apply_set_run_files (application_t *self, const void *body);

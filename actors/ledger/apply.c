@@ -10,6 +10,7 @@ static const struct {
     {&end_job_record, apply_end_job},
     {&place_job_record, apply_place_job},
     {&explain_job_record, apply_explain_job},
+    {&set_stall_record, apply_set_stall},
     {&update_tasks_record, apply_update_tasks},
     {&add_metrics_record, apply_add_metrics, true},
     {&add_worker_record, apply_add_worker},

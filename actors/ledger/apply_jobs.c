@@ -114,6 +114,29 @@ int apply_explain_job (application_t *self, const void *body)
     return 0;
 }
 
+int apply_set_stall (application_t *self, const void *body)
+{
+    const set_stall_t *command = body;
+    job_state_t state;
+    if (!application_load (self, command->job_id, &state))
+        return application_no_job (self, command->job_id);
+    job_t *job = &state.job;
+    if (!job->epoch || job->phase == JOB_STOPPING || job_phase_ended ((job_phase_t)job->phase) ||
+        record_equal (&job_stall_record, &job->stall, &command->stall))
+        return 0;
+    bool has_new_reason =
+        job->phase == JOB_RECOVERING && strcmp (job->reason, command->stall.reason) != 0;
+    job->stall = command->stall;
+    if (!job_is_stalled (job) && !job_count_waiting (&state)) {
+        application_explain (self, job, "Reconnected", "the job no longer waits for the network");
+        job->phase = (int)job_find_phase (&state); /* so that this reason stays */
+    }
+    application_update_phase (self, &state, command->time_ms);
+    if (has_new_reason && job_is_stalled (job) && !job_count_waiting (&state))
+        application_note_job (self, job);
+    return 0;
+}
+
 /*  ---- placement ---------------------------------------------------------------- */
 
 static int stale (application_t *self, const char *job_id, const char *why)

@@ -65,13 +65,14 @@ static uint64_t count_failures (const job_state_t *state, const task_t *task)
 enum { HEALTHY_RUN_MS = 600000 };
 
 /*  Handles the failure of a rank: starts another attempt on the same worker, or ends the job if no
-    attempts are left. */
+    attempts are left. An excused failure uses no attempt, but the next start waits longer, too. */
 static void fail_task (application_t *self, job_state_t *state, task_t *task, int64_t clock_ms,
-                       bool not_started)
+                       const task_state_t *report)
 {
+    const bool not_started = report->not_started;
     const restart_policy_t *policy = &state->job.spec.restart;
     bool healthy = task->running_clock_ms && clock_ms - task->running_clock_ms >= HEALTHY_RUN_MS;
-    task->failures++;
+    task->failures += !report->excused;
     task->consecutive_failures = healthy ? 1 : task->consecutive_failures + 1;
     const char *reason = not_started ? "StartFailed" : "TaskFailed";
     record_key_t key = task->worker;
@@ -79,10 +80,16 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     bool forgiven = failures <= policy->attempts;
     int64_t not_before_ms = clock_ms + job_backoff_ms (policy, task->consecutive_failures);
     if (task->runs.count)
-        task->runs.items[task->runs.count - 1].counted = true;
+        task->runs.items[task->runs.count - 1].counted = !report->excused;
     if (forgiven)
         application_restart_together (self, state, not_before_ms);
-    application_end_run (self, task, forgiven ? TASK_WAITING : TASK_FAILED, task->reason);
+    const char *ending =
+        report->excused
+            ? arena_printf (&self->arena,
+                            "failed while the job had to wait, which uses no attempt: %s",
+                            task->reason)
+            : task->reason;
+    application_end_run (self, task, forgiven ? TASK_WAITING : TASK_FAILED, ending);
     const char *message = not_started
                               ? explain_starts (self, task)
                               : arena_printf (&self->arena,
@@ -90,6 +97,8 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
                                               ", restart.attempts: %" PRIu64,
                                               task->rank, *task->reason ? task->reason : "failed",
                                               failures, policy->attempts);
+    if (report->excused)
+        message = arena_printf (&self->arena, "rank %" PRIu64 ": %s", task->rank, ending);
     if (!forgiven) {
         application_stop (self, state, JOB_FAILED, reason, message);
         return;
@@ -97,7 +106,9 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     application_place_again (self, &state->job, task, &key);
     task->not_before_ms = not_before_ms;
     state->job.epoch++;
-    application_explain (self, &state->job, reason, message);
+    /*  If other ranks wait for a worker, that remains the reason. */
+    if (!report->excused || state->job.phase != JOB_RECOVERING)
+        application_explain (self, &state->job, reason, message);
 }
 
 /*  Returns true if another worker may run the rank, is large enough, and has not failed to start
@@ -123,14 +134,15 @@ static bool another_to_try (application_t *self, const job_state_t *state, const
 
 /*  Handles a failed start: another worker gets the rank, which costs no attempt. If there is no
     other worker, the rank has failed. */
-static void fail_start (application_t *self, job_state_t *state, task_t *task, int64_t clock_ms)
+static void fail_start (application_t *self, job_state_t *state, task_t *task, int64_t clock_ms,
+                        const task_state_t *report)
 {
     enum { TRIES_MAX = 32 }; /* a rank keeps only its last 64 runs */
     const task_run_t *runs;
     if (task->runs.count)
         task->runs.items[task->runs.count - 1].not_started = true;
     if (task_failed_starts (task, &runs) >= TRIES_MAX || !another_to_try (self, state, task)) {
-        fail_task (self, state, task, clock_ms, true);
+        fail_task (self, state, task, clock_ms, report);
         return;
     }
     const char *message = arena_printf (
@@ -192,7 +204,7 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
         application_end_run (self, task, TASK_STOPPED,
                              report->exit_code == 128 + SIGKILL ? task->reason : "stopped");
     else if (report->phase == TASK_FAILED && report->not_started)
-        fail_start (self, state, task, clock_ms);
+        fail_start (self, state, task, clock_ms, report);
     else if (task->leaving &&
              (report->phase != TASK_SUCCEEDED || task_is_restarting (&state->job, task))) {
         leave_worker (self, state, task);
@@ -201,7 +213,7 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
     else if (report->phase == TASK_SUCCEEDED)
         application_end_run (self, task, TASK_SUCCEEDED, "succeeded");
     else if (report->phase == TASK_FAILED)
-        fail_task (self, state, task, clock_ms, false);
+        fail_task (self, state, task, clock_ms, report);
     else {
         /*  The worker stopped the rank, but not because of the job: another worker gets it. */
         application_restart_together (self, state, 0);

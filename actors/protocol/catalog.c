@@ -110,6 +110,7 @@ static const catalog_entry_t command_entries[] = {
     {&add_api_token_record, 0}, {&revoke_api_token_record, 0}, {&rotate_api_token_record, 0},
     {&use_api_token_record, 0}, {&user_command_record, 0},     {&add_audit_record, 0},
     {&add_plugin_record, 0},    {&remove_plugin_record, 0},    {&report_masters_record, 0},
+    {&set_stall_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

@@ -7,6 +7,7 @@
 
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/job.h"
+#include "actors/protocol/missing_path.h"
 #include "runtime/message.h"
 
 /* clang-format off */
@@ -269,7 +270,8 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (UINT, bytes_pushed, _, .doc = "To the aggregators so far.") \
     F (UINT, bytes_pulled, _, .doc = "From the aggregators so far.") \
     F (BOOL, not_started, _, .doc = "With failed: the program never ran, because this worker could not start it; reason says why. Another worker may be able to.") \
-    F (BOOL, outputs_lost, _, .since = 1, .doc = "The files that outputs names could not be stored; reason says why.")
+    F (BOOL, outputs_lost, _, .since = 1, .doc = "The files that outputs names could not be stored; reason says why.") \
+    F (BOOL, excused, _, .since = 2, .doc = "With failed: its job waited for a lost worker, a path or a master. The failure uses no attempt.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
@@ -296,7 +298,9 @@ RECORD_DECLARE (shard_state, SHARD_STATE)
     F (STRING, address, _, .since = 1, .max = 255, .doc = "Address at which ranks on other workers reach those on this one.") \
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
-    F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.")
+    F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
+    F (BOOL, tracks_waits, _, .since = 2, .doc = "It reports missing paths and excused failures. Masters are upgraded first, so all of them know these.") \
+    F (RECORDS, missing_paths, missing_path, .since = 2, .max = 16, .doc = "Workers that it or its ranks cannot reach, the longest failures first.")
 RECORD_DECLARE (worker_report, WORKER_REPORT)
 /*  Acknowledges a worker_report. */
 #define REPORT_ACK(F) \
@@ -350,7 +354,8 @@ RECORD_DECLARE (group_host, GROUP_HOST)
     F (RECORD, aggregation, aggregation, .doc = "As the job says.") \
     F (RECORDS, members, group_member, .max = 4096, .doc = "By rank; as many as the world's size.") \
     F (RECORDS, shards, group_shard, .max = 1024, .doc = "By index.") \
-    F (RECORDS, hosts, group_host, .max = 8192, .since = 1, .doc = "Each worker that has a rank or a shard of the job.")
+    F (RECORDS, hosts, group_host, .max = 8192, .since = 1, .doc = "Each worker that has a rank or a shard of the job.") \
+    F (STRING, waits_for, _, .since = 2, .max = 600, .doc = "REASON: MESSAGE while the ranks wait for a worker, a path or a master; else empty. The worker adds what only it knows.")
 RECORD_DECLARE (group_view, GROUP_VIEW)
 
 /*  Where a rank is among the ranks of its job. Groups, address and port are only set with launch:

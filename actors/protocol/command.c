@@ -86,4 +86,7 @@ RECORD_DEFINE (remove_plugin, 231, 0, "Remove keys of a plugin.", REMOVE_PLUGIN)
 #define RECORD_SELF report_masters_t
 RECORD_DEFINE (report_masters, 232, 0, "Say which masters have a problem.", REPORT_MASTERS)
 #undef RECORD_SELF
+#define RECORD_SELF set_stall_t
+RECORD_DEFINE (set_stall, 233, 0, "Say that a job waits for the network.", SET_STALL)
+#undef RECORD_SELF
 /* clang-format on */

@@ -55,6 +55,14 @@ RECORD_DECLARE (place_job, PLACE_JOB)
     F (INT, clock_ms, _, .doc = "The cluster clock.")
 RECORD_DECLARE (explain_job, EXPLAIN_JOB)
 
+/*  Stores that a placed job waits for the network, or no longer does. Masters of 7317fe0 do not know
+    it, so the leader proposes it only after a newer worker has reported. */
+#define SET_STALL(F) \
+    F (STRING, job_id, _, .max = 63, .doc = "Job.") \
+    F (RECORD, stall, job_stall, .doc = "What it waits for; without a reason: nothing.") \
+    F (INT, time_ms, _, .doc = "When.")
+RECORD_DECLARE (set_stall, SET_STALL)
+
 #define UPDATE_TASKS(F) \
     F (KEY, worker, _, .doc = "The worker that reports.") \
     F (RECORDS, tasks, task_state, .max = 4096, .doc = "Tasks with a new state.") \

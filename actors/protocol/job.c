@@ -39,6 +39,9 @@ RECORD_DEFINE (checkpoint_policy, 0, 0, "Checkpoints.", CHECKPOINT)
 #define RECORD_SELF job_spec_t
 RECORD_DEFINE (job_spec, 0, 0, "A job as its user submits it.", JOB_SPEC)
 #undef RECORD_SELF
+#define RECORD_SELF job_stall_t
+RECORD_DEFINE (job_stall, 0, 0, "What a job waits for.", JOB_STALL)
+#undef RECORD_SELF
 #define RECORD_SELF job_t
 RECORD_DEFINE (job, 0, 0, "A job as the cluster keeps it.", JOB)
 #undef RECORD_SELF
@@ -177,6 +180,16 @@ size_t job_count_waiting (const job_state_t *state)
     return waiting;
 }
 
+bool job_is_stalled (const job_t *job)
+{
+    return job->stall.reason && *job->stall.reason;
+}
+
+bool job_ranks_are_coupled (const job_spec_t *spec)
+{
+    return spec->aggregation.shards || spec->launch == LAUNCH_TORCHRUN;
+}
+
 job_phase_t job_find_phase (const job_state_t *state)
 {
     const job_t *job = &state->job;
@@ -192,7 +205,7 @@ job_phase_t job_find_phase (const job_state_t *state)
         return placed ? JOB_STOPPING : (job_phase_t)job->ending;
     if (succeeded == state->task_count)
         return JOB_SUCCEEDED;
-    if (job_count_waiting (state))
+    if (job_count_waiting (state) || job_is_stalled (job))
         return job->epoch ? JOB_RECOVERING : JOB_QUEUED;
     return restarting ? JOB_RESTARTING : JOB_RUNNING;
 }

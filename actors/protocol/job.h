@@ -27,7 +27,7 @@ enum { GPUS_MAX = 1024 }; /* on a worker */
 RECORD_DECLARE (gang, GANG)
 
 #define RESTART(F) \
-    F (UINT, attempts, _, .def = "3", .max = 1000, .doc = "Failures of the application that are forgiven, per rank; with launch: torchrun, for all ranks together. The loss of a worker costs none.") \
+    F (UINT, attempts, _, .def = "3", .max = 1000, .doc = "Failures of the application that are forgiven, per rank; with launch: torchrun, for all ranks together. The loss of a worker or of a path costs none.") \
     F (UINT, delay_ms, _, .name = "delay", .def = "500ms", .max = 3600000, .unit = "ms", .former = "delay_ms", .doc = "Wait before the first restart, at least 100 ms. It doubles with each failure, up to a minute, and starts again after a run of 10 minutes.") \
     F (BOOL, replace_lost, _, .def = "true", .doc = "true: when a worker is lost, its ranks and aggregators start again on other workers with free resources. false: they wait until the worker returns.")
 RECORD_DECLARE (restart_policy, RESTART)
@@ -123,7 +123,7 @@ int job_spec_check (const job_spec_t *spec, arena_t *arena, record_faults_t *fau
     E (JOB_QUEUED, "queued")         /* waits for free resources */ \
     E (JOB_RUNNING, "running")       /* every rank has a worker */ \
     E (JOB_RESTARTING, "restarting") /* a rank failed and waits for its restart */ \
-    E (JOB_RECOVERING, "recovering") /* a rank or an aggregator waits for another worker, or for its lost one */ \
+    E (JOB_RECOVERING, "recovering") /* a rank or an aggregator waits for another worker, its lost one, or the network */ \
     E (JOB_STOPPING, "stopping")     /* its ranks were asked to stop */ \
     E (JOB_SUCCEEDED, "succeeded") \
     E (JOB_FAILED, "failed") \
@@ -132,6 +132,12 @@ int job_spec_check (const job_spec_t *spec, arena_t *arena, record_faults_t *fau
 RECORD_ENUM (job_phase, JOB_PHASES)
 /*  Returns true for the last four: the job does not change any more. */
 bool job_phase_ended (job_phase_t phase);
+
+/*  What a job waits for, although its ranks and aggregators have workers. */
+#define JOB_STALL(F) \
+    F (STRING, reason, _, .max = 64, .doc = "NoPath or WorkerUnreachable; empty: the job does not wait for the network.") \
+    F (STRING, message, _, .max = 500, .doc = "Who cannot reach whom, and what to do.")
+RECORD_DECLARE (job_stall, JOB_STALL)
 
 /*  A job in the ledger. */
 #define JOB(F) \
@@ -151,8 +157,11 @@ bool job_phase_ended (job_phase_t phase);
     F (UINT, restarts, _, .since = 1, .doc = "With launch: torchrun: how many times all ranks were started again. It is the attempt of each rank that is not stopping.") \
     F (UINT, rendezvous_port, _, .since = 1, .max = 65535, .doc = "With launch: torchrun: the port at rank 0 where the ranks find each other; 0: none now.") \
     F (INT, ended_clock_ms, _, .since = 1, .unit = "ms of the cluster clock", .doc = "When it ended; 0: it has not.") \
-    F (STRING, owner, _, .since = 1, .max = 63, .doc = "Name of the token with which it was submitted; empty: unknown. A submitter may stop its own jobs.")
+    F (STRING, owner, _, .since = 1, .max = 63, .doc = "Name of the token with which it was submitted; empty: unknown. A submitter may stop its own jobs.") \
+    F (RECORD, stall, job_stall, .since = 2, .doc = "Why it waits for the network. Meanwhile it is recovering.")
 RECORD_DECLARE (job, JOB)
+/*  Returns true if the job waits for the network. */
+bool job_is_stalled (const job_t *job);
 
 #define TASK_PHASES(E) \
     E (TASK_WAITING, "waiting")   /* has no worker */ \
@@ -228,6 +237,9 @@ const checkpoint_copy_t *job_find_checkpoint (const job_t *job, const task_t *ta
 /*  Returns true if the ranks of the job can only run together (launch: torchrun): if one of them
     ends too early, all stop and start again. */
 bool job_restarts_together (const job_t *job);
+/*  Returns true if the ranks of such a job wait for each other: it has aggregators, or launch:
+    torchrun. */
+bool job_ranks_are_coupled (const job_spec_t *spec);
 /*  Returns true if the rank must stop, because all ranks of its job start again. */
 bool task_is_restarting (const job_t *job, const task_t *task);
 /*  Returns true if ranks of the job may start. Ranks that restart together wait until all have a

@@ -204,7 +204,7 @@ static void scheduler_receive (void *state, context_t *ctx, const message_t *mes
     if (message->flags & MESSAGE_REPLY)
         take_reply (self, ctx, message);
     else if (message->role == ROLE_WORKER && message_body (message, worker_report))
-        worker_sync_take_report (&self->workers, message);
+        worker_sync_take_report (&self->workers, ctx, message);
     else if (message->role == ROLE_WORKER && message_body (message, worker_metrics))
         worker_sync_take_metrics (&self->workers, ctx, message);
     else if (message->role != ROLE_LOCAL)

@@ -20,6 +20,12 @@ enum {
 typedef struct {
     record_key_t key;
     const message_t *report; /* its last one, retained; or NULL */
+    int64_t report_ns;       /* when it came */
+    int64_t back_ns;         /* as in stalls_heard_t */
+    /*  An earlier report with a failure that has no verdict yet, retained; or NULL. It goes into
+        the ledger before later ones, which may have the failures that this one has caused. */
+    const message_t *unclear;
+    int64_t unclear_ns;
     bool unchecked;          /* the report has not been compared with the ledger */
     bool retry;              /* worker_sync_retry sets unchecked again */
     worker_gate_t gate;
@@ -43,6 +49,20 @@ static peer_t *find_or_add_peer (worker_sync_t *self, const record_key_t *key)
     peer->key = *key;
     key_table_add (&self->peers, key, peer);
     return peer;
+}
+
+static stalls_heard_t hear_peer (const void *owner, const record_key_t *key)
+{
+    const peer_t *peer = key_table_find (&((const worker_sync_t *)owner)->peers, key);
+    return peer && peer->report
+               ? (stalls_heard_t){peer->report->body, peer->report_ns, peer->back_ns}
+               : (stalls_heard_t){.report = NULL};
+}
+
+static void forget_unclear (peer_t *peer)
+{
+    if (peer->unclear)
+        message_release ((message_t **)&peer->unclear);
 }
 
 /*  ---- metric values --------------------------------------------------------------------- */
@@ -132,11 +152,35 @@ static const cluster_job_t *find_job_of (const cluster_state_t *cluster,
     return NULL;
 }
 
-/*  Proposes what the worker's report says and the ledger does not. */
-static void propose_states (context_t *ctx, peer_t *peer, const cluster_state_t *cluster,
-                            const cluster_worker_t *worker, int64_t clock_ms)
+/*  Excuses the failures that the network has caused. Returns false if that is not known yet. */
+static bool judge_failures (const worker_sync_t *self, const context_t *ctx, peer_t *peer,
+                            const cluster_state_t *cluster, update_tasks_t *news)
 {
-    const worker_report_t *report = peer->report->body;
+    int64_t failed_ns = peer->unclear ? peer->unclear_ns : peer->report_ns;
+    for (size_t i = 0; i < news->tasks.count; i++) {
+        task_state_t *state = &news->tasks.items[i];
+        if (state->phase != TASK_FAILED || state->excused || state->not_started)
+            continue;
+        failure_verdict_t verdict =
+            stalls_judge_failure (&self->stalls, cluster_find_job (cluster, state->job_id),
+                                  (size_t)state->rank, failed_ns, context_now (ctx));
+        state->excused = verdict == FAILURE_EXCUSED;
+        if (verdict != FAILURE_UNCLEAR)
+            continue;
+        if (!peer->unclear)
+            peer->unclear = message_retain ((message_t *)peer->report);
+        peer->unclear_ns = failed_ns;
+        return false;
+    }
+    return true;
+}
+
+/*  Proposes what the worker's report says and the ledger does not. */
+static void propose_states (const worker_sync_t *self, context_t *ctx, peer_t *peer,
+                            const cluster_state_t *cluster, const cluster_worker_t *worker,
+                            int64_t clock_ms)
+{
+    const worker_report_t *report = (peer->unclear ? peer->unclear : peer->report)->body;
     task_state_t *tasks = memory_new ((report->tasks.count + 1) * sizeof (*tasks));
     shard_state_t *shards = memory_new ((report->shards.count + 1) * sizeof (*shards));
     update_tasks_t news = {.worker = peer->key,
@@ -155,11 +199,14 @@ static void propose_states (context_t *ctx, peer_t *peer, const cluster_state_t 
             shards[news.shards.count++] = *state;
     }
     bool any = news.tasks.count || news.shards.count;
-    if (any && rate_limit_take (&peer->states_ns, context_now (ctx), MS_TO_NS (STATES_MS),
-                                MS_TO_NS (STATES_SAVED_MS)))
+    if (any && judge_failures (self, ctx, peer, cluster, &news) &&
+        rate_limit_take (&peer->states_ns, context_now (ctx), MS_TO_NS (STATES_MS),
+                         MS_TO_NS (STATES_SAVED_MS)))
         peer->states_request = command_propose (ctx, &update_tasks_record, &news);
     else
-        peer->retry |= any;
+        peer->retry |= any || peer->unclear;
+    if (!any || peer->states_request)
+        forget_unclear (peer);
     free (tasks);
     free (shards);
 }
@@ -219,6 +266,7 @@ static void send_assignment (worker_sync_t *self, context_t *ctx, peer_t *peer,
 void worker_sync_run (worker_sync_t *self, context_t *ctx, const cluster_state_t *cluster,
                       int64_t clock_ms, bool all, int64_t *next_ms)
 {
+    stalls_check (&self->stalls, ctx, cluster);
     for (size_t i = 0; i < self->peers.count; i++) {
         peer_t *peer = self->peers.items[i].value;
         const cluster_worker_t *worker = peer->report && (all || peer->unchecked)
@@ -230,9 +278,11 @@ void worker_sync_run (worker_sync_t *self, context_t *ctx, const cluster_state_t
             ((const worker_report_t *)peer->report->body)->session != worker->worker.session)
             continue;
         bool unchecked = peer->unchecked;
+        if (worker_is_silent (&worker->worker))
+            peer->back_ns = peer->report_ns;
         peer->unchecked = false;
         if (unchecked && !peer->states_request)
-            propose_states (ctx, peer, cluster, worker, clock_ms);
+            propose_states (self, ctx, peer, cluster, worker, clock_ms);
         if (all || !peer->version || (unchecked && is_behind (ctx, peer)))
             send_assignment (self, ctx, peer, cluster, worker, clock_ms, next_ms);
     }
@@ -240,13 +290,15 @@ void worker_sync_run (worker_sync_t *self, context_t *ctx, const cluster_state_t
 
 /*  ---- messages -------------------------------------------------------------------------- */
 
-void worker_sync_take_report (worker_sync_t *self, const message_t *message)
+void worker_sync_take_report (worker_sync_t *self, const context_t *ctx, const message_t *message)
 {
     peer_t *peer = find_or_add_peer (self, &message->from.node);
     if (peer->report)
         message_release ((message_t **)&peer->report);
     peer->report = message_retain ((message_t *)message);
+    peer->report_ns = context_now (ctx);
     peer->unchecked = true;
+    self->stalls.is_enabled |= ((const worker_report_t *)message->body)->tracks_waits;
 }
 
 void worker_sync_take_health (worker_sync_t *self, const worker_health_t *health)
@@ -311,6 +363,7 @@ void worker_sync_apply_gates (const worker_sync_t *self, cluster_state_t *cluste
 static void peer_destroy (context_t *ctx, peer_t *peer)
 {
     drop_metrics (ctx, peer);
+    forget_unclear (peer);
     if (peer->report)
         message_release ((message_t **)&peer->report);
     buffer_free (&peer->sent);
@@ -333,17 +386,22 @@ void worker_sync_clear (worker_sync_t *self, context_t *ctx)
 {
     worker_sync_forget_removed (self, ctx, &(cluster_state_t){.worker_count = 0});
     key_table_free (&self->peers);
+    stalls_clear (&self->stalls);
 }
 
 void worker_sync_reset (worker_sync_t *self, context_t *ctx, uint64_t term)
 {
     self->term = term;
     self->counter = 0;
+    self->stalls.hear = hear_peer;
+    self->stalls.owner = self;
+    stalls_clear (&self->stalls);
     for (size_t i = 0; i < self->peers.count; i++) {
         peer_t *peer = self->peers.items[i].value;
         peer->version = 0;
         peer->states_request = 0;
         peer->unchecked = peer->report != NULL;
+        forget_unclear (peer);
         drop_metrics (ctx, peer);
     }
 }

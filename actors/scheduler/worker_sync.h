@@ -5,13 +5,14 @@
     - what its tasks and aggregators have become goes from its reports into the ledger;
     - its assignment (assignment.h) is sent when it changes, and again if the worker does not follow
       it;
-    - values that its tasks measure go into the ledger, one request at a time.
+    - values that its tasks measure go into the ledger, one request at a time;
+    - paths that it lacks become stalls of its jobs (stalls.h).
 
     Belongs to the scheduler, and runs in its thread.
 */
 #pragma once
 
-#include "actors/scheduler/cluster_state.h"
+#include "actors/scheduler/stalls.h"
 #include "runtime/behaviour.h"
 #include "runtime/key_table.h"
 
@@ -20,6 +21,7 @@ typedef struct {
     key_table_t peers;
     uint64_t term;    /* in which this master leads; 0: it does not */
     uint64_t counter; /* of assignment versions in this term */
+    stalls_t stalls;
 } worker_sync_t;
 
 /*  Forgets what was sent and proposed. term: in which this master leads from now on; 0: it does not
@@ -30,7 +32,7 @@ void worker_sync_clear (worker_sync_t *self, context_t *ctx);
 void worker_sync_forget_removed (worker_sync_t *self, context_t *ctx,
                                  const cluster_state_t *cluster);
 
-void worker_sync_take_report (worker_sync_t *self, const message_t *message);
+void worker_sync_take_report (worker_sync_t *self, const context_t *ctx, const message_t *message);
 /*  Takes worker_metrics, and replies when the ledger has the values. */
 void worker_sync_take_metrics (worker_sync_t *self, context_t *ctx, const message_t *message);
 void worker_sync_take_health (worker_sync_t *self, const worker_health_t *health);

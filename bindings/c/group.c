@@ -26,7 +26,6 @@
 
 enum {
     TASK_FILE_BYTES_MAX = 65536,
-    TIMEOUT_S = 300,
     TIMEOUT_S_MAX = 43200,
     CALL_MS = 86400000, /* the contributor has shorter time limits */
     SHARE_MS = 2000,
@@ -116,13 +115,13 @@ static int read_task (nexus_group_t *self, nexus_error_t *error)
     return rc;
 }
 
-/*  Reads a number of seconds from the environment. */
+/*  Reads a number of seconds from the environment; 0 if the variable is not set. */
 static int read_timeout (const char *name, int64_t *ret_ms, nexus_error_t *error)
 {
     const char *text = getenv (name);
     char *end = NULL;
-    long seconds = text && *text ? strtol (text, &end, 10) : TIMEOUT_S;
-    if ((end && *end) || seconds < 1 || seconds > TIMEOUT_S_MAX)
+    long seconds = text && *text ? strtol (text, &end, 10) : 0;
+    if (end && (*end || seconds < 1 || seconds > TIMEOUT_S_MAX))
         return nexus_error_set (error, NEXUS_INVALID,
                                 "%s: expected seconds from 1 to %d, found \"%s\"", name,
                                 TIMEOUT_S_MAX, text);
@@ -144,6 +143,7 @@ static void destroy_group (nexus_group_t **self_p)
     close (self->ended_fd);
     keyring_release (&self->keyring);
     log_destroy (&self->log);
+    log_destroy (&self->args.notices);
     keypair_wipe (&self->key);
     arena_reset (&self->arena);
     free (self);
@@ -267,6 +267,7 @@ static int start_group (nexus_group_t *self, nexus_error_t *error)
     /*  Stderr belongs to the program, so only errors are logged, not what Nexus repairs by
         itself. */
     self->log = log_new (STDERR_FILENO, false, LOG_LEVEL_ERROR, self->name);
+    self->args.notices = log_new (STDERR_FILENO, false, LOG_LEVEL_WARNING, self->name);
     runtime_config_t config = {.name = self->name, .key = self->key.public_key, .log = self->log};
     self->runtime = self->keyring && self->log ? runtime_new (&config, error) : NULL;
     static pthread_once_t once = PTHREAD_ONCE_INIT;

@@ -429,6 +429,89 @@ static void test_update_without_parameters (void **state)
     tear_down (&f);
 }
 
+static void count_line (void *context, log_level_t level, const char *actor, const char *msg,
+                        const log_field_t *fields, size_t count)
+{
+    (void)level;
+    (void)actor;
+    unsigned *lines = context;
+    lines[0] += count == 2 && !strcmp (msg, "this rank waits") && strstr (fields[1].text, "w2");
+    lines[1] += !strcmp (msg, "this rank continues");
+}
+
+/*  The worker changes the cause within a version of the view. */
+static void give_cause (fixture_t *f, const char *cause)
+{
+    f->view.waits_for = cause;
+    f->view.version--;
+    give_view (f);
+}
+
+static void test_default_deadline_stands_still (void **state)
+{
+    (void)state;
+    fixture_t f;
+    unsigned lines[2] = {0};
+    set_up (&f);
+    f.args.timeout_ms = 0;
+    f.args.notices = log_new_sink (LOG_LEVEL_WARNING, count_line, lines);
+    give_view (&f);
+    start (&f);
+    take_pushes (&f, PUSH_CONTRIBUTE);
+    harness_advance (f.h, 20000);
+    give_cause (&f, "NoPath: w1 cannot reach w2");
+    harness_advance (f.h, 700000);
+    assert_int_equal (lines[0], 2);
+    give_cause (&f, "");
+    harness_advance (f.h, 290000);
+    assert_int_equal (f.ended, 0);
+    for (unsigned i = 0; i < CHUNKS; i++)
+        give (&f, i, 1);
+    settle (&f);
+    harness_advance (f.h, 1000);
+    assert_int_equal (f.call.error.code, NEXUS_OK);
+    assert_int_equal (lines[1], 1);
+    f.ended = 0;
+    f.call.terms.step++;
+    start (&f);
+    harness_advance (f.h, 301000);
+    expect_failure (&f, NEXUS_DEADLINE, "waited 300 s");
+    tear_down (&f);
+    log_destroy (&f.args.notices);
+}
+
+static void test_explicit_deadline_counts (void **state)
+{
+    (void)state;
+    fixture_t f;
+    set_up (&f);
+    f.view.waits_for = "WorkerLost: worker w2";
+    give_view (&f);
+    start (&f);
+    harness_advance (f.h, 5500);
+    expect_failure (&f, NEXUS_DEADLINE,
+                    "NEXUS_TIMEOUT has ended the wait; remove it to wait until this is over: "
+                    "WorkerLost: worker w2");
+    tear_down (&f);
+}
+
+static void test_joining_waits_for_a_lost_worker (void **state)
+{
+    (void)state;
+    fixture_t f;
+    set_up (&f);
+    uint64_t request = harness_ask_without_deadline (f.h, NULL, &contributor_join_record,
+                                                     &(contributor_join_t){.timeout_ms = 0});
+    f.view.complete = false;
+    f.view.waits_for = "WorkerLost: worker w2";
+    give_view (&f);
+    harness_advance (f.h, 700000);
+    f.view.complete = true;
+    give_view (&f);
+    assert_non_null (harness_expect_reply (f.h, request, done));
+    tear_down (&f);
+}
+
 /*  After a deadline, the program may use its memory again. The repeated call gets the result. */
 static void test_deadline (void **state)
 {
@@ -722,6 +805,9 @@ int main (int argc, char **argv)
         cmocka_unit_test (test_all_reduce),
         cmocka_unit_test (test_wrong_answers),
         cmocka_unit_test (test_deadline),
+        cmocka_unit_test (test_default_deadline_stands_still),
+        cmocka_unit_test (test_explicit_deadline_counts),
+        cmocka_unit_test (test_joining_waits_for_a_lost_worker),
         cmocka_unit_test (test_replaced_rank),
         cmocka_unit_test (test_replaced_shard),
         cmocka_unit_test (test_error_feedback),

@@ -95,12 +95,13 @@ static void check_join (contributor_t *self, context_t *ctx)
         record_key_equal (&self->view.members.items[self->args->rank].key, context_node (ctx))) {
         context_reply (ctx, self->join, &done_record, &(done_t){0});
         message_release (&self->join);
-    } else if (context_now (ctx) >= self->join_until) {
-        char text[300];
+    } else if (deadlines_is_over (self, context_now (ctx), self->join_since_ns, self->join_ms)) {
+        char text[300], limit[DEADLINES_TEXT_MAX];
+        deadlines_explain (self, "NEXUS_JOIN_TIMEOUT", limit);
         contributor_waits_for (self, NULL, text);
         context_reply_failure (ctx, self->join, NEXUS_DEADLINE,
-                               "the group of job %s did not come together in time: waited for %s",
-                               self->args->job_id, text);
+                               "the group of job %s did not come together in time: waited for %s%s",
+                               self->args->job_id, text, limit);
         message_release (&self->join);
     }
 }
@@ -130,6 +131,7 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
 {
     arena_t arena;
     group_view_t copy;
+    deadlines_set_cause (self, view->waits_for); /* the worker changes it within a version */
     if (!is_usable (self, view))
         return;
     arena_init (&arena, 0, NULL, 0);
@@ -259,7 +261,8 @@ static void receive_local (contributor_t *self, context_t *ctx, const message_t 
         contributor_start_call (self, ctx, (contributor_call_t *)(uintptr_t)start->call);
     } else if (join && !self->join) {
         self->join = message_retain ((message_t *)message);
-        self->join_until = context_now (ctx) + MS_TO_NS (join->timeout_ms);
+        self->join_since_ns = context_now (ctx);
+        self->join_ms = join->timeout_ms;
         check_join (self, ctx);
     } else if (leave) {
         receive_leave (self, ctx, message, leave);
@@ -307,6 +310,7 @@ static void contributor_timer (void *state, context_t *ctx, uint64_t timer, uint
     bool whole = self->has_view && self->view.complete;
     if (now - self->asked_at >= MS_TO_NS (whole ? 10000 : 1000))
         contributor_ask_view (self, ctx);
+    deadlines_tick (self, ctx);
     check_join (self, ctx);
     gpus_take_done (self, ctx);
     sums_tick (self, ctx);

@@ -15,8 +15,8 @@
     Tensors may be in the memory of a GPU (cuda/module.h). Their contributions are encoded there, and results
     decoded there, so only encoded bytes cross the bus.
 
-    No call waits without an end: without progress for timeout_ms it fails with NEXUS_DEADLINE, and
-    the text says what it waited for.
+    A call without progress for timeout_ms fails with NEXUS_DEADLINE, and the text says what it waited
+    for. The default limit stands still while the job waits for a worker, a path or a master.
 
     Sends: chunk_push and sum_offer to "shard"; task_join, task_metrics, exchange_profile to "agent"; link_dial, link_hangup, link_subscribe to
            "lane".
@@ -50,11 +50,12 @@ typedef struct {
     uint64_t world;
     uint64_t attempt;
     record_key_t agent;           /* the worker */
-    int64_t timeout_ms;           /* 0: 300,000 */
+    int64_t timeout_ms;           /* 0: the default, 300,000 */
     int64_t leave_ms;             /* how long leaving waits for the other ranks; 0: 10,000 */
     contributor_shared_t *shared; /* outlives the actor */
     memory_client_t *memory;      /* shared with the worker; outlives the actor; NULL: none */
     uint64_t segment_bytes; /* that GPUs add at once (contributor_sum.c); 0: 4 MiB for each GPU */
+    log_t *notices;         /* for lines that say why the rank waits; NULL: the actor's log */
 } contributor_args_t;
 
 extern const behaviour_t contributor_behaviour;
@@ -95,7 +96,7 @@ struct contributor_call {
 RECORD_DECLARE (call_start, CALL_START)
 
 /*  As a request: wait for the whole group. The reply is a done. */
-#define CONTRIBUTOR_JOIN(F) F (INT, timeout_ms, _, .unit = "ms", .doc = "At most.")
+#define CONTRIBUTOR_JOIN(F) F (INT, timeout_ms, _, .unit = "ms", .doc = "At most; 0: the default, as for calls.")
 RECORD_DECLARE (contributor_join, CONTRIBUTOR_JOIN)
 /*  As a request: wait until no other rank needs this one and all metrics are delivered. The reply
     is a done. */

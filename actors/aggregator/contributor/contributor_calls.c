@@ -10,6 +10,7 @@
 enum { COPY_BYTES_MAX = 65536, ENCODED_BYTES_MIN = 65536 };
 /*  So long, a call that has failed waits until no GPU uses its tensor. */
 enum { GPU_MS = 10000 };
+enum { LEAVE_MS = 10000 };
 
 static const char *name_of (const contributor_call_t *call)
 {
@@ -356,20 +357,21 @@ void contributor_check_calls (contributor_t *self, context_t *ctx)
         open_t *open = self->open.items[i - 1];
         if (open->missing && open->done == open->chunks)
             read_missing (self, ctx, open);
-        bool leaves = open->call == &self->leaving;
-        int64_t limit_ms = leaves ? self->args->leave_ms : self->args->timeout_ms;
-        if (!limit_ms)
-            limit_ms = leaves ? 10000 : 300000;
-        if (now - open->progress_ns < MS_TO_NS (limit_ms))
+        /*  Leaving never waits long: a rank without a worker may need these resources. */
+        int64_t limit_ms = self->args->timeout_ms;
+        if (open->call == &self->leaving)
+            limit_ms = self->args->leave_ms ? self->args->leave_ms : LEAVE_MS;
+        if (!deadlines_is_over (self, now, open->progress_ns, limit_ms))
             continue;
-        char text[300];
+        char text[300], limit[DEADLINES_TEXT_MAX];
+        deadlines_explain (self, "NEXUS_TIMEOUT", limit);
         contributor_waits_for (self, open, text);
         nexus_error_set (
             &open->call->error, NEXUS_DEADLINE,
-            "waited %lld s for %s on %s %llu of tensor %s; %llu of %llu chunks are done",
-            (long long)(limit_ms / 1000), text, name_of (open->call),
+            "waited %lld s for %s on %s %llu of tensor %s; %llu of %llu chunks are done%s",
+            deadlines_limit_s (limit_ms), text, name_of (open->call),
             (unsigned long long)open->call->terms.step, data_tensor_name (&open->call->terms),
-            (unsigned long long)open->done, (unsigned long long)open->chunks);
+            (unsigned long long)open->done, (unsigned long long)open->chunks, limit);
         end_call (self, ctx, open);
         i = i > self->open.count + 1 ? self->open.count + 1 : i;
     }

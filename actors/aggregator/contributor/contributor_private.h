@@ -1,7 +1,8 @@
 /*  contributor_private - what the files of the contributor share
 
     contributor.c            its life: the view, joining, leaving
-    contributor_calls.c      open calls: chunks on their way, results, time limits
+    contributor_calls.c      open calls: chunks on their way, results
+    contributor_deadlines.c  how long a rank waits, and what it says meanwhile
     contributor_payloads.c   the form in which data travels: shared memory, encoded, or as it is
     contributor_gpu.c        tensors on GPUs: copied, encoded and decoded there in the background
     contributor_sum.c        the GPUs of a worker add their contributions first
@@ -108,6 +109,15 @@ typedef struct {
     int64_t reported_at;
 } point_t;
 
+/*  A wait for a lost worker, a path or a master. */
+typedef struct {
+    char cause[601];   /* as the view says; "": there is none now */
+    int64_t caused_ns; /* when there was one last */
+    char said[64];     /* the beginning of the cause in the last line; "": the rank has continued */
+    int64_t said_ns, since_ns;
+    uint64_t succeeded; /* calls until that line */
+} contributor_waits_t;
+
 typedef struct gpus gpus_t;
 typedef struct sums sums_t;
 
@@ -122,7 +132,8 @@ typedef struct {
     record_key_t *dialled; /* by part */
 
     message_t *join;
-    int64_t join_until;
+    int64_t join_since_ns, join_ms;
+    contributor_waits_t waits;
     int64_t asked_at; /* when the view was asked for last */
     message_t *leave;
     contributor_call_t leaving; /* the barrier */
@@ -189,6 +200,21 @@ void contributor_cancel_flight (contributor_t *self, transfer_t *transfer);
 void contributor_complete_result (contributor_t *self, context_t *ctx, flight_t *flight,
                                   const chunk_result_t *result, payload_t *payload, int rc);
 extern const uplink_events_t contributor_events;
+
+/*  ---- contributor_deadlines.c ---------------------------------------------------------------- */
+
+enum { DEADLINES_TEXT_MAX = 700 };
+/*  Takes group_view.waits_for. */
+void deadlines_set_cause (contributor_t *self, const char *cause);
+/*  Returns whether a wait has reached its limit. limit_ms 0 is the default. */
+bool deadlines_is_over (const contributor_t *self, int64_t now_ns, int64_t since_ns,
+                        int64_t limit_ms);
+long long deadlines_limit_s (int64_t limit_ms);
+/*  Writes the end of the error: the variable that sets the limit, and the cause of the wait. */
+void deadlines_explain (const contributor_t *self, const char *setting,
+                        char text[DEADLINES_TEXT_MAX]);
+/*  Stops the default limits while there is a cause, and names it in the rank's output. */
+void deadlines_tick (contributor_t *self, context_t *ctx);
 
 /*  ---- contributor_payloads.c ----------------------------------------------------------------- */
 

@@ -67,6 +67,9 @@ static bool explain_phase (const job_t *job, const task_t *tasks, size_t count,
         say (text, "The job waits for free resources.");
     else if (job->phase == JOB_STOPPING)
         say (text, "The job is being stopped.");
+    else if (job->phase == JOB_RECOVERING && job_is_stalled (job))
+        say (text, "The job waits for the network (%s): nexus job show says more.",
+             job->stall.reason);
     else if (!job->spec.aggregation.shards)
         say (text, "This job has no aggregators, so there is nothing to measure.");
     else if (absent.count && absent.count == count)
