@@ -56,6 +56,7 @@ extern const command_t command_job_fetch;
 extern const command_t command_job_stop;
 extern const command_t command_worker_list;
 extern const command_t command_worker_show;
+extern const command_t command_worker_paths;
 extern const command_t command_worker_drain;
 extern const command_t command_worker_undrain;
 extern const command_t command_worker_remove;

@@ -53,6 +53,7 @@ const command_t *const commands[] = {
     &command_job_stop,
     &command_worker_list,
     &command_worker_show,
+    &command_worker_paths,
     &command_worker_drain,
     &command_worker_undrain,
     &command_worker_remove,

@@ -18,6 +18,7 @@ static const struct {
     { &command_job_stop, "stop,kill,cancel,delete,rm,scancel,qdel,job cancel,job kill,job delete,job remove,job rm" },
     { &command_worker_list, "node,nodes,workers,machines,hosts,sinfo,node list,node ls,worker ls" },
     { &command_worker_show, "node show,worker status,worker describe,worker info,gpus,nvidia-smi" },
+    { &command_worker_paths, "paths,tunnels,network,routes,worker path,worker tunnels" },
     { &command_worker_drain, "drain,cordon,node drain,worker cordon,worker stop" },
     { &command_worker_undrain, "undrain,uncordon,resume,node undrain,worker uncordon,worker resume" },
     { &command_worker_remove, "node remove,worker rm,worker delete" },

@@ -54,6 +54,7 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
      lambda a, _: a.phase in ("stopping", "cancelled")),
     ("list_workers", lambda _: {}, lambda a, _: [w.worker.name for w in a.workers] == ["w1", "w2"]),
     ("get_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.worker.name == "w2"),
+    ("list_paths", lambda _: dict(worker="w2"), lambda a, _: a.paths == [] and a.note),
     ("drain_worker", lambda _: dict(worker_id="w2", reason="new disk"), lambda a, _: a.name == "w2"),
     ("undrain_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.name == "w2"),
     ("remove_worker", lambda _: dict(worker_id="w9"), nexus.NotFound),

@@ -30,6 +30,7 @@ int api_prove_audit (call_t *call);
 
 int api_list_workers (call_t *call);
 int api_get_worker (call_t *call);
+int api_list_paths (call_t *call);
 int api_drain_worker (call_t *call);
 int api_undrain_worker (call_t *call);
 int api_remove_worker (call_t *call);

@@ -2,6 +2,7 @@
 #include "actors/gateway/api/operations.h"
 
 #include "actors/gateway/api/handlers.h"
+#include "actors/protocol/api_paths.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/command.h"
 #include "actors/protocol/plugin.h"
@@ -58,6 +59,8 @@ const operation_t operations[] = {
       &worker_list_query_record, &worker_list_record, READS, "List all workers; with wait: as soon as something has happened" },
     { "getWorker", "GET /api/v1/workers/{worker_id}", "workers", API_VIEWER, api_get_worker,
       &worker_name_record, &worker_status_record, READS, "Show a worker" },
+    { "listPaths", "GET /api/v1/paths", "workers", API_VIEWER, api_list_paths,
+      &path_query_record, &worker_paths_record, READS, "List how the workers of running jobs reach each other, and why better ways have failed" },
     { "drainWorker", "POST /api/v1/workers/{worker_id}/drain", "workers", API_OPERATOR, api_drain_worker,
       &drain_request_record, &worker_record, CONTINUES | AT_SITES, "Take a worker out of service: its work moves to other workers" },
     { "undrainWorker", "POST /api/v1/workers/{worker_id}/undrain", "workers", API_OPERATOR, api_undrain_worker,

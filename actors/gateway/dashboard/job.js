@@ -6,6 +6,7 @@ import { bytes, clock, duration, plural, words } from "./format.js";
 import { useResource } from "./live.js";
 import { Log } from "./log.js";
 import { useCurves } from "./metrics.js";
+import { Paths } from "./paths.js";
 import { Profile } from "./profile.js";
 import { Ago, AskButton, Cut, Duration, Empty, Facts, Fault, html, Section, State, Table, Tabs } from "./ui.js";
 
@@ -74,6 +75,7 @@ const Specification = ({ job }) => html`<pre tabindex="0">${JSON.stringify(job.s
 
 const PARTS = [
   ["time", "Where the time goes"],
+  ["paths", "Paths"],
   ["events", "Events"],
   ["specification", "Specification"],
 ];
@@ -87,7 +89,7 @@ export function Job({ id, part }) {
   if (!data) return error ? html`<${Fault} error=${error} />` : html`<${Empty}>Loading…<//>`;
   const { job, tasks } = data;
   const over = ended(phase);
-  const chosen = part ?? (over || !data.shards.length ? "events" : "time");
+  const chosen = part ?? (over || !data.shards.length ? "events" : job.stall.reason ? "paths" : "time");
   const address = (name) => `#/jobs/${encodeURIComponent(id)}/${name}`;
   return html`
     <div class="title">
@@ -119,6 +121,7 @@ export function Job({ id, part }) {
     <section class="panel">
       <${Tabs} items=${PARTS} chosen=${chosen} address=${address} label="Details" />
       ${chosen === "time" && html`<${Profile} job=${id} runs=${phase === "running"} />`}
+      ${chosen === "paths" && html`<${Paths} job=${id} />`}
       ${chosen === "events" && html`<${Events} job=${id} />`}
       ${chosen === "specification" && html`<${Specification} job=${job} />`}
     </section>`;

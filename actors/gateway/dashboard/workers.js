@@ -3,7 +3,8 @@ import { post } from "./api.js";
 import { mayManage, useCaller } from "./caller.js";
 import { bytes, milliseconds, number, plural } from "./format.js";
 import { useResource } from "./live.js";
-import { AskButton, Cut, Fault, html, State, Table } from "./ui.js";
+import { Paths } from "./paths.js";
+import { AskButton, Cut, Fault, html, Section, State, Table } from "./ui.js";
 
 const path = (worker, verb) => `/api/v1/workers/${encodeURIComponent(worker.name)}/${verb}`;
 
@@ -68,5 +69,6 @@ export function Workers() {
     <div class="title"><h1>Workers</h1></div>
     <${Fault} error=${error} />
     <${Table} tall label="Workers" columns=${columns(caller)} rows=${data?.workers} id=${({ worker }) => worker.key}
-      empty=${html`No worker has joined. To let one join, create a token: <code>nexus worker token</code>`} />`;
+      empty=${html`No worker has joined. To let one join, create a token: <code>nexus worker token</code>`} />
+    ${data?.workers.length > 1 && html`<${Section} title="Paths between workers"><${Paths} /><//>`}`;
 }

@@ -1,0 +1,89 @@
+/*  worker_paths - nexus worker paths: shows how workers reach each other */
+#include "actors/protocol/api_paths.h"
+#include "cli/client.h"
+#include "cli/command.h"
+#include "cli/printable.h"
+#include "cli/table.h"
+
+#include <inttypes.h>
+
+static const option_t paths_options[] = {
+    {"job", 0, "ID", .def = "", .doc = "Show only the paths of this job."},
+    LIST_OPTIONS,
+    CLUSTER_OPTIONS,
+    {0},
+};
+
+static void print_table (const worker_paths_t *list)
+{
+    table_t *table = table_new ("flows,rate");
+    table_headers (table, "from,to,kind,via,>round trip,>rate,>flows");
+    for (size_t i = 0; i < list->paths.count; i++) {
+        const worker_path_t *path = &list->paths.items[i];
+        bool is_up = path->kind != PATH_NONE;
+        table_cell (table, "%s", path->worker);
+        table_cell (table, "%s", path->other);
+        table_cell (table, "%s", record_choice_name (&path_kind_choices, path->kind));
+        table_cell (table, "%s", path->via);
+        table_cell (table, "%s",
+                    path->round_trip_ms > 0 ? figure_measured (path->round_trip_ms).text : "");
+        table_cell (table, "%s%s", is_up ? figure_bytes (path->bytes_per_s).text : "",
+                    is_up ? "/s" : "");
+        table_cell (table, "%" PRIu64, path->flows);
+    }
+    table_show (&table, 0);
+}
+
+/*  Reasons are too long for a column. */
+static void print_failures (const worker_paths_t *list)
+{
+    bool has_title = false;
+    for (size_t i = 0; i < list->paths.count; i++) {
+        const worker_path_t *path = &list->paths.items[i];
+        if (!*path->failures)
+            continue;
+        if (!has_title)
+            puts ("\nWays that have failed");
+        has_title = true;
+        printable_print (stdout, "  %s to %s", path->worker, path->other);
+        if (path->kind == PATH_NONE)
+            printf (", no path for %s", figure_duration ((int64_t)path->down_ms).text);
+        printable_print (stdout, ": %s\n", path->failures);
+    }
+}
+
+static void print_paths (const void *value)
+{
+    const worker_paths_t *list = value;
+    print_table (list);
+    print_failures (list);
+    fflush (stdout);
+    if (*list->note)
+        printable_print (stderr, "%s\n", list->note);
+    for (size_t i = 0; i < list->unanswered.count; i++)
+        printable_print (stderr, "%s%s", i ? ", " : "no answer from ", list->unanswered.items[i]);
+    if (list->unanswered.count)
+        fputs (" (silent, or an older release); their own paths are not listed\n", stderr);
+}
+
+static int run_paths (options_t *options)
+{
+    const char *name = options_argument (options, 0);
+    return client_run (options, NULL, &worker_paths_record, print_paths,
+                       "/api/v1/paths?worker={}&job_id={}", name ? name : "",
+                       options_text (options, "job"));
+}
+
+const command_t command_worker_paths = {
+    .name = "worker paths",
+    .arguments = "[NAME]",
+    .summary = "Show how workers reach each other",
+    .details =
+        "Workers connect to each other while they share a job. The kinds of paths, the best\n"
+        "first: direct, proxy, dialled_back, via_worker, via_master, none. Below the table\n"
+        "are the reasons why better ways have failed.",
+    .example = "nexus worker paths\n"
+               "nexus worker paths w1",
+    .options = paths_options,
+    .run = run_paths,
+};
