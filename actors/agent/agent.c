@@ -81,6 +81,13 @@ static void retain (const message_t **slot, const message_t *message)
     *slot = message_retain ((message_t *)message);
 }
 
+static void tell_paths (const agent_t *self, context_t *ctx, const record_t *kind, const void *body)
+{
+    address_t paths = address_local ("paths", 0);
+    if (self->args->tells_paths)
+        context_send (ctx, &paths, kind, body);
+}
+
 static const assignment_t *get_assignment (const agent_t *self)
 {
     return self->assignment ? self->assignment->body : NULL;
@@ -445,6 +452,8 @@ static void take_assignment (agent_t *self, context_t *ctx, const message_t *mes
         (get_assignment (self) && assignment->version <= get_assignment (self)->version))
         return;
     retain (&self->assignment, message);
+    tell_paths (self, ctx, &assignment_record,
+                &(assignment_t){.groups = {assignment->groups.items, assignment->groups.count}});
     address_t executor = address_local ("executor", 0);
     address_t aggregator = address_local ("aggregator", 0);
     task_orders_t tasks = {.tasks = {assignment->tasks.items, assignment->tasks.count},
@@ -469,6 +478,7 @@ static void take_masters (agent_t *self, context_t *ctx, const master_list_t *ma
               LOG_UINT ("count", self->masters.count), LOG_UINT ("index", self->masters.index));
     context_send (ctx, &file, &master_list_record, masters);
     context_send (ctx, &auditor, &master_list_record, masters);
+    tell_paths (self, ctx, &master_list_record, masters);
 }
 
 /*  ---- the end of a removed worker ------------------------------------------------------- */
@@ -585,6 +595,7 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
     } else if (message->role == ROLE_LOCAL) {
         if (message_body (message, task_states)) {
             retain (&self->tasks, message);
+            tell_paths (self, ctx, &task_states_record, message->body);
             remove_ended_clients (self);
             self->changed = true;
         } else if (message_body (message, gpu_states)) {

@@ -1,6 +1,7 @@
 /*  master - opens the files of a master and runs its actors */
 #include "actors/node/master.h"
 
+#include "actors/broker/broker.h"
 #include "actors/chunks/chunks.h"
 #include "actors/executor/logs.h"
 #include "actors/election/election.h"
@@ -76,6 +77,7 @@ struct master_node {
     registry_args_t registry;
     scheduler_args_t scheduler;
     prober_args_t prober;
+    broker_args_t broker;
     gateway_args_t gateway;
     plugins_args_t plugins;
     api_server_args_t api;
@@ -377,6 +379,7 @@ static void compose (master_node_t *self, size_t me)
         .workers_max = config->workers_max,
         .unreachable_ms = (int64_t)config->unreachable_ms};
     self->scheduler = (scheduler_args_t){.tables = self->tables};
+    self->broker = (broker_args_t){.tables = self->tables, .name = config->name};
     self->prober = (prober_args_t){.tables = self->tables};
     self->gateway = (gateway_args_t){.tables = self->tables,
                                      .root = &self->root,
@@ -412,6 +415,7 @@ static void compose (master_node_t *self, size_t me)
         {.behaviour = &registry_behaviour, .name = "registry", .args = &self->registry},
         {.behaviour = &scheduler_behaviour, .name = "scheduler", .args = &self->scheduler},
         {.behaviour = &probe_behaviour, .name = "probe"},
+        {.behaviour = &broker_behaviour, .name = "broker", .args = &self->broker},
         {.behaviour = &prober_behaviour, .name = "prober", .args = &self->prober},
         {.behaviour = &chunks_behaviour, .name = "chunks", .args = &self->chunks},
         {.behaviour = &chunks_behaviour, .name = "checkpoints", .args = &self->checkpoints},

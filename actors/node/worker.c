@@ -15,14 +15,17 @@
 #include "actors/node/lane_plan.h"
 #include "actors/node/masters_file.h"
 #include "actors/node/program_dir.h"
+#include "actors/paths/paths.h"
 #include "actors/protocol/catalog.h"
 #include "runtime/memory.h"
 #include "runtime/supervisor.h"
 #include "storage/state_store.h"
+#include "transport/door.h"
 #include "transport/own_address.h"
 #include "transport/probe.h"
 #include "transport/resolve.h"
 #include "transport/shared_memory.h"
+#include "transport/tunnel_host.h"
 #include "transport/zap.h"
 
 #include <limits.h>
@@ -61,6 +64,9 @@ struct worker_node {
     child_t link_children[3];
     node_args_t link_node;
 
+    paths_args_t paths;
+    tunnel_host_args_t tunnels;
+    door_args_t door;
     addresses_args_t addresses;
     agent_args_t agent;
     gpus_args_t gpus;
@@ -213,6 +219,25 @@ static const char *find_nexus (worker_node_t *self, const char *program_dir)
     return path && !access (path, X_OK) ? path : "nexus";
 }
 
+/*  A worker without a lane only calls: it has no door. Sets *ret_door to the port of the door. */
+static int compose_paths (worker_node_t *self, uint16_t *ret_door, nexus_error_t *error)
+{
+    const char *loopback;
+    self->paths = (paths_args_t){.masters = self->masters.masters.items,
+                                 .master_count = self->masters.masters.count};
+    if (!self->lane_plan.count)
+        return 0;
+    if (bound_endpoint (self, "lane", self->lane_plan.count - 1, &loopback, error))
+        return -1;
+    self->paths.lane_port = (uint16_t)strtoul (strrchr (loopback, ':') + 1, NULL, 10);
+    self->tunnels = (tunnel_host_args_t){.paced = true};
+    self->door =
+        (door_args_t){.listen_fd = door_listen (self->lane_plan.endpoints[0], ret_door, error),
+                      .link = "lane",
+                      .tunnels = "paths"};
+    return self->door.listen_fd == -1 ? -1 : 0;
+}
+
 static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *error)
 {
     const worker_config_t *config = self->config;
@@ -235,7 +260,10 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                  .masters_index = self->masters.index,
                                  .heartbeat_ms = (int64_t)config->heartbeat_ms,
                                  .load = load_average,
-                                 .memory = self->memory};
+                                 .memory = self->memory,
+                                 .tells_paths = true};
+    if (compose_paths (self, &self->agent.door, error))
+        return -1;
     self->agent.resources.gpus = 0;
     capacity_t capacity = capacity_find ("");
     if (self->agent.resources.cpu <= 0)
@@ -274,6 +302,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                      .masters = self->masters.masters.items,
                                      .master_count = self->masters.masters.count};
     const child_t children[] = {
+        {.behaviour = &paths_behaviour, .name = "paths", .args = &self->paths, .thread = true},
         {.behaviour = &logs_behaviour, .name = "logs", .args = &self->logs, .thread = true},
         {.behaviour = &process_behaviour,
          .name = "process",
@@ -306,10 +335,20 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         {.behaviour = &gpus_behaviour, .name = "gpus", .args = &self->gpus, .thread = true},
         {.behaviour = &addresses_behaviour, .name = "addresses", .args = &self->addresses},
     };
-    _Static_assert(sizeof (children) <= sizeof (self->service_children), "room for each service");
+    _Static_assert(sizeof (children) + 2 * sizeof (child_t) <= sizeof (self->service_children),
+                   "room for each service");
     memcpy (self->service_children, children, sizeof (children));
     self->service_node = (node_args_t){.children = self->service_children,
                                        .count = sizeof (children) / sizeof (children[0])};
+    if (self->lane_plan.count) {
+        self->service_children[self->service_node.count++] =
+            (child_t){.behaviour = &tunnel_host_behaviour,
+                      .name = "tunnels",
+                      .args = &self->tunnels,
+                      .thread = true};
+        self->service_children[self->service_node.count++] = (child_t){
+            .behaviour = &door_behaviour, .name = "door", .args = &self->door, .thread = true};
+    }
     return 0;
 }
 
@@ -347,7 +386,7 @@ worker_node_t *worker_node_new (const worker_config_t *config, bool alone, log_t
     worker_node_t *self = memory_new (sizeof (*self));
     self->config = config;
     self->process.alone = alone;
-    self->lock = -1;
+    self->lock = self->door.listen_fd = -1;
     arena_init (&self->arena, 0, NULL, 0);
     if (start (self, log, error))
         worker_node_destroy (&self);
@@ -369,6 +408,8 @@ void worker_node_destroy (worker_node_t **self_p)
         return;
     *self_p = NULL;
     zactor_destroy (&self->services);
+    if (self->door.listen_fd != -1)
+        close (self->door.listen_fd);
     sandbox_destroy (&self->sandbox); /* the tasks end together with the thread of the sandbox */
     gpu_names_destroy (&self->gpus.names);
     zactor_destroy (&self->links);

@@ -13,7 +13,7 @@
 #include "transport/path.h"
 #include "transport/probe.h"
 #include "transport/shared_memory.h"
-#include "transport/tunnel_host.h"
+#include "transport/tunnel_broker.h"
 
 enum {
     MASTER = ROLE_BIT (ROLE_MASTER),
@@ -88,6 +88,13 @@ static const catalog_entry_t entries[] = {
     {&tunnel_end_record, MASTER},
     {&tunnel_usage_get_record, MASTER},
     {&tunnel_usage_record, MASTER | WORKER},
+    {&tunnel_ask_record, WORKER},
+    {&tunnel_grant_record, MASTER},
+    {&tunnel_order_record, MASTER},
+    {&tunnel_failed_record, MASTER | WORKER},
+    {&tunnel_lease_record, MASTER},
+    {&tunnel_leases_record, WORKER},
+    {&tunnel_ends_record, MASTER},
     {&path_find_record, TASK},
     {&path_found_record, WORKER},
     {&path_changed_record, WORKER},
