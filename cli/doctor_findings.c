@@ -80,7 +80,8 @@ static void check_proxy (judge_t *self)
               survey->proxy_variable);
         return;
     }
-    find (self, self->proxied ? FINDING_FAILED : FINDING_WARNING, "%s", probe->error.text);
+    find (self, self->proxied ? FINDING_FAILED : FINDING_WARNING, "%s%s", probe->error.text,
+          self->proxied ? "" : "; a new worker enrols through it, which was not tested");
     if (survey->probes[ROUTE_DIRECT][PROBE_API].passed)
         advise (self, "the master answers directly, so add %s to no_proxy", self->host);
     else
@@ -280,9 +281,7 @@ void doctor_judge (const doctor_survey_t *survey, findings_t *ret_findings)
         {"bbr",         check_bbr,         false},
     };
     /* clang-format on */
-    /*  With a proxy that nodes cannot use, such as SOCKS, they connect directly. */
-    bool proxied = survey->proxy_variable &&
-                   survey->probes[ROUTE_PROXY][PROBE_API].error.code != NEXUS_INVALID;
+    bool proxied = survey->proxy_variable && !survey->proxy_only_for_command;
     const doctor_probe_t *probes = survey->probes[proxied ? ROUTE_PROXY : ROUTE_DIRECT];
     judge_t judge = {.survey = survey,
                      .host = survey->master.host,

@@ -286,6 +286,9 @@ void doctor_survey (const host_port_t *master, doctor_survey_t *ret_survey)
                                 .door_port_free = is_free (DOOR_WORKER_PORT)};
     if (proxy_find (master->host, master->port, &proxy)) {
         survey->proxy_variable = proxy.variable;
+        survey->proxy_only_for_command =
+            *proxy.server.host &&
+            (strcmp (proxy.scheme, "https") == 0 || strncmp (proxy.scheme, "socks", 5) == 0);
         host_port_text (proxy.server.host, proxy.server.port, survey->proxy);
     }
     start_probes (&round, survey, false);

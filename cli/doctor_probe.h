@@ -52,7 +52,8 @@ typedef struct {
     int64_t now_s;
     char addresses[256]; /* of its name; empty: see name_error */
     nexus_error_t name_error;
-    const char *proxy_variable; /* NULL: no proxy applies */
+    const char *proxy_variable;  /* NULL: no proxy applies */
+    bool proxy_only_for_command; /* libcurl can use it, but nodes cannot */
     char proxy[HOST_PORT_TEXT_SIZE];
     doctor_probe_t probes[ROUTES][PROBES];
     doctor_probe_t node_port; /* PROBE_CURVE at DOCTOR_NODE_PORT, if only the API has passed */

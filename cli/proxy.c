@@ -34,8 +34,8 @@ bool proxy_explain (CURL *curl, const char *url, const proxy_route_t *route, CUR
     curl_easy_getinfo (curl, CURLINFO_HTTP_CONNECTCODE, &answer);
     if (*proxy->server.host)
         host_port_text (proxy->server.host, proxy->server.port, name);
-    /*  If libcurl cannot read the URL, its reason repeats it with the password. */
-    if (!*name || (code && strstr (reason, proxy->url) && *proxy->credentials))
+    /*  If libcurl cannot read the URL, its reason repeats it in quotes, with the password. */
+    if (!*name || (code && *proxy->credentials && strstr (reason, " '")))
         reason = "its address is malformed";
     nexus_error_set (
         error, NEXUS_UNAVAILABLE, "cannot reach %s through the proxy %s (%s): %s; %s%s%s", url,
