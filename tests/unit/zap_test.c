@@ -1,5 +1,6 @@
 /*  zap_test - the keyring, and the ZAP actor that uses it */
 #include "tests/unit/link_node.h"
+#include "transport/origin.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -228,6 +229,25 @@ static void an_address_that_asks_too_often_waits (void **state)
     assert_int_equal (ask (requester, parts, 8, NULL), 400);
 }
 
+static void bridged_peers_share_the_limit_of_their_address (void **state)
+{
+    requester_t *requester = *state;
+    keyring_entry_t entry = entry_of (1, ROLE_WORKER, 0);
+    origin_t origin;
+    char alias_text[20];
+    int throttled = 0;
+    assert_true (origin_of_host ("192.0.2.5", &origin));
+    for (int i = 0; i < 2000; i++) {
+        origin_alias_t alias = origin_add (&origin);
+        snprintf (alias_text, sizeof alias_text, "127.77.%d.%d", alias >> 8, alias & 255);
+        part_t parts[] = {TEXT (""),         TEXT ("1.0"), TEXT ("1"),     TEXT (TEST_DOMAIN),
+                          TEXT (alias_text), TEXT (""),    TEXT ("CURVE"), {entry.key.bytes, 32}};
+        throttled += ask (requester, parts, 8, NULL) == 300;
+        origin_remove (alias);
+    }
+    assert_true (throttled > 0);
+}
+
 static void a_node_has_one (void **state)
 {
     requester_t *requester = *state;
@@ -247,6 +267,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (known_keys_are_granted, open_asker, close_asker),
         cmocka_unit_test_setup_teardown (malformed_questions_do_no_harm, open_asker, close_asker),
         cmocka_unit_test_setup_teardown (an_address_that_asks_too_often_waits, open_asker,
+                                         close_asker),
+        cmocka_unit_test_setup_teardown (bridged_peers_share_the_limit_of_their_address, open_asker,
                                          close_asker),
         cmocka_unit_test_setup_teardown (a_node_has_one, open_asker, close_asker),
     };

@@ -14,7 +14,7 @@
 
 #include <cmocka.h>
 
-enum { PATIENCE_MS = 30000, SOCKETS_MAX = 400 };
+enum { PATIENCE_MS = 30000, SOCKETS_MAX = 600 };
 
 typedef struct {
     node_t node;

@@ -4,8 +4,13 @@
 #include "transport/door_protocol.h"
 #include "transport/door_waiting.h"
 #include "transport/handover.h"
+#include "transport/link_anonymous.h"
 
+#include <linux/filter.h>
+#include <linux/seccomp.h>
 #include <pthread.h>
+#include <sys/prctl.h>
+#include <sys/syscall.h>
 
 /*  ---- the first bytes ------------------------------------------------------------ */
 
@@ -230,6 +235,20 @@ static void test_the_share_of_an_address (void **state)
     assert_true (counter (self, "nexus_door_connections_cut_total", NULL) == MORE);
 }
 
+/*  The link sees another alias for each of them. */
+static void test_the_link_counts_the_real_address (void **state)
+{
+    door_node_t *self = *state;
+    struct pollfd fds[ANONYMOUS_ADDRESS_MAX + 1];
+    const size_t count = sizeof fds / sizeof fds[0];
+    if (door_descriptors_max (count, 5) < count)
+        skip ();
+    for (size_t i = 0; i < count; i++)
+        fds[i] = (struct pollfd){.fd = knock (self, "127.0.0.2", "\xff", 1), .events = POLLRDHUP};
+    assert_int_equal (poll (fds, count, 20000), 1); /* before the deadline of handshakes */
+    expect_node_connects (self);
+}
+
 static void test_a_stalled_api_keeps_no_node_out (void **state)
 {
     door_node_t *self = *state;
@@ -294,6 +313,63 @@ static void test_the_door_of_a_worker_finds_a_port (void **state)
     close (b);
 }
 
+/*  ---- all addresses --------------------------------------------------------------- */
+
+static bool takes (int family, uint16_t port)
+{
+    struct sockaddr_in v4 = {
+        .sin_family = AF_INET, .sin_port = htons (port), .sin_addr = {htonl (INADDR_LOOPBACK)}};
+    struct sockaddr_in6 v6 = {
+        .sin6_family = AF_INET6, .sin6_port = htons (port), .sin6_addr = in6addr_loopback};
+    int fd = socket (family, SOCK_STREAM, 0);
+    int rc = family == AF_INET ? connect (fd, (struct sockaddr *)&v4, sizeof v4)
+                               : connect (fd, (struct sockaddr *)&v6, sizeof v6);
+    close (fd);
+    return rc == 0;
+}
+
+static void test_all_addresses (void **state)
+{
+    (void)state;
+    static const char *const binds[][2] = {
+        {"*", "tcp://*:*"}, {"0.0.0.0", "tcp://0.0.0.0:*"}, {"::", "tcp://[::]:*"}};
+    nexus_error_t error;
+    uint16_t ports[2];
+    int six = listener_open (&(listener_config_t){"::1", 0, "", "", ""}, ports, &error);
+    for (size_t i = 0; i < 3; i++) {
+        node_t node;
+        int fd = listener_open (&(listener_config_t){binds[i][0], 0, "", "", ""}, ports, &error);
+        assert_true (fd >= 0);
+        node_init (&node, "node", binds[i][1]);
+        node_start (&node);
+        ports[1] = (uint16_t)strtoul (strrchr (node.bound, ':') + 1, NULL, 10);
+        for (size_t k = 0; k < 2; k++)
+            assert_true (takes (AF_INET, ports[k]) && (six == -1 || takes (AF_INET6, ports[k])));
+        node_free (&node);
+        close (fd);
+    }
+    if (six != -1)
+        close (six);
+}
+
+/*  Stands for a kernel without IPv6. This cannot be undone, so it is for the last test. */
+static void test_all_addresses_without_ipv6 (void **state)
+{
+    struct sock_filter steps[] = {
+        BPF_STMT (BPF_LD | BPF_W | BPF_ABS, offsetof (struct seccomp_data, nr)),
+        BPF_JUMP (BPF_JMP | BPF_JEQ | BPF_K, SYS_socket, 0, 3),
+        BPF_STMT (BPF_LD | BPF_W | BPF_ABS, offsetof (struct seccomp_data, args)),
+        BPF_JUMP (BPF_JMP | BPF_JEQ | BPF_K, AF_INET6, 0, 1),
+        BPF_STMT (BPF_RET | BPF_K, SECCOMP_RET_ERRNO | EAFNOSUPPORT),
+        BPF_STMT (BPF_RET | BPF_K, SECCOMP_RET_ALLOW)};
+    struct sock_fprog filter = {sizeof steps / sizeof steps[0], steps};
+    if (prctl (PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) ||
+        prctl (PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &filter))
+        skip ();
+    assert_int_equal (socket (AF_INET6, SOCK_STREAM, 0), -1);
+    test_all_addresses (state);
+}
+
 int main (void)
 {
 #define MASTER(name) cmocka_unit_test_setup_teardown (name, start_master, stop)
@@ -304,8 +380,11 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_worker_serves_no_api, start_worker, stop),
         MASTER (test_a_connection_inside_another_one),
         MASTER (test_the_share_of_an_address),
+        MASTER (test_the_link_counts_the_real_address),
         MASTER (test_a_stalled_api_keeps_no_node_out),
         cmocka_unit_test (test_who_is_closed_first),
-        cmocka_unit_test (test_the_door_of_a_worker_finds_a_port)};
+        cmocka_unit_test (test_the_door_of_a_worker_finds_a_port),
+        cmocka_unit_test (test_all_addresses),
+        cmocka_unit_test (test_all_addresses_without_ipv6)};
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
