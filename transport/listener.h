@@ -17,7 +17,7 @@ typedef struct {
 
 /*  Returns the descriptor, which is non-blocking, or -1 with an error that names the address. The
     code is NEXUS_EXISTS if the port is in use. */
-int listener_open (const listener_config_t *config, uint16_t *ret_port, nexus_error_t *error);
+int listener_open (const listener_config_t *self, uint16_t *ret_port, nexus_error_t *error);
 
 /*  Writes "ADDRESS:PORT", at which a client on this machine reaches the server. */
 void listener_address (const char *bind, uint16_t port, char text[190]);

@@ -12,19 +12,23 @@
 #include <string.h>
 #include <unistd.h>
 
+static void serve_group (api_server_t *self, client_group_t group)
+{
+    client_t *ready[CLIENTS_READY_MAX];
+    size_t count = clients_ready (&self->clients, group, ready);
+    for (size_t i = 0; i < count; i++)
+        self->serve (self, ready[i]);
+    clients_collect (&self->clients);
+}
+
 static void on_ready (void *state, context_t *ctx, void *socket, int fd, short events)
 {
     (void)socket, (void)events;
     api_server_t *self = state;
-    client_t *ready[CLIENTS_READY_MAX];
     self->ctx = ctx;
-    client_group_t group = fd == self->clients.groups[CLIENT_AUTHENTICATED].epoll_fd
-                               ? CLIENT_AUTHENTICATED
-                               : CLIENT_ANONYMOUS;
-    size_t count = clients_ready (&self->clients, group, ready);
-    for (size_t i = 0; i < count; i++)
-        self->serve (state, ready[i]);
-    clients_collect (&self->clients);
+    serve_group (self, fd == self->clients.groups[CLIENT_AUTHENTICATED].epoll_fd
+                           ? CLIENT_AUTHENTICATED
+                           : CLIENT_ANONYMOUS);
 }
 
 static void on_connections (void *state, context_t *ctx, void *socket, int fd, short events)
@@ -116,6 +120,13 @@ static void take_connection (api_server_t *self, const message_t *message)
     clients_collect (&self->clients);
 }
 
+/*  The door sends more after the reply, and these could close those that have not started TLS. */
+static void confirm_taken (api_server_t *self, const message_t *request)
+{
+    serve_group (self, CLIENT_ANONYMOUS);
+    context_reply (self->ctx, request, &done_record, &(done_t){0});
+}
+
 static void tell_endpoint (const api_server_t *self, const message_t *request)
 {
     char address[190], url[200];
@@ -132,7 +143,7 @@ bool api_server_answer (api_server_t *self, const message_t *message)
     if (message_body (message, door_connection))
         take_connection (self, message);
     else if (message_body (message, door_flush))
-        context_reply (self->ctx, message, &done_record, &(done_t){0});
+        confirm_taken (self, message);
     else if (message_body (message, http_endpoint_get))
         tell_endpoint (self, message);
     else
