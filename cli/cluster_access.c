@@ -4,9 +4,12 @@
 #include "actors/node/node.h"
 #include "actors/protocol/api_token.h"
 #include "runtime/byte_order_mark.h"
+#include "transport/outbound.h"
 
 #include <assert.h>
 #include <curl/curl.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -204,6 +207,13 @@ int cluster_access_find (const options_t *options, cluster_access_t *access, nex
     return 0;
 }
 
+static int use_small_segments (void *context, curl_socket_t fd, curlsocktype purpose)
+{
+    (void)context, (void)purpose;
+    (void)setsockopt (fd, IPPROTO_TCP, TCP_MAXSEG, &(int){OUTBOUND_SMALL_SEGMENT}, sizeof (int));
+    return CURL_SOCKOPT_OK;
+}
+
 void cluster_access_trust (const cluster_access_t *access, void *curl)
 {
     assert (!access->unchecked || !*access->token);
@@ -211,6 +221,9 @@ void cluster_access_trust (const cluster_access_t *access, void *curl)
     curl_easy_setopt (curl, CURLOPT_SSL_VERIFYHOST, access->unchecked ? 0L : 2L);
     curl_easy_setopt (curl, CURLOPT_SSLCERT, access->certificate);
     curl_easy_setopt (curl, CURLOPT_SSLKEY, access->certificate_key);
+    /*  Enrolment sends little, and must also work where large packets are lost. */
+    if (!*access->token)
+        curl_easy_setopt (curl, CURLOPT_SOCKOPTFUNCTION, use_small_segments);
     /*  Both options have a default: the system's certificates. Loading them also takes 0.1 s. */
     if (*access->authority || !access->system_authorities)
         curl_easy_setopt (curl, CURLOPT_CAINFO, access->authority);
