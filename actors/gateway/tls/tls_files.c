@@ -9,6 +9,8 @@
 #include <gnutls/crypto.h>
 #include <gnutls/gnutls.h>
 #include <gnutls/x509.h>
+#include <ifaddrs.h>
+#include <netdb.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -20,7 +22,8 @@ enum {
     DAY_S = 86400,
     VALID_DAYS = 30,
     RENEW_DAYS = 20,
-    ALL_NAMES = TLS_NAMES_MAX + 4
+    ADDRESSES_MAX = 16,
+    ALL_NAMES = 4 + TLS_NAMES_MAX + ADDRESSES_MAX
 };
 
 /*  ---- files ------------------------------------------------------------------ */
@@ -77,35 +80,64 @@ static int add_name (gnutls_x509_crt_t certificate, const char *name)
                                                  (unsigned)strlen (name), GNUTLS_FSAN_APPEND);
 }
 
-/*  Lists all names of this master, each of them once. Wildcard addresses are skipped,
-    because no client can connect to them. host: memory for the name of the machine. */
-static size_t list_names (const char *const *names, char host[256], const char *all[ALL_NAMES])
+/*  The names of a certificate, each of them once. It must not move in memory. */
+typedef struct {
+    const char *items[ALL_NAMES];
+    size_t count;
+    char host[256], addresses[ADDRESSES_MAX][INET6_ADDRSTRLEN];
+} names_t;
+
+static void names_add (names_t *self, const char *name)
 {
-    const char *candidates[ALL_NAMES] = {"localhost", "127.0.0.1", "::1", host};
-    size_t count = 4, kept = 0;
-    if (gethostname (host, 255))
-        host[0] = 0;
-    for (; names && *names && count < ALL_NAMES; names++)
-        candidates[count++] = *names;
-    for (size_t i = 0; i < count; i++) {
-        const char *name = candidates[i];
-        bool skip = !*name || !strcmp (name, "0.0.0.0") || !strcmp (name, "::") || *name == '*';
-        for (size_t j = 0; j < kept; j++)
-            skip |= strcmp (name, all[j]) == 0;
-        if (!skip)
-            all[kept++] = name;
-    }
-    return kept;
+    bool skip = !*name || self->count == ALL_NAMES;
+    for (size_t i = 0; i < self->count; i++)
+        skip |= strcmp (name, self->items[i]) == 0;
+    if (!skip)
+        self->items[self->count++] = name;
 }
 
-static int add_names (gnutls_x509_crt_t certificate, const char *const *names)
+/*  Behind NAT, the master's own network reaches it only at these addresses. Those that need the
+    name of an interface are left out. */
+static void names_add_machine (names_t *self)
 {
-    char host[256] = "";
-    const char *all[ALL_NAMES];
-    size_t count = list_names (names, host, all);
+    struct ifaddrs *list = NULL;
+    size_t used = 0;
+    if (getifaddrs (&list))
+        return;
+    for (const struct ifaddrs *at = list; at && used < ADDRESSES_MAX; at = at->ifa_next) {
+        int family = at->ifa_addr ? at->ifa_addr->sa_family : AF_UNSPEC;
+        char *text = self->addresses[used];
+        if ((family == AF_INET || family == AF_INET6) &&
+            !getnameinfo (at->ifa_addr, sizeof (struct sockaddr_in6), text, INET6_ADDRSTRLEN, NULL,
+                          0, NI_NUMERICHOST) &&
+            !strchr (text, '%'))
+            names_add (self, self->addresses[used++]);
+    }
+    freeifaddrs (list);
+}
+
+static void names_list (names_t *self, const char *const *given)
+{
+    bool any = false;
+    *self = (names_t){.items = {"localhost", "127.0.0.1", "::1"}, .count = 3};
+    if (gethostname (self->host, sizeof (self->host) - 1) == 0)
+        names_add (self, self->host);
+    for (; given && *given; given++)
+        if (!strcmp (*given, "0.0.0.0") || !strcmp (*given, "::") || !strcmp (*given, "*"))
+            any = true;
+        else
+            names_add (self, *given);
+    if (any)
+        names_add_machine (self);
+}
+
+static int add_names (gnutls_x509_crt_t certificate, const char *const *given)
+{
+    names_t names;
     int rc = 0;
-    for (size_t i = 0; i < count && rc >= 0; i++)
-        rc = add_name (certificate, all[i]);
+    names_list (&names, given);
+    for (size_t i = 0; i < names.count && rc >= 0; i++)
+        rc = add_name (certificate, names.items[i]);
     return rc;
 }
 
@@ -231,14 +263,17 @@ static int make_files (const tls_files_t *self, const tls_authority_t *authority
 
 static bool is_due (const tls_files_t *self, gnutls_x509_crt_t certificate, int64_t now_s)
 {
-    char host[256] = "";
-    const char *all[ALL_NAMES];
-    size_t count = list_names (self->names, host, all);
+    names_t names;
+    char extra[256];
+    size_t size = sizeof (extra);
+    names_list (&names, self->names);
     int64_t begin_s = gnutls_x509_crt_get_activation_time (certificate) + DAY_S;
     bool due = now_s < begin_s - DAY_S || now_s >= begin_s + RENEW_DAYS * DAY_S;
-    for (size_t i = 0; i < count; i++)
-        due |= !gnutls_x509_crt_check_hostname (certificate, all[i]);
-    return due;
+    for (size_t i = 0; i < names.count; i++)
+        due |= !gnutls_x509_crt_check_hostname (certificate, names.items[i]);
+    /*  It has more names than the list if one was removed. */
+    return due || gnutls_x509_crt_get_subject_alt_name (certificate, (unsigned)names.count, extra,
+                                                        &size, NULL) >= 0;
 }
 
 /*  Returns whether the certificate is from this cluster's authority and must be replaced. */

@@ -2,8 +2,9 @@
 
     A master creates missing files: an ECDSA P-256 key (mode 0600), and a certificate that the
     cluster's authority has signed (tls_authority.h), followed by that of the authority. It is valid
-    for 30 days, and for localhost, 127.0.0.1, ::1, the machine's name, and the given names. It is
-    replaced after 20 days, or if a name is missing. Certificates from elsewhere are never replaced.
+    for 30 days, and for localhost, 127.0.0.1, ::1, the machine's name, and the given names. A name
+    that means "all addresses" stands for those of the machine. The certificate is replaced after 20
+    days, or if the names change. Certificates from elsewhere are never replaced.
 
     Each file is written under a temporary name, synced and renamed, so a crash never leaves an
     incomplete file. For I/O actors only.
@@ -13,7 +14,7 @@
 #include "runtime/buffer.h"
 #include "transport/identity.h"
 
-enum { TLS_NAMES_MAX = 8 };
+enum { TLS_NAMES_MAX = 24 };
 
 typedef struct {
     const char *certificate, *key; /* paths */

@@ -109,8 +109,11 @@ int tls_identity_load (tls_identity_t *self, const tls_identity_args_t *args, ne
         (tls_identity_t){.args = *args,
                          .asks_certificate = config->client_authority && *config->client_authority,
                          .names = {config->bind}};
-    for (size_t i = 0; args->names && args->names[i] && i + 1 < TLS_NAMES_MAX; i++)
-        self->names[i + 1] = args->names[i];
+    size_t count = 1;
+    for (size_t i = 0; args->names && args->names[i] && count < TLS_NAMES_MAX; i++)
+        self->names[count++] = args->names[i];
+    for (size_t i = 0; i < config->names.count && count < TLS_NAMES_MAX; i++)
+        self->names[count++] = config->names.items[i];
     choose_path (self->certificate_path, config->certificate, args->dir, "api-cert.pem");
     choose_path (self->key_path, config->key, args->dir, "api-key.pem");
     int rc = ensure_files (self, time (NULL), error);
