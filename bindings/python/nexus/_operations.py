@@ -14,7 +14,8 @@ from nexus.api import (ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Ba
                        JobInfo, JobLines, JobList, JobLogs, JobProfile, JobSpecLaunch,
                        JobSpecPlacement, JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList,
                        MetricList, MissingChunks, NewApiToken, PluginAdmission, PluginKey,
-                       PluginList, RaftOverview, TransferResult, Worker, WorkerList, WorkerStatus)
+                       PluginList, RaftOverview, TransferResult, Worker, WorkerList, WorkerPaths,
+                       WorkerStatus)
 
 T = TypeVar("T")
 
@@ -265,6 +266,17 @@ class Operations:
         """
         return self._call(WorkerStatus.read, "GET", f"/api/v1/workers/{quote(worker_id)}",
                           stale=stale)
+
+    def list_paths(self, *, stale: bool | None = None, worker: str | None = None,
+                   job_id: str | None = None) -> WorkerPaths:
+        """List how the workers of running jobs reach each other, and why better ways have failed.
+
+        stale: Answer with what this master has, even if other masters know more.
+        worker: Only paths from and to this worker.
+        job_id: Only paths between the workers of this job.
+        """
+        return self._call(WorkerPaths.read, "GET", "/api/v1/paths", stale=stale, worker=worker,
+                          job_id=job_id)
 
     def drain_worker(self, worker_id: str, *, reason: str | None = None,
                      force: bool | None = None) -> Worker:
@@ -770,6 +782,17 @@ class AsyncOperations:
         """
         return await self._call(WorkerStatus.read, "GET", f"/api/v1/workers/{quote(worker_id)}",
                                 stale=stale)
+
+    async def list_paths(self, *, stale: bool | None = None, worker: str | None = None,
+                         job_id: str | None = None) -> WorkerPaths:
+        """List how the workers of running jobs reach each other, and why better ways have failed.
+
+        stale: Answer with what this master has, even if other masters know more.
+        worker: Only paths from and to this worker.
+        job_id: Only paths between the workers of this job.
+        """
+        return await self._call(WorkerPaths.read, "GET", "/api/v1/paths", stale=stale,
+                                worker=worker, job_id=job_id)
 
     async def drain_worker(self, worker_id: str, *, reason: str | None = None,
                            force: bool | None = None) -> Worker:

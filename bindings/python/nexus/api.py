@@ -26,6 +26,7 @@ TaskPhase = Literal["waiting", "assigned", "running", "succeeded", "failed", "st
 ShardPhase = Literal["waiting", "assigned", "ready"]
 WorkerRefState = Literal["active", "draining", "lost", "unreachable"]
 HopTrafficHop = Literal["within_worker", "between_workers"]
+WorkerPathKind = Literal["none", "direct", "proxy", "dialled_back", "via_worker", "via_master"]
 MasterInfoRole = Literal["voter", "learner"]
 CallerInfoRole = Literal["none", "joiner", "viewer", "submitter", "operator", "admin"]
 
@@ -409,7 +410,7 @@ class RestartPolicy(Record):
 
     attempts: int = 0
     """Failures of the application that are forgiven, per rank; with launch: torchrun, for all
-    ranks together. The loss of a worker costs none."""
+    ranks together. The loss of a worker or of a path costs none."""
     delay: int = 0
     """Wait before the first restart, at least 100 ms. It doubles with each failure, up to a
     minute, and starts again after a run of 10 minutes. (ms)"""
@@ -536,6 +537,16 @@ class JobSpec(Record):
 
 
 @dataclass
+class JobStall(Record):
+    """What a job waits for."""
+
+    reason: str = ""
+    """NoPath or WorkerUnreachable; empty: the job does not wait for the network."""
+    message: str = ""
+    """Who cannot reach whom, and what to do."""
+
+
+@dataclass
 class JobInfo(Record):
     """A job as the cluster keeps it."""
 
@@ -575,8 +586,10 @@ class JobInfo(Record):
     owner: str = ""
     """Name of the token with which it was submitted; empty: unknown. A submitter may stop its
     own jobs."""
+    stall: JobStall = field(default_factory=JobStall)
+    """Why it waits for the network. Meanwhile it is recovering."""
 
-    _converters = dict(spec=JobSpec.from_json)
+    _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json)
 
 
 @dataclass
@@ -978,6 +991,45 @@ class WorkerList(Record):
     """Log index of this state."""
 
     _converters = dict(workers=WorkerStatus.from_json)
+
+
+@dataclass
+class WorkerPath(Record):
+    """The way from a worker to another one."""
+
+    worker: str = ""
+    """The worker that connects, also for its ranks."""
+    other: str = ""
+    """The worker that it connects to."""
+    kind: WorkerPathKind = "none"
+    """How; with several connections, the worst way. none: it cannot."""
+    via: str = ""
+    """The address that is used, or the name of the host of the tunnel."""
+    round_trip_ms: float = 0.0
+    """There and back; 0: unknown. (ms)"""
+    bytes_per_s: int = 0
+    """What it has carried lately, each second. (bytes)"""
+    flows: int = 0
+    """Open connections."""
+    down_ms: int = 0
+    """With the kind none: for how long. (ms)"""
+    failures: str = ""
+    """Why better ways have failed, separated by semicolons."""
+
+
+@dataclass
+class WorkerPaths(Record):
+    """Paths between workers."""
+
+    paths: list[WorkerPath] = field(default_factory=list)
+    """Missing ones first, then by the names of the workers."""
+    unanswered: list[str] = field(default_factory=list)
+    """Workers with work whose paths are not listed: they are silent, did not answer within a
+    second, or have an older release."""
+    note: str = ""
+    """Why the list is empty or cut; else empty."""
+
+    _converters = dict(paths=WorkerPath.from_json)
 
 
 @dataclass
