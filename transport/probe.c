@@ -193,13 +193,13 @@ static void take_request (probe_t *self, context_t *ctx, const message_t *reques
         if (resolve_split (ask->endpoints.items[i], host, port) == -1)
             continue;
         connect_open_t open = {.host = host, .port = strtoul (port, NULL, 10), .direct = true};
-        *array_add (&self->attempts) = (attempt_t){
-            .request = message_retain ((message_t *)request),
-            .endpoint = ask->endpoints.items[i],
-            .opening = context_request (ctx, &self->connector, &connect_open_record, &open,
-                                        (int64_t)ask->timeout_ms),
-            .fd = -1,
-            .deadline_ns = context_now (ctx) + MS_TO_NS (ask->timeout_ms)};
+        *array_add (&self->attempts) =
+            (attempt_t){.request = message_retain ((message_t *)request),
+                        .endpoint = ask->endpoints.items[i],
+                        .opening = context_request (ctx, &self->connector, &connect_open_record,
+                                                    &open, (int64_t)ask->timeout_ms),
+                        .fd = -1,
+                        .deadline_ns = context_now (ctx) + MS_TO_NS (ask->timeout_ms)};
     }
     if (self->attempts.count == before)
         context_reply_failure (ctx, request, NEXUS_INVALID, "there is no valid endpoint to test");

@@ -22,8 +22,13 @@ enum {
 
 /*  ---- the list --------------------------------------------------------------------- */
 
+/*  libzmq reports an IPv4 address as ::ffff:a.b.c.d, which a machine without IPv6 cannot dial. */
 static const char *endpoint_of (const char *host, uint64_t port, arena_t *arena)
 {
+    origin_t origin;
+    char plain[ORIGIN_TEXT_MAX];
+    if (origin_of_host (host, &origin))
+        host = origin_host (&origin, plain);
     return arena_printf (arena, strchr (host, ':') ? "tcp://[%s]:%u" : "tcp://%s:%u", host,
                          (unsigned)port);
 }
@@ -72,9 +77,8 @@ lane_addresses_t addresses_list (const addresses_args_t *args, const char *const
         bool everywhere = resolve_is_wildcard (args->bound);
         list.port = is_loopback (host) ? 0 : number;
         add (&list.endpoints, args->advertise, max, arena);
-        add (&list.endpoints,
-             everywhere ? endpoint_of (*first ? first : "127.0.0.1", number, arena) : args->bound,
-             max, arena);
+        const char *own = !everywhere ? host : *first ? first : "127.0.0.1";
+        add (&list.endpoints, endpoint_of (own, number, arena), max, arena);
         for (size_t i = 0; everywhere && i < count; i++)
             add (&list.endpoints, endpoint_of (interfaces[i], number, arena), max, arena);
     }
@@ -89,10 +93,8 @@ void addresses_add_seen (record_strings_t *endpoints, const char *seen, uint64_t
                          arena_t *arena)
 {
     origin_t origin;
-    char host[ORIGIN_TEXT_MAX];
     if (port && seen && origin_of_host (seen, &origin) && !origin_is_local (&origin))
-        add (endpoints, endpoint_of (origin_host (&origin, host), port, arena), PATH_ADDRESSES_MAX,
-             arena);
+        add (endpoints, endpoint_of (seen, port, arena), PATH_ADDRESSES_MAX, arena);
 }
 
 lane_addresses_t addresses_find (const addresses_args_t *args, arena_t *arena)

@@ -52,7 +52,8 @@ typedef struct {
 static void report (context_t *ctx, const member_t *member)
 {
     const test_t *tests = member->tests;
-    const test_t *door = &tests[TEST_DOOR | (tests[TEST_DOOR | TEST_PUBLIC].answered * TEST_PUBLIC)];
+    const test_t *door =
+        &tests[TEST_DOOR | (tests[TEST_DOOR | TEST_PUBLIC].answered * TEST_PUBLIC)];
     worker_reach_t reach = {.key = member->key,
                             .open = tests[TEST_PUBLIC].answered,
                             .door = door->answered ? door->endpoint : "",
@@ -134,7 +135,8 @@ static void take_result (prober_t *self, context_t *ctx, const message_t *reply)
         for (test_t *test = member->tests; test < member->tests + TESTS; test++) {
             if (test->request != reply->correlation)
                 continue;
-            *test = (test_t){.answered = answer, .round_trip_us = answer ? answer->round_trip_us : 0};
+            *test =
+                (test_t){.answered = answer, .round_trip_us = answer ? answer->round_trip_us : 0};
             snprintf (test->endpoint, sizeof test->endpoint, "%s", answer ? answer->endpoint : "");
             report (ctx, member);
             self->due = true;

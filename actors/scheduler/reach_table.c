@@ -116,7 +116,8 @@ void reach_table_expire (reach_table_t *self, const cluster_state_t *cluster, in
         if (!worker)
             remove_host (self, host);
     }
-    while (self->waits.count && now_ns - self->waits.items[0].since_ns > MS_TO_NS (4 * REACH_WAIT_MS))
+    while (self->waits.count &&
+           now_ns - self->waits.items[0].since_ns > MS_TO_NS (4 * REACH_WAIT_MS))
         array_remove (&self->waits, 0);
 }
 
@@ -185,7 +186,8 @@ void reach_table_costs (const reach_table_t *self, const cluster_state_t *cluste
     for (size_t i = 0; i < cluster->worker_count; i++) {
         ret_costs[i] = 0;
         for (size_t k = 0; k < groups.count; k++) {
-            const cluster_worker_t *caller = find_caller (self, &groups.items[k], &cluster->workers[i]);
+            const cluster_worker_t *caller =
+                find_caller (self, &groups.items[k], &cluster->workers[i]);
             ret_costs[i] += caller ? cost_of (self, caller, &cluster->workers[i]) : 0;
         }
     }

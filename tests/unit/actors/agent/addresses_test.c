@@ -35,7 +35,8 @@ static void test_the_address_towards_the_masters_is_first_while_it_exists (void 
 static void test_configured_addresses_count (void **state)
 {
     (void)state;
-    addresses_args_t args = {"tcp://10.0.0.1:9", "tcp://home.example:443", "192.168.1.10", ""};
+    addresses_args_t args = {"tcp://[::ffff:10.0.0.1]:9", "tcp://home.example:443", "192.168.1.10",
+                             ""};
     lane_addresses_t list = addresses_list (&args, interfaces, 3, &arena);
     assert_string_equal (joined (&list.endpoints), "tcp://home.example:443 tcp://10.0.0.1:9");
     assert_string_equal (list.address, "home.example");

@@ -98,7 +98,8 @@ static void test_homes_with_a_vpn_need_no_tunnel (void **state)
     (void)state;
     assert_true (plan (HOME, FAR_HOME, HOME));
     assert_non_null (harness_find (harness, probe_ask));
-    assert_true (record_key_equal (&harness_message (harness)->to.node, &workers[FAR_HOME].worker.key));
+    assert_true (
+        record_key_equal (&harness_message (harness)->to.node, &workers[FAR_HOME].worker.key));
     harness_reply (harness, harness_message (harness), &probe_answer_record, &(probe_answer_t){0});
     assert_int_equal (cost (HOME, FAR_HOME, HOME), 0);
 }
