@@ -6,6 +6,7 @@
 #include "actors/gateway/http/uri.h"
 #include "cli/command.h"
 #include "cli/proxy.h"
+#include "cli/setup/name_addresses.h"
 #include "nexus_version.h"
 #include "runtime/clock.h"
 #include "runtime/memory.h"
@@ -31,9 +32,18 @@ enum {
     PAUSE_MS = 250 /* between two rounds over the masters */
 };
 
+/*  A master: an endpoint, or one address of an endpoint whose name stands for several masters. */
+typedef struct {
+    const char *endpoint;
+    name_address_t address;
+} target_t;
+
 struct client {
     cluster_access_t cluster;
-    size_t endpoint; /* the master that answered last */
+    target_t targets[ENDPOINTS_MAX + NAME_ADDRESSES_MAX];
+    size_t target_count;
+    bool resolved;
+    size_t target; /* the master that answered last */
     int64_t wait_ms, patience_ms;
     bool insists; /* --patience was given: also retry refused connections */
     bool json, stale;
@@ -237,7 +247,7 @@ static struct curl_slist *headers_for (const client_t *self, const sending_t *se
     return headers;
 }
 
-static CURLcode send_once (client_t *self, const char *endpoint, int connect_ms,
+static CURLcode send_once (client_t *self, const target_t *target, int connect_ms,
                            const sending_t *sending, client_response_t *response)
 {
     buffer_t url = {0};
@@ -248,7 +258,7 @@ static CURLcode send_once (client_t *self, const char *endpoint, int connect_ms,
     const char *stale = !self->stale || sending->write ? ""
                         : strchr (request->path, '?')  ? "&stale=true"
                                                        : "?stale=true";
-    buffer_printf (&url, "%s%s%s", endpoint, request->path, stale);
+    buffer_printf (&url, "%s%s%s", target->endpoint, request->path, stale);
     buffer_append (&url, "", 1);
     curl_easy_reset (curl); /* keeps the connections */
     response->body.limit = BODY_MAX;
@@ -265,7 +275,8 @@ static CURLcode send_once (client_t *self, const char *endpoint, int connect_ms,
     curl_easy_setopt (curl, CURLOPT_HEADERFUNCTION, receive_header);
     curl_easy_setopt (curl, CURLOPT_HEADERDATA, &receiving);
     cluster_access_trust (&self->cluster, curl);
-    proxy_prepare (curl, endpoint, &self->route);
+    proxy_prepare (curl, target->endpoint, &self->route);
+    struct curl_slist *connect_to = name_address_use (&target->address, curl);
     if (request->body) {
         curl_easy_setopt (curl, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)request->body_size);
         curl_easy_setopt (curl, CURLOPT_POSTFIELDS, request->body);
@@ -276,6 +287,7 @@ static CURLcode send_once (client_t *self, const char *endpoint, int connect_ms,
     CURLcode code = curl_easy_perform (curl);
     curl_easy_getinfo (curl, CURLINFO_RESPONSE_CODE, &response->status);
     curl_slist_free_all (headers);
+    curl_slist_free_all (connect_to);
     return code;
 }
 
@@ -323,7 +335,7 @@ static int read_problem (client_t *self, const client_response_t *response, nexu
     if (!record_text_valid (body, strlen (body)))
         body = "";
     return nexus_error_set (error, code, "%s answered with HTTP status %ld%s%.300s",
-                            self->cluster.endpoints[self->endpoint], response->status,
+                            self->targets[self->target].endpoint, response->status,
                             *body ? ": " : "", body);
 }
 
@@ -347,7 +359,7 @@ static int describe_failure (const client_t *self, const char *endpoint, CURLcod
                                 endpoint, reason);
     return nexus_error_set (
         error, NEXUS_UNAVAILABLE, "cannot reach %s: %s: %s; is the cluster running?%s%s",
-        self->cluster.endpoint_count > 1 ? "any master" : "the master", endpoint, reason,
+        self->target_count > 1 ? "any master" : "the master", endpoint, reason,
         *self->cluster.local ? " To start it: nexus up --detach --dir " : "", self->cluster.local);
 }
 
@@ -377,11 +389,25 @@ static bool is_passing (const sending_t *sending, CURLcode code, long status)
     masters takes no longer than the patience. Later rounds use the remaining time. */
 static int connect_ms_of (const client_t *self, bool first, int64_t left_ms)
 {
-    int64_t count = (int64_t)self->cluster.endpoint_count;
+    int64_t count = (int64_t)self->target_count;
     int64_t most_ms = first && count > 1 && self->patience_ms ? CONNECT_FIRST_MS : CONNECT_MS;
     int64_t share_ms = first ? left_ms / count : left_ms;
     int64_t ms = share_ms < most_ms ? share_ms : most_ms;
     return (int)(ms > CONNECT_LEAST_MS ? ms : CONNECT_LEAST_MS);
+}
+
+/*  Several endpoints name the masters one by one. A single one may stand for all of them. */
+static void find_targets (client_t *self)
+{
+    const cluster_access_t *cluster = &self->cluster;
+    name_address_t addresses[NAME_ADDRESSES_MAX];
+    bool single = cluster->endpoint_count == 1;
+    self->target_count =
+        single ? name_addresses_find (cluster->endpoints[0], addresses) : cluster->endpoint_count;
+    for (size_t i = 0; i < self->target_count; i++)
+        self->targets[i] = single ? (target_t){cluster->endpoints[0], addresses[i]}
+                                  : (target_t){.endpoint = cluster->endpoints[i]};
+    self->resolved = true;
 }
 
 /*  Sends the request to each master once, first to the one that answered last. Returns 1 if a
@@ -390,17 +416,18 @@ static int connect_ms_of (const client_t *self, bool first, int64_t left_ms)
 static int send_round (client_t *self, bool first, int64_t until_ms, const sending_t *sending,
                        client_response_t *response, bool *answered, nexus_error_t *error)
 {
-    int connect_ms = connect_ms_of (self, first, until_ms - now_ms ());
+    if (!self->resolved)
+        find_targets (self);
+    int64_t round_ms = until_ms - now_ms ();
     bool untrusted = false;
-    for (size_t i = 0; i < self->cluster.endpoint_count; i++) {
-        size_t at = (self->endpoint + i) % self->cluster.endpoint_count;
-        const char *endpoint = self->cluster.endpoints[at];
-        if (!first && i)
-            connect_ms = connect_ms_of (self, first, until_ms - now_ms ());
+    for (size_t i = 0; i < self->target_count; i++) {
+        size_t at = (self->target + i) % self->target_count;
+        const target_t *target = &self->targets[at];
+        int connect_ms = connect_ms_of (self, first, first ? round_ms : until_ms - now_ms ());
         client_response_free (response);
-        CURLcode code = send_once (self, endpoint, connect_ms, sending, response);
+        CURLcode code = send_once (self, target, connect_ms, sending, response);
         if (code == CURLE_OK && !is_passing (sending, code, response->status)) {
-            self->endpoint = at;
+            self->target = at;
             return 1;
         }
         if (code == CURLE_OK) {
@@ -409,11 +436,12 @@ static int send_round (client_t *self, bool first, int64_t until_ms, const sendi
             *answered = true;
         } else if (!*answered && !untrusted) {
             untrusted = code == CURLE_PEER_FAILED_VERIFICATION;
-            (void)describe_failure (self, endpoint, code, error);
+            (void)describe_failure (self, target->endpoint, code, error);
         }
         if (!is_passing (sending, code, response->status))
             return -1;
     }
+    self->resolved = false; /* the name may have other addresses now */
     return untrusted && !*answered ? -1 : 0;
 }
 
@@ -437,7 +465,7 @@ int client_send (client_t *self, const client_request_t *request, client_respons
             break;
         /*  If all masters refuse connections, waiting rarely helps. */
         bool again = self->patience_ms && now_ms () < until &&
-                     (answered || self->insists || (first && self->cluster.endpoint_count > 1));
+                     (answered || self->insists || (first && self->target_count > 1));
         if (rc < 0 || !again) {
             client_response_free (response);
             return -1;
@@ -469,7 +497,7 @@ int client_read (const client_t *self, const client_response_t *response, const 
 {
     record_faults_t faults = {.count = 0};
     json_error_t where;
-    const char *endpoint = self->cluster.endpoints[self->endpoint];
+    const char *endpoint = self->targets[self->target].endpoint;
     json_t *json = json_loadb ((const char *)response->body.data, response->body.size, 0, &where);
     int rc = 0;
     if (!json)

@@ -3,6 +3,7 @@
 
 #include "actors/node/node.h"
 #include "actors/protocol/api_token.h"
+#include "cli/files.h"
 #include "runtime/byte_order_mark.h"
 #include "transport/outbound.h"
 
@@ -40,6 +41,14 @@ static int add_endpoints (cluster_access_t *access, const char *list, nexus_erro
         list += size;
     }
     return 0;
+}
+
+void cluster_access_add_endpoint (cluster_access_t *access, const char *url)
+{
+    for (size_t i = 0; i < access->endpoint_count; i++)
+        if (strcmp (access->endpoints[i], url) == 0)
+            return;
+    (void)add_endpoint (access, url, strlen (url), NULL);
 }
 
 int cluster_access_set_endpoints (cluster_access_t *access, const char *list, nexus_error_t *error)
@@ -89,6 +98,19 @@ int cluster_access_read (const char *dir, cluster_access_t *access, nexus_error_
     }
     arena_reset (&arena);
     return rc;
+}
+
+int cluster_access_write (const char *dir, const cluster_access_t *access, nexus_error_t *error)
+{
+    char file[1100];
+    const char *endpoints[ENDPOINTS_MAX];
+    for (size_t i = 0; i < access->endpoint_count; i++)
+        endpoints[i] = access->endpoints[i];
+    client_config_t config = {.endpoints = {endpoints, access->endpoint_count},
+                              .token = access->token,
+                              .authority = CONTEXT_AUTHORITY};
+    snprintf (file, sizeof (file), "%s/client.yaml", dir);
+    return file_write_record (&client_config_record, &config, file, error);
 }
 
 /*  Reads the name of the context in use. */
@@ -212,6 +234,22 @@ static int use_small_segments (void *context, curl_socket_t fd, curlsocktype pur
     (void)context, (void)purpose;
     (void)setsockopt (fd, IPPROTO_TCP, TCP_MAXSEG, &(int){OUTBOUND_SMALL_SEGMENT}, sizeof (int));
     return CURL_SOCKOPT_OK;
+}
+
+void cluster_access_remember (const options_t *options, const char *url)
+{
+    char dir[1024], authority[1100], user[64];
+    cluster_access_t access = {.endpoint_count = 0};
+    nexus_error_t error;
+    if (options_text (options, "endpoint") || find_dir (options, dir, &error) || !*dir)
+        return;
+    snprintf (authority, sizeof (authority), "%s/" CONTEXT_AUTHORITY, dir);
+    if (!cluster_access_read (dir, &access, &error) && !strcmp (access.authority, authority) &&
+        !access.system_authorities && api_token_read_name (access.token, user)) {
+        cluster_access_add_endpoint (&access, url);
+        (void)cluster_access_write (dir, &access, &error); /* the other masters stay */
+    }
+    explicit_bzero (access.token, sizeof (access.token));
 }
 
 void cluster_access_trust (const cluster_access_t *access, void *curl)

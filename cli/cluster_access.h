@@ -14,8 +14,9 @@
 
 #include "cli/options.h"
 
-#define CONTEXT_DEFAULT "default"
-#define CONTEXT_LINK    "current"
+#define CONTEXT_DEFAULT   "default"
+#define CONTEXT_LINK      "current"
+#define CONTEXT_AUTHORITY "authority.pem" /* beside client.yaml */
 /*  Ends an error after a failed TLS handshake, for example with the port for other nodes. */
 #define HINT_API_PORT "; is this the port of the API (api.port of the master, usually 7443)?"
 
@@ -64,6 +65,13 @@ int cluster_access_find_dir (const char *named, const char *context, char dir[10
 int cluster_access_context_dir (const char *name, char dir[1024], nexus_error_t *error);
 /*  Reads only DIR/client.yaml. */
 int cluster_access_read (const char *dir, cluster_access_t *access, nexus_error_t *error);
+/*  Writes DIR/client.yaml of a context, with its endpoints and its token. */
+int cluster_access_write (const char *dir, const cluster_access_t *access, nexus_error_t *error);
+/*  Adds a master to the stored login that the options name, if its token is valid on all masters.
+    Files that nexus login has not written stay as they are. */
+void cluster_access_remember (const options_t *options, const char *url);
+/*  Appends an endpoint, unless the list has it or is full. */
+void cluster_access_add_endpoint (cluster_access_t *access, const char *url);
 /*  Replaces the endpoints by those in a list, which commas or spaces separate. */
 int cluster_access_set_endpoints (cluster_access_t *access, const char *list, nexus_error_t *error);
 

@@ -5,6 +5,7 @@
 #include "cli/context.h"
 #include "cli/files.h"
 #include "cli/server_authority.h"
+#include "runtime/clock.h"
 #include "runtime/first_word.h"
 
 #include <errno.h>
@@ -31,6 +32,8 @@ static const option_t login_options[] = {
 static const option_t fingerprint_options[] = {CLUSTER_OPTIONS, {0}};
 static const option_t logout_options[] = {CONTEXT_OPTION ("Delete this context."), {0}};
 
+enum { PATIENCE_MS = 10000, CHECK_MS = 1000 };
+
 typedef struct {
     const options_t *options;
     cluster_access_t access;
@@ -50,29 +53,14 @@ static bool read_line (char *text, size_t size)
     return true;
 }
 
-/*  Reads the fingerprint of the authority that is stored for a cluster. */
-static int read_fingerprint (const cluster_access_t *access, char fingerprint[FINGERPRINT_SIZE + 1],
-                             nexus_error_t *error)
-{
-    buffer_t pem = {0};
-    if (!*access->authority)
-        return nexus_error_set (error, NEXUS_INVALID,
-                                "the access to this cluster uses the system's authorities");
-    int rc = command_read_file (access->authority, 1 << 20, &pem, error);
-    buffer_append (&pem, "", 1);
-    if (rc == 0)
-        rc = server_authority_fingerprint ((const char *)pem.data, fingerprint, error);
-    buffer_free (&pem);
-    return rc;
-}
-
 /*  Fails if the context has the access to another cluster, which would be lost. */
 static int check_context (const login_t *self, const char *fingerprint, nexus_error_t *error)
 {
     char stored[FINGERPRINT_SIZE + 1];
     cluster_access_t access = {.endpoint_count = 0};
     bool other = !cluster_access_read (self->dir, &access, error) &&
-                 !read_fingerprint (&access, stored, error) && strcmp (stored, fingerprint) != 0;
+                 !server_authority_stored (&access, stored, error) &&
+                 strcmp (stored, fingerprint) != 0;
     explicit_bzero (access.token, sizeof (access.token));
     return other ? nexus_error_set (error, NEXUS_EXISTS,
                                     "%s/client.yaml has the access to another cluster, %s: use "
@@ -147,15 +135,18 @@ static int read_token (login_t *self, nexus_error_t *error)
 
 /*  ---- what is stored ---------------------------------------------------------------------- */
 
-/*  Adds the other masters if their certificates are from the same authority. */
+/*  Adds the other masters if this machine reaches them, and their certificates are from the same
+    authority. A firewall may hide them, so each gets only some times as long as the first one. */
 static void add_masters (login_t *self, client_t *client)
 {
     cluster_status_t status;
     caller_info_t unused;
     nexus_error_t error;
+    int64_t start_ns = clock_now_ns ();
     if (client_fetch (client, "/api/v1/cluster/status", NULL, &cluster_status_record, &self->arena,
                       &status, &error))
         return;
+    int64_t check_ms = CHECK_MS + 4 * (clock_now_ns () - start_ns) / 1000000;
     for (size_t i = 0; i < status.masters.count; i++) {
         const char *url = status.masters.items[i].api;
         cluster_access_t one = self->access;
@@ -164,6 +155,8 @@ static void add_masters (login_t *self, client_t *client)
             cluster_access_set_endpoints (&one, url, &error))
             continue;
         client_t *other = client_new_for (&one, &error);
+        if (other)
+            client_set_patience (other, check_ms);
         if (other && !client_fetch (other, "/api/v1/caller", NULL, &caller_info_record,
                                     &self->arena, &unused, &error))
             snprintf (self->access.endpoints[self->access.endpoint_count++], 256, "%s",
@@ -175,17 +168,11 @@ static void add_masters (login_t *self, client_t *client)
 
 static int store (login_t *self, nexus_error_t *error)
 {
-    const char *endpoints[ENDPOINTS_MAX];
-    const char *file = arena_printf (&self->arena, "%s/client.yaml", self->dir);
-    for (size_t i = 0; i < self->access.endpoint_count; i++)
-        endpoints[i] = self->access.endpoints[i];
-    client_config_t config = {.endpoints = {endpoints, self->access.endpoint_count},
-                              .token = self->access.token,
-                              .authority = "authority.pem"};
-    if (rename (self->access.authority, arena_printf (&self->arena, "%s/authority.pem", self->dir)))
+    if (rename (self->access.authority,
+                arena_printf (&self->arena, "%s/" CONTEXT_AUTHORITY, self->dir)))
         return nexus_error_set (error, NEXUS_IO, "cannot write in %s: %s", self->dir,
                                 strerror (errno));
-    return file_write_record (&client_config_record, &config, file, error);
+    return cluster_access_write (self->dir, &self->access, error);
 }
 
 /*  The token is sent only after the certificate was checked. */
@@ -211,6 +198,8 @@ static int log_in (login_t *self, const char *url, caller_info_t *caller, nexus_
     if (file_write (self->access.authority, self->authority.data, self->authority.size - 1, error))
         return -1;
     client_t *client = client_new_for (&self->access, error);
+    if (client)
+        client_set_patience (client, PATIENCE_MS);
     int rc = client ? client_fetch (client, "/api/v1/caller", NULL, &caller_info_record,
                                     &self->arena, caller, error)
                     : -1;
@@ -245,7 +234,7 @@ static int run_login (options_t *options)
 
 static int run_logout (options_t *options)
 {
-    static const char *const names[] = {"client.yaml", "authority.pem"};
+    static const char *const names[] = {"client.yaml", CONTEXT_AUTHORITY};
     char dir[1024], path[1100];
     nexus_error_t error;
     if (cluster_access_context_dir (options_text (options, "context"), dir, &error))
@@ -273,7 +262,7 @@ static int run_fingerprint (options_t *options)
     if (authority) /* on a master that has no access to the API yet */
         snprintf (access.authority, sizeof (access.authority), "%s", authority);
     int rc = (!authority && cluster_access_find (options, &access, &error)) ||
-             read_fingerprint (&access, fingerprint, &error);
+             server_authority_stored (&access, fingerprint, &error);
     explicit_bzero (access.token, sizeof (access.token));
     if (rc)
         return command_fail (&error);

@@ -1,8 +1,9 @@
 /*  server_authority - finds out which authority has signed the certificate of a master */
 #include "cli/server_authority.h"
 
-#include "cli/cluster_access.h"
+#include "cli/command.h"
 #include "cli/proxy.h"
+#include "cli/setup/name_addresses.h"
 
 #include <ctype.h>
 #include <curl/curl.h>
@@ -11,7 +12,7 @@
 #include <string.h>
 #include <strings.h>
 
-enum { CONNECT_MS = 10000 };
+enum { CONNECT_MS = 10000, CONNECT_FIRST_MS = 1000 /* to one of several addresses */ };
 
 static const char begin[] = "-----BEGIN CERTIFICATE-----";
 
@@ -48,8 +49,9 @@ static void copy_last (CURL *curl, buffer_t *pem)
             buffer_append (pem, line->data + 5, strlen (line->data + 5) + 1);
 }
 
-int server_authority_fetch (const char *url, buffer_t *pem,
-                            char ret_fingerprint[FINGERPRINT_SIZE + 1], nexus_error_t *error)
+/*  access: NULL accepts any certificate. */
+static int fetch_from (const char *url, const name_address_t *address, long timeout_ms,
+                       const cluster_access_t *access, buffer_t *pem, nexus_error_t *error)
 {
     char reason[CURL_ERROR_SIZE] = "";
     CURL *curl = curl_easy_init ();
@@ -61,25 +63,71 @@ int server_authority_fetch (const char *url, buffer_t *pem,
     curl_easy_setopt (curl, CURLOPT_CERTINFO, 1L);
     curl_easy_setopt (curl, CURLOPT_SSL_VERIFYPEER, 0L);
     curl_easy_setopt (curl, CURLOPT_SSL_VERIFYHOST, 0L);
-    curl_easy_setopt (curl, CURLOPT_CONNECTTIMEOUT_MS, (long)CONNECT_MS);
+    curl_easy_setopt (curl, CURLOPT_CONNECTTIMEOUT_MS, timeout_ms);
+    if (access)
+        cluster_access_trust (access, curl);
     curl_easy_setopt (curl, CURLOPT_NOSIGNAL, 1L);
     curl_easy_setopt (curl, CURLOPT_ERRORBUFFER, reason);
     proxy_route_t route;
     proxy_prepare (curl, url, &route);
+    struct curl_slist *connect_to = name_address_use (address, curl);
     CURLcode code = curl_easy_perform (curl);
     const char *why = *reason ? reason : curl_easy_strerror (code);
     bool explained = code && proxy_explain (curl, url, &route, code, why, error);
     if (!code)
         copy_last (curl, pem);
     curl_easy_cleanup (curl);
+    curl_slist_free_all (connect_to);
     if (explained)
         return -1;
     if (code)
         return nexus_error_set (error, NEXUS_UNAVAILABLE, "cannot connect to %s: %s%s", url, why,
                                 code == CURLE_SSL_CONNECT_ERROR ? HINT_API_PORT : "");
-    if (!pem->size)
-        return nexus_error_set (error, NEXUS_INVALID, "%s has sent no certificate", url);
-    return server_authority_fingerprint ((const char *)pem->data, ret_fingerprint, error);
+    return pem->size ? 0
+                     : nexus_error_set (error, NEXUS_INVALID, "%s has sent no certificate", url);
+}
+
+/*  With several addresses, a quick round over them comes first. */
+static int fetch (const char *url, const cluster_access_t *access, buffer_t *pem,
+                  char ret_fingerprint[FINGERPRINT_SIZE + 1], nexus_error_t *error)
+{
+    name_address_t addresses[NAME_ADDRESSES_MAX];
+    size_t count = name_addresses_find (url, addresses), quick = count > 1 ? count : 0;
+    for (size_t i = 0; i < quick + count; i++)
+        if (!fetch_from (url, &addresses[i % count], i < quick ? CONNECT_FIRST_MS : CONNECT_MS,
+                         access, pem, error))
+            return server_authority_fingerprint ((const char *)pem->data, ret_fingerprint, error);
+    return -1;
+}
+
+int server_authority_fetch (const char *url, buffer_t *pem,
+                            char ret_fingerprint[FINGERPRINT_SIZE + 1], nexus_error_t *error)
+{
+    return fetch (url, NULL, pem, ret_fingerprint, error);
+}
+
+int server_authority_verified (const char *url, const cluster_access_t *access,
+                               char ret_fingerprint[FINGERPRINT_SIZE + 1], nexus_error_t *error)
+{
+    buffer_t pem = {0};
+    int rc = fetch (url, access, &pem, ret_fingerprint, error);
+    buffer_free (&pem);
+    return rc;
+}
+
+int server_authority_stored (const cluster_access_t *access,
+                             char ret_fingerprint[FINGERPRINT_SIZE + 1], nexus_error_t *error)
+{
+    buffer_t pem = {0};
+    if (!*access->authority)
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "the access to this cluster uses the system's authorities");
+    int rc = command_read_file (access->authority, 1 << 20, &pem, error);
+    buffer_append (&pem, "", 1);
+    if (rc == 0)
+        rc = server_authority_fingerprint ((const char *)pem.data, ret_fingerprint, error);
+    buffer_free (&pem);
+    return rc;
 }
 
 static const char *skip_prefix (const char *given)

@@ -5,6 +5,7 @@
 */
 #pragma once
 
+#include "cli/cluster_access.h"
 #include "runtime/buffer.h"
 #include "runtime/error.h"
 
@@ -15,6 +16,14 @@ enum { FINGERPRINT_SIZE = 64 };
     hex. */
 int server_authority_fetch (const char *url, buffer_t *pem,
                             char ret_fingerprint[FINGERPRINT_SIZE + 1], nexus_error_t *error);
+
+/*  Finds the same fingerprint, but only of a server that access trusts. */
+int server_authority_verified (const char *url, const cluster_access_t *access,
+                               char ret_fingerprint[FINGERPRINT_SIZE + 1], nexus_error_t *error);
+
+/*  Computes the fingerprint of the authority that is stored for a cluster. */
+int server_authority_stored (const cluster_access_t *access,
+                             char ret_fingerprint[FINGERPRINT_SIZE + 1], nexus_error_t *error);
 
 /*  Computes the fingerprint of the last certificate in a PEM text. */
 int server_authority_fingerprint (const char *pem, char ret_fingerprint[FINGERPRINT_SIZE + 1],

@@ -26,6 +26,7 @@ import httpx
 
 from nexus import __version__, _proxy, errors
 from nexus._access import Access
+from nexus._addresses import Resolver, Target
 from nexus._operations import AsyncOperations
 from nexus._records import Response
 from nexus.api import Problem
@@ -208,6 +209,9 @@ class Connection(AsyncOperations):
                                    limits=httpx.Limits(max_connections=CONNECTIONS),
                                    **_proxy.make_options(access.endpoints))
         self.endpoints = access.endpoints
+        self._resolver = Resolver(access.trust)
+        self._targets: list[Target] = []
+        self._resolved = False
         self._last = 0  # the master that answered last
         self._index = 0  # the highest X-Nexus-Index so far
         self._patience = PATIENCE if patience is None else patience
@@ -231,7 +235,7 @@ class Connection(AsyncOperations):
             # If all masters refuse connections, waiting rarely helps. On a slow link the first
             # round may be too short.
             waits = answer.kind == BUSY or self._insists
-            again = waits or (first and len(self.endpoints) > 1)
+            again = waits or (first and len(self._targets) > 1)
             if answer.kind == UNTRUSTED or not again or time.monotonic() >= until:
                 raise answer.error
             if waits:
@@ -243,23 +247,27 @@ class Connection(AsyncOperations):
         return answer
 
     async def _ask_all(self, until: float, first: bool, method: str, path: str, *,
-                       wait: float = 0.0, **options: Any) -> httpx.Response | _Failure:
+                       headers: Mapping[str, str], wait: float = 0.0,
+                       **options: Any) -> httpx.Response | _Failure:
         """Asks one master after the other. Returns the first answer, or the most useful failure."""
         failures = []
-        count = len(self.endpoints)
+        if not self._resolved:
+            self._targets = await self.transport.call(lambda: self._resolver.find(self.endpoints))
+            self._resolved = True
+        targets, count = self._targets, len(self._targets)
         # A plugin does not know repeated requests, so only one that it did not get may be repeated.
         once = method != "GET" and path.startswith(PLUGIN_PATHS)
         for at in [(self._last + i) % count for i in range(count)]:
-            endpoint = self.endpoints[at]
+            target = targets[at]
             # In the first round a master that doesn't respond must not use up the time.
             left = until - time.monotonic()
             connect = min(left / count, 1.0) if first and count > 1 else min(left, 10.0)
             timeout = httpx.Timeout(ANSWER + wait, connect=max(connect, 0.2), pool=None)
             try:
-                answer = await self.transport.send(method, endpoint + path, timeout=timeout,
-                                                   **options)
+                answer = await self.transport.send(method, target.url + path, timeout=timeout,
+                                                   headers={**headers, **target.headers()}, **options)
             except httpx.TransportError as error:
-                failures.append(_describe(endpoint, count, error))
+                failures.append(_describe(target.endpoint, count, error))
                 if once and not isinstance(error, NOT_SENT):
                     raise failures[-1].error from None
                 continue
@@ -267,6 +275,7 @@ class Connection(AsyncOperations):
                 self._last = at
                 return answer
             failures.append(_Failure(BUSY, _problem(answer)))
+        self._resolved = False  # the name may have other addresses now
         return min(failures, key=lambda failure: failure.kind)
 
     async def call_path(self, method: str, path: str, body: Any, params: Mapping[str, Any] | None) -> Any:
