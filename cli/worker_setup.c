@@ -5,7 +5,7 @@
 #include "cli/command.h"
 #include "cli/enrol.h"
 #include "cli/files.h"
-#include "cli/own_address.h"
+#include "cli/setup/master_address.h"
 #include "runtime/first_word.h"
 #include "runtime/record/units.h"
 #include "transport/resolve.h"
@@ -25,8 +25,9 @@ typedef struct {
     const options_t *options;
     arena_t arena;
     worker_config_t config;
-    char *token;     /* the option's value, or NULL */
-    char file[1200]; /* DIR/worker.yaml */
+    worker_config_t last; /* of the last start, if the worker has joined */
+    char *token;          /* the option's value, or NULL */
+    char file[1200];      /* DIR/worker.yaml */
     cluster_access_t masters;
     char admin_dir[1024]; /* of a client.yaml on this machine; "": none */
 } setup_t;
@@ -71,16 +72,20 @@ static int make_dir (setup_t *self, nexus_error_t *error)
 
 /*  ---- access to the masters --------------------------------------------------------------- */
 
-/*  Finds the masters: --master, or those of a cluster that this user manages. */
+/*  Finds the masters: --master, or those by which the worker has joined, or those of a cluster
+    that this user manages. */
 static int find_masters (setup_t *self, nexus_error_t *error)
 {
     const options_t *options = self->options;
     cluster_access_t *masters = &self->masters, admin = {.endpoint_count = 0};
     const char *url = options_text (options, "master"),
                *authority = options_text (options, "authority");
+    for (size_t i = 0; !url && i < self->last.master_urls.count; i++)
+        cluster_access_add_endpoint (&admin, self->last.master_urls.items[i]);
     if (cluster_access_find_dir (getenv ("NEXUS_DIR"), getenv ("NEXUS_CONTEXT"), self->admin_dir,
                                  error) ||
-        (!url && *self->admin_dir && cluster_access_read (self->admin_dir, &admin, error)))
+        (!url && !admin.endpoint_count && *self->admin_dir &&
+         cluster_access_read (self->admin_dir, &admin, error)))
         return -1;
     if (!url && !admin.endpoint_count)
         return nexus_error_set (error, NEXUS_INVALID,
@@ -99,6 +104,18 @@ static int find_masters (setup_t *self, nexus_error_t *error)
     return nexus_error_set (error, NEXUS_INVALID,
                             "--certificate needs --key FILE and --authority FILE: without a join "
                             "token, only the authority shows that the master is the right one");
+}
+
+/*  The addresses that the masters announce may not work from here, but these do. */
+static void keep_urls (setup_t *self)
+{
+    record_strings_t *urls = &self->config.master_urls;
+    host_port_t address;
+    urls->items = arena_alloc (&self->arena, ENDPOINTS_MAX * sizeof (*urls->items));
+    for (size_t i = 0; i < self->masters.endpoint_count; i++)
+        if (!master_address_parse (&address, self->masters.endpoints[i], 443, NULL))
+            urls->items[urls->count++] =
+                arena_strdup (&self->arena, master_address_text (&address, "https://").text);
 }
 
 static int ask_masters (const setup_t *self, const record_key_t *key, int64_t patience_ms,
@@ -203,17 +220,16 @@ static int join (setup_t *self, nexus_error_t *error)
     directory may be older than the cluster, if the cluster was created again. */
 static int continue_membership (setup_t *self, nexus_error_t *error)
 {
-    worker_config_t last;
+    const worker_config_t *last = &self->last;
     keypair_t key;
     enrolment_t unused;
     nexus_error_t answer = {0};
-    if (node_config_load (&worker_config_record, self->file, NULL, &self->arena, &last, error) ||
-        keypair_load (&key, path_in (self, "node.key"), error))
+    if (keypair_load (&key, path_in (self, "node.key"), error))
         return -1;
-    self->config.masters.items = last.masters.items;
-    self->config.masters.count = last.masters.count;
-    self->config.token = last.token;
-    self->config.site = last.site; /* its membership contains it */
+    self->config.masters.items = last->masters.items;
+    self->config.masters.count = last->masters.count;
+    self->config.token = last->token;
+    self->config.site = last->site; /* its membership contains it */
     int rc = ask_masters (self, &key.public_key, CHECK_PATIENCE_MS, &self->arena, &unused, &answer);
     keypair_wipe (&key);
     if (rc && answer.code == NEXUS_DENIED)
@@ -265,29 +281,16 @@ static int read_labels (setup_t *self, nexus_error_t *error)
     return 0;
 }
 
-static void choose_lane (setup_t *self)
-{
-    lane_config_t *lane = &self->config.lane;
-    char address[64];
-    if (own_address_find (self->config.masters.items[0].endpoint, address))
-        lane->bind = strchr (address, ':') ? arena_printf (&self->arena, "tcp://[%s]:*", address)
-                                           : arena_printf (&self->arena, "tcp://%s:*", address);
-    else
-        fprintf (stderr,
-                 "nexus: this machine seems to be behind NAT, so it runs no aggregators; to "
-                 "run them, say with --lane HOST:PORT where other workers reach it\n");
-}
-
 /*  With a fixed port the worker listens on all its addresses, because the given one may be that of
     a router which forwards the port. */
 static int set_lane (setup_t *self, nexus_error_t *error)
 {
     const char *text = options_text (self->options, "lane"), *port = strrchr (text, ':');
     lane_config_t *lane = &self->config.lane;
-    if (strcmp (text, "auto") == 0)
-        choose_lane (self);
-    if (strcmp (text, "auto") == 0 || strcmp (text, "none") == 0)
+    if (strcmp (text, "auto") == 0 || strcmp (text, "none") == 0) {
+        lane->bind = text;
         return 0;
+    }
     const char *endpoint = arena_printf (&self->arena, "tcp://%s", text);
     if (port && strcmp (port, ":*") == 0)
         lane->bind = endpoint;
@@ -303,11 +306,15 @@ static int set_lane (setup_t *self, nexus_error_t *error)
 static int setup (setup_t *self, nexus_error_t *error)
 {
     if (choose_name (self, error) || make_dir (self, error) || read_resources (self, error) ||
-        read_labels (self, error) || find_masters (self, error))
+        read_labels (self, error) || set_lane (self, error))
         return -1;
     bool joined = access (path_in (self, "membership"), F_OK) == 0;
-    if ((joined ? continue_membership (self, error) : join (self, error)) || set_lane (self, error))
+    if ((joined && node_config_load (&worker_config_record, self->file, NULL, &self->arena,
+                                     &self->last, error)) ||
+        find_masters (self, error) ||
+        (joined ? continue_membership (self, error) : join (self, error)))
         return -1;
+    keep_urls (self);
     return file_write_record (&worker_config_record, &self->config, self->file, error);
 }
 

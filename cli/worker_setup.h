@@ -28,8 +28,8 @@
     {"gpus", 0, "N", .max = 1024, .group = "Without a configuration file", .doc = "Offer this many GPUs."}, \
     {"labels", 0, "LIST", .group = "Without a configuration file", .doc = "Label the worker: KEY=VALUE,KEY=VALUE."}, \
     {"lane", 0, "HOST:PORT", .def = "auto", .group = "Without a configuration file", \
-     .doc = "Run aggregators, which other workers reach at this address. none: run none. auto: run " \
-            "them unless this machine seems to be behind NAT."}
+     .doc = "Tell other workers to try this address too, such as a forwarded port. auto: listen on " \
+            "port 7500, or a free one; it need not be open. none: run no aggregators."}
 /* clang-format on */
 
 /*  Prepares the directory. The options' table must include WORKER_OPTIONS. Blocks until a master
