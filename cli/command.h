@@ -37,6 +37,7 @@ extern const command_t command_token_list;
 extern const command_t command_token_revoke;
 extern const command_t command_token_rotate;
 extern const command_t command_master_list;
+extern const command_t command_master_invite;
 extern const command_t command_master_add;
 extern const command_t command_master_promote;
 extern const command_t command_master_remove;

@@ -59,6 +59,7 @@ const command_t *const commands[] = {
     &command_worker_remove,
     &command_worker_token,
     &command_master_list,
+    &command_master_invite,
     &command_master_add,
     &command_master_promote,
     &command_master_remove,

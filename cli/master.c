@@ -313,8 +313,9 @@ const command_t command_master_list = {
 const command_t command_master_add = {
     .name = "master add",
     .arguments = "NAME",
-    .summary = "Add a new master to the cluster",
-    .details = "First start the new master: nexus master, with `join: true` in its configuration. "
+    .summary = "Add a master that has a configuration file",
+    .details = "Without a file, use nexus master invite. First start the new master: nexus master, "
+               "with `join: true` in its configuration. "
                "It joins as a learner, copies the cluster's state, and becomes a voter when its "
                "copy is up to date. If you interrupt this command, the master stays a learner; "
                "nexus master promote makes it a voter.",
@@ -338,8 +339,8 @@ const command_t command_master_remove = {
     .summary = "Remove a master and revoke its key",
     .details =
         "If the master is the leader, it transfers leadership first. This fails if the remaining "
-        "masters would have no majority. To join again, the master needs a directory that is empty "
-        "except for node.key, and `join: true` in its configuration.",
+        "masters would have no majority. To join again, the machine needs an empty directory and "
+        "nexus master invite.",
     .example = "nexus master remove m4",
     .options = plain_options,
     .run = run_remove,

@@ -2,6 +2,8 @@
 
     It uses only the public API (bindings/c), like any program that embeds a node. */
 #include "cli/command.h"
+#include "cli/setup/master_setup.h"
+#include "cli/setup/master_welcome.h"
 #include "cli/worker_setup.h"
 
 #include "nexus.h"
@@ -13,12 +15,12 @@
 #include <unistd.h>
 
 /* clang-format off */
-#define CONFIG_OPTION(...) \
-    {"config", 'c', "FILE", {"NEXUS_CONFIG"}, __VA_ARGS__ .doc = "Read the node's configuration (YAML) from FILE."}
+#define CONFIG_OPTION \
+    {"config", 'c', "FILE", {"NEXUS_CONFIG"}, .doc = "Read the node's configuration (YAML) from FILE."}
 /* clang-format on */
 
-static const option_t master_options[] = {CONFIG_OPTION (.required = true, ), {0}};
-static const option_t worker_options[] = {CONFIG_OPTION (), WORKER_OPTIONS, {0}};
+static const option_t master_options[] = {CONFIG_OPTION, MASTER_OPTIONS, {0}};
+static const option_t worker_options[] = {CONFIG_OPTION, WORKER_OPTIONS, {0}};
 
 /*  Returns a descriptor that reads SIGTERM and SIGINT. Blocks both signals for this thread and
     the threads that it creates. */
@@ -61,8 +63,9 @@ static int check_started (zactor_t *node, nexus_error_t *error)
 }
 
 /*  Waits until the node ends by itself or a signal stops it. The first signal makes a worker
-    stop its tasks; a second one kills them. Returns the exit code. */
-static int await_end (zactor_t *node, int signals, bool has_tasks)
+    stop its tasks; a second one kills them. Meanwhile it finishes the set-up of a master, unless
+    welcome is NULL. Returns the exit code. */
+static int await_end (zactor_t *node, int signals, bool has_tasks, master_welcome_t *welcome)
 {
     zpoller_t *poller = zpoller_new (node, &signals, NULL);
     bool stopping = false, ended = false;
@@ -71,7 +74,10 @@ static int await_end (zactor_t *node, int signals, bool has_tasks)
         struct signalfd_siginfo info;
         char *word = NULL, *reason = NULL, *number = NULL;
         nexus_error_t error;
-        if (zpoller_wait (poller, -1) == (void *)node) {
+        void *ready = zpoller_wait (poller, welcome ? MASTER_WELCOME_PAUSE_MS : -1);
+        if (!ready && welcome)
+            welcome = master_welcome_try (welcome) ? NULL : welcome;
+        else if (ready == (void *)node) {
             zstr_recvx (node, &word, &reason, &number, NULL);
             ended = !word || streq (word, "DOWN"); /* any other word is the answer to "STOP" */
             set_ended (reason, number, &error);
@@ -90,7 +96,7 @@ static int await_end (zactor_t *node, int signals, bool has_tasks)
     return code;
 }
 
-static int run_node (const char *config, zactor_fn *actor)
+static int run_node (const char *config, zactor_fn *actor, master_welcome_t *welcome)
 {
     nexus_error_t error;
     int signals = open_signals ();
@@ -102,15 +108,40 @@ static int run_node (const char *config, zactor_fn *actor)
         zactor_destroy (&node);
         return command_fail (&error);
     }
-    int code = await_end (node, signals, actor == nexus_worker);
+    int code = await_end (node, signals, actor == nexus_worker, welcome);
     zactor_destroy (&node);
     close (signals);
     return code;
 }
 
+static bool is_given (const options_t *options, const char *name)
+{
+    return options_source (options, name) == OPTION_COMMAND_LINE;
+}
+
 static int run_master (options_t *options)
 {
-    return run_node (options_text (options, "config"), nexus_master);
+    master_welcome_t welcome = {.report_ns = 0};
+    char file[1100];
+    nexus_error_t error;
+    bool is_new = is_given (options, "new"), joins = is_given (options, "join");
+    bool without_file =
+        is_new || joins || is_given (options, "dir") || is_given (options, "api-name");
+    if (is_new && joins)
+        return command_fail_usage ("--new and --join cannot be combined");
+    if (!joins && (is_given (options, "master") || is_given (options, "token")))
+        return command_fail_usage ("--master and --token need --join HOST: nexus master invite "
+                                   "HOST prints the whole command");
+    if (without_file && is_given (options, "config"))
+        return command_fail_usage (
+            "--config cannot be combined with --new, --join, --dir or --api-name");
+    if (!without_file && options_text (options, "config"))
+        return run_node (options_text (options, "config"), nexus_master, NULL);
+    if (master_setup (options, welcome.dir, &error))
+        return error.code == NEXUS_NOT_FOUND && !is_new && !joins ? command_fail_usage (error.text)
+                                                                  : command_fail (&error);
+    snprintf (file, sizeof (file), "%s/master.yaml", welcome.dir);
+    return run_node (file, nexus_master, &welcome);
 }
 
 static int run_worker (options_t *options)
@@ -118,23 +149,24 @@ static int run_worker (options_t *options)
     const char *config = options_text (options, "config");
     char file[1200];
     nexus_error_t error;
-    if (config && options_source (options, "master") == OPTION_COMMAND_LINE)
+    if (config && is_given (options, "master"))
         return command_fail_usage ("--config and --master cannot be combined");
     if (!config && worker_setup (options, file, &error))
         return command_fail (&error);
-    return run_node (config ? config : file, nexus_worker);
+    return run_node (config ? config : file, nexus_worker, NULL);
 }
 
-#define DETAILS                                                                           \
-    "Runs in the foreground until it gets SIGTERM or SIGINT. docs/operations.md shows a " \
-    "configuration, docs/reference.md lists all fields."
-
 const command_t command_master = {
-    .section = "Nodes that are set up by hand",
+    .section = "Nodes",
     .name = "master",
     .summary = "Run a master",
-    .details = DETAILS,
-    .example = "nexus master --config m1/master.yaml",
+    .details =
+        "With --new it creates a cluster, logs you in, and prints the command for workers. HOST "
+        "need not be an address of this machine, if a router forwards the port. Later, the same "
+        "command or nexus master alone starts that master again. It runs in the foreground until "
+        "it gets SIGTERM or SIGINT. docs/reference.md lists the fields of a configuration file.",
+    .example = "nexus master --new m1.example.org\n"
+               "nexus master --config m1/master.yaml",
     .options = master_options,
     .run = run_master,
 };

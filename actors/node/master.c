@@ -23,6 +23,7 @@
 #include "runtime/memory.h"
 #include "runtime/supervisor.h"
 #include "storage/raft_log_actor.h"
+#include "transport/connector.h"
 #include "transport/door.h"
 #include "transport/listener.h"
 #include "transport/probe.h"
@@ -270,7 +271,7 @@ static int know_initial_members (master_node_t *self, log_t *log, nexus_error_t 
             return -1;
         log_info (
             log,
-            join ? "this master waits to join: add it with nexus master add"
+            join ? "this master waits to join: without an invitation, add it with nexus master add"
                  : "this master starts a new cluster with the masters of its configuration file",
             LOG_UINT ("masters", self->initial_members.masters.count));
     }
@@ -383,6 +384,7 @@ static void compose (master_node_t *self, size_t me)
     self->prober = (prober_args_t){.tables = self->tables};
     self->gateway = (gateway_args_t){.tables = self->tables,
                                      .root = &self->root,
+                                     .api_names = config->api.names,
                                      .name = config->name,
                                      .masters = self->masters,
                                      .master_count = self->master_count};
@@ -414,6 +416,7 @@ static void compose (master_node_t *self, size_t me)
     const child_t services[] = {
         {.behaviour = &registry_behaviour, .name = "registry", .args = &self->registry},
         {.behaviour = &scheduler_behaviour, .name = "scheduler", .args = &self->scheduler},
+        {.behaviour = &connector_behaviour, .name = "connector"},
         {.behaviour = &probe_behaviour, .name = "probe"},
         {.behaviour = &broker_behaviour, .name = "broker", .args = &self->broker},
         {.behaviour = &prober_behaviour, .name = "prober", .args = &self->prober},

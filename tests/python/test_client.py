@@ -26,6 +26,8 @@ from nexus._operations import AsyncOperations, Operations
 QUEUED = {"name": "queued", "command": ["true"], "resources": {"cpu": 1000}}
 
 CHUNK = b"a piece of a file"
+INVITATION_SECRET = bytes(range(32))
+INVITATION_HASH = hashlib.blake2b(b"nexus invitation", key=INVITATION_SECRET, digest_size=32).hexdigest()
 CHUNK_NAME = hashlib.blake2b(CHUNK, digest_size=32).hexdigest()
 
 Answers = dict[str, Any]
@@ -64,6 +66,11 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
      lambda a, _: a.name == "m9"),
     ("promote_master", lambda _: dict(name="m9"), nexus.Error),
     ("remove_master", lambda _: dict(name="m9"), lambda a, _: a.name == "m9"),
+    ("invite_master", lambda _: dict(name="m8", hash=INVITATION_HASH, valid="5m"),
+     lambda a, _: (a.name, len(a.masters)) == ("m8", 3)),
+    ("revoke_token", lambda _: dict(name="invitation-m8"), lambda a, _: a == "ok\n"),
+    ("join_master", lambda _: dict(name="m8", secret=INVITATION_SECRET.hex(), key=secrets.token_hex(32),
+                                   endpoint="tcp://127.0.0.1:8"), nexus.Denied),
     ("read_events", lambda _: dict(topic="worker", name="w2", limit=1),
      lambda a, _: (a.events[0].state, a.events[0].rank) == ("joined", -1) and a.next == a.events[0].index),
     ("create_join_token", lambda _: dict(key=secrets.token_hex(32), valid="5m"), lambda a, _: a.uses == 1),

@@ -7,7 +7,7 @@ expect 64 "did you mean \"nexus status\"" "$nexus" statsu
 expect 64 "unknown option --colour" "$nexus" status --colour
 expect 66 "client.yaml" "$nexus" status --dir "$work/nowhere" --patience 1
 expect 64 "--masters: expected a number from 1 to 9" "$nexus" up --masters 0 --dir "$dir"
-expect 64 "config" "$nexus" master
+expect 64 "config" env HOME="$work" "$nexus" master
 expect 64 "FILE is missing; see nexus job submit --help" "$nexus" job submit
 expect 64 "too many arguments; see nexus key --help" "$nexus" key a b
 expect 64 "this command takes no arguments" "$nexus" status m1

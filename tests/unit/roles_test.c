@@ -13,8 +13,8 @@ static bool may (const char *operation, api_role_t role)
     return operation_check_role (found, role, "alice", NULL) == 0;
 }
 
-/*  An operation that changes something is a POST, PUT or DELETE. The only one without a role needs
-    a join token. */
+/*  An operation that changes something is a POST, PUT or DELETE. Those without a role need a join
+    token or an invitation. */
 static void test_viewers_change_nothing (void **state)
 {
     size_t changes = 0;
@@ -22,7 +22,8 @@ static void test_viewers_change_nothing (void **state)
     for (size_t i = 0; i < operations_count; i++) {
         const operation_t *operation = &operations[i];
         bool reads = strncmp (operation->http, "GET ", 4) == 0;
-        if (reads || strcmp (operation->name, "enrolWorker") == 0)
+        if (reads || strcmp (operation->name, "enrolWorker") == 0 ||
+            strcmp (operation->name, "joinMaster") == 0)
             continue;
         changes++;
         if (may (operation->name, API_VIEWER) || may (operation->name, API_NO_ROLE))

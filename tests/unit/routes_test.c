@@ -55,7 +55,8 @@ static void test_promised_names (void **state)
     assert_non_null (routes_find ("POST", "/api/v1/workers/w1/drain", NULL, NULL));
     size_t open = 0;
     for (size_t i = 0; i < operations_count; i++)
-        if (operations[i].role == API_NO_ROLE && strcmp (operations[i].name, "enrolWorker") != 0) {
+        if (operations[i].role == API_NO_ROLE && strcmp (operations[i].name, "enrolWorker") != 0 &&
+            strcmp (operations[i].name, "joinMaster") != 0) {
             assert_memory_equal (operations[i].http, "GET ", 4);
             assert_null (operations[i].input);
             open++;

@@ -47,9 +47,10 @@ struct call {
     const char *master; /* this master's name */
     const char *value;  /* after call_propose: what the command returned */
     const cluster_root_t *root;
-    record_strings_t sites; /* to which the caller is limited; empty: all */
-    int64_t clock_ms;       /* the cluster clock */
-    void *state;            /* for the steps of the operation; in the arena */
+    record_strings_t api_names; /* api.names of this master */
+    record_strings_t sites;     /* to which the caller is limited; empty: all */
+    int64_t clock_ms;           /* the cluster clock */
+    void *state;                /* for the steps of the operation; in the arena */
     arena_t arena;
 
     /*  For call.c and calls.c. */

@@ -145,6 +145,7 @@ void calls_start (calls_t *self, context_t *ctx, const message_t *message)
     call->masters = self->masters;
     call->master = self->master;
     call->root = self->root;
+    call->api_names = self->api_names;
     call->jobs = &self->jobs;
     arena_init (&call->arena, CALL_BYTES_MAX, NULL, 0);
     if (decode (call)) {

@@ -20,6 +20,7 @@ typedef struct {
     const char *master; /* this master's name */
     const master_states_t *masters;
     const cluster_root_t *root;
+    record_strings_t api_names;
     recorder_t *recorder;
     callers_t callers;
     job_index_t jobs;

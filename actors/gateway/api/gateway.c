@@ -116,6 +116,7 @@ static int gateway_start (void *state, context_t *ctx, const void *args, nexus_e
     self->calls.master = self->args->name;
     self->calls.masters = &self->masters;
     self->calls.root = self->args->root;
+    self->calls.api_names = self->args->api_names;
     self->calls.recorder = &self->recorder;
     gateway_timer (self, ctx, 0, 0);
     return 0;

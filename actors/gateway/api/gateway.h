@@ -24,6 +24,7 @@ typedef struct {
     const master_t *masters; /* as configured: used until the ledger lists them */
     size_t master_count;
     const cluster_root_t *root; /* signs what workers get that join */
+    record_strings_t api_names; /* api.names, which further masters inherit */
 } gateway_args_t;
 
 extern const behaviour_t gateway_behaviour;

@@ -38,6 +38,8 @@ int api_create_join_token (call_t *call);
 int api_enrol_worker (call_t *call);
 
 int api_list_masters (call_t *call);
+int api_invite_master (call_t *call);
+int api_join_master (call_t *call);
 int api_add_master (call_t *call);
 int api_promote_master (call_t *call);
 int api_remove_master (call_t *call);

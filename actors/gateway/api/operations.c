@@ -5,6 +5,7 @@
 #include "actors/protocol/api_paths.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/command.h"
+#include "actors/protocol/invitation.h"
 #include "actors/protocol/plugin.h"
 
 #include <stdlib.h>
@@ -72,6 +73,10 @@ const operation_t operations[] = {
       NULL, &master_info_list_record, READS, "List all masters: which ones vote, which one leads, which ones lag" },
     { "addMaster", "POST /api/v1/masters", "masters", API_ADMIN, api_add_master,
       &master_request_record, &master_record, CREATES, "Add a master as a learner: it receives the Raft log and does not vote" },
+    { "inviteMaster", "POST /api/v1/masters/invite", "masters", API_ADMIN, api_invite_master,
+      &invite_request_record, &invite_result_record, CREATES, "Let one machine become a master, and get the root key" },
+    { "joinMaster", "POST /api/v1/masters/join", "masters", API_NO_ROLE, api_join_master,
+      &master_join_request_record, &master_join_result_record, 0, "Add the bearer of an invitation as a learner, and return the root key, encrypted for it" },
     { "promoteMaster", "POST /api/v1/masters/{name}/promote", "masters", API_ADMIN, api_promote_master,
       &master_name_record, &master_record, 0, "Make a learner a voter; 409 while it lags, with the number of missing entries" },
     { "removeMaster", "POST /api/v1/masters/{name}/remove", "masters", API_ADMIN, api_remove_master,
