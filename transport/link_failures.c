@@ -106,7 +106,7 @@ void failures_log (link_t *self, dial_t *dial)
     uint64_t times = since_ms >= FAILING_MS ? log_repeat_due (&dial->unreachable, now) : 0;
     if (times)
         log_warning (context_log (self->ctx), "cannot connect to a peer; retrying",
-                     LOG_PEER (dial->peer),
+                     LOG_PEER (dial->peer), LOG_TEXT ("address", dial->given.items[0]),
                      LOG_TEXT ("reason", failures_text (dial, text, sizeof text)),
                      LOG_INT ("for_ms", since_ms), LOG_UINT ("times", times));
 }
