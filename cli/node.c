@@ -11,6 +11,7 @@
 #include <czmq.h>
 #include <signal.h>
 #include <stdio.h>
+#include <sys/resource.h>
 #include <sys/signalfd.h>
 #include <unistd.h>
 
@@ -33,6 +34,17 @@ static int open_signals (void)
     sigprocmask (SIG_BLOCK, &set, NULL);
     signal (SIGPIPE, SIG_IGN);
     return signalfd (-1, &set, SFD_CLOEXEC);
+}
+
+/*  A shell usually permits 1,024 files, which is too few for a door and its tunnels. A worker keeps
+    its limit, because tasks inherit it. */
+static void raise_file_limit (void)
+{
+    struct rlimit files;
+    if (getrlimit (RLIMIT_NOFILE, &files) == 0) {
+        files.rlim_cur = files.rlim_max;
+        (void)setrlimit (RLIMIT_NOFILE, &files);
+    }
 }
 
 /*  Sets the error from the actor's last message: "DOWN", the reason, and a nexus_code_t. */
@@ -102,6 +114,8 @@ static int run_node (const char *config, zactor_fn *actor, master_welcome_t *wel
     int signals = open_signals ();
     zsys_init ();
     zsys_handler_set (NULL);
+    if (actor == nexus_master)
+        raise_file_limit ();
     nexus_node_t args = {.config = config, .alone = 1};
     zactor_t *node = zactor_new (actor, &args);
     if (check_started (node, &error)) {
