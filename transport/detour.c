@@ -6,7 +6,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-enum { CHECK_MS = 1000, OPENING_STEP_MS = 50 };
+enum { CHECK_MS = 1000, OPENING_STEP_MS = 50, PROVEN_FOR_MS = 10000 };
 
 detours_t *detours_new (context_t *ctx, directory_t *directory, uint16_t lane_port,
                         nexus_error_t *error)
@@ -135,8 +135,11 @@ static void check_peer (detours_t *self, detour_peer_t *peer)
     leg_poll_watch (&self->poll, peer->listener, EPOLLIN);
     if (!worst) {
         peer->review_ns = 0;
+        if (now - peer->proven_ns > MS_TO_NS (PROVEN_FOR_MS))
+            peer->proven.kind = PATH_NONE;
         return;
     }
+    peer->proven_ns = now;
     if (peer->review_ns && now < peer->review_ns)
         return;
     peer->reviews = peer->review_ns ? peer->reviews + 1 : 0;

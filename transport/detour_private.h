@@ -35,6 +35,7 @@ typedef struct {
     origin_alias_t alias;
     char endpoint[ORIGIN_TEXT_MAX];
     detour_way_t proven; /* has worked lately, so it is tried first; or the kind none */
+    int64_t proven_ns;   /* when it worked last */
     record_key_t avoided;
     int64_t avoided_until_ns;
     /*  Another key has answered at this endpoint: [0] without the proxy, [1] with it. */

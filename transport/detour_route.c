@@ -121,12 +121,13 @@ void route_ended (void *owner, bridge_t *bridge)
     detour_route_t *route = bridge_data (bridge);
     detour_peer_t *peer = key_table_find (&self->peers, &route->peer);
     uint64_t received = bridge_bytes (bridge, 0);
-    if (route->caller && peer && route->way.kind < PATH_BACK && received <= GREETING_BYTES) {
+    bool failed = route->caller && peer && has_ended (bridge_socket (bridge, 0));
+    if (failed && route->way.kind < PATH_BACK && received <= GREETING_BYTES) {
         /*  Only the link knows the keys. Homes share private ranges, so this is common. */
         peer->wrong_until_ns[route->way.kind == PATH_PROXY][route->way.endpoint] =
             context_now (self->ctx) + MS_TO_NS (WRONG_MS);
         remember_failure (self, route, "the node there has another key");
-    } else if (route->caller && received > HANDSHAKE_BYTES && has_ended (bridge_socket (bridge, 0)))
+    } else if (failed && received > HANDSHAKE_BYTES)
         remember_failure (self, route, "the connection was closed");
     for (size_t i = 0; i < self->routes.count; i++)
         if (self->routes.items[i] == route)

@@ -360,6 +360,7 @@ static void take_winner (detours_t *self, detour_search_t *search, size_t winner
     else
         close_worse_routes (self, &search->peer->key, way.kind);
     search->peer->proven = way;
+    search->peer->proven_ns = context_now (self->ctx);
     search->next = search->end;
     for (size_t i = 0; i < search->count; i++)
         if (search->options[i].kind >= way.kind)
