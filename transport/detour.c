@@ -1,5 +1,7 @@
 #include "transport/detour_private.h"
 
+#include "transport/race.h"
+
 #include <errno.h>
 #include <stdio.h>
 #include <sys/epoll.h>
@@ -143,7 +145,7 @@ static void check_peer (detours_t *self, detour_peer_t *peer)
     if (peer->review_ns && now < peer->review_ns)
         return;
     peer->reviews = peer->review_ns ? peer->reviews + 1 : 0;
-    peer->review_ns = now + MS_TO_NS (detour_review_ms (peer->reviews));
+    peer->review_ns = now + MS_TO_NS (race_retry_ms (peer->reviews));
     if (peer->reviews)
         search_review (self, peer, worst->way.kind);
 }

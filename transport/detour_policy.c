@@ -33,8 +33,3 @@ int detour_choose (const detour_option_t *options, size_t count, int64_t now_ms)
             return -1;
     return (int)(best - options);
 }
-
-int64_t detour_review_ms (unsigned reviews)
-{
-    return (reviews == 0 ? 1 : reviews == 1 ? 5 : 30) * INT64_C (60000);
-}

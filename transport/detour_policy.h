@@ -1,4 +1,4 @@
-/*  detour_policy - which detour wins, and when a better one is tried
+/*  detour_policy - which detour wins
 
     Pure: callers pass the time and what they have measured.
 */
@@ -26,6 +26,3 @@ typedef struct {
 /*  Returns the index of the option to use, or -1 if none works yet or a better host may follow at
     once. */
 int detour_choose (const detour_option_t *options, size_t count, int64_t now_ms);
-
-/*  Returns how long to wait before better paths are tried, if they were tried `reviews` times. */
-int64_t detour_review_ms (unsigned reviews);
