@@ -4,6 +4,7 @@
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
+#include <string.h>
 
 #include <cmocka.h>
 
@@ -142,6 +143,19 @@ static void test_encoding (void **state)
                                "sending them at 20 Mbit/s would take 95 % of the time.");
 }
 
+static void test_a_master_limits_the_tunnels (void **state)
+{
+    (void)state;
+    char text[DIAGNOSIS_MAX] = "unchanged";
+    spend (0, 0, 30);
+    diagnosis_write_tunnel_limit (&profile, "m1", 12 << 20, text);
+    assert_string_equal (text, "unchanged");
+    spend (0, 0, 600);
+    diagnosis_write_tunnel_limit (&profile, "m1", 12 << 20, text);
+    assert_non_null (
+        strstr (text, "tunnel.bandwidth of master m1 (12.0 MiB/s for all jobs) is the limit"));
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -151,6 +165,7 @@ int main (void)
         cmocka_unit_test_setup (test_no_rank_is_the_slowest, setup),
         cmocka_unit_test_setup (test_no_round_ends, setup),
         cmocka_unit_test_setup (test_the_job_does_not_run, setup),
+        cmocka_unit_test_setup (test_a_master_limits_the_tunnels, setup),
         cmocka_unit_test (test_encoding),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);

@@ -258,3 +258,17 @@ void diagnosis_write_encoding (const exchange_profile_t *chosen, char text[DIAGN
          record_choice_name (&data_codec_choices, chosen->codec),
          (double)chosen->link_bytes_per_s * 8 / 1e6, (unsigned long long)chosen->plain_percent);
 }
+
+void diagnosis_write_tunnel_limit (const job_profile_t *profile, const char *master,
+                                   uint64_t bandwidth, char text[DIAGNOSIS_MAX])
+{
+    bool matters = profile->round_ms <= 0;
+    for (size_t i = 0; i < profile->ranks.count; i++)
+        matters |= profile->ranks.items[i].transfer_ms >= SHARE_MIN * profile->round_ms;
+    if (matters)
+        say (
+            text,
+            "The tunnel.bandwidth of master %s (%s/s for all jobs) is the limit. Add a worker that "
+            "the others can reach, or open the lane of one: then the data need not pass a master.",
+            master, figure_bytes (bandwidth).text);
+}

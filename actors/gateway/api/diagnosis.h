@@ -14,3 +14,7 @@ void diagnosis_write (const job_t *job, const task_t *tasks, size_t count,
                       const job_profile_t *profile, char text[DIAGNOSIS_MAX]);
 /*  Writes how gradients are encoded, and why, as the rank or aggregator says that encodes most. */
 void diagnosis_write_encoding (const exchange_profile_t *chosen, char text[DIAGNOSIS_MAX]);
+/*  Replaces the sentence when a master has slowed down the tunnels of the job, unless the ranks
+    hardly wait for data. bandwidth: its tunnel.bandwidth, in bytes each second. */
+void diagnosis_write_tunnel_limit (const job_profile_t *profile, const char *master,
+                                   uint64_t bandwidth, char text[DIAGNOSIS_MAX]);

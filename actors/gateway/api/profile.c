@@ -1,14 +1,15 @@
 /*  profile - the operation that says where the time of a training goes
 
     Asks the workers of the job for the measurements of their ranks and aggregators. A worker that
-    does not answer is left out. */
+    does not answer is left out. Then it asks the masters whether they slow down its tunnels. */
 #include "actors/gateway/api/diagnosis.h"
 #include "actors/gateway/api/handlers.h"
+#include "transport/tunnel_host.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-enum { ANSWER_MS = 1500, PATHS_MAX = 4096 };
+enum { ANSWER_MS = 1500, MASTER_MS = 500, PATHS_MAX = 4096 };
 
 typedef struct {
     job_t job;
@@ -79,7 +80,7 @@ static void add_profile (job_profile_t *out, const exchange_profile_t *from,
 static const char *name_worker (const call_t *call, const record_key_t *key)
 {
     const job_profile_t *out = call->output;
-    for (size_t i = 0; i < call->answered.count; i++)
+    for (size_t i = 0; i < out->workers.count; i++)
         if (record_key_equal (&call->answered.items[i].to.node, key))
             return out->workers.items[i].worker;
     return NULL;
@@ -151,6 +152,23 @@ static int write_encoding (call_t *call)
     return 0;
 }
 
+/*  Replaces the summary if the tunnel.bandwidth of a master is the limit. */
+static void write_tunnel_limit (const call_t *call, char text[DIAGNOSIS_MAX])
+{
+    const profiled_t *self = call->state;
+    for (size_t i = 0; self->job.phase == JOB_RUNNING && i < call->answered.count; i++) {
+        const record_key_t *node = &call->answered.items[i].to.node;
+        const tunnel_usage_t *usage = message_body (call->answered.items[i].reply, tunnel_usage);
+        for (size_t k = 0; usage && k < usage->jobs.count; k++)
+            if (usage->jobs.items[k].limited && !strcmp (usage->jobs.items[k].job_id, self->job.id))
+                diagnosis_write_tunnel_limit (call->output,
+                                              record_key_is_zero (node)
+                                                  ? call->master
+                                                  : master_states_name (call->masters, node),
+                                              usage->bytes_per_s_max, text);
+    }
+}
+
 static int show_profile (call_t *call)
 {
     const profiled_t *self = call->state;
@@ -174,6 +192,7 @@ static int show_profile (call_t *call)
     for (size_t i = 0; i < out->ranks.count; i++) /* the mean */
         out->round_ms += out->ranks.items[i].round_ms / (double)out->ranks.count;
     diagnosis_write (&self->job, self->tasks, self->task_count, out, text);
+    write_tunnel_limit (call, text);
     out->summary = text;
     return write_encoding (call);
 }
@@ -200,6 +219,22 @@ static int ask_worker (call_t *call, const record_key_t *key)
         (worker_profile_t){.worker = worker.name, .nccl_fault = ""};
     return call_ask (call, &agent, &profiles_read_record, &(profiles_read_t){self->job.id},
                      ANSWER_MS, show_profile);
+}
+
+/*  These questions follow those to the workers, which have the order of job_profile.workers. */
+static int ask_masters (call_t *call)
+{
+    const profiled_t *self = call->state;
+    for (size_t i = 0; i < call->masters->count; i++) {
+        const record_key_t *key = &call->masters->items[i].master.key;
+        address_t to = record_key_equal (key, context_node (call->ctx))
+                           ? address_local ("tunnels", 0)
+                           : address_remote (key, "tunnels", 0);
+        if (call_ask (call, &to, &tunnel_usage_get_record, &(tunnel_usage_get_t){self->job.id},
+                      MASTER_MS, show_profile) < 0)
+            return -1;
+    }
+    return 0;
 }
 
 int api_profile_job (call_t *call)
@@ -230,5 +265,7 @@ int api_profile_job (call_t *call)
     for (size_t i = 0; running && i < shard_count; i++)
         if (ask_worker (call, &shards[i].worker) < 0)
             return -1;
+    if (out->workers.count > 1 && shard_count && ask_masters (call) < 0)
+        return -1;
     return call->questions.count ? CALL_WAITS : show_profile (call);
 }
