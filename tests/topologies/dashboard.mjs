@@ -66,6 +66,30 @@ async function watchJob(page) {
   await page.until("more output", (count) => document.querySelectorAll(".log div").length > count, lines);
 }
 
+// The workers of this test reach each other, so the page gets a missing path in a changed answer.
+async function seePaths(page) {
+  const TEXT = "<img src=x onerror=alert(2)>";
+  await page.click("Paths", ".tabs a");
+  await page.shows("direct", "table[aria-label=Paths] .state");
+  await page.run((failures) => {
+    const real = window.fetch;
+    window.fetch = async (address, options) => {
+      const response = await real(address, options);
+      if (!String(address).endsWith("/api/v1/paths") || !response.ok) return response;
+      const answer = await response.json();
+      if (answer.paths?.length) Object.assign(answer.paths[0], { kind: "none", down_ms: 16000, failures });
+      return new Response(JSON.stringify(answer), { headers: response.headers });
+    };
+    location.hash = "#/workers";
+  }, TEXT);
+  await page.shows(TEXT, "table[aria-label=Paths] td");
+  await page.shows("missing for 16 s", "table[aria-label=Paths] td");
+  await page.run((id) => {
+    location.hash = `#/jobs/${id}`;
+  }, job);
+  await page.shows(job, "h1");
+}
+
 async function stopJob(page) {
   await page.click("Stop", ".title button");
   await page.shows(`Stop ${job}?`, "dialog");
@@ -105,6 +129,7 @@ async function drainWorker(page) {
   await page.click("Undrain", "main td button");
   await page.click("Return it", "dialog button");
   await page.until("two active workers", () => document.querySelectorAll("main td .state.good").length === 2);
+  await page.shows("No job runs", "main .panel");
 }
 
 // nexus dashboard passes new connections to another master.
@@ -178,6 +203,7 @@ try {
   const page = await signIn();
   await openJobByKeyboard(page);
   await watchJob(page);
+  await seePaths(page);
   await stopJob(page);
   await measureDelay(page);
   await drainWorker(page);

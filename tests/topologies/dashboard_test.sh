@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The dashboard in headless Chromium: a job's ranks, curve and output, stopping it,
+# The dashboard in headless Chromium: a job's ranks, curve, output and paths, stopping it,
 # draining a worker, the loss of a master, every page on a phone.
 . "$(dirname "$0")/lib.sh"
 chromium=$(command -v chromium || command -v google-chrome || true)

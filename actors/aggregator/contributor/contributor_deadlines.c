@@ -8,7 +8,7 @@
 
 enum {
     DEFAULT_MS = 300000,
-    SAY_MS = 10000, /* a shorter wait is not worth a line */
+    SAY_MS = 15000, /* a shorter wait is not worth a line */
     OTHER_MS = 30000,
     AGAIN_MS = 600000,
 };

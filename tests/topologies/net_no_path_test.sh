@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# Two workers reach only port 7400 of the master, and not each other. The job says who cannot reach whom. When the
+# firewalls open, the same processes train.
+# shellcheck disable=SC1091,SC2154
+. "$(dirname "$0")/internet.sh"
+
+add_public server 1
+add_public w1 11
+add_public w2 12
+start_master server 198.51.100.1
+start_worker w1 east
+start_worker w2 west
+await_workers w1 w2
+expect 0 "No job runs" admin worker paths
+for worker in w1 w2; do drop_new "$worker" output tcp dport != 7400; done
+
+start_training 2
+cause='NoPath: w[12] cannot reach w[12] at 198\.51\.100\.1[12]:7500: .*timed out.*Allow connections from w[12]'
+sleep 15
+until_true 60 "the reason" expect 0 "recovering \($cause" admin job show "$job"
+expect 0 "recovering.*$cause" admin events
+expect 0 "waits for the network" admin job top "$job"
+expect 0 "^w[12] +w[12] +none" admin worker paths
+expect 0 "w[12] to w[12], no path for .*:7500: .*timed out" admin worker paths w2
+expect 66 'there is no worker "w3"' admin worker paths w3
+until_true 30 "a rank says why it waits" expect 0 "this rank waits.*NoPath" admin job logs "$job"
+
+for worker in w1 w2; do open_firewall "$worker"; done
+advances 60
+until_true 60 "the job runs" expect 0 "running .*no longer waits" admin events
+expect 0 "^w[12] +w[12] +(direct|dialled_back) " admin worker paths --job "$job"
+[ "$(admin events | grep -c recovering)" = 1 ] || fail "more than one stall: $(admin events)"
+expect_same_processes
