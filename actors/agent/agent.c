@@ -454,6 +454,9 @@ static void take_assignment (agent_t *self, context_t *ctx, const message_t *mes
     retain (&self->assignment, message);
     tell_paths (self, ctx, &assignment_record,
                 &(assignment_t){.groups = {assignment->groups.items, assignment->groups.count}});
+    address_t torchrun = address_local ("torchrun", 0);
+    if (self->args->tells_paths)
+        context_send (ctx, &torchrun, &assignment_record, assignment);
     address_t executor = address_local ("executor", 0);
     address_t aggregator = address_local ("aggregator", 0);
     task_orders_t tasks = {.tasks = {assignment->tasks.items, assignment->tasks.count},
@@ -609,7 +612,7 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
             self->changed = true;
         } else if (message_body (message, exchange_profile)) {
             take_shard_profile (self, ctx, message);
-        } else if (message_body (message, path_list)) {
+        } else if (message_body (message, path_list) || message_body (message, torchrun_faults)) {
             waits_take_paths (&self->waits, message, context_now (ctx));
         }
     }

@@ -41,7 +41,7 @@ typedef struct {
     int64_t heartbeat_ms;
     double (*load) (void);   /* the machine's load average, or NULL */
     shared_memory_t *memory; /* or NULL: tasks get none */
-    bool tells_paths;        /* the actor "paths" runs, and gets the jobs, tasks and masters */
+    bool tells_paths;        /* the actors "paths" and "torchrun" run, and get what they need */
 } agent_args_t;
 
 extern const behaviour_t agent_behaviour; /* "agent" */

@@ -16,6 +16,8 @@ void waits_free (waits_t *self)
 {
     if (self->paths)
         message_release ((message_t **)&self->paths);
+    if (self->faults)
+        message_release ((message_t **)&self->faults);
     array_free (&self->runs);
 }
 
@@ -36,6 +38,7 @@ static void add_missing (waits_t *self, const missing_path_t *path)
 static void list_missing (waits_t *self, int64_t now_ns)
 {
     const path_list_t *list = self->paths ? self->paths->body : NULL;
+    const torchrun_faults_t *faults = self->faults ? self->faults->body : NULL;
     record_key_t before[MISSING_PATHS_MAX];
     size_t count = self->missing_count;
     for (size_t i = 0; i < count; i++)
@@ -50,6 +53,9 @@ static void list_missing (waits_t *self, int64_t now_ns)
                                                  .down_ms = down_ms,
                                                  .failures = path->failures});
     }
+    for (size_t i = 0; faults && i < faults->paths.count; i++)
+        if (faults->paths.items[i].down_ms >= CONNECT_MS)
+            add_missing (self, &faults->paths.items[i]);
     self->changed |= count != self->missing_count;
     for (size_t i = 0; i < count && !self->changed; i++)
         self->changed = !record_key_equal (&before[i], &self->missing[i].node);
@@ -57,11 +63,14 @@ static void list_missing (waits_t *self, int64_t now_ns)
 
 void waits_take_paths (waits_t *self, const message_t *message, int64_t now_ns)
 {
-    if (self->paths)
-        message_release ((message_t **)&self->paths);
-    self->paths = message_retain ((message_t *)message);
-    self->paths_ns = now_ns;
+    bool of_lanes = message_body (message, path_list) != NULL;
+    const message_t **slot = of_lanes ? &self->paths : &self->faults;
+    if (*slot)
+        message_release ((message_t **)slot);
+    *slot = message_retain ((message_t *)message);
+    self->paths_ns = of_lanes ? now_ns : self->paths_ns;
     list_missing (self, now_ns);
+    self->changed |= of_lanes && self->missing_count; /* the reasons may be others */
 }
 
 void waits_take_leader (waits_t *self, int64_t now_ns)
@@ -73,10 +82,14 @@ void waits_take_leader (waits_t *self, int64_t now_ns)
 
 static const missing_path_t *find_missing (const waits_t *self, const group_view_t *view)
 {
-    for (size_t i = 0; view->aggregation.shards && i < self->missing_count; i++)
-        for (size_t h = 0; h < view->hosts.count; h++)
-            if (record_key_equal (&view->hosts.items[h].node, &self->missing[i].node))
-                return &self->missing[i];
+    for (size_t i = 0; i < self->missing_count; i++) {
+        const missing_path_t *path = &self->missing[i];
+        bool concerns =
+            path->job_id ? !strcmp (path->job_id, view->job_id) : view->aggregation.shards > 0;
+        for (size_t h = 0; concerns && h < view->hosts.count; h++)
+            if (record_key_equal (&view->hosts.items[h].node, &path->node))
+                return path;
+    }
     return NULL;
 }
 

@@ -8,7 +8,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/agent/torchrun_check.h"
 #include "runtime/array.h"
 #include "transport/path.h"
 
@@ -25,16 +25,18 @@ typedef struct {
 typedef struct {
     const message_t *paths; /* the newest path_list, retained; or NULL */
     int64_t paths_ns;       /* when it came */
+    const message_t *faults; /* the newest torchrun_faults, retained; or NULL */
     int64_t leader_ns;      /* when a leader answered last; 0: never */
     bool has_no_leader;
-    missing_path_t missing[MISSING_PATHS_MAX]; /* the oldest ones; their texts are in paths */
+    missing_path_t
+        missing[MISSING_PATHS_MAX]; /* the oldest ones; their texts are in those messages */
     size_t missing_count;
     bool changed;
     ARRAY (waits_run_t) runs;
 } waits_t;
 
 void waits_free (waits_t *self);
-/*  Takes a path_list with the peers that have no path. */
+/*  Takes a path_list with the peers that have no path, or a torchrun_faults. */
 void waits_take_paths (waits_t *self, const message_t *message, int64_t now_ns);
 /*  Records that the leader has answered a report. */
 void waits_take_leader (waits_t *self, int64_t now_ns);

@@ -3,6 +3,7 @@
 
 #include "actors/agent/agent.h"
 #include "actors/agent/gpus.h"
+#include "actors/agent/torchrun_check.h"
 #include "actors/auditor/auditor.h"
 #include "actors/aggregator/aggregator.h"
 #include "actors/chunks/task_files.h"
@@ -330,6 +331,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
          .args = &self->auditor,
          .thread = true},
         {.behaviour = &probe_behaviour, .name = "probe", .thread = true},
+        {.behaviour = &torchrun_check_behaviour, .name = "torchrun", .thread = true},
         /*  The agent starts last, because the others must run when it sends the first orders. */
         {.behaviour = &agent_behaviour, .name = "agent", .args = &self->agent, .thread = true},
         {.behaviour = &gpus_behaviour, .name = "gpus", .args = &self->gpus, .thread = true},

@@ -1,6 +1,8 @@
 /*  assignment - the full list of what a worker must run */
 #include "actors/scheduler/assignment.h"
 
+#include "actors/scheduler/stalls.h"
+
 #include <string.h>
 
 static void add_group (const cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
@@ -11,8 +13,7 @@ static void add_group (const cluster_state_t *cluster, const cluster_job_t *job,
     view->epoch = job->job.epoch;
     view->aggregation = job->job.spec.aggregation;
     view->complete = true;
-    if (job->job.phase == JOB_RECOVERING)
-        view->waits_for = arena_printf (arena, "%s: %s", job->job.reason, job->job.message);
+    view->waits_for = stalls_describe_wait (&job->job, arena);
     view->members.items = arena_alloc (arena, (job->task_count + 1) * sizeof (group_member_t));
     view->shards.items = arena_alloc (arena, (job->shard_count + 1) * sizeof (group_shard_t));
     view->hosts.items = arena_alloc (arena, (job->host_count + 1) * sizeof (group_host_t));

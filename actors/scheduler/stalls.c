@@ -15,6 +15,16 @@ enum {
     MESSAGE_MAX = 501,
 };
 
+/*  Ranks may be only slow to connect. So this reason excuses no failure, and stops no deadline. */
+static const char NOT_CONNECTED[] = "RanksNotConnected";
+
+const char *stalls_describe_wait (const job_t *job, arena_t *arena)
+{
+    return job->phase == JOB_RECOVERING && strcmp (job->reason, NOT_CONNECTED) != 0
+               ? arena_printf (arena, "%s: %s", job->reason, job->message)
+               : "";
+}
+
 void stalls_clear (stalls_t *self)
 {
     array_free (&self->jobs);
@@ -27,6 +37,7 @@ typedef struct {
     const missing_path_t *path; /* ... or NULL */
     int64_t path_ms;
     size_t path_count;
+    const char *alone_at;   /* where rank 0 listens in vain (torchrun_check.h); or NULL */
     const worker_t *silent; /* the first unreachable worker, or NULL */
     size_t silent_count;
     int64_t silent_ms; /* the longest silence of these */
@@ -72,6 +83,8 @@ static void add_paths (const stalls_t *self, const cluster_job_t *job, const wor
     stalls_heard_t heard = self->hear (self->owner, &worker->key);
     for (size_t i = 0; i < heard.report->missing_paths.count; i++) {
         const missing_path_t *path = &heard.report->missing_paths.items[i];
+        if (record_key_is_zero (&path->node) && path->job_id && !strcmp (path->job_id, job->job.id))
+            signs->alone_at = path->failures;
         if (!is_needed (job, path) || !works_for (job, &worker->key))
             continue;
         int64_t age_ms = find_age_ms (self, &heard, path, now_ns);
@@ -103,6 +116,10 @@ static signs_t find_signs (const stalls_t *self, const cluster_job_t *job, int64
     return signs;
 }
 
+static const char TORCHRUN_REMEDY[] =
+    "With launch: torchrun the ranks connect by themselves, without tunnels: let the workers reach "
+    "all ports of each other, give each network a site of its own, or use nexus.torch";
+
 static void explain_silence (const signs_t *signs, char text[MESSAGE_MAX])
 {
     char others[48] = "";
@@ -121,11 +138,7 @@ static void explain_path (const signs_t *signs, char text[MESSAGE_MAX])
     if (signs->path_count > 1)
         snprintf (others, sizeof (others), " (%zu paths are missing)", signs->path_count);
     if (signs->path->job_id && *signs->path->job_id)
-        snprintf (
-            remedy, sizeof (remedy),
-            "%s. With launch: torchrun the ranks connect by themselves, without tunnels: open "
-            "the ports between the workers, give each network its own site, or use nexus.torch",
-            others);
+        snprintf (remedy, sizeof (remedy), "%s. %s", others, TORCHRUN_REMEDY);
     else
         snprintf (
             remedy, sizeof (remedy),
@@ -144,10 +157,18 @@ static const char *explain (const signs_t *signs, char text[MESSAGE_MAX])
         explain_silence (signs, text);
         return "WorkerUnreachable";
     }
-    if (!signs->path || signs->path_ms < BEGIN_MS)
+    if (signs->path && signs->path_ms >= BEGIN_MS) {
+        explain_path (signs, text);
+        return "NoPath";
+    }
+    if (!signs->alone_at || signs->path)
         return "";
-    explain_path (signs, text);
-    return "NoPath";
+    snprintf (
+        text, MESSAGE_MAX,
+        "rank 0 has waited at %.100s for a minute, and not all ranks have connected: they are "
+        "slow to start, or cannot reach it. %s",
+        signs->alone_at, TORCHRUN_REMEDY);
+    return NOT_CONNECTED;
 }
 
 /*  ---- the ledger ------------------------------------------------------------------------ */

@@ -39,6 +39,9 @@ typedef struct {
     ARRAY (stalls_job_t) jobs;
 } stalls_t;
 
+/*  Returns group_view.waits_for. */
+const char *stalls_describe_wait (const job_t *job, arena_t *arena);
+
 /*  Forgets the jobs, and frees the memory. */
 void stalls_clear (stalls_t *self);
 /*  Proposes the stalls that have begun, changed or ended. Call it often on the leader; it works

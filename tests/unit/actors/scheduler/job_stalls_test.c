@@ -403,6 +403,22 @@ static void test_the_first_failure_remains_the_reason (void **state)
     assert_non_null (strstr (job ().message, "out of memory"));
 }
 
+static void test_ranks_that_may_be_only_slow_to_connect_have_no_excuse (void **state)
+{
+    (void)state;
+    start_job (0, LAUNCH_TORCHRUN);
+    players[1].path =
+        (missing_path_t){.name = "", .failures = "192.168.1.10:22000", .job_id = JOB_ID};
+    pass (3000);
+    assert_int_equal (
+        count_events ("recovering", "RanksNotConnected: rank 0 has waited at 192.168.1.10:22000"),
+        1);
+    assert_string_equal (players[2].waits_for, "");
+    fail_rank (2, "exit code 1");
+    pass (3000);
+    assert_int_equal (job ().phase, JOB_FAILED);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown (name, setup, teardown)
 
 int main (void)
@@ -418,6 +434,7 @@ int main (void)
         TEST (test_a_failure_while_two_other_workers_have_no_path_uses_no_attempt),
         TEST (test_a_failure_waits_for_the_verdict_about_a_late_worker),
         TEST (test_torchrun_notices_a_lost_worker_before_the_masters),
+        TEST (test_ranks_that_may_be_only_slow_to_connect_have_no_excuse),
         TEST (test_the_first_failure_remains_the_reason),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
