@@ -10,6 +10,9 @@ enum {
     CONNECT_MS = 3000, /* a new connection may take so long */
     LEADER_MS = 3000,  /* an election may take so long */
     AFTER_MS = 10000,  /* so long after a wait, it can still be the cause of a failure */
+    /*  A failure is known when the masters have the outputs of the run. After a long time without
+        them, the worker pauses before it sends them again. */
+    OUTPUTS_MS = 60000,
 };
 
 void waits_free (waits_t *self)
@@ -156,19 +159,22 @@ static void judge_runs (waits_t *self, const assignment_t *assignment, worker_re
                         int64_t now_ns)
 {
     bool any = is_any_waiting (self, assignment);
+    int64_t after_ns =
+        MS_TO_NS (now_ns - self->leader_ns > MS_TO_NS (AFTER_MS) ? OUTPUTS_MS : AFTER_MS);
     waits_t next = {.paths = NULL};
     for (size_t i = 0; i < report->tasks.count; i++) {
         task_state_t *task = &report->tasks.items[i];
         waits_run_t run = find_run (self, task);
         if (!run.has_ended) {
             if (any && must_wait (self, assignment, task))
-                run.waited_ns = now_ns;
+                run.excused_until_ns = now_ns + after_ns > run.excused_until_ns
+                                           ? now_ns + after_ns
+                                           : run.excused_until_ns;
             run.has_ended = task->phase > TASK_RUNNING;
-            run.excused = task->phase == TASK_FAILED && run.waited_ns &&
-                          now_ns - run.waited_ns < MS_TO_NS (AFTER_MS);
+            run.excused = task->phase == TASK_FAILED && now_ns < run.excused_until_ns;
         }
         task->excused = run.excused;
-        if (run.has_ended || run.waited_ns)
+        if (run.has_ended || run.excused_until_ns)
             *array_add (&next.runs) = run;
     }
     array_free (&self->runs);

@@ -17,7 +17,7 @@ enum { WAITS_TEXT_MAX = 600 };
 typedef struct {
     char job_id[64];
     uint64_t rank, attempt;
-    int64_t waited_ns; /* when it had to wait last; 0: never */
+    int64_t excused_until_ns; /* 0: it never had to wait */
     bool has_ended, excused;
 } waits_run_t;
 

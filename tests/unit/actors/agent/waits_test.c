@@ -157,6 +157,14 @@ static void test_an_excuse_lasts_until_a_master_hears_it (void **state)
     assert_true (report ()->tasks.items[0].excused);
 }
 
+static void test_a_failure_that_waits_for_its_outputs (void **state)
+{
+    (void)state;
+    pass (600, false);
+    pass (40, true);
+    assert_true (fails_with_excuse ());
+}
+
 static void test_a_wait_that_is_long_over_is_no_excuse (void **state)
 {
     (void)state;
@@ -187,6 +195,7 @@ int main (void)
         TEST (test_the_oldest_paths_are_reported),
         TEST (test_a_path_of_another_job_is_no_excuse),
         TEST (test_an_excuse_lasts_until_a_master_hears_it),
+        TEST (test_a_failure_that_waits_for_its_outputs),
         TEST (test_a_wait_that_is_long_over_is_no_excuse),
         TEST (test_ranks_that_need_no_others_have_no_excuse),
     };
