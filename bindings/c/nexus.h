@@ -53,6 +53,8 @@
     Time limits. Two environment variables have seconds from 1 to 43200, default 300:
     NEXUS_JOIN_TIMEOUT    how long nexus_join waits for the group to become complete
     NEXUS_TIMEOUT         how long a call waits without any progress
+    The defaults stand still while the job waits for a lost worker, a path or a master. A limit that
+    is set always applies.
 
     PLUGINS
 
@@ -104,7 +106,7 @@ NEXUS_EXPORT const char *nexus_version_text (void);
 typedef struct nexus_group nexus_group_t;
 
 /*  Joins the group of the job that started this process. Blocks until all ranks and aggregators are
-    there, at most NEXUS_JOIN_TIMEOUT seconds. Returns NULL on failure, with NEXUS_NOT_FOUND if no
+    there, within the time limit above. Returns NULL on failure, with NEXUS_NOT_FOUND if no
     Nexus job started the process (NEXUS_TASK_FILE is not set). Release the group with
     nexus_leave. */
 NEXUS_EXPORT nexus_group_t *nexus_join (nexus_error_t *error);

@@ -361,7 +361,8 @@ _joined: Group | None = None
 def join() -> Group:
     """Joins the group of the job that has started this process. Later calls return the same group.
 
-    Blocks until all ranks and aggregators are there, at most ``NEXUS_JOIN_TIMEOUT`` seconds. Raises
+    Blocks until all ranks and aggregators are there, at most ``NEXUS_JOIN_TIMEOUT`` seconds. The default,
+    300, stands still while the job waits for a lost worker, a path or a master. Raises
     :class:`NotFound` if no Nexus job has started the process; see :func:`in_job`.
     """
     global _joined
