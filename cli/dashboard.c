@@ -53,7 +53,7 @@ const command_t command_dashboard = {
                "The connection to the masters is encrypted, and their certificates are checked.\n"
                "If a master fails, the browser continues with another one.",
     .example = "nexus dashboard\n"
-               "ssh -L 7500:127.0.0.1:7500 HOST nexus dashboard --port 7500",
+               "ssh -L 8080:127.0.0.1:8080 HOST nexus dashboard --port 8080",
     .options = dashboard_options,
     .run = run_dashboard,
 };
