@@ -10,12 +10,12 @@ from typing import Any, TypeVar
 
 from nexus._records import Response, quote, read_bytes, read_json, read_text
 from nexus.api import (ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Backup, CallerInfo,
-                       CallerInfoRole, ClusterStatus, Enrolment, Entry, EventList, JobDetail,
-                       JobInfo, JobLines, JobList, JobLogs, JobProfile, JobSpecLaunch,
+                       CallerInfoRole, ClusterStatus, Enrolment, Entry, EventList, InviteResult,
+                       JobDetail, JobInfo, JobLines, JobList, JobLogs, JobProfile, JobSpecLaunch,
                        JobSpecPlacement, JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList,
-                       MetricList, MissingChunks, NewApiToken, PluginAdmission, PluginKey,
-                       PluginList, RaftOverview, TransferResult, Worker, WorkerList, WorkerPaths,
-                       WorkerStatus)
+                       MasterJoinResult, MetricList, MissingChunks, NewApiToken, PluginAdmission,
+                       PluginKey, PluginList, RaftOverview, TransferResult, Worker, WorkerList,
+                       WorkerPaths, WorkerStatus)
 
 T = TypeVar("T")
 
@@ -318,6 +318,30 @@ class Operations:
         """
         return self._call(Master.read, "POST", "/api/v1/masters", name=name, key=key,
                           endpoint=endpoint, api=api)
+
+    def invite_master(self, *, hash: str, name: str | None = None,
+                      valid: int | str | None = None) -> InviteResult:
+        """Let one machine become a master, and get the root key.
+
+        hash: BLAKE2b-256 of the text `nexus invitation`, keyed with a secret of 32 random bytes.
+        name: Name of the new master; empty: the first free one of m1, m2, ...
+        valid: How long it is valid. (ms)
+        """
+        return self._call(InviteResult.read, "POST", "/api/v1/masters/invite", hash=hash, name=name,
+                          valid=valid)
+
+    def join_master(self, *, name: str, secret: str, key: str, endpoint: str,
+                    api: str | None = None) -> MasterJoinResult:
+        """Add the bearer of an invitation as a learner, and return the root key, encrypted for it.
+
+        name: The name in the invitation.
+        secret: The secret of the invitation.
+        key: Public key of the new master.
+        endpoint: tcp://HOST:PORT of its link. It must accept a TCP connection during this call.
+        api: https://HOST:PORT of its API.
+        """
+        return self._call(MasterJoinResult.read, "POST", "/api/v1/masters/join", name=name,
+                          secret=secret, key=key, endpoint=endpoint, api=api)
 
     def promote_master(self, name: str) -> Master:
         """Make a learner a voter; 409 while it lags, with the number of missing entries."""
@@ -835,6 +859,30 @@ class AsyncOperations:
         """
         return await self._call(Master.read, "POST", "/api/v1/masters", name=name, key=key,
                                 endpoint=endpoint, api=api)
+
+    async def invite_master(self, *, hash: str, name: str | None = None,
+                            valid: int | str | None = None) -> InviteResult:
+        """Let one machine become a master, and get the root key.
+
+        hash: BLAKE2b-256 of the text `nexus invitation`, keyed with a secret of 32 random bytes.
+        name: Name of the new master; empty: the first free one of m1, m2, ...
+        valid: How long it is valid. (ms)
+        """
+        return await self._call(InviteResult.read, "POST", "/api/v1/masters/invite", hash=hash,
+                                name=name, valid=valid)
+
+    async def join_master(self, *, name: str, secret: str, key: str, endpoint: str,
+                          api: str | None = None) -> MasterJoinResult:
+        """Add the bearer of an invitation as a learner, and return the root key, encrypted for it.
+
+        name: The name in the invitation.
+        secret: The secret of the invitation.
+        key: Public key of the new master.
+        endpoint: tcp://HOST:PORT of its link. It must accept a TCP connection during this call.
+        api: https://HOST:PORT of its API.
+        """
+        return await self._call(MasterJoinResult.read, "POST", "/api/v1/masters/join", name=name,
+                                secret=secret, key=key, endpoint=endpoint, api=api)
 
     async def promote_master(self, name: str) -> Master:
         """Make a learner a voter; 409 while it lags, with the number of missing entries."""

@@ -1128,6 +1128,76 @@ class Master(Record):
 
 
 @dataclass
+class InviteRequest(Record):
+    """Invites a machine to become a master."""
+
+    hash: str = ""
+    """BLAKE2b-256 of the text `nexus invitation`, keyed with a secret of 32 random bytes."""
+    name: str = ""
+    """Name of the new master; empty: the first free one of m1, m2, ..."""
+    valid: int = 0
+    """How long it is valid. (ms)"""
+
+
+@dataclass
+class PeerConfig(Record):
+    """A master, as other nodes know it."""
+
+    name: str = ""
+    """The master's name."""
+    key: str = ""
+    """Its public key: nexus key FILE."""
+    endpoint: str = ""
+    """tcp://HOST:PORT of its link."""
+    api: str = ""
+    """https://HOST:PORT of its API."""
+
+
+@dataclass
+class InviteResult(Record):
+    """An invitation, without its secret."""
+
+    name: str = ""
+    """Name of the new master."""
+    root: str = ""
+    """Public key of the cluster's root."""
+    masters: list[PeerConfig] = field(default_factory=list)
+    """The masters that it can ask."""
+
+    _converters = dict(masters=PeerConfig.from_json)
+
+
+@dataclass
+class MasterJoinRequest(Record):
+    """Asks to become a master, with an invitation."""
+
+    name: str = ""
+    """The name in the invitation."""
+    secret: str = ""
+    """The secret of the invitation."""
+    key: str = ""
+    """Public key of the new master."""
+    endpoint: str = ""
+    """tcp://HOST:PORT of its link. It must accept a TCP connection during this call."""
+    api: str = ""
+    """https://HOST:PORT of its API."""
+
+
+@dataclass
+class MasterJoinResult(Record):
+    """What a new master needs to start."""
+
+    masters: list[PeerConfig] = field(default_factory=list)
+    """The masters, with their keys and endpoints."""
+    names: list[str] = field(default_factory=list)
+    """api.names of the master that answers."""
+    sealed_root: bytes = b""
+    """The seed of the root key, in a sealed box of libsodium for the key of the new master."""
+
+    _converters = dict(masters=PeerConfig.from_json, sealed_root=b64decode)
+
+
+@dataclass
 class TransferRequest(Record):
     """The master that becomes the leader."""
 
@@ -1181,20 +1251,6 @@ class EnrolRequest(Record):
     """Public key of a join token, or of a worker that has joined."""
     nonce: str = ""
     """32 random bytes. The signature covers them."""
-
-
-@dataclass
-class PeerConfig(Record):
-    """A master, as other nodes know it."""
-
-    name: str = ""
-    """The master's name."""
-    key: str = ""
-    """Its public key: nexus key FILE."""
-    endpoint: str = ""
-    """tcp://HOST:PORT of its link."""
-    api: str = ""
-    """https://HOST:PORT of its API."""
 
 
 @dataclass
