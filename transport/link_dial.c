@@ -10,7 +10,7 @@ enum {
     AGAIN_LATER_MS = 5000,
     REPORT_MS = 2000,
     ENDED_STALL_MS = 7000, /* the peer may end a connection before it counts as stalled here */
-    SUSPECT_MS = 60000
+    SMALL_MS = 1800000     /* after a connection of this age, large segments get another chance */
 };
 
 /*  ---- the connection -------------------------------------------------------- */
@@ -88,14 +88,13 @@ void dial_hello_received (link_t *self, peer_t *peer)
 
 /*  ---- connections that stall or end ----------------------------------------------- */
 
-/*  Decides whether the next connection needs small segments. If large packets are lost in both
-    directions, nothing arrives at all. Then only a second stall shows it. */
+/*  Decides whether the next connection needs small segments. */
 static void learn_from_stall (link_t *self, dial_t *dial)
 {
     const stall_t *stall = &dial->connection->watch.stall;
-    bool repeated = dial->suspect && stall->age_ms < SUSPECT_MS;
-    dial->suspect = true;
-    if (dial->small_segments || !(repeated || stall_suggests_mtu (stall)))
+    bool is_mtu = stall_suggests_mtu (stall, dial->stalls);
+    dial->stalls = stall_count_before (stall, dial->stalls) + 1;
+    if (dial->small_segments || !is_mtu)
         return;
     dial->small_segments = true;
     log_warning (context_log (self->ctx),
@@ -123,7 +122,8 @@ void dial_recovered (link_t *self, dial_t *dial)
 {
     if (!dial->stalled)
         return;
-    dial->stalled = dial->suspect = false;
+    dial->stalled = false;
+    dial->stalls = 0;
     dial->small_segments = dial->connection->watch.small_segments;
     race_stop (self, dial);
     failures_end (dial);
@@ -154,7 +154,9 @@ static void end_connection (link_t *self, dial_t *dial, const char *reason)
     if (!dial->stalled && stall_is_stalled (&dial->connection->watch.stall, ENDED_STALL_MS))
         learn_from_stall (self, dial);
     else if (!dial->stalled)
-        dial->suspect = false;
+        dial->stalls = 0;
+    if (dial->connection->watch.small_segments && dial->connection->watch.stall.age_ms >= SMALL_MS)
+        dial->small_segments = false;
     close_socket (self, dial);
     if (!was_open) {
         failures_note (self, dial, &dial->way, reason, false);
@@ -211,6 +213,7 @@ static void take_change (link_t *self, dial_t *dial, const record_strings_t *end
 {
     endpoints_set (&dial->directory.endpoints, endpoints);
     dial->race.rounds = 0;
+    dial->small_segments &= !endpoints->count; /* the peer may be in another network now */
     if (!dial->socket.socket || dial->stalled)
         race_start (self, dial, 0);
     else if (dial->way.kind != WAY_DIRECT)

@@ -122,7 +122,7 @@ typedef struct {
     unsigned retries; /* of better ways */
     int64_t retry_ms; /* when they are tried next; 0: never */
     bool stalled;     /* the connection is open, but makes no progress */
-    bool suspect;     /* the connection before this one has stalled */
+    unsigned stalls;  /* of the last connections, in a row */
     bool small_segments;
 
     /* link_holders.c */
@@ -140,6 +140,7 @@ typedef struct {
         bool begun, rejected;
         int64_t round_ms;  /* when the next round may begin */
         int64_t asking_ms; /* until when the round waits for the directory; 0: it does not */
+        int64_t shared_ms, websocket_ms; /* these ways rest until then */
         uint64_t timer;
     } race;
 

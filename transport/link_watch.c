@@ -10,8 +10,7 @@
 
 enum {
     SUSPECT_PATIENCE_MS = 7000, /* after a stall; more than the time between two credits */
-    SUSPECT_MS = 60000,
-    USER_TIMEOUT_MS = 15000, /* ZMQ_TCP_MAXRT */
+    USER_TIMEOUT_MS = 15000,    /* ZMQ_TCP_MAXRT */
     USER_TIMEOUT_ROUND_TRIPS = 16
 };
 
@@ -78,7 +77,7 @@ static void watch_dialled (link_t *self, dial_t *dial)
     int wire = dial->connection->open ? take_sample (dial->connection, dial) : -1;
     if (wire == -1)
         return;
-    bool suspect = dial->suspect && stall->age_ms < SUSPECT_MS;
+    bool suspect = stall_count_before (stall, dial->stalls) > 0;
     if (stall_is_stalled (stall, suspect ? SUSPECT_PATIENCE_MS : STALL_PATIENCE_MS))
         dial_stalled (self, dial, "the connection makes no progress");
     else if (stall->silent_ms && tcp_state_has_lost_address (wire))

@@ -4,7 +4,8 @@ enum {
     ROUND_TRIPS = 8,
     QUIET_MS_MAX = 5000, /* between two messages of a healthy peer */
     ANSWERED_MS = 2000,  /* what was on its way has arrived by then */
-    BULK_BYTES = 2048    /* more than the link's own records in the time of a stall */
+    YOUNG_MS = 60000,
+    BULK_BYTES = 2048 /* more than the link's own records in the time of a stall */
 };
 
 void stall_step (stall_t *self, const stall_sample_t *sample)
@@ -42,9 +43,18 @@ bool stall_is_stalled (const stall_t *self, int64_t patience_ms)
     return stall_is_silent (self, patience_ms) || is_long (self, self->stuck_ms, patience_ms);
 }
 
-bool stall_suggests_mtu (const stall_t *self)
+unsigned stall_count_before (const stall_t *self, unsigned stalls)
 {
+    return self->age_ms < YOUNG_MS ? stalls : 0;
+}
+
+bool stall_suggests_mtu (const stall_t *self, unsigned stalls)
+{
+    int64_t worked_ms =
+        self->age_ms - (self->silent_ms > self->stuck_ms ? self->silent_ms : self->stuck_ms);
+    /*  What was lost is sent again at once, so the next connection stalls at its start. */
+    bool repeated = stall_count_before (self, stalls) >= (worked_ms <= QUIET_MS_MAX ? 1 : 3);
     bool outward = self->stuck_ms > QUIET_MS_MAX + STALL_STEP_MS && !self->was_cut;
     bool inward = self->silent_ms > QUIET_MS_MAX && self->peer_acknowledges && self->last.gap;
-    return outward || inward;
+    return outward || inward || repeated;
 }

@@ -37,7 +37,12 @@ void stall_step (stall_t *self, const stall_sample_t *sample);
 /*  Return whether it has lasted that long, and at least 8 round trips. */
 bool stall_is_silent (const stall_t *self, int64_t patience_ms);
 bool stall_is_stalled (const stall_t *self, int64_t patience_ms);
+/*  Returns how many connections in a row have stalled just before this one: stalls, or 0 if this
+    one has lasted for a minute. */
+unsigned stall_count_before (const stall_t *self, unsigned stalls);
 
 /*  Returns whether small packets pass and large ones do not, in one of the directions. That happens
-    where the MTU is small and a firewall drops the ICMP messages which say so. */
-bool stall_suggests_mtu (const stall_t *self);
+    where the MTU is small and a firewall drops the ICMP messages which say so. If large packets
+    are lost in both directions, nothing arrives at all. Then only repeated stalls show it: stalls
+    is the number of those before this one. */
+bool stall_suggests_mtu (const stall_t *self, unsigned stalls);

@@ -53,7 +53,7 @@ static void a_cut_is_a_stall_also_if_we_only_wait (void **state)
     sample.gap = true;
     assert_int_equal (run (60, 1, (stall_sample_t){0}), 10);
     assert_true (stall_is_silent (&stall, STALL_PATIENCE_MS));
-    assert_false (stall_suggests_mtu (&stall));
+    assert_false (stall_suggests_mtu (&stall, 0));
 }
 
 static void long_round_trips_get_more_time (void **state)
@@ -69,7 +69,7 @@ static void large_packets_are_lost_on_the_way_out (void **state)
     sample.waiting = true;
     assert_int_equal (run (60, 2, (stall_sample_t){.received = CREDIT_BYTES, .segments = 1}), 10);
     assert_false (stall_is_silent (&stall, STALL_PATIENCE_MS));
-    assert_true (stall_suggests_mtu (&stall));
+    assert_true (stall_suggests_mtu (&stall, 0));
 }
 
 static void large_packets_are_lost_on_the_way_in (void **state)
@@ -77,14 +77,14 @@ static void large_packets_are_lost_on_the_way_in (void **state)
     (void)state;
     sample.gap = true;
     assert_int_equal (run (60, 2, (stall_sample_t){.segments = 1, .delivered = CREDIT_BYTES}), 10);
-    assert_true (stall_suggests_mtu (&stall));
+    assert_true (stall_suggests_mtu (&stall, 0));
 }
 
 static void a_suspended_peer_says_nothing_about_the_mtu (void **state)
 {
     (void)state;
     assert_int_equal (run (60, 2, (stall_sample_t){.segments = 1, .delivered = CREDIT_BYTES}), 10);
-    assert_false (stall_suggests_mtu (&stall));
+    assert_false (stall_suggests_mtu (&stall, 0));
 }
 
 /*  After a cut, the peer's TCP may send again before ours does. */
@@ -94,7 +94,25 @@ static void the_end_of_a_cut_says_nothing_about_the_mtu (void **state)
     sample.waiting = true;
     assert_int_equal (run (7, 1, (stall_sample_t){0}), NEVER);
     assert_int_equal (run (60, 1, (stall_sample_t){.received = CREDIT_BYTES, .segments = 1}), 3);
-    assert_false (stall_suggests_mtu (&stall));
+    assert_false (stall_suggests_mtu (&stall, 0));
+}
+
+static void large_packets_are_lost_both_ways (void **state)
+{
+    (void)state;
+    assert_int_equal (run (60, 1, (stall_sample_t){0}), 10);
+    assert_true (stall_suggests_mtu (&stall, 1));
+}
+
+static void a_second_cut_says_nothing_about_the_mtu (void **state)
+{
+    (void)state;
+    assert_int_equal (run (20, 2, (stall_sample_t){.received = CREDIT_BYTES}), NEVER);
+    assert_int_equal (run (60, 1, (stall_sample_t){0}), 10);
+    assert_false (stall_suggests_mtu (&stall, 2));
+    assert_true (stall_suggests_mtu (&stall, 3));
+    stall.age_ms += 60000;
+    assert_false (stall_suggests_mtu (&stall, 3));
 }
 
 int main (void)
@@ -107,6 +125,8 @@ int main (void)
         cmocka_unit_test_setup (large_packets_are_lost_on_the_way_in, begin),
         cmocka_unit_test_setup (a_suspended_peer_says_nothing_about_the_mtu, begin),
         cmocka_unit_test_setup (the_end_of_a_cut_says_nothing_about_the_mtu, begin),
+        cmocka_unit_test_setup (large_packets_are_lost_both_ways, begin),
+        cmocka_unit_test_setup (a_second_cut_says_nothing_about_the_mtu, begin),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
