@@ -4,13 +4,38 @@
 #include "transport/proxy.h"
 
 enum {
-    ASKING_MS = 500, /* a worker of an earlier release has no directory, and does not answer */
-    MISSES_MAX = 30, /* enough to find one of five masters in 999 of 1,000 cases */
+    ASKING_MS = 500,     /* a worker of an earlier release has no directory, and does not answer */
+    MISSES_MAX = 30,     /* enough to find one of five masters in 999 of 1,000 cases */
+    UNLIKELY_MS = 10000, /* between two attempts on a way that will hardly work */
+    FAILOVER_MS = 3000,  /* before the first one, while the other masters elect a leader */
     EXPLAIN_MS = 1000,
     ATTEMPT_MS = 2 * HANDSHAKE_MS + CONNECT_MS
 };
 
 /*  ---- the ways of a round ----------------------------------------------------- */
+
+/*  Returns whether several masters may answer at this endpoint. */
+static bool is_shared (const link_t *self, const dial_t *dial, const char *endpoint)
+{
+    const record_strings_t *shared = &self->config->shared_endpoints;
+    if (dial->peer->entry.role != ROLE_MASTER)
+        return false;
+    for (size_t i = 0; i < shared->count; i++)
+        if (strcmp (shared->items[i], endpoint) == 0)
+            return true;
+    for (const peer_t *peer = self->dialled; peer; peer = peer->dial->next)
+        if (!record_key_equal (&peer->key, &dial->peer->key) &&
+            endpoints_have (&peer->dial->given, endpoint))
+            return true;
+    return false;
+}
+
+/*  Returns whether the peer was last reached at an endpoint of its own. Then it is probably down,
+    and all its callers must not flood the other masters at a shared one. */
+static bool has_own_endpoint (const link_t *self, const dial_t *dial)
+{
+    return *dial->way.endpoint && !is_shared (self, dial, dial->way.endpoint);
+}
 
 static void add_way (dial_t *dial, way_kind_t kind, const char *endpoint)
 {
@@ -27,7 +52,7 @@ static void add_way (dial_t *dial, way_kind_t kind, const char *endpoint)
 }
 
 /*  A proxy comes after the direct way, because it is often set only for the internet. */
-static void add_endpoint (dial_t *dial, const char *endpoint)
+static void add_endpoint (const link_t *self, dial_t *dial, const char *endpoint)
 {
     char host[256], port[16];
     if (resolve_split_dialled (endpoint, host, port) < 0)
@@ -38,7 +63,8 @@ static void add_endpoint (dial_t *dial, const char *endpoint)
     bool proxied = proxy_applies (host, (uint16_t)strtoul (port, NULL, 10));
     if (proxied)
         add_way (dial, WAY_PROXY, endpoint);
-    if (proxied || dial->way.kind == WAY_WEBSOCKET)
+    if (dial->way.kind == WAY_WEBSOCKET ||
+        (proxied && link_now_ms (self) >= dial->race.websocket_ms))
         add_way (dial, WAY_WEBSOCKET, endpoint);
 }
 
@@ -49,21 +75,32 @@ static void add_ways (link_t *self, dial_t *dial)
     const char *detour = dial->directory.detour;
     dial->race.asking_ms = 0;
     for (size_t i = 0; i < endpoints->count && !(dial->small_segments && *detour); i++)
-        add_endpoint (dial, endpoints->items[i]);
-    for (size_t i = 0; i < shared->count && dial->peer->entry.role == ROLE_MASTER; i++)
-        add_endpoint (dial, shared->items[i]);
+        add_endpoint (self, dial, endpoints->items[i]);
     if (*detour)
         add_way (dial, WAY_DETOUR, detour);
+    if (dial->peer->entry.role != ROLE_MASTER || link_now_ms (self) < dial->race.shared_ms)
+        return;
+    for (size_t i = 0; i < shared->count; i++)
+        add_endpoint (self, dial, shared->items[i]);
+    if (has_own_endpoint (self, dial))
+        dial->race.shared_ms = link_now_ms (self) + UNLIKELY_MS;
+}
+
+static bool has_same_host (const char *address, const char *other)
+{
+    size_t size = (size_t)(strrchr (address, ':') - address) + 1;
+    return strncmp (address, other, size) == 0;
 }
 
 /*  A WebSocket helps only where something accepts connections, but lets only HTTPS pass. */
 static void add_websocket (link_t *self, dial_t *dial, const way_name_t *connected)
 {
-    if (connected->kind != WAY_DIRECT || !resolve_is_door (connected->endpoint))
+    if (connected->kind != WAY_DIRECT || !resolve_is_door (connected->endpoint) ||
+        link_now_ms (self) < dial->race.websocket_ms)
         return;
     for (const peer_t *peer = self->dialled; peer; peer = peer->dial->next)
-        if (peer->dial != dial && peer->dial->connection->open &&
-            way_name_equal (&peer->dial->way, connected))
+        if (!record_key_equal (&peer->key, &dial->peer->key) && peer->dial->connection->open &&
+            has_same_host (connected->address, peer->dial->way.address))
             return;
     add_way (dial, WAY_WEBSOCKET, connected->endpoint);
 }
@@ -86,22 +123,6 @@ static void begin_round (link_t *self, dial_t *dial)
 
 /*  ---- attempts that fail --------------------------------------------------------- */
 
-/*  Returns whether several masters may answer at this endpoint. */
-static bool is_shared (const link_t *self, const dial_t *dial, const char *endpoint)
-{
-    const record_strings_t *shared = &self->config->shared_endpoints;
-    if (dial->peer->entry.role != ROLE_MASTER)
-        return false;
-    for (size_t i = 0; i < shared->count; i++)
-        if (strcmp (shared->items[i], endpoint) == 0)
-            return true;
-    for (const peer_t *peer = self->dialled; peer; peer = peer->dial->next)
-        if (!record_key_equal (&peer->key, &dial->peer->key) &&
-            endpoints_have (&peer->dial->given, endpoint))
-            return true;
-    return false;
-}
-
 static bool all_have_failed (const dial_t *dial)
 {
     for (size_t i = 0; i < dial->race.ways.count; i++)
@@ -117,10 +138,12 @@ static void fail (link_t *self, dial_t *dial, way_t *way, attempt_t attempt)
     failures_note (self, dial, &way->name, attempt.reason,
                    attempt.end == ATTEMPT_NOT_CONNECTED && way->name.kind == WAY_DIRECT &&
                        now_ms - way->started_ms < EXPLAIN_MS);
+    if (attempt.end == ATTEMPT_FAILED && way->name.kind == WAY_WEBSOCKET)
+        dial->race.websocket_ms = now_ms + UNLIKELY_MS; /* TLS is expensive for a master */
     if (dial->race.once)
         return;
     if (attempt.end == ATTEMPT_STRANGER && dial->race.misses < MISSES_MAX &&
-        is_shared (self, dial, way->name.endpoint)) {
+        !has_own_endpoint (self, dial) && is_shared (self, dial, way->name.endpoint)) {
         /*  A load balancer may choose the right master next time. */
         dial->race.misses++;
         dial->race.round_ms = now_ms + race_pause_ms (0, false, context_random (self->ctx));
@@ -195,6 +218,7 @@ static void start (link_t *self, dial_t *dial, bool once, way_kind_t worst, int6
     dial->race.begun = false;
     dial->race.asking_ms = 0;
     dial->race.round_ms = link_now_ms (self) + delay_ms;
+    dial->race.shared_ms = has_own_endpoint (self, dial) ? link_now_ms (self) + FAILOVER_MS : 0;
     race_sweep (&dial->race.ways);
     race_step (self, dial);
 }

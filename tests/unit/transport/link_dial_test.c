@@ -220,6 +220,18 @@ static void a_load_balancer_is_asked_until_the_key_fits (void **state)
     assert_int_equal (forwarder.accepted, 7);
 }
 
+static void callers_of_a_dead_master_spare_the_shared_endpoint (void **state)
+{
+    (void)state;
+    forwarder.misses = 1000;
+    dial ((const char *[]){peer.bound}, 1);
+    expect_connection (1);
+    int before = forwarder.accepted;
+    node_stop (&peer);
+    assert_false (WAIT_FOR (forwarder.accepted > before + 2, 2000));
+    assert_true (WAIT_FOR (forwarder.accepted > before, WAIT_MS));
+}
+
 static void the_directory_replaces_the_given_endpoint (void **state)
 {
     (void)state;
@@ -307,6 +319,7 @@ int main (void)
     const struct CMUnitTest tests[] = {
         TEST (wrong_and_silent_addresses_are_passed_over, start),
         TEST (a_load_balancer_is_asked_until_the_key_fits, start_with_shared_endpoint),
+        TEST (callers_of_a_dead_master_spare_the_shared_endpoint, start_with_shared_endpoint),
         TEST (the_directory_replaces_the_given_endpoint, start_with_directory),
         TEST (without_an_answer_the_given_endpoint_is_used, start_with_directory),
         TEST (the_directory_learns_why_there_is_no_path, start_with_directory),
