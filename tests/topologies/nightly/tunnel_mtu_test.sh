@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Two homes behind NAT train through the master. One of them begins to lose large packets.
+# shellcheck disable=SC1091
+. "$(dirname "$0")/../internet.sh"
+. "$(dirname "$0")/../narrow.sh"
+
+add_public server 1
+add_router east 11 192.168.1
+add_router west 12 192.168.1
+add_private east w1 192.168.1.10
+add_private west w2 192.168.1.20
+single_packets server wan
+single_packets w1 eth
+single_packets w2 eth
+start_master server 198.51.100.1
+start_worker w1 east
+start_worker w2 west
+await_workers w1 w2
+start_training 2
+advances 60
+
+narrow west
+advances 30
+advances 30
+expect_lost_packets
+expect_same_processes
