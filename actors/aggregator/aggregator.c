@@ -261,9 +261,12 @@ static void permit_members (const aggregator_t *self, context_t *ctx)
             snprintf (entry->name, sizeof (entry->name), "%.50s/%llu", view->job_id,
                       (unsigned long long)member->rank);
         }
-        for (size_t k = 0; k < view->hosts.count; k++)
-            *array_add (&entries) =
-                (keyring_entry_t){.key = view->hosts.items[k].node, .role = ROLE_WORKER};
+        for (size_t k = 0; k < view->hosts.count; k++) {
+            const group_host_t *host = &view->hosts.items[k];
+            keyring_entry_t *entry = array_add (&entries);
+            *entry = (keyring_entry_t){.key = host->node, .role = ROLE_WORKER};
+            snprintf (entry->name, sizeof (entry->name), "%s", host->name ? host->name : "");
+        }
     }
     if (keyring_replace (self->args->keyring, self->args->domain, entries.items, entries.count,
                          &error) < 0)
