@@ -106,7 +106,7 @@ void detours_review (detours_t *self, const record_key_t *key)
     detour_peer_t *peer = key_table_find (&self->peers, key);
     const detour_route_t *worst = route_find_worst (self, key);
     if (peer)
-        memset (peer->wrong_until_ns, 0, sizeof peer->wrong_until_ns);
+        memset (peer->wrong_ns, 0, sizeof peer->wrong_ns);
     if (peer && worst)
         search_review (self, peer, worst->way.kind);
 }

@@ -16,8 +16,6 @@
 #include "transport/directory.h"
 #include "transport/host_port.h"
 
-enum { DETOURS_MAX = 256 }; /* connections of a worker, in both directions together */
-
 typedef struct detours detours_t;
 
 /*  The way to a master, as the control link knows it. */

@@ -2,52 +2,52 @@
     sent something other than a probe. */
 #include "transport/detour_private.h"
 
+/*  A job reaches the caller and this worker at slightly different times. If the first way were refused
+    for that reason, a worse one would win. */
+enum { VIEW_MS = 3000 };
+
 struct detour_answer {
-    record_key_t master, caller;
-    uint64_t id;
-    int64_t deadline_ns;
+    message_t *order; /* retained */
+    int64_t start_ns;
+    bool has_begun;
     leg_t leg;
 };
 
-static void refuse (detours_t *self, const detour_answer_t *answer, const char *reason)
-{
-    address_t broker = address_remote (&answer->master, "broker", 0);
-    context_send (self->ctx, &broker, &tunnel_failed_record,
-                  &(tunnel_failed_t){.id = answer->id, .peer = answer->caller, .text = reason});
-}
-
-/*  Returns why this worker opens no end for that caller, or NULL. */
-static const char *check_order (const detours_t *self, const record_key_t *caller)
-{
-    if (!self->lane_port)
-        return "it has no lane";
-    if (!directory_find (self->directory, caller))
-        return "it has no job with this worker yet";
-    if (self->answers.count >= DETOUR_OPENING_MAX || self->routes.count >= DETOURS_MAX)
-        return "it has too many tunnels";
-    return NULL;
-}
-
-void answer_start (detours_t *self, const message_t *message)
+static void refuse (detours_t *self, const message_t *message, const char *reason)
 {
     const tunnel_order_t *order = message->body;
-    detour_answer_t answer = {.master = message->from.node,
-                              .caller = order->caller,
-                              .id = order->id,
-                              .deadline_ns = context_now (self->ctx) + MS_TO_NS (TUNNEL_TICKET_MS),
-                              .leg = leg_make (&order->ticket)};
-    const char *reason = check_order (self, &order->caller);
-    if (reason || record_key_is_zero (&order->ticket)) {
-        refuse (self, &answer, reason ? reason : "it got no ticket");
-        return;
+    address_t broker = address_remote (&message->from.node, "broker", 0);
+    context_send (self->ctx, &broker, &tunnel_failed_record,
+                  &(tunnel_failed_t){.id = order->id, .peer = order->caller, .text = reason});
+}
+
+void answer_start (detours_t *self, const message_t *order)
+{
+    const record_key_t *ticket = &((const tunnel_order_t *)order->body)->ticket;
+    if (!self->lane_port)
+        refuse (self, order, "it has no lane");
+    else if (record_key_is_zero (ticket))
+        refuse (self, order, "it got no ticket");
+    else if (self->answers.count >= DETOUR_OPENING_MAX || !routes_have_room (self, true))
+        refuse (self, order, "it has too many tunnels");
+    else {
+        detour_answer_t *answer = memory_new (sizeof *answer);
+        *answer = (detour_answer_t){.order = message_retain ((message_t *)order),
+                                    .start_ns = context_now (self->ctx),
+                                    .leg = leg_make (ticket)};
+        *array_add (&self->answers) = answer;
     }
+}
+
+static void begin (detours_t *self, detour_answer_t *answer)
+{
+    const tunnel_order_t *order = answer->order->body;
+    answer->has_begun = true;
     if (order->doors.count)
-        leg_connect_all (&answer.leg, &self->poll, &order->doors, order->small_segments);
+        leg_connect_all (&answer->leg, &self->poll, &order->doors, order->small_segments);
     else
-        detour_connect_master (self, &answer.leg, &answer.master, order->small_segments);
-    detour_answer_t *copy = memory_new (sizeof *copy);
-    *copy = answer;
-    *array_add (&self->answers) = copy;
+        detour_connect_master (self, &answer->leg, &answer->order->from.node,
+                               order->small_segments);
 }
 
 bool answers_take_reply (detours_t *self, const message_t *reply)
@@ -61,12 +61,20 @@ bool answers_take_reply (detours_t *self, const message_t *reply)
 /*  Returns false when there is nothing more to do. */
 static bool step_answer (detours_t *self, detour_answer_t *answer)
 {
-    if (context_now (self->ctx) >= answer->deadline_ns ||
-        !directory_find (self->directory, &answer->caller))
+    const record_key_t *caller = &((const tunnel_order_t *)answer->order->body)->caller;
+    int64_t age_ms = NS_TO_MS (context_now (self->ctx) - answer->start_ns);
+    if (!directory_find (self->directory, caller)) {
+        if (age_ms >= VIEW_MS)
+            refuse (self, answer->order, "it has no job with this worker");
+        return age_ms < VIEW_MS && !answer->has_begun;
+    }
+    if (age_ms >= TUNNEL_TICKET_MS)
         return false;
+    if (!answer->has_begun)
+        begin (self, answer);
     detour_outcome_t outcome = leg_step (&answer->leg, &self->poll);
     if (outcome == DETOUR_FAILED)
-        refuse (self, answer, answer->leg.failures);
+        refuse (self, answer->order, answer->leg.failures);
     if (outcome != DETOUR_WORKS)
         return outcome == DETOUR_PENDING;
     int byte = leg_read (&self->poll, answer->leg.fd, TUNNEL_PROBE);
@@ -75,15 +83,16 @@ static bool step_answer (detours_t *self, detour_answer_t *answer)
     if (byte < 0)
         return byte == LEG_NOTHING;
     nexus_error_t error;
-    detour_route_t route = {.peer = answer->caller};
+    detour_route_t route = {.peer = *caller};
     if (route_open (self, &route, &answer->leg, -1, &error))
-        refuse (self, answer, error.text);
+        refuse (self, answer->order, error.text);
     return false;
 }
 
 static void remove_answer (detours_t *self, size_t i)
 {
     leg_close (&self->answers.items[i]->leg, &self->poll);
+    message_release (&self->answers.items[i]->order);
     free (self->answers.items[i]);
     array_remove_unordered (&self->answers, i);
 }

@@ -15,7 +15,7 @@
 #include "transport/tunnel_broker.h"
 
 enum {
-    DETOUR_OPENING_MAX = 4 * DETOURS_MAX, /* searches, and as many answers */
+    DETOUR_OPENING_MAX = 4 * TUNNELS_PER_NODE_MAX, /* searches, and as many answers */
     DETOUR_TEXT_SIZE = 301
 };
 
@@ -38,8 +38,8 @@ typedef struct {
     int64_t proven_ns;   /* when it worked last */
     record_key_t avoided;
     int64_t avoided_until_ns;
-    /*  Another key has answered at this endpoint: [0] without the proxy, [1] with it. */
-    int64_t wrong_until_ns[2][DIRECTORY_ENDPOINTS_MAX];
+    /*  When another key has answered at this endpoint: [0] without the proxy, [1] with it. */
+    int64_t wrong_ns[2][DIRECTORY_ENDPOINTS_MAX];
     int64_t review_ns; /* when better paths are tried; 0: no detour is in use */
     unsigned reviews;
     char failures[PATH_MASTER + 1][DETOUR_TEXT_SIZE]; /* by kind */
@@ -82,6 +82,8 @@ const detour_master_t *detour_find_master (const detours_t *self, const record_k
 void detour_connect_master (detours_t *self, leg_t *leg, const record_key_t *key,
                             bool small_segments);
 
+/*  Returns whether this worker may have one more route: a tunnel, or a direct connection. */
+bool routes_have_room (const detours_t *self, bool tunnel);
 /*  Bridges a leg that works to the socket of a link, or with -1 to this worker's lane. Takes over both
     sockets. model has peer, caller and way. */
 int route_open (detours_t *self, const detour_route_t *model, leg_t *leg, int link_fd,

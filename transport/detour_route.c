@@ -8,7 +8,7 @@
 
 enum {
     AVOID_MS = 600000,
-    WRONG_MS = 60000,
+    ROUTES_MAX = 4096,
     GREETING_BYTES = 64,    /* all that a lane with another key sends */
     HANDSHAKE_BYTES = 1024, /* a connection that has carried more has worked */
     SILENT_MS = 7000 /* links send something more often, and dial again after 10 s without it */
@@ -52,14 +52,28 @@ void detour_connect_master (detours_t *self, leg_t *leg, const record_key_t *key
 
 /*  ---- routes ------------------------------------------------------------------- */
 
+static bool is_tunnel (const detour_route_t *route)
+{
+    return !route->caller || route->way.kind >= PATH_BACK;
+}
+
+bool routes_have_room (const detours_t *self, bool tunnel)
+{
+    size_t tunnels = 0;
+    for (size_t i = 0; i < self->routes.count; i++)
+        tunnels += is_tunnel (self->routes.items[i]);
+    return self->routes.count < ROUTES_MAX && (!tunnel || tunnels < TUNNELS_PER_NODE_MAX);
+}
+
 int route_open (detours_t *self, const detour_route_t *model, leg_t *leg, int link_fd,
                 nexus_error_t *error)
 {
-    if (self->routes.count >= DETOURS_MAX) {
+    if (!routes_have_room (self, is_tunnel (model))) {
         leg_close (leg, &self->poll);
         leg_poll_close (&self->poll, &link_fd);
-        return nexus_error_set (error, NEXUS_EXHAUSTED, "a worker can have only %d tunnels",
-                                DETOURS_MAX);
+        return nexus_error_set (error, NEXUS_EXHAUSTED,
+                                "a worker can have only %d tunnels, and %d detours in all",
+                                TUNNELS_PER_NODE_MAX, ROUTES_MAX);
     }
     int fd = leg->fd;
     leg->fd = -1;
@@ -104,7 +118,7 @@ static void remember_failure (detours_t *self, const detour_route_t *route, cons
         peer->avoided = way->host;
         peer->avoided_until_ns = context_now (self->ctx) + MS_TO_NS (AVOID_MS);
     }
-    log_info (context_log (self->ctx), "a detour has failed", LOG_TEXT ("peer", entry->name),
+    log_info (context_log (self->ctx), "a detour has ended", LOG_TEXT ("peer", entry->name),
               LOG_TEXT ("via", way->via), LOG_TEXT ("reason", reason));
 }
 
@@ -124,8 +138,8 @@ void route_ended (void *owner, bridge_t *bridge)
     bool failed = route->caller && peer && has_ended (bridge_socket (bridge, 0));
     if (failed && route->way.kind < PATH_BACK && received <= GREETING_BYTES) {
         /*  Only the link knows the keys. Homes share private ranges, so this is common. */
-        peer->wrong_until_ns[route->way.kind == PATH_PROXY][route->way.endpoint] =
-            context_now (self->ctx) + MS_TO_NS (WRONG_MS);
+        peer->wrong_ns[route->way.kind == PATH_PROXY][route->way.endpoint] =
+            context_now (self->ctx);
         remember_failure (self, route, "the node there has another key");
     } else if (failed && received > HANDSHAKE_BYTES)
         remember_failure (self, route, "the connection was closed");

@@ -19,6 +19,7 @@ enum {
     TRIES_MAX = 48, /* in one search */
     SEARCH_MS = 25000,
     ASK_MS = 10000,
+    WRONG_MS = 60000, /* an endpoint with another key is left out for so long */
     SILENT_MS = 1500, /* then the next master is asked, too */
     PROVEN_MS = 2000  /* the head start of a way that has worked */
 };
@@ -98,6 +99,13 @@ static try_t *add_try (detour_search_t *search, path_kind_t kind, try_state_t st
     return search->tries[search->count++] = try;
 }
 
+/*  A review waits longer, because a false success would break a connection that works. */
+static bool is_wrong (const detours_t *self, const detour_search_t *search, int64_t wrong_ns)
+{
+    int64_t pause_ms = search->link_fd == -1 ? 30 * WRONG_MS : WRONG_MS;
+    return wrong_ns && context_now (self->ctx) - wrong_ns < MS_TO_NS (pause_ms);
+}
+
 static void dial_endpoints (detours_t *self, detour_search_t *search, path_kind_t kind)
 {
     const directory_peer_t *entry = directory_find (self->directory, &search->peer->key);
@@ -107,7 +115,7 @@ static void dial_endpoints (detours_t *self, detour_search_t *search, path_kind_
         host_port_t server;
         if (!leg_parse (entry->endpoints[i], &server) ||
             (kind == PATH_PROXY && !proxy_applies (server.host, server.port)) ||
-            context_now (self->ctx) < search->peer->wrong_until_ns[kind == PATH_PROXY][i])
+            is_wrong (self, search, search->peer->wrong_ns[kind == PATH_PROXY][i]))
             continue;
         try_t *try = add_try (search, kind, TRY_OPENS);
         if (!try)

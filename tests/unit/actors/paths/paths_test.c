@@ -431,7 +431,9 @@ static void test_the_callee (void **state)
     const tunnel_failed_t *failed = await_sent (&tunnel_failed_record)->body;
     assert_int_equal (failed->peer.bytes[0], 9);
 
+    assign (NULL); /* the order may come before the job */
     tell (M1, &tunnel_order_record, &(tunnel_order_t){.caller = KEY (PEER), .ticket = KEY (4)});
+    assign ("tcp://192.0.2.2:7500");
     int caller = join_end (4);
     put (caller, TUNNEL_PROBE);
     assert_int_equal (get (caller), TUNNEL_PROBE);
