@@ -238,7 +238,10 @@ static path_t describe_user (const directory_user_t *user, const directory_detou
     } else if (strcmp (report->endpoint, detour->endpoint) == 0) {
         path.kind = (int)detour->kind;
         path.via = detour->via;
-        path.round_trip_us = detour->round_trip_us;
+        /*  Both are single samples, so the lower one has less of a queue in it. */
+        path.round_trip_us = report->round_trip_us && report->round_trip_us < detour->round_trip_us
+                                 ? report->round_trip_us
+                                 : detour->round_trip_us;
     } else {
         path.kind = PATH_DIRECT;
         path.via = report->endpoint + (strncmp (report->endpoint, "tcp://", 6) == 0 ? 6 : 0);

@@ -68,9 +68,11 @@ static int grant_dialling_back (call_t *call, const broker_pair_t *pair, nexus_e
     const tunnel_ask_t *ask = call->message->body;
     tunnel_grant_t grant = {.host = pair->caller.key,
                             .name = pair->caller.name,
-                            .doors = broker_list_doors (&pair->caller, NULL, &call->arena)};
-    if (!pair->caller.door || !grant.doors.count)
+                            .doors = broker_list_doors_back (pair, &call->arena)};
+    if (!pair->caller.door)
         return nexus_error_set (error, NEXUS_NOT_FOUND, "%s has no lane", pair->caller.name);
+    if (!grant.doors.count)
+        return nexus_error_set (error, NEXUS_NOT_FOUND, "both workers have the same addresses");
     send_grant (call->ctx, call->message, &grant, &ask->ticket);
     return 0;
 }

@@ -38,6 +38,9 @@ const broker_host_t *broker_choose_host (tables_txn_t *txn, const broker_host_t 
 
 /*  Lists where the door of a worker may answer. `first` is known to work for someone; or NULL. */
 record_strings_t broker_list_doors (const worker_t *worker, const char *first, arena_t *arena);
+/*  Lists where the callee dials back. It leaves out the callee's own doors: homes share private
+    ranges. */
+record_strings_t broker_list_doors_back (const broker_pair_t *pair, arena_t *arena);
 
 /*  Returns the leases that are over. It does not judge those that are newer than this ledger. */
 tunnel_ends_t broker_find_ends (tables_txn_t *txn, const tunnel_lease_t *leases, size_t count,

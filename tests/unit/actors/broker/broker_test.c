@@ -20,14 +20,15 @@ static const char *job;
 static void hear (unsigned n, worker_state_t state, uint64_t door)
 {
     const char *addresses[] = {arena_printf (&fixture.arena, "tcp://10.0.0.%u:7500", n),
-                               arena_printf (&fixture.arena, "tcp://[2001:db8::%u]:7500", n)};
+                               arena_printf (&fixture.arena, "tcp://[2001:db8::%u]:7500", n),
+                               "tcp://192.168.1.10:7500"};
     worker_t worker = {.key = key_of (n),
                        .name = "x",
                        .session = 1,
                        .state = (int)state,
                        .resources = {.cpu = 4},
                        .lane = addresses[0],
-                       .addresses = {addresses, door ? 2 : 0},
+                       .addresses = {addresses, door ? 3 : 0},
                        .door = door};
     assert_int_equal (COMMAND (&fixture, set_worker, .worker = worker, .heard = true), NEXUS_OK);
 }
@@ -162,7 +163,7 @@ static void test_the_callee_dials_back (void **state)
     assert_true (went_to (CALLEE));
     assert_true (record_key_equal (&order->caller, &caller));
     assert_true (record_key_equal (&order->ticket, &ticket));
-    assert_int_equal (order->doors.count, 2);
+    assert_int_equal (order->doors.count, 2); /* without the address that both have */
     assert_string_equal (order->doors.items[0], "tcp://10.0.0.1:7501");
     assert_string_equal (order->doors.items[1], "tcp://[2001:db8::1]:7501");
     assert_non_null (harness_expect_reply (harness, asked, tunnel_grant));
