@@ -41,9 +41,9 @@ void detours_set_masters (detours_t *self, const detour_master_t *masters, size_
 const record_key_t *detours_next_master (detours_t *self);
 
 /*  Returns the detour for a path_found; empty if no port can be opened. */
-const char *detours_listen (detours_t *self, const record_key_t *peer);
+const char *detours_listen (detours_t *self, const record_key_t *key);
 /*  Tries better paths to a peer now, because its addresses have changed. */
-void detours_review (detours_t *self, const record_key_t *peer);
+void detours_review (detours_t *self, const record_key_t *key);
 /*  Ends all connections with peers that the directory no longer has. */
 void detours_prune (detours_t *self);
 
@@ -60,4 +60,4 @@ int detours_step_fd (const detours_t *self);
 int64_t detours_step (detours_t *self);
 
 /*  Describes the worst connection to a peer. The texts are valid until the next call of any function. */
-directory_detour_t detours_describe (detours_t *self, const record_key_t *peer);
+directory_detour_t detours_describe (detours_t *self, const record_key_t *key);

@@ -31,15 +31,15 @@ static bool take_job (void *context, slice_t key, slice_t value)
 }
 
 /*  Finds the first job of a worker from this one on, or with `after`, behind it. */
-static bool find_job (tables_txn_t *txn, const record_key_t *worker, const char *from, bool after,
-                      char ret_job[64])
+static bool find_job (tables_txn_t *txn, const record_key_t *worker, const char *job, bool after,
+                      char found[64])
 {
     ledger_key_t prefix = ledger_key_node (worker);
-    ledger_key_t first = ledger_key_placement (worker, from, after, after ? UINT32_MAX : 0);
-    *ret_job = 0;
+    ledger_key_t first = ledger_key_placement (worker, job, after, after ? UINT32_MAX : 0);
+    *found = 0;
     tables_each (txn, LEDGER_PLACEMENTS, ledger_slice (&prefix), ledger_slice (&first), take_job,
-                 ret_job);
-    return *ret_job;
+                 found);
+    return *found;
 }
 
 int broker_find_pair (tables_txn_t *txn, const record_key_t *caller, const record_key_t *callee,

@@ -20,7 +20,7 @@ detour_master_t master_doors_find (const master_t *master, const peer_event_t *e
 {
     detour_master_t result = {.key = master->key, .up = event && event->up};
     snprintf (result.name, sizeof result.name, "%s", master->name);
-    if (!result.up)
+    if (!event || !event->up)
         return result;
     result.websocket = event->websocket;
     result.direct = !event->websocket && !event->proxy;
