@@ -80,6 +80,8 @@ static int listen_at (const listener_config_t *self, const char *host, nexus_err
     the user has not asked for IPv6. */
 static int listen_everywhere (const listener_config_t *self, nexus_error_t *error)
 {
+    nexus_error_t own;
+    error = error ? error : &own;
     int fd = listen_at (self, "::", error);
     if (fd >= 0 || (error->code == NEXUS_EXISTS && !strcmp (self->bind, "::")))
         return fd;

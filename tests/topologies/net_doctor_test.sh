@@ -39,6 +39,9 @@ expect 1 'failed +api +.*this port is only for nodes' doctor master.example:7400
 expect 1 'failed +api +cannot connect to port 443: connection refused' doctor https://master.example
 https_proxy=ann:secret@198.51.100.1:1 expect 1 \
     'cannot reach the proxy at 198.51.100.1:1 .*answers directly, so add master.example to no_proxy' doctor master.example
+start_worker public cloud
+await_workers public
+expect 0 'ports +.*7500' doctor 198.51.100.1
 for bad in '' tcp://master.example:7400 master.example:70000 '[::1'; do
     expect 64 'URL: expected' doctor "$bad"
 done
