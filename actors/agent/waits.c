@@ -105,9 +105,8 @@ const char *waits_explain (const waits_t *self, const group_view_t *view, char t
     const missing_path_t *path = find_missing (self, view);
     if (!path)
         return "";
-    strcpy (text, "NoPath: ");
-    missing_path_describe (path, "the worker of this rank", text + strlen (text),
-                           WAITS_TEXT_MAX - strlen (text));
+    size_t size = (size_t)snprintf (text, WAITS_TEXT_MAX, "NoPath: ");
+    missing_path_describe (path, "the worker of this rank", text + size, WAITS_TEXT_MAX - size);
     return text;
 }
 
