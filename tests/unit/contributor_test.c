@@ -462,6 +462,9 @@ static void test_default_deadline_stands_still (void **state)
     give_cause (&f, "NoPath: w1 cannot reach w2");
     harness_advance (f.h, 700000);
     assert_int_equal (lines[0], 2);
+    give_cause (&f, "WorkerLost: w2"); /* too short for a line */
+    harness_advance (f.h, 2000);
+    assert_int_equal (lines[0], 2);
     give_cause (&f, "");
     harness_advance (f.h, 290000);
     assert_int_equal (f.ended, 0);

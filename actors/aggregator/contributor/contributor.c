@@ -131,7 +131,8 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
 {
     arena_t arena;
     group_view_t copy;
-    deadlines_set_cause (self, view->waits_for); /* the worker changes it within a version */
+    /*  The worker changes the cause within a version. */
+    deadlines_set_cause (self, context_now (ctx), view->waits_for);
     if (!is_usable (self, view))
         return;
     arena_init (&arena, 0, NULL, 0);

@@ -8,14 +8,24 @@
 
 enum {
     DEFAULT_MS = 300000,
-    SAY_MS = 15000, /* a shorter wait is not worth a line */
+    SAY_MS = 15000,   /* a shorter wait is not worth a line */
+    SETTLE_MS = 5000, /* when a network returns, causes follow each other quickly */
     OTHER_MS = 30000,
     AGAIN_MS = 600000,
 };
 
-void deadlines_set_cause (contributor_t *self, const char *cause)
+/*  The first word of a cause stays the same while its figures change. */
+static bool is_like (const char *a, const char *b)
 {
-    snprintf (self->waits.cause, sizeof (self->waits.cause), "%s", cause ? cause : "");
+    return !strncmp (a, b, strcspn (b, ":") + 1);
+}
+
+void deadlines_set_cause (contributor_t *self, int64_t now_ns, const char *cause)
+{
+    cause = cause ? cause : "";
+    if (!is_like (self->waits.cause, cause))
+        self->waits.changed_ns = now_ns;
+    snprintf (self->waits.cause, sizeof (self->waits.cause), "%s", cause);
 }
 
 bool deadlines_is_over (const contributor_t *self, int64_t now_ns, int64_t since_ns,
@@ -59,12 +69,6 @@ static int64_t find_start (const contributor_t *self, const open_t **ret_open)
     return since_ns;
 }
 
-/*  The first word of a cause stays the same while its figures change. */
-static bool is_said (const contributor_waits_t *waits)
-{
-    return !strncmp (waits->said, waits->cause, strcspn (waits->cause, ":") + 1);
-}
-
 void deadlines_tick (contributor_t *self, context_t *ctx)
 {
     contributor_waits_t *waits = &self->waits;
@@ -80,9 +84,10 @@ void deadlines_tick (contributor_t *self, context_t *ctx)
                      LOG_INT ("waited_s", NS_TO_MS (now_ns - waits->since_ns) / 1000));
         waits->said[0] = '\0';
     }
-    if (!waits->cause[0] || !is_long ||
+    if (!waits->cause[0] || !is_long || now_ns - waits->changed_ns < MS_TO_NS (SETTLE_MS) ||
         (waits->said[0] &&
-         now_ns - waits->said_ns < MS_TO_NS (is_said (waits) ? AGAIN_MS : OTHER_MS)))
+         now_ns - waits->said_ns <
+             MS_TO_NS (is_like (waits->said, waits->cause) ? AGAIN_MS : OTHER_MS)))
         return;
     char whom[300];
     contributor_waits_for (self, open, whom);

@@ -113,6 +113,7 @@ typedef struct {
 typedef struct {
     char cause[601];   /* as the view says; "": there is none now */
     int64_t caused_ns; /* when there was one last */
+    int64_t changed_ns; /* when it became one of another kind */
     char said[64];     /* the beginning of the cause in the last line; "": the rank has continued */
     int64_t said_ns, since_ns;
     uint64_t succeeded; /* calls until that line */
@@ -205,7 +206,7 @@ extern const uplink_events_t contributor_events;
 
 enum { DEADLINES_TEXT_MAX = 700 };
 /*  Takes group_view.waits_for. */
-void deadlines_set_cause (contributor_t *self, const char *cause);
+void deadlines_set_cause (contributor_t *self, int64_t now_ns, const char *cause);
 /*  Returns whether a wait has reached its limit. limit_ms 0 is the default. */
 bool deadlines_is_over (const contributor_t *self, int64_t now_ns, int64_t since_ns,
                         int64_t limit_ms);
