@@ -1,7 +1,13 @@
 /*  pacer - the actor that limits what a worker sends over slow links
 
-    A worker has one pacer. It measures all connections that leave the machine, and sets their rates
-    (pace.h). The lane starts it, and links tell it about their connections, also about bridged ones.
+    It measures all connections that leave the machine, and sets their rates (pace.h). A rank has
+    connections of its own, so its pacer sends the measurements to that of its worker, and sets the
+    rates that come back. If none come, because the worker is older, it decides by itself.
+
+    Where the kernel allows BBR, a connection over a distance uses it: it keeps its speed when
+    packets are lost.
+
+    The lane starts the pacer, and links tell it about their connections, also about bridged ones.
     An actor that opens the end of a tunnel tells it about the outer socket:
 
         pacer_watch (ctx, outer_fd, &peer_key, PACE_TUNNEL);
@@ -9,6 +15,16 @@
 #pragma once
 
 #include "runtime/behaviour.h"
+
+/*  The arguments of pacer_behaviour. */
+typedef struct {
+    address_t lane;      /* gets a link_load every 2 s */
+    record_key_t worker; /* in a rank: the key of its worker; else zero */
+} pacer_args_t;
+
+extern const behaviour_t pacer_behaviour; /* "pacer" */
+
+enum { PACE_FAR_US = 2000 }; /* no round trip within a site takes that long */
 
 /*  What a connection carries. */
 #define PACE_KINDS(E)                                                              \
@@ -33,5 +49,42 @@ void pacer_watch (context_t *ctx, int fd, const record_key_t *peer, pace_kind_t 
     F (KEY, peer, _, .doc = "The node at the far end.") \
     F (ENUM, kind, pace_kind, .doc = "What it carries.")
 RECORD_DECLARE (pace_watch, PACE_WATCH)
+
+/*  What the kernel measured on a socket in one step. */
+#define PACE_SAMPLE(F) \
+    F (UINT, id, _, .doc = "The kernel's number of the socket.") \
+    F (KEY, peer, _, .doc = "The node at the far end.") \
+    F (ENUM, kind, pace_kind, .doc = "What it carries.") \
+    F (BOOL, loopback, _, .doc = "It ends on this machine, perhaps at a tunnel. Nothing was measured.") \
+    F (UINT, round_trip_us, _, .max = 4294967295, .unit = "us", .doc = "Smoothed; 0: no data has arrived.") \
+    F (UINT, base_us, _, .max = 4294967295, .unit = "us", .doc = "The shortest round trip.") \
+    F (UINT, bytes_per_s, _, .max = 1e12, .unit = "bytes", .doc = "What has arrived, each second.") \
+    F (UINT, delivery_rate, _, .max = 1e12, .unit = "bytes", .doc = "The same in the last round trip.") \
+    F (BOOL, busy, _, .doc = "Much data waits, or is on its way.") \
+    F (BOOL, full, _, .doc = "Data waits in the socket.") \
+    F (BOOL, limited, _, .doc = "It waits for the network, not for the receiver.")
+RECORD_DECLARE (pace_sample, PACE_SAMPLE)
+
+/*  From the pacer of a rank to that of its worker: in each step while data moves, else every 2 s. */
+#define PACE_REPORT(F) F (RECORDS, samples, pace_sample, .max = 4096, .doc = "Of its sockets.")
+RECORD_DECLARE (pace_report, PACE_REPORT)
+
+/*  The answer. */
+#define PACE_RATE(F) \
+    F (UINT, id, _, .doc = "The socket.") \
+    F (UINT, bytes_per_s, _, .unit = "bytes", .doc = "Its limit; 0: none.")
+RECORD_DECLARE (pace_rate, PACE_RATE)
+#define PACE_RATES(F) \
+    F (RECORDS, rates, pace_rate, .max = 4096, .doc = "In the order of the report.") \
+    F (UINT, carries, _, .unit = "bytes", .doc = "What the worker's slow connections can carry each second; 0: the rank uses none.") \
+    F (UINT, sent, _, .unit = "bytes", .doc = "What they have carried, each second.")
+RECORD_DECLARE (pace_rates, PACE_RATES)
+
+/*  From the pacer of a worker to its "agent" and its "logs", every 2 s if something has changed. */
+#define PACE_TRAFFIC(F) \
+    F (UINT, files, _, .unit = "bytes", .doc = "Checkpoints and outputs that went to the masters, each second.") \
+    F (UINT, logs, _, .unit = "bytes", .doc = "The same for logs.") \
+    F (UINT, limit, _, .unit = "bytes", .doc = "The rate on which both together can count; 0: no limit is known.")
+RECORD_DECLARE (pace_traffic, PACE_TRAFFIC)
 
 /* clang-format on */
