@@ -91,6 +91,27 @@ static void print_paths (const job_profile_t *profile, size_t most)
     table_show (&table, 2);
 }
 
+static void print_other_traffic (const job_profile_t *profile, size_t most)
+{
+    table_t *table = NULL;
+    for (size_t i = 0, rows = 0; i < profile->workers.count && rows < most; i++) {
+        const worker_profile_t *worker = &profile->workers.items[i];
+        if (!worker->files_per_s && !worker->logs_per_s)
+            continue;
+        if (!rows++) {
+            table = table_new ("");
+            table_headers (table, "worker,>checkpoints and outputs,>logs");
+        }
+        table_cell (table, "%s", worker->worker);
+        table_cell (table, "%s/s", figure_bytes (worker->files_per_s).text);
+        table_cell (table, "%s/s", figure_bytes (worker->logs_per_s).text);
+    }
+    if (!table)
+        return;
+    puts ("\nSent to the masters; a fifth of a slow uplink while tensors wait");
+    table_show (&table, 2);
+}
+
 static void print_some (const job_profile_t *profile, size_t most)
 {
     bool bold = command_colours (STDOUT_FILENO);
@@ -113,6 +134,7 @@ static void print_some (const job_profile_t *profile, size_t most)
     }
     if (profile->paths.count)
         print_paths (profile, most);
+    print_other_traffic (profile, most);
 }
 
 static void print_all (const void *profile)

@@ -365,7 +365,7 @@ static void put_messages (page_t *self)
               ROLE_BIT (ROLE_JOINER)
     };
     static const record_t *const own[] = {&link_hello_record, &link_credit_record,
-                                          &link_refusal_record};
+                                          &link_refusal_record, &link_piece_record};
     buffer_printf (
         &self->text,
         "## Messages\n\nAll messages between nodes; [the protocol](protocol.md) explains them. A "

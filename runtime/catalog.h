@@ -7,9 +7,13 @@
 
 #include "runtime/message.h"
 
+/*  The connection on which a worker sends a kind of message to a master. */
+typedef enum { CHANNEL_CONTROL, CHANNEL_FILES, CHANNEL_LOGS, CHANNELS } channel_t;
+
 typedef struct {
     const record_t *kind;
     unsigned senders; /* ROLE_BIT values of the roles that may send it */
+    channel_t channel;
 } catalog_entry_t;
 
 typedef struct {

@@ -35,14 +35,16 @@ RECORD_DEFINE (link_load, 24, 0, "How busy slow connections are.", LINK_LOAD)
 RECORD_DEFINE (link_refusal, 23, 0, "Rejects a process because another one has the same key.",
                LINK_REFUSAL)
 #undef RECORD_SELF
+#define RECORD_SELF link_piece_t
+RECORD_DEFINE (link_piece, 305, 0, "A part of a frame on a channel.", LINK_PIECE)
+#undef RECORD_SELF
 #define RECORD_SELF link_status_t
 RECORD_DEFINE (link_status, 22, 0, "The status of a link.", LINK_STATUS)
 #undef RECORD_SELF
 
-#define TICK_MS     100 /* also the interval of pace_step */
+#define TICK_MS     100
 #define BUDGET_MS   20
 #define WATCH_TICKS (STALL_STEP_MS / TICK_MS)
-#define LOAD_TICKS  20
 
 /*  The data of a timer: a peer_t *, or one of these. */
 #define TIMER_TICK   0
@@ -107,6 +109,7 @@ static void on_dial (link_t *self, const message_t *message, const link_dial_t *
         return;
     }
     dial_start (self, peer, &dial->endpoints);
+    channels_follow_dial (self, peer);
     holders_add (self, peer, dial->held ? &message->from : NULL);
     reply_done (self->ctx, message);
 }
@@ -183,8 +186,10 @@ static void link_receive (void *state, context_t *ctx, const message_t *message)
     link_t *self = state;
     if (!record_key_is_zero (&message->to.node) &&
         !record_key_equal (&message->to.node, context_node (ctx))) {
+        peer_t *peer = peer_find_or_add (self, &message->to.node);
         /*  The link does not change the message, only its reference count. */
-        send_message (self, message_retain ((message_t *)message));
+        send_message (self, peer ? channel_choose (self, peer, message) : NULL,
+                      message_retain ((message_t *)message));
         return;
     }
     const link_dial_t *dial;
@@ -205,6 +210,8 @@ static void link_receive (void *state, context_t *ctx, const message_t *message)
         on_hangup (self, message, hangup);
     else if ((subscribe = message_body (message, link_subscribe)))
         on_subscribe (self, message, subscribe);
+    else if (message_body (message, link_load))
+        subscribers_send (&self->subscribers, ctx, SUBSCRIBE_ALL, message->kind, message->body);
     else if (message_body (message, link_status))
         on_status (self, message);
     else if ((down = message_body (message, down)))
@@ -240,41 +247,6 @@ static void link_end_turn (void *state, context_t *ctx)
     }
 }
 
-static void pace_peer (link_t *self, peer_t *peer)
-{
-    int64_t now_ms = context_wall_ms (self->ctx);
-    if (peer->in.open)
-        pace_step (&peer->in.pace, peer->in.fd, now_ms);
-    if (peer->out.open)
-        pace_step (&peer->out.pace, peer->out.fd, now_ms);
-}
-
-/*  Reports how busy slow connections are. They share an uplink, so what they carry counts
-    together. */
-static void count_load (link_t *self)
-{
-    uint64_t rate = 0;
-    for (peer_t *peer = self->peers; peer; peer = peer->next) {
-        const pace_t *pace = peer->route ? &peer->route->pace : NULL;
-        if (!pace || !pace->is_slow)
-            continue;
-        self->moved += pace->moved;
-        rate += pace->full_rate;
-    }
-    if (rate > self->carries)
-        self->carries = rate;
-    else if (rate)
-        self->carries -= (self->carries - rate) / 16;
-    if (self->ticks % LOAD_TICKS || !self->carries)
-        return;
-    link_load_t load = {.sent = self->moved * 1000 / (LOAD_TICKS * TICK_MS)};
-    if (self->carries < load.sent)
-        self->carries = load.sent;
-    load.bytes_per_s = self->carries;
-    self->moved = 0;
-    subscribers_send (&self->subscribers, self->ctx, SUBSCRIBE_ALL, &link_load_record, &load);
-}
-
 static void tick (link_t *self)
 {
     /*  Control connections also have heartbeats, and a master has thousands of them. */
@@ -286,11 +258,12 @@ static void tick (link_t *self)
             cut_off (self, peer);
         if (peer->waiting)
             send_expire (self, peer);
-        if (self->config->data)
-            pace_peer (self, peer);
         if (self->ticks % WATCH_TICKS == peer->key.bytes[2] % WATCH_TICKS)
             watch_peer (self, peer);
-        peer_report_interruption (self, peer);
+        if (peer->first)
+            channel_tick (self, peer);
+        else
+            peer_report_interruption (self, peer);
         /*  Shows the peer that the connection works. Also finds one that has ended, if its event
             came before its hello was handled. */
         if (probe && peer->in.open)
@@ -299,11 +272,9 @@ static void tick (link_t *self)
             for the budget until a message follows: see link_budget.h. */
         if (probe && peer->out.open)
             connection_send_credit (self, peer, &peer->out);
-        if (!peer->dial && !peer->waiting && !peer->in.open && !peer->up)
+        if (peer_is_unused (peer))
             peer_forget (self, peer);
     }
-    if (self->config->data)
-        count_load (self);
 }
 
 static void link_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
@@ -382,6 +353,15 @@ static uint64_t affinity (const link_t *self)
     return self->config->data ? (threads < 64 ? ((uint64_t)1 << threads) - 2 : ~(uint64_t)1) : 1;
 }
 
+/*  The directory of a rank is on its worker. */
+static int start_pacer (link_t *self, nexus_error_t *error)
+{
+    self->pacer =
+        (pacer_args_t){.lane = *context_self (self->ctx), .worker = self->config->directory.node};
+    child_t child = {.behaviour = &pacer_behaviour, .name = "pacer", .args = &self->pacer};
+    return context_spawn (self->ctx, &child, error);
+}
+
 static int link_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
 {
     link_t *self = state;
@@ -411,7 +391,7 @@ static int link_start (void *state, context_t *ctx, const void *args, nexus_erro
     self->generation = keyring_generation (config->keyring);
     self->budget = link_budget_new ();
     start_metrics (self);
-    if (accept_start (self, error) == -1) {
+    if ((config->data && start_pacer (self, error) == -1) || accept_start (self, error) == -1) {
         link_budget_destroy (&self->budget);
         return -1;
     }

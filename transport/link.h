@@ -17,6 +17,10 @@
     copied. So a heartbeat never waits for a tensor. With at least two io_threads in the runtime,
     the first one serves only the control link.
 
+    Files and logs. A worker sends the kinds that the catalog marks on channels: further connections
+    to a master, which its pacer slows down while tensors wait (pacer.h). They may overtake other
+    kinds. An older master gets them on the control connection.
+
     Connections. Messages in both directions use one connection, no matter which node has opened it.
     So a node behind NAT connects to the others, and they reach it over that connection. All ways to
     a peer are raced (race.h), and the first with the right key wins. A connection that is lost or
@@ -69,11 +73,12 @@ typedef struct {
     size_t connections_max; /* that peers have opened; 0: 8,192 */
     /*  The masters that must accept this process before it sends anything: see runtime/claim.h. */
     const record_key_t *witnesses;
-    size_t witness_count;        /* at most LINK_WITNESSES_MAX */
-    uint64_t progress;           /* of this node's Raft log: claim_progress */
-    last_processes_t *processes; /* only for masters; else NULL */
-    address_t directory;         /* knows the ways to peers (path.h); without a name: none */
+    size_t witness_count;              /* at most LINK_WITNESSES_MAX */
+    uint64_t progress;                 /* of this node's Raft log: claim_progress */
+    last_processes_t *processes;       /* only for masters; else NULL */
+    address_t directory;               /* knows the ways to peers (path.h); without a name: none */
     record_strings_t shared_endpoints; /* tried for each master, after its own endpoints */
+    bool channels; /* it sends files and logs on channels: the control link of a worker */
 } link_config_t;
 
 enum { LINK_WITNESSES_MAX = 96 };
@@ -119,7 +124,7 @@ RECORD_DECLARE (link_subscribe, LINK_SUBSCRIBE)
     F (BOOL,   proxy,       _, .since = 2, .doc = "It passes the proxy, without a WebSocket.")
 RECORD_DECLARE (peer_event, PEER_EVENT)
 
-/*  Tells the same subscribers, on a link for data, how busy its slow connections are: every 2 s,
+/*  Tells the same subscribers, on a link for data, how busy the worker's slow connections are: every 2 s,
     once one of them had more to send than the network could carry. */
 #define LINK_LOAD(F)                                                                                   \
     F (UINT,   bytes_per_s, _, .unit = "bytes", .doc = "What these connections can carry together, each second.") \
@@ -146,7 +151,9 @@ RECORD_DECLARE (link_status, LINK_STATUS)
     F (BOOL,   answers,     _, .doc = "This is such an answer.")                                       \
     F (UINT,   log,         _, .doc = "From a master: the incarnation of its Raft log.")               \
     F (UINT,   last_service, _, .doc = "The service number of the process that used the sender's directory last.") \
-    F (UINT,   last_incarnation, _, .doc = "The incarnation of that process.")
+    F (UINT,   last_incarnation, _, .doc = "The incarnation of that process.") \
+    F (BOOL,   channels,    _, .since = 2, .doc = "The sender accepts channels.")                      \
+    F (UINT,   channel,     _, .since = 2, .max = 2, .doc = "This connection is a channel: 1 for files, 2 for logs.")
 RECORD_DECLARE (link_hello, LINK_HELLO)
 
 #define LINK_REFUSAL(F)                                                                                \
@@ -161,5 +168,13 @@ RECORD_DECLARE (link_refusal, LINK_REFUSAL)
     F (UINT, received, _, .unit = "bytes", .doc = "The cost of all frames received on this connection.") \
     F (UINT, arrived,  _, .since = 2, .unit = "bytes", .doc = "What the kernel has received on it. It also grows within a frame.")
 RECORD_DECLARE (link_credit, LINK_CREDIT)
+
+/*  libzmq ends a control connection on which no frame arrives for 10 s. So a channel, which may be
+    slow, carries a large frame in pieces. */
+#define LINK_PIECE(F)                                                                                  \
+    F (UINT,  offset, _, .unit = "bytes", .doc = "In the frame; 0 begins a new one.")                  \
+    F (BYTES, data,   _, .max = 16384, .doc = "Its next bytes.")                                       \
+    F (BOOL,  last,   _, .doc = "The frame is complete.")
+RECORD_DECLARE (link_piece, LINK_PIECE)
 
 /* clang-format on */

@@ -118,6 +118,8 @@ void connection_send_hello (link_t *self, peer_t *peer, connection_t *connection
         .log = self->claim.before.log,
         .last_service = self->claim.before.service,
         .last_incarnation = self->claim.before.incarnation,
+        .channels = self->config->processes != NULL,
+        .channel = peer->channel,
     };
     int rc = connection_send_record (self, peer, connection, &link_hello_record, &hello);
     connection->service_sent = rc == 0 && hello.service;

@@ -46,8 +46,6 @@ static void use_winner (link_t *self, dial_t *dial, const way_t *winner)
     snprintf (connection->address, sizeof connection->address, "%s",
               *dial->way.address ? dial->way.address : dial->way.endpoint);
     link_budget_watch (self->budget, socket->fd, &socket->rounds, connection_bytes_max (self));
-    if (self->config->data)
-        pace_start (&connection->pace, socket->fd);
     context_poll (self->ctx, socket->socket, -1, POLLIN | POLL_DRAINS, receive_client);
     context_poll (self->ctx, socket->monitor, -1, POLLIN | POLL_DRAINS, receive_client_events);
     connection_send_hello (self, dial->peer, connection, HELLO_FIRST);

@@ -38,6 +38,21 @@ bool peer_is_permitted (link_t *self, peer_t *peer)
     return peer->permitted;
 }
 
+static peer_t *add_peer (link_t *self, const keyring_entry_t *entry, uint64_t generation)
+{
+    peer_t *peer = memory_new (sizeof *peer);
+    peer->key = entry->key;
+    peer->entry = *entry;
+    peer->generation = generation;
+    peer->permitted = true;
+    peer->out.fd = peer->in.fd = -1;
+    peer->next = self->peers;
+    if (peer->next)
+        peer->next->previous = peer;
+    self->peers = peer;
+    return peer;
+}
+
 peer_t *peer_find_or_add (link_t *self, const record_key_t *key)
 {
     peer_t *peer = peer_find (self, key);
@@ -47,27 +62,38 @@ peer_t *peer_find_or_add (link_t *self, const record_key_t *key)
     keyring_entry_t entry;
     if (!find_in_keyring (self, key, &entry))
         return NULL;
-    peer = memory_new (sizeof *peer);
-    peer->key = *key;
-    peer->entry = entry;
-    peer->generation = generation;
-    peer->permitted = true;
-    peer->out.fd = peer->in.fd = -1;
+    peer = add_peer (self, &entry, generation);
     if (self->config->processes && entry.role == ROLE_MASTER)
         peer->service_known = last_processes_highest (self->config->processes, key);
     peer->bucket_next = *bucket_of (self, key);
     *bucket_of (self, key) = peer;
-    peer->next = self->peers;
-    if (peer->next)
-        peer->next->previous = peer;
-    self->peers = peer;
     return peer;
+}
+
+/*  A channel is in the list of peers, before its first peer, but it is not found by its key. */
+peer_t *peer_upsert_channel (link_t *self, peer_t *first, channel_t channel)
+{
+    if (!first->channels[channel]) {
+        first->channels[channel] = add_peer (self, &first->entry, first->generation);
+        first->channels[channel]->first = first;
+        first->channels[channel]->channel = channel;
+    }
+    return first->channels[channel];
+}
+
+bool peer_is_unused (const peer_t *peer)
+{
+    for (size_t i = 0; i < CHANNELS; i++)
+        if (peer->channels[i])
+            return false;
+    return !peer->dial && !peer->waiting && !peer->in.open && !peer->up;
 }
 
 void peer_forget (link_t *self, peer_t *peer)
 {
-    assert (!peer->dial && !peer->waiting && !peer->up);
-    peer_t **at = bucket_of (self, &peer->key);
+    assert (peer_is_unused (peer));
+    peer_t **at =
+        peer->first ? &peer->first->channels[peer->channel] : bucket_of (self, &peer->key);
     while (*at != peer)
         at = &(*at)->bucket_next;
     *at = peer->bucket_next;
@@ -78,6 +104,7 @@ void peer_forget (link_t *self, peer_t *peer)
     else
         self->peers = peer->next;
     link_queue_free (&peer->queue);
+    buffer_free (&peer->pieces);
     free (peer);
 }
 
@@ -105,6 +132,8 @@ static void report (link_t *self, peer_t *peer, bool up)
     if (peer->up == up)
         return;
     peer->up = up;
+    if (peer->first) /* subscribers know nothing of channels */
+        return;
     peer->interrupted = false;
     self->up_count = up ? self->up_count + 1 : self->up_count - 1;
     metric_set (self->metrics.peers, (double)self->up_count);

@@ -8,6 +8,7 @@
     - link_service.c: when this process may send: its service number
     - link_send.c: messages that wait for a peer, and how they become frames
     - the files of link_dial.h: connections that this node opens
+    - link_channels.c: the connections for files and logs
     - link_accept.c: connections that peers open
     - link_duplicates.c: rejects the second process with one key
     - link_receive.c: how frames become messages
@@ -26,9 +27,9 @@
 #include "transport/link_anonymous.h"
 #include "transport/link_budget.h"
 #include "transport/link_frame.h"
-#include "transport/link_pace.h"
 #include "transport/link_queue.h"
 #include "transport/link_socket.h"
+#include "transport/pacer.h"
 #include "transport/path.h"
 #include "transport/race.h"
 #include "transport/resolve.h"
@@ -41,6 +42,7 @@
 #define BUCKETS         1024
 #define ENDPOINTS_MAX   16
 #define COALESCE_SIZE   (64 << 10)
+#define PIECE_SIZE      (16 << 10)
 #define ANONYMOUS_BYTES (8 << 10) /* in flight on a connection without a hello, or of a joiner */
 #define JOINER_REQUESTS 256
 #define MIB             ((int64_t)1 << 20)
@@ -89,7 +91,6 @@ typedef struct {
     uint64_t window;             /* bytes that may be in flight to the peer */
     uint64_t sent, acknowledged; /* cost of frames to the peer */
     uint64_t received, credited; /* cost of frames from the peer, and what it knows of that */
-    pace_t pace;                 /* for data */
     connection_watch_t watch;
 } connection_t;
 
@@ -173,6 +174,13 @@ struct link_peer {
     bool interrupted;    /* it stays up, but messages may have been lost */
     log_repeat_t dropped[DROPS];
     log_repeat_t exceeded;
+    peer_t *channels[CHANNELS]; /* that exist */
+    peer_t *first;              /* in a channel: the peer of the control connection; else NULL */
+    channel_t channel;
+
+    /* link_channels.c */
+    int64_t used_ns; /* when a channel had its last message */
+    int64_t open_ns; /* when it was last open, or dialled */
 
     /* link_send.c */
     peer_t *waiting_next, *waiting_previous; /* in the list of peers with a queue */
@@ -194,6 +202,8 @@ struct link_peer {
     uint64_t version_logged; /* the log has a line about this version */
     int64_t flood_since_ns;
     size_t flood_bytes; /* received since then */
+    bool offers_channels;
+    buffer_t pieces; /* of a frame */
 
     dial_t *dial;     /* link_dial.c; NULL: this node does not connect to the peer */
     connection_t out; /* opened by this node */
@@ -218,8 +228,7 @@ struct link_state {
     size_t message_max; /* largest message in a frame, with its payload */
     link_budget_t *budget;
     unsigned ticks;
-    uint64_t carries; /* bytes a second, on slow connections together; 0: there are none */
-    uint64_t moved;   /* bytes on them since the last link_load */
+    pacer_args_t pacer; /* a child of the lane */
     struct {
         metric_t *messages_in, *messages_out, *bytes_in, *bytes_out, *frames_in, *frames_out;
         metric_t *peers, *connections, *refused, *failed, *exceeded, *dropped[DROPS];
@@ -275,6 +284,9 @@ extern const drop_reason_t link_drop_reasons[DROPS];
 peer_t *peer_find (link_t *self, const record_key_t *key);
 /*  Returns the peer with that key; NULL if the key is not permitted. */
 peer_t *peer_find_or_add (link_t *self, const record_key_t *key);
+peer_t *peer_upsert_channel (link_t *self, peer_t *first, channel_t channel);
+/*  Returns whether a peer can be forgotten. */
+bool peer_is_unused (const peer_t *peer);
 /*  Returns whether the keyring permits the peer's key at this moment. */
 bool peer_is_permitted (link_t *self, peer_t *peer);
 /*  Frees a peer that is not connected, not dialled, and has no queue. */
@@ -333,8 +345,11 @@ bool service_continues (link_t *self, const peer_t *peer, const link_refusal_t *
 
 /*  ---- link_send.c ---------------------------------------------------------- */
 
-/*  Puts a message into the queue of its receiver. Takes it over. */
-void send_message (link_t *self, message_t *message);
+/*  Puts a message into the queue of its receiver, or of a channel to it. Takes it over. peer is NULL
+    if the receiver is not permitted. */
+void send_message (link_t *self, peer_t *peer, message_t *message);
+/*  Moves all messages to another queue. */
+void send_move (link_t *self, peer_t *from, peer_t *to);
 /*  Sends as much of the queue as possible. */
 void send_flush (link_t *self, peer_t *peer);
 /*  Drops the messages that have waited too long. */
@@ -376,6 +391,21 @@ bool holders_end (peer_t *peer, const address_t *actor);
 
 /*  Checks the connections of a peer. Call it every STALL_STEP_MS, after accept_read_events. */
 void watch_peer (link_t *self, peer_t *peer);
+
+/*  ---- link_channels.c ------------------------------------------------------ */
+
+/*  Tells the pacer about a connection that has opened, if it needs to know. */
+void channel_watch (link_t *self, const peer_t *peer, const connection_t *connection);
+/*  Returns in whose queue a message waits: in that of a channel, or in the peer's. */
+peer_t *channel_choose (link_t *self, peer_t *peer, const message_t *message);
+/*  Gives the channels of a peer its new endpoints. */
+void channels_follow_dial (link_t *self, peer_t *peer);
+/*  Closes a channel that is not needed, and moves the messages of one that does not open. */
+void channel_tick (link_t *self, peer_t *channel);
+/*  Returns the channel that a hello asks for, or NULL if it is not accepted now. */
+peer_t *channel_accept (link_t *self, peer_t *peer, const link_hello_t *hello);
+/*  Returns the channel that has this connection, or else the peer. */
+peer_t *channel_of_route (peer_t *peer, const uint8_t route[ROUTE_SIZE]);
 
 /*  ---- link_accept.c -------------------------------------------------------- */
 

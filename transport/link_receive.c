@@ -192,7 +192,7 @@ static void deliver_all (link_t *self, peer_t *peer, connection_t *connection, z
         if (!*envelope.to_actor || with_payload != (last && bulk))
             link_drop (self, peer, DROP_MALFORMED, "an envelope does not match its frame");
         else
-            deliver (self, peer, &envelope, with_payload ? bulk : NULL);
+            deliver (self, peer->first ? peer->first : peer, &envelope, with_payload ? bulk : NULL);
     }
     if (rc == -1)
         link_drop (self, peer, DROP_MALFORMED, "invalid envelope");
@@ -289,6 +289,34 @@ static void read_credit (link_t *self, peer_t *peer, connection_t *connection,
     arena_reset (&arena);
 }
 
+/*  The budget of the connection does not count pieces that were read, so their size is limited
+    here. */
+static void read_piece (link_t *self, peer_t *peer, const link_envelope_t *envelope)
+{
+    link_piece_t piece = {0};
+    arena_t arena;
+    zmq_msg_t head;
+    arena_init (&arena, 2 * (size_t)PIECE_SIZE, NULL, 0);
+    bool decoded = decode_internal (&link_piece_record, envelope, &arena, &piece) == 0;
+    if (decoded && !piece.offset)
+        buffer_clear (&peer->pieces);
+    bool fits = decoded && peer->channel && piece.offset == peer->pieces.size &&
+                piece.offset + piece.data.size <= (uint64_t)self->profile.frame_max;
+    if (fits)
+        buffer_append (&peer->pieces, piece.data.data, piece.data.size);
+    arena_reset (&arena);
+    if (!fits || peer->pieces.failed)
+        link_drop (self, peer, DROP_MALFORMED, "invalid piece");
+    else if (!piece.last)
+        return;
+    else if (peer->pieces.size &&
+             zmq_msg_init_data (&head, peer->pieces.data, peer->pieces.size, NULL, NULL) == 0) {
+        deliver_all (self, peer, &peer->in, &head, NULL);
+        zmq_msg_close (&head);
+    }
+    buffer_free (&peer->pieces);
+}
+
 /*  ---- hello -------------------------------------------------------------------------- */
 
 /*  Returns whether the process of this hello is accepted. */
@@ -310,6 +338,8 @@ static void open_connection (link_t *self, peer_t *peer, connection_t *connectio
 {
     service_note_known (self, peer, hello->known);
     snprintf (peer->name, sizeof peer->name, "%s", hello->name ? hello->name : "");
+    peer->offers_channels = hello->channels && peer->entry.role == ROLE_MASTER;
+    channel_watch (self, peer, connection);
     connection->open = true;
     connection->window = hello->window < self->window ? hello->window : self->window;
     connection->sent = connection->acknowledged = 0;
@@ -363,11 +393,20 @@ static void accept_hello (link_t *self, peer_t *peer, connection_t *connection,
         link_anonymous_remove (self->anonymous, in->fd);
     }
     in->open = true;
-    if (self->config->data)
-        pace_start (&in->pace, in->fd);
     connection_send_hello (self, peer, in, HELLO_FIRST); /* before all other messages */
     if (in->open)
         open_connection (self, peer, in, hello);
+}
+
+/*  A refusal that is not final makes the worker connect again. */
+static void accept_channel (link_t *self, peer_t *peer, connection_t *connection,
+                            const link_hello_t *hello)
+{
+    peer_t *channel = channel_accept (self, peer, hello);
+    if (channel)
+        accept_hello (self, channel, connection, hello);
+    else
+        connection_send_record (self, peer, connection, &link_refusal_record, &(link_refusal_t){0});
 }
 
 static void server_hello (link_t *self, peer_t *peer, parts_t *parts, bool current,
@@ -380,8 +419,10 @@ static void server_hello (link_t *self, peer_t *peer, parts_t *parts, bool curre
             connection_send_hello (self, peer, &connection, HELLO_FIRST);
     } else if (current)
         duplicate_hello_repeated (self, peer, &peer->in, &hello);
-    else
+    else if (!hello.channel)
         accept_hello (self, peer, &connection, &hello);
+    else
+        accept_channel (self, peer, &connection, &hello);
 }
 
 static void server_internal (link_t *self, peer_t *peer, parts_t *parts,
@@ -396,6 +437,8 @@ static void server_internal (link_t *self, peer_t *peer, parts_t *parts,
         server_hello (self, peer, parts, current, envelope, &arena);
     else if (current && envelope->kind == link_refusal_record.id)
         read_refusal (self, peer, &peer->in, envelope, &arena);
+    else if (current && envelope->kind == link_piece_record.id)
+        read_piece (self, peer, envelope);
     else if (current)
         read_credit (self, peer, &peer->in, envelope);
     arena_reset (&arena);
@@ -435,6 +478,7 @@ static void server_message (link_t *self, parts_t *parts)
         link_drop (self, peer, DROP_ROUTE, "");
         return;
     }
+    peer = channel_of_route (peer, id);
     if (parts->count == 2 && is_internal (head, &envelope)) {
         server_internal (self, peer, parts, &envelope);
         return;

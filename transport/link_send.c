@@ -74,6 +74,16 @@ void send_drop_all (link_t *self, peer_t *peer, drop_t reason)
     remove_waiting (self, peer);
 }
 
+void send_move (link_t *self, peer_t *from, peer_t *to)
+{
+    while (from->queue.count) {
+        int64_t expires_ns = link_queue_at (&from->queue, 0)->expires_ns;
+        link_queue_push (&to->queue, link_queue_pop (&from->queue), expires_ns);
+        add_waiting (self, to);
+    }
+    remove_waiting (self, from);
+}
+
 /*  ---- frames ---------------------------------------------------------------- */
 
 static void append (link_t *self, const message_t *message, int64_t now)
@@ -141,6 +151,24 @@ static void sent (link_t *self, peer_t *peer, connection_t *connection, size_t c
     metric_add (self->metrics.bytes_out, (double)bytes);
 }
 
+/*  Sends self->frame as link_piece records. Returns -1 with errno on failure. */
+static int send_pieces (link_t *self, peer_t *peer, connection_t *connection)
+{
+    buffer_t frame = self->frame;
+    int rc = 0;
+    self->frame = (buffer_t){0};
+    for (size_t at = 0; rc == 0 && at < frame.size; at += PIECE_SIZE) {
+        bool last = frame.size - at <= PIECE_SIZE;
+        link_piece_t piece = {at, {frame.data + at, last ? frame.size - at : PIECE_SIZE}, last};
+        rc = connection_send_record (self, peer, connection, &link_piece_record, &piece);
+    }
+    int reason = errno;
+    buffer_free (&self->frame);
+    self->frame = frame;
+    errno = reason;
+    return rc;
+}
+
 void send_flush (link_t *self, peer_t *peer)
 {
     if (!peer_is_permitted (self, peer)) {
@@ -159,7 +187,10 @@ void send_flush (link_t *self, peer_t *peer)
         if (count == 0)
             continue;
         size_t bytes = self->frame.size + (payload ? payload->size : 0);
-        if (connection_send_frame (self, peer, connection, payload) == 0)
+        int rc = peer->channel && bytes > PIECE_SIZE
+                     ? send_pieces (self, peer, connection)
+                     : connection_send_frame (self, peer, connection, payload);
+        if (rc == 0)
             sent (self, peer, connection, count, bytes);
         else if (errno == EAGAIN)
             break; /* until the next tick; credit should prevent this */
@@ -225,11 +256,10 @@ static size_t queue_bytes_max (const link_t *self, const peer_t *peer)
     return (size_t)MIB * (self->config->data ? 512 : peer->entry.role == ROLE_MASTER ? 64 : 16);
 }
 
-void send_message (link_t *self, message_t *message)
+void send_message (link_t *self, peer_t *peer, message_t *message)
 {
     const link_config_t *config = self->config;
     size_t count_max = config->queue_count_max ? config->queue_count_max : 16384;
-    peer_t *peer = peer_find_or_add (self, &message->to.node);
     int64_t now = context_now (self->ctx);
     int64_t expires = now + MS_TO_NS (config->queue_ms ? config->queue_ms : 10000);
     if (message->deadline_ns && message->deadline_ns < expires)

@@ -7,6 +7,7 @@
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/profile.h"
 #include "runtime/array.h"
+#include "transport/pacer.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -65,6 +66,7 @@ typedef struct {
     ARRAY (client_t) clients;
     waits_t waits;
     ARRAY (shard_profile_t) profiles;
+    pace_traffic_t traffic;
     ARRAY (pending_t) points; /* metric values that wait for the leader, oldest first */
     size_t points_sent;       /* number of values in the current request */
     uint64_t metrics_request; /* the current request; 0: none */
@@ -419,7 +421,8 @@ static void take_task_profile (agent_t *self, const message_t *message)
 static void reply_profiles (agent_t *self, context_t *ctx, const message_t *query)
 {
     const char *job_id = ((const profiles_read_t *)query->body)->job_id;
-    exchange_profiles_t out = {0};
+    exchange_profiles_t out = {.files_per_s = self->traffic.files,
+                               .logs_per_s = self->traffic.logs};
     remove_old_profiles (self, ctx);
     out.profiles.items = memory_new ((self->clients.count + self->profiles.count + 1) *
                                      sizeof (*out.profiles.items));
@@ -610,6 +613,8 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
         } else if (message_body (message, shard_states)) {
             retain (&self->shards, message);
             self->changed = true;
+        } else if (message_body (message, pace_traffic)) {
+            self->traffic = *(const pace_traffic_t *)message->body;
         } else if (message_body (message, exchange_profile)) {
             take_shard_profile (self, ctx, message);
         } else if (message_body (message, path_list) || message_body (message, torchrun_faults)) {

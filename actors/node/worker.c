@@ -131,6 +131,7 @@ static void compose_links (worker_node_t *self)
                                  .catalog = &protocol_catalog,
                                  .witnesses = self->peers.witnesses,
                                  .witness_count = self->peers.witness_count,
+                                 .channels = true,
                                  .shared_endpoints = config->master_urls};
     self->lane = (link_config_t){.name = config->name,
                                  .key = &self->key,

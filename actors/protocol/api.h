@@ -313,7 +313,9 @@ RECORD_DECLARE (rank_profile, RANK_PROFILE)
     F (REAL, decoding_ms, _, .unit = "ms", .doc = "Their processor time to decode.") \
     F (UINT, sent, _, .unit = "bytes", .doc = "Sent to other workers, by its ranks and aggregators.") \
     F (UINT, received, _, .unit = "bytes", .doc = "Received from other workers.") \
-    F (STRING, nccl_fault, _, .max = 240, .doc = "Why its GPUs do not add their gradients with NCCL. Empty: they do, or it has no GPUs that could.")
+    F (STRING, nccl_fault, _, .max = 240, .doc = "Why its GPUs do not add their gradients with NCCL. Empty: they do, or it has no GPUs that could.") \
+    F (UINT, files_per_s, _, .since = 2, .unit = "bytes", .doc = "Checkpoints and outputs of all its jobs that it sends to the masters each second.") \
+    F (UINT, logs_per_s, _, .since = 2, .unit = "bytes", .doc = "The same for logs.")
 RECORD_DECLARE (worker_profile, WORKER_PROFILE)
 #define PATH_PROFILE(F) \
     F (STRING, worker, _, .flags = RECORD_COLUMN, .max = 63, .doc = "A worker ...") \

@@ -10,6 +10,7 @@
 #include "actors/protocol/profile.h"
 #include "actors/protocol/api.h"
 #include "actors/protocol/snapshot.h"
+#include "transport/pacer.h"
 #include "transport/path.h"
 #include "transport/probe.h"
 #include "transport/shared_memory.h"
@@ -47,7 +48,7 @@ static const catalog_entry_t entries[] = {
     {&group_view_record, WORKER},
     {&assignment_record, MASTER},
     {&log_read_record, MASTER},
-    {&log_chunk_record, WORKER},
+    {&log_chunk_record, WORKER, CHANNEL_LOGS},
     {&master_list_record, MASTER},
     {&task_join_record, TASK},
     {&task_metrics_record, TASK},
@@ -67,13 +68,13 @@ static const catalog_entry_t entries[] = {
     {&snapshot_chunk_record, MASTER},
     {&file_chunk_get_record, MASTER | WORKER},
     {&file_chunk_record, MASTER},
-    {&file_chunk_put_record, MASTER | WORKER},
-    {&file_chunks_find_record, MASTER | WORKER},
+    {&file_chunk_put_record, MASTER | WORKER, CHANNEL_FILES},
+    {&file_chunks_find_record, MASTER | WORKER, CHANNEL_FILES},
     {&file_chunks_record, MASTER},
     {&run_files_record, WORKER},
     {&log_lines_read_record, MASTER},
-    {&log_lines_record, WORKER},
-    {&log_copies_record, WORKER},
+    {&log_lines_record, WORKER, CHANNEL_LOGS},
+    {&log_copies_record, WORKER, CHANNEL_LOGS},
     {&plugin_ask_record, MASTER},
     {&plugin_register_record, PLUGIN},
     {&plugin_call_record, MASTER},
@@ -95,6 +96,8 @@ static const catalog_entry_t entries[] = {
     {&tunnel_lease_record, MASTER},
     {&tunnel_leases_record, WORKER},
     {&tunnel_ends_record, MASTER},
+    {&pace_report_record, TASK},
+    {&pace_rates_record, WORKER},
     {&path_find_record, TASK},
     {&path_found_record, WORKER},
     {&path_changed_record, WORKER},

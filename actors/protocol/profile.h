@@ -57,7 +57,9 @@ RECORD_DECLARE (exchange_profile, EXCHANGE_PROFILE)
 #define PROFILES_READ(F) F (STRING, job_id, _, .max = 63, .doc = "Job.")
 RECORD_DECLARE (profiles_read, PROFILES_READ)
 #define EXCHANGE_PROFILES(F) \
-    F (RECORDS, profiles, exchange_profile, .max = 8192, .doc = "Of its ranks and aggregators.")
+    F (RECORDS, profiles, exchange_profile, .max = 8192, .doc = "Of its ranks and aggregators.") \
+    F (UINT, files_per_s, _, .since = 2, .unit = "bytes", .doc = "Checkpoints and outputs that the worker sends to the masters each second.") \
+    F (UINT, logs_per_s, _, .since = 2, .unit = "bytes", .doc = "The same for logs.")
 RECORD_DECLARE (exchange_profiles, EXCHANGE_PROFILES)
 
 /* clang-format on */

@@ -10,6 +10,7 @@
 #include "nexus_version.h"
 #include "runtime/memory.h"
 #include "storage/checkpoint.h"
+#include "transport/pacer.h"
 #include "transport/path.h"
 
 #include <errno.h>
@@ -35,8 +36,8 @@ enum {
 static const catalog_entry_t kinds[] = {
     {&chunk_result_record, ROLE_BIT (ROLE_WORKER)}, {&sum_order_record, ROLE_BIT (ROLE_WORKER)},
     {&group_view_record, ROLE_BIT (ROLE_WORKER)},   {&task_stop_record, ROLE_BIT (ROLE_WORKER)},
-    {&memory_offer_record, ROLE_BIT (ROLE_WORKER)}, {&path_found_record, ROLE_BIT (ROLE_WORKER)},
-    {&path_changed_record, ROLE_BIT (ROLE_WORKER)},
+    {&memory_offer_record, ROLE_BIT (ROLE_WORKER)}, {&pace_rates_record, ROLE_BIT (ROLE_WORKER)},
+    {&path_found_record, ROLE_BIT (ROLE_WORKER)},   {&path_changed_record, ROLE_BIT (ROLE_WORKER)},
 };
 static const catalog_t catalog = {kinds, sizeof (kinds) / sizeof (kinds[0])};
 

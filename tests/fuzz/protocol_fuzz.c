@@ -50,6 +50,7 @@ int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
     decode_as (&link_hello_record, data, size);
     decode_as (&link_credit_record, data, size);
     decode_as (&link_refusal_record, data, size);
+    decode_as (&link_piece_record, data, size);
     decode_as (&membership_record, data, size);
     return 0;
 }

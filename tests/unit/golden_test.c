@@ -250,6 +250,7 @@ static void add_all (void)
     add_record (&link_hello_record);
     add_record (&link_credit_record);
     add_record (&link_refusal_record);
+    add_record (&link_piece_record);
     for (size_t i = 0; i < protocol_catalog.count; i++)
         add_record (protocol_catalog.entries[i].kind);
     for (size_t i = 0; i < command_catalog.count; i++)

@@ -11,7 +11,7 @@
 #include <string.h>
 #include <unistd.h>
 
-enum { ANSWER_MS = 30000, PAUSE_MS = 500, PAUSE_MS_MAX = 30000 };
+enum { ANSWER_MS = 30000, ANSWER_MS_MAX = 120000, PAUSE_MS = 500, PAUSE_MS_MAX = 30000 };
 /*  So often the masters are asked again, so that they don't delete the first chunks of a checkpoint
     before the last ones have come. */
 #define FIND_NS MS_TO_NS (120000)
@@ -70,7 +70,8 @@ static void refuse (task_files_t *self, context_t *ctx, const nexus_error_t *err
     begin_next (self, ctx);
 }
 
-/*  Sends a request to the master that this pack uses. */
+/*  Sends a request to the master that this pack uses. On a slow uplink, the time for an answer follows
+    that of the last one: a training may leave only a fifth of the rate at any moment. */
 static void ask (task_files_t *self, context_t *ctx, size_t slot, const record_t *kind,
                  const void *body)
 {
@@ -78,7 +79,11 @@ static void ask (task_files_t *self, context_t *ctx, size_t slot, const record_t
     const fetcher_t *fetcher = &self->fetcher;
     record_key_t master = fetcher->masters.items[pack->master % fetcher->masters.count];
     address_t to = address_remote (&master, is_checkpoint (pack) ? "checkpoints" : "chunks", 0);
-    pack->open[slot] = context_request (ctx, &to, kind, body, ANSWER_MS);
+    pack->asked = master;
+    int64_t timeout_ms = ANSWER_MS + 5 * pack->answer_ms;
+    pack->asked_ns[slot] = context_now (ctx);
+    pack->open[slot] = context_request (ctx, &to, kind, body,
+                                        timeout_ms < ANSWER_MS_MAX ? timeout_ms : ANSWER_MS_MAX);
 }
 
 /*  Tries again with another master after a pause, from the start: the masters tell what they have
@@ -214,6 +219,7 @@ bool pack_take_reply (task_files_t *self, context_t *ctx, const message_t *reply
         return false;
     const failure_t *failure = message_body (reply, failure);
     pack->open[slot] = 0;
+    pack->answer_ms = NS_TO_MS (context_now (ctx) - pack->asked_ns[slot]);
     if (failure || !self->fetcher.masters.count) {
         nexus_error_t error;
         nexus_error_set (&error, failure ? (nexus_code_t)failure->code : NEXUS_UNAVAILABLE, "%s",
@@ -288,6 +294,17 @@ void pack_cancel_copies (task_files_t *self, context_t *ctx, const char *job_id,
         end_pack (self, ctx, i);
     }
     begin_next (self, ctx);
+}
+
+void pack_take_loss (task_files_t *self, context_t *ctx, const record_key_t *master)
+{
+    static const nexus_error_t lost = {NEXUS_UNAVAILABLE, "the connection to a master was lost"};
+    const pack_t *pack = self->packs.count ? self->packs.items[0] : NULL;
+    for (size_t slot = 0; pack && slot < PACK_AHEAD; slot++)
+        if (pack->open[slot] && record_key_equal (&pack->asked, master)) {
+            retry (self, ctx, &lost);
+            return;
+        }
 }
 
 void pack_timer (task_files_t *self, context_t *ctx)

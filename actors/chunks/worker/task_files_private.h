@@ -83,6 +83,9 @@ typedef struct {
     ARRAY (record_key_t) missing; /* the chunks that the masters lack */
     size_t next;                  /* the next one of these to send */
     uint64_t open[PACK_AHEAD];    /* correlations of the requests in progress; 0: none */
+    int64_t asked_ns[PACK_AHEAD]; /* when they were sent ... */
+    record_key_t asked;           /* ... and to which master */
+    int64_t answer_ms;            /* how long the last one took */
     unsigned failures;            /* since the last success */
     uint64_t timer;               /* waits before it tries again; 0: none */
     size_t master;                /* which one is asked */
@@ -102,6 +105,8 @@ void pack_take (task_files_t *self, context_t *ctx, const message_t *message);
 bool pack_take_reply (task_files_t *self, context_t *ctx, const message_t *reply);
 /*  Ends the copies of a rank's checkpoints that are in progress. */
 void pack_cancel_copies (task_files_t *self, context_t *ctx, const char *job_id, uint64_t rank);
+/*  Starts again if the requests in progress went to a master whose connection has changed. */
+void pack_take_loss (task_files_t *self, context_t *ctx, const record_key_t *master);
 void pack_timer (task_files_t *self, context_t *ctx);
 void pack_pace (task_files_t *self, context_t *ctx);
 void pack_stop (task_files_t *self, context_t *ctx);

@@ -182,6 +182,10 @@ static int show_profile (call_t *call)
     for (size_t i = 0; i < call->answered.count; i++) {
         const exchange_profiles_t *answer =
             message_body (call->answered.items[i].reply, exchange_profiles);
+        if (answer) {
+            out->workers.items[i].files_per_s = answer->files_per_s;
+            out->workers.items[i].logs_per_s = answer->logs_per_s;
+        }
         for (size_t k = 0; answer && k < answer->profiles.count; k++) {
             add_profile (out, &answer->profiles.items[k], &out->workers.items[i]);
             add_paths (call, &answer->profiles.items[k], out->workers.items[i].worker);
