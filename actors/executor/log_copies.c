@@ -13,7 +13,10 @@ enum {
     MESSAGE_BYTES = 128 << 10,
     PIECE_BYTES = 64 << 10,
     TIMES_MAX = 256,
-    ANSWER_MS = 10000,
+    MESSAGE_BYTES_MIN = 8 << 10,
+    ANSWER_MS = 30000,
+    ALONE_MS = 60000,
+    FOLLOW_MS = 5000,     /* for a user to ask again */
     PATIENCE_MS = 600000, /* for the masters to get the rest of an ended run */
     SEGMENTS = 4,         /* of a copy on a master */
     BUDGET_PER_MS = 256,  /* bytes that a master accepts from a worker */
@@ -32,14 +35,57 @@ void log_sender_begin (log_sender_t *self, const job_log_run_t *run)
         (void)array_add (&self->masters.items[m].runs);
 }
 
-void log_sender_end (log_sender_t *self, context_t *ctx, const job_log_run_t *run)
+static copied_run_t *find_run (const log_sender_t *self, const job_log_run_t *run)
 {
-    for (size_t i = 0; i < self->runs.count; i++) {
+    for (size_t i = self->runs.count; i-- > 0;) {
         copied_run_t *copied = self->runs.items[i];
         if (copied->run.rank == run->rank && copied->run.attempt == run->attempt &&
             !strcmp (copied->job, run->job))
-            copied->ended_ns = context_now (ctx);
+            return copied;
     }
+    return NULL;
+}
+
+void log_sender_end (log_sender_t *self, context_t *ctx, const job_log_run_t *run)
+{
+    copied_run_t *copied = find_run (self, run);
+    if (copied)
+        copied->ended_ns = context_now (ctx);
+}
+
+bool log_sender_follow (log_sender_t *self, context_t *ctx, const log_follow_t *follow)
+{
+    int64_t until_ns = context_now (ctx) + MS_TO_NS (follow->wait_ms + FOLLOW_MS);
+    bool all = true;
+    for (size_t i = 0; i < follow->runs.count; i++) {
+        const log_position_t *position = &follow->runs.items[i];
+        copied_run_t *copied =
+            find_run (self, &(job_log_run_t){follow->job_id, position->rank, position->attempt});
+        job_log_position_t got;
+        nexus_error_t error;
+        uint8_t byte;
+        if (copied && copied->followed_ns < until_ns)
+            copied->followed_ns = until_ns;
+        all = all && copied &&
+              (!position->offset || self->read (self->context, &copied->run, position->offset,
+                                                &byte, 1, &got, &error) >= 0);
+    }
+    return all;
+}
+
+bool log_sender_is_followed (const log_sender_t *self, const context_t *ctx)
+{
+    for (size_t i = 0; i < self->runs.count; i++)
+        if (context_now (ctx) < self->runs.items[i]->followed_ns)
+            return true;
+    return false;
+}
+
+/*  Half a second's worth: files and the answers to other readers need the link, too. */
+size_t log_sender_fit (const log_sender_t *self, size_t bytes)
+{
+    size_t max = self->rate / 2 > MESSAGE_BYTES_MIN ? self->rate / 2 : MESSAGE_BYTES_MIN;
+    return self->rate && max < bytes ? max : bytes;
 }
 
 void log_sender_take_peer (log_sender_t *self, const peer_event_t *event)
@@ -53,6 +99,8 @@ void log_sender_take_peer (log_sender_t *self, const peer_event_t *event)
         array_extend (&master->runs, self->runs.count);
     }
     self->masters.items[m].up = event->up;
+    self->masters.items[m].request = 0;    /* it may be lost with the connection */
+    self->masters.items[m].relays = false; /* it may run another release now */
 }
 
 /*  Forgets a run when all connected masters have its whole output, or some minutes after its
@@ -79,42 +127,76 @@ static void forget_runs (log_sender_t *self, context_t *ctx)
     }
 }
 
-bool log_sender_take_reply (log_sender_t *self, const message_t *reply)
+bool log_sender_take_reply (log_sender_t *self, context_t *ctx, const message_t *reply)
 {
+    const done_t *done = message_body (reply, done);
+    bool found = false;
     for (size_t m = 0; m < self->masters.count; m++) {
         copy_master_t *master = &self->masters.items[m];
         if (!master->request || master->request != reply->correlation)
             continue;
+        bool stored = done && (!master->bit || done->value >> master->bit & 1);
+        found = true;
         master->request = 0;
-        for (size_t i = 0; message_body (reply, done) && i < master->runs.count; i++) {
-            master->runs.items[i].offset = master->runs.items[i].next;
-            master->runs.items[i].end = master->runs.items[i].next_end;
+        if (done && !master->bit)
+            master->relays = done->value & 1;
+        /*  If the first master fails, the others are not to blame. */
+        if (!stored && (done || !master->bit))
+            master->alone_ns = context_now (ctx) + MS_TO_NS (ALONE_MS);
+        for (size_t i = 0; stored && i < master->runs.count; i++) {
+            copied_t *copied = &master->runs.items[i];
+            copied->offset = copied->next > copied->offset ? copied->next : copied->offset;
+            copied->end |= copied->next_end;
         }
-        return true;
     }
-    return false;
+    return found;
 }
 
-/*  Returns where to continue: output that the masters do not keep is left out. */
-static uint64_t skip_old (const log_sender_t *self, const job_log_run_t *run, uint64_t offset)
+/*  Masters that get the same message: the first one from the worker, the others from it. */
+typedef struct {
+    copy_master_t *items[LOG_COPIES_MASTERS + 1];
+    size_t count;
+} group_t;
+
+/*  Returns what all masters of the group have of a run. Output that they would not keep is left out,
+    unless it is new to users who follow the run. */
+static copied_t find_start (const log_sender_t *self, const group_t *group, size_t run,
+                            bool followed)
 {
-    uint64_t end;
-    if (job_log_find (self->dir, run, 0, 0, &end, NULL) || end < offset + self->config->copy_bytes)
-        return offset;
-    return end - self->config->copy_bytes;
+    copied_t start = {.offset = UINT64_MAX, .end = true};
+    uint64_t end = 0, furthest = 0, kept = self->config->copy_bytes;
+    for (size_t m = 0; m < group->count; m++) {
+        const copied_t *copied = &group->items[m]->runs.items[run];
+        start.offset = copied->offset < start.offset ? copied->offset : start.offset;
+        start.end &= copied->end;
+    }
+    for (size_t m = 0; m < self->masters.count; m++) {
+        uint64_t offset = self->masters.items[m].runs.items[run].offset;
+        furthest = offset > furthest ? offset : furthest;
+    }
+    if (followed)
+        end = furthest;
+    else if (!start.end)
+        (void)job_log_find (self->dir, &self->runs.items[run]->run, 0, 0, &end, NULL);
+    if (end > start.offset + kept)
+        start.offset = end - kept;
+    return start;
 }
 
 /*  Reads new output of a run. Returns false if there is none. */
 static bool read_output (const log_sender_t *self, const job_log_run_t *run, copied_t *copied,
                          size_t max, arena_t *arena, log_copy_t *ret_copy)
 {
-    uint64_t offset = skip_old (self, run, copied->offset);
+    uint64_t offset = copied->offset;
     job_log_position_t position;
     nexus_error_t error;
     uint8_t *data = arena_alloc (arena, max);
     job_log_time_t *times = arena_alloc (arena, TIMES_MAX * sizeof (*times));
     int64_t size =
         data && times ? self->read (self->context, run, offset, data, max, &position, &error) : -1;
+    if (size < 0 && data && times &&
+        position.first > offset) /* rotation was faster than the link */
+        size = self->read (self->context, run, position.first, data, max, &position, &error);
     if (size < 0 || (size == 0 && !position.end))
         return false;
     size_t count = job_log_times (self->dir, run, position.offset, times, TIMES_MAX);
@@ -140,40 +222,84 @@ static bool read_output (const log_sender_t *self, const job_log_run_t *run, cop
     return true;
 }
 
-static void send_to (log_sender_t *self, context_t *ctx, copy_master_t *master)
+static void request (context_t *ctx, const group_t *group, log_copies_t *copies)
 {
-    log_copies_t copies = {0};
-    size_t left = MESSAGE_BYTES, count = self->runs.count;
+    record_key_t others[LOG_COPIES_MASTERS];
+    address_t to = address_remote (&group->items[0]->key, "logs", 0);
+    for (size_t m = 1; m < group->count; m++)
+        others[m - 1] = group->items[m]->key;
+    copies->masters =
+        (record_bytes_t){(const uint8_t *)others, (group->count - 1) * sizeof *others};
+    uint64_t correlation = context_request (ctx, &to, &log_copies_record, copies, ANSWER_MS);
+    copies->masters = (record_bytes_t){0};
+    for (size_t m = 0; m < group->count; m++) {
+        group->items[m]->request = correlation;
+        group->items[m]->bit = (unsigned)m;
+    }
+}
+
+/*  Sends nothing while a master of the group has not answered. */
+static void send_to (log_sender_t *self, context_t *ctx, const group_t *group)
+{
+    log_copies_t copies = {.followable = true};
+    size_t left = log_sender_fit (self, MESSAGE_BYTES), count = self->runs.count;
+    bool due = false;
+    for (size_t m = 0; m < group->count; m++) {
+        if (group->items[m]->request)
+            return;
+        due |= group->items[m]->due;
+    }
     arena_t arena;
     arena_init (&arena, 0, NULL, 0);
     copies.copies.items = arena_alloc (&arena, (count + 1) * sizeof (log_copy_t));
-    for (size_t n = 0; n < count && left; n++) {
+    for (size_t n = 0; n < count; n++) {
         size_t i = (self->first + n) % count, max = left < PIECE_BYTES ? left : PIECE_BYTES;
         log_copy_t *copy = &copies.copies.items[copies.copies.count];
-        copied_t *copied = &master->runs.items[i];
-        copied->next = copied->offset;
-        copied->next_end = copied->end;
-        if (copied->end ||
-            !read_output (self, &self->runs.items[i]->run, copied, max, &arena, copy))
-            continue;
-        copies.copies.count++;
-        left -= copy->data.size;
+        bool followed = context_now (ctx) < self->runs.items[i]->followed_ns;
+        copied_t copied = left && (due || followed) ? find_start (self, group, i, followed)
+                                                    : (copied_t){.end = true};
+        if (!copied.end &&
+            read_output (self, &self->runs.items[i]->run, &copied, max, &arena, copy)) {
+            copies.copies.count++;
+            left -= copy->data.size;
+        }
+        for (size_t m = 0; m < group->count; m++) {
+            group->items[m]->runs.items[i].next = copied.next;
+            group->items[m]->runs.items[i].next_end = copied.next_end;
+        }
     }
-    address_t to = address_remote (&master->key, "logs", 0);
-    if (copies.copies.count)
-        master->request = context_request (ctx, &to, &log_copies_record, &copies, ANSWER_MS);
+    for (size_t m = 0; m < group->count; m++)
+        group->items[m]->due = false;
+    if (copies.copies.count) {
+        request (ctx, group, &copies);
+        self->first++;
+    }
     arena_reset (&arena);
+}
+
+void log_sender_hurry (log_sender_t *self, context_t *ctx)
+{
+    group_t together = {0};
+    for (size_t m = 0; self->config->copy_bytes && m < self->masters.count; m++) {
+        copy_master_t *master = &self->masters.items[m];
+        if (!master->up)
+            continue;
+        if (master->relays && context_now (ctx) >= master->alone_ns &&
+            together.count <= LOG_COPIES_MASTERS)
+            together.items[together.count++] = master;
+        else if (master->due || master->relays) /* users follow no copy on an older master */
+            send_to (self, ctx, &(group_t){{master}, 1});
+    }
+    if (together.count)
+        send_to (self, ctx, &together);
 }
 
 void log_sender_send (log_sender_t *self, context_t *ctx)
 {
-    if (!self->config->copy_bytes)
-        return;
     forget_runs (self, ctx);
     for (size_t m = 0; m < self->masters.count; m++)
-        if (self->masters.items[m].up && !self->masters.items[m].request)
-            send_to (self, ctx, &self->masters.items[m]);
-    self->first++;
+        self->masters.items[m].due = true;
+    log_sender_hurry (self, ctx);
 }
 
 void log_sender_free (log_sender_t *self)
@@ -188,10 +314,16 @@ void log_sender_free (log_sender_t *self)
 
 /*  ---- on a master ---------------------------------------------------------------------------- */
 
+const record_key_t *log_copies_worker (const message_t *message)
+{
+    const log_copies_t *copies = message->body;
+    return message->role == ROLE_MASTER ? &copies->worker : &message->from.node;
+}
+
 bool log_copies_admit (key_table_t *budgets, const message_t *message, int64_t now_ns)
 {
     const log_copies_t *copies = message->body;
-    const record_key_t *worker = &message->from.node;
+    const record_key_t *worker = log_copies_worker (message);
     log_budget_t *budget = key_table_find (budgets, worker);
     if (!budget) {
         key_table_add (budgets, worker, budget = memory_new (sizeof (*budget)));
@@ -275,7 +407,7 @@ int log_copies_store (const char *dir, const output_config_t *config, tables_t *
     if (disk_room_check (dir, 0, DISK_ROOM_MASTER, error))
         return -1;
     for (size_t i = 0; config->copy_bytes && i < copies->copies.count; i++)
-        if (is_run_of (tables, &message->from.node, &copies->copies.items[i]) &&
+        if (is_run_of (tables, log_copies_worker (message), &copies->copies.items[i]) &&
             store (dir, config, &copies->copies.items[i], error))
             return -1;
     return 0;

@@ -5,6 +5,10 @@
     program that writes much does not fill the network: a message has at most 128 KiB, and output
     that is too old to be kept is not sent.
 
+    Output crosses the worker's uplink once. One master passes it on to the others (log_relay.h); only
+    a master that does not get it that way gets a message of its own. And users follow a run in the
+    copy of their master: then its output is sent at once, and nothing is left out.
+
     "logs" uses log_sender_t on a worker, and log_copies_store on a master.
 */
 #pragma once
@@ -17,7 +21,7 @@
 #include "storage/tables.h"
 #include "transport/link.h"
 
-enum { LOG_COPIES_PERIOD_MS = 2000 };
+enum { LOG_COPIES_PERIOD_MS = 2000, LOG_COPIES_MASTERS = 16 /* that a message names */ };
 
 /*  What a master has of a run. */
 typedef struct {
@@ -29,14 +33,19 @@ typedef struct {
 typedef struct {
     record_key_t key;
     uint64_t request; /* the current one; 0: none */
+    unsigned bit;     /* of this master in its reply */
     bool up;
+    bool relays;           /* it passes copies on, and accepts them from other masters */
+    int64_t alone_ns;      /* that has failed: until then it gets messages of its own */
+    bool due;              /* the next message has all runs, not only the followed ones */
     ARRAY (copied_t) runs; /* same order as the runs of the sender */
 } copy_master_t;
 
 typedef struct {
     char job[64];
-    job_log_run_t run; /* its job is the text above */
-    int64_t ended_ns;  /* 0: it runs */
+    job_log_run_t run;   /* its job is the text above */
+    int64_t ended_ns;    /* 0: it runs */
+    int64_t followed_ns; /* until then */
 } copied_run_t;
 
 typedef struct {
@@ -46,7 +55,8 @@ typedef struct {
     const void *context;
     ARRAY (copied_run_t *) runs;
     ARRAY (copy_master_t) masters;
-    size_t first; /* the run with which the next message begins, so that each gets its turn */
+    size_t first;  /* the run with which the next message begins, so that each gets its turn */
+    uint64_t rate; /* bytes a second on which logs can count; 0: no limit is known */
 } log_sender_t;
 
 /*  A run has started, or has ended. */
@@ -54,15 +64,28 @@ void log_sender_begin (log_sender_t *self, const job_log_run_t *run);
 void log_sender_end (log_sender_t *self, context_t *ctx, const job_log_run_t *run);
 void log_sender_take_peer (log_sender_t *self, const peer_event_t *event);
 /*  Returns false if the reply is not for the sender. */
-bool log_sender_take_reply (log_sender_t *self, const message_t *reply);
+bool log_sender_take_reply (log_sender_t *self, context_t *ctx, const message_t *reply);
 /*  Sends new output to each master that has stored the output before. */
 void log_sender_send (log_sender_t *self, context_t *ctx);
+/*  The same for the runs that users follow. */
+void log_sender_hurry (log_sender_t *self, context_t *ctx);
+/*  Notes that users follow these runs. Returns false if one of them will not be copied up to its
+    position. */
+bool log_sender_follow (log_sender_t *self, context_t *ctx, const log_follow_t *follow);
+bool log_sender_is_followed (const log_sender_t *self, const context_t *ctx);
+/*  Returns how much of that many bytes a message may have, so that it is soon through the uplink. */
+size_t log_sender_fit (const log_sender_t *self, size_t bytes);
 void log_sender_free (log_sender_t *self);
 
 /*  What each worker may send to a master: key_table.h with log_budget_t. */
 typedef struct {
     int64_t bytes, since_ns;
+    bool followable;     /* the worker knows log_follow */
+    int64_t troubled_ns; /* until then, users do not follow the copies: one was not stored */
 } log_budget_t;
+
+/*  Returns the worker whose output a log_copies has. */
+const record_key_t *log_copies_worker (const message_t *message);
 
 /*  Returns whether a master accepts a log_copies now. A worker that follows the rules above never
     exceeds its budget for long. */

@@ -2,8 +2,10 @@
 #include "actors/executor/logs.h"
 
 #include "actors/executor/log_copies.h"
+#include "actors/executor/log_relay.h"
 #include "actors/executor/output.h"
 #include "runtime/array.h"
+#include "transport/pacer.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -17,11 +19,14 @@ enum {
     READERS_MAX = 4096,         /* reads that wait for more output */
     LINES_BYTES_MAX = 64 << 20, /* memory of an answer with lines */
     ENDED_MAX = 1024,           /* ended runs whose logs are not completely on disk */
+    HURRY_MS = 20,              /* followed output is gathered for so long */
+    WORKER_MS = 5000,           /* for a worker to answer a master */
+    TROUBLE_MS = 60000,         /* users read from the worker after a copy was not stored */
     EXPIRE_MS = 600000          /* old logs are deleted this often */
 };
 
 /*  The data of timers. */
-enum { TIMER_READER, TIMER_COPY, TIMER_EXPIRE };
+enum { TIMER_READER, TIMER_COPY, TIMER_HURRY, TIMER_EXPIRE };
 
 /*  A run whose output is being captured or could not be stored yet. */
 typedef struct {
@@ -37,6 +42,8 @@ typedef struct {
     const message_t *message; /* retained */
     uint64_t offset;          /* of a log_read: where to begin */
     uint64_t timer;
+    uint64_t request; /* on a master: to the worker; 0: none */
+    bool passed;      /* that request is the read itself, not a log_follow */
 } reader_t;
 
 typedef struct {
@@ -44,6 +51,8 @@ typedef struct {
     ARRAY (capture_t *) captures;
     ARRAY (reader_t) readers;
     log_sender_t sender;
+    uint64_t hurry; /* a timer; 0: none */
+    log_relay_t relay;
     key_table_t budgets; /* of the workers that send copies */
     uint8_t piece[PIECE];
 } logs_t;
@@ -77,6 +86,37 @@ static int64_t read_log (const void *context, const job_log_run_t *run, uint64_t
                    : job_log_read (self->args->dir, run, offset, out, max, position, error);
 }
 
+/*  Returns the worker whose output a read follows in the copy of this master, or NULL. */
+static const record_key_t *followed_worker (const message_t *message)
+{
+    const log_read_t *bytes = message_body (message, log_read);
+    const record_key_t *worker =
+        bytes ? &bytes->follow : &((const log_lines_read_t *)message->body)->follow;
+    return message->role == ROLE_LOCAL && !record_key_is_zero (worker) ? worker : NULL;
+}
+
+/*  A copy as a source for followers. */
+typedef struct {
+    const logs_t *logs;
+    bool *lacks; /* is set if the copy has left out or deleted what is read */
+} copy_t;
+
+/*  Output that has not arrived yet is no error. */
+static int64_t read_copy (const void *context, const job_log_run_t *run, uint64_t offset, void *out,
+                          size_t max, job_log_position_t *position, nexus_error_t *error)
+{
+    const copy_t *copy = context;
+    int64_t size = read_log (copy->logs, run, offset, out, max, position, error);
+    if (size >= 0 && position->offset == offset)
+        return size;
+    *copy->lacks |= size >= 0 || position->first > offset ||
+                    (error->code != NEXUS_NOT_FOUND && error->code != NEXUS_INVALID);
+    *position = (job_log_position_t){.offset = offset, .next = offset};
+    return 0;
+}
+
+typedef enum { READ_ANSWERED, READ_WAITS, READ_LACKS } outcome_t;
+
 /*  Returns where to begin: at an offset, or at a line that tail and since_ms name. */
 static uint64_t find_offset (const logs_t *self, const log_read_t *read)
 {
@@ -88,28 +128,31 @@ static uint64_t find_offset (const logs_t *self, const log_read_t *read)
     return offset;
 }
 
-/*  Replies if there is output, if the log has ended, or if now is set. Returns false if it did
-    not reply. */
-static bool answer_bytes (logs_t *self, context_t *ctx, const message_t *message, uint64_t offset,
-                          bool now)
+/*  Replies if there is output, if the log has ended, or if now is set. */
+static outcome_t answer_bytes (logs_t *self, context_t *ctx, const message_t *message,
+                               uint64_t offset, bool now)
 {
     const log_read_t *read = message->body;
     job_log_run_t run = run_of (read);
     job_log_position_t position;
     nexus_error_t error;
-    size_t max = read->max ? read->max : 1;
+    bool lacks = false;
+    size_t max = log_sender_fit (&self->sender, read->max ? read->max : 1);
     uint8_t *data = memory_try (NULL, max);
     if (!data) {
         context_reply_failure (ctx, message, NEXUS_EXHAUSTED,
                                "the worker has not enough memory for this read: ask for less");
-        return true;
+        return READ_ANSWERED;
     }
-    int64_t size = read_log (self, &run, offset, data, max, &position, &error);
+    int64_t size =
+        followed_worker (message)
+            ? read_copy (&(copy_t){self, &lacks}, &run, offset, data, max, &position, &error)
+            : read_log (self, &run, offset, data, max, &position, &error);
     /*  Rotation has deleted this part, so continue with the oldest part that exists. The reply
         contains its offset. */
     if (size < 0 && error.code == NEXUS_NOT_FOUND && position.first > offset)
         size = read_log (self, &run, position.first, data, max, &position, &error);
-    bool said = size != 0 || position.end || now;
+    bool said = size != 0 || position.end || (now && !lacks);
     if (size < 0)
         context_reply_failure (ctx, message, error.code, "%s", error.text);
     else if (said) {
@@ -118,35 +161,60 @@ static bool answer_bytes (logs_t *self, context_t *ctx, const message_t *message
         context_reply (ctx, message, &log_chunk_record, &chunk);
     }
     free (data);
-    return said;
+    return said ? READ_ANSWERED : lacks ? READ_LACKS : READ_WAITS;
 }
 
 /*  The same for a log_lines_read: replies if there is a line, or if a run has ended. */
-static bool answer_lines (logs_t *self, context_t *ctx, const message_t *message, bool now)
+static outcome_t answer_lines (logs_t *self, context_t *ctx, const message_t *message, bool now)
 {
-    const log_lines_read_t *read = message->body;
+    log_lines_read_t read = *(const log_lines_read_t *)message->body;
     log_lines_t lines;
     nexus_error_t error;
     arena_t arena;
+    bool lacks = false, follows = followed_worker (message);
+    copy_t copy = {self, &lacks};
     arena_init (&arena, LINES_BYTES_MAX, NULL, 0);
-    bool failed =
-        log_lines_collect (read, self->args->dir, read_log, self, &arena, &lines, &error) != 0;
+    read.max = log_sender_fit (&self->sender, read.max);
+    bool failed = log_lines_collect (&read, self->args->dir, follows ? read_copy : read_log,
+                                     follows ? (const void *)&copy : self, &arena, &lines, &error);
     bool said = now || failed || lines.lines.count;
     for (size_t i = 0; !said && i < lines.runs.count; i++)
         said = lines.runs.items[i].end;
     if (failed)
         context_reply_failure (ctx, message, error.code, "%s", error.text);
-    else if (said)
+    else if (said && !lacks)
         context_reply (ctx, message, &log_lines_record, &lines);
     arena_reset (&arena);
-    return said;
+    return lacks && !failed ? READ_LACKS : said ? READ_ANSWERED : READ_WAITS;
 }
 
-static bool answer (logs_t *self, context_t *ctx, const reader_t *reader, bool now)
+/*  Passes a follower's read on to the worker. It waits there, too, unless it has waited here. */
+static void pass_read (context_t *ctx, reader_t *reader, bool waited)
 {
-    return message_body (reader->message, log_read)
-               ? answer_bytes (self, ctx, reader->message, reader->offset, now)
-               : answer_lines (self, ctx, reader->message, now);
+    address_t to = address_remote (followed_worker (reader->message), "logs", 0);
+    const log_read_t *bytes = message_body (reader->message, log_read);
+    log_read_t read = bytes ? *bytes : (log_read_t){0};
+    log_lines_read_t lines =
+        bytes ? (log_lines_read_t){0} : *(const log_lines_read_t *)reader->message->body;
+    if (waited)
+        read.wait_ms = lines.wait_ms = 0;
+    context_cancel (ctx, reader->timer);
+    reader->timer = 0;
+    reader->passed = true;
+    reader->request =
+        context_request (ctx, &to, reader->message->kind, bytes ? (const void *)&read : &lines,
+                         (int64_t)(read.wait_ms + lines.wait_ms) + WORKER_MS);
+}
+
+/*  Returns false if it did not reply. */
+static bool answer (logs_t *self, context_t *ctx, reader_t *reader, bool now)
+{
+    outcome_t outcome = message_body (reader->message, log_read)
+                            ? answer_bytes (self, ctx, reader->message, reader->offset, now)
+                            : answer_lines (self, ctx, reader->message, now);
+    if (outcome == READ_LACKS)
+        pass_read (ctx, reader, reader->timer);
+    return outcome == READ_ANSWERED;
 }
 
 /*  Returns whether a read waits for the output of this run. */
@@ -177,20 +245,96 @@ static void drop_reader (logs_t *self, context_t *ctx, size_t i)
 static void wake_readers (logs_t *self, context_t *ctx, const job_log_run_t *run)
 {
     for (size_t i = self->readers.count; i-- > 0;) {
-        const reader_t *reader = &self->readers.items[i];
-        if (waits_for (reader->message, run) && answer (self, ctx, reader, false))
+        reader_t *reader = &self->readers.items[i];
+        if (!reader->passed && waits_for (reader->message, run) &&
+            answer (self, ctx, reader, false))
             drop_reader (self, ctx, i);
     }
 }
+
+/*  The copy may be stuck, so the worker has the last word for a follower. */
+static void end_wait (logs_t *self, context_t *ctx, size_t i)
+{
+    reader_t *reader = &self->readers.items[i];
+    if (followed_worker (reader->message))
+        pass_read (ctx, reader, true);
+    else if (answer (self, ctx, reader, true))
+        drop_reader (self, ctx, i);
+}
+
+/*  ---- followers, on a master ------------------------------------------------------------ */
+
+/*  Only the worker knows where the last lines begin. */
+static bool can_follow_copy (const logs_t *self, context_t *ctx, const message_t *message)
+{
+    const log_budget_t *budget = key_table_find (&self->budgets, followed_worker (message));
+    const log_read_t *bytes = message_body (message, log_read);
+    const log_lines_read_t *lines = message_body (message, log_lines_read);
+    bool begun = lines || (bytes->tail < 0 && !bytes->since_ms);
+    for (size_t i = 0; lines && i < lines->runs.count; i++)
+        begun &= lines->runs.items[i].begun;
+    return begun && self->args->config->copy_bytes && budget && budget->followable &&
+           context_now (ctx) >= budget->troubled_ns;
+}
+
+/*  Tells the worker what a read follows. Returns the request. */
+static uint64_t ask_to_hurry (context_t *ctx, const message_t *message)
+{
+    address_t to = address_remote (followed_worker (message), "logs", 0);
+    const log_read_t *bytes = message_body (message, log_read);
+    const log_lines_read_t *lines = message_body (message, log_lines_read);
+    log_position_t one = {0};
+    log_follow_t follow = {.runs = {&one, 1}};
+    if (bytes) {
+        one = (log_position_t){bytes->rank, bytes->attempt, bytes->offset};
+        follow.job_id = bytes->job_id;
+        follow.wait_ms = bytes->wait_ms;
+    } else
+        follow =
+            (log_follow_t){lines->job_id, {lines->runs.items, lines->runs.count}, lines->wait_ms};
+    return context_request (ctx, &to, &log_follow_record, &follow, WORKER_MS);
+}
+
+static void take_worker_reply (logs_t *self, context_t *ctx, const message_t *reply)
+{
+    size_t i = 0;
+    while (i < self->readers.count && self->readers.items[i].request != reply->correlation)
+        i++;
+    if (i == self->readers.count)
+        return;
+    reader_t *reader = &self->readers.items[i];
+    reader->request = 0;
+    if (reader->passed) {
+        context_reply (ctx, reader->message, reply->kind, reply->body);
+        drop_reader (self, ctx, i);
+    } else if (!message_body (reply, done))
+        pass_read (ctx, reader, false);
+}
+
+/*  ---- requests -------------------------------------------------------------------------- */
 
 static void take_read (logs_t *self, context_t *ctx, const message_t *message, uint64_t wait_ms)
 {
     const log_read_t *bytes = message_body (message, log_read);
     reader_t reader = {.message = message, .offset = bytes ? find_offset (self, bytes) : 0};
-    if (answer (self, ctx, &reader, !wait_ms || self->readers.count == READERS_MAX))
+    bool follows = followed_worker (message), full = self->readers.count >= READERS_MAX;
+    bool answered = false;
+    if (follows && full) {
+        context_reply_failure (ctx, message, NEXUS_EXHAUSTED,
+                               "%d reads wait for output at this master: retry later", READERS_MAX);
+        return;
+    }
+    if (follows && !can_follow_copy (self, ctx, message))
+        pass_read (ctx, &reader, false);
+    else
+        answered = answer (self, ctx, &reader, !wait_ms || full);
+    if (follows && !reader.passed)
+        reader.request = ask_to_hurry (ctx, message);
+    if (answered)
         return;
     message_retain ((message_t *)message);
-    reader.timer = context_after (ctx, MS_TO_NS (wait_ms), TIMER_READER);
+    if (!reader.passed)
+        reader.timer = context_after (ctx, MS_TO_NS (wait_ms), TIMER_READER);
     *array_add (&self->readers) = reader;
 }
 
@@ -230,6 +374,12 @@ static void end_capture (logs_t *self, context_t *ctx, capture_t *capture)
     log_sender_send (&self->sender, ctx);
 }
 
+static void hurry (logs_t *self, context_t *ctx)
+{
+    if (!self->hurry && log_sender_is_followed (&self->sender, ctx))
+        self->hurry = context_after (ctx, MS_TO_NS (HURRY_MS), TIMER_HURRY);
+}
+
 /*  Reads a pipe once. Returns false at its end. */
 static bool drain (logs_t *self, context_t *ctx, capture_t *capture)
 {
@@ -248,8 +398,10 @@ static bool drain (logs_t *self, context_t *ctx, capture_t *capture)
                    LOG_TEXT ("job", capture->job), LOG_UINT ("rank", capture->run.rank),
                    LOG_TEXT ("reason", error.text));
     }
-    if (size > 0)
+    if (size > 0) {
         wake_readers (self, ctx, &capture->run);
+        hurry (self, ctx);
+    }
     return true;
 }
 
@@ -283,17 +435,48 @@ static void take_capture (logs_t *self, context_t *ctx, const log_capture_t *ord
 
 /*  ---- copies and old logs --------------------------------------------------------------- */
 
+static void take_follow (logs_t *self, context_t *ctx, const message_t *message)
+{
+    if (log_sender_follow (&self->sender, ctx, message->body))
+        context_reply (ctx, message, &done_record, &(done_t){0});
+    else
+        context_reply_failure (ctx, message, NEXUS_NOT_FOUND, "this output is not being copied");
+    hurry (self, ctx);
+}
+
+/*  Lets the followers of a worker read from it, because its copies are late. */
+static void pass_followers (logs_t *self, context_t *ctx, const record_key_t *worker)
+{
+    for (size_t i = 0; i < self->readers.count; i++) {
+        reader_t *reader = &self->readers.items[i];
+        const record_key_t *followed = followed_worker (reader->message);
+        if (!reader->passed && followed && record_key_equal (followed, worker))
+            pass_read (ctx, reader, true);
+    }
+}
+
 static void take_copies (logs_t *self, context_t *ctx, const message_t *message)
 {
+    const log_copies_t *copies = message->body;
     nexus_error_t error;
-    if (!log_copies_admit (&self->budgets, message, context_now (ctx)))
-        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
-                               "this worker sends too much output: retry later");
-    else if (log_copies_store (self->args->dir, self->args->config, self->args->tables, message,
-                               &error))
+    int rc = log_copies_admit (&self->budgets, message, context_now (ctx))
+                 ? log_copies_store (self->args->dir, self->args->config, self->args->tables,
+                                     message, &error)
+                 : nexus_error_set (&error, NEXUS_UNAVAILABLE,
+                                    "this worker sends too much output: retry later");
+    log_budget_t *budget = key_table_find (&self->budgets, log_copies_worker (message));
+    budget->followable = copies->followable;
+    if (rc) {
         context_reply_failure (ctx, message, error.code, "%s", error.text);
-    else
-        context_reply (ctx, message, &done_record, &(done_t){0});
+        budget->troubled_ns = context_now (ctx) + MS_TO_NS (TROUBLE_MS);
+        pass_followers (self, ctx, log_copies_worker (message));
+        return;
+    }
+    log_relay_pass (&self->relay, ctx, message);
+    for (size_t i = 0; i < copies->copies.count; i++) {
+        const log_copy_t *copy = &copies->copies.items[i];
+        wake_readers (self, ctx, &(job_log_run_t){copy->job_id, copy->rank, copy->attempt});
+    }
 }
 
 /*  Logs that are written or copied stay. */
@@ -323,12 +506,29 @@ static int logs_start (void *state, context_t *ctx, const void *args, nexus_erro
     self->sender = (log_sender_t){
         .dir = self->args->dir, .config = self->args->config, .read = read_log, .context = self};
     context_after (ctx, MS_TO_NS (EXPIRE_MS), TIMER_EXPIRE);
-    if (self->args->tables)
-        return 0;
     address_t link = address_local ("link", 0);
     context_send (ctx, &link, &link_subscribe_record, &(link_subscribe_t){0});
-    context_after (ctx, MS_TO_NS (LOG_COPIES_PERIOD_MS), TIMER_COPY);
+    if (!self->args->tables)
+        context_after (ctx, MS_TO_NS (LOG_COPIES_PERIOD_MS), TIMER_COPY);
     return 0;
+}
+
+/*  After a failure the next message waits for its period. */
+static void take_reply (logs_t *self, context_t *ctx, const message_t *reply)
+{
+    if (!log_sender_take_reply (&self->sender, ctx, reply)) {
+        if (!log_relay_take_reply (&self->relay, ctx, reply))
+            take_worker_reply (self, ctx, reply);
+    } else if (message_body (reply, done))
+        log_sender_hurry (&self->sender, ctx);
+}
+
+static void take_peer (logs_t *self, const peer_event_t *event)
+{
+    if (event->role == ROLE_MASTER && self->args->tables)
+        log_relay_take_peer (&self->relay, event);
+    else if (event->role == ROLE_MASTER)
+        log_sender_take_peer (&self->sender, event);
 }
 
 static void logs_receive (void *state, context_t *ctx, const message_t *message)
@@ -336,19 +536,23 @@ static void logs_receive (void *state, context_t *ctx, const message_t *message)
     logs_t *self = state;
     const log_read_t *bytes = message_body (message, log_read);
     const log_lines_read_t *lines = message_body (message, log_lines_read);
-    const peer_event_t *event = message_body (message, peer_event);
+    const pace_traffic_t *traffic = message_body (message, pace_traffic);
+    bool local = message->role == ROLE_LOCAL;
     if (message->flags & MESSAGE_REPLY)
-        log_sender_take_reply (&self->sender, message);
-    else if (message->role == ROLE_WORKER && self->args->tables &&
+        take_reply (self, ctx, message);
+    else if ((message->role == ROLE_WORKER || message->role == ROLE_MASTER) && self->args->tables &&
              message_body (message, log_copies))
         take_copies (self, ctx, message);
-    else if (message->role == ROLE_LOCAL && event) {
-        if (event->role == ROLE_MASTER)
-            log_sender_take_peer (&self->sender, event);
-    } else if (message->role == ROLE_LOCAL && message_body (message, log_capture))
+    else if (local && message_body (message, peer_event))
+        take_peer (self, message->body);
+    else if (local && message_body (message, log_capture))
         take_capture (self, ctx, message->body);
-    else if (message->role != ROLE_LOCAL && message->role != ROLE_MASTER)
+    else if (local && traffic)
+        self->sender.rate = traffic->limit;
+    else if (!local && message->role != ROLE_MASTER)
         return;
+    else if (message_body (message, log_follow))
+        take_follow (self, ctx, message);
     else if (bytes)
         take_read (self, ctx, message, bytes->wait_ms);
     else if (lines)
@@ -361,14 +565,16 @@ static void logs_timer (void *state, context_t *ctx, uint64_t id, uint64_t data)
     if (data == TIMER_COPY) {
         log_sender_send (&self->sender, ctx);
         context_after (ctx, MS_TO_NS (LOG_COPIES_PERIOD_MS), TIMER_COPY);
+    } else if (data == TIMER_HURRY) {
+        self->hurry = 0;
+        log_sender_hurry (&self->sender, ctx);
     } else if (data == TIMER_EXPIRE) {
         expire (self, ctx);
         context_after (ctx, MS_TO_NS (EXPIRE_MS), TIMER_EXPIRE);
     }
     for (size_t i = 0; data == TIMER_READER && i < self->readers.count; i++)
         if (self->readers.items[i].timer == id) {
-            answer (self, ctx, &self->readers.items[i], true);
-            drop_reader (self, ctx, i);
+            end_wait (self, ctx, i);
             return;
         }
 }
@@ -388,6 +594,7 @@ static void logs_stop (void *state, context_t *ctx)
     array_free (&self->captures);
     array_free (&self->readers);
     log_sender_free (&self->sender);
+    log_relay_free (&self->relay);
     for (size_t i = 0; i < self->budgets.count; i++)
         free (self->budgets.items[i].value);
     key_table_free (&self->budgets);

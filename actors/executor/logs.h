@@ -7,7 +7,8 @@
     log says so.
 
     On a worker it also copies the output to the masters (log_copies.h). On a master the same actor
-    stores these copies and answers reads of them. It deletes old logs.
+    stores these copies and answers reads of them. Users who follow a run read the copy, too; what it
+    lacks is read from the worker. It deletes old logs.
 */
 #pragma once
 

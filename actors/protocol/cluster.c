@@ -160,6 +160,9 @@ RECORD_DEFINE (log_copy, 0, 0, "New output of a rank.", LOG_COPY)
 #define RECORD_SELF log_copies_t
 RECORD_DEFINE (log_copies, 173, 0, "Copies new output to a master.", LOG_COPIES)
 #undef RECORD_SELF
+#define RECORD_SELF log_follow_t
+RECORD_DEFINE (log_follow, 304, 0, "Asks for new output at once.", LOG_FOLLOW)
+#undef RECORD_SELF
 #define RECORD_SELF task_orders_t
 RECORD_DEFINE (task_orders, 100, 0, "The tasks that a worker must run.", TASK_ORDERS)
 #undef RECORD_SELF

@@ -411,7 +411,8 @@ RECORD_DECLARE (assignment, ASSIGNMENT)
     F (UINT, max, _, .def = "64KiB", .max = 1048576, .unit = "bytes", .doc = "How much at most.") \
     F (UINT, wait_ms, _, .max = 30000, .unit = "ms", .doc = "How long to wait for more.") \
     F (INT, tail, _, .since = 1, .def = "-1", .min = -1, .doc = "Begin at most this many lines before the end, not at offset. -1: no such limit.") \
-    F (INT, since_ms, _, .since = 1, .unit = "ms since 1970", .doc = "Begin with the first line from this time on, not at offset. 0: no such limit.")
+    F (INT, since_ms, _, .since = 1, .unit = "ms since 1970", .doc = "Begin with the first line from this time on, not at offset. 0: no such limit.") \
+    F (KEY, follow, _, .since = 2, .doc = "To \"logs\" on the same master: the worker that has the output. Zero: read only the copy.")
 RECORD_DECLARE (log_read, LOG_READ)
 #define LOG_CHUNK(F) \
     F (UINT, offset, _, .doc = "Of the first byte.") \
@@ -437,7 +438,8 @@ RECORD_DECLARE (log_position, LOG_POSITION)
     F (INT, since_ms, _, .unit = "ms since 1970", .doc = "Begin with the first line from this time on. 0: no such limit.") \
     F (UINT, max, _, .def = "64KiB", .max = 1048576, .unit = "bytes", .doc = "How much at most.") \
     F (BOOL, unfinished, _, .doc = "Also return a last line that has no end yet.") \
-    F (UINT, wait_ms, _, .max = 30000, .unit = "ms", .doc = "How long to wait for a line.")
+    F (UINT, wait_ms, _, .max = 30000, .unit = "ms", .doc = "How long to wait for a line.") \
+    F (KEY, follow, _, .since = 2, .doc = "As in log_read.")
 RECORD_DECLARE (log_lines_read, LOG_LINES_READ)
 #define LOG_LINE(F) \
     F (UINT, run, _, .doc = "Index of its run in the request.") \
@@ -452,9 +454,10 @@ RECORD_DECLARE (log_line, LOG_LINE)
 RECORD_DECLARE (log_lines, LOG_LINES)
 
 /*  Copies new output of ranks to a master, so that it can be read when the worker is gone. A
-    request of "logs" on the worker to "logs" on each master. The reply is a done when the output is
-    stored. Output that was sent before is ignored. If output between two copies is missing, readers
-    see that. */
+    request of "logs" on the worker to "logs" on a master. The reply is a done when the output is
+    stored. In its value, bit 0 says that this master passes copies on, and the next bits which of the
+    named masters have stored them. Output that was sent before is ignored. If output between two
+    copies is missing, readers see that. */
 #define LOG_TIME(F) \
     F (UINT, offset, _, .unit = "bytes", .doc = "The output from here on came at this time.") \
     F (INT, time_ms, _, .unit = "ms since 1970", .doc = "The time.")
@@ -468,8 +471,21 @@ RECORD_DECLARE (log_time, LOG_TIME)
     F (RECORDS, times, log_time, .max = 256, .doc = "When it came.") \
     F (BOOL, end, _, .doc = "The run has ended, and this is the end of its output.")
 RECORD_DECLARE (log_copy, LOG_COPY)
-#define LOG_COPIES(F) F (RECORDS, copies, log_copy, .max = 4096, .doc = "New output, by rank.")
+#define LOG_COPIES(F) \
+    F (RECORDS, copies, log_copy, .max = 4096, .doc = "New output, by rank.") \
+    F (BOOL, followable, _, .since = 2, .doc = "The worker knows log_follow.") \
+    F (BYTES, masters, _, .since = 2, .max = 512, .doc = "Keys of the masters to pass them on to, 32 bytes each.") \
+    F (KEY, worker, _, .since = 2, .doc = "From a master: whose copies it passes on.")
 RECORD_DECLARE (log_copies, LOG_COPIES)
+
+/*  Says that users follow these runs in the copy of a master. From "logs" on that master to "logs" on
+    the worker, which then copies their output at once, and leaves nothing out. The reply to a request
+    is a done, or a failure if the copy of a run will not reach its offset. */
+#define LOG_FOLLOW(F) \
+    F (STRING, job_id, _, .max = 63, .doc = "Job.") \
+    F (RECORDS, runs, log_position, .max = 4096, .doc = "Which runs, and where the users are.") \
+    F (UINT, wait_ms, _, .max = 30000, .unit = "ms", .doc = "How long they wait.")
+RECORD_DECLARE (log_follow, LOG_FOLLOW)
 
 /*  Reports whether a worker may get new ranks. "registry" sends it to "scheduler" on the same
     master after each change. */

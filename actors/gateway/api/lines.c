@@ -13,7 +13,7 @@
 #include <time.h>
 
 enum {
-    ANSWER_MS = 3000,  /* for a worker to answer */
+    ANSWER_MS = 6000,  /* for a worker to answer */
     SHARE_MIN = 16384, /* bytes that a worker may return at least */
     PREFIX_MAX = 80,   /* "RANK.ATTEMPT TIME " */
     POSITION_MAX = 20  /* bytes of an encoded position */
@@ -251,15 +251,17 @@ static int ask_source (call_t *call, const reading_t *self, size_t i, uint64_t w
 {
     const lines_query_t *query = call->input;
     const record_key_t *key = &self->sources[i].key;
-    address_t to =
-        record_key_is_zero (key) ? address_local ("logs", 0) : address_remote (key, "logs", 0);
+    /*  Followers share this master's copy, so that a line leaves its worker once. */
+    bool here = record_key_is_zero (key) || query->wait_ms;
+    address_t to = here ? address_local ("logs", 0) : address_remote (key, "logs", 0);
     uint64_t share = 2 * query->max / self->source_count;
     log_lines_read_t read = {.job_id = self->job.id,
                              .tail = query->tail,
                              .since_ms = query->since_ms,
                              .max = share > SHARE_MIN ? share : SHARE_MIN,
                              .unfinished = !query->wait_ms,
-                             .wait_ms = wait_ms};
+                             .wait_ms = wait_ms,
+                             .follow = *key};
     read.max = read.max < query->max ? read.max : query->max;
     read.runs.items = arena_alloc (&call->arena, self->sources[i].ranks * sizeof (log_position_t));
     for (size_t r = 0; read.runs.items && r < self->rank_count; r++)

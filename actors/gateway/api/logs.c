@@ -90,8 +90,9 @@ int api_read_job_logs (call_t *call)
     if (found <= 0 || find_run (call, &task, &read.attempt, &worker))
         return -1;
     read.job_id = job.id;
-    address_t to = record_key_is_zero (&worker) ? address_local ("logs", 0)
-                                                : address_remote (&worker, "logs", 0);
-    return call_ask (call, &to, &log_read_record, &read, (int64_t)query->wait_ms + 5000,
+    read.follow = worker;
+    bool here = record_key_is_zero (&worker) || query->wait_ms;
+    address_t to = here ? address_local ("logs", 0) : address_remote (&worker, "logs", 0);
+    return call_ask (call, &to, &log_read_record, &read, (int64_t)query->wait_ms + 6000,
                      show_output);
 }
