@@ -69,7 +69,8 @@ void dial_attempt_events (void *state, context_t *ctx, void *socket, int fd, sho
 
 static void plan_retry (link_t *self, dial_t *dial)
 {
-    bool is_best = dial->way.kind == WAY_DIRECT;
+    /*  A door copies each byte, so it is worse than the port of the link. */
+    bool is_best = dial->way.kind == WAY_DIRECT && !resolve_is_door (dial->way.endpoint);
     dial->retry_ms = is_best ? 0 : link_now_ms (self) + race_retry_ms (dial->retries);
 }
 
@@ -186,7 +187,7 @@ void dial_tick (link_t *self, dial_t *dial)
     if (dial->retry_ms && now_ms >= dial->retry_ms) {
         dial->retries++;
         plan_retry (self, dial);
-        race_start_once (self, dial, (way_kind_t)(dial->way.kind - 1));
+        race_start_once (self, dial, dial->way.kind > WAY_PROXY ? WAY_PROXY : WAY_DIRECT);
     }
     if (now_ms - dial->directory.reported_ms >= REPORT_MS - STALL_STEP_MS / 2)
         directory_report (self, dial, true);

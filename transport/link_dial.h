@@ -87,7 +87,7 @@ void directory_report (link_t *self, dial_t *dial, bool wanted);
 
 /*  Tries all ways until one wins, after this delay. Attempts that are running go on. */
 void race_start (link_t *self, dial_t *dial, int64_t delay_ms);
-/*  Tries each way once, down to that kind. Does nothing while a race of race_start is on. */
+/*  Tries each way once, down to that kind, and no door instead of a direct connection. Does nothing while a race of race_start is on. */
 void race_start_once (link_t *self, dial_t *dial, way_kind_t worst);
 void race_stop (link_t *self, dial_t *dial);
 /*  Does what is due, and sets the timer. */

@@ -51,11 +51,30 @@ static void add_way (dial_t *dial, way_kind_t kind, const char *endpoint)
     race_insert (ways, ways->count, &way);
 }
 
+/*  Returns the door that an endpoint stands for, or NULL. A master with one port has the same
+    address for both, and only one of them is tried. */
+static const char *find_door (const dial_t *dial, const char *endpoint)
+{
+    char hosts[2][256], ports[2][16];
+    if (resolve_is_door (endpoint))
+        return endpoint;
+    resolve_split (endpoint, hosts[0], ports[0]);
+    for (size_t i = 0; i < dial->given.count; i++) {
+        const char *door = dial->given.items[i];
+        if (resolve_is_door (door) && resolve_split_dialled (door, hosts[1], ports[1]) >= 0 &&
+            strcmp (hosts[0], hosts[1]) == 0 && strcmp (ports[0], ports[1]) == 0)
+            return door;
+    }
+    return NULL;
+}
+
 /*  A proxy comes after the direct way, because it is often set only for the internet. */
 static void add_endpoint (const link_t *self, dial_t *dial, const char *endpoint)
 {
     char host[256], port[16];
-    if (resolve_split_dialled (endpoint, host, port) < 0)
+    bool seeks_better = dial->race.once && dial->way.kind == WAY_DIRECT;
+    if (resolve_split_dialled (endpoint, host, port) < 0 ||
+        (seeks_better && find_door (dial, endpoint)))
         return;
     add_way (dial, WAY_DIRECT, endpoint);
     if (!resolve_is_door (endpoint))
@@ -95,14 +114,14 @@ static bool has_same_host (const char *address, const char *other)
 /*  A WebSocket helps only where something accepts connections, but lets only HTTPS pass. */
 static void add_websocket (link_t *self, dial_t *dial, const way_name_t *connected)
 {
-    if (connected->kind != WAY_DIRECT || !resolve_is_door (connected->endpoint) ||
-        link_now_ms (self) < dial->race.websocket_ms)
+    const char *door = connected->kind == WAY_DIRECT ? find_door (dial, connected->endpoint) : NULL;
+    if (!door || link_now_ms (self) < dial->race.websocket_ms)
         return;
     for (const peer_t *peer = self->dialled; peer; peer = peer->dial->next)
         if (!record_key_equal (&peer->key, &dial->peer->key) && peer->dial->connection->open &&
             has_same_host (connected->address, peer->dial->way.address))
             return;
-    add_way (dial, WAY_WEBSOCKET, connected->endpoint);
+    add_way (dial, WAY_WEBSOCKET, door);
 }
 
 static void begin_round (link_t *self, dial_t *dial)

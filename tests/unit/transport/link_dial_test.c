@@ -10,7 +10,7 @@
 #include <sys/socket.h>
 #include <cmocka.h>
 
-enum { WAIT_MS = 60000 };
+enum { WAIT_MS = 60000, TLS_HANDSHAKE = 0x16 };
 
 static node_t caller, peer, stranger;
 
@@ -211,6 +211,25 @@ static void wrong_and_silent_addresses_are_passed_over (void **state)
     close (listener);
 }
 
+/*  A master with one port has the same address for its endpoint and its door. */
+static void a_firewall_that_ends_other_protocols_gets_tls (void **state)
+{
+    (void)state;
+    char firewall[64], door[80];
+    uint8_t first = 0;
+    int listener = listen_at (firewall);
+    snprintf (door, sizeof door, "https://%s", firewall + strlen ("tcp://"));
+    dial ((const char *[]){firewall, door}, 2);
+    for (int64_t end_ms = test_now_ms () + WAIT_MS; first != TLS_HANDSHAKE;) {
+        assert_true (test_now_ms () < end_ms);
+        assert_int_equal (poll (&(struct pollfd){listener, POLLIN, 0}, 1, WAIT_MS), 1);
+        int fd = accept (listener, NULL, NULL);
+        assert_int_equal (read (fd, &first, 1), 1);
+        close (fd);
+    }
+    close (listener);
+}
+
 static void a_load_balancer_is_asked_until_the_key_fits (void **state)
 {
     (void)state;
@@ -318,6 +337,7 @@ int main (void)
 #define TEST(name, setup) cmocka_unit_test_setup_teardown (name, setup, stop)
     const struct CMUnitTest tests[] = {
         TEST (wrong_and_silent_addresses_are_passed_over, start),
+        TEST (a_firewall_that_ends_other_protocols_gets_tls, start),
         TEST (a_load_balancer_is_asked_until_the_key_fits, start_with_shared_endpoint),
         TEST (callers_of_a_dead_master_spare_the_shared_endpoint, start_with_shared_endpoint),
         TEST (the_directory_replaces_the_given_endpoint, start_with_directory),
