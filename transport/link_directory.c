@@ -1,5 +1,6 @@
 /*  The link's side of path.h. */
 #include "transport/link_dial.h"
+#include "transport/origin.h"
 
 #include <stdio.h>
 
@@ -38,10 +39,12 @@ const endpoints_t *directory_endpoints (const dial_t *dial)
     return dial->directory.knows ? &dial->directory.endpoints : &dial->given;
 }
 
-/*  Returns the rate since the last report. */
+/*  Returns the rate since the last report. Two lanes that dial each other may send on either
+    connection. */
 static uint64_t measure_rate (link_t *self, dial_t *dial)
 {
-    uint64_t bytes = dial->connection->watch.bytes, before = dial->directory.bytes;
+    uint64_t bytes = dial->connection->watch.bytes + dial->peer->in.watch.bytes;
+    uint64_t before = dial->directory.bytes;
     int64_t elapsed_ms = link_now_ms (self) - dial->directory.reported_ms;
     dial->directory.bytes = bytes;
     dial->directory.reported_ms = link_now_ms (self);
@@ -50,9 +53,20 @@ static uint64_t measure_rate (link_t *self, dial_t *dial)
     return bytes > before ? (bytes - before) * 1000 / (uint64_t)elapsed_ms : 0;
 }
 
+/*  Returns whether messages travel on a direct connection that the peer has opened. A worker of an
+    earlier release behind a firewall is reached only so. */
+static bool is_called_directly (const peer_t *peer, origin_t *ret_origin)
+{
+    return peer->route == &peer->in &&
+           !stall_is_silent (&peer->in.watch.stall, STALL_PATIENCE_MS) &&
+           origin_of (peer->in.fd, ret_origin) && !ret_origin->bridged &&
+           !origin_is_local (ret_origin);
+}
+
 void directory_report (link_t *self, dial_t *dial, bool wanted)
 {
-    char failures[FAILURES_MAX + 1];
+    char failures[FAILURES_MAX + 1], address[ORIGIN_TEXT_MAX];
+    origin_t origin;
     if (!dial->directory.knows)
         return;
     path_report_t report = {.node = dial->peer->key,
@@ -64,6 +78,10 @@ void directory_report (link_t *self, dial_t *dial, bool wanted)
         int64_t measured_us = dial->connection->watch.stall.last.round_trip_us;
         report.endpoint = dial->way.endpoint;
         report.round_trip_us = (uint64_t)(measured_us ? measured_us : dial->hello_us);
+        report.bytes_per_s = rate;
+    } else if (wanted && is_called_directly (dial->peer, &origin)) {
+        report.endpoint = origin_text (&origin, address);
+        report.round_trip_us = (uint64_t)dial->peer->in.watch.stall.last.round_trip_us;
         report.bytes_per_s = rate;
     }
     context_send (self->ctx, &self->config->directory, &path_report_record, &report);
