@@ -74,6 +74,16 @@ static void plan_retry (link_t *self, dial_t *dial)
     dial->retry_ms = is_best ? 0 : link_now_ms (self) + race_retry_ms (dial->retries);
 }
 
+/*  The other connections to this node take the same path, and need not stall first. */
+static void share_small_segments (link_t *self, const dial_t *dial)
+{
+    for (peer_t *peer = self->dialled; peer; peer = peer->dial->next)
+        if (record_key_equal (&peer->key, &dial->peer->key) && !peer->dial->small_segments) {
+            peer->dial->small_segments = true;
+            race_start (self, peer->dial, 0);
+        }
+}
+
 void dial_hello_received (link_t *self, peer_t *peer)
 {
     dial_t *dial = peer->dial;
@@ -82,6 +92,8 @@ void dial_hello_received (link_t *self, peer_t *peer)
     dial->race.rounds = dial->race.misses = 0;
     plan_retry (self, dial);
     failures_end (dial);
+    if (dial->small_segments)
+        share_small_segments (self, dial);
     directory_report (self, dial, true);
 }
 
