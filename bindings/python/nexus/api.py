@@ -839,6 +839,10 @@ class WorkerProfile(Record):
     nccl_fault: str = ""
     """Why its GPUs do not add their gradients with NCCL. Empty: they do, or it has no GPUs that
     could."""
+    files_per_s: int = 0
+    """Checkpoints and outputs of all its jobs that it sends to the masters each second. (bytes)"""
+    logs_per_s: int = 0
+    """The same for logs. (bytes)"""
 
 
 @dataclass
