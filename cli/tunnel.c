@@ -2,6 +2,7 @@
 #include "cli/tunnel.h"
 
 #include "cli/proxy.h"
+#include "cli/setup/name_addresses.h"
 
 #include <arpa/inet.h>
 #include <curl/curl.h>
@@ -45,7 +46,7 @@ int tunnel_open (tunnel_t *self, const cluster_access_t *access, uint16_t port,
 
 /*  ---- one connection ------------------------------------------------------------------ */
 
-static bool connect_to (connection_t *self, const char *endpoint)
+static bool connect_to (connection_t *self, const char *endpoint, const name_address_t *address)
 {
     CURL *curl = self->master;
     curl_easy_reset (curl);
@@ -57,7 +58,11 @@ static bool connect_to (connection_t *self, const char *endpoint)
     curl_easy_setopt (curl, CURLOPT_NOSIGNAL, 1L);
     cluster_access_trust (self->tunnel->access, curl);
     proxy_prepare (curl, endpoint, &self->route);
-    return curl_easy_perform (curl) == CURLE_OK &&
+    struct curl_slist *list = name_address_use (address, curl);
+    CURLcode code = curl_easy_perform (curl);
+    curl_easy_setopt (curl, CURLOPT_CONNECT_TO, NULL);
+    curl_slist_free_all (list);
+    return code == CURLE_OK &&
            curl_easy_getinfo (curl, CURLINFO_ACTIVESOCKET, &self->master_fd) == CURLE_OK;
 }
 
@@ -65,10 +70,16 @@ static bool connect_to (connection_t *self, const char *endpoint)
 static bool connect_to_any (connection_t *self)
 {
     tunnel_t *tunnel = self->tunnel;
-    size_t count = tunnel->access->endpoint_count, first = tunnel->endpoint;
+    const cluster_access_t *access = tunnel->access;
+    name_address_t addresses[NAME_ADDRESSES_MAX] = {{""}};
+    bool single = access->endpoint_count == 1; /* it may stand for all masters */
+    size_t count =
+        single ? name_addresses_find (access->endpoints[0], addresses) : access->endpoint_count;
+    size_t first = tunnel->endpoint;
     for (size_t i = 0; i < count; i++) {
         size_t endpoint = (first + i) % count;
-        if (connect_to (self, tunnel->access->endpoints[endpoint])) {
+        if (connect_to (self, access->endpoints[single ? 0 : endpoint],
+                        &addresses[single ? endpoint : 0])) {
             tunnel->endpoint = endpoint;
             return true;
         }

@@ -37,6 +37,9 @@ expect 0 "^yes" on user nexus kv get frozen
 expect 0 "^b'yes' b'yes'$" on user env PYTHONPATH="$build/python" /usr/bin/python3 -c '
 import asyncio, nexus
 print(nexus.Client().get_entry("frozen").data, asyncio.run(nexus.AsyncClient().get_entry("frozen")).data)'
+start_at user dashboard env HOME="$work/homes/user" nexus dashboard --port 8080
+await_printed dashboard "127.0.0.1:8080"
+at user curl -sSf --max-time 30 http://127.0.0.1:8080/livez
 until_true 60 "w2 joins" sees_worker user w2
 
 # A name can be added later, and removed.
