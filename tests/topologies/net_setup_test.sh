@@ -47,6 +47,7 @@ expect 77 "the invitation is used up" on m3 bash -c "$command"
 
 add_master m1 m3 m3.example.org
 [ "$(on m3 nexus master list | grep -c ' voter ')" = 3 ] || fail "not three voters: $(on m3 nexus master list)"
+expect 0 "admin .* inviteMaster +m3 " on m1 nexus audit list
 cmp "$(master_dir m1)/root.key" "$(master_dir m3)/root.key"
 
 # Secrets stay in files that only their owner can read, and out of the ledger, the audit and the logs.

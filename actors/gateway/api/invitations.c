@@ -74,7 +74,10 @@ static int show_invited (call_t *call)
 
 static int add_invitation (call_t *call, const char *name)
 {
-    const invite_request_t *request = call->input;
+    invite_request_t *request = arena_alloc (&call->arena, sizeof (*request));
+    *request = *(const invite_request_t *)call->input;
+    request->name = name; /* for the audit */
+    call->input = request;
     int64_t now_ms = context_wall_ms (call->ctx), valid_ms = (int64_t)request->valid_ms;
     add_api_token_t command = {.token = {.name = token_name (call, name),
                                          .role = API_ADMIN,
