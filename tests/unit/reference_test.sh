@@ -46,7 +46,7 @@ for page in README.md CONTRIBUTING.md docs/*.md docs/examples/*/README.md; do
         file=$page
         [ -z "${link%%#*}" ] || file=$(dirname "$page")/${link%%#*}
         [ -e "$file" ] || { echo "$page: there is no ${link%%#*}"; bad=1; continue; }
-        [[ $link != *.md\#* && $link != \#* ]] || headings "$file" | grep -qx -- "${link#*#}" ||
+        [[ $link != *.md\#* && $link != \#* ]] || grep -qx -- "${link#*#}" <(headings "$file") ||
             { echo "$page: $link leads to no heading"; bad=1; }
     done
 done
