@@ -7,6 +7,7 @@ measured. The systems take turns; the tables show the medians of all rounds.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import json
 import os
 import socket
@@ -16,7 +17,7 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import NamedTuple
+from typing import Iterator, NamedTuple
 
 BUILD = Path(os.environ["NEXUS_BUILD"]).absolute()
 SITES = {"hq": "10.80.1.1", "home": "10.80.2.1"}  # of aggregation/wan
@@ -28,6 +29,7 @@ class Nexus(NamedTuple):
     shared_memory: bool = True
     codec: str = "auto"
     tolerance: float = 0
+    tunnel: bool = False
 
 
 SYSTEMS: dict[str, Nexus | str] = {
@@ -46,10 +48,13 @@ SYSTEMS: dict[str, Nexus | str] = {
     "Nexus, bfloat16": Nexus("ordinary", codec="bfloat16", tolerance=0.01),
     "Nexus, int8": Nexus("ordinary", codec="int8", tolerance=0.03),
     "Nexus, int4": Nexus("ordinary", codec="int4", tolerance=0.3),
+    "Nexus, tunnel": Nexus("ordinary", codec="none", tunnel=True),
+    "bare TCP": f"tcp_rank {SITES['hq']}",
 }
 ON_A_MACHINE = ["Nexus", "Nexus, registered", "Nexus, update", "gloo", "Open MPI", "memory", "memory, registered"]
 OVER_SOCKETS = ["Nexus, sockets", "Nexus, sockets, registered", "Nexus, sockets, update", "libzmq with CURVE"]
 OVER_LINKS = ["gloo", "Nexus, none", "Nexus, bfloat16", "Nexus, int8", "Nexus, int4"]
+OVER_PATHS = ["bare TCP", "gloo", "Nexus, none", "Nexus, tunnel"]
 
 
 class Link(NamedTuple):
@@ -100,7 +105,8 @@ class Bench:
         rounds = warm_up + self.options.rounds
         arguments = [str(x) for x in (folder / "round", case.size, rounds, case.repeats, tolerance)]
         if isinstance(system, Nexus):
-            self.run_job(system, case, arguments)
+            with sites_apart() if system.tunnel else contextlib.nullcontext():
+                self.run_job(system, case, arguments)
         else:
             run_ranks(system, case, arguments)
         for line in (folder / "round.out").read_text().splitlines()[warm_up:]:
@@ -117,6 +123,8 @@ class Bench:
             "command": [str(BUILD / "tests/nexus_rank"), *arguments, system.how],
             "env": {} if system.shared_memory else {"NEXUS_SHARED_MEMORY": "0"},
         }
+        if case.link:  # each site gets half of the ranks: its worker has 2 cores
+            job["resources"] = {"cpu": 4 / case.ranks}
         submitted = subprocess.run([self.nexus, "job", "submit", "-", "--wait"], input=json.dumps(job), text=True,
                                    capture_output=True)
         if submitted.returncode:
@@ -236,6 +244,20 @@ def set_link(link: Link) -> None:
     time.sleep(0.1)
 
 
+@contextlib.contextmanager
+def sites_apart() -> Iterator[None]:
+    """Lets hq and home reach only the master, so that their workers need a tunnel."""
+    def route(verb: str) -> None:
+        for site, other in zip(SITES, reversed(SITES.values())):
+            subprocess.run(["ip", "-n", site, "route", verb, "prohibit", other], check=True)
+
+    route("add")
+    try:
+        yield
+    finally:
+        route("del")
+
+
 def measure_machine(bench: Bench) -> None:
     options = bench.options
     ranks = [2, 4]
@@ -267,26 +289,39 @@ def measure_links(bench: Bench) -> None:
         bench.print_links(OVER_LINKS, cases)
 
 
+def measure_paths(bench: Bench) -> None:
+    cases = [Case(2, int(size * 1e6), link=Link(100, delay)) for delay in (50, 10) for size in bench.options.megabytes]
+    bench.measure(OVER_PATHS, cases)
+    if not bench.options.json:
+        bench.print_table("Two sites with a rank each: seconds a round (share of the speed of bare TCP)", OVER_PATHS,
+                          cases, "bare TCP", "s")
+        bench.print_table("A tunnel: seconds a round (share of the speed of the direct path)", OVER_PATHS[2:], cases,
+                          "Nexus, none", "s")
+        bench.print_links(OVER_PATHS, cases)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/bench/run aggregation", description="""Sums tensors of float32 over
         ranks with Nexus, gloo and Open MPI, and measures the limits of this machine.""")
     parser.add_argument("--wan", action="store_true", help="between two sites with slow links, instead of one machine")
+    parser.add_argument("--paths", action="store_true", help="like --wan: a direct path and a tunnel beside bare TCP")
     parser.add_argument("--quick", action="store_true", help="about a minute: one turn, fewer rounds")
     parser.add_argument("--json", action="store_true", help="one JSON document instead of tables")
     parser.add_argument("--megabytes", metavar="SIZES", type=lambda text: [float(x) for x in text.split(",")],
-                        help="sizes of the tensors; default: 1,10,100; with --wan 1,10")
+                        help="sizes of the tensors; default: 1,10,100; with --wan 1,10; with --paths 40")
     parser.add_argument("--turns", type=int, metavar="N", help="turns of each system; default: 3; with --wan 2")
     parser.add_argument("--rounds", type=int, metavar="N", help="rounds of a turn; default: 5; with --wan 2")
     options = parser.parse_args()
+    options.wan |= options.paths
     if options.wan and "BENCH_RULES" not in os.environ:
         script = Path(__file__).parent / "aggregation/wan"
         os.execv(script, [str(script), str(BUILD), *sys.argv[1:]])
-    options.megabytes = options.megabytes or ([1, 10] if options.wan else [1, 10, 100])
+    options.megabytes = options.megabytes or ([40] if options.paths else [1, 10] if options.wan else [1, 10, 100])
     options.turns = options.turns or (1 if options.quick else 2 if options.wan else 3)
     options.rounds = options.rounds or (1 if options.quick and options.wan else 2 if options.wan or options.quick else 5)
     with tempfile.TemporaryDirectory(prefix="nexus-bench-") as folder:
         bench = Bench(options, Path(folder))
-        (measure_links if options.wan else measure_machine)(bench)
+        (measure_paths if options.paths else measure_links if options.wan else measure_machine)(bench)
         if options.json:
             bench.print_json()
     return 1 if bench.failed else 0

@@ -79,6 +79,7 @@ start_wan() {
 
 # ---- a cluster over the sites ------------------------------------------------------------------
 #   start_masters hq hq hq             # m1 to m3, each in its site; "$nexus" is now a client in the first
+#                                      # $wan_master_settings has further lines of their configuration
 #   start_worker home w1               # joins with a token, and hosts aggregators
 start_masters() {
     local sites=("$@") i token key link api
@@ -115,6 +116,7 @@ bind: tcp://$host:$((7400 + $2))
 root: $dir/root.key
 api: {bind: $host, port: $((7440 + $2))}
 log: {file: $dir/m$2/node.log}
+${wan_master_settings:-}
 masters:
 $wan_masters
 YAML
