@@ -121,7 +121,8 @@ RECORD_DECLARE (link_subscribe, LINK_SUBSCRIBE)
     F (UINT,   incarnation, _, .doc = "Changes when the link of the peer restarts.")            \
     F (STRING, endpoint,    _, .since = 2, .max = 255, .doc = "The endpoint that this node has dialled, if it sends on that connection.") \
     F (BOOL,   websocket,   _, .since = 2, .doc = "That connection is inside a WebSocket.")            \
-    F (BOOL,   proxy,       _, .since = 2, .doc = "It passes the proxy, without a WebSocket.")
+    F (BOOL,   proxy,       _, .since = 2, .doc = "It passes the proxy, without a WebSocket.")          \
+    F (BOOL,   channels,    _, .since = 2, .doc = "The peer is a master that accepts channels.")
 RECORD_DECLARE (peer_event, PEER_EVENT)
 
 /*  Tells the same subscribers, on a link for data, how busy the worker's slow connections are: every 2 s,

@@ -124,6 +124,7 @@ peer_event_t peer_event_of (const peer_t *peer)
         .endpoint = route == &peer->out ? way->endpoint : "",
         .websocket = way->kind == WAY_WEBSOCKET,
         .proxy = way->kind == WAY_PROXY,
+        .channels = peer->offers_channels,
     };
 }
 

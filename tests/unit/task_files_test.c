@@ -51,7 +51,8 @@ static void restart (void)
     assert_non_null (harness_expect (harness, link_subscribe));
     for (unsigned i = 0; i < 2; i++) {
         masters[i] = key_of (201 + i);
-        peer_event_t event = {.node = masters[i], .role = ROLE_MASTER, .up = true};
+        peer_event_t event = {
+            .node = masters[i], .role = ROLE_MASTER, .up = true, .channels = true};
         harness_deliver (harness, NULL, &peer_event_record, &event);
     }
 }
@@ -263,7 +264,7 @@ static void test_masters_restart (void **state)
     }
     harness_advance (harness, 20000);
     assert_true (harness_quiet (harness));
-    peer_event_t event = {.node = masters[1], .role = ROLE_MASTER, .up = true};
+    peer_event_t event = {.node = masters[1], .role = ROLE_MASTER, .up = true, .channels = true};
     harness_deliver (harness, NULL, &peer_event_record, &event);
     harness_advance (harness, 1000);
     assert_int_equal (serve (), 2);

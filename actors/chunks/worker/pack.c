@@ -167,13 +167,23 @@ static int send_chunk (task_files_t *self, context_t *ctx, size_t slot, const re
     return 0;
 }
 
-/*  Sends the next missing chunks. */
+static size_t find_older (const task_files_t *self, const record_key_t *master)
+{
+    size_t i = 0;
+    while (i < self->older_masters.count &&
+           !record_key_equal (&self->older_masters.items[i], master))
+        i++;
+    return i;
+}
+
+/*  Sends the next missing chunks. To an older master only one at a time: heartbeats wait behind them. */
 static void send_more (task_files_t *self, context_t *ctx)
 {
     pack_t *pack = self->packs.items[0];
     bool open = false, old = is_checkpoint (pack) && context_now (ctx) - pack->found_ns > FIND_NS;
+    size_t ahead = find_older (self, &pack->asked) < self->older_masters.count ? 1 : PACK_AHEAD;
     for (size_t slot = 0; slot < PACK_AHEAD; slot++) {
-        if (!old && !pack->open[slot] && pack->next < pack->missing.count &&
+        if (!old && slot < ahead && !pack->open[slot] && pack->next < pack->missing.count &&
             !must_wait (ctx, pack) &&
             send_chunk (self, ctx, slot, &pack->missing.items[pack->next++]))
             return;
@@ -296,12 +306,17 @@ void pack_cancel_copies (task_files_t *self, context_t *ctx, const char *job_id,
     begin_next (self, ctx);
 }
 
-void pack_take_loss (task_files_t *self, context_t *ctx, const record_key_t *master)
+void pack_take_peer (task_files_t *self, context_t *ctx, const peer_event_t *event)
 {
     static const nexus_error_t lost = {NEXUS_UNAVAILABLE, "the connection to a master was lost"};
     const pack_t *pack = self->packs.count ? self->packs.items[0] : NULL;
+    size_t i = find_older (self, &event->node);
+    if (i < self->older_masters.count)
+        array_remove (&self->older_masters, i);
+    if (event->up && !event->channels)
+        *array_add (&self->older_masters) = event->node;
     for (size_t slot = 0; pack && slot < PACK_AHEAD; slot++)
-        if (pack->open[slot] && record_key_equal (&pack->asked, master)) {
+        if (pack->open[slot] && record_key_equal (&pack->asked, &event->node)) {
             retry (self, ctx, &lost);
             return;
         }
@@ -320,4 +335,5 @@ void pack_stop (task_files_t *self, context_t *ctx)
     while (self->packs.count)
         end_pack (self, ctx, 0);
     array_free (&self->packs);
+    array_free (&self->older_masters);
 }

@@ -114,7 +114,7 @@ static void task_files_receive (void *state, context_t *ctx, const message_t *me
     else if (event && event->role == ROLE_MASTER) {
         fetcher_take_peer (&self->fetcher, ctx, &event->node, event->up);
         fetcher_take_peer (&self->checkpoints, ctx, &event->node, event->up);
-        pack_take_loss (self, ctx, &event->node);
+        pack_take_peer (self, ctx, event);
     } else if (message_body (message, bundle_unpack))
         unpack_take (self, ctx, message);
     else if (message_body (message, bundle_pack))

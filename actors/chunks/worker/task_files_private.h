@@ -14,6 +14,7 @@
 #include "actors/chunks/task_files.h"
 #include "actors/chunks/worker/restore.h"
 #include "storage/boot_id.h"
+#include "transport/link.h"
 
 #include <limits.h>
 
@@ -105,8 +106,8 @@ void pack_take (task_files_t *self, context_t *ctx, const message_t *message);
 bool pack_take_reply (task_files_t *self, context_t *ctx, const message_t *reply);
 /*  Ends the copies of a rank's checkpoints that are in progress. */
 void pack_cancel_copies (task_files_t *self, context_t *ctx, const char *job_id, uint64_t rank);
-/*  Starts again if the requests in progress went to a master whose connection has changed. */
-void pack_take_loss (task_files_t *self, context_t *ctx, const record_key_t *master);
+/*  Notes that the connection to a master has changed. Requests to it are sent again. */
+void pack_take_peer (task_files_t *self, context_t *ctx, const peer_event_t *event);
 void pack_timer (task_files_t *self, context_t *ctx);
 void pack_pace (task_files_t *self, context_t *ctx);
 void pack_stop (task_files_t *self, context_t *ctx);
@@ -128,7 +129,8 @@ struct task_files {
     chunk_store_t *store;
     fetcher_t fetcher, checkpoints; /* of files of jobs, and of checkpoints */
     ARRAY (unpack_t *) unpacks;
-    ARRAY (pack_t *) packs; /* the first one is sent now */
+    ARRAY (pack_t *) packs;             /* the first one is sent now */
+    ARRAY (record_key_t) older_masters; /* that get chunks on the control connection */
     uint64_t expire_request;
     uint64_t unpacked; /* number of directories that were filled */
     ARRAY (fresh_t) fresh;
