@@ -43,6 +43,7 @@ peer_t *channel_choose (link_t *self, peer_t *peer, const message_t *message)
     channel->used_ns = context_now (self->ctx);
     if (!channel->dial) {
         channel->open_ns = channel->used_ns;
+        /* NOLINTNEXTLINE(readability-suspicious-call-argument): a channel is a peer, too */
         dial_start_beside (self, channel, peer);
     }
     bool waits = message->size > SMALL_BYTES && !is_overdue (self, channel);
