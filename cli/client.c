@@ -357,10 +357,12 @@ static int describe_failure (const client_t *self, const char *endpoint, CURLcod
     if (code == CURLE_SSL_CONNECT_ERROR)
         return nexus_error_set (error, NEXUS_UNAVAILABLE, "cannot connect to %s: %s" HINT_API_PORT,
                                 endpoint, reason);
+    bool local = *self->cluster.local;
     return nexus_error_set (
-        error, NEXUS_UNAVAILABLE, "cannot reach %s: %s: %s; is the cluster running?%s%s",
+        error, NEXUS_UNAVAILABLE, "cannot reach %s: %s: %s; is the cluster running? %s %s",
         self->target_count > 1 ? "any master" : "the master", endpoint, reason,
-        *self->cluster.local ? " To start it: nexus up --detach --dir " : "", self->cluster.local);
+        local ? "To start it: nexus up --detach --dir" : "To check the network: nexus doctor",
+        local ? self->cluster.local : endpoint);
 }
 
 /*  ---- any master ------------------------------------------------------------------------- */

@@ -3,6 +3,7 @@
 
 #include "transport/door.h"
 
+#include <errno.h>
 #include <assert.h>
 #include <inttypes.h>
 #include <stdarg.h>
@@ -118,6 +119,9 @@ static void check_api (judge_t *self)
             advise (self,
                     "open this port in the firewalls of both sides, or set https_proxy; if "
                     "only port 443 may leave this network, let the masters use it (api.port)");
+        else if (strcasecmp (api->error.text, strerror (ENETUNREACH)) == 0)
+            advise (self, "this machine has no route there; if it has only IPv4 or only IPv6, use "
+                          "an address or a name of the master that has the same");
         else
             advise (self, "check the address, and that the master runs and listens there "
                           "(api.bind, api.port)");

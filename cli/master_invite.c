@@ -30,10 +30,19 @@ typedef struct {
     arena_t arena;
 } invite_t;
 
+/*  Firewalls that let the other masters' port pass will do so for the new one. */
+static uint16_t usual_port (const invite_t *self)
+{
+    host_port_t first;
+    bool known = self->result.masters.count &&
+                 !master_address_parse (&first, self->result.masters.items[0].api, 443, NULL);
+    return known ? first.port : MASTER_DEFAULT_PORT;
+}
+
 static int read_address (invite_t *self, nexus_error_t *error)
 {
     if (master_address_parse (&self->address, options_argument (self->options, 0),
-                              MASTER_DEFAULT_PORT, error))
+                              usual_port (self), error))
         return -1;
     const char *name = options_text (self->options, "name");
     if (*name && (strlen (name) > INVITATION_NAME_MAX || !worker_name_check (name)))
@@ -116,7 +125,8 @@ static int run (options_t *options)
     arena_init (&self.arena, 1 << 20, NULL, 0);
     int rc = sodium_init () < 0 || read_address (&self, &error) ||
              cluster_access_find (options, &self.access, &error) ||
-             find_fingerprint (&self, &error) || ask (&self, &error);
+             find_fingerprint (&self, &error) || ask (&self, &error) ||
+             read_address (&self, &error); /* again, now that the masters are known */
     if (rc == 0)
         print_command (&self);
     /*  So that this user's commands continue when the new master is the only one left. */
@@ -133,8 +143,9 @@ const command_t command_master_invite = {
     .summary = "Print the command that starts a further master",
     .details =
         "HOST is the name or the address at which other machines reach the new master. Default "
-        "port: 7443. Run the printed command on that machine: it gets the root key, copies the "
-        "cluster's state, becomes a voter, and runs in the foreground. If it is interrupted, run "
+        "port: that of the other masters. Run the printed command on that machine: it gets the "
+        "root key, copies the cluster's state, becomes a voter, and runs in the foreground. If it "
+        "is interrupted, run "
         "it again. To withdraw an invitation: nexus token revoke invitation-NAME.",
     .example = "nexus master invite m2.example.org",
     .options = options_table,

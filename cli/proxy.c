@@ -40,8 +40,10 @@ bool proxy_explain (CURL *curl, const char *url, const proxy_route_t *route, CUR
     nexus_error_set (
         error, NEXUS_UNAVAILABLE, "cannot reach %s through the proxy %s (%s): %s; %s%s%s", url,
         name, proxy->variable, reason,
-        answer == 407 ? "write its user and password as in http://USER:PASSWORD@HOST:PORT, or add "
-                      : "to connect directly, add ",
+        answer != 407 && answer != 401 ? "to connect directly, add "
+        : *proxy->credentials
+            ? "check the user and the password in its URL, or add "
+            : "write its user and password as in http://USER:PASSWORD@HOST:PORT, or add ",
         route->server.host, " to NO_PROXY");
     return true;
 }

@@ -2,6 +2,7 @@
 #include "cli/worker_setup.h"
 
 #include "actors/node/node.h"
+#include "actors/protocol/invitation.h"
 #include "cli/command.h"
 #include "cli/enrol.h"
 #include "cli/files.h"
@@ -148,6 +149,10 @@ static int read_token (const char *text, join_token_t *token, nexus_error_t *err
     buffer_t file = {0};
     bool given = strncmp (text + strspn (text, " \t\r\n"), JOIN_TOKEN_PREFIX,
                           strlen (JOIN_TOKEN_PREFIX)) == 0;
+    if (strstr (text, INVITATION_PREFIX) == text && access (text, F_OK))
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "--token: this is an invitation for a master (nexus master "
+                                "--join); nexus worker token creates a token for a worker");
     if (given)
         buffer_append (&file, text, strlen (text));
     else if (command_read_file (text, 4096, &file, error))

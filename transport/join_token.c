@@ -93,6 +93,8 @@ static int unpack_masters (join_token_t *self, const uint8_t *at, size_t left, s
     return left ? -1 : 0;
 }
 
+#define CUT_SHORT "join token: cut short: copy the whole line, with its end"
+
 static int unpack (join_token_t *self, const uint8_t *binary, size_t size, nexus_error_t *error)
 {
     uint8_t check[CHECK_SIZE];
@@ -102,8 +104,7 @@ static int unpack (join_token_t *self, const uint8_t *binary, size_t size, nexus
                                 "reads %d)",
                                 binary[0], TOKEN_VERSION);
     if (size < FIXED_SIZE + CHECK_SIZE)
-        return nexus_error_set (error, NEXUS_INVALID,
-                                "join token: cut short: copy the whole line, with its end");
+        return nexus_error_set (error, NEXUS_INVALID, CUT_SHORT);
     size -= CHECK_SIZE;
     checksum (binary, size, check);
     if (memcmp (check, binary + size, CHECK_SIZE) != 0)
@@ -130,9 +131,11 @@ int join_token_parse (join_token_t *self, const char *text, nexus_error_t *error
     const char *end = NULL;
     join_token_t found = {0};
     int rc;
-    if (sodium_base642bin (binary, sizeof binary, base64, strlen (base64), NULL, &size, &end,
-                           BASE64) != 0 ||
-        *end)
+    bool decoded = sodium_base642bin (binary, sizeof binary, base64, strlen (base64), NULL, &size,
+                                      &end, BASE64) == 0;
+    if (!decoded && end && !*end)
+        rc = nexus_error_set (error, NEXUS_INVALID, CUT_SHORT);
+    else if (!decoded || *end)
         rc = nexus_error_set (error, NEXUS_INVALID,
                               "join token: a character that does not belong there, at position %zu",
                               end ? (size_t)(end - text) + 1 : strlen (JOIN_TOKEN_PREFIX) + 1);

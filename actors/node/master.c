@@ -271,7 +271,7 @@ static int know_initial_members (master_node_t *self, log_t *log, nexus_error_t 
             return -1;
         log_info (
             log,
-            join ? "this master waits to join: without an invitation, add it with nexus master add"
+            join ? "this master waits to join: an invitation adds it, or else nexus master add"
                  : "this master starts a new cluster with the masters of its configuration file",
             LOG_UINT ("masters", self->initial_members.masters.count));
     }

@@ -68,12 +68,14 @@ short=$(invite --valid 1 --name short)
 command=$(invite)
 expect 65 "cut short or changed" join "${command%?}"
 expect 65 "expected an invitation" join "${command% *} ${worker_command##* }"
-expect 77 "another authority.*Nothing was sent" join "${command/:8443/:9443}"
-expect 73 "master m1 has the same address" join "${command/198.51.100.2:7443/198.51.100.1:8443}"
+expect 65 "this is an invitation for a master" on m2 nexus worker --master 198.51.100.1:8443 --token "${command##* }"
+expect 65 "join token: cut short" join "${worker_command%% --token *} --token $(cut -c 1-68 <<<"${worker_command##* }")"
+expect 77 "another authority.*Nothing was sent" join "${command/.1:8443/.1:9443}"
+expect 73 "master m1 has the same address" join "${command/198.51.100.2:8443/198.51.100.1:8443}"
 at m2 nft "add table inet closed
     add chain inet closed in { type filter hook input priority filter; }
-    add rule inet closed in tcp dport 7443 reject with tcp reset"
-expect 65 "m1 cannot connect to the new master at 198.51.100.2:7443: connection refused" join "$command"
+    add rule inet closed in tcp dport 8443 reject with tcp reset"
+expect 65 "m1 cannot connect to the new master at 198.51.100.2:8443: connection refused" join "$command"
 expect 73 "has the master m1 of an existing cluster" on m1 bash -c "$command"
 expect 77 "does not know this token" on m1 nexus status --token "${command##* }"
 on m1 nexus token revoke invitation-m2

@@ -601,7 +601,8 @@ static int http_start (void *state, context_t *ctx, const void *args, nexus_erro
         return -1;
     listener_address (config->bind, self->server.port, address);
     snprintf (url, sizeof (url), "https://%s", address);
-    log_info (context_log (ctx), "API listens", LOG_TEXT ("url", url));
+    log_info (context_log (ctx), "API listens", LOG_TEXT ("url", url),
+              LOG_TEXT ("bind", config->bind));
     context_after (ctx, MS_TO_NS (API_TICK_MS), TICK);
     return 0;
 }
