@@ -99,17 +99,21 @@ static void drain (pace_limit_t *self, const pace_queue_t *queue, int64_t now_ms
     }
 }
 
-/*  By 14 % in the first second, to three times in three seconds, and then six times each second. */
+/*  By 14 % in the first second, to three times in three seconds, and then six times each second. A
+    slump may have been the work of a busy machine, so the way back to the best rate is quicker. */
 static void rise (pace_limit_t *self)
 {
     self->rises += self->rises < 5 * PACE_STEPS;
     self->limit *= 1 + fmin (0.01 + self->rises * self->rises / 10000.0, 0.2);
+    self->limit = fmax (self->limit, fmin (1.3 * self->limit, 0.9 * self->best));
 }
 
 void pace_limit_step (pace_limit_t *self, const pace_step_t *step, int64_t now_ms)
 {
     const pace_queue_t *queue = &step->queue;
     note_rate (self, step);
+    if (is_steady (self))
+        self->best = fmax (self->best, pace_limit_rate (self));
     if (now_ms >= self->foreign_until_ms)
         self->foreign_us = 0;
     if (queue->known && queue->lowest_us < self->foreign_us)
@@ -121,6 +125,7 @@ void pace_limit_step (pace_limit_t *self, const pace_step_t *step, int64_t now_m
         return; /* the limit is kept for the next round */
     else if (is_long (self, queue->lowest_us) && is_steady (self)) {
         self->capacity = pace_limit_rate (self);
+        self->best = fmax (self->capacity, 0.8 * self->best);
         begin_drain (self, queue, now_ms);
     } else if (is_long (self, queue->now_us)) {
         /*  This may be only a delay in a busy machine, so the limit stays at what arrives. */

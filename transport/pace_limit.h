@@ -3,7 +3,8 @@
     There is no limit until the queue has been long for a whole second. What arrives then is the
     capacity of the bottleneck. The limit goes below it until the queue is short, returns to it, and
     then rises faster and faster until the queue grows again. The capacity falls only if less
-    arrives than the limit allows, so the limit never follows its own effect downwards.
+    arrives than the limit allows, so the limit never follows its own effect downwards. If much
+    more has arrived a short time ago, the limit returns to that quickly.
 
     A queue that stays although we send less belongs to other senders, or is on the way back. It
     does not count for the next half minute.
@@ -41,6 +42,7 @@ typedef struct {
 typedef struct {
     double limit;             /* 0: none */
     double capacity;          /* what the bottleneck carried with a long queue */
+    double best;              /* the highest rate lately */
     double rates[PACE_STEPS]; /* of the last busy steps, newest first */
     unsigned busy;            /* a bit for each of the last steps */
     unsigned rises;           /* steps in which the limit rose, since the queue was last long */

@@ -278,11 +278,27 @@ static void steady_on_a_busy_machine (network_t *self)
     assert_full_and_short (self, 60);
 }
 
+/*  For two seconds in ten, the machine is so busy that a quarter of the data passes. */
+static void short_slumps (network_t *self)
+{
+    double rate = self->uplink.rate, sum = 0;
+    add_sender (self, PACE_TENSORS, 0);
+    run (self, 8);
+    for (int i = 0; i < 6; i++) {
+        self->uplink.rate = rate / 4;
+        run (self, 2);
+        self->uplink.rate = rate;
+        sum += run (self, 8);
+    }
+    assert_between (100 * sum / 6 / rate, 85, 105);
+}
+
 static void delays_and_pauses_do_not_hold_a_fast_link_back (void **state)
 {
     (void)state;
     tell (rounds_on_a_busy_machine, 100, 100);
     tell (steady_on_a_busy_machine, 100, 100);
+    tell (short_slumps, 100, 100);
 }
 
 static void queue_on_the_way_back (network_t *self)
