@@ -17,6 +17,16 @@ uint64_t pace_socket_id (int fd)
     return getsockopt (fd, SOL_SOCKET, SO_COOKIE, &cookie, &size) == 0 ? cookie : 0;
 }
 
+bool pace_socket_use_bbr (int fd)
+{
+    struct tcp_info info = {0};
+    socklen_t size = sizeof info;
+    if (getsockopt (fd, IPPROTO_TCP, TCP_INFO, &info, &size) || info.tcpi_min_rtt < PACE_FAR_US)
+        return false;
+    setsockopt (fd, IPPROTO_TCP, TCP_CONGESTION, "bbr", 3); /* if refused, the default stays */
+    return true;
+}
+
 typedef union {
     struct sockaddr any;
     struct sockaddr_in v4;
@@ -73,11 +83,8 @@ bool pace_socket_measure (pace_socket_t *self, int64_t now_ms)
     if (sample->loopback || getsockopt (self->fd, IPPROTO_TCP, TCP_INFO, &info, &size) == -1 ||
         info.tcpi_min_rtt == UINT32_MAX)
         return true;
-    if (!self->far && info.tcpi_min_rtt >= PACE_FAR_US && sample->kind != PACE_CONTROL) {
-        self->far = true;
-        /*  Refused where the kernel has no BBR or does not allow it: then the default stays. */
-        setsockopt (self->fd, IPPROTO_TCP, TCP_CONGESTION, "bbr", 3);
-    }
+    if (!self->far && info.tcpi_min_rtt >= PACE_FAR_US && sample->kind != PACE_CONTROL)
+        self->far = pace_socket_use_bbr (self->fd);
     bool held = info.tcpi_rwnd_limited != self->receiver_us;
     self->receiver_us = info.tcpi_rwnd_limited;
     sample->base_us = info.tcpi_min_rtt;

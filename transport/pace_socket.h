@@ -17,6 +17,10 @@ typedef struct {
 /*  Returns the kernel's number of a socket, which is never used again; 0: fd is no socket. */
 uint64_t pace_socket_id (int fd);
 
+/*  Lets a connection over a distance use BBR, where the kernel allows it. Returns false for a
+    connection within a site. */
+bool pace_socket_use_bbr (int fd);
+
 pace_socket_t pace_socket_make (const pace_watch_t *watch, int64_t now_ms);
 /*  Fills self->sample. Returns false if the descriptor is closed, or belongs to another socket. */
 bool pace_socket_measure (pace_socket_t *self, int64_t now_ms);

@@ -5,6 +5,7 @@
 #include "transport/door.h"
 #include "transport/door_waiting.h"
 #include "transport/handover.h"
+#include "transport/pace_socket.h"
 #include "transport/pacer.h"
 #include "transport/tunnel_shares.h"
 
@@ -121,6 +122,8 @@ static void join_ends (tunnel_host_t *self, tunnel_t *tunnel)
         (void)send (fds[i], &joined, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
         if (self->args->paced)
             pacer_watch (self->ctx, fds[i], &tunnel->ends[i].node, PACE_TUNNEL);
+        else
+            pace_socket_use_bbr (fds[i]);
         tunnel->ends[i].fd = -1;
     }
     tunnel->bridge = bridge_join (self->bridges, fds[0], fds[1], tunnel);
