@@ -525,6 +525,33 @@ static void the_newest_connection_wins (void **state)
     enemy_close (&new);
 }
 
+/*  Only a master accepts channels, and only a channel carries pieces. */
+static void a_channel_does_not_replace_the_control_connection (void **state)
+{
+    (void)state;
+    enemy_t control, channel;
+    link_hello_t hello = good_hello;
+    hello.channel = CHANNEL_FILES;
+    member_open (&control, ROLE_WORKER, NULL);
+    assert_true (member_is_greeted (&control));
+    channel.pair = control.pair;
+    enemy_open (&channel, WITH_CURVE, &node.pair.public_key, NULL);
+    assert_true (enemy_is_in (&channel));
+    enemy_say (&channel, &link_hello_record, &hello, "");
+    enemy_say (&channel, &ping_record, &(ping_t){0}, "app");
+    assert_true (WAIT_FOR (node_dropped (&node, "no_hello") == 1, 10000));
+    buffer_t frame = {0};
+    append (&frame, &ping_record, &(ping_t){0}, "app");
+    enemy_say (&control, &link_piece_record, &(link_piece_t){0, {frame.data, frame.size}, true},
+               "");
+    buffer_free (&frame);
+    assert_true (WAIT_FOR (node_dropped (&node, "malformed") == 1, 10000));
+    enemy_say (&control, &ping_record, &(ping_t){0}, "app");
+    assert_true (WAIT_FOR (node.seen.messages == 1, 10000));
+    enemy_close (&channel);
+    enemy_close (&control);
+}
+
 /*  A member sends commands to the link itself, kinds that only masters or links may send,
     unknown kinds, and another version. All are rejected. */
 static void a_member_has_its_role_only (void **state)
@@ -743,6 +770,7 @@ int main (void)
         HOSTILE (messages_of_many_parts_are_dropped),
         HOSTILE (a_routing_id_is_no_identity),
         HOSTILE (the_newest_connection_wins),
+        HOSTILE (a_channel_does_not_replace_the_control_connection),
         HOSTILE (a_member_has_its_role_only),
         HOSTILE (only_who_was_asked_may_answer),
         HOSTILE (a_peer_that_reads_nothing_is_bounded),

@@ -77,8 +77,8 @@ static void copy (uint8_t worker, uint64_t offset, const char *data, int64_t tim
     record_key_t key = KEY (worker);
     address_t from = address_remote (&key, "logs", 0);
     harness_set_role (harness, ROLE_WORKER);
-    uint64_t asked =
-        harness_ask (harness, &from, &log_copies_record, &(log_copies_t){.copies = {&item, 1}});
+    log_copies_t copies = {.copies = {&item, 1}, .followable = true};
+    uint64_t asked = harness_ask (harness, &from, &log_copies_record, &copies);
     assert_non_null (harness_expect_reply (harness, asked, done));
 }
 
@@ -169,6 +169,68 @@ static void test_the_end_of_long_output_is_kept (void **state)
     assert_in_range (strlen (notice), 4000, 6100);
 }
 
+/*  Asks for the lines from an offset on, as a user who follows the rank. */
+static uint64_t follow (uint64_t offset)
+{
+    log_position_t run = {.offset = offset, .begun = true};
+    log_lines_read_t read = {.job_id = "train-1",
+                             .runs = {&run, 1},
+                             .tail = -1,
+                             .max = 1000,
+                             .wait_ms = 4000,
+                             .follow = KEY (7)};
+    return harness_ask (harness, NULL, &log_lines_read_record, &read);
+}
+
+static void test_followers_share_the_copy (void **state)
+{
+    (void)state;
+    copy (7, 0, "one\n", 1000, false);
+    uint64_t users[] = {follow (4), follow (4)};
+    assert_int_equal (harness_count (harness, &log_follow_record), 2);
+    assert_int_equal (harness_count (harness, &log_lines_record), 0);
+    copy (7, 4, "two\n", 2000, false);
+    for (size_t i = 0; i < 2; i++) {
+        const log_lines_t *lines = harness_expect_reply (harness, users[i], log_lines);
+        assert_non_null (lines);
+        assert_int_equal (lines->lines.count, 1);
+        assert_memory_equal (lines->lines.items[0].text.data, "two", 3);
+    }
+    assert_int_equal (harness_count (harness, &log_lines_read_record), 0);
+}
+
+/*  Answers the read that went to the worker, and checks that the user gets that answer. */
+static void expect_read_from_worker (uint64_t user, uint64_t offset)
+{
+    const log_lines_read_t *read = harness_find (harness, log_lines_read);
+    assert_non_null (read);
+    assert_int_equal (read->runs.items[0].offset, offset);
+    assert_true (record_key_equal (&harness_message (harness)->to.node, &KEY (7)));
+    harness_reply (harness, harness_message (harness), &log_lines_record,
+                   &(log_lines_t){.more = true});
+    const log_lines_t *lines = harness_expect_reply (harness, user, log_lines);
+    assert_true (lines && lines->more);
+    harness_clear (harness);
+}
+
+static void test_followers_get_from_the_worker_what_the_copy_lacks (void **state)
+{
+    (void)state;
+    expect_read_from_worker (follow (0), 0); /* the worker may be of an older release */
+    copy (7, 0, "one\ntw", 1000, false);
+    copy (7, 100, "later\n", 2000, false);
+    expect_read_from_worker (follow (4), 4); /* a part of this line was left out */
+
+    uint64_t user = follow (106);
+    assert_non_null (harness_find (harness, log_follow));
+    harness_reply_failure (harness, harness_message (harness), NEXUS_NOT_FOUND, "not copied");
+    expect_read_from_worker (user, 106);
+
+    user = follow (106); /* the copy is stuck */
+    harness_advance (harness, 4000);
+    expect_read_from_worker (user, 106);
+}
+
 static size_t count_logs (void)
 {
     size_t count = 0;
@@ -210,9 +272,13 @@ static void test_old_logs_are_deleted (void **state)
 int main (void)
 {
     const struct CMUnitTest tests[] = {
-        TEST (output_is_stored_once), TEST (a_worker_can_write_only_its_own_runs),
-        TEST (a_worker_has_a_budget), TEST (the_end_of_long_output_is_kept),
+        TEST (output_is_stored_once),
+        TEST (a_worker_can_write_only_its_own_runs),
+        TEST (a_worker_has_a_budget),
+        TEST (the_end_of_long_output_is_kept),
         TEST (old_logs_are_deleted),
+        TEST (followers_share_the_copy),
+        TEST (followers_get_from_the_worker_what_the_copy_lacks),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
