@@ -374,10 +374,17 @@ _Noreturn void shim_run (int control, const char *name, void (*run) (const void 
     sigfillset (&all);
     sigprocmask (SIG_SETMASK, &all, NULL);
     signal (SIGCHLD, SIG_DFL); /* otherwise exit codes could be lost */
-    pid_t self = getpid (), pid = fork ();
+    int closed[2];
+    pid_t self = getpid (), pid = pipe2 (closed, O_CLOEXEC) ? -1 : fork ();
     shim_report_t report = {.pid = pid < 0 ? -errno : getpid (), .exit_code = -1};
     if (pid == 0) {
+        char byte;
         setsid ();
+        /*  The worker waits for the end of descriptors that the shim has, too. So the shim must
+            close them before the program can stop it. */
+        close (closed[1]);
+        if (read (closed[0], &byte, 1) != 0)
+            _exit (127);
         /*  This process sends the report, because the program can stop the shim as soon as it
             runs. */
         send (control, &report, sizeof (report), MSG_NOSIGNAL);
