@@ -217,7 +217,7 @@ set (single_threaded apply audit choose_workers cuda_codec fault_kinds help kern
      nccl queue raft raft_election raft_membership record recorder reference requests scheduler shard subscribers)
 list (JOIN single_threaded "|" single_threaded)
 get_directory_property (tests TESTS)
-list (FILTER tests INCLUDE REGEX "^unit\\.|^topology\\.(api|embed|files|grpc|threads)_test")
+list (FILTER tests INCLUDE REGEX "^unit\\.|^topology\\.(api|embed|files|grpc|net_threads|threads)_test")
 list (FILTER tests EXCLUDE REGEX "^unit\\.(${single_threaded})_test")
 set_property (TEST ${tests} APPEND PROPERTY LABELS threads)
 list (FILTER tests INCLUDE REGEX "^unit")
