@@ -833,7 +833,8 @@ static void test_logs (void **state)
     assert_int_equal (read->attempt, 1);
     assert_int_equal (read->wait_ms, 2000);
     assert_string_equal (harness_message (fixture->harness)->to.actor, "logs");
-    assert_int_equal (harness_message (fixture->harness)->to.node.bytes[0], 12);
+    assert_true (record_key_is_zero (&harness_message (fixture->harness)->to.node));
+    assert_int_equal (read->follow.bytes[0], 12); /* through the copy of this master */
     log_chunk_t chunk = {.offset = 10, .data = {(const uint8_t *)"hello", 5}, .end = true};
     harness_reply (fixture->harness, harness_message (fixture->harness), &log_chunk_record, &chunk);
     const http_response_t *response = answer (fixture, asked);
@@ -912,7 +913,9 @@ static log_position_t give_lines (fixture_t *fixture, uint8_t worker, log_line_t
 {
     const log_lines_read_t *read = harness_expect (fixture->harness, log_lines_read);
     assert_non_null (read);
-    assert_int_equal (harness_message (fixture->harness)->to.node.bytes[0], worker);
+    const address_t *to = &harness_message (fixture->harness)->to;
+    assert_int_equal (record_key_is_zero (&to->node) ? read->follow.bytes[0] : to->node.bytes[0],
+                      worker);
     log_position_t runs[4];
     assert_in_range (read->runs.count, 1, 4);
     memcpy (runs, read->runs.items, read->runs.count * sizeof (runs[0]));
