@@ -845,8 +845,8 @@ static void test_logs (void **state)
     /*  An earlier run was on another worker, which does not answer. */
     put_worker (fixture, "zoe", 11, WORKER_ACTIVE);
     asked = ask_logs (fixture, query, 3);
-    assert_non_null (harness_expect (fixture->harness, log_read));
-    assert_int_equal (harness_message (fixture->harness)->to.node.bytes[0], 11);
+    assert_non_null (read = harness_expect (fixture->harness, log_read));
+    assert_int_equal (read->follow.bytes[0], 11);
     harness_reply_failure (fixture->harness, harness_message (fixture->harness), NEXUS_UNAVAILABLE,
                            "no connection");
     assert_int_equal (answer (fixture, asked)->status, 503);
