@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -147,7 +148,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
                        find_unused_parameters=find_unused_parameters)
         group = join() if in_job() else None
         if group is None:
-            super().__init__(module, **options)
+            self._init_torch(module, options)
             self._group = None
             return
         show_log()
@@ -155,7 +156,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         if not rounds or not rounds.ended:
             _same_model.compare(group, module)
             _same_model.copy(group, list(_same_model.tensors_of(module).values()))
-        super().__init__(module, **options)
+        self._init_torch(module, options)
         self._group = group
         self._gradients = self._prepare(group, broadcast_buffers, rounds, codec)
         alone.gradients = self._gradients
@@ -170,6 +171,11 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         if rounds or not _trained:
             ending.call_at_exit(group, _finish)
             _compared[:] = [self]
+
+    def _init_torch(self, module: torch.nn.Module, options: dict[str, Any]) -> None:
+        with warnings.catch_warnings():  # about an argument that the script has not passed
+            warnings.filterwarnings("ignore", "`broadcast_buffers` is deprecated")
+            super().__init__(module, **options)
 
     def _prepare(self, group: Group, broadcast_buffers: bool, rounds: Rounds | None,
                  codec: str) -> Gradients:

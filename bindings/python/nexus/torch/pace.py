@@ -26,6 +26,10 @@ def choose(step: float, exchange: float) -> tuple[int, int]:
     return every, min(math.ceil(1.5 * exchange / step), every - 1)
 
 
+def _duration(seconds: float) -> str:
+    return f"{seconds * 1000:.3g} ms" if seconds < 0.999 else f"{seconds:.1f} s"
+
+
 class Pace:
     """The steps between two exchanges, and those during an exchange: what the user wants, or what the times of all
     ranks require. These are compared at the 2nd, 4th, 8th exchange and so on. All ranks have the same notes, so they
@@ -93,5 +97,5 @@ class Pace:
         self._said, self.state = True, (every, overlap)
         share = exchange / (exchange + every * step)
         how = f"every {every} steps" + (", in the background" if overlap else f" ({share:.1%} of the time)")
-        return (f"a step takes {step * 1000:.3g} ms and an exchange {exchange * 1000:.3g} ms, so the "
+        return (f"a step takes {_duration(step)} and an exchange {_duration(exchange)}, so the "
                 f"ranks exchange {how}")
