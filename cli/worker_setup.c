@@ -244,6 +244,11 @@ static int continue_membership (setup_t *self, nexus_error_t *error)
             "belongs to another cluster. Delete this directory or choose "
             "another --dir, and join with a new token",
             self->config.dir);
+    if (rc)
+        fprintf (stderr,
+                 "nexus: %s\nnexus: the worker starts, and keeps trying. If this network needs a "
+                 "proxy, set https_proxy at each start\n",
+                 answer.text);
     return 0;
 }
 
