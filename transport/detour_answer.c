@@ -44,10 +44,9 @@ static void begin (detours_t *self, detour_answer_t *answer)
     const tunnel_order_t *order = answer->order->body;
     answer->has_begun = true;
     if (order->doors.count)
-        leg_connect_all (&answer->leg, &self->poll, &order->doors, order->small_segments);
+        leg_connect_all (&answer->leg, &self->poll, &order->doors);
     else
-        detour_connect_master (self, &answer->leg, &answer->order->from.node,
-                               order->small_segments);
+        detour_connect_master (self, &answer->leg, &answer->order->from.node);
 }
 
 bool answers_take_reply (detours_t *self, const message_t *reply)

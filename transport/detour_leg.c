@@ -114,15 +114,13 @@ void leg_connect (leg_t *self, leg_poll_t *poll, const connect_open_t *open)
                                        open->way == CONNECT_TCP ? CONNECT_MS : 2 * CONNECT_MS);
 }
 
-void leg_connect_all (leg_t *self, leg_poll_t *poll, const record_strings_t *endpoints,
-                      bool small_segments)
+void leg_connect_all (leg_t *self, leg_poll_t *poll, const record_strings_t *endpoints)
 {
     for (size_t i = 0; i < endpoints->count; i++) {
         host_port_t server;
         if (!leg_parse (endpoints->items[i], &server))
             continue;
-        connect_open_t open = {
-            .host = server.host, .port = server.port, .small_segments = small_segments};
+        connect_open_t open = {.host = server.host, .port = server.port, .small_segments = true};
         if (proxy_applies (server.host, server.port))
             leg_connect (self, poll, &open);
         open.direct = true;

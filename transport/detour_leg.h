@@ -2,6 +2,9 @@
 
     A host may have several addresses. A leg connects to all of them through the connector, but shows
     its ticket at only one at a time, because a ticket has one use.
+
+    The legs of a tunnel always have small segments, for 1 % more bytes. If one leg lost large packets,
+    the host would hide from the other end what kind of stall that is.
 */
 #pragma once
 
@@ -52,9 +55,8 @@ leg_t leg_make (const record_key_t *ticket);
 void leg_close (leg_t *self, leg_poll_t *poll);
 
 void leg_connect (leg_t *self, leg_poll_t *poll, const connect_open_t *open);
-/*  Connects to each tcp://HOST:PORT; if a proxy applies, both with it and without it. */
-void leg_connect_all (leg_t *self, leg_poll_t *poll, const record_strings_t *endpoints,
-                      bool small_segments);
+/*  Connects to each door of a host; if a proxy applies, both with it and without it. */
+void leg_connect_all (leg_t *self, leg_poll_t *poll, const record_strings_t *endpoints);
 /*  Returns false if the reply is not for this leg. */
 bool leg_take_reply (leg_t *self, const message_t *reply);
 /*  Goes on. It works when the host has joined both ends, or the lane has begun its greeting. From then

@@ -79,8 +79,7 @@ struct detours {
 /*  Returns the master with this key, or NULL. */
 const detour_master_t *detour_find_master (const detours_t *self, const record_key_t *key);
 /*  Connects a leg to the door of a master, in the way of the control link. */
-void detour_connect_master (detours_t *self, leg_t *leg, const record_key_t *key,
-                            bool small_segments);
+void detour_connect_master (detours_t *self, leg_t *leg, const record_key_t *key);
 
 /*  Returns whether this worker may have one more route: a tunnel, or a direct connection. */
 bool routes_have_room (const detours_t *self, bool tunnel);

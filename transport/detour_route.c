@@ -34,8 +34,7 @@ const record_key_t *detours_next_master (detours_t *self)
     return NULL;
 }
 
-void detour_connect_master (detours_t *self, leg_t *leg, const record_key_t *key,
-                            bool small_segments)
+void detour_connect_master (detours_t *self, leg_t *leg, const record_key_t *key)
 {
     const detour_master_t *master = detour_find_master (self, key);
     for (size_t i = 0; master && i < master->door_count; i++)
@@ -43,7 +42,7 @@ void detour_connect_master (detours_t *self, leg_t *leg, const record_key_t *key
                      &(connect_open_t){.host = master->doors[i].host,
                                        .port = master->doors[i].port,
                                        .way = master->websocket ? CONNECT_WEBSOCKET : CONNECT_TCP,
-                                       .small_segments = small_segments,
+                                       .small_segments = true,
                                        .direct = master->direct});
     if (!leg->sockets.count)
         snprintf (leg->failures, sizeof leg->failures,

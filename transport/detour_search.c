@@ -83,11 +83,6 @@ static bool is_avoided (const detours_t *self, const detour_peer_t *peer, const 
            record_key_equal (&peer->avoided, host);
 }
 
-static bool needs_small_segments (const detours_t *self, const detour_peer_t *peer)
-{
-    return directory_find (self->directory, &peer->key)->small_segments;
-}
-
 /*  Returns NULL if the search is full. */
 static try_t *add_try (detour_search_t *search, path_kind_t kind, try_state_t state)
 {
@@ -146,7 +141,6 @@ static void ask_master (detours_t *self, detour_search_t *search, const record_k
     }
     ask.id = context_random (self->ctx);
     ask.callee = search->peer->key;
-    ask.small_segments = needs_small_segments (self, search->peer);
     if (is_avoided (self, search->peer, &search->peer->avoided))
         ask.avoid = search->peer->avoided;
     if (ask.kind == PATH_BACK)
@@ -220,9 +214,9 @@ static void take_grant (detours_t *self, detour_search_t *search, size_t i,
     search->options[i].leader = grant->leader;
     search->options[i].avoided = is_avoided (self, search->peer, &grant->host);
     if (try->way.kind == PATH_MASTER)
-        detour_connect_master (self, &try->leg, &try->master, try->ask.small_segments);
+        detour_connect_master (self, &try->leg, &try->master);
     else
-        leg_connect_all (&try->leg, &self->poll, &grant->doors, try->ask.small_segments);
+        leg_connect_all (&try->leg, &self->poll, &grant->doors);
 }
 
 static void take_refusal (detours_t *self, detour_search_t *search, size_t i,

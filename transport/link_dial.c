@@ -74,11 +74,19 @@ static void plan_retry (link_t *self, dial_t *dial)
     dial->retry_ms = is_best ? 0 : link_now_ms (self) + race_retry_ms (dial->retries);
 }
 
-/*  The other connections to this node take the same path, and need not stall first. */
+/*  The MTU is mostly small near one of the ends. So if it is on the way to one master, it is likely
+    to be on the way to all. */
+static bool shares_path (const peer_t *a, const peer_t *b)
+{
+    return record_key_equal (&a->key, &b->key) ||
+           (a->entry.role == ROLE_MASTER && b->entry.role == ROLE_MASTER);
+}
+
+/*  Other connections need not stall first, one after another. */
 static void share_small_segments (link_t *self, const dial_t *dial)
 {
     for (peer_t *peer = self->dialled; peer; peer = peer->dial->next)
-        if (record_key_equal (&peer->key, &dial->peer->key) && !peer->dial->small_segments) {
+        if (shares_path (peer, dial->peer) && !peer->dial->small_segments) {
             peer->dial->small_segments = true;
             race_start (self, peer->dial, 0);
         }

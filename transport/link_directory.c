@@ -1,4 +1,5 @@
 /*  The link's side of path.h. */
+#include "transport/directory.h"
 #include "transport/link_dial.h"
 #include "transport/origin.h"
 
@@ -74,7 +75,10 @@ void directory_report (link_t *self, dial_t *dial, bool wanted)
                             .endpoint = "",
                             .failures = failures_text (dial, failures, sizeof failures)};
     uint64_t rate = measure_rate (self, dial);
-    if (dial->connection->open && !dial->stalled) {
+    bool unproven = stall_is_unproven (&dial->connection->watch.stall, dial->stalls);
+    if (unproven && dial->stalls > 1)
+        directory_add_failure (failures, sizeof failures, "connections open, but carry no data");
+    if (dial->connection->open && !dial->stalled && !unproven) {
         int64_t measured_us = dial->connection->watch.stall.last.round_trip_us;
         report.endpoint = dial->way.endpoint;
         report.round_trip_us = (uint64_t)(measured_us ? measured_us : dial->hello_us);

@@ -5,7 +5,8 @@ enum {
     QUIET_MS_MAX = 5000, /* between two messages of a healthy peer */
     ANSWERED_MS = 2000,  /* what was on its way has arrived by then */
     YOUNG_MS = 60000,
-    BULK_BYTES = 2048 /* more than the link's own records in the time of a stall */
+    CARRIED_BYTES = 4096, /* more than a handshake and a few small messages */
+    BULK_BYTES = 2048     /* more than the link's own records in the time of a stall */
 };
 
 void stall_step (stall_t *self, const stall_sample_t *sample)
@@ -24,6 +25,7 @@ void stall_step (stall_t *self, const stall_sample_t *sample)
         self->was_cut = false;
         self->received_before = sample->received;
     }
+    self->has_carried |= !self->stuck_ms && sample->received >= CARRIED_BYTES;
     self->last = *sample;
 }
 
@@ -48,12 +50,21 @@ unsigned stall_count_before (const stall_t *self, unsigned stalls)
     return self->age_ms < YOUNG_MS ? stalls : 0;
 }
 
+static bool has_lasted (const stall_t *self)
+{
+    int64_t troubled_ms = self->silent_ms > self->stuck_ms ? self->silent_ms : self->stuck_ms;
+    return self->age_ms - troubled_ms > QUIET_MS_MAX;
+}
+
+bool stall_is_unproven (const stall_t *self, unsigned stalls)
+{
+    return stall_count_before (self, stalls) && !self->has_carried && !has_lasted (self);
+}
+
 bool stall_suggests_mtu (const stall_t *self, unsigned stalls)
 {
-    int64_t worked_ms =
-        self->age_ms - (self->silent_ms > self->stuck_ms ? self->silent_ms : self->stuck_ms);
     /*  What was lost is sent again at once, so the next connection stalls at its start. */
-    bool repeated = stall_count_before (self, stalls) >= (worked_ms <= QUIET_MS_MAX ? 1 : 3);
+    bool repeated = stall_count_before (self, stalls) >= (has_lasted (self) ? 3 : 1);
     bool outward = self->stuck_ms > QUIET_MS_MAX + STALL_STEP_MS && !self->was_cut;
     bool inward = self->silent_ms > QUIET_MS_MAX && self->peer_acknowledges && self->last.gap;
     return outward || inward || repeated;

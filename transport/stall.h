@@ -28,6 +28,7 @@ typedef struct {
     uint64_t received_before; /* when it got stuck */
     bool was_cut;             /* it was also silent for long since then */
     bool peer_acknowledges;   /* although it is silent */
+    bool has_carried;         /* more than small packets, while it was not stuck */
 } stall_t;
 
 /*  Takes a sample. Call it every STALL_STEP_MS. Steps are counted, not time, so that a process that
@@ -40,6 +41,8 @@ bool stall_is_stalled (const stall_t *self, int64_t patience_ms);
 /*  Returns how many connections in a row have stalled just before this one: stalls, or 0 if this
     one has lasted for a minute. */
 unsigned stall_count_before (const stall_t *self, unsigned stalls);
+/*  Returns whether the connection follows a stall, and has not yet shown that it is any better. */
+bool stall_is_unproven (const stall_t *self, unsigned stalls);
 
 /*  Returns whether small packets pass and large ones do not, in one of the directions. That happens
     where the MTU is small and a firewall drops the ICMP messages which say so. If large packets

@@ -30,8 +30,7 @@ enum {
     F (UINT, choice, _, .max = 15, .doc = "With via_worker: 0 for the best host, 1 for the second best, and so on.") \
     F (KEY, prefer, _, .doc = "With via_worker: this host comes first.") \
     F (KEY, avoid, _, .doc = "With via_worker: this host comes last.") \
-    F (KEY, ticket, _, .flags = RECORD_SECRET, .doc = "With dialled_back: what the caller expects at its door.") \
-    F (BOOL, small_segments, _, .doc = "Large packets may get lost, so the callee must avoid them.")
+    F (KEY, ticket, _, .flags = RECORD_SECRET, .doc = "With dialled_back: what the caller expects at its door.")
 RECORD_DECLARE (tunnel_ask, TUNNEL_ASK)
 
 #define TUNNEL_GRANT(F) \
@@ -47,8 +46,7 @@ RECORD_DECLARE (tunnel_grant, TUNNEL_GRANT)
     F (UINT, id, _, .doc = "The caller's number for this tunnel.") \
     F (KEY, caller, _, .doc = "The worker that has asked.") \
     F (STRINGS, doors, _, .max = TUNNEL_DOORS_MAX, .doc = "Each tcp://HOST:PORT at which the door of the host may answer; none: the sender is the host.") \
-    F (KEY, ticket, _, .flags = RECORD_SECRET, .doc = "What the callee sends there.") \
-    F (BOOL, small_segments, _, .doc = "Large packets may get lost.")
+    F (KEY, ticket, _, .flags = RECORD_SECRET, .doc = "What the callee sends there.")
 RECORD_DECLARE (tunnel_order, TUNNEL_ORDER)
 
 /*  Reports that the callee cannot open its end. The callee sends it to the broker, which passes it on

@@ -58,8 +58,7 @@ static void send_grant (context_t *ctx, const message_t *request, const tunnel_g
                   &(tunnel_order_t){.id = ask->id,
                                     .caller = request->from.node,
                                     .doors = grant->doors,
-                                    .ticket = *callee_ticket,
-                                    .small_segments = ask->small_segments});
+                                    .ticket = *callee_ticket});
     context_reply (ctx, request, &tunnel_grant_record, grant);
 }
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Two homes behind NAT train through the master. One of them begins to lose large packets.
-# shellcheck disable=SC1091
+# Two homes behind NAT train through the master. One of them begins to lose large packets. No tunnel stalls.
+# shellcheck disable=SC1091,SC2154
 . "$(dirname "$0")/../internet.sh"
 . "$(dirname "$0")/../narrow.sh"
 
@@ -20,7 +20,11 @@ start_training 2
 advances 60
 
 narrow west
+at w2 bash -c 'head -c 1400 /dev/zero >/dev/udp/198.51.100.1/9'
 advances 30
 advances 30
 expect_lost_packets
 expect_same_processes
+if grep -E 'a detour has ended|actor=lane msg="a connection has stalled' "$dir"/w[12]/node.log; then
+    fail "a tunnel has stalled"
+fi

@@ -115,6 +115,25 @@ static void a_second_cut_says_nothing_about_the_mtu (void **state)
     assert_false (stall_suggests_mtu (&stall, 3));
 }
 
+static void a_connection_after_a_stall_must_prove_itself (void **state)
+{
+    (void)state;
+    stall = (stall_t){0};
+    sample = (stall_sample_t){.received = 1800, .waiting = true};
+    run (7, 2, (stall_sample_t){.received = CREDIT_BYTES});
+    assert_true (stall_is_unproven (&stall, 1));
+    assert_false (stall_is_unproven (&stall, 0));
+    stall = (stall_t){0};
+    sample.waiting = false;
+    run (4, 2, (stall_sample_t){.received = CREDIT_BYTES});
+    assert_true (stall_is_unproven (&stall, 1));
+    run (2, 2, (stall_sample_t){.received = CREDIT_BYTES});
+    assert_false (stall_is_unproven (&stall, 1));
+    stall = (stall_t){0};
+    run (1, 1, (stall_sample_t){.received = 100000});
+    assert_false (stall_is_unproven (&stall, 1));
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -127,6 +146,7 @@ int main (void)
         cmocka_unit_test_setup (the_end_of_a_cut_says_nothing_about_the_mtu, begin),
         cmocka_unit_test_setup (large_packets_are_lost_both_ways, begin),
         cmocka_unit_test_setup (a_second_cut_says_nothing_about_the_mtu, begin),
+        cmocka_unit_test_setup (a_connection_after_a_stall_must_prove_itself, begin),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
