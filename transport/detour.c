@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 enum { CHECK_MS = 1000, OPENING_STEP_MS = 50, PROVEN_FOR_MS = 10000 };
+enum { OFFER_MS = 2000 }; /* until the other masters know a new host, too */
 
 detours_t *detours_new (context_t *ctx, directory_t *directory, uint16_t lane_port,
                         nexus_error_t *error)
@@ -150,6 +151,20 @@ static void check_peer (detours_t *self, detour_peer_t *peer)
         search_review (self, peer, worst->way.kind);
 }
 
+static void take_offer (detours_t *self)
+{
+    int64_t soon_ns = context_now (self->ctx) + MS_TO_NS (OFFER_MS);
+    for (size_t i = 0; i < self->peers.count; i++) {
+        detour_peer_t *peer = self->peers.items[i].value;
+        const detour_route_t *worst = route_find_worst (self, &peer->key);
+        if (!worst || worst->way.kind != PATH_MASTER)
+            continue;
+        peer->reviews = 0;
+        if (!peer->review_ns || peer->review_ns > soon_ns)
+            peer->review_ns = soon_ns;
+    }
+}
+
 /*  ---- events ------------------------------------------------------------------- */
 
 bool detours_receive (detours_t *self, const message_t *message)
@@ -162,6 +177,8 @@ bool detours_receive (detours_t *self, const message_t *message)
         answer_start (self, message);
     else if (message->role == ROLE_MASTER && message_body (message, tunnel_failed))
         searches_take_failed (self, message->body);
+    else if (message->role == ROLE_MASTER && message_body (message, tunnel_offer))
+        take_offer (self);
     else
         return false;
     return true;

@@ -23,6 +23,7 @@ typedef struct {
     record_key_t key;
     char name[64];
     bool up;
+    bool is_old; /* its release has no tunnels */
     host_port_t doors[2];
     size_t door_count;
     bool websocket;
@@ -47,8 +48,8 @@ void detours_review (detours_t *self, const record_key_t *key);
 /*  Ends all connections with peers that the directory no longer has. */
 void detours_prune (detours_t *self);
 
-/*  Takes a reply, a tunnel_order or tunnel_failed of a master, or a local tunnel_attach. Returns
-    false if the message is for someone else. */
+/*  Takes a reply, a tunnel_order, tunnel_failed or tunnel_offer of a master, or a local
+    tunnel_attach. Returns false if the message is for someone else. */
 bool detours_receive (detours_t *self, const message_t *message);
 
 /*  Call detours_copy while this descriptor is readable. */

@@ -22,4 +22,7 @@ RECORD_DEFINE (tunnel_leases, 275, 0, "Asks a master which tunnels must end.", T
 #define RECORD_SELF tunnel_ends_t
 RECORD_DEFINE (tunnel_ends, 276, 0, "The tunnels that must end.", TUNNEL_ENDS)
 #undef RECORD_SELF
+#define RECORD_SELF tunnel_offer_t
+RECORD_DEFINE (tunnel_offer, 277, 0, "One more worker can host tunnels.", TUNNEL_OFFER)
+#undef RECORD_SELF
 /* clang-format on */

@@ -57,6 +57,10 @@ RECORD_DECLARE (tunnel_order, TUNNEL_ORDER)
     F (STRING, text, _, .max = 300, .doc = "Why.")
 RECORD_DECLARE (tunnel_failed, TUNNEL_FAILED)
 
+/*  Tells "paths" on the ends of a master's tunnels that there may be a better path now. */
+#define TUNNEL_OFFER(F) F (KEY, host, _, .doc = "The worker that can host tunnels from now on.")
+RECORD_DECLARE (tunnel_offer, TUNNEL_OFFER)
+
 /*  Tells "paths" on a worker for whom it hosts a tunnel. The worker then asks any master now and then
     whether that may go on, so it does not depend on the master that has made the tunnel. */
 #define TUNNEL_LEASE(F) \

@@ -231,17 +231,42 @@ static void take_from_worker (broker_t *self, context_t *ctx, const message_t *m
     arena_reset (&call.arena);
 }
 
-static void take_reach (broker_t *self, const worker_reach_t *reach)
+static void take_reach (broker_t *self, context_t *ctx, const worker_reach_t *reach)
 {
+    bool offered = false;
     for (size_t i = self->hosts.count; i-- > 0;)
-        if (record_key_equal (&self->hosts.items[i].key, &reach->key))
+        if (record_key_equal (&self->hosts.items[i].key, &reach->key)) {
+            offered = self->hosts.items[i].offered && self->hosts.items[i].open == reach->open;
             array_remove_unordered (&self->hosts, i);
+        }
     if (!reach->door || !*reach->door)
         return;
     broker_host_t *host = array_add (&self->hosts);
-    *host = (broker_host_t){
-        .key = reach->key, .open = reach->open, .round_trip_us = reach->round_trip_us};
+    *host = (broker_host_t){.key = reach->key,
+                            .open = reach->open,
+                            .round_trip_us = reach->round_trip_us,
+                            .offered = offered};
     snprintf (host->door, sizeof host->door, "%s", reach->door);
+    if (!offered)
+        tidy_soon (self, ctx);
+}
+
+/*  Without an offer, the tunnels of this master would move only at their next review. */
+static void offer_new_hosts (broker_t *self, context_t *ctx, tables_txn_t *txn, arena_t *arena)
+{
+    const broker_host_t *newest = NULL;
+    for (size_t i = 0; i < self->hosts.count; i++) {
+        broker_host_t *host = &self->hosts.items[i];
+        worker_t worker;
+        bool may_host = broker_may_host (txn, &host->key, arena, &worker);
+        if (may_host && !host->offered)
+            newest = host;
+        host->offered = may_host;
+    }
+    for (size_t i = 0; newest && i < self->leases.count; i++) {
+        address_t paths = address_remote (&self->leases.items[i].node, "paths", 0);
+        context_send (ctx, &paths, &tunnel_offer_record, &(tunnel_offer_t){newest->key});
+    }
 }
 
 /*  ---- the actor -------------------------------------------------------------------- */
@@ -260,6 +285,7 @@ static void follow_ledger (broker_t *self, context_t *ctx)
         if (!tables_get (txn, LEDGER_WORKERS, ledger_slice (&key), &(slice_t){NULL, 0}))
             array_remove_unordered (&self->hosts, i);
     }
+    offer_new_hosts (self, ctx, txn, &arena);
     tables_abort (&txn);
     arena_reset (&arena);
 }
@@ -289,7 +315,7 @@ static void broker_receive (void *state, context_t *ctx, const message_t *messag
     else if (message->role != ROLE_LOCAL)
         return;
     else if (message_body (message, worker_reach))
-        take_reach (self, message->body);
+        take_reach (self, ctx, message->body);
     else if (message_body (message, leadership))
         self->leading = ((const leadership_t *)message->body)->leading;
     else if (message_body (message, ledger_changed) && (self->leases.count || self->hosts.count))

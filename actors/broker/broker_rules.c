@@ -77,6 +77,13 @@ static int compare_candidates (const void *left, const void *right)
     return record_key_compare (&a->host->key, &b->host->key);
 }
 
+bool broker_may_host (tables_txn_t *txn, const record_key_t *key, arena_t *arena,
+                      worker_t *ret_worker)
+{
+    return get_worker (txn, key, arena, ret_worker) && ret_worker->state == WORKER_ACTIVE &&
+           !ret_worker->drain && ret_worker->door;
+}
+
 const broker_host_t *broker_choose_host (tables_txn_t *txn, const broker_host_t *hosts,
                                          size_t count, const broker_pair_t *pair,
                                          const tunnel_ask_t *ask, arena_t *arena,
@@ -87,8 +94,7 @@ const broker_host_t *broker_choose_host (tables_txn_t *txn, const broker_host_t 
         worker_t worker;
         if (record_key_equal (&host->key, &pair->caller.key) ||
             record_key_equal (&host->key, &pair->callee.key) ||
-            !get_worker (txn, &host->key, arena, &worker) || worker.state != WORKER_ACTIVE ||
-            worker.drain || !worker.door)
+            !broker_may_host (txn, &host->key, arena, &worker))
             continue;
         *array_add (&candidates) = (candidate_t){
             .host = host,

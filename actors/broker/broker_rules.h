@@ -14,6 +14,7 @@ typedef struct {
     bool open; /* at a public address */
     char door[256];
     uint64_t round_trip_us;
+    bool offered; /* the workers with tunnels have heard of it */
 } broker_host_t;
 
 /*  Two workers that may have a tunnel. */
@@ -26,8 +27,12 @@ typedef struct {
 int broker_find_pair (tables_txn_t *txn, const record_key_t *caller, const record_key_t *callee,
                       arena_t *arena, broker_pair_t *ret_pair, nexus_error_t *error);
 
-/*  Returns the host for ask->choice, and its record; or NULL if there are fewer. Only active workers with
-    a door are hosts, and never the two ends.
+/*  Returns whether a worker takes new tunnels: it is active and has a door. */
+bool broker_may_host (tables_txn_t *txn, const record_key_t *key, arena_t *arena,
+                      worker_t *ret_worker);
+
+/*  Returns the host for ask->choice, and its record; or NULL if there are fewer. It is never one of the
+    two ends.
 
     A master knows only its own round trips, so it guesses: first come open workers, of these the ones
     in the site of an end, then those near to this master. The caller measures the first few. */

@@ -96,6 +96,7 @@ static const catalog_entry_t entries[] = {
     {&tunnel_lease_record, MASTER},
     {&tunnel_leases_record, WORKER},
     {&tunnel_ends_record, MASTER},
+    {&tunnel_offer_record, MASTER},
     {&pace_report_record, TASK},
     {&pace_rates_record, WORKER},
     {&log_follow_record, MASTER},

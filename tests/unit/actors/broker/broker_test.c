@@ -223,6 +223,20 @@ static const char *list_hosts (unsigned prefer, unsigned avoid)
     }
 }
 
+static void test_a_new_host_is_offered_once (void **state)
+{
+    (void)state;
+    ask (CALLER, CALLEE, PATH_MASTER);
+    add_host (10, "cloud", true, 1);
+    harness_advance (harness, 1000);
+    assert_int_equal (harness_count (harness, &tunnel_offer_record), 2);
+    harness_clear (harness);
+    harness_deliver (harness, NULL, &worker_reach_record,
+                     &(worker_reach_t){key_of (10), true, "tcp://192.0.2.1:7501", 2});
+    harness_advance (harness, 3000);
+    assert_int_equal (harness_count (harness, &tunnel_offer_record), 0);
+}
+
 static void test_the_choice_of_a_worker (void **state)
 {
     (void)state;
@@ -326,6 +340,7 @@ int main (void)
         TEST (test_workers_without_a_shared_job_get_nothing),
         TEST (test_the_callee_dials_back),
         TEST (test_each_end_gets_only_its_ticket),
+        TEST (test_a_new_host_is_offered_once),
         TEST (test_the_choice_of_a_worker),
         TEST (test_a_failure_reaches_only_a_peer),
         TEST (test_each_worker_has_its_own_rate),

@@ -397,6 +397,16 @@ static void test_a_master_that_was_only_quicker_does_not_stay (void **state)
     assert_int_equal (get (link), -1);
 }
 
+static void test_a_new_host_is_tried_soon (void **state)
+{
+    (void)state;
+    int link = dial (find (0, PEER)->detour);
+    reply (await_ask (PATH_BACK), &failure_record, &(failure_t){NEXUS_NOT_FOUND, "closed"});
+    expect_carries (link, grant_master ());
+    tell (M1, &tunnel_offer_record, &(tunnel_offer_t){KEY (7)});
+    await_ask (PATH_WORKER);
+}
+
 static void test_a_silent_master_is_passed_over (void **state)
 {
     (void)state;
@@ -503,6 +513,7 @@ int main (void)
         TEST (test_a_rank_learns_only_about_its_job),
         TEST (test_the_table),
         TEST (test_a_master_that_was_only_quicker_does_not_stay),
+        TEST (test_a_new_host_is_tried_soon),
         TEST (test_a_silent_master_is_passed_over),
         TEST (test_it_says_why_no_way_works),
         TEST (test_the_callee),
