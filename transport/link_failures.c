@@ -5,7 +5,8 @@
 #include <ctype.h>
 #include <stdio.h>
 
-enum { FAILING_MS = 3000 }; /* a node that restarts is back by then, so the log does not show it */
+enum { FAILING_MS = 3000 };  /* a node that restarts is back by then, so the log does not show it */
+enum { NEWCOMER_MS = 8000 }; /* a node that joins knows all keys by then */
 
 static way_failure_t *find_failure (const dial_t *dial, const way_name_t *way)
 {
@@ -65,7 +66,7 @@ void failures_end (dial_t *dial)
         if (failure->way.kind > dial->way.kind || way_name_equal (&failure->way, &dial->way))
             array_remove (&dial->failures, i);
     }
-    dial->failing_ns = 0;
+    dial->failing_ns = dial->rejected_ns = 0;
     log_repeat_over (&dial->unreachable);
     log_repeat_over (&dial->rejected);
 }
@@ -113,7 +114,13 @@ void failures_log (link_t *self, dial_t *dial)
 
 void failures_log_rejection (link_t *self, dial_t *dial, const way_name_t *way)
 {
-    uint64_t times = log_repeat_due (&dial->rejected, context_now (self->ctx));
+    int64_t now = context_now (self->ctx);
+    if (!dial->rejected_ns)
+        dial->rejected_ns = now;
+    bool has_accepted = *dial->way.endpoint;
+    if (!has_accepted && now - dial->rejected_ns < MS_TO_NS (NEWCOMER_MS))
+        return;
+    uint64_t times = log_repeat_due (&dial->rejected, now);
     if (times)
         log_warning (context_log (self->ctx),
                      "a peer rejects the key of this node: check that this node belongs to the "

@@ -200,9 +200,11 @@ void link_drop (link_t *self, peer_t *peer, drop_t reason, const char *detail)
         peer = &self->unknown;
     metric_add (self->metrics.dropped[reason], 1);
     uint64_t times = log_repeat_due (&peer->dropped[reason], context_now (self->ctx));
+    /*  A rank that is not connected asks again when it is. */
+    bool harmless = reason == DROP_DEADLINE && self->config->data && peer->entry.role == ROLE_TASK;
     if (times)
-        log_warning (context_log (self->ctx), "dropped a message",
-                     LOG_TEXT ("reason", link_drop_reasons[reason].name),
-                     LOG_TEXT ("why", link_drop_reasons[reason].text), LOG_TEXT ("detail", detail),
-                     LOG_PEER (peer), LOG_UINT ("times", times));
+        log_at (context_log (self->ctx), harmless ? LOG_LEVEL_INFO : LOG_LEVEL_WARNING,
+                "dropped a message", LOG_TEXT ("reason", link_drop_reasons[reason].name),
+                LOG_TEXT ("why", link_drop_reasons[reason].text), LOG_TEXT ("detail", detail),
+                LOG_PEER (peer), LOG_UINT ("times", times));
 }

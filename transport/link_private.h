@@ -157,7 +157,8 @@ typedef struct {
 
     /* link_failures.c */
     ARRAY (way_failure_t) failures;
-    int64_t failing_ns; /* since when the peer can't be reached; 0: it can */
+    int64_t failing_ns;  /* since when the peer can't be reached; 0: it can */
+    int64_t rejected_ns; /* since when it rejects this node; 0: it does not */
     log_repeat_t unreachable, rejected;
 } dial_t;
 
