@@ -3,6 +3,11 @@
 
 #include <stdio.h>
 
+static bool is_ready (const shard_t *shard)
+{
+    return shard->phase == SHARD_READY && !shard->lost;
+}
+
 aggregators_text_t aggregators_describe (const job_detail_t *detail)
 {
     const aggregation_t *aggregation = &detail->job.spec.aggregation;
@@ -11,8 +16,8 @@ aggregators_text_t aggregators_describe (const job_detail_t *detail)
     aggregators_text_t out;
     for (; parts < count && parts < aggregation->shards; parts++) {
         size_t other = job_other_copy (aggregation, count, parts);
-        bool first = shards[parts].phase == SHARD_READY;
-        bool second = other < count && shards[other].phase == SHARD_READY;
+        bool first = is_ready (&shards[parts]);
+        bool second = other < count && is_ready (&shards[other]);
         ready += first || second;
         twice += first && second;
     }

@@ -108,13 +108,16 @@ static void print_shards (const job_detail_t *detail)
 {
     uint64_t parts = detail->job.spec.aggregation.shards;
     table_t *table = table_new ("");
-    table_record_headers (table, &shard_record);
-    table_headers (table, "worker");
+    table_headers (table, ">index,phase,>generation,worker");
     if (detail->shards.count > parts)
         table_headers (table, "copy of");
     for (size_t i = 0; i < detail->shards.count; i++) {
-        table_record (table, &shard_record, &detail->shards.items[i]);
-        table_cell (table, "%s", find_worker (detail, &detail->shards.items[i].worker)->name);
+        const shard_t *shard = &detail->shards.items[i];
+        table_cell (table, "%" PRIu64, shard->index);
+        table_cell (table, "%s",
+                    shard->lost ? "lost" : record_choice_name (&shard_phase_choices, shard->phase));
+        table_cell (table, "%" PRIu64, shard->generation);
+        table_cell (table, "%s", find_worker (detail, &shard->worker)->name);
         if (detail->shards.count > parts)
             table_cell (table, "%s", i < parts ? "" : figure_count ((double)(i - parts)).text);
     }
@@ -185,6 +188,34 @@ static void print_checkpoints (const job_detail_t *detail)
                 lacking - RANKS_SHOWN);
 }
 
+static bool is_lost (const job_detail_t *detail, const record_key_t *worker)
+{
+    for (size_t i = 0; i < detail->tasks.count; i++)
+        if (detail->tasks.items[i].lost &&
+            record_key_equal (&detail->tasks.items[i].worker, worker))
+            return true;
+    for (size_t i = 0; i < detail->shards.count; i++)
+        if (detail->shards.items[i].lost &&
+            record_key_equal (&detail->shards.items[i].worker, worker))
+            return true;
+    return false;
+}
+
+/*  The reason of a job names only the worker that was lost last. */
+static void print_lost_workers (const job_detail_t *detail)
+{
+    enum { WORKERS_SHOWN = 10 };
+    size_t count = 0;
+    for (size_t i = 0; i < detail->workers.count; i++)
+        if (is_lost (detail, &detail->workers.items[i].key) && count++ < WORKERS_SHOWN)
+            printable_print (stdout, "%s%s", count == 1 ? "Lost       " : ", ",
+                             detail->workers.items[i].name);
+    if (count > WORKERS_SHOWN)
+        printf (" and %zu more", count - WORKERS_SHOWN);
+    if (count)
+        printf (" (%zu of %zu workers)\n", count, detail->workers.count);
+}
+
 /*  A long message of a program is cut, often before it says what to do. */
 static void print_where_reason_is (const job_detail_t *detail)
 {
@@ -206,7 +237,10 @@ static void print_job (const void *value)
             record_choice_name (&job_phase_choices, job->phase));
     if (job->reason && *job->reason)
         printable_print (stdout, " (%s: %s)", job->reason, job->message ? job->message : "");
-    printf ("\n%-11s", "Command");
+    putchar ('\n');
+    if (!job_phase_ended ((job_phase_t)job->phase))
+        print_lost_workers (detail);
+    printf ("%-11s", "Command");
     for (size_t i = 0; i < job->spec.command.count; i++)
         printable_print (stdout, "%s%s", i ? " " : "", job->spec.command.items[i]);
     putchar ('\n');

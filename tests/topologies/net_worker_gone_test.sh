@@ -31,6 +31,7 @@ cut_off w2
 sleep 10
 until_true 60 "the healthy rank starts again" expect 0 "^ +$healthy +running +1 +0 +w1" admin job show "$job"
 expect 0 "recovering \(WorkerLost: worker w2" admin job show "$job"
+expect 0 "^Lost +w2 \(1 of 2 workers\)" admin job show "$job"
 expect 0 "which uses no attempt" admin events
 expect 0 "NEXUS_TIMEOUT has ended the wait.*WorkerLost" admin job logs "$job" --rank "$healthy" --attempt 0
 

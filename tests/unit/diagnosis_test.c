@@ -42,6 +42,9 @@ static void expect (const char *sentence)
     char text[DIAGNOSIS_MAX];
     diagnosis_write (&job, tasks, 4, &profile, text);
     assert_string_equal (text, sentence);
+    diagnosis_advise_open_worker (text);
+    bool blames_network = strstr (sentence, "The link") || strstr (sentence, "The network is");
+    assert_int_equal (strstr (text, "add a worker") != NULL, blames_network);
 }
 
 static void test_one_rank_computes_longer (void **state)

@@ -9,7 +9,8 @@
 #include <string.h>
 
 enum { LISTED_MAX = 3 };
-#define SHARE_MIN 0.1 /* of a round: less is not worth a word */
+#define SHARE_MIN 0.1               /* of a round: less is not worth a word */
+#define FOR_DATA  "round for data." /* ends each sentence that blames the network */
 
 /*  A list of ranks, as text. */
 typedef struct {
@@ -171,18 +172,17 @@ static void explain_network (const job_profile_t *profile, const group_t *all,
         if (is_slow_link (profile, profile->workers.items[i].worker))
             slow = profile->workers.items[i].worker;
     if (slow)
-        say (text,
-             "The link of worker %s is the limit: the ranks wait %s of each %s round for data.",
+        say (text, "The link of worker %s is the limit: the ranks wait %s of each %s " FOR_DATA,
              slow, blocked.text, round.text);
     else if (profile->paths.count == 1)
         say (text,
-             "The link between workers %s and %s is the limit: the ranks wait %s of each %s round "
-             "for data.",
+             "The link between workers %s and %s is the limit: the ranks wait %s of each "
+             "%s " FOR_DATA,
              profile->paths.items[0].worker, profile->paths.items[0].other, blocked.text,
              round.text);
     else
-        say (text, "The network is the limit: the ranks wait %s of each %s round for data.",
-             blocked.text, round.text);
+        say (text, "The network is the limit: the ranks wait %s of each %s " FOR_DATA, blocked.text,
+             round.text);
 }
 
 /*  ---- slow ranks ----------------------------------------------------------------------------- */
@@ -248,6 +248,15 @@ void diagnosis_write (const job_t *job, const task_t *tasks, size_t count,
         explain_rounds (profile, text);
     else
         say (text, "There is no measurement yet: it takes some rounds, and at least 2 seconds.");
+}
+
+void diagnosis_advise_open_worker (char text[DIAGNOSIS_MAX])
+{
+    static const char advice[] =
+        " The data passes a master: add a worker that the others can reach.";
+    size_t used = strlen (text);
+    if (strstr (text, FOR_DATA) && used + sizeof advice <= DIAGNOSIS_MAX)
+        memcpy (text + used, advice, sizeof advice);
 }
 
 void diagnosis_write_encoding (const exchange_profile_t *chosen, char text[DIAGNOSIS_MAX])

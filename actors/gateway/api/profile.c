@@ -152,21 +152,28 @@ static int write_encoding (call_t *call)
     return 0;
 }
 
-/*  Replaces the summary if the tunnel.bandwidth of a master is the limit. */
+/*  Replaces the summary if the tunnel.bandwidth of a master is the limit. Else it may add advice. */
 static void write_tunnel_limit (const call_t *call, char text[DIAGNOSIS_MAX])
 {
     const profiled_t *self = call->state;
+    bool has_tunnels = false;
     for (size_t i = 0; self->job.phase == JOB_RUNNING && i < call->answered.count; i++) {
         const record_key_t *node = &call->answered.items[i].to.node;
         const tunnel_usage_t *usage = message_body (call->answered.items[i].reply, tunnel_usage);
-        for (size_t k = 0; usage && k < usage->jobs.count; k++)
-            if (usage->jobs.items[k].limited && !strcmp (usage->jobs.items[k].job_id, self->job.id))
+        for (size_t k = 0; usage && k < usage->jobs.count; k++) {
+            if (strcmp (usage->jobs.items[k].job_id, self->job.id) != 0)
+                continue;
+            has_tunnels |= usage->jobs.items[k].tunnels > 0;
+            if (usage->jobs.items[k].limited)
                 diagnosis_write_tunnel_limit (call->output,
                                               record_key_is_zero (node)
                                                   ? call->master
                                                   : master_states_name (call->masters, node),
                                               usage->bytes_per_s_max, text);
+        }
     }
+    if (has_tunnels)
+        diagnosis_advise_open_worker (text);
 }
 
 static int show_profile (call_t *call)
