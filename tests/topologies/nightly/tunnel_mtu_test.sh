@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Two homes behind NAT train through the master. One of them begins to lose large packets. No tunnel stalls.
-# shellcheck disable=SC1091,SC2154
+# shellcheck disable=SC1091
 . "$(dirname "$0")/../internet.sh"
 . "$(dirname "$0")/../narrow.sh"
 
@@ -19,12 +19,14 @@ await_workers w1 w2
 start_training 2
 advances 60
 
+tunnels() { at w2 ss -Htn state established 'dport = :7443' | awk '{ print $3 }' | sort; }
+advances 30
+before=$(tunnels)
+[ -n "$before" ] || fail "w2 has no tunnel"
 narrow west
 at w2 bash -c 'head -c 1400 /dev/zero >/dev/udp/198.51.100.1/9'
 advances 30
 advances 30
 expect_lost_packets
 expect_same_processes
-if grep -E 'a detour has ended|actor=lane msg="a connection has stalled' "$dir"/w[12]/node.log; then
-    fail "a tunnel has stalled"
-fi
+[ "$(tunnels)" = "$before" ] || fail "a tunnel was replaced"
