@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# A home passes only packets that are smaller than small segments. Tunnels open again and again, but carry no tensor.
+# The job says so, and goes on when the network is repaired.
+# shellcheck disable=SC1091,SC2154
+. "$(dirname "$0")/../internet.sh"
+. "$(dirname "$0")/../narrow.sh"
+. "$(dirname "$0")/../tunnels.sh"
+
+add_public server 1
+add_two_homes
+single_packets server wan
+single_packets w1 eth
+single_packets w2 eth
+start_master server 198.51.100.1
+start_worker w1 home1
+start_worker w2 home2
+await_workers w1 w2
+start_training 2
+advances 60
+
+narrow home2 1100
+narrowed=$SECONDS
+until_true 45 "the reason" expect 0 "recovering \(NoPath" admin job show "$job"
+echo "a reason after $((SECONDS - narrowed)) s"
+until_true 30 "the cause" expect 0 "connections open, but carry no data" admin worker paths
+nft delete table inet narrow
+advances 30
+until_true 30 "the job runs" expect 0 "^Phase +running" admin job show "$job"
+expect_same_processes
