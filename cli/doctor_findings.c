@@ -166,8 +166,17 @@ static void check_certificate (judge_t *self)
     int64_t now_s = self->survey->now_s;
     if (!certificate->has_host) {
         find (self, FINDING_WARNING,
-              "it is not for %s: workers can join, but nexus login rejects it", self->host);
-        advise (self, "add %s to api.names of the masters", self->host);
+              "it is not for %s, and comes from \"%s\": workers can join, but nexus login "
+              "rejects it",
+              self->host, certificate->authority);
+        if (self->probes[PROBE_CURVE].passed)
+            advise (self, "add %s to api.names of the masters", self->host);
+        else
+            advise (
+                self,
+                "a firewall or a reverse proxy may replace the certificate: let it pass TLS "
+                "unchanged, or issue one for this name. Else add %s to api.names of the masters",
+                self->host);
     } else if (now_s < certificate->begins_s || now_s > certificate->ends_s) {
         find (self, FINDING_WARNING, "it %s: workers can join, but nexus login rejects it",
               now_s < certificate->begins_s ? "is not valid yet" : "has expired");

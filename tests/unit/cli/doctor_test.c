@@ -64,6 +64,8 @@ static void test_the_master (void **state)
     (void)state;
     survey.now_s = 3000;
     expect (FINDING_WARNING, "certificate", "has expired");
+    direct[PROBE_API].certificate = (doctor_certificate_t){.authority = "firewall"};
+    expect (FINDING_WARNING, "certificate", "comes from \"firewall\"");
     direct[PROBE_API].status = 503;
     expect (FINDING_FAILED, "api", "knows no leader");
     direct[PROBE_API].status = 404;
