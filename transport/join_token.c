@@ -93,8 +93,6 @@ static int unpack_masters (join_token_t *self, const uint8_t *at, size_t left, s
     return left ? -1 : 0;
 }
 
-#define CUT_SHORT "join token: cut short: copy the whole line, with its end"
-
 static int unpack (join_token_t *self, const uint8_t *binary, size_t size, nexus_error_t *error)
 {
     uint8_t check[CHECK_SIZE];
@@ -104,7 +102,8 @@ static int unpack (join_token_t *self, const uint8_t *binary, size_t size, nexus
                                 "reads %d)",
                                 binary[0], TOKEN_VERSION);
     if (size < FIXED_SIZE + CHECK_SIZE)
-        return nexus_error_set (error, NEXUS_INVALID, CUT_SHORT);
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "join token: cut short: copy the whole line, with its end");
     size -= CHECK_SIZE;
     checksum (binary, size, check);
     if (memcmp (check, binary + size, CHECK_SIZE) != 0)
@@ -134,7 +133,8 @@ int join_token_parse (join_token_t *self, const char *text, nexus_error_t *error
     bool decoded = sodium_base642bin (binary, sizeof binary, base64, strlen (base64), NULL, &size,
                                       &end, BASE64) == 0;
     if (!decoded && end && !*end)
-        rc = nexus_error_set (error, NEXUS_INVALID, CUT_SHORT);
+        rc = nexus_error_set (error, NEXUS_INVALID,
+                              "join token: cut short or changed: copy the whole line again");
     else if (!decoded || *end)
         rc = nexus_error_set (error, NEXUS_INVALID,
                               "join token: a character that does not belong there, at position %zu",

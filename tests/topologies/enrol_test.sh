@@ -69,7 +69,7 @@ expect 0 "^one +munich .* 2 " "$nexus" worker list
 expect 65 "a join token is missing" join two --master "$url"
 
 # Tokens.
-expect 65 "join token: (its checksum|a character)" join two --master "$url" --token "${token%????}aaaa"
+expect 65 "join token: (its checksum|cut short)" join two --master "$url" --token "${token%????}aaaa"
 short=$("$nexus" worker token --valid 1)
 sleep 1.5
 expect 77 "the join token has expired" join two --master "$url" --token "$short"
