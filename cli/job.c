@@ -99,7 +99,8 @@ static void print_tasks (const job_detail_t *detail)
         table_cell (table, "%s", find_worker (detail, &task->worker)->name);
         table_cell (table, "%s", pushed ? figure_bytes (pushed).text : "");
         table_cell (table, "%s", pulled ? figure_bytes (pulled).text : "");
-        table_cell (table, "%s", task->reason);
+        table_cell (table, "%s%s", task->reason,
+                    task->finishing && !task->lost ? "; it sends its outputs" : "");
     }
     table_show (&table, 2);
 }

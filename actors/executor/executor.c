@@ -434,6 +434,7 @@ static void explain_end (const executor_t *self, const run_t *run, const process
 static void end_run (executor_t *self, context_t *ctx, run_t *run, const char *reason)
 {
     run->state.pid = 0;
+    run->state.finishing = false;
     run->state.key = (record_key_t){{0}};
     set_phase (self, run, run->ending, reason);
     log_info (context_log (ctx), "task has ended", LOG_TEXT ("job", run->job_id),
@@ -450,6 +451,7 @@ static void store_outputs (executor_t *self, context_t *ctx, run_t *run, const c
     }
     address_t chunks = address_local ("chunks", 0);
     set_phase (self, run, TASK_RUNNING, reason);
+    run->state.finishing = run->ending == TASK_SUCCEEDED;
     run->store_request =
         context_request (ctx, &chunks, &bundle_pack_record, &run->outputs, OUTPUTS_TIMEOUT_MS);
 }

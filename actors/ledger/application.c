@@ -203,7 +203,7 @@ void application_end_run (application_t *self, task_t *task, task_phase_t phase,
     task->phase = (int)phase;
     task->key = (record_key_t){{0}};
     task->gpus = (record_ints_t){NULL, 0};
-    task->lost = task->leaving = false;
+    task->lost = task->leaving = task->finishing = false;
     if (phase == TASK_WAITING)
         task->worker = (record_key_t){{0}};
 }

@@ -130,6 +130,7 @@ static void mark_job (application_t *self, const char *job_id, const worker_t *w
     }
     if (lost)
         application_forgive (self, &state, &worker->key);
+    bool has_outputs = false;
     for (size_t i = 0; i < state.task_count; i++) {
         task_t *task = &state.tasks[i];
         if (!task_is_placed (task) || memcmp (&task->worker, &worker->key, sizeof (worker->key)))
@@ -138,6 +139,7 @@ static void mark_job (application_t *self, const char *job_id, const worker_t *w
             application_end_run (self, task, TASK_WAITING, why);
         else
             task->lost = lost;
+        has_outputs |= task_awaits_outputs (&state.job, task);
         task->leaving &= worker->drain;
         task->reason = lost ? why : "";
         application_put_task (self, task);
@@ -155,7 +157,9 @@ static void mark_job (application_t *self, const char *job_id, const worker_t *w
             self, &state.job, "WorkerLost",
             arena_printf (
                 &self->arena, "%s; %s", why,
-                state.job.spec.restart.replace_lost
+                has_outputs ? "a rank there has succeeded, and the job waits for its outputs; "
+                              "nexus job stop gives them up"
+                : state.job.spec.restart.replace_lost
                     ? "its ranks and aggregators of this job continue if it returns, and restart "
                       "on other workers when resources are free"
                     : "its ranks and aggregators of this job wait for it (restart.replace_lost is "

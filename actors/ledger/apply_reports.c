@@ -199,6 +199,7 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
     if (report->phase == TASK_RUNNING) {
         task->phase = TASK_RUNNING;
         task->key = report->key;
+        task->finishing = report->finishing;
         task->running_clock_ms = task->running_clock_ms ? task->running_clock_ms : clock_ms;
     } else if (stopping)
         application_end_run (self, task, TASK_STOPPED,

@@ -271,7 +271,8 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (UINT, bytes_pulled, _, .doc = "From the aggregators so far.") \
     F (BOOL, not_started, _, .doc = "With failed: the program never ran, because this worker could not start it; reason says why. Another worker may be able to.") \
     F (BOOL, outputs_lost, _, .since = 1, .doc = "The files that outputs names could not be stored; reason says why.") \
-    F (BOOL, excused, _, .since = 2, .doc = "With failed: its job waited for a lost worker, a path or a master. The failure uses no attempt.")
+    F (BOOL, excused, _, .since = 2, .doc = "With failed: its job waited for a lost worker, a path or a master. The failure uses no attempt.") \
+    F (BOOL, finishing, _, .since = 2, .doc = "With running: its program has succeeded, and its outputs are being stored.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

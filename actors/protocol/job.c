@@ -72,6 +72,11 @@ bool task_is_placed (const task_t *task)
     return task->phase == TASK_ASSIGNED || task->phase == TASK_RUNNING;
 }
 
+bool task_awaits_outputs (const job_t *job, const task_t *task)
+{
+    return task->finishing && job->spec.aggregation.shards && !job_restarts_together (job);
+}
+
 uint64_t task_latest_attempt (const task_t *task)
 {
     bool placed = !record_key_is_zero (&task->worker);

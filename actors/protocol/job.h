@@ -212,11 +212,15 @@ RECORD_DECLARE (checkpoint_copy, CHECKPOINT_COPY)
     F (BOOL, outputs_lost, _, .since = 1, .doc = "The outputs of its last run could not be stored; reason says why.") \
     F (INTS, gpus, _, .since = 1, .max = 1024, .doc = "Numbers of the GPUs that it uses on its worker.") \
     F (RECORD, checkpoint, checkpoint_copy, .since = 1, .doc = "Its newest checkpoint on the masters.") \
-    F (BOOL, leaving, _, .since = 1, .doc = "Its worker is drained. The rank stops there, and its last checkpoint is copied. Then another worker gets it.")
+    F (BOOL, leaving, _, .since = 1, .doc = "Its worker is drained. The rank stops there, and its last checkpoint is copied. Then another worker gets it.") \
+    F (BOOL, finishing, _, .since = 2, .doc = "Its program has succeeded, and its outputs are on their way to the masters.")
 RECORD_DECLARE (task, TASK)
 
 /*  Returns true if the rank uses resources of a worker: it is assigned or running. */
 bool task_is_placed (const task_t *task);
+/*  Returns true if the rank must not start again although its worker is lost: its program has
+    succeeded, and the ranks that it would need for that have moved on. */
+bool task_awaits_outputs (const job_t *job, const task_t *task);
 /*  Returns the attempt of the latest run that has started; if there is none, of the first one. */
 uint64_t task_latest_attempt (const task_t *task);
 

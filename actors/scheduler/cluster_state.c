@@ -61,7 +61,8 @@ bool cluster_rank_waits (const cluster_job_t *job, size_t rank, bool lost)
 {
     const task_t *task = &job->tasks[rank];
     return task->phase == TASK_WAITING ||
-           (lost && task->lost && job->job.spec.restart.replace_lost);
+           (lost && task->lost && job->job.spec.restart.replace_lost &&
+            !task_awaits_outputs (&job->job, task));
 }
 
 bool cluster_shard_waits (const cluster_job_t *job, size_t index, bool lost)

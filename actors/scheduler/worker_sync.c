@@ -125,7 +125,7 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
         return false;
     bool explained = strcmp (task->reason ? task->reason : "", state->reason ? state->reason : "");
     if (state->phase == TASK_RUNNING)
-        return task->phase != TASK_RUNNING || explained ||
+        return task->phase != TASK_RUNNING || explained || task->finishing != state->finishing ||
                !record_key_equal (&task->key, &state->key);
     return state->phase > TASK_RUNNING ||
            (task->phase == TASK_ASSIGNED && explained && *state->reason);

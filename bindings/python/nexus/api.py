@@ -687,6 +687,8 @@ class Task(Record):
     leaving: bool = False
     """Its worker is drained. The rank stops there, and its last checkpoint is copied. Then
     another worker gets it."""
+    finishing: bool = False
+    """Its program has succeeded, and its outputs are on their way to the masters."""
 
     _converters = dict(runs=TaskRun.from_json, checkpoint=CheckpointCopy.from_json)
 
