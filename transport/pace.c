@@ -11,8 +11,7 @@ enum {
     WAIT_MS = 200,        /* tensors still count as waiting */
     WITNESS_STEPS = 3,    /* with data in the last second, before a path tells of a queue ... */
     WITNESS_RATE = 64000, /* ... and its rate, unless the uplink carries little more */
-    START_STEPS = 5,      /* after these, the rate of a full socket shows what it can use */
-    SLOW_MAX = 125000000  /* a faster connection is not slow */
+    START_STEPS = 5       /* after these, the rate of a full socket shows what it can use */
 };
 #define BULK_PART 0.2
 
@@ -25,8 +24,7 @@ typedef struct {
     double demand;       /* what it would send without the limit of the uplink */
     double path_limit;   /* its part of the limit of its path */
     double limit;        /* in force */
-    double carries;      /* the highest rate lately */
-    bool slow;           /* it has waited for the network */
+    pace_speed_t speed;
 } paced_socket_t;
 
 typedef struct {
@@ -337,44 +335,27 @@ static void divide_uplink (const pace_t *self, sockets_t *tensors, sockets_t *bu
 
 /*  ---- the load ------------------------------------------------------------------------------ */
 
-/*  TCP is slower than the network when it begins to send, so the highest rate counts, and is
-    forgotten slowly. */
-static void follow_peak (double *peak, double rate, bool limited)
-{
-    if (rate > *peak)
-        *peak = rate;
-    else if (limited)
-        *peak -= (*peak - rate) / 16;
-}
-
-/*  Slow connections share an uplink, so what they carry counts together. */
 static void count_load (pace_t *self)
 {
-    double together = 0;
     for (size_t i = 0; i < self->paths.count; i++) {
         paced_path_t *path = self->paths.items[i].value;
         for (size_t k = 0; k < path->sockets.count; k++) {
             paced_socket_t *socket = &path->sockets.items[k];
             const pace_sample_t *sample = &socket->sample;
-            double bytes = (double)sample->bytes_per_s / PACE_STEPS;
             if (is_bulk (socket))
-                self->sent[sample->kind] += bytes;
-            if (is_bulk (socket) || sample->kind == PACE_CONTROL)
-                continue;
-            follow_peak (&socket->carries, (double)sample->delivery_rate, sample->limited);
-            socket->slow = (socket->slow || sample->limited) && socket->carries <= SLOW_MAX;
-            self->sent[PACE_TENSORS] += socket->slow ? bytes : 0;
-            together += socket->slow && sample->limited ? (double)sample->delivery_rate : 0;
+                self->sent[sample->kind] += (double)sample->bytes_per_s / PACE_STEPS;
+            else if (sample->kind != PACE_CONTROL)
+                pace_load_add (&self->load, &socket->speed, sample);
         }
     }
-    follow_peak (&self->carries, together, together > 0);
+    self->sent[PACE_TENSORS] += pace_load_step (&self->load);
 }
 
 bool pace_is_slow (const pace_t *self, const record_key_t *peer)
 {
     const paced_path_t *path = key_table_find (&self->paths, peer);
     for (size_t i = 0; path && i < path->sockets.count; i++)
-        if (path->sockets.items[i].slow)
+        if (path->sockets.items[i].speed.slow)
             return true;
     return false;
 }

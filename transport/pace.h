@@ -19,6 +19,7 @@
 
 #include "runtime/key_table.h"
 #include "transport/pace_limit.h"
+#include "transport/pace_load.h"
 #include "transport/pacer.h"
 
 enum { PACE_SOCKETS_MAX = 16384 };
@@ -29,7 +30,7 @@ typedef struct {
     size_t socket_count;
     pace_limit_t uplink;
     int64_t tensors_ms; /* when tensors last waited on a far path */
-    double carries;     /* the rate of slow connections for tensors together; 0: there are none */
+    pace_load_t load;
     double
         sent[PACE_CONTROL]; /* bytes by kind, since the start; tensors only on slow connections */
 } pace_t;

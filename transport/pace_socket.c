@@ -7,6 +7,7 @@
 
 enum {
     BREAK_MS = 1000,      /* no measurement counts for so long after a break */
+    TURN_MS = 3000,       /* the host of a tunnel reads again within this time */
     BUSY_BYTES = 32 << 10 /* on their way: more than small messages */
 };
 
@@ -68,7 +69,17 @@ static uint64_t count_arrived (pace_socket_t *self, const struct tcp_info *info,
     int64_t time_ms = now_ms - self->measured_ms;
     self->arrived = arrived > self->arrived ? arrived : self->arrived;
     self->measured_ms = now_ms;
+    self->moved_ms = bytes ? now_ms : self->moved_ms;
     return bytes * 1000 / (uint64_t)(time_ms > 0 ? time_ms : 1);
+}
+
+static uint64_t count_sending (pace_socket_t *self, const struct tcp_info *info, int64_t now_ms)
+{
+    int64_t time_ms = now_ms - self->measured_ms;
+    uint64_t us = info->tcpi_busy_time - self->sending_us;
+    uint64_t percent = us / 10 / (uint64_t)(time_ms > 0 ? time_ms : 1);
+    self->sending_us = info->tcpi_busy_time;
+    return percent < 100 ? percent : 100;
 }
 
 bool pace_socket_measure (pace_socket_t *self, int64_t now_ms)
@@ -88,6 +99,7 @@ bool pace_socket_measure (pace_socket_t *self, int64_t now_ms)
     bool held = info.tcpi_rwnd_limited != self->receiver_us;
     self->receiver_us = info.tcpi_rwnd_limited;
     sample->base_us = info.tcpi_min_rtt;
+    sample->sending_percent = count_sending (self, &info, now_ms);
     sample->bytes_per_s = count_arrived (self, &info, now_ms);
     /*  After a break the kernel's figures tell of the break. TCP begins slowly by itself. */
     if (info.tcpi_ca_state == TCP_CA_Loss)
@@ -98,11 +110,12 @@ bool pace_socket_measure (pace_socket_t *self, int64_t now_ms)
     /*  A receiver that reads nothing leaves data in the socket, but needs no bandwidth. */
     sample->full = info.tcpi_notsent_bytes && (info.tcpi_unacked || sample->bytes_per_s);
     sample->busy = sample->full || (uint64_t)info.tcpi_unacked * info.tcpi_snd_mss >= BUSY_BYTES;
-    /*  The receiver of a tunnel is its host, which reads as fast as the rest of the path allows. */
+    /*  The receiver of a tunnel is its host, which reads as fast as the rest of the path allows.
+        Its window opens in large portions, so the time between them counts, too. */
     bool behind_host = held && sample->kind == PACE_TUNNEL;
     sample->delivery_rate = behind_host ? sample->bytes_per_s : info.tcpi_delivery_rate;
-    sample->limited =
-        sample->full && (behind_host || (!held && !info.tcpi_delivery_rate_app_limited));
+    sample->limited = behind_host ? info.tcpi_notsent_bytes && now_ms - self->moved_ms < TURN_MS
+                                  : sample->full && !held && !info.tcpi_delivery_rate_app_limited;
     return true;
 }
 

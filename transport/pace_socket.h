@@ -10,7 +10,9 @@ typedef struct {
     uint64_t limit;       /* in force; 0: none */
     uint64_t arrived;     /* bytes since its start */
     uint64_t receiver_us; /* how long it has waited for its receiver */
+    uint64_t sending_us;  /* how long it has had data that had not arrived */
     int64_t measured_ms;
+    int64_t moved_ms;  /* when data last arrived */
     int64_t broken_ms; /* when TCP last waited for a timeout */
 } pace_socket_t;
 

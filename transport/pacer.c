@@ -155,7 +155,7 @@ static uint64_t take_rate (pacer_t *self, pace_kind_t kind)
 
 static void tell_load (pacer_t *self, context_t *ctx, bool led)
 {
-    uint64_t sent = take_rate (self, PACE_TENSORS), carries = (uint64_t)self->pace.carries;
+    uint64_t sent = take_rate (self, PACE_TENSORS), carries = (uint64_t)self->pace.load.carries;
     if (!led)
         self->load = (link_load_t){carries && sent > carries ? sent : carries, sent};
     if (self->load.bytes_per_s)

@@ -62,7 +62,8 @@ RECORD_DECLARE (pace_watch, PACE_WATCH)
     F (UINT, delivery_rate, _, .max = 1e12, .unit = "bytes", .doc = "The same in the last round trip.") \
     F (BOOL, busy, _, .doc = "Much data waits, or is on its way.") \
     F (BOOL, full, _, .doc = "Data waits in the socket.") \
-    F (BOOL, limited, _, .doc = "It waits for the network, not for the receiver.")
+    F (BOOL, limited, _, .doc = "It waits for the network, not for the receiver.") \
+    F (UINT, sending_percent, _, .max = 100, .doc = "The part of the time in which data waited or was on its way.")
 RECORD_DECLARE (pace_sample, PACE_SAMPLE)
 
 /*  From the pacer of a rank to that of its worker: in each step while data moves, else every 2 s. */

@@ -1,7 +1,7 @@
 /*  codec_auto - chooses how data is encoded on the way to other workers */
 #include "actors/aggregator/codec_auto.h"
 
-enum { CALM_REPORTS = 15 };
+enum { CALM_REPORTS = 15, USED_REPORTS = 2 };
 
 /*  Codecs by increasing loss, with the part of the bytes that they need. */
 static const struct {
@@ -31,9 +31,10 @@ bool codec_auto_report (codec_auto_t *self, const link_load_t *load)
 {
     if (!self->used || !load->bytes_per_s)
         return false;
-    self->used = false;
     /*  In parts of the time that has passed. */
     double busy = (double)load->sent / (double)load->bytes_per_s;
+    /*  What was encoded may leave only after this report, and may take long. */
+    self->used = self->used == USED_REPORTS || busy >= 0.5 ? 1 : 0;
     busy = busy < 0.95 ? busy : 0.95;
     double rest = 1 - busy, plain = busy / levels[self->level].part;
     unsigned percent = (unsigned)(100 * plain / (plain + rest));
@@ -65,7 +66,7 @@ data_codec_t codec_auto_for (codec_auto_t *self, const round_terms_t *terms)
         return (data_codec_t)terms->codec;
     if (terms->operation == OPERATION_ALL_REDUCE && terms->reduction == REDUCTION_SUM)
         return CODEC_NONE; /* programs sum exact numbers, and gradients are means */
-    self->used = true;
+    self->used = USED_REPORTS;
     return codec_auto_choice (self);
 }
 

@@ -17,7 +17,7 @@
 
 typedef struct {
     size_t level;         /* of the choice: 0 is without loss */
-    bool used;            /* since the last report: there is something to encode */
+    unsigned used;        /* so many more reports are about data that can be encoded */
     unsigned calm;        /* reports in a row for which less loss is enough */
     uint64_t bytes_per_s; /* what the connections carry */
     unsigned percent;     /* of the time, for sending without loss; the highest since the choice */

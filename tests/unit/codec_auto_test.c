@@ -86,6 +86,25 @@ static void test_other_data_does_not_count (void **state)
     assert_int_equal (codec_auto_choice (&self), CODEC_INT4);
 }
 
+/*  A gradient is handed over just before a report, and fills the link afterwards. */
+static void test_a_round_that_lasts_several_reports (void **state)
+{
+    (void)state;
+    codec_auto_t self = {0};
+    link_load_t begins = {.bytes_per_s = 1000, .sent = 50};
+    link_load_t full = {.bytes_per_s = 1000, .sent = 1000};
+    codec_auto_for (&self, &gradient);
+    assert_false (codec_auto_report (&self, &begins));
+    assert_true (codec_auto_report (&self, &full));
+    assert_int_equal (codec_auto_choice (&self), CODEC_INT4);
+
+    self = (codec_auto_t){0};
+    codec_auto_for (&self, &gradient);
+    assert_false (codec_auto_report (&self, &begins));
+    assert_false (codec_auto_report (&self, &begins));
+    assert_false (codec_auto_report (&self, &full)); /* of other data */
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -93,6 +112,7 @@ int main (void)
         cmocka_unit_test (test_a_link_becomes_fast_again),
         cmocka_unit_test (test_what_is_never_encoded),
         cmocka_unit_test (test_other_data_does_not_count),
+        cmocka_unit_test (test_a_round_that_lasts_several_reports),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

@@ -29,7 +29,7 @@ typedef struct {
 
     double unsent, flying, window, threshold, limit, smooth_us, in_step, total;
     double acknowledged[LATE_TICKS], trip_us[LATE_TICKS]; /* by the tick of their arrival */
-    int64_t idle_ms, lost_ms;
+    int64_t idle_ms, lost_ms, sending_ms;
 } sender_t;
 
 typedef struct {
@@ -40,6 +40,7 @@ typedef struct {
     double others;   /* the rate of other senders on the uplink */
     double back_ms;  /* the queue on the way back */
     double stall_ms; /* a busy machine delays a fifth of all steps by up to this time */
+    double burst;    /* the delivery rate that TCP sees in a fifth of all steps; 0: the true one */
     uint64_t seed;
     pace_t pace;
     int64_t now_ms;
@@ -123,6 +124,7 @@ static double transmit (network_t *self, sender_t *sender)
         bytes = fmin (bytes, sender->limit * TICK_MS / 1000);
     sender->unsent -= bytes;
     sender->flying += bytes;
+    sender->sending_ms += sender->unsent + sender->flying > 1 ? TICK_MS : 0;
     return bytes;
 }
 
@@ -162,7 +164,8 @@ static pace_sample_t measure (const network_t *self, size_t i, double stall_ms)
                            .delivery_rate = rate,
                            .busy = sender->unsent > 1 || sender->flying > 32768,
                            .full = sender->unsent > 1,
-                           .limited = sender->unsent > 1};
+                           .limited = sender->unsent > 1,
+                           .sending_percent = (uint64_t)sender->sending_ms * 100 / PACE_STEP_MS};
 }
 
 static void control (network_t *self)
@@ -172,6 +175,9 @@ static void control (network_t *self)
     for (size_t i = 0; i < self->count; i++) {
         samples[i] = measure (self, i, stall_ms + 3 * draw (self));
         self->senders[i].in_step = 0;
+        self->senders[i].sending_ms = 0;
+        if (self->burst > 0 && draw (self) < 0.2)
+            samples[i].delivery_rate = (uint64_t)self->burst;
         pace_note (&self->pace, &owner, &samples[i], self->now_ms);
     }
     pace_decide (&self->pace, self->now_ms);
@@ -398,7 +404,7 @@ static void slow_link (network_t *self)
     sender_t *sender = add_sender (self, PACE_TENSORS, 0);
     run (self, 20);
     assert_true (pace_is_slow (&self->pace, &(record_key_t){{1}}));
-    assert_between (100 * self->pace.carries / self->uplink.rate, 85, 110);
+    assert_between (100 * self->pace.load.carries / self->uplink.rate, 85, 110);
     sender->off = true;
     run (self, 300);
     assert_between (100 * sender->limit / self->uplink.rate, 85, 130);
@@ -411,6 +417,70 @@ static void only_slow_links_have_a_limit_and_keep_it (void **state)
     tell (slow_link, 5, 20);
 }
 
+static sender_t *add_rounds (network_t *self, uint8_t peer, double bytes)
+{
+    sender_t *sender = add_sender (self, PACE_TUNNEL, peer);
+    sender->round = bytes;
+    sender->pause_ms = 1000;
+    return sender;
+}
+
+static void bursts (network_t *self)
+{
+    self->burst = 3000.0 * MBIT;
+    for (uint8_t i = 0; i < 3; i++)
+        add_rounds (self, i, self->uplink.rate);
+    run (self, 2);
+    for (int i = 0; i < 20; i++) {
+        self->pace.sent[PACE_TENSORS] = 0;
+        double sent = run (self, 1);
+        assert_between (100 * self->pace.load.carries / self->uplink.rate, 75, 110);
+        assert_between (self->pace.sent[PACE_TENSORS], 0.99 * sent, 1.01 * sent + 1);
+        for (uint8_t peer = 1; peer <= 3; peer++)
+            assert_true (pace_is_slow (&self->pace, &(record_key_t){{peer}}));
+    }
+}
+
+static void a_burst_is_not_the_rate_of_the_link (void **state)
+{
+    (void)state;
+    tell (bursts, 20, 0);
+    tell (bursts, 20, 20);
+}
+
+/*  Returns the rate after so many equal steps. */
+static double carry (pace_load_t *load, pace_speed_t *speed, int steps, pace_sample_t sample)
+{
+    for (int i = 0; i < steps; i++) {
+        pace_load_add (load, speed, &sample);
+        pace_load_step (load);
+    }
+    return load->carries;
+}
+
+static void the_rate_counts_only_the_time_of_sending (void **state)
+{
+    (void)state;
+    pace_load_t load = {0};
+    pace_speed_t speed = {0};
+    pace_sample_t waits = {.bytes_per_s = 1000000, .sending_percent = 40, .limited = true};
+    pace_sample_t little = {.bytes_per_s = 300000};
+    pace_sample_t passes = {.bytes_per_s = 1000000, .sending_percent = 4};
+    pace_sample_t fast = {.bytes_per_s = 50000000, .sending_percent = 5, .delivery_rate = 1 << 30};
+    assert_between (carry (&load, &speed, 5, waits), 0, 0);
+    assert_between (carry (&load, &speed, 10, waits), 2490000, 2510000);
+    assert_between (carry (&load, &speed, 100, little), 2490000, 2510000);
+    assert_between (carry (&load, &speed, 10, passes), 24900000, 25100000);
+    waits.sending_percent = 100;
+    assert_between (carry (&load, &speed, 200, waits), 990000, 1010000);
+    carry (&load, &speed, 1, fast);
+    assert_false (speed.slow);
+    waits.sending_percent = 10; /* a fast link is full for a moment */
+    waits.delivery_rate = fast.delivery_rate;
+    carry (&load, &speed, 100, waits);
+    assert_false (speed.slow);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -421,6 +491,8 @@ int main (void)
         cmocka_unit_test (a_slow_peer_does_not_hold_the_others_back),
         cmocka_unit_test (files_get_a_fifth_while_tensors_wait),
         cmocka_unit_test (only_slow_links_have_a_limit_and_keep_it),
+        cmocka_unit_test (a_burst_is_not_the_rate_of_the_link),
+        cmocka_unit_test (the_rate_counts_only_the_time_of_sending),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
