@@ -15,7 +15,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
-enum { CHUNK = 1 << 18, WAIT_MS = 2000, PAUSE_MS = 500 };
+enum { CHUNK = 1 << 18, WAIT_MS = 2000, START_MS = 10000, PAUSE_MS = 500 };
 
 static const option_t logs_options[] = {
     {"rank", 'r', "N", .max = 4095,
@@ -135,15 +135,17 @@ static int next_run (reader_t *self, nexus_error_t *error)
 
 static int follow (reader_t *self)
 {
-    nexus_error_t error;
-    for (;;) {
+    nexus_error_t error, why;
+    for (int misses = 0;;) {
         bool end = false;
         size_t got = 0;
         int rc = print_chunk (self, true, &end, &got, &error);
         if (rc && error.code != NEXUS_UNAVAILABLE && error.code != NEXUS_DEADLINE &&
             error.code != NEXUS_NOT_FOUND)
             return command_fail (&error);
-        if (rc && !self->reported) {
+        /*  A rank that is about to start has no log yet. */
+        misses = rc && error.code == NEXUS_NOT_FOUND ? misses + 1 : 0;
+        if (rc && !self->reported && (!misses || misses * PAUSE_MS >= START_MS)) {
             printable_print (stderr, "nexus: %s\n", error.text);
             self->reported = true;
         }
@@ -155,9 +157,11 @@ static int follow (reader_t *self)
             return 0;
         /*  If a worker has died, its output has no end mark, so the job's state decides. */
         bool unreachable = rc != 0, waited = !rc && !end;
-        rc = next_run (self, &error);
+        rc = next_run (self, &why);
         if (rc == -2)
-            return command_fail (&error);
+            return command_fail (&why);
+        if (rc && misses && !self->reported)
+            printable_print (stderr, "nexus: %s\n", error.text);
         if (rc == -1)
             return unreachable ? EX_UNAVAILABLE : 0;
         if (rc == 0 && !waited)
