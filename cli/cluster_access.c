@@ -5,7 +5,7 @@
 #include "actors/protocol/api_token.h"
 #include "cli/files.h"
 #include "runtime/byte_order_mark.h"
-#include "transport/outbound.h"
+#include "transport/connect/outbound.h"
 
 #include <assert.h>
 #include <curl/curl.h>

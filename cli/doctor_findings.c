@@ -1,7 +1,7 @@
 /*  doctor_findings - says what a survey means, and what to do; without I/O */
 #include "cli/doctor_findings.h"
 
-#include "transport/door.h"
+#include "transport/door/door.h"
 
 #include <errno.h>
 #include <assert.h>

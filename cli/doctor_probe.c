@@ -2,10 +2,10 @@
 #include "cli/doctor_probe.h"
 
 #include "runtime/clock.h"
-#include "transport/door.h"
+#include "transport/door/door.h"
 #include "transport/listener.h"
-#include "transport/proxy.h"
-#include "transport/websocket.h"
+#include "transport/connect/proxy.h"
+#include "transport/connect/websocket.h"
 
 #include <gnutls/x509.h>
 #include <netdb.h>

@@ -7,7 +7,7 @@
 
 #include "cli/server_authority.h"
 #include "transport/origin.h"
-#include "transport/outbound.h"
+#include "transport/connect/outbound.h"
 
 enum { DOCTOR_PROBE_MS = 6000, DOCTOR_NODE_PORT = 7400, DOCTOR_LANE_PORT = 7500 };
 

@@ -1,4 +1,4 @@
-/*  proxy - makes libcurl follow the rules of transport/proxy.h, and explains a proxy's failures */
+/*  proxy - makes libcurl follow the rules of transport/connect/proxy.h, and explains a proxy's failures */
 #include "cli/proxy.h"
 
 #include <string.h>

@@ -1,8 +1,8 @@
-/*  proxy - makes libcurl follow the rules of transport/proxy.h, and explains a proxy's failures */
+/*  proxy - makes libcurl follow the rules of transport/connect/proxy.h, and explains a proxy's failures */
 #pragma once
 
 #include "runtime/error.h"
-#include "transport/proxy.h"
+#include "transport/connect/proxy.h"
 
 #include <curl/curl.h>
 

@@ -2,7 +2,7 @@
 
 #include "runtime/array.h"
 #include "transport/bridge.h"
-#include "transport/connector.h"
+#include "transport/connect/connector.h"
 #include "transport/handover.h"
 #include "transport/resolve.h"
 

@@ -5,7 +5,7 @@
 #include "transport/link_private.h"
 
 #include "transport/origin.h"
-#include "transport/pacer.h"
+#include "transport/pace/pacer.h"
 
 enum {
     SMALL_BYTES = 8 << 10, /* such a message takes the control connection while its channel opens */

@@ -1,5 +1,5 @@
 /*  The link's side of path.h. */
-#include "transport/directory.h"
+#include "transport/paths/directory.h"
 #include "transport/link_dial.h"
 #include "transport/origin.h"
 

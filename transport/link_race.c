@@ -1,7 +1,7 @@
 /*  A round asks the directory, lists the ways, and starts them as race.h says. An attempt may last
     longer than its round, so one that hangs does not keep the others from being tried again. */
 #include "transport/link_dial.h"
-#include "transport/proxy.h"
+#include "transport/connect/proxy.h"
 
 enum {
     ASKING_MS = 500,     /* a worker of an earlier release has no directory, and does not answer */

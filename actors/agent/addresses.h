@@ -8,7 +8,7 @@
 #pragma once
 
 #include "runtime/behaviour.h"
-#include "transport/path.h"
+#include "transport/paths/path.h"
 
 /*  All texts are borrowed. */
 typedef struct {

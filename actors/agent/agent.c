@@ -7,7 +7,7 @@
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/profile.h"
 #include "runtime/array.h"
-#include "transport/pacer.h"
+#include "transport/pace/pacer.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,7 +1,7 @@
 /*  torchrun_check - the I/O actor that finds ranks with launch: torchrun that cannot connect */
 #include "actors/agent/torchrun_check.h"
 
-#include "transport/host_port.h"
+#include "transport/connect/host_port.h"
 
 #include <stdio.h>
 #include <string.h>

@@ -10,7 +10,7 @@
 
 #include "actors/agent/torchrun_check.h"
 #include "runtime/array.h"
-#include "transport/path.h"
+#include "transport/paths/path.h"
 
 enum { WAITS_TEXT_MAX = 600 };
 

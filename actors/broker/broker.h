@@ -1,4 +1,4 @@
-/*  broker - the actor on each master that gives workers tunnels (transport/tunnel_broker.h)
+/*  broker - the actor on each master that gives workers tunnels (transport/paths/tunnel_broker.h)
 
     It grants a tunnel only between two workers that share a job in this master's ledger. It chooses the
     host, draws the tickets, and tells the host and the callee. It needs no leader, and a tunnel does

@@ -1,7 +1,7 @@
 #include "actors/broker/broker_rules.h"
 
 #include "runtime/array.h"
-#include "transport/host_port.h"
+#include "transport/connect/host_port.h"
 #include "transport/resolve.h"
 
 #include <stdio.h>

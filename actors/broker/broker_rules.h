@@ -6,7 +6,7 @@
 #pragma once
 
 #include "actors/protocol/ledger.h"
-#include "transport/tunnel_broker.h"
+#include "transport/paths/tunnel_broker.h"
 
 /*  A worker whose door answers this master. */
 typedef struct {

@@ -5,7 +5,7 @@
 #include "actors/executor/log_relay.h"
 #include "actors/executor/output.h"
 #include "runtime/array.h"
-#include "transport/pacer.h"
+#include "transport/pace/pacer.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -23,13 +23,13 @@
 #include "runtime/memory.h"
 #include "runtime/supervisor.h"
 #include "storage/raft_log_actor.h"
-#include "transport/connector.h"
-#include "transport/door.h"
+#include "transport/connect/connector.h"
+#include "transport/door/door.h"
 #include "transport/listener.h"
-#include "transport/probe.h"
+#include "transport/paths/probe.h"
 #include "transport/resolve.h"
 #include "transport/secret_file.h"
-#include "transport/tunnel_host.h"
+#include "transport/door/tunnel_host.h"
 #include "transport/zap.h"
 
 #include <stdlib.h>

@@ -21,12 +21,12 @@
 #include "runtime/memory.h"
 #include "runtime/supervisor.h"
 #include "storage/state_store.h"
-#include "transport/door.h"
+#include "transport/door/door.h"
 #include "transport/own_address.h"
-#include "transport/probe.h"
+#include "transport/paths/probe.h"
 #include "transport/resolve.h"
 #include "transport/shared_memory.h"
-#include "transport/tunnel_host.h"
+#include "transport/door/tunnel_host.h"
 #include "transport/zap.h"
 
 #include <limits.h>

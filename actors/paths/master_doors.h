@@ -5,7 +5,7 @@
 #pragma once
 
 #include "actors/protocol/cluster.h"
-#include "transport/detour.h"
+#include "transport/paths/detour.h"
 #include "transport/link.h"
 
 /*  event is the last one about this master, or NULL. */

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/protocol/cluster.h"
-#include "transport/detour.h"
+#include "transport/paths/detour.h"
 
 /*  What was shown last. All zero: nothing. */
 typedef struct {

@@ -3,7 +3,7 @@
 #include "actors/paths/master_doors.h"
 #include "actors/paths/path_table.h"
 #include "actors/protocol/tunnel_leases.h"
-#include "transport/door.h"
+#include "transport/door/door.h"
 
 #include <stdio.h>
 

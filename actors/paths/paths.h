@@ -1,8 +1,8 @@
 /*  paths - the actor that finds the way from this worker and its ranks to other workers
 
-    It is the directory of their lanes (transport/directory.h): it knows the workers in the views of the
+    It is the directory of their lanes (transport/paths/directory.h): it knows the workers in the views of the
     assignment, and tells a rank only about those of its own job. Where a lane cannot dial a peer, it
-    opens a detour (transport/detour.h) and copies the bytes. So it needs a thread of its own.
+    opens a detour (transport/paths/detour.h) and copies the bytes. So it needs a thread of its own.
 
     It also ends the tunnels that this worker hosts for others, when a master says that their job has
     ended or their worker was removed.

@@ -1,7 +1,7 @@
 /*  api_paths - the records of the operation that lists the paths between workers */
 #pragma once
 
-#include "transport/path.h"
+#include "transport/paths/path.h"
 
 enum { WORKER_PATHS_MAX = 16384 }; /* in an answer */
 

@@ -10,11 +10,11 @@
 #include "actors/protocol/profile.h"
 #include "actors/protocol/api.h"
 #include "actors/protocol/snapshot.h"
-#include "transport/pacer.h"
-#include "transport/path.h"
-#include "transport/probe.h"
+#include "transport/pace/pacer.h"
+#include "transport/paths/path.h"
+#include "transport/paths/probe.h"
 #include "transport/shared_memory.h"
-#include "transport/tunnel_broker.h"
+#include "transport/paths/tunnel_broker.h"
 
 enum {
     MASTER = ROLE_BIT (ROLE_MASTER),

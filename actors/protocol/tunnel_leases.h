@@ -1,4 +1,4 @@
-/*  tunnel_leases - for which jobs and workers a node hosts tunnels (transport/tunnel_broker.h)
+/*  tunnel_leases - for which jobs and workers a node hosts tunnels (transport/paths/tunnel_broker.h)
 
     A lease stays until a ledger says that its job has ended or its worker was removed.
 */
@@ -6,7 +6,7 @@
 
 #include "runtime/array.h"
 #include "runtime/behaviour.h"
-#include "transport/tunnel_broker.h"
+#include "transport/paths/tunnel_broker.h"
 
 /*  All zero is empty. The list owns the texts. */
 typedef ARRAY (tunnel_lease_t) tunnel_lease_list_t;

@@ -5,8 +5,8 @@
 #include "runtime/key_table.h"
 #include "transport/link.h"
 #include "transport/origin.h"
-#include "transport/path.h"
-#include "transport/probe.h"
+#include "transport/paths/path.h"
+#include "transport/paths/probe.h"
 #include "transport/resolve.h"
 
 #include <stdio.h>

@@ -1,6 +1,6 @@
 #include "actors/scheduler/reach_table.h"
 
-#include "transport/probe.h"
+#include "transport/paths/probe.h"
 
 #include <stdio.h>
 

@@ -10,8 +10,8 @@
 #include "nexus_version.h"
 #include "runtime/memory.h"
 #include "storage/checkpoint.h"
-#include "transport/pacer.h"
-#include "transport/path.h"
+#include "transport/pace/pacer.h"
+#include "transport/paths/path.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "runtime/error.h"
-#include "transport/host_port.h"
+#include "transport/connect/host_port.h"
 
 enum { MASTER_ADDRESS_HOST_MAX = 180 }; /* so that a URL fits into the record of a master */
 

@@ -2,7 +2,7 @@
 #include "cli/setup/name_addresses.h"
 
 #include "cli/setup/master_address.h"
-#include "transport/proxy.h"
+#include "transport/connect/proxy.h"
 
 #include <netdb.h>
 #include <stdio.h>

@@ -8,7 +8,7 @@
 #include "tests/unit/transport/full_tunnel.h"
 
 #include "runtime/clock.h"
-#include "transport/door.h"
+#include "transport/door/door.h"
 #include "transport/listener.h"
 
 #define HOST "127.0.0.1"

@@ -1,6 +1,6 @@
 /*  The first bytes of a connection, from anybody. More bytes never change a decision, and
     DOOR_PEEK_MAX bytes always decide. */
-#include "transport/door_protocol.h"
+#include "transport/door/door_protocol.h"
 
 #include <stdbool.h>
 #include <stdlib.h>

@@ -1,7 +1,7 @@
 /*  proxy_fuzz - the same bytes as a proxy's URL, as no_proxy, and as the head of a response */
-#include "transport/proxy.h"
+#include "transport/connect/proxy.h"
 
-#include "transport/response_head.h"
+#include "transport/connect/response_head.h"
 
 #include <assert.h>
 #include <stdlib.h>

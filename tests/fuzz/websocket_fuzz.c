@@ -2,7 +2,7 @@
 
     The first byte says which side has sent them, and the size of the pieces.
 */
-#include "transport/websocket.h"
+#include "transport/connect/websocket.h"
 
 #include <assert.h>
 #include <stdlib.h>

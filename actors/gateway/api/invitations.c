@@ -4,8 +4,8 @@
 #include "actors/protocol/consensus.h"
 #include "actors/protocol/invitation.h"
 #include "actors/protocol/known_masters.h"
-#include "transport/connector.h"
-#include "transport/host_port.h"
+#include "transport/connect/connector.h"
+#include "transport/connect/host_port.h"
 
 #include <sodium.h>
 #include <string.h>

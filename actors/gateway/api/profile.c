@@ -4,7 +4,7 @@
     does not answer is left out. Then it asks the masters whether they slow down its tunnels. */
 #include "actors/gateway/api/diagnosis.h"
 #include "actors/gateway/api/handlers.h"
-#include "transport/tunnel_host.h"
+#include "transport/door/tunnel_host.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -1,6 +1,6 @@
 #include "actors/gateway/http/upgrade.h"
 
-#include "transport/door.h"
+#include "transport/door/door.h"
 
 #include <fcntl.h>
 #include <string.h>

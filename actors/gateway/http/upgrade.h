@@ -7,8 +7,8 @@
 #pragma once
 
 #include "actors/gateway/http/connection.h"
-#include "transport/websocket.h"
-#include "transport/websockets.h"
+#include "transport/connect/websocket.h"
+#include "transport/connect/websockets.h"
 
 /*  The response. The headers point into this struct and into the request. */
 typedef struct {

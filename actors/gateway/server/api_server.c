@@ -2,7 +2,7 @@
 #include "actors/gateway/server/api_server.h"
 
 #include "actors/gateway/tls/client_certificate.h"
-#include "transport/door.h"
+#include "transport/door/door.h"
 #include "transport/handover.h"
 #include "transport/listener.h"
 

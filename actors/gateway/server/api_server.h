@@ -1,6 +1,6 @@
 /*  api_server - what the HTTPS server and the gRPC server have in common
 
-    Both get connections from the door (transport/door.h) or from a socket of their own. They limit
+    Both get connections from the door (transport/door/door.h) or from a socket of their own. They limit
     them, load the certificate and identify callers in the same way.
     The state of such an actor begins with an api_server_t. The actor sets args, ctx and serve, and
     opens the listening socket, if it has one. Then it calls

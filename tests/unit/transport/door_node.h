@@ -2,9 +2,9 @@
 #pragma once
 
 #include "tests/unit/link_node.h"
-#include "transport/door.h"
+#include "transport/door/door.h"
 #include "transport/listener.h"
-#include "transport/tunnel_host.h"
+#include "transport/door/tunnel_host.h"
 
 #include <arpa/inet.h>
 #include <netinet/tcp.h>

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "runtime/runtime.h"
-#include "transport/tunnel_host.h"
+#include "transport/door/tunnel_host.h"
 
 #include <arpa/inet.h>
 #include <assert.h>

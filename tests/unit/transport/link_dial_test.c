@@ -1,7 +1,7 @@
 /*  link_dial_test - how a link finds its way to a peer, with real sockets on loopback */
 #include "tests/unit/link_node.h"
 #include "transport/bridge.h"
-#include "transport/path.h"
+#include "transport/paths/path.h"
 
 #include <arpa/inet.h>
 #include <pthread.h>

@@ -1,7 +1,7 @@
 /*  torchrun_check_test - what a worker reports about the connections of ranks with launch: torchrun */
 #include "actors/agent/torchrun_check.h"
 #include "runtime/simulator/harness.h"
-#include "transport/host_port.h"
+#include "transport/connect/host_port.h"
 
 #include <netinet/in.h>
 #include <setjmp.h>

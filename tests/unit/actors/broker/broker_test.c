@@ -3,7 +3,7 @@
 #include "actors/protocol/reach.h"
 #include "runtime/simulator/harness.h"
 #include "tests/unit/ledger_fixture.h"
-#include "transport/tunnel_broker.h"
+#include "transport/paths/tunnel_broker.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -5,7 +5,7 @@
 #include "actors/paths/paths.h"
 #include "runtime/host.h"
 #include "transport/handover.h"
-#include "transport/tunnel_broker.h"
+#include "transport/paths/tunnel_broker.h"
 
 #include <arpa/inet.h>
 #include <pthread.h>

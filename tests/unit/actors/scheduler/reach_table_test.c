@@ -2,7 +2,7 @@
 #include "actors/scheduler/reach_table.h"
 
 #include "runtime/simulator/harness.h"
-#include "transport/probe.h"
+#include "transport/paths/probe.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

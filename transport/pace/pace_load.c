@@ -1,0 +1,84 @@
+/*  pace_load - finds out which connections are slow, and what they can carry together */
+#include "transport/pace/pace_load.h"
+
+#include "transport/pace/pace_limit.h"
+
+#include <math.h>
+
+enum {
+    SLOW_MAX = 125000000,  /* a faster connection is not slow */
+    PROOF_STEPS = 4,       /* of waiting without a pause */
+    MUCH_BYTES = 64 << 10, /* in a step: more than the burst of a home router ... */
+    FAST_BYTES = 1 << 20   /* ... and of any router */
+};
+#define WAITING_SECONDS 0.5
+
+static double bytes_of (const pace_sample_t *sample)
+{
+    return (double)sample->bytes_per_s / PACE_STEPS;
+}
+
+/*  The kernel counts in ticks, so a short time may be none. */
+static double seconds_of (const pace_sample_t *sample)
+{
+    return fmax ((double)sample->sending_percent, 1) / 100 / PACE_STEPS;
+}
+
+/*  TCP is slower than the network when it begins to send, so the highest rate counts, and is
+    forgotten slowly. */
+static void follow_peak (double *peak, double rate, double forgetting)
+{
+    *peak = fmax (rate, *peak - (*peak - rate) * forgetting);
+}
+
+static void judge (pace_speed_t *speed, const pace_sample_t *sample)
+{
+    double bytes = bytes_of (sample);
+    bool fast = bytes >= FAST_BYTES && bytes / seconds_of (sample) > SLOW_MAX;
+    follow_peak (&speed->peak, (double)sample->delivery_rate, sample->limited ? 1.0 / 16 : 0);
+    speed->waits = sample->limited && sample->sending_percent >= 90 ? speed->waits + 1 : 0;
+    speed->proven = !fast && (speed->proven || speed->waits >= PROOF_STEPS);
+    speed->slow = speed->proven || ((speed->slow || sample->limited) && speed->peak <= SLOW_MAX);
+}
+
+/*  Slow connections share an uplink, and mostly send at the same time. */
+void pace_load_add (pace_load_t *self, pace_speed_t *speed, const pace_sample_t *sample)
+{
+    judge (speed, sample);
+    if (!speed->slow)
+        return;
+    self->step.bytes += bytes_of (sample);
+    self->step.seconds = fmax (self->step.seconds, seconds_of (sample));
+    self->limited |= sample->limited;
+}
+
+static void extend (pace_span_t *span, const pace_span_t *step)
+{
+    span->bytes += step->bytes;
+    span->seconds += step->seconds;
+    span->steps++;
+}
+
+static double take_rate (pace_span_t *span)
+{
+    double rate = span->bytes / span->seconds;
+    *span = (pace_span_t){0};
+    return rate;
+}
+
+double pace_load_step (pace_load_t *self)
+{
+    pace_span_t step = self->step;
+    if (self->limited) {
+        extend (&self->waiting, &step);
+        self->passing = (pace_span_t){0};
+    } else if (self->carries > 0 && step.bytes >= MUCH_BYTES)
+        extend (&self->passing, &step);
+    if (self->waiting.seconds >= WAITING_SECONDS)
+        follow_peak (&self->carries, take_rate (&self->waiting), 0.25);
+    if (self->passing.steps == PACE_STEPS)
+        follow_peak (&self->carries, take_rate (&self->passing), 0);
+    self->step = (pace_span_t){0};
+    self->limited = false;
+    return step.bytes;
+}

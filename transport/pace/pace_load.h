@@ -1,0 +1,45 @@
+/*  pace_load - finds out which connections are slow, and what they can carry together
+
+    A connection is slow if it has waited for the network, unless TCP has seen it deliver more than
+    1 Gbit/s. But a router may let a burst pass at any speed. So it is also slow if it has waited
+    without a pause for some steps.
+
+    The rate of slow connections is what has arrived, divided by the time for which it was on its
+    way, over at least half a second of waiting. It also rises if large amounts pass more quickly,
+    many times and without waiting.
+
+        pace_load_add (&load, &speed, &sample);     for each socket with tensors
+        pace_load_step (&load);                     every PACE_STEP_MS
+
+    Pure: no I/O, no clock. Rates are in bytes a second.
+*/
+#pragma once
+
+#include "transport/pace/pacer.h"
+
+/*  Of one socket. All zero at the start. */
+typedef struct {
+    bool slow;
+    bool proven;    /* it has waited without a pause, and has not been fast since */
+    unsigned waits; /* such steps in a row */
+    double peak;    /* the highest delivery rate lately */
+} pace_speed_t;
+
+typedef struct {
+    double bytes;
+    double seconds; /* for which they were on their way */
+    unsigned steps;
+} pace_span_t;
+
+/*  All zero at the start. */
+typedef struct {
+    double carries;      /* 0: not known */
+    pace_span_t step;    /* the current one */
+    bool limited;        /* in it, a slow connection waits for the network */
+    pace_span_t waiting; /* such steps, since the last estimate */
+    pace_span_t passing; /* other steps with much data, since the last such step */
+} pace_load_t;
+
+void pace_load_add (pace_load_t *self, pace_speed_t *speed, const pace_sample_t *sample);
+/*  Ends a step. Returns the bytes that slow connections have carried in it. */
+double pace_load_step (pace_load_t *self);

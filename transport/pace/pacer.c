@@ -1,0 +1,243 @@
+/*  pacer - the actor that limits what a worker sends over slow links */
+#include "transport/pace/pacer.h"
+
+#include "transport/link.h"
+#include "transport/pace/pace.h"
+#include "transport/pace/pace_socket.h"
+
+RECORD_ENUM_DEFINE (pace_kind, PACE_KINDS)
+
+#define RECORD_SELF pace_watch_t
+RECORD_DEFINE (pace_watch, 300, 0, "Names a socket that is paced.", PACE_WATCH)
+#undef RECORD_SELF
+#define RECORD_SELF pace_sample_t
+RECORD_DEFINE (pace_sample, 0, 0, "What was measured on a socket.", PACE_SAMPLE)
+#undef RECORD_SELF
+#define RECORD_SELF pace_report_t
+RECORD_DEFINE (pace_report, 301, 0, "What a rank has measured on its sockets.", PACE_REPORT)
+#undef RECORD_SELF
+#define RECORD_SELF pace_rate_t
+RECORD_DEFINE (pace_rate, 0, 0, "The limit of a socket.", PACE_RATE)
+#undef RECORD_SELF
+#define RECORD_SELF pace_rates_t
+RECORD_DEFINE (pace_rates, 302, 0, "How fast the sockets of a rank may send.", PACE_RATES)
+#undef RECORD_SELF
+#define RECORD_SELF pace_traffic_t
+RECORD_DEFINE (pace_traffic, 303, 0, "What a worker sends besides tensors.", PACE_TRAFFIC)
+#undef RECORD_SELF
+
+enum {
+    LOAD_STEPS = 2 * PACE_STEPS,
+    ANSWER_MS = 5000,    /* a rank decides by itself if its worker is silent for longer */
+    ASK_MS_MAX = 600000, /* ... and reports less and less often */
+    SAMPLES_MAX = 4096,  /* in a report */
+    TRAFFIC_MIN = 1024   /* bytes a second; less is heartbeats */
+};
+
+static const record_key_t own = {{0}}; /* the owner of the sockets of this process */
+
+typedef struct {
+    const pacer_args_t *args;
+    ARRAY (pace_socket_t) sockets;
+    pace_t pace;
+    unsigned steps;
+    link_load_t load;
+    bool has_master;        /* this is a worker, and it has a connection to a master */
+    pace_traffic_t traffic; /* as told last */
+
+    /*  In a rank. */
+    int64_t led_until_ms; /* the worker decides */
+    int64_t reported_ms;
+    int64_t pause_ms; /* between reports that get no answer */
+    bool active;      /* data has moved in the last step */
+} pacer_t;
+
+void pacer_watch (context_t *ctx, int fd, const record_key_t *peer, pace_kind_t kind)
+{
+    address_t pacer = address_local ("pacer", 0);
+    pace_watch_t watch = {
+        .fd = (uint64_t)fd, .cookie = pace_socket_id (fd), .peer = *peer, .kind = (int)kind};
+    if (watch.cookie)
+        context_send (ctx, &pacer, &pace_watch_record, &watch);
+}
+
+static pace_socket_t *find_socket (const pacer_t *self, uint64_t id, size_t likely)
+{
+    for (size_t i = 0; i < self->sockets.count; i++) {
+        pace_socket_t *socket = &self->sockets.items[(likely + i) % self->sockets.count];
+        if (socket->sample.id == id)
+            return socket;
+    }
+    return NULL;
+}
+
+static void take_watch (pacer_t *self, const pace_watch_t *watch, int64_t now_ms)
+{
+    pace_socket_t *socket = find_socket (self, watch->cookie, 0);
+    self->has_master |= watch->kind == PACE_CONTROL;
+    if (!socket && self->sockets.count < PACE_SOCKETS_MAX)
+        *array_add (&self->sockets) = pace_socket_make (watch, now_ms);
+    else if (socket && watch->kind == PACE_TUNNEL)
+        socket->sample.kind = PACE_TUNNEL;
+}
+
+/*  ---- in a worker --------------------------------------------------------------------------- */
+
+/*  If a rank uses a tunnel, it sees only loopback, and the slow socket is the worker's. */
+static void take_report (pacer_t *self, context_t *ctx, const message_t *message, int64_t now_ms)
+{
+    const pace_report_t *report = message->body;
+    const record_key_t *rank = &message->from.node;
+    size_t count = report->samples.count;
+    pace_rates_t rates = {.rates = {memory_new ((count + 1) * sizeof (pace_rate_t)), count},
+                          .sent = self->load.sent};
+    for (size_t i = 0; i < count; i++) {
+        pace_sample_t sample = report->samples.items[i];
+        sample.kind = PACE_TENSORS; /* a task can send anything */
+        pace_note (&self->pace, rank, &sample, now_ms);
+        rates.rates.items[i] = (pace_rate_t){sample.id, pace_limit_of (&self->pace, rank, &sample)};
+        if (pace_is_slow (&self->pace, &sample.peer))
+            rates.carries = self->load.bytes_per_s;
+    }
+    context_send (ctx, &message->from, &pace_rates_record, &rates);
+    free (rates.rates.items);
+}
+
+/*  ---- in a rank ----------------------------------------------------------------------------- */
+
+/*  A rank that talks only to its own worker has nothing to report. */
+static void report (pacer_t *self, context_t *ctx, int64_t now_ms)
+{
+    bool was_active = self->active, led = now_ms < self->led_until_ms, remote = false;
+    self->active = false;
+    for (size_t i = 0; i < self->sockets.count; i++) {
+        const pace_sample_t *sample = &self->sockets.items[i].sample;
+        self->active |= sample->busy || sample->bytes_per_s;
+        remote |= !record_key_equal (&sample->peer, &self->args->worker);
+    }
+    int64_t pause_ms = !led                         ? self->pause_ms
+                       : self->active || was_active ? 0
+                                                    : LOAD_STEPS * PACE_STEP_MS;
+    if (!remote || now_ms - self->reported_ms < pause_ms)
+        return;
+    address_t to = address_remote (&self->args->worker, "pacer", 0);
+    size_t count = self->sockets.count < SAMPLES_MAX ? self->sockets.count : SAMPLES_MAX;
+    pace_report_t body = {{memory_new (count * sizeof (pace_sample_t)), count}};
+    for (size_t i = 0; i < count; i++)
+        body.samples.items[i] = self->sockets.items[i].sample;
+    context_send (ctx, &to, &pace_report_record, &body);
+    free (body.samples.items);
+    self->reported_ms = now_ms;
+    if (!led && self->pause_ms < ASK_MS_MAX)
+        self->pause_ms = 2 * self->pause_ms + 1000;
+}
+
+static void take_rates (pacer_t *self, const pace_rates_t *rates, int64_t now_ms)
+{
+    for (size_t i = 0; i < rates->rates.count; i++) {
+        pace_socket_t *socket = find_socket (self, rates->rates.items[i].id, i);
+        if (socket)
+            pace_socket_limit (socket, rates->rates.items[i].bytes_per_s);
+    }
+    self->load = (link_load_t){.bytes_per_s = rates->carries, .sent = rates->sent};
+    self->led_until_ms = now_ms + ANSWER_MS;
+    self->pause_ms = 0;
+}
+
+/*  ---- steps --------------------------------------------------------------------------------- */
+
+static uint64_t take_rate (pacer_t *self, pace_kind_t kind)
+{
+    double bytes = self->pace.sent[kind];
+    self->pace.sent[kind] = 0;
+    return (uint64_t)(bytes * PACE_STEPS / LOAD_STEPS);
+}
+
+static void tell_load (pacer_t *self, context_t *ctx, bool led)
+{
+    uint64_t sent = take_rate (self, PACE_TENSORS), carries = (uint64_t)self->pace.load.carries;
+    if (!led)
+        self->load = (link_load_t){carries && sent > carries ? sent : carries, sent};
+    if (self->load.bytes_per_s)
+        context_send (ctx, &self->args->lane, &link_load_record, &self->load);
+}
+
+static void tell_traffic (pacer_t *self, context_t *ctx, int64_t now_ms)
+{
+    address_t agent = address_local ("agent", 0), logs = address_local ("logs", 0);
+    pace_traffic_t traffic = {take_rate (self, PACE_FILES), take_rate (self, PACE_LOGS),
+                              pace_bulk_rate (&self->pace, now_ms)};
+    traffic.files *= traffic.files >= TRAFFIC_MIN;
+    traffic.logs *= traffic.logs >= TRAFFIC_MIN;
+    if (!self->has_master || memcmp (&traffic, &self->traffic, sizeof traffic) == 0)
+        return;
+    context_send (ctx, &agent, &pace_traffic_record, &traffic);
+    context_send (ctx, &logs, &pace_traffic_record, &traffic);
+    self->traffic = traffic;
+}
+
+static void pacer_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
+{
+    (void)timer, (void)data;
+    pacer_t *self = state;
+    int64_t now_ms = NS_TO_MS (context_now (ctx));
+    bool led = now_ms < self->led_until_ms;
+    for (size_t i = self->sockets.count; i-- > 0;)
+        if (pace_socket_measure (&self->sockets.items[i], now_ms))
+            pace_note (&self->pace, &own, &self->sockets.items[i].sample, now_ms);
+        else
+            array_remove (&self->sockets, i);
+    pace_decide (&self->pace, now_ms);
+    for (size_t i = 0; !led && i < self->sockets.count; i++) {
+        pace_socket_t *socket = &self->sockets.items[i];
+        pace_socket_limit (socket, pace_limit_of (&self->pace, &own, &socket->sample));
+    }
+    if (!record_key_is_zero (&self->args->worker))
+        report (self, ctx, now_ms);
+    if (++self->steps % LOAD_STEPS == 0) {
+        tell_load (self, ctx, led);
+        tell_traffic (self, ctx, now_ms);
+    }
+    context_after (ctx, MS_TO_NS (PACE_STEP_MS), 0);
+}
+
+/*  ---- the actor ----------------------------------------------------------------------------- */
+
+static int pacer_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
+{
+    (void)error;
+    pacer_t *self = state;
+    self->args = args;
+    context_after (ctx, MS_TO_NS (PACE_STEP_MS), 0);
+    return 0;
+}
+
+static void pacer_receive (void *state, context_t *ctx, const message_t *message)
+{
+    pacer_t *self = state;
+    int64_t now_ms = NS_TO_MS (context_now (ctx));
+    if (message->role == ROLE_LOCAL && message_body (message, pace_watch))
+        take_watch (self, message->body, now_ms);
+    else if (message->role == ROLE_TASK && message_body (message, pace_report))
+        take_report (self, ctx, message, now_ms);
+    else if (message->role == ROLE_WORKER && message_body (message, pace_rates) &&
+             record_key_equal (&message->from.node, &self->args->worker))
+        take_rates (self, message->body, now_ms);
+}
+
+static void pacer_stop (void *state, context_t *ctx)
+{
+    (void)ctx;
+    pacer_t *self = state;
+    array_free (&self->sockets);
+    pace_free (&self->pace);
+}
+
+const behaviour_t pacer_behaviour = {
+    .name = "pacer",
+    .state_size = sizeof (pacer_t),
+    .start = pacer_start,
+    .receive = pacer_receive,
+    .timer = pacer_timer,
+    .stop = pacer_stop,
+};
