@@ -30,13 +30,18 @@ typedef struct {
     arena_t arena;
 } invite_t;
 
-/*  Firewalls that let the other masters' port pass will do so for the new one. */
+/*  Returns the port of the other masters, if they have the same one: firewalls let that pass. */
 static uint16_t usual_port (const invite_t *self)
 {
-    host_port_t first;
-    bool known = self->result.masters.count &&
-                 !master_address_parse (&first, self->result.masters.items[0].api, 443, NULL);
-    return known ? first.port : MASTER_DEFAULT_PORT;
+    uint16_t port = 0;
+    for (size_t i = 0; i < self->result.masters.count; i++) {
+        host_port_t api;
+        if (master_address_parse (&api, self->result.masters.items[i].api, 443, NULL) ||
+            (port && port != api.port))
+            return MASTER_DEFAULT_PORT;
+        port = api.port;
+    }
+    return port ? port : MASTER_DEFAULT_PORT;
 }
 
 static int read_address (invite_t *self, nexus_error_t *error)
@@ -143,7 +148,8 @@ const command_t command_master_invite = {
     .summary = "Print the command that starts a further master",
     .details =
         "HOST is the name or the address at which other machines reach the new master. Default "
-        "port: that of the other masters. Run the printed command on that machine: it gets the "
+        "port: that of all other masters, else 7443. Run the printed command on that machine: it "
+        "gets the "
         "root key, copies the cluster's state, becomes a voter, and runs in the foreground. If it "
         "is interrupted, run "
         "it again. To withdraw an invitation: nexus token revoke invitation-NAME.",

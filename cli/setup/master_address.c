@@ -30,7 +30,7 @@ static bool normalize (char host[256])
                inet_ntop (AF_INET6, &address, host, 256);
     for (size_t i = 0; i < size; i++)
         host[i] = (char)tolower ((unsigned char)host[i]);
-    if (host[size - 1] == '.')
+    if (size && host[size - 1] == '.')
         host[size - 1] = 0;
     return size <= MASTER_ADDRESS_HOST_MAX &&
            (is_name (host) || inet_pton (AF_INET, host, &address) == 1);

@@ -68,7 +68,7 @@ short=$(invite --valid 1 --name short)
 command=$(invite)
 expect 65 "cut short or changed" join "${command%?}"
 expect 65 "expected an invitation" join "${command% *} ${worker_command##* }"
-expect 65 "this is an invitation for a master" on m2 nexus worker --master 198.51.100.1:8443 --token "${command##* }"
+expect 65 "this is an invitation for a master" on m2 nexus worker --master https://198.51.100.1:8443 --token "${command##* }"
 expect 65 "join token: cut short" join "${worker_command%% --token *} --token $(cut -c 1-68 <<<"${worker_command##* }")"
 expect 77 "another authority.*Nothing was sent" join "${command/.1:8443/.1:9443}"
 expect 73 "master m1 has the same address" join "${command/198.51.100.2:8443/198.51.100.1:8443}"
