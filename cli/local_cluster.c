@@ -44,6 +44,17 @@ static uint16_t try_port (uint16_t port)
     return good ? ntohs (address.sin_port) : 0;
 }
 
+/*  Returns a free port below those that the system hands out: a master that starts first would get
+    one of those for itself. */
+static uint16_t next_free_port (uint32_t *next)
+{
+    enum { LOWEST = 10000, COUNT = 12000 };
+    uint16_t port = 0;
+    for (int i = 0; i < COUNT && !port; i++)
+        port = (uint16_t)try_port ((uint16_t)(LOWEST + (*next)++ % COUNT));
+    return port;
+}
+
 enum { PORTS_PER_MASTER = 3 };
 
 /*  The gRPC ports follow those of all masters. */
@@ -56,6 +67,7 @@ static int choose_ports (local_cluster_t *cluster, uint64_t first, arena_t *aren
                          nexus_error_t *error)
 {
     size_t count = cluster->masters * PORTS_PER_MASTER;
+    uint32_t next = (uint32_t)getpid () * 97;
     cluster->ports.items = arena_alloc (arena, count * sizeof (int64_t));
     for (size_t i = 0; i < count; i++) {
         uint64_t wanted = first ? first + i : 0;
@@ -65,7 +77,7 @@ static int choose_ports (local_cluster_t *cluster, uint64_t first, arena_t *aren
                                     ": the masters need %zu ports from there on, but "
                                     "65535 is the last one",
                                     first, count);
-        int64_t port = try_port ((uint16_t)wanted);
+        int64_t port = first ? try_port ((uint16_t)wanted) : next_free_port (&next);
         if (!port)
             return nexus_error_set (
                 error, NEXUS_EXISTS,
