@@ -59,7 +59,7 @@ static void *forward (void *unused)
         poll (ready, 3, 20);
         if (ready[0].revents) {
             const node_t *to = forwarder.accepted++ < forwarder.misses ? &stranger : &peer;
-            bridge_join (sets[forwarder.frozen], accept (forwarder.listener, NULL, NULL),
+            bridge_join (sets[atomic_load (&forwarder.frozen)], accept (forwarder.listener, NULL, NULL),
                          connect_to (to), NULL);
         }
         for (int i = forwarder.frozen; i < 2; i++)
