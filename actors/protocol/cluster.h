@@ -29,6 +29,9 @@ RECORD_ENUM (worker_state, WORKER_STATES)
     F (STRING, lacks, _, .since = 1, .max = 300, .doc = "What its machine lacks so that ranks can exchange tensors that are on it; empty: nothing.")
 RECORD_DECLARE (gpu, GPU)
 
+/*  Bits of worker.features. A worker without one would ignore that part of a job. */
+enum { WORKER_FEATURE_SETUP = 1, WORKER_FEATURE_SECRETS = 2 };
+
 #define WORKER(F) \
     F (KEY, key, _, .doc = "Its CURVE public key: its identity.") \
     F (STRING, name, _, .flags = RECORD_COLUMN, .min = 1, .max = 63, .doc = "Unique in the cluster.") \
@@ -45,7 +48,8 @@ RECORD_DECLARE (gpu, GPU)
     F (STRING, address, _, .since = 1, .max = 255, .doc = "Address at which ranks on other workers reach those on this one.") \
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
-    F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.")
+    F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
+    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets.")
 RECORD_DECLARE (worker, WORKER)
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
@@ -272,7 +276,8 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (BOOL, not_started, _, .doc = "With failed: the program never ran, because this worker could not start it; reason says why. Another worker may be able to.") \
     F (BOOL, outputs_lost, _, .since = 1, .doc = "The files that outputs names could not be stored; reason says why.") \
     F (BOOL, excused, _, .since = 2, .doc = "With failed: its job waited for a lost worker, a path or a master. The failure uses no attempt.") \
-    F (BOOL, finishing, _, .since = 2, .doc = "With running: its program has succeeded, and its outputs are being stored.")
+    F (BOOL, finishing, _, .since = 2, .doc = "With running: its program has succeeded, and its outputs are being stored.") \
+    F (BOOL, preparing, _, .since = 2, .doc = "With assigned: its files are being fetched, or its environment is being set up; reason says which.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
@@ -301,7 +306,8 @@ RECORD_DECLARE (shard_state, SHARD_STATE)
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
     F (BOOL, tracks_waits, _, .since = 2, .doc = "It reports missing paths and excused failures. Masters are upgraded first, so all of them know these.") \
-    F (RECORDS, missing_paths, missing_path, .since = 2, .max = 16, .doc = "Workers that it or its ranks cannot reach, the longest failures first.")
+    F (RECORDS, missing_paths, missing_path, .since = 2, .max = 16, .doc = "Workers that it or its ranks cannot reach, the longest failures first.") \
+    F (UINT, features, _, .since = 2, .doc = "As of a worker.")
 RECORD_DECLARE (worker_report, WORKER_REPORT)
 /*  Acknowledges a worker_report. */
 #define REPORT_ACK(F) \
@@ -385,7 +391,10 @@ RECORD_DECLARE (rank_place, RANK_PLACE)
     F (BOOL, replaces, _, .since = 1, .doc = "That checkpoint is newer than what the rank has left on this worker.") \
     F (BOOL, restarts, _, .since = 1, .doc = "If it ends now, its newest checkpoint is copied first: it starts again on another worker, or all ranks of the job start again.") \
     F (RECORDS, copies, rank_copy, .since = 2, .max = 4096, .doc = "Until it has started again: the checkpoints of the job's ranks. They replace checkpoint.") \
-    F (INT, submitted_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When the job was submitted.")
+    F (INT, submitted_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When the job was submitted.") \
+    F (STRING, owner, _, .since = 2, .max = 63, .doc = "The job's owner.") \
+    F (BYTES, secrets, _, .since = 2, .max = 1048576, .flags = RECORD_SECRET, .doc = "The job's secrets, sealed for this worker.") \
+    F (BOOL, hold, _, .since = 2, .doc = "Prepare it, but do not start its program: other ranks are not prepared yet.")
 RECORD_DECLARE (task_order, TASK_ORDER)
 #define SHARD_ORDER(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

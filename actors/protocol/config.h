@@ -100,7 +100,8 @@ RECORD_DECLARE (tasks_config, TASKS_CONFIG)
     F (UINT, outputs_bytes, _, .name = "outputs", .def = "256MiB", .unit = "bytes", .doc = "Limit for the outputs that one run may send to the masters.") \
     F (UINT, keep_ms, _, .name = "keep", .def = "7d", .min = 1000, .max = 31536000000, .unit = "ms", .doc = "How long the working directory of an ended job is kept after its last change.") \
     F (UINT, keep_bytes, _, .name = "size", .def = "20GiB", .unit = "bytes", .doc = "Limit for all these directories together. The oldest are deleted first.") \
-    F (UINT, checkpoint_bytes_per_second, _, .name = "checkpoint_bandwidth", .def = "32MiB", .min = 65536, .max = 10485760000, .unit = "bytes", .doc = "What this worker sends of checkpoints to the masters, per second.")
+    F (UINT, checkpoint_bytes_per_second, _, .name = "checkpoint_bandwidth", .def = "32MiB", .min = 65536, .max = 10485760000, .unit = "bytes", .doc = "What this worker sends of checkpoints to the masters, per second.") \
+    F (UINT, environment_bytes, _, .name = "environments", .def = "50GiB", .since = 2, .unit = "bytes", .doc = "Limit for the virtual environments of jobs and the results of their setup commands. Those that were not used for longest are deleted first.")
 RECORD_DECLARE (task_files_config, TASK_FILES_CONFIG)
 
 #define WORKER_CONFIG(F) \

@@ -102,7 +102,10 @@ RECORD_ENUM (launch_style, LAUNCH_STYLES)
     F (STRINGS, files, _, .max = 256, .since = 1, .doc = "Files and folders that travel with the job, relative to the job file. Each rank finds them in its working directory.") \
     F (KEY, bundle, _, .since = 1, .doc = "The name of the stored files. `nexus job submit` sets it after it has sent the files. Viewers do not see it, because it is enough to read the files.") \
     F (STRINGS, outputs, _, .max = 256, .since = 1, .doc = "Files, folders or shell patterns, relative to the working directory. They are stored on the masters when a rank ends. Not with workdir.") \
-    F (ENUM, launch, launch_style, .def = "plain", .since = 1, .doc = "torchrun: the ranks get the variables of PyTorch's torchrun, run at one site, and restart together.")
+    F (ENUM, launch, launch_style, .def = "plain", .since = 1, .doc = "torchrun: the ranks get the variables of PyTorch's torchrun, run at one site, and restart together.") \
+    F (STRING, requirements, _, .since = 2, .max = 1024, .doc = "A requirements.txt or pyproject.toml among the files. Each worker builds a virtual environment from it, in which the ranks run.") \
+    F (STRINGS, setup, _, .flags = RECORD_COMMAND, .since = 2, .max = 256, .doc = "A command that each worker runs once before the ranks, for example a download. Written as command is.") \
+    F (STRINGS, secrets, _, .since = 2, .max = 64, .doc = "Names of secrets of the job's owner. Each becomes an environment variable.")
 RECORD_DECLARE (job_spec, JOB_SPEC)
 
 /*  Returns how long a rank waits before its next start, in milliseconds. failures counts the
@@ -213,7 +216,8 @@ RECORD_DECLARE (checkpoint_copy, CHECKPOINT_COPY)
     F (INTS, gpus, _, .since = 1, .max = 1024, .doc = "Numbers of the GPUs that it uses on its worker.") \
     F (RECORD, checkpoint, checkpoint_copy, .since = 1, .doc = "Its newest checkpoint on the masters.") \
     F (BOOL, leaving, _, .since = 1, .doc = "Its worker is drained. The rank stops there, and its last checkpoint is copied. Then another worker gets it.") \
-    F (BOOL, finishing, _, .since = 2, .doc = "Its program has succeeded, and its outputs are on their way to the masters.")
+    F (BOOL, finishing, _, .since = 2, .doc = "Its program has succeeded, and its outputs are on their way to the masters.") \
+    F (BOOL, preparing, _, .since = 2, .doc = "Its worker gets its files or sets up its environment; reason says which.")
 RECORD_DECLARE (task, TASK)
 
 /*  Returns true if the rank uses resources of a worker: it is assigned or running. */

@@ -115,7 +115,9 @@ class Operations:
                    checkpoint: Mapping[str, Any] | None = None,
                    labels: Mapping[str, str] | None = None, files: Sequence[str] | None = None,
                    bundle: str | None = None, outputs: Sequence[str] | None = None,
-                   launch: JobSpecLaunch | None = None) -> JobInfo:
+                   launch: JobSpecLaunch | None = None, requirements: str | None = None,
+                   setup: Sequence[str] | None = None,
+                   secrets: Sequence[str] | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -142,12 +144,18 @@ class Operations:
             stored on the masters when a rank ends. Not with workdir.
         launch: torchrun: the ranks get the variables of PyTorch's torchrun, run at one site, and
             restart together.
+        requirements: A requirements.txt or pyproject.toml among the files. Each worker builds a
+            virtual environment from it, in which the ranks run.
+        setup: A command that each worker runs once before the ranks, for example a download.
+            Written as command is.
+        secrets: Names of secrets of the job's owner. Each becomes an environment variable.
         """
         return self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command, env=env,
                           workdir=workdir, resources=resources, gang=gang, priority=priority,
                           sites=sites, placement=placement, restart=restart, stop=stop,
                           max_runtime=max_runtime, aggregation=aggregation, checkpoint=checkpoint,
-                          labels=labels, files=files, bundle=bundle, outputs=outputs, launch=launch)
+                          labels=labels, files=files, bundle=bundle, outputs=outputs, launch=launch,
+                          requirements=requirements, setup=setup, secrets=secrets)
 
     def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                   cursor: str | None = None, phase: str | None = None, reverse: bool | None = None,
@@ -650,8 +658,9 @@ class AsyncOperations:
                          checkpoint: Mapping[str, Any] | None = None,
                          labels: Mapping[str, str] | None = None,
                          files: Sequence[str] | None = None, bundle: str | None = None,
-                         outputs: Sequence[str] | None = None,
-                         launch: JobSpecLaunch | None = None) -> JobInfo:
+                         outputs: Sequence[str] | None = None, launch: JobSpecLaunch | None = None,
+                         requirements: str | None = None, setup: Sequence[str] | None = None,
+                         secrets: Sequence[str] | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -678,13 +687,19 @@ class AsyncOperations:
             stored on the masters when a rank ends. Not with workdir.
         launch: torchrun: the ranks get the variables of PyTorch's torchrun, run at one site, and
             restart together.
+        requirements: A requirements.txt or pyproject.toml among the files. Each worker builds a
+            virtual environment from it, in which the ranks run.
+        setup: A command that each worker runs once before the ranks, for example a download.
+            Written as command is.
+        secrets: Names of secrets of the job's owner. Each becomes an environment variable.
         """
         return await self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command,
                                 env=env, workdir=workdir, resources=resources, gang=gang,
                                 priority=priority, sites=sites, placement=placement,
                                 restart=restart, stop=stop, max_runtime=max_runtime,
                                 aggregation=aggregation, checkpoint=checkpoint, labels=labels,
-                                files=files, bundle=bundle, outputs=outputs, launch=launch)
+                                files=files, bundle=bundle, outputs=outputs, launch=launch,
+                                requirements=requirements, setup=setup, secrets=secrets)
 
     async def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                         cursor: str | None = None, phase: str | None = None,

@@ -530,6 +530,14 @@ class JobSpec(Record):
     launch: JobSpecLaunch = "plain"
     """torchrun: the ranks get the variables of PyTorch's torchrun, run at one site, and restart
     together."""
+    requirements: str = ""
+    """A requirements.txt or pyproject.toml among the files. Each worker builds a virtual
+    environment from it, in which the ranks run."""
+    setup: list[str] = field(default_factory=list)
+    """A command that each worker runs once before the ranks, for example a download. Written as
+    command is."""
+    secrets: list[str] = field(default_factory=list)
+    """Names of secrets of the job's owner. Each becomes an environment variable."""
 
     _converters = dict(resources=Resources.from_json, gang=Gang.from_json,
                        restart=RestartPolicy.from_json, stop=StopPolicy.from_json,
@@ -689,6 +697,8 @@ class Task(Record):
     another worker gets it."""
     finishing: bool = False
     """Its program has succeeded, and its outputs are on their way to the masters."""
+    preparing: bool = False
+    """Its worker gets its files or sets up its environment; reason says which."""
 
     _converters = dict(runs=TaskRun.from_json, checkpoint=CheckpointCopy.from_json)
 
@@ -956,6 +966,8 @@ class Worker(Record):
     """Each tcp://HOST:PORT at which its data lane may answer."""
     door: int = 0
     """Port at which it hosts tunnels, on the same hosts; 0: none."""
+    features: int = 0
+    """What its version can do, as a sum. 1: requirements and setup. 2: secrets."""
 
     _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json)
 
