@@ -62,10 +62,11 @@ static int write_file (const char *path, const buffer_t *text)
 
 static int explain_none (const metric_list_t *list)
 {
-    fprintf (stderr,
-             "job %s has not reported any metrics yet; docs/guide.md#output-and-metrics says how a "
-             "program reports them\n",
-             list->job_id);
+    fprintf (
+        stderr,
+        "job %s has not reported any metrics yet; docs/use/jobs.md#output-and-metrics says how a "
+        "program reports them\n",
+        list->job_id);
     return nexus_code_exit (NEXUS_NOT_FOUND);
 }
 

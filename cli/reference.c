@@ -366,12 +366,12 @@ static void put_messages (page_t *self)
     };
     static const record_t *const own[] = {&link_hello_record, &link_credit_record,
                                           &link_refusal_record, &link_piece_record};
-    buffer_printf (
-        &self->text,
-        "## Messages\n\nAll messages between nodes; [the protocol](protocol.md) explains them. A "
-        "message is dropped if its sender does not have one of the roles in From. Any "
-        "request can be answered with failure or done.\n\n"
-        "| Id | Kind | From | Lane | Meaning |\n| --- | --- | --- | --- | --- |\n");
+    buffer_printf (&self->text,
+                   "## Messages\n\nAll messages between nodes; [the protocol](internals/links.md) "
+                   "explains them. A "
+                   "message is dropped if its sender does not have one of the roles in From. Any "
+                   "request can be answered with failure or done.\n\n"
+                   "| Id | Kind | From | Lane | Meaning |\n| --- | --- | --- | --- | --- |\n");
     for (size_t i = 0; i < sizeof (own) / sizeof (own[0]); i++)
         put_kind (self, own[i], ALL);
     for (size_t i = 0; i < protocol_catalog.count; i++)

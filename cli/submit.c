@@ -137,7 +137,7 @@ const command_t command_job_submit = {
         "Any other FILE describes the job in YAML, or in JSON if its name ends in .json. \"-\" "
         "reads standard input. docs/reference.md#the-job-file lists the fields. The options below "
         "replace values of the job file; --env, --files and --outputs add to them.\n\n"
-        "docs/guide.md#your-files says which files travel.\n\n"
+        "docs/use/files.md#your-files says which files travel.\n\n"
         "With --wait, the " WATCH_EXIT_CODES,
     .example = "nexus job submit train.py --ranks 4 -- --epochs 3\n"
                "nexus job submit job.yaml --wait --timeout 2h",

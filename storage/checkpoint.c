@@ -19,7 +19,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/*  Offsets of the header's fields; see docs/disk-format.md. */
+/*  Offsets of the header's fields; see docs/internals/disk-format.md. */
 enum {
     AT_VERSION = 8,
     AT_RANK = 16,

@@ -7,7 +7,7 @@
     A file is a header of 192 bytes, then the content: bytes that only the program interprets,
     usually float32. A file is written under a temporary name, flushed, and then renamed, so a
     file with the final name is complete. The header contains a BLAKE2b hash of the content,
-    which is verified when the file is opened. docs/disk-format.md describes the layout and the
+    which is verified when the file is opened. docs/internals/disk-format.md describes the layout and the
     reasons.
 
     Data is written and read in pieces, so a checkpoint can be larger than the memory. An object

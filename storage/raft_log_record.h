@@ -14,7 +14,7 @@
             28     -  data
 
     Every record is checked completely when it is read: a record that differs from what was
-    written under its index is never returned. docs/disk-format.md explains the format. Pure
+    written under its index is never returned. docs/internals/disk-format.md explains the format. Pure
     functions on bytes.
 */
 #pragma once

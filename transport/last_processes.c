@@ -50,7 +50,7 @@ static int superseded (const last_processes_t *self, nexus_error_t *error)
         "this directory lacks entries that the other process acknowledged. Remove the master "
         "(nexus master remove), empty its directory except node.key, api-* and its configuration, "
         "start it with `join: true`, "
-        "and add it again (docs/operations.md, \"Copied machines\")",
+        "and add it again (docs/operate/masters.md, \"Copied machines\")",
         self->path);
 }
 

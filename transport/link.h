@@ -46,7 +46,7 @@
     Caveats. A request from another node can't be forwarded to a third one. The data of a received
     payload is aligned to 8 bytes only.
 
-    docs/protocol.md describes the bytes.
+    docs/internals/links.md describes the bytes.
 */
 #pragma once
 

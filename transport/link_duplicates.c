@@ -84,10 +84,11 @@ static link_refusal_t choose (link_t *self, peer_t *peer, const connection_t *st
     link_refusal_t refusal = {.final = true,
                               .stays = connection_address (stays->fd, stays->address, text[0]),
                               .goes = connection_address (goes->fd, goes->address, text[1])};
-    log_refusal (self, peer,
-                 "two processes use the same key; one is rejected. If its machine or directory is "
-                 "a copy, give the copy a key of its own (docs/operations.md, \"Copied machines\")",
-                 &refusal);
+    log_refusal (
+        self, peer,
+        "two processes use the same key; one is rejected. If its machine or directory is "
+        "a copy, give the copy a key of its own (docs/operate/masters.md, \"Copied machines\")",
+        &refusal);
     return refusal;
 }
 

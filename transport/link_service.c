@@ -82,8 +82,8 @@ bool service_continues (link_t *self, const peer_t *peer, const link_refusal_t *
             &error, NEXUS_DUPLICATE,
             "another process uses the key of %s: it is connected from %.64s, and this "
             "process from %.64s. This process ends. If this machine or its directory "
-            "is a copy, give the copy a key of its own (docs/operations.md, \"A copied "
-            "machine\"). If it is not, stop the other process first",
+            "is a copy, give the copy a key of its own (docs/operate/masters.md, \"Copied "
+            "machines\"). If it is not, stop the other process first",
             self->config->name, refusal->stays ? refusal->stays : "",
             refusal->goes ? refusal->goes : "");
     else

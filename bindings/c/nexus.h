@@ -362,7 +362,7 @@ NEXUS_EXPORT void nexus_traffic (const nexus_group_t *group, uint64_t *ret_pushe
 
 /*  ---- plugins ---------------------------------------------------------------------------- */
 
-/*  Serves endpoints behind every master of a cluster (docs/plugins.md). Any thread may receive and
+/*  Serves endpoints behind every master of a cluster (docs/api/plugins.md). Any thread may receive and
     answer requests, several at the same time. */
 typedef struct nexus_plugin nexus_plugin_t;
 

@@ -1,6 +1,6 @@
 /*  nexus_plugin.h - adds endpoints to the API, in C
 
-    A plugin adds endpoints to the API of a cluster (docs/plugins.md). `nexus plugin run
+    A plugin adds endpoints to the API of a cluster (docs/api/plugins.md). `nexus plugin run
     ./greeting.so` loads a shared object that has the function nexus_plugin_v1. The shared object
     needs no library of Nexus:
 

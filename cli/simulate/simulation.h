@@ -8,7 +8,7 @@
     First the seed draws faults from a profile. Then the faults end, and the cluster must recover
     within a limited time: one leader, all requests answered, all jobs ended.
 
-    After every step the invariants of consensus are checked (docs/simulation.md lists them). With
+    After every step the invariants of consensus are checked (docs/internals/simulation.md lists them). With
     workers, each change of a ledger is checked as well:
     - a job is submitted once, however often the client asks;
     - no worker has more tasks than it has resources for, in the ledger and in fact;

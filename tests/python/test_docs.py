@@ -1,4 +1,4 @@
-"""The examples in docs/python.md about the cluster run as they stand."""
+"""The examples in docs/api/python.md about the cluster run as they stand."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-PAGE = (Path(__file__).parents[2] / "docs/python.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/api/python.md").read_text()
 
 
 def examples(chapter: str) -> list[str]:
@@ -25,6 +25,6 @@ def test_the_cluster_from_python(cluster: Path, monkeypatch: pytest.MonkeyPatch,
     found = examples("The cluster from Python")
     assert found
     for example in found:
-        work = eval(compile(example, "docs/python.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), {})
+        work = eval(compile(example, "docs/api/python.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), {})
         if inspect.iscoroutine(work):
             asyncio.run(work)

@@ -1,4 +1,4 @@
-"""Today's interface has everything that a release had (docs/upgrades.md)."""
+"""Today's interface has everything that a release had (docs/operate/upgrades.md)."""
 
 import subprocess
 import sys

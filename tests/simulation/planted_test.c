@@ -2,7 +2,7 @@
 
     In a build with -DNEXUS_PLANTED_BUGS=ON (preset "planted"), it turns on the bugs of
     runtime/planted.h one by one, and runs seeds until one fails. It prints the table of
-    docs/simulation.md. The test fails if no seed finds a bug, or if a seed fails without a bug. In
+    docs/internals/simulation.md. The test fails if no seed finds a bug, or if a seed fails without a bug. In
     other builds it only checks that these bugs cannot be turned on.
 
         planted_test [NAME ...]     test only these bugs

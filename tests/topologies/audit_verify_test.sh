@@ -16,7 +16,7 @@ expect 65 "entries were changed" "$nexus" audit verify --file "$work/changed.jso
 sed 4d "$work/audit.jsonl" >"$work/changed.jsonl"
 expect 65 "entry 4 is missing" "$nexus" audit verify --file "$work/changed.jsonl"
 
-# The rule in docs/disk-format.md gives the same root.
+# The rule in docs/internals/disk-format.md gives the same root.
 python3 - "$work/audit.jsonl" "$checkpoint" <<'PYTHON'
 import hashlib, json, sys
 def hash(data): return hashlib.blake2b(data, digest_size=32).digest()

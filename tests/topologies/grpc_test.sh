@@ -6,10 +6,10 @@ export NEXUS_DIR=$dir
 PATH=$build:$PATH
 start_cluster --masters 3 --workers 2
 
-# blocks LANGUAGE: prints the code blocks of the guide's section.
+# blocks LANGUAGE: prints the code blocks of the manual's page.
 blocks() {
-    sed -n '/^## gRPC/,/^## /p' "$root/docs/guide.md" |
-        awk -v begin="\`\`\`${1:-}" '/^```/ { fenced = !fenced; wanted = fenced && $0 == begin; next } wanted'
+    awk -v begin="\`\`\`${1:-}" '/^```/ { fenced = !fenced; wanted = fenced && $0 == begin; next } wanted' \
+        "$root/docs/api/grpc.md"
 }
 address=127.0.0.1:$(sed -n 's/^ *grpc_port: //p' "$dir/m1/master.yaml")
 token=$(sed -n 's/^token: //p' "$dir/client.yaml" | tr -d \'\")

@@ -10,10 +10,10 @@ cd "$work"
 
 # blocks SECTION [LANGUAGE]: prints the section's code blocks.
 blocks() {
-    awk -v section="## $1" -v begin="\`\`\`${2:-}" '
+    awk -v section="$1" -v begin="\`\`\`${2:-}" '
         /^```/ { fenced = !fenced; wanted = fenced && inside && $0 == begin; next }
-        !fenced && /^## / { inside = $0 == section }
-        wanted' "$root/docs/guide.md"
+        !fenced && /^##? / { inside = substr($0, index($0, " ") + 1) == section }
+        wanted' "$root"/docs/{use,api}/*.md
 }
 
 # follow SECTION: runs each line after a "$ ", and compares its output with the next lines of the guide. Numbers, and

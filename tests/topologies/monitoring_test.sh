@@ -3,7 +3,7 @@
 . "$(dirname "$0")/lib.sh"
 command -v prometheus >/dev/null || { echo "skipped: prometheus is not installed"; exit 77; }
 start_cluster --masters 3 --workers 2
-cp "$root"/docs/operations/* "$dir/authority.pem" "$work"
+cp "$root"/docs/examples/monitoring/* "$dir/authority.pem" "$work"
 cd "$work"
 "$nexus" token create prometheus --role viewer --expires 1d >nexus-token
 endpoint=$(grep -oE 'https://[^"]*' "$dir/client.yaml" | head -n 1)

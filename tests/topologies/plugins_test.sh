@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Plugins in Python and C serve endpoints behind every master, as docs/plugins.md shows. Slow, broken and hostile
+# Plugins in Python and C serve endpoints behind every master, as docs/api/plugins.md shows. Slow, broken and hostile
 # ones harm only their own callers.
 . "$(dirname "$0")/lib.sh"
 if grep -q '^NEXUS_SANITIZE:STRING=.' "$build/CMakeCache.txt"; then
@@ -16,7 +16,7 @@ block() {
     awk -v section="## $1" -v begin="\`\`\`$2" '
         /^```/ { if (wanted) exit; fenced = !fenced; wanted = fenced && inside && $0 == begin; next }
         !fenced && /^## / { inside = $0 == section }
-        wanted' "$root/docs/plugins.md"
+        wanted' "$root/docs/api/plugins.md"
 }
 mapfile -t masters < <(sed -n 's/^ *- *//p;s/^endpoints: *\[\(.*\)\]/\1/p' "$dir/client.yaml" | tr -d ' "' | tr ',' '\n')
 token=$(sed -n 's/^token: *//p' "$dir/client.yaml" | tr -d '"')

@@ -37,7 +37,7 @@ static audit_entry_t entry_of (ledger_fixture_t *fixture, uint64_t number)
 static void test_hash (void **state)
 {
     (void)state;
-    /*  From the rule in docs/disk-format.md, in Python. */
+    /*  From the rule in docs/internals/disk-format.md, in Python. */
     static const uint8_t expected[] = {0x5f, 0x76, 0xdf, 0x06, 0x50, 0xf7, 0x67, 0xe2};
     audit_entry_t entry = by ("alice", "submitJob");
     entry.number = 1;

@@ -72,7 +72,7 @@ static void test_round_trip (void **unused)
         }
 }
 
-/*  Known values: a change here breaks the protocol (docs/protocol.md, "Encoded gradients"). */
+/*  Known values: a change here breaks the protocol (docs/internals/data.md, "Encoded gradients"). */
 static void test_formats (void **unused)
 {
     (void)unused;

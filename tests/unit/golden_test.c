@@ -188,7 +188,7 @@ static void add_record (const record_t *kind)
     buffer_free (&again);
 }
 
-/*  Adds the frame that docs/protocol.md explains. */
+/*  Adds the frame that docs/internals/links.md explains. */
 static void add_frame (void)
 {
     link_envelope_t envelope = {.kind = log_read_record.id,
@@ -211,7 +211,7 @@ static void add_frame (void)
     buffer_free (&frame);
 }
 
-/*  Adds a membership and a join token, with the keys that docs/protocol.md names. */
+/*  Adds a membership and a join token, with the keys that docs/internals/links.md names. */
 static void add_trust (void)
 {
     uint8_t seed[32], signature[64];

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # docs/reference.md, docs/nexus.proto and the Python client are what the code's tables say; links of the
-# page lead somewhere; protocol.md shows the frame that the code makes, operations.md names every metric,
+# page lead somewhere; links.md shows the frame that the code makes, monitoring.md names every metric,
 # troubleshooting.md shows messages that exist, and links between pages lead somewhere.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -23,12 +23,12 @@ headings() { sed -n 's/^##* //p' "$1" | tr 'A-Z' 'a-z' | sed 's/[^a-z0-9_ -]//g;
 repeated=$(headings docs/reference.md | sort | uniq -d)
 [ -z "$repeated" ] || { echo "docs/reference.md: two headings: $repeated"; bad=1; }
 
-shown=$(sed -n '/^```frame$/,/^```$/p' docs/protocol.md | grep -v '^```' | cut -d' ' -f1 | tr -d '\n')
+shown=$(sed -n '/^```frame$/,/^```$/p' docs/internals/links.md | grep -v '^```' | cut -d' ' -f1 | tr -d '\n')
 [ "frame $shown" = "$(grep '^frame ' tests/unit/golden.txt)" ] ||
-    { echo "docs/protocol.md: the frame is not that of golden.txt"; bad=1; }
+    { echo "docs/internals/links.md: the frame is not that of golden.txt"; bad=1; }
 
 for metric in $(grep -rh '"nexus_' --include='*.c' actors transport storage runtime | grep -v dlsym | grep -oE '"nexus_[a-z_]+"' | tr -d '"' | sort -u); do
-    grep -q "$metric" docs/operations.md || { echo "docs/operations.md: nothing about $metric"; bad=1; }
+    grep -q "$metric" docs/operate/monitoring.md || { echo "docs/operate/monitoring.md: nothing about $metric"; bad=1; }
 done
 
 # The first column has constant parts of messages. In the source a message may be several literals.
@@ -38,10 +38,10 @@ find actors bindings cli runtime storage transport \( -name '*.[ch]' -o -name '*
     xargs -0 perl -0pe 's/"\s*(PRI\w+\s*)?"//g' >"$messages"
 while read -r message; do
     [[ $message != *" "* ]] || grep -qF -- "$message" "$messages" ||
-        { echo "docs/troubleshooting.md: no message contains \"$message\""; bad=1; }
-done < <(sed -n 's/^| \(`[^|]*\) | .* | .*/\1/p' docs/troubleshooting.md | grep -oE '`[^`]+`' | tr -d '`')
+        { echo "docs/operate/troubleshooting.md: no message contains \"$message\""; bad=1; }
+done < <(sed -n 's/^| \(`[^|]*\) | .* | .*/\1/p' docs/operate/troubleshooting.md | grep -oE '`[^`]+`' | tr -d '`')
 
-for page in README.md CONTRIBUTING.md docs/*.md docs/examples/*/README.md; do
+for page in README.md CONTRIBUTING.md docs/*.md docs/*/*.md docs/examples/*/README.md; do
     for link in $(grep -oE '\]\([^) ]+' "$page" | cut -c3- | grep -vE '^https?:' | sort -u); do
         file=$page
         [ -z "${link%%#*}" ] || file=$(dirname "$page")/${link%%#*}
@@ -49,5 +49,10 @@ for page in README.md CONTRIBUTING.md docs/*.md docs/examples/*/README.md; do
         [[ $link != *.md\#* && $link != \#* ]] || grep -qx -- "${link#*#}" <(headings "$file") ||
             { echo "$page: $link leads to no heading"; bad=1; }
     done
+done
+# Messages and comments name pages, too.
+for link in $(grep -rhoE --exclude-dir=node_modules -I 'docs/[a-z/-]+\.md(#[a-z-]+)?' actors bindings cli runtime storage transport | sort -u); do
+    [ -e "${link%%#*}" ] && { [[ $link != *\#* ]] || grep -qx -- "${link#*#}" <(headings "${link%%#*}"); } ||
+        { echo "the source names $link, which does not exist"; bad=1; }
 done
 exit $bad

@@ -1,7 +1,7 @@
 /*  cuda - loads the CUDA module
 
     Needs the NVIDIA driver on this machine, and libnexus-cuda.so beside libnexus or in the system's
-    library path (docs/gpus.md). */
+    library path (docs/use/gpus.md). */
 #pragma once
 
 #include "actors/aggregator/cuda/module.h"

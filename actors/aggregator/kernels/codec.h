@@ -14,7 +14,7 @@
         int4       0.53    blocks of 64 with a bfloat16 scale; stochastic rounding
         top_k      0.033   the 1 % with the largest absolute value, as distance and bfloat16
 
-    The formats are little-endian and described in docs/protocol.md. The same input, residual and
+    The formats are little-endian and described in docs/internals/data.md. The same input, residual and
     seed give the same bytes on every processor and GPU.
 
     The decoders get bytes from other nodes: they check everything, and never read or write outside

@@ -1,4 +1,4 @@
-"""A plugin without libnexus, as an example for other languages: docs/protocol.md describes the bytes.
+"""A plugin without libnexus, as an example for other languages: docs/internals/links.md describes the bytes.
 
     apt-get install python3-zmq python3-msgpack python3-yaml
     nexus plugin add echo echo.key

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A cluster of the last release is upgraded node by node, as docs/upgrades.md says. Meanwhile a job trains with
+# A cluster of the last release is upgraded node by node, as docs/operate/upgrades.md says. Meanwhile a job trains with
 # aggregators and checkpoints, a client writes, and after each node both commands run a job with files.
 # OLD_BUILD names a build of that release; without it, the release is built from git.
 # shellcheck source=tests/topologies/lib.sh

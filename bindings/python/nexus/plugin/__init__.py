@@ -1,4 +1,4 @@
-"""Adds endpoints to the API of a cluster: see docs/plugins.md.
+"""Adds endpoints to the API of a cluster: see docs/api/plugins.md.
 
     nexus plugin run trigger:router --key plugin.key
 
