@@ -217,6 +217,18 @@ bool worker_name_check (const char *name)
     return size && !name[size];
 }
 
+uint64_t job_needed_features (const job_spec_t *spec)
+{
+    bool has_setup = spec->setup.count || (spec->requirements && *spec->requirements);
+    return (has_setup ? WORKER_FEATURE_SETUP : 0U) |
+           (spec->secrets.count ? WORKER_FEATURE_SECRETS : 0U);
+}
+
+bool worker_has_features (const worker_t *worker, const job_spec_t *spec)
+{
+    return !(job_needed_features (spec) & ~worker->features);
+}
+
 bool worker_is_silent (const worker_t *worker)
 {
     return worker->state == WORKER_LOST || worker->state == WORKER_UNREACHABLE;

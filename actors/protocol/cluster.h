@@ -53,6 +53,10 @@ enum { WORKER_FEATURE_SETUP = 1, WORKER_FEATURE_SECRETS = 2 };
 RECORD_DECLARE (worker, WORKER)
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
+/*  Returns the features that a worker needs for ranks of this job. */
+uint64_t job_needed_features (const job_spec_t *spec);
+/*  Returns true if the worker has all of them. */
+bool worker_has_features (const worker_t *worker, const job_spec_t *spec);
 /*  Returns true if the name has only letters, digits, '.', '_' and '-'. Addresses, files and
     commands contain it. */
 bool worker_name_check (const char *name);
@@ -277,7 +281,8 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (BOOL, outputs_lost, _, .since = 1, .doc = "The files that outputs names could not be stored; reason says why.") \
     F (BOOL, excused, _, .since = 2, .doc = "With failed: its job waited for a lost worker, a path or a master. The failure uses no attempt.") \
     F (BOOL, finishing, _, .since = 2, .doc = "With running: its program has succeeded, and its outputs are being stored.") \
-    F (BOOL, preparing, _, .since = 2, .doc = "With assigned: its files are being fetched, or its environment is being set up; reason says which.")
+    F (BOOL, preparing, _, .since = 2, .doc = "With assigned: its files are being fetched, or its environment is being set up; reason says which.") \
+    F (BOOL, prepared, _, .since = 2, .doc = "Its program could start: only task_order.hold has kept it from that.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

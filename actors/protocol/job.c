@@ -323,6 +323,42 @@ static void check_env (const job_spec_t *spec, arena_t *arena, record_faults_t *
     }
 }
 
+static void check_setup (const job_spec_t *spec, arena_t *arena, record_faults_t *faults)
+{
+    nexus_error_t error;
+    if (spec->requirements && *spec->requirements && bundle_path_check (spec->requirements, &error))
+        record_fault (faults, arena, "requirements", 0, "%s", error.text);
+    if (spec->setup.count && !*spec->setup.items[0])
+        record_fault (faults, arena, "setup", 0, "the program's name is empty");
+    if (spec->setup.count && spec->workdir && *spec->workdir)
+        record_fault (faults, arena, "setup", 0,
+                      "its results go into a directory of the rank's own; remove workdir or setup");
+}
+
+static bool is_variable_name (const char *name)
+{
+    static const char letters[] = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz";
+    return *name > '9' && !name[strspn (name, letters)];
+}
+
+/*  A bad name is not repeated: it may be the secret's value. */
+static void check_secrets (const job_spec_t *spec, arena_t *arena, record_faults_t *faults)
+{
+    for (size_t i = 0; i < spec->secrets.count; i++) {
+        const char *name = spec->secrets.items[i], *path = arena_printf (arena, "secrets[%zu]", i);
+        if (!is_variable_name (name))
+            record_fault (faults, arena, path, 0,
+                          "expected the name of a secret, such as HF_TOKEN: letters, digits and _. "
+                          "nexus secret set NAME stores its value");
+        else if (task_variable_is_reserved (name, (launch_style_t)spec->launch))
+            record_fault (faults, arena, path, 0,
+                          "%s is set by Nexus itself for each rank: choose another name", name);
+        for (size_t e = 0; e < spec->env.count; e++)
+            if (!strcmp (spec->env.items[e].key, name))
+                record_fault (faults, arena, path, 0, "env sets %s, too: remove one of them", name);
+    }
+}
+
 static void check_aggregation (const job_spec_t *job, arena_t *arena, record_faults_t *faults)
 {
     const aggregation_t *spec = &job->aggregation;
@@ -380,6 +416,8 @@ int job_spec_check (const job_spec_t *spec, arena_t *arena, record_faults_t *fau
     check_env (spec, arena, faults);
     check_paths (spec, arena, faults);
     check_files (spec, arena, faults);
+    check_setup (spec, arena, faults);
+    check_secrets (spec, arena, faults);
     check_size (spec, arena, faults);
     return faults->count == before ? 0 : -1;
 }

@@ -161,7 +161,9 @@ RECORD_DECLARE (job_stall, JOB_STALL)
     F (UINT, rendezvous_port, _, .since = 1, .max = 65535, .doc = "With launch: torchrun: the port at rank 0 where the ranks find each other; 0: none now.") \
     F (INT, ended_clock_ms, _, .since = 1, .unit = "ms of the cluster clock", .doc = "When it ended; 0: it has not.") \
     F (STRING, owner, _, .since = 1, .max = 63, .doc = "Name of the token with which it was submitted; empty: unknown. A submitter may stop its own jobs.") \
-    F (RECORD, stall, job_stall, .since = 2, .doc = "Why it waits for the network. Meanwhile it is recovering.")
+    F (RECORD, stall, job_stall, .since = 2, .doc = "Why it waits for the network. Meanwhile it is recovering.") \
+    F (INT, preparing_clock_ms, _, .since = 2, .unit = "ms of the cluster clock", .doc = "Since when a rank of it is preparing; 0: none is.") \
+    F (UINT, preparation_ms, _, .since = 2, .unit = "ms", .doc = "How long ranks were preparing before that. max_runtime does not count this time.")
 RECORD_DECLARE (job, JOB)
 /*  Returns true if the job waits for the network. */
 bool job_is_stalled (const job_t *job);
@@ -217,7 +219,8 @@ RECORD_DECLARE (checkpoint_copy, CHECKPOINT_COPY)
     F (RECORD, checkpoint, checkpoint_copy, .since = 1, .doc = "Its newest checkpoint on the masters.") \
     F (BOOL, leaving, _, .since = 1, .doc = "Its worker is drained. The rank stops there, and its last checkpoint is copied. Then another worker gets it.") \
     F (BOOL, finishing, _, .since = 2, .doc = "Its program has succeeded, and its outputs are on their way to the masters.") \
-    F (BOOL, preparing, _, .since = 2, .doc = "Its worker gets its files or sets up its environment; reason says which.")
+    F (BOOL, preparing, _, .since = 2, .doc = "Its worker gets its files or sets up its environment; reason says which.") \
+    F (BOOL, prepared, _, .since = 2, .doc = "It starts as soon as the other ranks are prepared, too.")
 RECORD_DECLARE (task, TASK)
 
 /*  Returns true if the rank uses resources of a worker: it is assigned or running. */
