@@ -2,8 +2,8 @@
 
     For each WebSocket it has a pair of local sockets. What is written to the other end of the pair
     goes to the peer in binary frames, and the content of the peer's frames can be read there. If either
-    side ends, the actor passes on what is left and ends the other one. So whoever has that end decides
-    how long the connection lives: for a client of a master that is the door, with its budgets.
+    side ends, the actor passes on what is left and ends the other one. On a master the door has the local
+    end, so its budgets also limit WebSockets.
 
     The actor is a child of the one that opens the first WebSocket, on a thread of its own. For each
     WebSocket it holds 16 KiB in each direction. A peer has 10 s to take the last bytes, and only 64
