@@ -349,7 +349,8 @@ RECORD_DECLARE (worker_name, WORKER_NAME)
     F (UINT, shards, _, .doc = "Aggregators that are placed on it.") \
     F (STRING, suspended, _, .max = 300, .doc = "Why it gets no new ranks at the moment: it could not start the last ones. Empty: it gets them.") \
     F (UINT, round_trip_ms, _, .unit = "ms", .doc = "Between it and the answering master, as last measured.") \
-    F (UINT, lost_after_ms, _, .unit = "ms", .doc = "Silence after which it is lost: follows its round trips.")
+    F (UINT, lost_after_ms, _, .unit = "ms", .doc = "Silence after which it is lost: follows its round trips.") \
+    F (STRINGS, keeps, _, .since = 2, .max = 64, .doc = "The outputs that only this worker has, one line for each run; 64 at most.")
 RECORD_DECLARE (worker_status, WORKER_STATUS)
 #define WORKER_LIST_QUERY(F) \
     F (UINT, index, _, .doc = "With wait: answer when there is an event after this index. It comes from an earlier answer.") \
@@ -493,7 +494,11 @@ RECORD_DECLARE (chunk_names, CHUNK_NAMES)
     F (STRINGS, missing, _, .max = 8192, .doc = "The hashes of the chunks that must be sent, in the order of the request. The other ones stay for a day.") \
     F (UINT, job_bytes, _, .name = "job_size", .unit = "bytes", .doc = "Limit for the files that travel with one job.")
 RECORD_DECLARE (missing_chunks, MISSING_CHUNKS)
-#define CHUNK_QUERY(F) F (STRING, hash, _, .max = 511, .doc = "BLAKE2b-256 of the chunk, 64 hex digits.")
+#define CHUNK_QUERY(F) \
+    F (STRING, hash, _, .max = 511, .doc = "BLAKE2b-256 of the chunk, 64 hex digits.") \
+    F (STRING, job, _, .since = 2, .max = 63, .doc = "For outputs that stay on a worker (kept of a run): the job. Empty: the masters have the chunk.") \
+    F (UINT, rank, _, .since = 2, .max = 4095, .doc = "With job: the run's rank.") \
+    F (UINT, attempt, _, .since = 2, .doc = "With job: the run's attempt.")
 RECORD_DECLARE (chunk_query, CHUNK_QUERY)
 #define CHUNK_UPLOAD(F) \
     F (STRING, hash, _, .max = 511, .doc = "BLAKE2b-256 of the chunk, 64 hex digits.") \

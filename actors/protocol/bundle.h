@@ -19,6 +19,7 @@
 */
 #pragma once
 
+#include "actors/protocol/job.h"
 #include "runtime/array.h"
 #include "runtime/message.h"
 #include "storage/chunk_name.h"
@@ -175,7 +176,8 @@ RECORD_DECLARE (bundle_check, BUNDLE_CHECK)
     F (BOOL, checkpoint, _, .since = 1, .doc = "It has the newest checkpoint of the rank, not outputs. To \"checkpoints\".") \
     F (UINT, bytes, _, .since = 1, .unit = "bytes", .doc = "With checkpoint: size of the files.") \
     F (INT, saved_ms, _, .since = 1, .unit = "ms since 1970", .doc = "With checkpoint: when the newest file was written.") \
-    F (STRING, left_out, _, .since = 2, .max = 200, .doc = "With checkpoint: what is not copied, and why.")
+    F (STRING, left_out, _, .since = 2, .max = 200, .doc = "With checkpoint: what is not copied, and why.") \
+    F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on the worker. With them, bundle may be zero.")
 RECORD_DECLARE (run_files, RUN_FILES)
 
 /*  ---- messages to "chunks" on the same worker ------------------------------------------------ */
@@ -224,7 +226,8 @@ RECORD_DECLARE (bundle_unpacked, BUNDLE_UNPACKED)
     F (BOOL, ended, _, .since = 1, .doc = "With checkpoints: the rank has ended, and writes no more.") \
     F (KEY, known, _, .since = 1, .doc = "With checkpoints: the bundle that the ledger had when the rank started. It is not recorded again.") \
     F (BOOL, no_snapshots, _, .since = 2, .doc = "With checkpoints: the files of nexus_checkpoint_save are no part of them.") \
-    F (BOOL, announce, _, .since = 2, .doc = "With checkpoints: record a bundle even if it is empty. A drain waits only for ranks that have one.")
+    F (BOOL, announce, _, .since = 2, .doc = "With checkpoints: record a bundle even if it is empty. A drain waits only for ranks that have one.") \
+    F (BOOL, resumes, _, .since = 2, .doc = "With outputs: this worker began to send them before its restart. NEXUS_CORRUPT: the files may be incomplete.")
 RECORD_DECLARE (bundle_pack, BUNDLE_PACK)
 
 #define BUNDLE_PACKED(F) \
@@ -233,7 +236,8 @@ RECORD_DECLARE (bundle_pack, BUNDLE_PACK)
     F (UINT, bytes, _, .unit = "bytes", .doc = "Size of all files.") \
     F (STRINGS, unmatched, _, .max = 256, .doc = "The paths that no file matched.") \
     F (UINT, state, _, .since = 1, .doc = "Not used.") \
-    F (STRING, left_out, _, .since = 2, .max = 200, .doc = "What does not travel, and why.")
+    F (STRING, left_out, _, .since = 2, .max = 200, .doc = "What does not travel, and why.") \
+    F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on this worker.")
 RECORD_DECLARE (bundle_packed, BUNDLE_PACKED)
 
 /* clang-format on */

@@ -6,6 +6,7 @@
 #include "actors/protocol/command.h"
 #include "actors/protocol/consensus.h"
 #include "actors/protocol/data.h"
+#include "actors/protocol/kept.h"
 #include "actors/protocol/plugin.h"
 #include "actors/protocol/profile.h"
 #include "actors/protocol/api.h"
@@ -108,6 +109,8 @@ static const catalog_entry_t entries[] = {
     {&path_list_record, WORKER},
     {&probe_ask_record, MASTER},
     {&probe_answer_record, WORKER},
+    {&kept_chunk_get_record, MASTER},
+    {&kept_chunk_record, WORKER, CHANNEL_FILES},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};

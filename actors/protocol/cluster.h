@@ -399,7 +399,8 @@ RECORD_DECLARE (rank_place, RANK_PLACE)
     F (INT, submitted_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When the job was submitted.") \
     F (STRING, owner, _, .since = 2, .max = 63, .doc = "The job's owner.") \
     F (BYTES, secrets, _, .since = 2, .max = 1048576, .flags = RECORD_SECRET, .doc = "The job's secrets, sealed for this worker.") \
-    F (BOOL, hold, _, .since = 2, .doc = "Prepare it, but do not start its program: other ranks are not prepared yet.")
+    F (BOOL, hold, _, .since = 2, .doc = "Prepare it, but do not start its program: other ranks are not prepared yet.") \
+    F (BOOL, finishing, _, .since = 2, .doc = "Its program has succeeded on this worker. A worker that was restarted only sends the outputs.")
 RECORD_DECLARE (task_order, TASK_ORDER)
 #define SHARD_ORDER(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

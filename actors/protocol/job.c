@@ -45,6 +45,9 @@ RECORD_DEFINE (job_stall, 0, 0, "What a job waits for.", JOB_STALL)
 #define RECORD_SELF job_t
 RECORD_DEFINE (job, 0, 0, "A job as the cluster keeps it.", JOB)
 #undef RECORD_SELF
+#define RECORD_SELF kept_outputs_t
+RECORD_DEFINE (kept_outputs, 0, 0, "Outputs that stay on their worker.", KEPT_OUTPUTS)
+#undef RECORD_SELF
 #define RECORD_SELF task_run_t
 RECORD_DEFINE (task_run, 0, 0, "A run of a rank on a worker.", TASK_RUN)
 #undef RECORD_SELF

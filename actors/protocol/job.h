@@ -177,6 +177,16 @@ bool job_is_stalled (const job_t *job);
     E (TASK_STOPPED, "stopped")     /* ended because the job was stopped */
 RECORD_ENUM (task_phase, TASK_PHASES)
 
+/*  The outputs of a run that did not fit on the masters (kept.h). */
+#define KEPT_OUTPUTS(F) \
+    F (KEY, bundle, _, .doc = "The bundle with these files; zero: there are none. Only the worker has its chunks.") \
+    F (UINT, files, _, .doc = "Number of files.") \
+    F (UINT, bytes, _, .unit = "bytes", .doc = "Their size.") \
+    F (INT, until_ms, _, .unit = "ms since 1970", .doc = "How long the worker keeps them.") \
+    F (STRING, names, _, .max = 200, .doc = "Their paths, the largest file first, as far as they fit into a line.") \
+    F (STRING, why, _, .max = 200, .doc = "The limit that they exceed.")
+RECORD_DECLARE (kept_outputs, KEPT_OUTPUTS)
+
 /*  A run of a rank on a worker, finished or not. */
 #define TASK_RUN(F) \
     F (UINT, attempt, _, .flags = RECORD_COLUMN, .doc = "0 at first.") \
@@ -185,7 +195,8 @@ RECORD_ENUM (task_phase, TASK_PHASES)
     F (STRING, ending, _, .flags = RECORD_COLUMN, .max = 200, .doc = "Why it ended; empty: it has not.") \
     F (BOOL, not_started, _, .doc = "The worker could not start it: the program never ran.") \
     F (KEY, outputs, _, .since = 1, .doc = "The bundle with its outputs; zero: none is stored.") \
-    F (BOOL, counted, _, .since = 1, .doc = "It failed, and restart.attempts counts that.")
+    F (BOOL, counted, _, .since = 1, .doc = "It failed, and restart.attempts counts that.") \
+    F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on its worker.")
 RECORD_DECLARE (task_run, TASK_RUN)
 
 /*  The checkpoint of a rank that the masters have a copy of. */
@@ -214,7 +225,7 @@ RECORD_DECLARE (checkpoint_copy, CHECKPOINT_COPY)
     F (UINT, consecutive_failures, _, .doc = "Failures since its last run of 10 minutes: they decide about the back-off.") \
     F (INT, running_clock_ms, _, .unit = "ms of the cluster clock", .doc = "When its present run was first reported as running; 0: it was not.") \
     F (BOOL, lost, _, .doc = "Its worker is lost. The task may still run there, and continues if the worker returns before it is replaced.") \
-    F (BOOL, outputs_lost, _, .since = 1, .doc = "The outputs of its last run could not be stored; reason says why.") \
+    F (BOOL, outputs_lost, _, .since = 1, .doc = "The masters could not store all outputs of its last run; reason says why. The run's kept names those that stay on the worker.") \
     F (INTS, gpus, _, .since = 1, .max = 1024, .doc = "Numbers of the GPUs that it uses on its worker.") \
     F (RECORD, checkpoint, checkpoint_copy, .since = 1, .doc = "Its newest checkpoint on the masters.") \
     F (BOOL, leaving, _, .since = 1, .doc = "Its worker is drained. The rank stops there, and its last checkpoint is copied. Then another worker gets it.") \
