@@ -30,15 +30,17 @@
         nexus_leave (&group);
 
     Failures. Ranks, aggregators, workers and masters may fail at any time. Calls of the other ranks
-    wait until the group is complete again, and then return the same result as without the failure.
+    wait until the group is complete again, and then continue (docs/use/failures.md has the limits).
     No gradient is counted twice. Nexus restarts the failed rank. It joins again, and
     nexus_parameters returns the parameters and their version, which is the number of completed
     push_pulls. Derive all progress (epoch, position in the data) from the version, and give every
     other collective a step number: a restarted rank repeats the call with the same number and gets
     the same result.
 
-    Determinism. Contributions are summed in the order of ranks, not in the order of arrival. The
-    same inputs give the same bits.
+    Determinism. Contributions are summed in a fixed order, not in the order of arrival. The same
+    inputs give the same bits, also after a failure, if the job has aggregation.codec: none and no
+    quorum. If ranks move to other workers or NCCL adds their tensors, it also needs
+    aggregation.exact.
 
     Memory. The caller owns all buffers. Nexus reads and writes them only during a call.
 
@@ -314,8 +316,8 @@ NEXUS_EXPORT int nexus_push_pull (nexus_group_t *group, const float *gradient, f
 /*  ---- collectives with a step number ---------------------------------------------------- */
 
 /*  step names a call. All ranks pass the same number, use it once, and use growing numbers. Each of
-    the three functions has numbers of its own. The results of the last 8 steps are kept for a rank
-    that restarts. */
+    the three functions has numbers of its own. The results of the last 2 steps are kept for a rank
+    that restarts; of small buffers, those of the last 8. */
 
 /*  Reduces the buffers of all ranks element by element. Each rank's data (count floats, count equal
     on all ranks) is replaced by the result. */
