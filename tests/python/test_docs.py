@@ -1,30 +1,50 @@
-"""The examples in docs/api/python.md about the cluster run as they stand."""
+"""The examples of docs/api/python.md and docs/use/first-job.md run as they stand."""
 
 from __future__ import annotations
 
 import ast
 import asyncio
 import inspect
+import os
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
+from conftest import BUILD
 
-PAGE = (Path(__file__).parents[2] / "docs/api/python.md").read_text()
-
-
-def examples(chapter: str) -> list[str]:
-    """Returns the Python examples of a chapter."""
-    text = re.split(r"^## ", PAGE.partition(f"\n## {chapter}\n")[2], maxsplit=1, flags=re.MULTILINE)[0]
-    return re.findall(r"^```python\n(.*?)^```$", text, flags=re.MULTILINE | re.DOTALL)
+DOCS = Path(__file__).parents[2] / "docs"
 
 
-def test_the_cluster_from_python(cluster: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def examples(page: str, chapter: str, language: str = "python") -> list[str]:
+    """Returns the examples of a chapter."""
+    text = (DOCS / page).read_text().partition(f"\n## {chapter}\n")[2].partition("\n## ")[0]
+    found = re.findall(rf"^```{language}\n(.*?)^```$", text, flags=re.MULTILINE | re.DOTALL)
+    assert found, f"{page} has no example in {chapter}"
+    return found
+
+
+@pytest.mark.parametrize("chapter", ["Jobs", "Other operations", "asyncio"])
+def test_the_cluster_from_python(chapter: str, cluster: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("NEXUS_DIR", str(cluster))
     monkeypatch.chdir(tmp_path)
-    found = examples("The cluster from Python")
-    assert found
-    for example in found:
+    for example in examples("api/python.md", chapter):
         work = eval(compile(example, "docs/api/python.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), {})
         if inspect.iscoroutine(work):
             asyncio.run(work)
+
+
+def test_the_first_job(tmp_path: Path) -> None:
+    """It has a cluster of its own, because the page names the ID of the job."""
+    (script,) = examples("use/first-job.md", "Train a model")
+    (commands,) = examples("use/first-job.md", "Train a model", "sh")
+    (tmp_path / "train.py").write_text(script)
+    lines = f"trap 'nexus down' EXIT; nexus up --detach --port 0 --masters 1 --workers 2\n{commands}"
+    path = f"{BUILD}:{Path(sys.executable).parent}:{os.defpath}"
+    done = subprocess.run(["bash", "-ec", lines], cwd=tmp_path, capture_output=True, text=True,
+                          env={**os.environ, "PATH": path, "NEXUS_DIR": str(tmp_path / "nexus-cluster")})
+    assert done.returncode == 0, done.stdout + done.stderr
+    accuracies = re.findall(r"^rank \d \| accuracy (\d+)%$", done.stdout, flags=re.MULTILINE)
+    assert len(accuracies) == 2 and all(int(one) >= 90 for one in accuracies), done.stdout
+    assert (tmp_path / "result/model.pt").stat().st_size

@@ -1,4 +1,4 @@
-"""The snippets of docs/api/python.md that start masters and workers run as they stand.
+"""The snippets of docs/api/embedding.md that start masters and workers run as they stand.
 
 They name hosts, port 8443 and files in /etc. So each test runs in namespaces of its own: with an /etc
 whose hosts file has these names, a network of its own, and an empty home directory.
@@ -29,7 +29,7 @@ WAN = '''config = WorkerConfig(worker_id="wan_worker_01", master_endpoint="https
                       tls_cert="/etc/loomos/certs/worker.crt", tls_key="/etc/loomos/certs/worker.key", ca_cert="/etc/loomos/certs/ca.crt",
                       nat_traversal="wireguard")
 '''
-DOCS = Path(__file__).parents[2] / "docs/api/python.md"
+DOCS = Path(__file__).parents[2] / "docs/api/embedding.md"
 
 
 async def run(snippet: str, names: dict[str, Any]) -> None:

@@ -8,11 +8,12 @@ PATH=$build:$PATH
 start_cluster --masters 3 --workers 2 --sites 1 >"$work/up"
 cd "$work"
 
-# blocks SECTION [LANGUAGE]: prints the section's code blocks.
+# blocks HEADING [LANGUAGE]: prints the code blocks of the section, or of the page with this title.
 blocks() {
     awk -v section="$1" -v begin="\`\`\`${2:-}" '
         /^```/ { fenced = !fenced; wanted = fenced && inside && $0 == begin; next }
-        !fenced && /^##? / { inside = substr($0, index($0, " ") + 1) == section }
+        !fenced && /^# / { inside = page = $0 == "# " section }
+        !fenced && /^## / { inside = page || $0 == "## " section }
         wanted' "$root"/docs/{use,api}/*.md
 }
 
@@ -46,10 +47,11 @@ follow "Your files"
 blocks "The job file" yaml >hello.yaml
 follow "The job file"
 [ "$(phase hello-2)" = succeeded ] || fail "hello-2 is $(phase hello-2)"
-follow "The key-value store"
+[ -n "$(blocks "Key-value store")" ] || fail "the manual has no examples of the key-value store"
+follow "Key-value store"
 
 curl() { command curl --fail-with-body "$@" || [ $? = 28 ]; } # 28: --max-time ends a stream
-blocks "The API" >api.sh
+blocks "HTTPS API" >api.sh
 [ "$(grep -c ^curl api.sh)" -ge 3 ] || fail "the guide has no examples of the API"
 . ./api.sh >said
 for text in '"leader":"m' '"id":"hello-3"' '"key":"runs/17/server"'; do
