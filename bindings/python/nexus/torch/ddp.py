@@ -126,7 +126,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
     also: more objects with ``state_dict`` and ``load_state_dict`` that a restarted rank needs. Schedulers of
         the learning rate, a ``GradScaler`` and the usual moving averages are found without it.
     codec: how gradients are encoded on the way to other workers, for example ``"int8"``. What that loses is added to
-        the next gradient. ``"auto"``: as the job file says, which is without loss by default.
+        the next gradient. ``"auto"``: as the job file says; by default, only slow links are encoded.
     broadcast_buffers: averages the buffers of floating-point numbers, for example those of BatchNorm.
     options: those of torch's class.
 
