@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { ARENA_BYTES_MAX = 128 << 20, DAMAGED_MAX = 3 };
+enum { ARENA_BYTES_MAX = 4 * BUNDLE_LIST_BYTES_MAX, DAMAGED_MAX = 3 };
 
 void gather_init (gather_t *self, const record_key_t *bundle, bool files)
 {
@@ -98,8 +98,8 @@ static int read_list (gather_t *self, chunk_store_t *store)
     int64_t size = join (self, store, &data);
     if (size < 0 && is_lost (self))
         return 0;
-    if (size < 0 || bundle_decode (data, (size_t)size, self->stage == GATHER_PARTS, &self->arena,
-                                   &self->bundle, &self->error))
+    if (size < 0 || bundle_decode_in_place (data, (size_t)size, self->stage == GATHER_PARTS,
+                                            &self->arena, &self->bundle, &self->error))
         return -1;
     if (self->bundle.parts.size) {
         self->stage = GATHER_PARTS;

@@ -1,6 +1,7 @@
 /*  bundle - defines the records about files of a job, and checks and encodes lists of files */
 #include "actors/protocol/bundle.h"
 
+#include <inttypes.h>
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -47,6 +48,9 @@ RECORD_DEFINE (bundle_pack, 157, 0, "Sends files of a directory to the masters."
 #undef RECORD_SELF
 #define RECORD_SELF bundle_packed_t
 RECORD_DEFINE (bundle_packed, 158, 0, "The files are stored on the masters.", BUNDLE_PACKED)
+#undef RECORD_SELF
+#define RECORD_SELF bundle_progress_t
+RECORD_DEFINE (bundle_progress, 370, 0, "Tells how far the files of a rank have come.", BUNDLE_PROGRESS)
 #undef RECORD_SELF
 /* clang-format on */
 
@@ -276,7 +280,7 @@ int bundle_check (const bundle_t *bundle, uint64_t *ret_bytes, nexus_error_t *er
     for (size_t i = 0; i < bundle->files.count; i++) {
         if (check_folders (bundle, bundle->files.items[i].path, error) != 0)
             return -1;
-        bytes += bundle->files.items[i].size; /* at most 8 GiB each: see check_size */
+        bytes += bundle->files.items[i].size; /* no overflow: see check_size */
     }
     for (size_t i = 0; i < bundle->others.count; i++) {
         const char *path = bundle->others.items[i].path;
@@ -346,8 +350,14 @@ int bundle_encode (const bundle_t *bundle, bundle_chunk_fn *put, void *self, rec
             error, NEXUS_INVALID,
             "%zu files are too many, the limit is %d: pack them into an archive", count,
             BUNDLE_FILES_MAX);
-    if (bundle_check (bundle, NULL, error) != 0)
+    uint64_t bytes = 0;
+    if (bundle_check (bundle, &bytes, error) != 0)
         return -1;
+    if (bytes > BUNDLE_BYTES_MAX)
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "the files have %" PRIu64 " GiB, and one list can name %" PRIu64
+                                " GiB: divide them among ranks, or use a shared file system",
+                                bytes >> 30, BUNDLE_BYTES_MAX >> 30);
     buffer_t list = {.limit = BUNDLE_LIST_BYTES_MAX};
     record_key_t name;
     record_encode (&bundle_record, bundle, &list);
@@ -358,16 +368,40 @@ int bundle_encode (const bundle_t *bundle, bundle_chunk_fn *put, void *self, rec
     return rc;
 }
 
+static int accept_decoded (const bundle_t *bundle, bool joined, bundle_t *ret_bundle,
+                           nexus_error_t *error)
+{
+    if (bundle->parts.size % NAME_BYTES || (bundle->parts.size && (joined || bundle->files.count)))
+        return nexus_error_set (error, NEXUS_INVALID, "this is no list of files: wrong parts");
+    if (bundle_check (bundle, NULL, error) != 0)
+        return -1;
+    *ret_bundle = *bundle;
+    return 0;
+}
+
 int bundle_decode (const void *data, size_t size, bool joined, arena_t *arena, bundle_t *ret_bundle,
                    nexus_error_t *error)
 {
     bundle_t bundle;
     if (record_decode (&bundle_record, data, size, arena, &bundle, error) != 0)
         return nexus_error_prefix (error, "this is no list of files: ");
-    if (bundle.parts.size % NAME_BYTES || (bundle.parts.size && (joined || bundle.files.count)))
-        return nexus_error_set (error, NEXUS_INVALID, "this is no list of files: wrong parts");
-    if (bundle_check (&bundle, NULL, error) != 0)
-        return -1;
-    *ret_bundle = bundle;
-    return 0;
+    return accept_decoded (&bundle, joined, ret_bundle, error);
+}
+
+int bundle_decode_in_place (const void *data, size_t size, bool joined, arena_t *arena,
+                            bundle_t *ret_bundle, nexus_error_t *error)
+{
+    bundle_t bundle;
+    if (record_decode_in_place (&bundle_record, data, size, arena, &bundle, error) != 0)
+        return nexus_error_prefix (error, "this is no list of files: ");
+    return accept_decoded (&bundle, joined, ret_bundle, error);
+}
+
+bool bundle_suits_first_format (const bundle_t *bundle, size_t parts)
+{
+    enum { PARTS_MAX = 32, FILES_MAX = 32768, FILE_CHUNKS_MAX = 32768 };
+    for (size_t i = 0; i < bundle->files.count; i++)
+        if (bundle_file_chunks (&bundle->files.items[i]) > FILE_CHUNKS_MAX)
+            return false;
+    return parts <= PARTS_MAX && bundle->files.count <= FILES_MAX;
 }

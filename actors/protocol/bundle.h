@@ -15,7 +15,7 @@
     its name, call bundle_decode, and if the result has parts, join them and call bundle_decode
     again.
 
-    Ids of messages: 150-160.
+    Ids of messages: 150-160, 370.
 */
 #pragma once
 
@@ -27,13 +27,14 @@
 /* clang-format off */
 
 enum {
-    BUNDLE_FILES_MAX = 32768,
-    BUNDLE_LIST_BYTES_MAX = 8 << 20, /* encoded */
-    BUNDLE_CHUNKS_MAX = 32768, /* of a job's files */
-    BUNDLE_PATH_MAX = 1024
+    BUNDLE_FILES_MAX = 1000000,
+    BUNDLE_LIST_BYTES_MAX = 128 << 20, /* encoded */
+    BUNDLE_CHUNKS_MAX = 2097152, /* of BUNDLE_BYTES_MAX */
+    BUNDLE_PATH_MAX = 1024,
+    FIND_NAMES_MAX = 8192 /* that one file_chunks_find should name: the master looks at each */
 };
-/*  The largest checkpoint that can be copied: a file_chunks_find names all its chunks. */
-#define CHECKPOINT_BYTES_MAX ((UINT64_C (8) << 30) - (UINT64_C (64) << 20))
+/*  The size of all files of a bundle. The names of their chunks fill half of the longest list. */
+#define BUNDLE_BYTES_MAX ((uint64_t)BUNDLE_CHUNKS_MAX * CHUNK_BYTES_MAX)
 
 /*  What an entry of a bundle is. All but the first three are notes about a path. */
 #define BUNDLE_KINDS(E) \
@@ -53,16 +54,16 @@ RECORD_ENUM (bundle_kind, BUNDLE_KINDS)
     F (UINT, mode, _, .def = "420", .max = 511, .doc = "Permissions, as chmod takes them (420 is 0644).") \
     F (UINT, size, _, .flags = RECORD_COLUMN, .unit = "bytes", .doc = "Size of the file.") \
     F (INT, mtime_ms, _, .unit = "ms since 1970", .doc = "When its content was last changed; 0: unknown.") \
-    F (BYTES, chunks, _, .max = 1048576, .doc = "The names of its chunks in order, 32 bytes each.") \
+    F (BYTES, chunks, _, .max = 67108864, .doc = "The names of its chunks in order, 32 bytes each.") \
     F (ENUM, kind, bundle_kind, .since = 2, .doc = "What it is. Only a file has a size and chunks.") \
     F (STRING, text, _, .since = 2, .max = 1024, .doc = "Of a link: its target, which is inside the bundle's folder. Of what is left out: why.")
 RECORD_DECLARE (bundle_file, BUNDLE_FILE)
 
 #define BUNDLE(F) \
-    F (RECORDS, files, bundle_file, .max = 32768, .doc = "The files, in the order of their paths (by bytes).") \
-    F (BYTES, parts, _, .max = 1024, .doc = "Instead of files, if the list is longer than a chunk: the names of the list's chunks.") \
-    F (RECORDS, others, bundle_file, .since = 2, .max = 32768, .doc = "Folders and links, in the order of their paths. A folder that is not listed exists because of its content.") \
-    F (RECORDS, notes, bundle_file, .since = 2, .max = 32768, .doc = "What was left out or deleted.") \
+    F (RECORDS, files, bundle_file, .max = 1000000, .doc = "The files, in the order of their paths (by bytes).") \
+    F (BYTES, parts, _, .max = 16384, .doc = "Instead of files, if the list is longer than a chunk: the names of the list's chunks.") \
+    F (RECORDS, others, bundle_file, .since = 2, .max = 1000000, .doc = "Folders and links, in the order of their paths. A folder that is not listed exists because of its content.") \
+    F (RECORDS, notes, bundle_file, .since = 2, .max = 1000000, .doc = "What was left out or deleted.") \
     F (UINT, ended, _, .since = 2, .max = 1, .doc = "Of checkpoints, 1: the rank had ended, so it has written nothing else. A number, because older Python clients read no booleans.")
 RECORD_DECLARE (bundle, BUNDLE)
 
@@ -126,6 +127,12 @@ int bundle_encode (const bundle_t *bundle, bundle_chunk_fn *put, void *self, rec
     with joined = true, and the result has no parts). The result belongs to the arena. */
 int bundle_decode (const void *data, size_t size, bool joined, arena_t *arena, bundle_t *ret_bundle,
                    nexus_error_t *error);
+/*  Does the same, but the names of chunks point into data, which must outlive them. */
+int bundle_decode_in_place (const void *data, size_t size, bool joined, arena_t *arena,
+                            bundle_t *ret_bundle, nexus_error_t *error);
+
+/*  Returns false if release 7317fe0 cannot read this bundle, whose list has so many parts. */
+bool bundle_suits_first_format (const bundle_t *bundle, size_t parts);
 
 /*  ---- messages to "chunks" and "checkpoints" on a master ------------------------------------ */
 
@@ -135,7 +142,8 @@ int bundle_decode (const void *data, size_t size, bool joined, arena_t *arena, b
     or a failure. NEXUS_NOT_FOUND: no master that was reached has the chunk. */
 #define FILE_CHUNK_GET(F) \
     F (KEY, name, _, .doc = "The chunk's name.") \
-    F (BOOL, local, _, .doc = "Don't ask the other masters: a master asks.")
+    F (BOOL, local, _, .doc = "Don't ask the other masters: a master asks.") \
+    F (BOOL, unchecked, _, .since = 2, .doc = "The master need not compare the bytes with the name: the sender does, and asks again if they differ.")
 RECORD_DECLARE (file_chunk_get, FILE_CHUNK_GET)
 
 #define FILE_CHUNK(F) \
@@ -146,19 +154,23 @@ RECORD_DECLARE (file_chunk, FILE_CHUNK)
 #define FILE_CHUNK_PUT(F) \
     F (BYTES, data, _, .min = 1, .max = 262144, .doc = "The chunk.") \
     F (BOOL, local, _, .doc = "Only on this master: a master asks, which counts the copies.") \
-    F (KEY, worker, _, .doc = "With local: the worker that has sent the chunk. Zero: a user.")
+    F (KEY, worker, _, .doc = "With local: the worker that has sent the chunk. Zero: a user.") \
+    F (KEY, name, _, .since = 2, .doc = "The chunk's name, if an actor of the same master has checked it. Ignored from other nodes.")
 RECORD_DECLARE (file_chunk_put, FILE_CHUNK_PUT)
 
 /*  Asks which of these chunks must be sent. The reply is a file_chunks with their names. The other
     ones are kept for a day from now, so that a job can be submitted. */
 #define FILE_CHUNKS_FIND(F) \
     F (BYTES, names, _, .max = 1048576, .doc = "Names of chunks, 32 bytes each.") \
-    F (BOOL, local, _, .doc = "Only on this master: a master asks.")
+    F (BOOL, local, _, .doc = "Only on this master: a master asks.") \
+    F (KEY, bundle, _, .since = 2, .doc = "With local: the bundle of these chunks, which the ledger is about to list; zero: none.") \
+    F (BOOL, refused, _, .since = 2, .doc = "With local: an upload was refused for lack of space, so what it has stored may be deleted.")
 RECORD_DECLARE (file_chunks_find, FILE_CHUNKS_FIND)
 
 #define FILE_CHUNKS(F) \
     F (BYTES, names, _, .max = 1048576, .doc = "Names of the chunks that are missing, 32 bytes each, in the order of the question.") \
-    F (UINT, job_bytes, _, .unit = "bytes", .doc = "Limit for the files that travel with one job.")
+    F (UINT, job_bytes, _, .unit = "bytes", .doc = "Limit for the files that travel with one job.") \
+    F (UINT, run_bytes, _, .since = 2, .unit = "bytes", .doc = "More cannot be stored for one run, even if all other files are deleted; 0: the master is of an older release.")
 RECORD_DECLARE (file_chunks, FILE_CHUNKS)
 
 /*  Checks that the masters have all files of a bundle, and that a job may have as many. A request
@@ -239,5 +251,13 @@ RECORD_DECLARE (bundle_pack, BUNDLE_PACK)
     F (STRING, left_out, _, .since = 2, .max = 200, .doc = "What does not travel, and why.") \
     F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on this worker.")
 RECORD_DECLARE (bundle_packed, BUNDLE_PACKED)
+
+/*  From "chunks" to "executor" while a bundle_unpack or a bundle_pack takes long. To a request, the
+    reply is done, or a failure if the rank no longer waits. */
+#define BUNDLE_PROGRESS(F) \
+    F (STRING, job_id, _, .max = 63, .doc = "The job.") \
+    F (UINT, rank, _, .max = 4095, .doc = "The rank.") \
+    F (STRING, text, _, .max = 100, .doc = "What the rank does, and how much of it is done.")
+RECORD_DECLARE (bundle_progress, BUNDLE_PROGRESS)
 
 /* clang-format on */

@@ -132,6 +132,36 @@ static void test_encoding (void **state)
     check_round_trip (0, 1);
     check_round_trip (3, 1);
     check_round_trip (30000, 5);
+    check_round_trip (200000, 27);
+}
+
+/*  A model of 200 GB has a list, and more than the format carries is refused with a reason. */
+static void test_large_file (void **state)
+{
+    (void)state;
+    nexus_error_t error;
+    record_key_t name;
+    uint8_t *names = memory_new ((size_t)BUNDLE_CHUNKS_MAX * sizeof (name));
+    bundle_file_t files[] = {
+        {.path = "a", .size = UINT64_C (200) << 30, .chunks = {names, 819200 * sizeof (name)}},
+        {.path = "b",
+         .size = BUNDLE_BYTES_MAX,
+         .chunks = {names, BUNDLE_CHUNKS_MAX * sizeof (name)}}};
+    bundle_t bundle = {.files = {files, 1}}, copy;
+    buffer_t list = {0};
+    arena_t arena;
+    arena_init (&arena, 0, NULL, 0);
+    record_encode (&bundle_record, &bundle, &list);
+    assert_int_equal (bundle_decode_in_place (list.data, list.size, true, &arena, &copy, &error),
+                      0);
+    assert_int_equal (bundle_file_chunks (&copy.files.items[0]), 819200);
+    assert_false (bundle_suits_first_format (&copy, 1));
+    bundle.files.count = 2;
+    assert_int_equal (bundle_encode (&bundle, put, NULL, &name, &error), -1);
+    assert_non_null (strstr (error.text, "712 GiB, and one list can name 512 GiB"));
+    arena_reset (&arena);
+    buffer_free (&list);
+    free (names);
 }
 
 static int check_link (const char *path, const char *target, const char *file)
@@ -158,9 +188,8 @@ static void test_links (void **state)
 int main (void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test (test_paths),
-        cmocka_unit_test (test_lists),
-        cmocka_unit_test (test_encoding),
+        cmocka_unit_test (test_paths),      cmocka_unit_test (test_lists),
+        cmocka_unit_test (test_large_file), cmocka_unit_test (test_encoding),
         cmocka_unit_test (test_links),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);

@@ -12,6 +12,7 @@
 
 #include "actors/chunks/chunks.h"
 #include "actors/chunks/gather.h"
+#include "actors/chunks/window.h"
 #include "runtime/key_table.h"
 
 /*  ---- voters.c ------------------------------------------------------------------------------ */
@@ -49,7 +50,7 @@ bool voters_are_majority (const voters_t *self, voter_set_t set);
 
 /*  ---- copy.c -------------------------------------------------------------------------------- */
 
-enum { PUTS_MAX = 64 };
+enum { PUTS_MAX = 256 };
 
 /*  A chunk that a majority must store before its sender gets a reply. */
 typedef struct {
@@ -148,8 +149,8 @@ void runs_stop (chunks_t *self);
 /*  ---- chunks.c ------------------------------------------------------------------------------ */
 
 enum {
-    WORKER_REQUESTS_MAX = 4, /* that may wait at a time, so that other workers are served, too */
-    WORKER_PART = 4,         /* a worker may store this part of the store's limit in a day ... */
+    WORKER_REQUESTS_MAX = 2 * WINDOW_MAX, /* that may wait at a time */
+    WORKER_PART = 4, /* a worker may store this part of the store's limit in a day ... */
     /*  ... or of checkpoints in this time. Chunks of a checkpoint that were not used for so long are
         deleted, if the ledger does not list it. While a checkpoint travels, its worker asks for its
         chunks more often than that (pack.c), and this counts as use. */

@@ -17,7 +17,7 @@ enum {
     DELETIONS_MAX = 4096,
     SIZE_COMPARED_MIN = 4096,
     /*  In chunks; each entry counts as one at least. */
-    COST_MAX = CHECKPOINT_BYTES_MAX / CHUNK_BYTES_MAX,
+    COST_MAX = BUNDLE_CHUNKS_MAX,
     OLDER_COST_MAX = (1 << 30) / CHUNK_BYTES_MAX
 };
 
@@ -372,12 +372,12 @@ static int add_saves (choice_t *self, nexus_error_t *error)
         else if (next->required && (!taken || (!next->save->numbered && taken < look->keep)))
             return nexus_error_set (error, NEXUS_EXHAUSTED,
                                     "with %.60s it has more than %" PRIu64
-                                    " MiB or %d files: let each rank save a part, or set "
+                                    " GiB: let each rank save a part, or set "
                                     "checkpoint.dir to a shared file system",
-                                    next->save->path, CHECKPOINT_BYTES_MAX >> 20, COST_MAX);
+                                    next->save->path, BUNDLE_BYTES_MAX >> 30);
         else
             add_note (self, BUNDLE_LEFT_OUT, next->save->path, next->save->changed_ms,
-                      next->required ? "over the limit of 8 GiB" : "older than checkpoint.keep");
+                      next->required ? "over the limit of 512 GiB" : "older than checkpoint.keep");
     }
     return 0;
 }

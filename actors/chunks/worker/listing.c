@@ -12,9 +12,9 @@
 #include <unistd.h>
 
 enum {
-    LIST_BYTES_MAX = 64 << 20, /* a task can create millions of files */
-    SHOWN_MAX = 80,            /* bytes of a path in a message */
-    NAMED_MAX = 130            /* bytes of a message before "and N more" */
+    LIST_BYTES_MAX = BUNDLE_LIST_BYTES_MAX, /* a task can create millions of files */
+    SHOWN_MAX = 80,                         /* bytes of a path in a message */
+    NAMED_MAX = 130                         /* bytes of a message before "and N more" */
 };
 
 typedef struct {

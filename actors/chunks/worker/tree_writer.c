@@ -11,7 +11,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
-enum { WINDOW_MAX = 256 }; /* chunks that are fetched before they are written */
+enum { AHEAD_MAX = 256 }; /* chunks that are fetched before they are written */
 
 void tree_writer_init (tree_writer_t *self, const task_files_args_t *args, const char *stage)
 {
@@ -96,7 +96,7 @@ static int write_chunk (tree_writer_t *self, chunk_store_t *store, uint8_t *data
 static void open_window (tree_writer_t *self)
 {
     uint64_t max = self->args->config->cache_bytes / CHUNK_BYTES_MAX / 4;
-    max = max < WINDOW_MAX ? max : WINDOW_MAX;
+    max = max < AHEAD_MAX ? max : AHEAD_MAX;
     self->names.count = 0;
     for (size_t i = self->file, k = self->chunk;
          i < self->entries.count && self->names.count < max;)
