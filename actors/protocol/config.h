@@ -46,11 +46,11 @@ RECORD_DECLARE (output_config, OUTPUT_CONFIG)
 
 /*  The files of jobs on a master. */
 #define FILES_CONFIG(F) \
-    F (UINT, bytes_max, _, .name = "size", .def = "16GiB", .min = 1048576, .unit = "bytes", .doc = "Limit for the files and outputs of all jobs together.") \
-    F (UINT, job_bytes, _, .name = "job_size", .def = "256MiB", .unit = "bytes", .doc = "Limit for the files that travel with one job.") \
+    F (UINT, bytes_max, _, .name = "size", .def = "1TiB", .min = 1048576, .unit = "bytes", .doc = "Limit for the files and outputs of all jobs together. They also leave a reserve on the disk.") \
+    F (UINT, job_bytes, _, .name = "job_size", .def = "512GiB", .unit = "bytes", .doc = "Limit for the files that travel with one job.") \
     F (UINT, keep_ms, _, .name = "keep", .def = "7d", .min = 1000, .max = 31536000000, .unit = "ms", .doc = "How long they are kept after the end of the last job that used them.") \
-    F (UINT, bytes_per_second, _, .name = "bandwidth", .def = "64MiB", .min = 1048576, .max = 10485760000, .unit = "bytes", .doc = "What other nodes may read from this master, per second.") \
-    F (UINT, checkpoint_bytes, _, .name = "checkpoints", .def = "32GiB", .unit = "bytes", .doc = "Limit for the copies of the checkpoints of all jobs together. One rank may use a quarter of it. 0: none are kept.")
+    F (UINT, bytes_per_second, _, .name = "bandwidth", .def = "8GiB", .min = 1048576, .max = 10485760000, .unit = "bytes", .doc = "What other nodes may read from this master, per second.") \
+    F (UINT, checkpoint_bytes, _, .name = "checkpoints", .def = "1TiB", .unit = "bytes", .doc = "Limit for the copies of the checkpoints of all jobs together. One rank may use half of it. 0: none are kept.")
 RECORD_DECLARE (files_config, FILES_CONFIG)
 
 #define TUNNEL_CONFIG(F) \
@@ -97,10 +97,10 @@ RECORD_DECLARE (tasks_config, TASKS_CONFIG)
 /*  The files of jobs on a worker. */
 #define TASK_FILES_CONFIG(F) \
     F (UINT, cache_bytes, _, .name = "cache", .def = "4GiB", .min = 1048576, .unit = "bytes", .doc = "Limit for files that were fetched for jobs. Those that were not used for longest are deleted first.") \
-    F (UINT, outputs_bytes, _, .name = "outputs", .def = "256MiB", .unit = "bytes", .doc = "Limit for the outputs that one run may send to the masters.") \
+    F (UINT, outputs_bytes, _, .name = "outputs", .def = "512GiB", .unit = "bytes", .doc = "Limit for the outputs that one run may send to the masters.") \
     F (UINT, keep_ms, _, .name = "keep", .def = "7d", .min = 1000, .max = 31536000000, .unit = "ms", .doc = "How long the working directory of an ended job is kept after its last change.") \
     F (UINT, keep_bytes, _, .name = "size", .def = "20GiB", .unit = "bytes", .doc = "Limit for all these directories together. The oldest are deleted first.") \
-    F (UINT, checkpoint_bytes_per_second, _, .name = "checkpoint_bandwidth", .def = "32MiB", .min = 65536, .max = 10485760000, .unit = "bytes", .doc = "What this worker sends of checkpoints to the masters, per second.") \
+    F (UINT, checkpoint_bytes_per_second, _, .name = "checkpoint_bandwidth", .def = "8GiB", .min = 65536, .max = 10485760000, .unit = "bytes", .doc = "What this worker sends of checkpoints to the masters, per second.") \
     F (UINT, environment_bytes, _, .name = "environments", .def = "50GiB", .since = 2, .unit = "bytes", .doc = "Limit for the virtual environments of jobs and the results of their setup commands. Those that were not used for longest are deleted first.")
 RECORD_DECLARE (task_files_config, TASK_FILES_CONFIG)
 

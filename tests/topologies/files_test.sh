@@ -3,6 +3,10 @@
 # and workers have separate directories; the tasks cannot read the folder of the user.
 . "$(dirname "$0")/lib.sh"
 start_cluster --masters 3 --workers 2 --sites 1 >/dev/null
+"$nexus" down --dir "$dir" >/dev/null
+for m in m1 m2 m3; do echo 'files: {job_size: 256MiB}' >>"$dir/$m/master.yaml"; done
+for w in w1 w2; do echo 'files: {outputs: 256MiB}' >>"$dir/$w/worker.yaml"; done
+start_cluster --masters 3 --workers 2 --sites 1 >/dev/null
 
 home=$work/home # the folder of the user
 mkdir -p "$home/src/deep" "$home/data" "$home/.git" "$home/logs"
