@@ -478,9 +478,17 @@ class Operations:
         """Store a chunk of a file; done when a majority of the masters has it on disk."""
         return self._call(read_text, "PUT", f"/api/v1/chunks/{quote(hash)}", data=data)
 
-    def get_chunk(self, hash: str) -> bytes:
-        """Read a chunk of a file, or a list of files."""
-        return self._call(read_bytes, "GET", f"/api/v1/chunks/{quote(hash)}")
+    def get_chunk(self, hash: str, *, job: str | None = None, rank: int | None = None,
+                  attempt: int | None = None) -> bytes:
+        """Read a chunk of a file, or a list of files.
+
+        job: For outputs that stay on a worker (kept of a run): the job. Empty: the masters have the
+            chunk.
+        rank: With job: the run's rank.
+        attempt: With job: the run's attempt.
+        """
+        return self._call(read_bytes, "GET", f"/api/v1/chunks/{quote(hash)}", job=job, rank=rank,
+                          attempt=attempt)
 
     def add_plugin(self, *, name: str, key: str) -> PluginAdmission:
         """Admit a process of a plugin, which serves endpoints of its own.
@@ -1027,9 +1035,17 @@ class AsyncOperations:
         """Store a chunk of a file; done when a majority of the masters has it on disk."""
         return await self._call(read_text, "PUT", f"/api/v1/chunks/{quote(hash)}", data=data)
 
-    async def get_chunk(self, hash: str) -> bytes:
-        """Read a chunk of a file, or a list of files."""
-        return await self._call(read_bytes, "GET", f"/api/v1/chunks/{quote(hash)}")
+    async def get_chunk(self, hash: str, *, job: str | None = None, rank: int | None = None,
+                        attempt: int | None = None) -> bytes:
+        """Read a chunk of a file, or a list of files.
+
+        job: For outputs that stay on a worker (kept of a run): the job. Empty: the masters have the
+            chunk.
+        rank: With job: the run's rank.
+        attempt: With job: the run's attempt.
+        """
+        return await self._call(read_bytes, "GET", f"/api/v1/chunks/{quote(hash)}", job=job,
+                                rank=rank, attempt=attempt)
 
     async def add_plugin(self, *, name: str, key: str) -> PluginAdmission:
         """Admit a process of a plugin, which serves endpoints of its own.

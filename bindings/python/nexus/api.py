@@ -596,6 +596,10 @@ class JobInfo(Record):
     own jobs."""
     stall: JobStall = field(default_factory=JobStall)
     """Why it waits for the network. Meanwhile it is recovering."""
+    preparing_clock_ms: int = 0
+    """Since when a rank of it is preparing; 0: none is. (ms of the cluster clock)"""
+    preparation_ms: int = 0
+    """How long ranks were preparing before that. max_runtime does not count this time. (ms)"""
 
     _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json)
 
@@ -612,6 +616,24 @@ class JobList(Record):
     """Log index of this state."""
 
     _converters = dict(jobs=JobInfo.from_json)
+
+
+@dataclass
+class KeptOutputs(Record):
+    """Outputs that stay on their worker."""
+
+    bundle: str = ""
+    """The bundle with these files; zero: there are none. Only the worker has its chunks."""
+    files: int = 0
+    """Number of files."""
+    bytes: int = 0
+    """Their size. (bytes)"""
+    until_ms: int = 0
+    """How long the worker keeps them. (ms since 1970)"""
+    names: str = ""
+    """Their paths, the largest file first, as far as they fit into a line."""
+    why: str = ""
+    """The limit that they exceed."""
 
 
 @dataclass
@@ -632,6 +654,10 @@ class TaskRun(Record):
     """The bundle with its outputs; zero: none is stored."""
     counted: bool = False
     """It failed, and restart.attempts counts that."""
+    kept: KeptOutputs = field(default_factory=KeptOutputs)
+    """The outputs that stay on its worker."""
+
+    _converters = dict(kept=KeptOutputs.from_json)
 
 
 @dataclass
@@ -687,7 +713,8 @@ class Task(Record):
     """Its worker is lost. The task may still run there, and continues if the worker returns
     before it is replaced."""
     outputs_lost: bool = False
-    """The outputs of its last run could not be stored; reason says why."""
+    """The masters could not store all outputs of its last run; reason says why. The run's kept
+    names those that stay on the worker."""
     gpus: list[int] = field(default_factory=list)
     """Numbers of the GPUs that it uses on its worker."""
     checkpoint: CheckpointCopy = field(default_factory=CheckpointCopy)
@@ -699,6 +726,8 @@ class Task(Record):
     """Its program has succeeded, and its outputs are on their way to the masters."""
     preparing: bool = False
     """Its worker gets its files or sets up its environment; reason says which."""
+    prepared: bool = False
+    """It starts as soon as the other ranks are prepared, too."""
 
     _converters = dict(runs=TaskRun.from_json, checkpoint=CheckpointCopy.from_json)
 
@@ -995,6 +1024,8 @@ class WorkerStatus(Record):
     """Between it and the answering master, as last measured. (ms)"""
     lost_after_ms: int = 0
     """Silence after which it is lost: follows its round trips. (ms)"""
+    keeps: list[str] = field(default_factory=list)
+    """The outputs that only this worker has, one line for each run; 64 at most."""
 
     _converters = dict(worker=Worker.from_json)
 
