@@ -126,6 +126,7 @@ static bool another_to_try (application_t *self, const job_state_t *state, const
     for (size_t i = 0; i < count; i++)
         if (workers[i].state == WORKER_ACTIVE &&
             (any_site || !strcmp (workers[i].site, last.site)) &&
+            worker_has_features (&workers[i], &state->job.spec) &&
             job_matches (&state->job.spec, workers[i].site, &workers[i].resources) &&
             !job_could_not_start (state->tasks, state->task_count, &workers[i].key))
             return true;

@@ -181,6 +181,7 @@ static void compare_report (context_t *ctx, member_t *member)
     worker.address = report->address;
     worker.addresses = report->addresses;
     worker.door = report->door;
+    worker.features = report->features;
     worker.gpus.items = report->gpus.items;
     worker.gpus.count = report->gpus.count;
     worker.labels = report->labels;

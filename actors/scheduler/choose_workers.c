@@ -283,12 +283,17 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
                      size_t placed, arena_t *arena, const char **ret_reason,
                      const char **ret_message)
 {
-    size_t matching = 0;
+    size_t matching = 0, outdated = 0;
+    const char *example = NULL;
     resources_t most = {.cpu = 0};
     for (size_t i = 0; i < cluster->worker_count; i++) {
         const resources_t *free = &cluster->workers[i].free;
         if (!cluster_worker_matches (&cluster->workers[i], &job->job.spec))
             continue;
+        if (!worker_has_features (&cluster->workers[i].worker, &job->job.spec)) {
+            example = outdated++ ? example : cluster->workers[i].worker.name;
+            continue;
+        }
         matching++;
         most.cpu = free->cpu > most.cpu ? free->cpu : most.cpu;
         most.memory = free->memory > most.memory ? free->memory : most.memory;
@@ -304,6 +309,13 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
                   matching, matching == 1 ? "" : "s",
                   resources_text (&most, &job->job.spec.resources, arena))
             : explain_sites (cluster, &job->job.spec, arena);
+    if (outdated)
+        *ret_message = arena_printf (
+            arena,
+            "%s; the version of worker %s%s knows no requirements, setup or secrets: upgrade %s",
+            matching ? *ret_message : "no worker can run it", example,
+            outdated > 1 ? arena_printf (arena, " and %zu more", outdated - 1) : "",
+            outdated > 1 ? "them" : "it");
 }
 
 /*  ---- the whole job --------------------------------------------------------------------- */

@@ -113,6 +113,7 @@ bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,
 {
     return self->workers[worker].gate != GATE_CLOSED && !(job->rejected && job->rejected[worker]) &&
            (!job->one_site || self->workers[worker].site == job->site) &&
+           worker_has_features (&self->workers[worker].worker, &job->job.spec) &&
            cluster_worker_matches (&self->workers[worker], &job->job.spec);
 }
 
@@ -380,6 +381,7 @@ static int note_rejected (cluster_state_t *self, cluster_job_t *job)
         rejected[i] = job_could_not_start (job->tasks, job->task_count, &worker->key);
         others += !rejected[i] && worker->state == WORKER_ACTIVE &&
                   (!job->one_site || self->workers[i].site == job->site) &&
+                  worker_has_features (worker, &job->job.spec) &&
                   job_matches (&job->job.spec, worker->site, &worker->resources);
     }
     job->rejected = others ? rejected : NULL;

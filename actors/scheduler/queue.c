@@ -84,7 +84,7 @@ static void note_failure (failures_t *self, const cluster_job_t *job)
     size_t kept = 0;
     /*  A job that may run on some workers only proves nothing about the others. */
     if (job->job.epoch || job->one_site || job->job.spec.sites.count ||
-        job->job.spec.aggregation.shards)
+        job->job.spec.aggregation.shards || job_needed_features (&job->job.spec))
         return;
     for (size_t i = 0; i < self->count; i++)
         if (!needs_as_much (&self->items[i], &failure))
