@@ -3,6 +3,7 @@
 
 #include "actors/protocol/job_input.h"
 #include "cli/command.h"
+#include "cli/job_needs.h"
 #include "cli/left_behind.h"
 #include "cli/program.h"
 #include "runtime/byte_order_mark.h"
@@ -35,6 +36,9 @@ static const struct {
     {"name", NULL, "name"},
     {"env", NULL, "env", .adds = true},
     {"files", NULL, "files", .adds = true},
+    {"requirements", NULL, "requirements"},
+    {"setup", NULL, "setup"},
+    {"secret", NULL, "secrets", .adds = true},
     {"outputs", NULL, "outputs", .adds = true},
     {"checkpoints", "checkpoint", "copy", .adds = true},
 };
@@ -199,7 +203,13 @@ static json_t *make_value (reader_t *self, const char *option, const record_fiel
                            json_t *old)
 {
     bool is_map = field->type == RECORD_TYPE_MAP;
-    if (!is_map && field->type != RECORD_TYPE_STRINGS)
+    /*  A second one would replace the first without a word. */
+    if ((field->flags & RECORD_COMMAND) && options_repeated (self->options, option, 1))
+        record_fault (&self->faults, self->arena, option, 0, "give it once; join commands with &&");
+    if (!strcmp (option, "requirements") && options_repeated (self->options, option, 1))
+        record_fault (&self->faults, self->arena, option, 0,
+                      "give it once; a line \"-r FILE\" in that file includes another one");
+    if ((!is_map && field->type != RECORD_TYPE_STRINGS) || (field->flags & RECORD_COMMAND))
         return make_text (self, option, options_text (self->options, option));
     json_t *value = old ? json_incref (old) : is_map ? json_object () : json_array ();
     const char *text;
@@ -348,12 +358,33 @@ static void print_advice (const reader_t *self, const nexus_error_t *error)
 static void print_notes (const reader_t *self, const job_source_t *source)
 {
     if (!self->program.is_program)
-        left_behind_explain_command (self->file, &self->command, source);
+        left_behind_explain_command (self->file, &self->command, source, self->arena);
     else if (program_has_sbatch_lines (self->file))
         fprintf (stderr,
                  "nexus: the #SBATCH lines of %s are not read; use --ranks, --gpus, --cpu and "
                  "--memory, and max_runtime in a job file\n",
                  self->file);
+}
+
+static bool is_from_job_file (const reader_t *self, const char *option)
+{
+    return options_source (self->options, option) != OPTION_COMMAND_LINE;
+}
+
+/*  Adds the files that requirements and setup need. requirements is the path that the user wrote. */
+static int add_needs (const reader_t *self, job_source_t *source, const char *requirements,
+                      nexus_error_t *error)
+{
+    source->named_files = source->spec.files;
+    if (!record_key_is_zero (&source->spec.bundle) && !source->spec.files.count)
+        return 0;
+    if (requirements && *requirements &&
+        job_needs_add_requirements (source, requirements, is_from_job_file (self, "requirements"),
+                                    self->arena, error))
+        return -1;
+    job_needs_explain_unused (source, self->program.is_program ? self->file : NULL, self->arena);
+    job_needs_add_setup (source, is_from_job_file (self, "setup"), self->arena);
+    return 0;
 }
 
 static int read_source (reader_t *self, job_source_t *source)
@@ -374,6 +405,8 @@ static int read_source (reader_t *self, job_source_t *source)
     source->folder_files = json_array_size (json_object_get (job, "files"));
     apply_arguments (self, job);
     apply_options (self, job);
+    const char *requirements = json_string_value (json_object_get (job, "requirements"));
+    requirements = requirements ? arena_strdup (self->arena, requirements) : NULL;
     int rc =
         self->faults.count ||
         record_from_json (&job_spec_record, job, 0, self->arena, &source->spec, &self->faults) ||
@@ -383,6 +416,8 @@ static int read_source (reader_t *self, job_source_t *source)
         name_options (self);
         return print_faults (self);
     }
+    if (add_needs (self, source, requirements, &error))
+        return command_fail (&error);
     if (is_program)
         choose_defaults (self, source);
     print_notes (self, source);

@@ -22,6 +22,9 @@
     {"name", 0, "NAME", .doc = "Set the job's name. Default for a program: the name of FILE."}, \
     {"env", 0, "NAME=VALUE", .doc = "Set an environment variable. Repeat the option for several."}, \
     {"files", 'f', "PATH", .doc = "Send this file or folder with the job. Repeat the option for several."}, \
+    {"requirements", 0, "FILE", .doc = "Install the Python packages of this requirements.txt or pyproject.toml on each worker, in a virtual environment. The file travels with the job."}, \
+    {"setup", 0, "COMMAND", .doc = "Run this command line once on each worker before the ranks start, for example a download."}, \
+    {"secret", 0, "NAME", .doc = "Give the ranks this secret of yours as an environment variable; nexus secret set stores it. Repeat the option for several."}, \
     {"outputs", 'o', "PATTERN", .doc = "Keep these files when a rank ends; nexus job fetch gets them. Repeat the option for several."}, \
     {"checkpoints", 0, "PATTERN", .doc = "Copy the newest of these files to the masters while a rank runs. It finds them again if it restarts on another worker. Repeat the option for several. Default: checkpoints/"}
 /* clang-format on */
@@ -30,6 +33,7 @@ typedef struct {
     job_spec_t spec;
     const char *folder;  /* the first files of spec are relative to it; the others to "." */
     size_t folder_files; /* how many these are */
+    record_strings_t named_files; /* those of them that the user has named (job_needs.h) */
     bool chooses_shards; /* FILE is a program, and no option says how many aggregators it gets */
 } job_source_t;
 

@@ -8,7 +8,7 @@
 #include <string.h>
 #include <sys/stat.h>
 
-enum { NAME_SIZE = 64, PATH_SIZE = 1024 };
+enum { NAME_SIZE = 64, PATH_SIZE = 1024, NAMED_MAX = 256 };
 
 typedef struct {
     const bundle_t *bundle;
@@ -142,8 +142,7 @@ void left_behind_explain (const options_t *options, const job_files_t *files,
         check_argument (argument, bundle);
 }
 
-/*  Returns whether the path is one of the job's files, or in one of its folders. */
-static bool is_named (const job_source_t *source, const char *path)
+bool left_behind_is_sent (const job_source_t *source, const char *path)
 {
     nexus_error_t error;
     bool named = false;
@@ -157,39 +156,45 @@ static bool is_named (const job_source_t *source, const char *path)
     return named;
 }
 
-/*  Appends ", NAME" to missing if the word is a file beside the job file that does not travel. */
-static void check_word (const job_source_t *source, const char *word, char missing[PATH_SIZE])
+static bool is_listed (const record_strings_t *names, const char *name)
 {
-    char path[2 * PATH_SIZE];
+    for (size_t i = 0; i < names->count; i++)
+        if (!strcmp (names->items[i], name))
+            return true;
+    return false;
+}
+
+record_strings_t left_behind_find (const record_strings_t *command, const char *folder,
+                                   arena_t *arena)
+{
+    static const char separators[] = " \t\n'\"=;&|<>()";
+    const char **items = arena_alloc (arena, NAMED_MAX * sizeof (*items));
+    record_strings_t found = {items, 0};
     struct stat status;
-    word += strncmp (word, "./", 2) ? 0 : 2;
-    snprintf (path, sizeof (path), "%s/%s", source->folder, word);
-    if (*word == '/' || *word == '.' || stat (path, &status) || !S_ISREG (status.st_mode) ||
-        is_named (source, word))
-        return;
-    size_t used = strlen (missing), size = (size_t)snprintf (path, sizeof (path), ", %s", word);
-    for (const char *at = missing; (at = strstr (at, path)); at++)
-        if (!at[size] || at[size] == ',')
-            return;
-    if (used + size < PATH_SIZE)
-        memcpy (missing + used, path, size + 1);
+    for (size_t i = 0; i < command->count; i++)
+        for (const char *at = command->items[i]; *at; at += strspn (at, separators)) {
+            const char *word = arena_strndup (arena, at, strcspn (at, separators));
+            at += strlen (word);
+            word += strncmp (word, "./", 2) ? 0 : 2;
+            if (*word != '/' && *word != '.' && found.count < NAMED_MAX &&
+                !stat (arena_printf (arena, "%s/%s", folder, word), &status) &&
+                S_ISREG (status.st_mode) && !is_listed (&found, word))
+                items[found.count++] = word;
+        }
+    return found;
 }
 
 void left_behind_explain_command (const char *job_file, const record_strings_t *command,
-                                  const job_source_t *source)
+                                  const job_source_t *source, arena_t *arena)
 {
-    static const char separators[] = " \t\n'\"=;&|<>()";
     const job_spec_t *spec = &source->spec;
-    char missing[PATH_SIZE] = "", word[PATH_SIZE];
+    const char *missing = "";
     if ((spec->workdir && *spec->workdir) || !record_key_is_zero (&spec->bundle))
         return;
-    for (size_t i = 0; i < command->count; i++)
-        for (const char *at = command->items[i]; *at; at += strspn (at, separators)) {
-            size_t size = strcspn (at, separators);
-            snprintf (word, sizeof (word), "%.*s", (int)size, at);
-            check_word (source, word, missing);
-            at += size;
-        }
+    record_strings_t named = left_behind_find (command, source->folder, arena);
+    for (size_t i = 0; i < named.count; i++)
+        if (!left_behind_is_sent (source, named.items[i]))
+            missing = arena_printf (arena, "%s, %s", missing, named.items[i]);
     if (*missing)
         fprintf (stderr,
                  "nexus: the command names files that are not sent with the job; to send them, "

@@ -109,8 +109,10 @@ static int submit (const options_t *options, arena_t *arena)
     if (rc == 0 && source.spec.files.count &&
         upload_files (client, options, &source, arena, &error))
         rc = command_fail (&error);
-    if (rc == 0)
+    if (rc == 0) {
+        source.spec.files = source.named_files;
         rc = send_job (client, options, &source.spec, arena);
+    }
     client_destroy (&client);
     return rc;
 }
@@ -136,10 +138,11 @@ const command_t command_job_submit = {
         "with sh.\n\n"
         "Any other FILE describes the job in YAML, or in JSON if its name ends in .json. \"-\" "
         "reads standard input. docs/reference.md#the-job-file lists the fields. The options below "
-        "replace values of the job file; --env, --files and --outputs add to them.\n\n"
+        "replace values of the job file; --env, --files, --secret and --outputs add to them.\n\n"
         "docs/use/files.md#your-files says which files travel.\n\n"
         "With --wait, the " WATCH_EXIT_CODES,
     .example = "nexus job submit train.py --ranks 4 -- --epochs 3\n"
+               "nexus job submit train.py --files . --requirements requirements.txt\n"
                "nexus job submit job.yaml --wait --timeout 2h",
     .options = submit_options,
     .run = run_submit,

@@ -34,11 +34,28 @@ static void normalize_paths (record_strings_t *paths, arena_t *arena)
     paths->items = items;
 }
 
+/*  Returns where a file of the job arrives: one from outside its folder, under its last name. */
+static const char *find_place (const char *path, arena_t *arena)
+{
+    bool is_outside = *path == '/' || !strncmp (path, "../", 3) || strstr (path, "/../");
+    const char *name = is_outside ? strrchr (path, '/') + 1 : "";
+    return *name ? name : normalize_path (path, arena);
+}
+
 int job_input_accept (job_spec_t *spec, arena_t *arena, record_faults_t *faults)
 {
+    bool has_requirements = spec->requirements && *spec->requirements;
+    if (has_requirements)
+        spec->requirements = find_place (spec->requirements, arena);
     normalize_paths (&spec->outputs, arena);
     normalize_paths (&spec->checkpoint.copy, arena);
     int rc = job_spec_check (spec, arena, faults);
+    if (has_requirements && spec->workdir && *spec->workdir) {
+        record_fault (faults, arena, "requirements", 0,
+                      "a job with this file runs in a directory of its own; remove workdir or "
+                      "requirements");
+        rc = -1;
+    }
     if (!spec->resources.memory || spec->resources.memory >= 1 << 20)
         return rc;
     record_fault (faults, arena, "resources.memory", 0,

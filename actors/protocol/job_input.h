@@ -7,6 +7,7 @@
 
 #include "actors/protocol/job.h"
 
-/*  Writes the paths of outputs and checkpoints in their one form: "./out/" becomes "out". Then does
-    job_spec_check, and finds likely mistakes. Returns -1 and adds the errors to faults. */
+/*  Writes the paths of outputs, checkpoints and requirements in their one form: "./out/" becomes
+    "out". Then does job_spec_check, and finds likely mistakes. Returns -1 and adds the errors to
+    faults. */
 int job_input_accept (job_spec_t *spec, arena_t *arena, record_faults_t *faults);

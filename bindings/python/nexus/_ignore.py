@@ -92,20 +92,25 @@ def parse(folder: Path, text: bytes) -> list[Rule]:
     return rules
 
 
-def read(folder: Path, name: str) -> list[Rule]:
-    """Returns the rules of a file in a folder; none if it does not exist. Raises OSError or ValueError."""
-    try:
-        with (folder / name).open("rb") as stream:
-            text = stream.read(MOST + 1)
-    except (FileNotFoundError, NotADirectoryError):
-        return []
+def read_text(path: Path) -> bytes:
+    """Returns a file as UTF-8 without a byte order mark. Raises OSError or ValueError."""
+    with path.open("rb") as stream:
+        text = stream.read(MOST + 1)
     if len(text) > MOST:
         raise ValueError("this file is longer than 1 MiB")
     if text.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         text = text.decode("utf-16").encode()
     if b"\0" in text:
         raise ValueError("this is no text: save it as UTF-8")
-    return parse(folder, text.removeprefix(codecs.BOM_UTF8))
+    return text.removeprefix(codecs.BOM_UTF8)
+
+
+def read(folder: Path, name: str) -> list[Rule]:
+    """Returns the rules of a file in a folder; none if it does not exist. Raises OSError or ValueError."""
+    try:
+        return parse(folder, read_text(folder / name))
+    except (FileNotFoundError, NotADirectoryError):
+        return []
 
 
 def decide(rules: Sequence[Rule], path: Path, is_folder: bool) -> bool | None:

@@ -5,14 +5,13 @@ from __future__ import annotations
 import json
 import logging
 import os
-import re
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, TypeVar
 
-from nexus import _files, _notebook, _program
+from nexus import _files, _needs, _notebook, _program
 from nexus._connection import Connection, iterate, run
 from nexus._documents import Document, read_text
 from nexus.api import JobDetail, JobInfo, MetricPoint
@@ -73,16 +72,22 @@ class Job:
     ranks: How many processes run it, together.
     cpu, memory, gpus: What each rank needs: cores (or ``"500m"``), bytes (or ``"4GiB"``), devices.
     shards: Aggregators that share the parameters of a training; 0: the job needs none.
+    requirements: A requirements.txt or pyproject.toml of this machine. It travels with the job, and so
+        do the local files that it names. Each worker builds a virtual environment from it.
+    setup: A command that each worker runs once before the ranks, written as ``command`` is.
+    secrets: Names of the user's secrets. The ranks get each as an environment variable.
     fields: Any other field of the job file, for example ``env={"A": "b"}``, ``max_runtime="2h"`` or
         ``restart={"attempts": 0}``.
     """
 
     _wanted_shards = 0  # of a program, if one of its files uses Nexus
+    _program: Path | None = None
 
     def __init__(self, name: str, command: Sequence[str], *,
                  files: Paths = (), outputs: Paths = (),
                  ranks: int = 1, cpu: float | str = 1, memory: int | str = 0, gpus: int = 0,
-                 shards: int = 0, **fields: Any):
+                 shards: int = 0, requirements: str | os.PathLike[str] | None = None,
+                 setup: Sequence[str] = (), secrets: Sequence[str] = (), **fields: Any):
         _check_times({name: fields.get(name, 0) for name in ("max_runtime", "restart", "stop")})
 
         def section(name: str, **values: Any) -> dict[str, Any]:
@@ -93,6 +98,9 @@ class Job:
             "files": _listed(files), "outputs": _listed(outputs), "gang": section("gang", min=ranks),
             "resources": section("resources", cpu=cpu, memory=memory, gpus=gpus),
             "aggregation": section("aggregation", shards=shards)}
+        # Masters of older releases reject these fields, also if they are empty.
+        needs = {"requirements": requirements, "setup": setup, "secrets": secrets}
+        self.fields.update({name: value for name, value in needs.items() if value})
 
     @classmethod
     def program(cls, path: str | os.PathLike[str], *arguments: str, name: str | None = None,
@@ -124,6 +132,7 @@ class Job:
             fields.setdefault("launch", "torchrun")
         job = cls(name or _program.make_name(file), [*command, *arguments], files=[file, *_listed(files)],
                   ranks=ranks, shards=shards or 0, **fields)
+        job._program = file
         if shards is None and "shards" not in fields.get("aggregation", {}):
             job._wanted_shards = min(int(job.fields["gang"]["min"]), 4)
             if b"nexus" in text:
@@ -144,12 +153,28 @@ def _explain_command(path: Path, document: Document, sent: Collection[str]) -> N
     """Warns of files beside a job file that its command names and that do not travel."""
     if document.texts("workdir") or document.texts("bundle"):
         return
-    words = re.split(r"""[ \t\n'"=;&|<>()]""", " ".join(document.texts("command")))
-    missing = [name for name in dict.fromkeys(word.removeprefix("./") for word in words)
-               if not name.startswith(("/", ".")) and name not in sent and os.path.isfile(path.parent / name)]
+    missing = [name for name in _needs.find_named(path.parent, document.texts("command")) if name not in sent]
     if missing:
         logger.warning("the command names files that are not sent with the job; to send them, add to %s: files: [%s]",
                        path, ", ".join(missing))
+
+
+def _find_files(document: Document, folder: Path, files: list[str], program: Path | None) -> _files.Found | None:
+    """Finds the files of a job, with those that its requirements and setup need. None: it has none."""
+    named, requirements, setup = (document.texts(name) for name in ("files", "requirements", "setup"))
+    if document.texts("bundle") and not named and not files:
+        return None
+    if len(requirements) > 1:
+        raise Invalid("requirements: expected the path of one requirements.txt or pyproject.toml")
+    if requirements:
+        named += _needs.find_requirements(folder, requirements[0])
+    else:
+        folders = [*([program.parent] if program else ()), *(folder / name for name in named), *map(Path, files)]
+        _needs.explain_unused(folders, setup + document.texts("command"))
+    named += _needs.find_scripts(folder, setup)
+    found = _files.find((folder, named), (Path(), files)) if named or files else None
+    _needs.explain_setup(folder, setup, found or ())
+    return found
 
 
 async def submit(connection: Connection, job: Job | str | os.PathLike[str] | Mapping[str, Any],
@@ -160,15 +185,16 @@ async def submit(connection: Connection, job: Job | str | os.PathLike[str] | Map
     if isinstance(job, (str, os.PathLike)):
         path = Path(job)
         document = _read_job_file(path)
-        folder, named = path.parent, document.texts("files")
+        folder = path.parent
         kind = kind if path.suffix == ".json" else "application/yaml"
     else:
         fields = dict(job.fields if isinstance(job, Job) else job)
-        named = _listed(fields.get("files") or [])
     bundle = fields.get("bundle", "")
     sent: Collection[str] = ()
-    if named or files:
-        found = await transport.call(lambda: _files.find((folder, named), (Path(), _listed(files))))
+    described = document or Document(json.dumps(fields, default=_plain))
+    program = job._program if isinstance(job, Job) else None
+    found = await transport.call(lambda: _find_files(described, folder, _listed(files), program))
+    if found is not None:
         bundle, sent = await _files.send(connection, found), found
         wanted = job._wanted_shards if isinstance(job, Job) and not fields["aggregation"]["shards"] else 0
         if wanted and await transport.call(lambda: any(map(_program.uses_nexus, found.values()))):

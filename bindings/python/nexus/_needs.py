@@ -1,0 +1,104 @@
+"""The files that a job's requirements and setup need on the workers, as cli/job_needs.h describes."""
+
+from __future__ import annotations
+
+import logging
+import os
+import posixpath
+import re
+from collections.abc import Collection, Iterable
+from pathlib import Path, PurePosixPath
+
+from nexus import _ignore
+from nexus._requirements import Kind, Named, Requirements
+from nexus.errors import Invalid, NotFound
+
+logger = logging.getLogger("nexus")
+
+LISTS_MAX = 256
+SCRIPTS = (".sh", ".py", ".yml", ".yaml")
+USUAL_NAMES = ("requirements.txt", "pyproject.toml")
+
+
+def _read(path: Path) -> Requirements:
+    problem = f"cannot read the requirements {path}"
+    if os.path.exists(path) and not os.path.isfile(path):
+        raise Invalid(f"{problem}: expected a requirements.txt or a pyproject.toml")
+    try:
+        return Requirements(os.fsdecode(_ignore.read_text(path)), path.suffix == ".toml")
+    except OSError as error:
+        raise NotFound(f"{problem}: {error.strerror}") from None
+    except ValueError as error:
+        raise Invalid(f"{problem}: {error}") from None
+
+
+def _find_place(name: str) -> str:
+    """Returns where a file of the job arrives."""
+    path = PurePosixPath(name)
+    return path.name if path.is_absolute() or ".." in path.parts else str(path)
+
+
+def _resolve(file: str, named: Named) -> str:
+    folder = "" if named.kind == Kind.PACKAGE else posixpath.dirname(file)
+    return posixpath.normpath(posixpath.join(folder, named.path))
+
+
+def find_requirements(base: Path, name: str) -> list[str]:
+    """Returns a requirements file and all that it names, relative to base."""
+    if name.endswith((".yml", ".yaml")):
+        raise Invalid(f"{name} is no requirements.txt or pyproject.toml: create a conda environment with a "
+                      "setup command")
+    names, lists = [name], [name]
+    for file in lists:
+        for named in _read(base / file).paths:
+            where, found = f"{base / file}:{named.line}: {named.path}", _resolve(file, named)
+            place = _resolve(_find_place(file), named)
+            if named.path.startswith(("/", "~")):
+                logger.warning("%s is not sent with the job, so each worker must have it", where)
+            elif not os.path.exists(base / found):
+                if not named.is_optional:
+                    raise NotFound(f"{where} does not exist")
+            elif place != _find_place(found) or place == "..":
+                raise Invalid(f"{where} cannot travel, because it is outside the job's folder: submit the job "
+                              "from a folder that contains it")
+            else:
+                names.append(found)
+                if named.kind == Kind.LIST and place not in map(_find_place, lists):
+                    lists.append(found)
+        if len(lists) > LISTS_MAX:
+            raise Invalid(f"{name} includes more than {LISTS_MAX} files")
+    return names
+
+
+def find_named(base: Path, command: Iterable[str]) -> list[str]:
+    """Returns the words of a command that are files in base."""
+    words = re.split(r"""[ \t\n'"=;&|<>()]""", " ".join(command))
+    return [name for name in dict.fromkeys(word.removeprefix("./") for word in words)
+            if not name.startswith(("/", ".")) and os.path.isfile(base / name)]
+
+
+def find_scripts(base: Path, setup: Iterable[str]) -> list[str]:
+    """Returns the scripts and conda files that a setup command names."""
+    return [name for name in find_named(base, setup) if name.endswith(SCRIPTS)]
+
+
+def explain_setup(base: Path, setup: Iterable[str], sent: Collection[str]) -> None:
+    """Warns of other files that it names and that do not travel."""
+    for name in find_named(base, setup):
+        if name not in sent:
+            logger.warning("%s is not sent with the job; if setup reads it, add it to the job's files", name)
+
+
+def explain_unused(folders: Iterable[Path], commands: Iterable[str]) -> None:
+    """Warns if one of the folders lists dependencies, unless a command names such a file."""
+    if any(name in word for word in commands for name in USUAL_NAMES):
+        return
+    for path in (folder / name for folder in folders for name in USUAL_NAMES):
+        try:
+            has_dependencies = _read(path).has_dependencies
+        except (Invalid, NotFound):
+            continue
+        if has_dependencies:
+            logger.warning("the dependencies in %s are not installed; to install them on the workers, name this "
+                           "file in requirements", path)
+            return
