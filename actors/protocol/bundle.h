@@ -170,7 +170,8 @@ RECORD_DECLARE (file_chunks_find, FILE_CHUNKS_FIND)
 #define FILE_CHUNKS(F) \
     F (BYTES, names, _, .max = 1048576, .doc = "Names of the chunks that are missing, 32 bytes each, in the order of the question.") \
     F (UINT, job_bytes, _, .unit = "bytes", .doc = "Limit for the files that travel with one job.") \
-    F (UINT, run_bytes, _, .since = 2, .unit = "bytes", .doc = "More cannot be stored for one run, even if all other files are deleted; 0: the master is of an older release.")
+    F (INT, room, _, .since = 2, .def = "-1", .unit = "bytes", .doc = "What this master can hold of the files of one run at most, including chunks that it has already. A put may still be refused. -1: it does not tell.") \
+    F (UINT, ahead, _, .since = 2, .doc = "Requests that a worker may have open here; 0: four, because the master is of an older release.")
 RECORD_DECLARE (file_chunks, FILE_CHUNKS)
 
 /*  Checks that the masters have all files of a bundle, and that a job may have as many. A request

@@ -78,7 +78,7 @@ static void reply (chunks_t *self, context_t *ctx, search_t *search)
     size_t missing = select_missing (self, search);
     if (message_body (search->request, file_chunks_find)) {
         file_chunks_t chunks = {{search->names->bytes, missing * sizeof (record_key_t)},
-                                self->args->config->job_bytes};
+                                self->args->config->job_bytes, -1, WORKER_REQUESTS_MAX};
         context_reply (ctx, search->request, &file_chunks_record, &chunks);
     } else if (missing && message_body (search->request, run_files))
         context_reply_failure (ctx, search->request, NEXUS_UNAVAILABLE,
@@ -301,6 +301,10 @@ void search_take_check (chunks_t *self, context_t *ctx, const message_t *message
     if (run && run->checkpoint != self->args->checkpoints) {
         context_reply_failure (ctx, message, NEXUS_INVALID,
                                "checkpoints belong to the actor \"checkpoints\"");
+        return;
+    }
+    if (run && !run->checkpoint && record_key_is_zero (&run->bundle)) {
+        runs_record (self, ctx, message); /* all outputs stay on the worker */
         return;
     }
     search_t *search = add_search (self, ctx, message);
