@@ -240,20 +240,37 @@ static const char *find_real_path (const search_t *self, const FTSENT *entry)
                          entry->fts_path + self->source_size);
 }
 
+/*  Returns true for a virtual environment of Python or conda, and for a link to one. */
+static bool is_environment (const FTSENT *entry)
+{
+    static const char *const marks[] = {"pyvenv.cfg", "conda-meta"};
+    char path[PATH_MAX];
+    for (size_t i = 0; i < sizeof (marks) / sizeof (*marks) && entry->fts_info != FTS_F; i++)
+        if (snprintf (path, sizeof (path), "%s/%s", entry->fts_path, marks[i]) < PATH_MAX &&
+            !access (path, F_OK))
+            return true;
+    return false;
+}
+
 /*  Returns true if an entry stays behind, and notes it unless that is always so. */
 static bool leave_out (search_t *self, const FTSENT *entry, const folder_t *folder)
 {
     bool is_folder = entry->fts_info == FTS_D || entry->fts_info == FTS_DNR;
     const ignore_rule_t *rule = ignore_find (folder->own, entry->fts_path, is_folder);
-    if (rule ? rule->keeps
-             : !folder->git ||
-                   !ignore_matches (folder->git, find_real_path (self, entry), is_folder))
+    const char *why = NULL;
+    if (rule)
+        why = rule->keeps ? NULL : IGNORE_FILE;
+    else if (is_environment (entry))
+        why = "virtual environment";
+    else if (folder->git && ignore_matches (folder->git, find_real_path (self, entry), is_folder))
+        why = GIT_IGNORE_FILE;
+    if (!why)
         return false;
     if (strcmp (entry->fts_name, ".git") != 0 && strcmp (entry->fts_name, "__pycache__") != 0)
         *array_add (&self->files->left_out) =
             (bundle_file_t){.path = find_path (self, entry),
                             .kind = is_folder ? BUNDLE_FOLDER : BUNDLE_REGULAR,
-                            .text = rule ? IGNORE_FILE : GIT_IGNORE_FILE};
+                            .text = why};
     return true;
 }
 

@@ -59,6 +59,11 @@ def _is_text(path: str) -> bool:
         return False
 
 
+def _is_environment(path: Path) -> bool:
+    """Returns whether this is a virtual environment of Python or conda, or a link to one."""
+    return any(os.path.exists(path / name) for name in ("pyvenv.cfg", "conda-meta"))
+
+
 class _Search:
     def __init__(self) -> None:
         self.found = Found()
@@ -135,9 +140,14 @@ class _Search:
             entry = source / name
             is_folder = entry.is_dir() and not entry.is_symlink()
             own = _ignore.decide(rules, entry, is_folder)
-            if own or (own is None and git and _ignore.decide(git, real / name, is_folder)):
+            why = IGNORE if own else ""
+            if own is None and _is_environment(entry):
+                why = "virtual environment"
+            elif own is None and git and _ignore.decide(git, real / name, is_folder):
+                why = GIT_IGNORE
+            if why:
                 if name not in ALWAYS_IGNORED:
-                    notes.append((f"{place / name}{'/' * is_folder}", IGNORE if own else GIT_IGNORE))
+                    notes.append((f"{place / name}{'/' * is_folder}", why))
                 continue
             travels, first = True, len(notes)
             if entry.is_symlink():
