@@ -59,7 +59,8 @@ typedef enum {
     needed and damaged. */
 tables_t *tables_open_cache (const char *dir, size_t map_size, const char *const *names,
                              size_t count, tables_origin_t *ret_origin, nexus_error_t *error);
-/*  Opens a snapshot file read-only. The file must not change. */
+/*  Opens a snapshot file read-only. The file must not change. It must have the first table. Others
+    that it lacks are empty, because an earlier release may have written it. */
 tables_t *tables_open_copy (const char *file, const char *const *names, size_t count,
                             nexus_error_t *error);
 tables_t *tables_open_memory (const char *const *names, size_t count);

@@ -21,6 +21,9 @@ typedef struct {
     MDB_cursor *cursors[]; /* one for each table; NULL: not used yet */
 } lmdb_txn_t;
 
+/*  The handle of a table that a read-only copy lacks. LMDB uses this number itself. */
+enum { NO_TABLE = 0 };
+
 static lmdb_tables_t *backing (tables_txn_t *txn)
 {
     return (lmdb_tables_t *)txn->tables;
@@ -246,6 +249,8 @@ static int find (tables_txn_t *base, size_t table, MDB_val *name, MDB_val *value
 static bool lmdb_get (tables_txn_t *base, size_t table, slice_t key, slice_t *ret_value)
 {
     MDB_val name = to_val (key), value;
+    if (handle_of (base, table) == NO_TABLE)
+        return false;
     int code = base->write
                    ? find (base, table, &name, &value)
                    : mdb_get (((lmdb_txn_t *)base)->txn, handle_of (base, table), &name, &value);
@@ -330,6 +335,8 @@ static size_t lmdb_each (tables_txn_t *base, size_t table, slice_t prefix, slice
     lmdb_txn_t *txn = (lmdb_txn_t *)base;
     MDB_cursor *cursor;
     size_t visited = 0;
+    if (handle_of (base, table) == NO_TABLE)
+        return 0;
     int code = mdb_cursor_open (txn->txn, handle_of (base, table), &cursor);
     if (code) {
         fail_read (base, code);
@@ -362,6 +369,8 @@ static size_t lmdb_each (tables_txn_t *base, size_t table, slice_t prefix, slice
 static size_t lmdb_count (tables_txn_t *base, size_t table)
 {
     MDB_stat status;
+    if (handle_of (base, table) == NO_TABLE)
+        return 0;
     int code = mdb_stat (((lmdb_txn_t *)base)->txn, handle_of (base, table), &status);
     if (code)
         fail_read (base, code);
@@ -456,8 +465,13 @@ static int open_copy (lmdb_generation_t *self, const char *file, const char *con
         code = mdb_txn_begin (self->env.env, NULL, MDB_RDONLY, &txn);
     if (code)
         return code;
-    for (size_t i = 0; code == 0 && i < count; i++)
+    for (size_t i = 0; code == 0 && i < count; i++) {
         code = mdb_dbi_open (txn, names[i], 0, &self->handles[i]);
+        if (code == MDB_NOTFOUND && i) {
+            self->handles[i] = NO_TABLE;
+            code = 0;
+        }
+    }
     if (code == 0)
         code = mdb_stat (txn, self->handles[0], &status);
     /*  LMDB keeps the table handles only after a commit. */
