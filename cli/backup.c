@@ -169,7 +169,7 @@ const command_t command_backup = {
                "running. FILE is written only after the backup is complete and checked. The token "
                "must have the role admin.\n\n"
                "nexus restore creates masters from a backup. Also keep root.key and each master's "
-               "node.key: a backup has no private keys.",
+               "node.key: a backup has no private keys, and its secrets are encrypted.",
     .example = "nexus backup cluster.backup",
     .options = backup_options,
     .run = run_backup,

@@ -4,6 +4,7 @@
 #include "cli/command.h"
 #include "cli/context.h"
 #include "cli/files.h"
+#include "cli/prompt.h"
 #include "cli/server_authority.h"
 #include "runtime/clock.h"
 #include "runtime/first_word.h"
@@ -13,7 +14,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sysexits.h>
-#include <termios.h>
 #include <unistd.h>
 
 /* clang-format off */
@@ -97,23 +97,6 @@ static int trust (const login_t *self, const char *url, const char *fingerprint,
     return nexus_error_set (error, NEXUS_DENIED, "the authority is not trusted: nothing is stored");
 }
 
-/*  Asks for the token without showing what the user types. */
-static bool ask_token (char token[256])
-{
-    struct termios shown, hidden;
-    bool terminal = tcgetattr (STDIN_FILENO, &shown) == 0;
-    if (!terminal)
-        return read_line (token, 256);
-    hidden = shown;
-    hidden.c_lflag &= ~(tcflag_t)ECHO;
-    fputs ("Token: ", stderr);
-    (void)tcsetattr (STDIN_FILENO, TCSAFLUSH, &hidden);
-    bool read = read_line (token, 256);
-    (void)tcsetattr (STDIN_FILENO, TCSAFLUSH, &shown);
-    fputc ('\n', stderr);
-    return read;
-}
-
 static int read_token (login_t *self, nexus_error_t *error)
 {
     const char *path = options_text (self->options, "token-file");
@@ -121,7 +104,12 @@ static int read_token (login_t *self, nexus_error_t *error)
     buffer_t file = {0};
     if (path && command_read_file (path, 4096, &file, error))
         return -1;
-    if (!path && ask_token (typed))
+    bool asks = !path && isatty (STDIN_FILENO);
+    if (asks && prompt_hidden ("Token: ", &file, error)) {
+        buffer_free (&file);
+        return -1;
+    }
+    if (!path && !asks && read_line (typed, sizeof (typed)))
         buffer_append (&file, typed, strlen (typed));
     buffer_append (&file, "", 1);
     int rc = cluster_access_set_token (&self->access, first_word ((char *)file.data, file.size - 1),

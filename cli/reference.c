@@ -27,7 +27,7 @@ static const option_t reference_options[] = {
     {0}};
 static const option_t cluster_options[] = {CLUSTER_OPTIONS, {0}};
 
-enum { RECORDS_MAX = 256, ROUTES_MAX = 64 };
+enum { RECORDS_MAX = 512, ROUTES_MAX = 128 };
 
 typedef struct {
     buffer_t text;

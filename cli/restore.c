@@ -9,6 +9,7 @@
 #include "actors/ledger/apply.h"
 #include "actors/node/node.h"
 #include "actors/protocol/ledger.h"
+#include "actors/protocol/secret.h"
 #include "actors/snapshots/snapshot_files.h"
 #include "cli/command.h"
 #include "storage/raft_log.h"
@@ -292,6 +293,31 @@ static int save_last_restore (const char *dir, const restore_t *restore, arena_t
                              &(last_restore_t){restore->info.index + restore->safe_gap}, error);
 }
 
+/*  Warns if the master cannot decrypt secrets of the backup. All else works without them. */
+static void check_secrets (const master_config_t *config, const char *file, arena_t *arena)
+{
+    tables_t *tables = tables_open_copy (file, ledger_table_names, LEDGER_TABLES, NULL);
+    tables_txn_t *txn = tables ? tables_begin (tables, false, NULL) : NULL;
+    cluster_root_t root = {.public_key = {{0}}};
+    nexus_error_t error;
+    void *rows = NULL;
+    size_t count = 0, foreign = 0;
+    if (txn && !ledger_list (txn, LEDGER_SECRETS, NULL, NULL, 0, arena, &rows, &count, &error) &&
+        count)
+        (void)cluster_root_load (&root, config->root, &error);
+    for (size_t i = 0; i < count; i++)
+        foreign += !record_key_equal (&((const secret_t *)rows)[i].root, &root.public_key);
+    if (foreign)
+        fprintf (stderr,
+                 "nexus restore: warning: %s is not the root key that encrypts %zu of the backup's "
+                 "%zu secrets. Put the cluster's root key there, or users must set them again\n",
+                 config->root, foreign, count);
+    cluster_root_wipe (&root);
+    if (txn)
+        tables_abort (&txn);
+    tables_close (&tables);
+}
+
 /*  Restores one master completely or not at all. If really is false, only checks whether it is
     possible, and learns what the directory knows about earlier restores. */
 static int restore_master (const char *file, restore_t *restore, bool really, nexus_error_t *error)
@@ -307,6 +333,7 @@ static int restore_master (const char *file, restore_t *restore, bool really, ne
         rc = check_free (config.dir, error);
     if (rc == 0 && !really) {
         read_last_restore (config.dir, restore, &arena);
+        check_secrets (&config, restore->file, &arena);
         restore->all_masters |= config.masters.count == 1;
     }
     if (rc == 0 && really) {
@@ -364,7 +391,8 @@ static void print_warnings (const restore_t *restore)
     fflush (stdout);
     fputs (
         "nexus restore: warning: tokens that were revoked or rotated since the backup are valid "
-        "again. So are removed workers and plugins, and used join tokens that have not expired.\n"
+        "again. So are removed workers and plugins, and used join tokens that have not expired. "
+        "Secrets have the values that they had then.\n"
         "As soon as the masters run, check these lists and repeat each removal:\n"
         "  nexus token list     nexus token revoke NAME, nexus token rotate NAME\n"
         "  nexus plugin list    nexus plugin remove NAME\n"
@@ -409,7 +437,8 @@ const command_t command_restore = {
                "an old one again. Restore either all masters from the same backup, or only one "
                "that its configuration lists alone, and add others later (nexus master add).\n\n"
                "A master's directory must not have a log or a ledger. Keep its old node.key and "
-               "the old root key: workers recognize masters by their keys. Workers, jobs, tokens "
+               "the old root key: workers recognize masters by their keys, and the root key "
+               "decrypts secrets. Workers, jobs, tokens, secrets "
                "and the key-value store return to the state of the backup. So tokens that were "
                "revoked since then are valid again. Log indexes jump ahead, "
                "and the IDs of new jobs get a tag (train-k7f2q-18), so that neither is used twice.",

@@ -10,6 +10,7 @@
 #include <math.h>
 #include <stdarg.h>
 #include <sys/ioctl.h>
+#include <time.h>
 #include <unistd.h>
 
 enum { CELL_MAX = 300, GAP = 2, CUT_MIN = 12 };
@@ -292,5 +293,15 @@ figure_t figure_real (double value)
         snprintf (figure.text, sizeof (figure.text), "%.3g", value);
     else
         snprintf (figure.text, sizeof (figure.text), "%.*f", size >= 100 ? 1 : 4, value);
+    return figure;
+}
+
+figure_t figure_date (int64_t ms)
+{
+    figure_t figure = {"-"};
+    time_t seconds = (time_t)(ms / 1000);
+    struct tm local;
+    if (localtime_r (&seconds, &local))
+        (void)strftime (figure.text, sizeof (figure.text), "%Y-%m-%d %H:%M", &local);
     return figure;
 }

@@ -46,3 +46,4 @@ int terminal_width (void);
 
 figure_t figure_count (double value); /* "12,345" */
 figure_t figure_real (double value);  /* "0.1234", "1.2e-06" */
+figure_t figure_date (int64_t ms);    /* "2025-01-31 17:05", local time */

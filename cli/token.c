@@ -7,7 +7,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 static const option_t create_options[] = {
     {"role", 'r', "ROLE", .def = "viewer",
@@ -39,10 +38,7 @@ static const option_t rotate_options[] = {
 /*  Returns "2027-01-30 14:05", or never for 0. */
 static const char *day (int64_t ms, const char *never, char text[32])
 {
-    time_t seconds = (time_t)(ms / 1000);
-    struct tm tm;
-    if (!ms || !localtime_r (&seconds, &tm) || !strftime (text, 32, "%Y-%m-%d %H:%M", &tm))
-        snprintf (text, 32, "%s", never);
+    snprintf (text, 32, "%.31s", ms ? figure_date (ms).text : never);
     return text;
 }
 
@@ -180,6 +176,8 @@ const command_t command_token_revoke = {
     .name = "token revoke",
     .arguments = "NAME",
     .summary = "Revoke a token on all masters",
+    .details = "This also deletes the secrets of its user. To replace a token that is lost or "
+               "stolen, and keep them, run nexus token rotate NAME --keep 0.",
     .example = "nexus token revoke alice",
     .options = revoke_options,
     .run = run_revoke,
@@ -188,7 +186,8 @@ const command_t command_token_rotate = {
     .name = "token rotate",
     .arguments = "NAME",
     .summary = "Replace a token by a new one",
-    .details = "The role stays the same, and the time until it expires begins again.",
+    .details = "The role and the user's secrets stay, and the time until it expires begins "
+               "again. This also works after the token has expired.",
     .example = "nexus token rotate grafana --keep 7d",
     .options = rotate_options,
     .run = run_rotate,

@@ -118,6 +118,15 @@ void application_note_job (application_t *self, const job_t *job);
 /*  Updates the job's phase after ranks or aggregators have changed, and writes the job. */
 void application_update_phase (application_t *self, job_state_t *state, int64_t time_ms);
 
+/*  ---- the secrets of a user (apply_secrets.c) ---------------------------------- */
+
+size_t application_count_secrets (application_t *self, const char *owner);
+/*  Returns how many there were. */
+size_t application_erase_secrets (application_t *self, const char *owner);
+/*  Returns -1 with an error if the user lacks one of these secrets. */
+int application_check_secrets (application_t *self, const char *owner,
+                               const record_strings_t *names);
+
 /*  ---- the commands ----------------------------------------------------------- */
 
 int apply_submit_job (application_t *self, const void *body);
@@ -145,3 +154,6 @@ int apply_revoke_api_token (application_t *self, const void *body);
 int apply_rotate_api_token (application_t *self, const void *body);
 int apply_use_api_token (application_t *self, const void *body);
 int apply_report_masters (application_t *self, const void *body);
+int apply_set_cluster_version (application_t *self, const void *body);
+int apply_set_secret (application_t *self, const void *body);
+int apply_remove_secret (application_t *self, const void *body);

@@ -1,5 +1,7 @@
 /*  apply - finds the function that applies a command */
 #include "actors/ledger/application.h"
+#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/secret.h"
 
 static const struct {
     const record_t *record;
@@ -31,6 +33,9 @@ static const struct {
     {&rotate_api_token_record, apply_rotate_api_token},
     {&use_api_token_record, apply_use_api_token},
     {&report_masters_record, apply_report_masters},
+    {&set_secret_record, apply_set_secret},
+    {&remove_secret_record, apply_remove_secret},
+    {&set_cluster_version_record, apply_set_cluster_version},
 };
 
 /*  The arenas have no limit: a limit that is reached halfway would leave half a change. The size of

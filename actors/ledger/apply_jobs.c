@@ -39,6 +39,8 @@ int apply_submit_job (application_t *self, const void *body)
     if (job_spec_check (&command->spec, &self->arena, &faults))
         return nexus_error_set (self->error, NEXUS_INVALID, "%s",
                                 record_faults_text (&faults, "job", &self->arena));
+    if (application_check_secrets (self, command->owner, &command->spec.secrets))
+        return -1;
     uint64_t number = application_number (self, ledger_key_text (LEDGER_JOB_COUNT)) + 1;
     uint64_t tag = choose_tag (self, command);
     job_state_t state;

@@ -1,5 +1,6 @@
 /*  apply_masters - commands that change the masters and their votes */
 #include "actors/ledger/application.h"
+#include "actors/protocol/cluster_version.h"
 #include "runtime/planted.h"
 
 #include <inttypes.h>
@@ -236,4 +237,13 @@ int apply_report_masters (application_t *self, const void *body)
     application_put (self, LEDGER_META, ledger_key_text (LEDGER_PROBLEMS), &report_masters_record,
                      now);
     return self->fatal ? -1 : 0;
+}
+
+int apply_set_cluster_version (application_t *self, const void *body)
+{
+    const ledger_key_t key = ledger_key_text (LEDGER_CLUSTER_VERSION);
+    uint64_t version = ((const set_cluster_version_t *)body)->version;
+    if (version > application_number (self, key))
+        application_put_number (self, key, version);
+    return 0;
 }

@@ -1,6 +1,8 @@
 /*  apply_tokens - commands that change the tokens for the API */
 #include "actors/ledger/application.h"
 
+#include <stdio.h>
+
 /*  Reads a token. Returns -1 with an error if there is none. */
 static int find (application_t *self, const char *name, api_token_t *token)
 {
@@ -23,7 +25,7 @@ static bool has_expired (application_t *self, const api_token_t *token)
     return token->not_after_clock_ms && token->not_after_clock_ms <= application_clock (self, 0);
 }
 
-/*  Removes the expired tokens, and returns their number. */
+/*  Removes the expired tokens whose users have no secrets, and returns their number. */
 static size_t remove_expired (application_t *self)
 {
     void *rows = NULL;
@@ -33,12 +35,30 @@ static size_t remove_expired (application_t *self)
         self->fatal = true;
     for (size_t i = 0; i < count; i++) {
         const api_token_t *token = (const api_token_t *)rows + i;
-        if (!has_expired (self, token))
+        if (!has_expired (self, token) || application_count_secrets (self, token->name))
             continue;
         application_erase (self, LEDGER_API_TOKENS, ledger_key_text (token->name));
         removed++;
     }
     return removed;
+}
+
+/*  The holder of a new token may be another person, who must not get the secrets of that name.
+    expired: the name has an expired token in the ledger. Otherwise its token is in a file. */
+static int check_no_secrets (application_t *self, const char *name, bool expired)
+{
+    if (!application_count_secrets (self, name))
+        return self->fatal ? -1 : 0;
+    if (expired)
+        return nexus_error_set (self->error, NEXUS_EXISTS,
+                                "the token \"%s\" has expired, and its user has secrets. For the "
+                                "same user, run nexus token rotate %s. For another one, first run "
+                                "nexus token revoke %s, which deletes them",
+                                name, name, name);
+    return nexus_error_set (self->error, NEXUS_EXISTS,
+                            "a user \"%s\" has secrets, which the new token would get: choose "
+                            "another name, or first remove them (nexus secret list --user %s)",
+                            name, name);
 }
 
 int apply_add_api_token (application_t *self, const void *body)
@@ -61,6 +81,8 @@ int apply_add_api_token (application_t *self, const void *body)
                                 "there is a token \"%s\" already: revoke it first, choose another "
                                 "name, or replace its secret with nexus token rotate",
                                 token->name);
+    if (check_no_secrets (self, token->name, exists))
+        return -1;
     if (!exists && tables_count (self->txn, LEDGER_API_TOKENS) >= API_TOKENS_MAX &&
         !remove_expired (self))
         return nexus_error_set (self->error, NEXUS_EXHAUSTED,
@@ -77,6 +99,9 @@ int apply_revoke_api_token (application_t *self, const void *body)
     if (find (self, name, &token))
         return -1;
     application_erase (self, LEDGER_API_TOKENS, ledger_key_text (name));
+    size_t secrets = application_erase_secrets (self, name);
+    if (secrets)
+        snprintf (self->value, LEDGER_VALUE_MAX, "deleted secrets: %zu", secrets);
     return 0;
 }
 

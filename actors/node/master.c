@@ -379,7 +379,7 @@ static void compose (master_node_t *self, size_t me)
         .lost = {.min_ms = (int64_t)config->lost_ms_min, .max_ms = (int64_t)config->lost_ms_max},
         .workers_max = config->workers_max,
         .unreachable_ms = (int64_t)config->unreachable_ms};
-    self->scheduler = (scheduler_args_t){.tables = self->tables};
+    self->scheduler = (scheduler_args_t){.tables = self->tables, .root = &self->root};
     self->broker = (broker_args_t){.tables = self->tables, .name = config->name};
     self->prober = (prober_args_t){.tables = self->tables};
     self->gateway = (gateway_args_t){.tables = self->tables,

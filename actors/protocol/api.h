@@ -65,7 +65,8 @@ RECORD_DECLARE (gateway_probe, GATEWAY_PROBE)
     F (UINT, applied, _, .doc = "Applied index of its ledger.") \
     F (ENUM, member_state, member_state, .doc = "Whether it is a member of the cluster.") \
     F (UINT, grpc_port, _, .max = 65535, .since = 1, .doc = "Port of its gRPC API; 0: not known.") \
-    F (BOOL, disk_low, _, .since = 1, .doc = "Its disk is nearly full.")
+    F (BOOL, disk_low, _, .since = 1, .doc = "Its disk is nearly full.") \
+    F (UINT, version, _, .since = 2, .doc = "Which commands it knows. 1: secrets, and requirements and setup of jobs.")
 RECORD_DECLARE (gateway_state, GATEWAY_STATE)
 
 /*  ---- errors over HTTP (RFC 9457) ---------------------------------------------- */

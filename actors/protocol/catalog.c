@@ -3,6 +3,7 @@
 
 #include "actors/protocol/audit.h"
 #include "actors/protocol/bundle.h"
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/command.h"
 #include "actors/protocol/consensus.h"
 #include "actors/protocol/data.h"
@@ -10,6 +11,7 @@
 #include "actors/protocol/plugin.h"
 #include "actors/protocol/profile.h"
 #include "actors/protocol/api.h"
+#include "actors/protocol/secret.h"
 #include "actors/protocol/snapshot.h"
 #include "transport/pace/pacer.h"
 #include "transport/paths/path.h"
@@ -125,7 +127,8 @@ static const catalog_entry_t command_entries[] = {
     {&add_api_token_record, 0}, {&revoke_api_token_record, 0}, {&rotate_api_token_record, 0},
     {&use_api_token_record, 0}, {&user_command_record, 0},     {&add_audit_record, 0},
     {&add_plugin_record, 0},    {&remove_plugin_record, 0},    {&report_masters_record, 0},
-    {&set_stall_record, 0},
+    {&set_stall_record, 0},     {&set_secret_record, 0},       {&remove_secret_record, 0},
+    {&set_cluster_version_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

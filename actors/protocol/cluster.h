@@ -398,7 +398,7 @@ RECORD_DECLARE (rank_place, RANK_PLACE)
     F (RECORDS, copies, rank_copy, .since = 2, .max = 4096, .doc = "Until it has started again: the checkpoints of the job's ranks. They replace checkpoint.") \
     F (INT, submitted_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When the job was submitted.") \
     F (STRING, owner, _, .since = 2, .max = 63, .doc = "The job's owner.") \
-    F (BYTES, secrets, _, .since = 2, .max = 1048576, .flags = RECORD_SECRET, .doc = "The job's secrets, sealed for this worker.") \
+    F (BYTES, secrets, _, .since = 2, .max = 1048576, .flags = RECORD_SECRET, .doc = "The job's secrets: NAME=value and a zero byte for each.") \
     F (BOOL, hold, _, .since = 2, .doc = "Prepare it, but do not start its program: other ranks are not prepared yet.") \
     F (BOOL, finishing, _, .since = 2, .doc = "Its program has succeeded on this worker. A worker that was restarted only sends the outputs.")
 RECORD_DECLARE (task_order, TASK_ORDER)

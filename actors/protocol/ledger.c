@@ -1,6 +1,8 @@
 /*  ledger - reads the tables that hold the cluster's state */
 #include "actors/protocol/ledger.h"
 
+#include "actors/protocol/secret.h"
+
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -25,6 +27,7 @@ const char *const ledger_table_names[LEDGER_TABLES] = {
     [LEDGER_AUDIT] = "audit",
     [LEDGER_AUDIT_HASHES] = "audit_hashes",
     [LEDGER_API_TOKENS] = "api_tokens",
+    [LEDGER_SECRETS] = "secrets",
 };
 
 const record_t *ledger_table_record (ledger_table_t table)
@@ -42,6 +45,7 @@ const record_t *ledger_table_record (ledger_table_t table)
         [LEDGER_PLUGINS] = &plugin_key_record,
         [LEDGER_AUDIT] = &audit_entry_record,
         [LEDGER_API_TOKENS] = &api_token_record,
+        [LEDGER_SECRETS] = &secret_record,
     };
     return records[table];
 }

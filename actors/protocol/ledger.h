@@ -23,6 +23,7 @@
         audit      number (8)                     audit_entry
         audit_hashes  level (1), number (8)       hash of a subtree of "audit" (32): audit.h
         api_tokens a token's name                 api_token
+        secrets    a user's name, 0, name         secret (secret.h)
 
     Sizes in bytes are in parentheses. Numbers are big endian, so that rows sort by them. Numbers in
     values have 8 bytes.
@@ -58,6 +59,7 @@ typedef enum {
     LEDGER_AUDIT,
     LEDGER_AUDIT_HASHES,
     LEDGER_API_TOKENS,
+    LEDGER_SECRETS,
     LEDGER_TABLES
 } ledger_table_t;
 

@@ -1,6 +1,8 @@
 /*  ledger_check - checks that the ledger's tables agree with each other */
 #include "actors/protocol/ledger_check.h"
 
+#include "actors/protocol/secret.h"
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -219,6 +221,18 @@ static int check_api_token (void *context, slice_t key, slice_t value)
                : VIOLATION (self->error, "table api_tokens: a row has another key than its name");
 }
 
+static int check_secret (void *context, slice_t key, slice_t value)
+{
+    check_t *self = context;
+    secret_t secret;
+    if (read_row (self, LEDGER_SECRETS, value, &secret))
+        return -1;
+    ledger_key_t expected = secret_key (secret.owner, secret.name);
+    return slice_equal (key, ledger_slice (&expected))
+               ? 0
+               : VIOLATION (self->error, "table secrets: a row has another key than its record");
+}
+
 typedef struct {
     arena_t *arena;
     bool used[GPUS_MAX], shared;
@@ -305,6 +319,7 @@ static int check_nodes (check_t *self)
                    check_rows (self, LEDGER_TOKENS, "", check_token) ||
                    check_rows (self, LEDGER_PLUGINS, "", check_plugin) ||
                    check_rows (self, LEDGER_API_TOKENS, "", check_api_token) ||
+                   check_rows (self, LEDGER_SECRETS, "", check_secret) ||
                    check_rows (self, LEDGER_WORKERS, "", check_worker) ||
                    ledger_list_workers (self->txn, &self->arena, &self->workers,
                                         &self->worker_count, self->error) ||

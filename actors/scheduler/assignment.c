@@ -129,6 +129,8 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
             job->job.phase == JOB_STOPPING || task_is_restarting (&job->job, task) || task->leaving;
         if (!task_is_placed (task) || (!stop && !may_start))
             continue;
+        if (!stop && task->phase == TASK_ASSIGNED && job->secrets_problem)
+            continue; /* the job is about to fail */
         if (!stop && task->phase == TASK_ASSIGNED && task->not_before_ms > clock_ms) {
             if (task->not_before_ms < *next_ms)
                 *next_ms = task->not_before_ms;
@@ -150,6 +152,8 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
             order->checkpoint = *checkpoint;
         if (task->phase == TASK_ASSIGNED && task->attempt)
             add_copies (job, order, &shared, arena);
+        if (!stop)
+            order->secrets = job->secrets;
         order->submitted_ms = job->job.submitted_ms;
         order->restarts =
             (job_restarts_together (&job->job) || task->leaving) && job->job.phase != JOB_STOPPING;

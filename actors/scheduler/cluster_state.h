@@ -39,6 +39,8 @@ typedef struct {
     size_t host_count;
     bool
         *rejected; /* by worker: it could not start the job, and there are others to try; or NULL */
+    record_bytes_t secrets;      /* as in a task_order (job_secrets.h) */
+    const char *secrets_problem; /* why it cannot get them; or NULL */
 } cluster_job_t;
 
 typedef struct reach_table reach_table_t;

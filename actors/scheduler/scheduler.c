@@ -2,6 +2,7 @@
 #include "actors/scheduler/scheduler.h"
 
 #include "actors/protocol/cluster_clock.h"
+#include "actors/scheduler/job_secrets.h"
 #include "actors/scheduler/queue.h"
 #include "actors/scheduler/reach_table.h"
 #include "actors/scheduler/worker_sync.h"
@@ -15,6 +16,7 @@ enum {
 
 typedef struct {
     tables_t *tables;
+    const cluster_root_t *root;
     leadership_t leadership;
     cluster_clock_t clock;
     uint64_t clock_request; /* proposal of the clock in flight; 0: none */
@@ -81,6 +83,16 @@ static void end_overdue (scheduler_t *self, context_t *ctx, int64_t clock_ms)
     }
 }
 
+static void end_without_secrets (scheduler_t *self, context_t *ctx)
+{
+    end_job_t end;
+    for (size_t i = 0; i < self->cluster.job_count && self->plan_count < PLANS_MAX; i++)
+        if (job_secrets_end (self->cluster.jobs[i], &end)) {
+            end.time_ms = context_wall_ms (ctx);
+            propose_plan (self, ctx, &end_job_record, &end);
+        }
+}
+
 /*  Gives workers to the jobs that fit, in the order of the queue, and tells the others why they
     wait. */
 static void plan (scheduler_t *self, context_t *ctx)
@@ -91,6 +103,7 @@ static void plan (scheduler_t *self, context_t *ctx)
     arena_t arena;
     self->plan_ms = INT64_MAX;
     end_overdue (self, ctx, clock_ms);
+    end_without_secrets (self, ctx);
     if (self->plan_count)
         return;
     arena_init (&arena, MEMORY_MAX, NULL, 0);
@@ -130,7 +143,8 @@ static int read_ledger (scheduler_t *self, context_t *ctx, nexus_error_t *error)
     tables_txn_t *txn = tables_begin (self->tables, false, error);
     if (!txn)
         return -1;
-    int rc = cluster_state_read (&self->cluster, txn, error);
+    int rc = cluster_state_read (&self->cluster, txn, error) ||
+             job_secrets_read (&self->cluster, txn, self->root, error);
     self->cluster_index = ledger_number (txn, LEDGER_APPLIED);
     cluster_clock_follow (&self->clock, ctx, txn);
     tables_abort (&txn);
@@ -276,6 +290,7 @@ static int scheduler_start (void *state, context_t *ctx, const void *args, nexus
 {
     scheduler_t *self = state;
     self->tables = ((const scheduler_args_t *)args)->tables;
+    self->root = ((const scheduler_args_t *)args)->root;
     if (keep_clock (self, ctx, error))
         return -1;
     self->stale = true;

@@ -8,6 +8,7 @@
     choose_workers.h  which worker runs each rank and each aggregator
     reservation.h     resources that are kept for the first job in the queue
     assignment.h      the full list of what a worker must run
+    job_secrets.h     decrypts the secrets of jobs for their workers
     worker_sync.h     sends assignments to workers, and brings their reports into the ledger
     cluster_state.h   the copy of the ledger that all of these work on
 
@@ -19,9 +20,11 @@
 
 #include "actors/protocol/ledger.h"
 #include "runtime/behaviour.h"
+#include "transport/identity.h"
 
 typedef struct {
-    tables_t *tables; /* borrowed; read only */
+    tables_t *tables;           /* borrowed; read only */
+    const cluster_root_t *root; /* borrowed; decrypts secrets */
 } scheduler_args_t;
 
 extern const behaviour_t scheduler_behaviour; /* "scheduler" */

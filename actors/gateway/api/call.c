@@ -142,7 +142,10 @@ static void set_client (const call_t *call, propose_t *propose)
     const char *texts[] = {request->idempotency_key, request->user, request->operation};
     uint8_t hash[16];
     crypto_generichash_state state;
-    crypto_generichash_init (&state, NULL, 0, sizeof (hash));
+    /*  Without a key, a reader of the ledger could test guesses of a secret. */
+    const uint8_t *key =
+        call->operation->flags & OPERATION_TAKES_SECRET ? call->root->secret_key : NULL;
+    crypto_generichash_init (&state, key, key ? sizeof (call->root->secret_key) : 0, sizeof (hash));
     for (size_t i = 0; i < sizeof (texts) / sizeof (texts[0]); i++)
         crypto_generichash_update (&state, (const uint8_t *)texts[i], strlen (texts[i]) + 1);
     crypto_generichash_update (&state, request->input.data, request->input.size);

@@ -4,6 +4,7 @@
 #include "actors/gateway/api/calls.h"
 #include "actors/gateway/api/checkpoints.h"
 #include "actors/gateway/api/master_reports.h"
+#include "actors/protocol/cluster_version.h"
 
 /*  The data of timers. */
 enum { TICK, CALLS_LEFT };
@@ -27,7 +28,8 @@ static void answer_probe (gateway_t *self, context_t *ctx, const message_t *mess
                              .applied = txn ? ledger_number (txn, LEDGER_APPLIED) : 0,
                              .member_state = leadership->member_state,
                              .grpc_port = own ? own->state.grpc_port : 0,
-                             .disk_low = master_reports_disk_low (&self->reports, ctx)};
+                             .disk_low = master_reports_disk_low (&self->reports, ctx),
+                             .version = CLUSTER_VERSION};
     tables_abort (&txn);
     context_reply (ctx, message, &gateway_state_record, &state);
 }

@@ -51,6 +51,10 @@ int api_create_token (call_t *call);
 int api_revoke_token (call_t *call);
 int api_rotate_token (call_t *call);
 
+int api_set_secret (call_t *call);
+int api_list_secrets (call_t *call);
+int api_remove_secret (call_t *call);
+
 int api_list_entries (call_t *call);
 int api_get_entry (call_t *call);
 int api_put_entry (call_t *call);

@@ -1,6 +1,7 @@
 /*  jobs - the operations that submit, show and stop jobs, and read their metrics */
 #include "actors/gateway/api/handlers.h"
 
+#include "actors/gateway/api/cluster_version.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/job_input.h"
 
@@ -65,6 +66,9 @@ int api_submit_job (call_t *call)
                                 faults->count, faults->count == 1 ? "" : "s", faults->items[0].path,
                                 faults->items[0].message);
     if (call_check_sites (call, &spec->sites))
+        return -1;
+    if (job_needed_features (spec) &&
+        cluster_version_require (call, "requirements, setup and secrets of a job"))
         return -1;
     return check_files (call, spec);
 }

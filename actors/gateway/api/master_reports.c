@@ -1,6 +1,8 @@
-/*  master_reports - the leader reports which masters have a problem */
+/*  master_reports - the leader reports which masters have a problem, and when all are upgraded */
 #include "actors/gateway/api/master_reports.h"
 
+#include "actors/gateway/api/cluster_version.h"
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/ledger.h"
 #include "storage/raft_log_actor.h"
 
@@ -63,6 +65,9 @@ void master_reports_tick (master_reports_t *self, context_t *ctx, tables_t *tabl
     tables_txn_t *txn = tables_begin (tables, false, NULL);
     if (txn)
         compare (self, ctx, txn, &now);
+    if (txn && !self->asked && cluster_version_is_due (masters, ctx, txn))
+        self->asked = command_propose (ctx, &set_cluster_version_record,
+                                       &(set_cluster_version_t){CLUSTER_VERSION});
     tables_abort (&txn);
 }
 

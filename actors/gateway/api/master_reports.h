@@ -1,4 +1,4 @@
-/*  master_reports - the leader reports which masters have a problem
+/*  master_reports - the leader reports which masters have a problem, and when all are upgraded
 
     It adds their list to the ledger each time it changes. The ledger makes an event of each change.
 */

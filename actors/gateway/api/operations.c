@@ -7,6 +7,7 @@
 #include "actors/protocol/command.h"
 #include "actors/protocol/invitation.h"
 #include "actors/protocol/plugin.h"
+#include "actors/protocol/secret.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -17,7 +18,8 @@ enum {
     CREATES = OPERATION_CREATES,
     CONTINUES = OPERATION_CONTINUES,
     RECORDED = OPERATION_RECORDED,
-    AT_SITES = OPERATION_AT_SITES
+    AT_SITES = OPERATION_AT_SITES,
+    TAKES_SECRET = OPERATION_TAKES_SECRET
 };
 
 enum { KEY_BYTES_MAX = 200 };
@@ -96,9 +98,16 @@ const operation_t operations[] = {
     { "createToken", "POST /api/v1/tokens", "access", API_ADMIN, api_create_token,
       &api_token_request_record, &new_api_token_record, AT_ONCE | CREATES, "Create a token for the API. Only this answer has its text" },
     { "revokeToken", "POST /api/v1/tokens/{name}/revoke", "access", API_ADMIN, api_revoke_token,
-      &api_token_name_record, NULL, AT_ONCE, "Revoke a token on all masters, also for open connections" },
+      &api_token_name_record, NULL, AT_ONCE, "Revoke a token on all masters, also for open connections, and delete the secrets of its user" },
     { "rotateToken", "POST /api/v1/tokens/{name}/rotate", "access", API_ADMIN, api_rotate_token,
       &rotate_request_record, &new_api_token_record, AT_ONCE, "Replace the text of a token. The old one stays valid for a while" },
+
+    { "setSecret", "PUT /api/v1/secrets/{name}", "secrets", API_SUBMITTER, api_set_secret,
+      &secret_request_record, &secret_info_record, AT_SITES | TAKES_SECRET, "Store a secret for your jobs, or replace its value. It is never shown again" },
+    { "listSecrets", "GET /api/v1/secrets", "secrets", API_SUBMITTER, api_list_secrets,
+      &secret_query_record, &secret_list_record, READS | AT_SITES, "List your secrets, without their values" },
+    { "removeSecret", "POST /api/v1/secrets/{name}/remove", "secrets", API_SUBMITTER, api_remove_secret,
+      &secret_removal_record, NULL, AT_SITES, "Remove a secret. A job that needs it fails when one of its ranks must start" },
 
     { "listEntries", "GET /api/v1/kv", "kv", API_VIEWER, api_list_entries,
       &kv_query_record, &kv_list_record, READS | AT_ONCE, "List entries of the key-value store, by key" },

@@ -32,7 +32,9 @@ enum {
     OPERATION_RECORDED = 16,
     /*  It changes something, and its function checks the sites of the caller's token
         (call_check_sites). Such a token may call no other operation that changes something. */
-    OPERATION_AT_SITES = 32
+    OPERATION_AT_SITES = 32,
+    /*  Its input has a secret, so the ledger must not get a plain hash of the input. */
+    OPERATION_TAKES_SECRET = 64
 };
 
 typedef struct {

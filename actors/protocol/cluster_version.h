@@ -1,0 +1,21 @@
+/*  cluster_version - which commands and fields all masters know
+
+    During an upgrade, an older master would reject a new command or drop a new field, and its ledger
+    would differ from the others. So each master tells the others its version (gateway_state), and the
+    leader writes into the ledger when all have reached it. From then on, new commands are safe, also
+    while a master is down. etcd has the same rule.
+*/
+#pragma once
+
+#include "runtime/record/record.h"
+
+/*  0: 7317fe0 and older. 1: secrets; requirements and setup of jobs. */
+enum { CLUSTER_VERSION = 1 };
+
+/*  In the table meta: the version that all masters have reached. */
+#define LEDGER_CLUSTER_VERSION "version"
+
+/* clang-format off */
+#define SET_CLUSTER_VERSION(F) F (UINT, version, _, .doc = "All masters have at least this version. A lower one than before changes nothing.")
+RECORD_DECLARE (set_cluster_version, SET_CLUSTER_VERSION)
+/* clang-format on */
