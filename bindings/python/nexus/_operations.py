@@ -14,8 +14,8 @@ from nexus.api import (ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Ba
                        JobDetail, JobInfo, JobLines, JobList, JobLogs, JobProfile, JobSpecLaunch,
                        JobSpecPlacement, JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList,
                        MasterJoinResult, MetricList, MissingChunks, NewApiToken, PluginAdmission,
-                       PluginKey, PluginList, RaftOverview, TransferResult, Worker, WorkerList,
-                       WorkerPaths, WorkerStatus)
+                       PluginKey, PluginList, RaftOverview, SecretInfo, SecretList, TransferResult,
+                       Worker, WorkerList, WorkerPaths, WorkerStatus)
 
 T = TypeVar("T")
 
@@ -420,7 +420,8 @@ class Operations:
                           sites=sites, valid=valid)
 
     def revoke_token(self, name: str) -> str:
-        """Revoke a token on all masters, also for open connections."""
+        """Revoke a token on all masters, also for open connections, and delete the secrets of
+        its user."""
         return self._call(read_text, "POST", f"/api/v1/tokens/{quote(name)}/revoke")
 
     def rotate_token(self, name: str, *, keep: int | str | None = None) -> NewApiToken:
@@ -430,6 +431,28 @@ class Operations:
         """
         return self._call(NewApiToken.read, "POST", f"/api/v1/tokens/{quote(name)}/rotate",
                           keep=keep)
+
+    def set_secret(self, name: str, *, value: str) -> SecretInfo:
+        """Store a secret for your jobs, or replace its value. It is never shown again.
+
+        value: The value. No answer contains it.
+        """
+        return self._call(SecretInfo.read, "PUT", f"/api/v1/secrets/{quote(name)}", value=value)
+
+    def list_secrets(self, *, stale: bool | None = None, user: str | None = None) -> SecretList:
+        """List your secrets, without their values.
+
+        stale: Answer with what this master has, even if other masters know more.
+        user: Whose secrets; empty: yours. Only an admin may name another user.
+        """
+        return self._call(SecretList.read, "GET", "/api/v1/secrets", stale=stale, user=user)
+
+    def remove_secret(self, name: str, *, user: str | None = None) -> str:
+        """Remove a secret. A job that needs it fails when one of its ranks must start.
+
+        user: Whose secret; empty: yours. Only an admin may name another user.
+        """
+        return self._call(read_text, "POST", f"/api/v1/secrets/{quote(name)}/remove", user=user)
 
     def list_entries(self, *, stale: bool | None = None, prefix: str | None = None,
                      after: str | None = None, limit: int | None = None) -> KvList:
@@ -977,7 +1000,8 @@ class AsyncOperations:
                                 sites=sites, valid=valid)
 
     async def revoke_token(self, name: str) -> str:
-        """Revoke a token on all masters, also for open connections."""
+        """Revoke a token on all masters, also for open connections, and delete the secrets of
+        its user."""
         return await self._call(read_text, "POST", f"/api/v1/tokens/{quote(name)}/revoke")
 
     async def rotate_token(self, name: str, *, keep: int | str | None = None) -> NewApiToken:
@@ -987,6 +1011,31 @@ class AsyncOperations:
         """
         return await self._call(NewApiToken.read, "POST", f"/api/v1/tokens/{quote(name)}/rotate",
                                 keep=keep)
+
+    async def set_secret(self, name: str, *, value: str) -> SecretInfo:
+        """Store a secret for your jobs, or replace its value. It is never shown again.
+
+        value: The value. No answer contains it.
+        """
+        return await self._call(SecretInfo.read, "PUT", f"/api/v1/secrets/{quote(name)}",
+                                value=value)
+
+    async def list_secrets(self, *, stale: bool | None = None,
+                           user: str | None = None) -> SecretList:
+        """List your secrets, without their values.
+
+        stale: Answer with what this master has, even if other masters know more.
+        user: Whose secrets; empty: yours. Only an admin may name another user.
+        """
+        return await self._call(SecretList.read, "GET", "/api/v1/secrets", stale=stale, user=user)
+
+    async def remove_secret(self, name: str, *, user: str | None = None) -> str:
+        """Remove a secret. A job that needs it fails when one of its ranks must start.
+
+        user: Whose secret; empty: yours. Only an admin may name another user.
+        """
+        return await self._call(read_text, "POST", f"/api/v1/secrets/{quote(name)}/remove",
+                                user=user)
 
     async def list_entries(self, *, stale: bool | None = None, prefix: str | None = None,
                            after: str | None = None, limit: int | None = None) -> KvList:

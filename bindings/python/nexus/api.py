@@ -1412,6 +1412,44 @@ class RotateRequest(Record):
 
 
 @dataclass
+class SecretRequest(Record):
+    """The value of a secret."""
+
+    value: str = ""
+    """The value. No answer contains it."""
+
+
+@dataclass
+class SecretInfo(Record):
+    """A secret, without its value."""
+
+    name: str = ""
+    """Name of its environment variable."""
+    user: str = ""
+    """Only jobs of this user get it."""
+    updated_ms: int = 0
+    """When its value was last set. (ms since 1970)"""
+
+
+@dataclass
+class SecretList(Record):
+    """The secrets of a user, without their values."""
+
+    secrets: list[SecretInfo] = field(default_factory=list)
+    """By name."""
+
+    _converters = dict(secrets=SecretInfo.from_json)
+
+
+@dataclass
+class SecretRemoval(Record):
+    """Which secret to remove."""
+
+    user: str = ""
+    """Whose secret; empty: yours. Only an admin may name another user."""
+
+
+@dataclass
 class KvEntry(Record):
     """An entry of the key-value store."""
 
