@@ -11,6 +11,7 @@
 #include <limits.h>
 #include <stdio.h>
 #include <sys/stat.h>
+#include <sys/xattr.h>
 #include <unistd.h>
 
 enum { PROBLEMS_SHOWN = 3, LARGEST_SHOWN = 3, LEFT_OUT_SHOWN = 8 };
@@ -252,6 +253,14 @@ static bool is_environment (const FTSENT *entry)
     return false;
 }
 
+/*  Returns true for a folder that nexus job fetch has named and created, or uses for its parts. */
+static bool is_fetched (const FTSENT *entry)
+{
+    return entry->fts_info == FTS_D &&
+           (!strcmp (entry->fts_name, ".nexus-fetch") ||
+            lgetxattr (entry->fts_path, "user.nexus.fetched", NULL, 0) >= 0);
+}
+
 /*  Returns true if an entry stays behind, and notes it unless that is always so. */
 static bool leave_out (search_t *self, const FTSENT *entry, const folder_t *folder)
 {
@@ -262,6 +271,8 @@ static bool leave_out (search_t *self, const FTSENT *entry, const folder_t *fold
         why = rule->keeps ? NULL : IGNORE_FILE;
     else if (is_environment (entry))
         why = "virtual environment";
+    else if (is_fetched (entry))
+        why = "fetched outputs";
     else if (folder->git && ignore_matches (folder->git, find_real_path (self, entry), is_folder))
         why = GIT_IGNORE_FILE;
     if (!why)

@@ -1,6 +1,7 @@
 """Requirements, setup and secrets of a job. Each case runs against the command and against the Python client."""
 
 import json
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -100,6 +101,19 @@ def test_paths_of_a_job_file_are_relative_to_it(master, caplog):
           "j/w/a": "", "j/get.sh": "", R: "-f no"})
     for spec, arrived, notes in submit_both(master, caplog, ["j/a.yaml"], "j/a.yaml"):
         assert (spec["files"], spec["setup"], arrived, notes) == ([], ["sh", "get.sh"], ["get.sh", R, "w/a"], [])
+
+
+def test_fetched_outputs_stay_behind_unless_they_are_named(master, caplog):
+    save({"a-1/model": "", "b-2/model": "", "out/.nexus-fetch/1": ""})
+    for name in ("a-1", "b-2"):
+        try:
+            os.setxattr(name, "user.nexus.fetched", name.encode())
+        except OSError:
+            pytest.skip("this file system has no extended attributes")
+    for _, arrived, notes in submit_both(master, caplog, ["a.py", "-f", ".", "-f", "b-2"],
+                                         Job.program("a.py", files=[".", "b-2"])):
+        assert arrived == ["b-2/model"]
+        assert "not sent: a-1/, out/.nexus-fetch/ (fetched outputs)" in notes[0]
 
 
 # The options, the same for Python, and fields of the stored job or a pattern of the error.

@@ -64,6 +64,14 @@ def _is_environment(path: Path) -> bool:
     return any(os.path.exists(path / name) for name in ("pyvenv.cfg", "conda-meta"))
 
 
+def _is_fetched(folder: Path) -> bool:
+    """Returns whether ``nexus job fetch`` has named and created a folder, or uses it for its parts."""
+    try:
+        return folder.name == ".nexus-fetch" or "user.nexus.fetched" in os.listxattr(folder)
+    except (OSError, AttributeError):  # not every system has extended attributes
+        return False
+
+
 class _Search:
     def __init__(self) -> None:
         self.found = Found()
@@ -143,6 +151,8 @@ class _Search:
             why = IGNORE if own else ""
             if own is None and _is_environment(entry):
                 why = "virtual environment"
+            elif own is None and is_folder and _is_fetched(entry):
+                why = "fetched outputs"
             elif own is None and git and _ignore.decide(git, real / name, is_folder):
                 why = GIT_IGNORE
             if why:
