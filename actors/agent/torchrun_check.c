@@ -179,7 +179,7 @@ static void check_timer (void *state, context_t *ctx, uint64_t id, uint64_t data
     (void)data;
     for (size_t i = 0; assignment && i < assignment->tasks.count; i++) {
         const task_order_t *order = &assignment->tasks.items[i];
-        if (order->place.group_world < 2 || order->place.local_rank || order->stop)
+        if (order->place.group_world < 2 || order->place.local_rank || order->stop || order->hold)
             continue;
         if (!table.count)
             self->read (&table);

@@ -1,6 +1,7 @@
 /*  waits - why the ranks of a worker wait, through no fault of their own */
 #include "actors/agent/waits.h"
 
+#include "actors/protocol/preparation.h"
 #include "runtime/behaviour.h"
 
 #include <stdio.h>
@@ -112,11 +113,19 @@ const char *waits_explain (const waits_t *self, const group_view_t *view, char t
 
 /*  ---- failures -------------------------------------------------------------------------- */
 
+/*  A rank that is preparing is no excuse: each restart prepares, so a program that always fails would
+    never use up its attempts. */
+static bool has_fault (const waits_t *self, const group_view_t *view)
+{
+    const char *cause = view->waits_for ? view->waits_for : "";
+    return self->has_no_leader || (*cause && !preparation_is_cause (cause)) ||
+           find_missing (self, view);
+}
+
 /*  Returns true if this run cannot continue without others now. */
 static bool must_wait (const waits_t *self, const assignment_t *assignment,
                        const task_state_t *task)
 {
-    char text[WAITS_TEXT_MAX];
     bool needs_others = false;
     if (self->has_no_leader && task->not_started) /* the masters have its files */
         return true;
@@ -128,7 +137,7 @@ static bool must_wait (const waits_t *self, const assignment_t *assignment,
     }
     for (size_t i = 0; needs_others && i < assignment->groups.count; i++)
         if (!strcmp (assignment->groups.items[i].job_id, task->job_id))
-            return *waits_explain (self, &assignment->groups.items[i], text) != '\0';
+            return has_fault (self, &assignment->groups.items[i]);
     return false;
 }
 

@@ -3,6 +3,7 @@
 
 #include "actors/protocol/cluster_clock.h"
 #include "actors/protocol/ledger_check.h"
+#include "actors/protocol/preparation.h"
 
 #include <assert.h>
 #include <string.h>
@@ -203,7 +204,7 @@ void application_end_run (application_t *self, task_t *task, task_phase_t phase,
     task->phase = (int)phase;
     task->key = (record_key_t){{0}};
     task->gpus = (record_ints_t){NULL, 0};
-    task->lost = task->leaving = task->finishing = false;
+    task->lost = task->leaving = task->finishing = task->preparing = task->prepared = false;
     if (phase == TASK_WAITING)
         task->worker = (record_key_t){{0}};
 }
@@ -286,6 +287,23 @@ void application_note_job (application_t *self, const job_t *job)
                      : job->message);
 }
 
+/*  Sums up the time in which ranks are preparing, and names them in the message of a running job. */
+static void note_preparation (application_t *self, job_state_t *state)
+{
+    job_t *job = &state->job;
+    const char *message = preparation_describe (state->tasks, state->task_count, &self->arena);
+    if (message && !job->preparing_clock_ms)
+        job->preparing_clock_ms = application_clock (self, 0);
+    else if (!message && job->preparing_clock_ms) {
+        job->preparation_ms += (uint64_t)(application_clock (self, 0) - job->preparing_clock_ms);
+        job->preparing_clock_ms = 0;
+    }
+    if (message && job->phase == JOB_RUNNING)
+        application_explain (self, job, REASON_PREPARING, message);
+    else if (!strcmp (job->reason, REASON_PREPARING))
+        application_explain (self, job, "Placed", "every rank has a worker");
+}
+
 void application_update_phase (application_t *self, job_state_t *state, int64_t time_ms)
 {
     job_t *job = &state->job;
@@ -310,6 +328,7 @@ void application_update_phase (application_t *self, job_state_t *state, int64_t 
         application_free_port (self, job);
     }
     job->phase = (int)phase;
+    note_preparation (self, state);
     application_put_job (self, job);
     if (job->phase != self->phase_before)
         application_note_job (self, job);

@@ -1,6 +1,7 @@
 /*  apply_reports - commands with reports of tasks, aggregators and metrics */
 #include "actors/ledger/application.h"
 #include "actors/protocol/metric_name.h"
+#include "actors/protocol/preparation.h"
 
 #include <inttypes.h>
 #include <signal.h>
@@ -61,6 +62,18 @@ static uint64_t count_failures (const job_state_t *state, const task_t *task)
     return failures;
 }
 
+/*  Returns true if a program of the job may have run. */
+static bool has_run (const job_state_t *state)
+{
+    for (size_t i = 0; i < state->task_count; i++) {
+        const task_t *task = &state->tasks[i];
+        for (size_t r = 0; r + (task->phase == TASK_ASSIGNED) < task->runs.count; r++)
+            if (!task->runs.items[r].not_started)
+                return true;
+    }
+    return false;
+}
+
 /*  After a run of this length, the next failure counts as the first one again. */
 enum { HEALTHY_RUN_MS = 600000 };
 
@@ -74,10 +87,15 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     bool healthy = task->running_clock_ms && clock_ms - task->running_clock_ms >= HEALTHY_RUN_MS;
     task->failures += !report->excused;
     task->consecutive_failures = healthy ? 1 : task->consecutive_failures + 1;
-    const char *reason = not_started ? "StartFailed" : "TaskFailed";
+    const char *reason = not_started            ? "StartFailed"
+                         : report->setup_failed ? REASON_SETUP_FAILED
+                                                : "TaskFailed";
     record_key_t key = task->worker;
     uint64_t failures = count_failures (state, task);
-    bool forgiven = failures <= policy->attempts;
+    /*  A set-up that fails at the first start is most likely wrong, and its user waits for the
+        error. Later, a fault of the network must not end a long job. */
+    bool is_hopeless = report->setup_failed && !report->excused && !has_run (state);
+    bool forgiven = failures <= policy->attempts && !is_hopeless;
     int64_t not_before_ms = clock_ms + job_backoff_ms (policy, task->consecutive_failures);
     if (task->runs.count)
         task->runs.items[task->runs.count - 1].counted = !report->excused;
@@ -99,6 +117,9 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
                                               failures, policy->attempts);
     if (report->excused)
         message = arena_printf (&self->arena, "rank %" PRIu64 ": %s", task->rank, ending);
+    else if (report->setup_failed && task->runs.count)
+        message = arena_printf (&self->arena, "rank %" PRIu64 " on worker %s: %s", task->rank,
+                                task->runs.items[task->runs.count - 1].worker_name, task->reason);
     if (!forgiven) {
         application_stop (self, state, JOB_FAILED, reason, message);
         return;
@@ -186,10 +207,13 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
     bool stopping = state->job.phase == JOB_STOPPING;
     if (!is_expected (command, state, task, report))
         return false;
+    bool was_preparing = task->preparing || task->prepared;
     task->reason = report->reason;
+    task->preparing = report->phase == TASK_ASSIGNED && report->preparing;
+    task->prepared = report->phase == TASK_ASSIGNED && report->prepared;
     if (report->phase == TASK_ASSIGNED) {
         application_put_task (self, task);
-        return false;
+        return task->preparing || task->prepared || was_preparing;
     }
     task->exit_code = report->exit_code;
     task->outputs_lost = report->outputs_lost;

@@ -282,7 +282,8 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (BOOL, excused, _, .since = 2, .doc = "With failed: its job waited for a lost worker, a path or a master. The failure uses no attempt.") \
     F (BOOL, finishing, _, .since = 2, .doc = "With running: its program has succeeded, and its outputs are being stored.") \
     F (BOOL, preparing, _, .since = 2, .doc = "With assigned: its files are being fetched, or its environment is being set up; reason says which.") \
-    F (BOOL, prepared, _, .since = 2, .doc = "Its program could start: only task_order.hold has kept it from that.")
+    F (BOOL, prepared, _, .since = 2, .doc = "Its program could start: only task_order.hold has kept it from that.") \
+    F (BOOL, setup_failed, _, .since = 2, .doc = "With failed: its requirements or its setup command have failed, so its program never ran.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

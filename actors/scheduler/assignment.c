@@ -1,9 +1,21 @@
 /*  assignment - the full list of what a worker must run */
 #include "actors/scheduler/assignment.h"
 
+#include "actors/protocol/preparation.h"
 #include "actors/scheduler/stalls.h"
 
 #include <string.h>
+
+/*  Leaves out how far a preparing rank is: each change would be sent to all workers of the job. */
+static const char *describe_wait (const cluster_job_t *job, arena_t *arena)
+{
+    const char *text = stalls_describe_wait (&job->job, arena);
+    const task_t *task = preparation_find (job->tasks, job->task_count);
+    if (!text || *text || !task || !task->runs.count)
+        return text;
+    return arena_printf (arena, REASON_PREPARING ": worker %s prepares the start of rank %u",
+                         task->runs.items[task->runs.count - 1].worker_name, (unsigned)task->rank);
+}
 
 static void add_group (const cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
                        group_view_t *view)
@@ -13,7 +25,7 @@ static void add_group (const cluster_state_t *cluster, const cluster_job_t *job,
     view->epoch = job->job.epoch;
     view->aggregation = job->job.spec.aggregation;
     view->complete = true;
-    view->waits_for = stalls_describe_wait (&job->job, arena);
+    view->waits_for = describe_wait (job, arena);
     view->members.items = arena_alloc (arena, (job->task_count + 1) * sizeof (group_member_t));
     view->shards.items = arena_alloc (arena, (job->shard_count + 1) * sizeof (group_shard_t));
     view->hosts.items = arena_alloc (arena, (job->host_count + 1) * sizeof (group_host_t));
@@ -115,6 +127,7 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
                        assignment_t *out, int64_t *next_ms)
 {
     bool may_start = job_may_start (&job->job, job->tasks, job->task_count);
+    size_t awaited = preparation_count_awaited (&job->job, job->tasks, job->task_count);
     record_ints_t gpus = {NULL, 0};
     if (job_restarts_together (&job->job) && job->job.spec.resources.gpus)
         gpus = list_gpus (job, &worker->worker.key, arena);
@@ -154,6 +167,8 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
             add_copies (job, order, &shared, arena);
         if (!stop)
             order->secrets = job->secrets;
+        order->hold =
+            task->phase == TASK_ASSIGNED && awaited > (size_t)preparation_is_awaited (task);
         order->submitted_ms = job->job.submitted_ms;
         order->restarts =
             (job_restarts_together (&job->job) || task->leaving) && job->job.phase != JOB_STOPPING;

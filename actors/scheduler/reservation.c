@@ -1,6 +1,7 @@
 /*  reservation - the resources that are kept for the first job in the queue */
 #include "actors/scheduler/reservation.h"
 
+#include "actors/protocol/preparation.h"
 #include "actors/scheduler/resources.h"
 
 #include <stdio.h>
@@ -30,11 +31,10 @@ typedef struct {
 static int64_t find_end (const job_t *job, int64_t clock_ms, bool *ret_certain)
 {
     const job_spec_t *spec = &job->spec;
-    int64_t ran_ms = clock_ms - job->started_clock_ms;
+    int64_t ran_ms = preparation_net_runtime_ms (job, clock_ms);
     *ret_certain = spec->max_runtime_ms && spec->max_runtime_ms < INT64_MAX / 4;
     if (*ret_certain) {
-        int64_t end_ms =
-            job->started_clock_ms + (int64_t)(spec->max_runtime_ms + spec->stop.grace_ms);
+        int64_t end_ms = clock_ms - ran_ms + (int64_t)(spec->max_runtime_ms + spec->stop.grace_ms);
         return end_ms > clock_ms ? end_ms : clock_ms;
     }
     return clock_ms + (ran_ms > UNKNOWN_MIN_MS ? ran_ms : UNKNOWN_MIN_MS);
@@ -256,6 +256,9 @@ bool reservation_lend (const reservation_t *self, cluster_state_t *cluster,
 {
     const job_spec_t *spec = &job->job.spec;
     int64_t left_ms = self->start_ms - clock_ms;
+    /*  Nobody knows how long a set-up takes. */
+    if (job_needed_features (spec) & WORKER_FEATURE_SETUP)
+        return false;
     if (job->job.epoch || left_ms <= 0 || !spec->max_runtime_ms ||
         spec->max_runtime_ms >= (uint64_t)left_ms ||
         spec->max_runtime_ms + spec->stop.grace_ms > (uint64_t)left_ms)

@@ -3,6 +3,7 @@
 
 #include "actors/protocol/cluster_clock.h"
 #include "actors/scheduler/job_secrets.h"
+#include "actors/protocol/preparation.h"
 #include "actors/scheduler/queue.h"
 #include "actors/scheduler/reach_table.h"
 #include "actors/scheduler/worker_sync.h"
@@ -58,9 +59,10 @@ static void plan_at (scheduler_t *self, int64_t clock_ms)
 /*  Returns true if the job has reached its max_runtime. */
 static bool is_overdue (scheduler_t *self, const job_t *job, int64_t clock_ms)
 {
-    if (!job->spec.max_runtime_ms || !job->started_clock_ms || job->phase == JOB_STOPPING)
+    if (!job->spec.max_runtime_ms || !job->started_clock_ms || job->preparing_clock_ms ||
+        job->phase == JOB_STOPPING)
         return false;
-    uint64_t ran_ms = (uint64_t)(clock_ms - job->started_clock_ms);
+    uint64_t ran_ms = (uint64_t)preparation_net_runtime_ms (job, clock_ms);
     if (ran_ms >= job->spec.max_runtime_ms)
         return true;
     uint64_t left_ms = job->spec.max_runtime_ms - ran_ms;

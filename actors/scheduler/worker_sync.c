@@ -127,8 +127,10 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
     if (state->phase == TASK_RUNNING)
         return task->phase != TASK_RUNNING || explained || task->finishing != state->finishing ||
                !record_key_equal (&task->key, &state->key);
+    bool has_moved_on = state->phase == TASK_ASSIGNED &&
+                        (task->preparing != state->preparing || task->prepared != state->prepared);
     return state->phase > TASK_RUNNING ||
-           (task->phase == TASK_ASSIGNED && explained && *state->reason);
+           (task->phase == TASK_ASSIGNED && (has_moved_on || (explained && *state->reason)));
 }
 
 static bool is_new_shard_state (const cluster_job_t *job, const peer_t *peer,

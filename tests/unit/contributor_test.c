@@ -498,6 +498,24 @@ static void test_explicit_deadline_counts (void **state)
     tear_down (&f);
 }
 
+static void test_explicit_deadline_begins_anew_after_preparation (void **state)
+{
+    (void)state;
+    fixture_t f;
+    set_up (&f);
+    give_view (&f);
+    start (&f);
+    harness_advance (f.h, 4000);
+    give_cause (&f, "Preparing: worker w2 prepares the start of rank 1");
+    harness_advance (f.h, 60000);
+    give_cause (&f, "");
+    harness_advance (f.h, 4500);
+    assert_int_equal (f.ended, 0);
+    harness_advance (f.h, 1000);
+    expect_failure (&f, NEXUS_DEADLINE, "waited 5 s");
+    tear_down (&f);
+}
+
 static void test_joining_waits_for_a_lost_worker (void **state)
 {
     (void)state;
@@ -810,6 +828,7 @@ int main (int argc, char **argv)
         cmocka_unit_test (test_deadline),
         cmocka_unit_test (test_default_deadline_stands_still),
         cmocka_unit_test (test_explicit_deadline_counts),
+        cmocka_unit_test (test_explicit_deadline_begins_anew_after_preparation),
         cmocka_unit_test (test_joining_waits_for_a_lost_worker),
         cmocka_unit_test (test_replaced_rank),
         cmocka_unit_test (test_replaced_shard),

@@ -844,6 +844,143 @@ static void test_a_damaged_ledger_stops_the_scheduler (void **state)
     ledger_fixture_init (&fixture);
 }
 
+/*  ---- set-up ---------------------------------------------------------------------------- */
+
+static void upgrade (unsigned n)
+{
+    worker_t worker = ledger_fixture_worker (&fixture, n);
+    worker.features = WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS;
+    assert_int_equal (COMMAND (&fixture, set_worker, .worker = worker, .heard = true), NEXUS_OK);
+}
+
+static job_spec_t spec_with_setup (uint64_t ranks)
+{
+    job_spec_t spec = spec_of (ranks);
+    spec.setup = spec.command;
+    return spec;
+}
+
+/*  Places a job on one worker. */
+static const char *place_spec (const job_spec_t *spec)
+{
+    add_worker (1);
+    upgrade (1);
+    lead (3, true);
+    here (1, 0);
+    const char *job = submit_spec (spec);
+    changed ();
+    commit_all ();
+    return job;
+}
+
+static void commit_report (task_state_t *tasks, size_t count)
+{
+    harness_advance (harness, 100);
+    report (1, 101, tasks, count);
+    commit_all ();
+}
+
+static void test_a_job_with_setup_waits_for_a_worker_that_knows_it (void **state)
+{
+    (void)state;
+    job_spec_t spec = spec_with_setup (1);
+    add_worker (1);
+    lead (3, true);
+    const char *job = submit_spec (&spec), *plain = submit (1);
+    changed ();
+    commit_all ();
+    assert_int_equal (phase (plain), JOB_RUNNING);
+    assert_string_equal (ledger_fixture_job (&fixture, job).message,
+                         "no worker can run it; the version of worker w1 knows no requirements, "
+                         "setup or secrets: upgrade it");
+    upgrade (1);
+    changed ();
+    commit_all ();
+    assert_int_equal (phase (job), JOB_RUNNING);
+}
+
+static void test_coupled_ranks_are_held_until_all_are_prepared (void **state)
+{
+    (void)state;
+    job_spec_t spec = spec_with_setup (2);
+    spec.launch = LAUNCH_TORCHRUN;
+    const char *job = place_spec (&spec);
+    const assignment_t *assignment = expect_assignment (1, NULL);
+    assert_true (assignment->tasks.items[0].hold && assignment->tasks.items[1].hold);
+    task_state_t tasks[] = {
+        {job, 0, .phase = TASK_ASSIGNED, .prepared = true, .reason = ""},
+        {job, 1, .phase = TASK_ASSIGNED, .preparing = true, .reason = "runs its setup"}};
+    commit_report (tasks, 2);
+    assert_true (expect_assignment (1, NULL)->tasks.items[0].hold);
+    assert_string_equal (ledger_fixture_job (&fixture, job).message,
+                         "rank 1 on worker w1: runs its setup");
+    tasks[1].reason = "is nearly done"; /* is no reason for a new assignment */
+    commit_report (tasks, 2);
+    assert_null (expect_assignment (1, NULL));
+    tasks[1] = (task_state_t){job, 1, .phase = TASK_RUNNING, .key = key_of (5), .reason = ""};
+    commit_report (tasks, 2);
+    assert_false (expect_assignment (1, NULL)->tasks.items[0].hold);
+    assert_string_equal (ledger_fixture_job (&fixture, job).reason, "Placed");
+}
+
+static void test_independent_ranks_are_not_held (void **state)
+{
+    (void)state;
+    job_spec_t spec = spec_with_setup (2);
+    place_spec (&spec);
+    assert_false (expect_assignment (1, NULL)->tasks.items[0].hold);
+}
+
+static void test_running_ranks_and_max_runtime_wait_for_a_preparing_rank (void **state)
+{
+    (void)state;
+    job_spec_t spec = spec_with_setup (2);
+    spec.max_runtime_ms = 2000;
+    const char *job = place_spec (&spec);
+    task_state_t tasks[] = {
+        {job, 0, .phase = TASK_RUNNING, .key = key_of (5), .reason = ""},
+        {job, 1, .phase = TASK_ASSIGNED, .preparing = true, .reason = "runs its setup"}};
+    harness_advance (harness, 900);
+    commit_report (tasks, 2);
+    assert_string_equal (expect_assignment (1, NULL)->groups.items[0].waits_for,
+                         "Preparing: worker w1 prepares the start of rank 1");
+    harness_advance (harness, 20000);
+    tasks[1] = (task_state_t){job, 1, .phase = TASK_RUNNING, .key = key_of (6), .reason = ""};
+    commit_report (tasks, 2);
+    assert_string_equal (expect_assignment (1, NULL)->groups.items[0].waits_for, "");
+    harness_advance (harness, 800);
+    commit_all ();
+    assert_int_equal (phase (job), JOB_RUNNING);
+    harness_advance (harness, 400);
+    commit_all ();
+    assert_int_equal (phase (job), JOB_STOPPING);
+}
+
+static void test_a_setup_that_fails_at_first_ends_the_job (void **state)
+{
+    (void)state;
+    job_spec_t spec = spec_with_setup (1);
+    const char *job = place_spec (&spec);
+    commit_report (&(task_state_t){job, .phase = TASK_FAILED, .setup_failed = true, .reason = "no"},
+                   1);
+    assert_int_equal (phase (job), JOB_FAILED);
+    assert_string_equal (ledger_fixture_job (&fixture, job).reason, "SetupFailed");
+    assert_string_equal (ledger_fixture_job (&fixture, job).message, "rank 0 on worker w1: no");
+}
+
+static void test_a_setup_that_fails_later_uses_an_attempt (void **state)
+{
+    (void)state;
+    job_spec_t spec = spec_with_setup (1);
+    const char *job = place_spec (&spec);
+    commit_report (&(task_state_t){job, .phase = TASK_FAILED, .reason = "crashed"}, 1);
+    commit_report (&(task_state_t){job, .attempt = 1, .phase = TASK_FAILED, .setup_failed = true,
+                                   .reason = ""},
+                   1);
+    assert_int_equal (phase (job), JOB_RESTARTING);
+    assert_int_equal (ledger_fixture_task (&fixture, job, 0).failures, 2);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -885,6 +1022,17 @@ int main (void)
             test_ranks_of_a_lost_worker_stay_until_another_one_has_room, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_rank_returns_to_its_last_worker, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_damaged_ledger_stops_the_scheduler, setup,
+                                         teardown),
+        cmocka_unit_test_setup_teardown (test_a_job_with_setup_waits_for_a_worker_that_knows_it,
+                                         setup, teardown),
+        cmocka_unit_test_setup_teardown (test_coupled_ranks_are_held_until_all_are_prepared, setup,
+                                         teardown),
+        cmocka_unit_test_setup_teardown (test_independent_ranks_are_not_held, setup, teardown),
+        cmocka_unit_test_setup_teardown (
+            test_running_ranks_and_max_runtime_wait_for_a_preparing_rank, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_setup_that_fails_at_first_ends_the_job, setup,
+                                         teardown),
+        cmocka_unit_test_setup_teardown (test_a_setup_that_fails_later_uses_an_attempt, setup,
                                          teardown),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);

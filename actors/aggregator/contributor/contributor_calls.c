@@ -361,7 +361,9 @@ void contributor_check_calls (contributor_t *self, context_t *ctx)
         int64_t limit_ms = self->args->timeout_ms;
         if (open->call == &self->leaving)
             limit_ms = self->args->leave_ms ? self->args->leave_ms : LEAVE_MS;
-        if (!deadlines_is_over (self, now, open->progress_ns, limit_ms))
+        if (open->call == &self->leaving
+                ? now - open->progress_ns < MS_TO_NS (limit_ms)
+                : !deadlines_is_over (self, now, open->progress_ns, limit_ms))
             continue;
         char text[300], limit[DEADLINES_TEXT_MAX];
         deadlines_explain (self, "NEXUS_TIMEOUT", limit);

@@ -1,8 +1,11 @@
 /*  contributor_deadlines - how long a rank waits, and what it says meanwhile
 
     The view says if the rank has to wait for a lost worker, a path or a master. Default time limits
-    begin anew when that is over. A limit that the user has set always counts. */
+    begin anew when that is over. A limit that the user has set does that only for a rank that is
+    preparing. */
 #include "actors/aggregator/contributor/contributor_private.h"
+
+#include "actors/protocol/preparation.h"
 
 #include <stdio.h>
 
@@ -23,6 +26,8 @@ static bool is_like (const char *a, const char *b)
 void deadlines_set_cause (contributor_t *self, int64_t now_ns, const char *cause)
 {
     cause = cause ? cause : "";
+    if (preparation_is_cause (self->waits.cause))
+        self->waits.prepared_ns = now_ns;
     if (!is_like (self->waits.cause, cause))
         self->waits.changed_ns = now_ns;
     snprintf (self->waits.cause, sizeof (self->waits.cause), "%s", cause);
@@ -31,6 +36,10 @@ void deadlines_set_cause (contributor_t *self, int64_t now_ns, const char *cause
 bool deadlines_is_over (const contributor_t *self, int64_t now_ns, int64_t since_ns,
                         int64_t limit_ms)
 {
+    if (preparation_is_cause (self->waits.cause))
+        return false;
+    if (since_ns < self->waits.prepared_ns)
+        since_ns = self->waits.prepared_ns;
     if (limit_ms)
         return now_ns - since_ns >= MS_TO_NS (limit_ms);
     if (since_ns < self->waits.caused_ns)

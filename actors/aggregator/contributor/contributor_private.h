@@ -113,6 +113,7 @@ typedef struct {
 typedef struct {
     char cause[601];   /* as the view says; "": there is none now */
     int64_t caused_ns; /* when there was one last */
+    int64_t prepared_ns; /* when another rank was preparing last */
     int64_t changed_ns; /* when it became one of another kind */
     char said[64];     /* the beginning of the cause in the last line; "": the rank has continued */
     int64_t said_ns, since_ns;

@@ -186,12 +186,22 @@ static void test_ranks_that_need_no_others_have_no_excuse (void **state)
     assert_false (fails_with_excuse ());
 }
 
+static void test_a_preparing_rank_is_no_excuse (void **state)
+{
+    (void)state;
+    assign (2, 1, "Preparing: worker w2");
+    pass (2, true);
+    assert_string_equal (told, "Preparing: worker w2");
+    assert_false (fails_with_excuse ());
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown (name, setup, teardown)
 
 int main (void)
 {
     const struct CMUnitTest tests[] = {
         TEST (test_a_missing_path),
+        TEST (test_a_preparing_rank_is_no_excuse),
         TEST (test_the_oldest_paths_are_reported),
         TEST (test_a_path_of_another_job_is_no_excuse),
         TEST (test_an_excuse_lasts_until_a_master_hears_it),
