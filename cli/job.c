@@ -1,4 +1,5 @@
 /*  job - nexus job list, show, watch, stop */
+#include "actors/protocol/preparation.h"
 #include "cli/aggregators.h"
 #include "cli/client.h"
 #include "cli/command.h"
@@ -230,6 +231,16 @@ static void print_where_reason_is (const job_detail_t *detail)
     }
 }
 
+static void print_words (const char *title, const record_strings_t *words, const char *separator)
+{
+    if (!words->count)
+        return;
+    printf ("%-11s", title);
+    for (size_t i = 0; i < words->count; i++)
+        printable_print (stdout, "%s%s", i ? separator : "", words->items[i]);
+    putchar ('\n');
+}
+
 static void print_job (const void *value)
 {
     const job_detail_t *detail = value;
@@ -241,10 +252,11 @@ static void print_job (const void *value)
     putchar ('\n');
     if (!job_phase_ended ((job_phase_t)job->phase))
         print_lost_workers (detail);
-    printf ("%-11s", "Command");
-    for (size_t i = 0; i < job->spec.command.count; i++)
-        printable_print (stdout, "%s%s", i ? " " : "", job->spec.command.items[i]);
-    putchar ('\n');
+    print_words ("Command", &job->spec.command, " ");
+    if (job->spec.requirements && *job->spec.requirements)
+        printable_print (stdout, "%-11s%s\n", "Packages", job->spec.requirements);
+    print_words ("Setup", &job->spec.setup, " ");
+    print_words ("Secrets", &job->spec.secrets, ", ");
     if (job->spec.outputs.count) {
         printf ("%-11s", "Outputs");
         for (size_t i = 0; i < job->spec.outputs.count; i++)
@@ -268,10 +280,33 @@ static void print_job (const void *value)
     print_where_reason_is (detail);
 }
 
+static int show_job (client_t *client, const char *path)
+{
+    nexus_error_t error;
+    job_detail_t detail;
+    arena_t arena;
+    arena_init (&arena, 0, NULL, 0);
+    int rc = client_fetch (client, path, NULL, &job_detail_record, &arena, &detail, &error);
+    if (rc == 0)
+        print_job (&detail);
+    if (rc == 0 && detail.job.reason && !strcmp (detail.job.reason, REASON_SETUP_FAILED))
+        watch_show_failure (client, &detail);
+    arena_reset (&arena);
+    return rc ? command_fail (&error) : 0;
+}
+
 static int run_show (options_t *options)
 {
-    return client_run (options, NULL, &job_detail_record, print_job, "/api/v1/jobs/{}",
-                       options_argument (options, 0));
+    nexus_error_t error;
+    client_t *client = client_new (options, &error);
+    if (!client)
+        return command_fail (&error);
+    const char *path = client_path (client, "/api/v1/jobs/{}", options_argument (options, 0));
+    int rc = options_flag (options, "json")
+                 ? client_print (client, path, NULL, &job_detail_record, print_job)
+                 : show_job (client, path);
+    client_destroy (&client);
+    return rc;
 }
 
 /*  ---- stop ------------------------------------------------------------------------- */

@@ -115,8 +115,10 @@ static void print_other_traffic (const job_profile_t *profile, size_t most)
 static void print_some (const job_profile_t *profile, size_t most)
 {
     bool bold = command_colours (STDOUT_FILENO);
-    printf ("%s%s%s\n\n%s %s", bold ? "\033[1m" : "", profile->summary, bold ? "\033[0m" : "",
-            profile->job_id, record_choice_name (&job_phase_choices, profile->phase));
+    fputs (bold ? "\033[1m" : "", stdout);
+    printable_print (stdout, "%s", profile->summary);
+    printf ("%s\n\n%s %s", bold ? "\033[0m" : "", profile->job_id,
+            record_choice_name (&job_phase_choices, profile->phase));
     if (profile->round_ms > 0)
         printf (", %s rounds a minute", figure_count (60000 / profile->round_ms).text);
     putchar ('\n');

@@ -1,6 +1,7 @@
 /*  watch - shows the progress of a job until it ends */
 #include "cli/watch.h"
 
+#include "actors/protocol/preparation.h"
 #include "cli/aggregators.h"
 #include "cli/command.h"
 #include "cli/job_lines.h"
@@ -22,7 +23,7 @@ enum {
     PRINT_MS = 10000, /* the same without a terminal */
     SHORT_MS = 200,
     OUTAGE_MS = 60000,
-    LINES = 5,
+    LINES = 6,
     LINE_SIZE = 400,
     FAILURE_LINES = 20 /* of a failed rank's output */
 };
@@ -153,6 +154,18 @@ static void add_traffic (block_t *block, const job_detail_t *detail)
     add (block, "   pulled %s", figure_bytes (block->pulled).text);
 }
 
+static void add_preparation (block_t *block, const job_detail_t *detail)
+{
+    arena_t arena;
+    arena_init (&arena, 0, NULL, 0);
+    const char *text = preparation_describe (detail->tasks.items, detail->tasks.count, &arena);
+    if (text) {
+        new_line (block);
+        add (block, "preparing %s", text);
+    }
+    arena_reset (&arena);
+}
+
 static void fill (block_t *block, const view_t *view)
 {
     const job_detail_t *detail = &view->detail;
@@ -167,6 +180,7 @@ static void fill (block_t *block, const view_t *view)
     add (block, "   leader %s, term %" PRIu64, *view->status.leader ? view->status.leader : "none",
          view->status.term);
     add_ranks (block, detail);
+    add_preparation (block, detail);
     if (detail->shards.count || view->metrics.points.count)
         add_progress (block, view);
     if (detail->shards.count)
@@ -261,8 +275,7 @@ static int exit_code (const job_t *job)
     }
 }
 
-/*  Prints why a rank has failed, and the last lines of its output. */
-static void show_failure (client_t *client, const job_detail_t *detail)
+void watch_show_failure (client_t *client, const job_detail_t *detail)
 {
     size_t i = 0;
     nexus_error_t error;
@@ -320,6 +333,7 @@ typedef struct {
     int64_t answered_ms; /* when a master answered last */
     int64_t shown_ms;    /* when the progress was shown last */
     int shown_phase;     /* the job's phase then */
+    bool shown_preparing; /* a rank was preparing then */
     uint64_t index;      /* of the job's state; 0: not known */
     bool started;        /* the job was placed */
     view_t view;
@@ -356,12 +370,17 @@ static void show_progress (watch_t *self)
     nexus_error_t error;
     int64_t age_ms = now_ms () - self->shown_ms;
     int64_t interval_ms = terminal_width () ? INTERVAL_MS : PRINT_MS;
-    if (self->quiet || (job->phase == self->shown_phase && age_ms < interval_ms))
+    /*  Most jobs get their files at once, which is not worth a line. */
+    bool is_same =
+        job->phase == self->shown_phase &&
+        (age_ms < INTERVAL_MS || (job->preparing_clock_ms != 0) == self->shown_preparing);
+    if (self->quiet || (is_same && age_ms < interval_ms))
         return;
     if (age_ms >= SHORT_MS && fetch_rest (self->client, self->id, &self->view, &error))
         return;
     self->shown_ms = now_ms ();
     self->shown_phase = job->phase;
+    self->shown_preparing = job->preparing_clock_ms != 0;
     fill (&self->block, &self->view);
     show (&self->block, job->phase == JOB_RUNNING);
 }
@@ -376,7 +395,7 @@ static int take_job (watch_t *self)
     if (!job_phase_ended ((job_phase_t)detail->job.phase))
         return -1;
     if (detail->job.phase == JOB_FAILED && !self->quiet)
-        show_failure (self->client, detail);
+        watch_show_failure (self->client, detail);
     return exit_code (&detail->job);
 }
 

@@ -23,3 +23,6 @@
     master has answered for a minute. If quiet is set, prints nothing. notes is a file or NULL;
     lines that are appended to the file appear above the progress. */
 int watch_job (client_t *client, const char *id, int64_t timeout_ms, bool quiet, const char *notes);
+
+/*  Prints why the first failed rank has failed, its worker, and the last lines of its output. */
+void watch_show_failure (client_t *client, const job_detail_t *detail);

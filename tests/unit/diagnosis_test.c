@@ -122,6 +122,14 @@ static void test_the_job_does_not_run (void **state)
     profile.round_ms = 0;
     profile.ranks.count = 0;
     expect ("There is no measurement yet: it takes some rounds, and at least 2 seconds.");
+    profile.encoding = "Gradients between workers are encoded as int4";
+    expect ("The ranks exchange gradients; the times of a round follow after some rounds.");
+    tasks[2].preparing = tasks[3].preparing = true;
+    tasks[2].reason = "runs its setup";
+    tasks[2].runs.items = &(task_run_t){.worker_name = "w2"};
+    tasks[2].runs.count = 1;
+    expect ("The job is preparing rank 2 on worker w2: runs its setup; 1 more rank is preparing.");
+    tasks[2].preparing = tasks[3].preparing = false;
     tasks[2].phase = TASK_WAITING;
     expect ("Rank 2 is not running: the others wait.");
     for (size_t i = 0; i < 4; i++)

@@ -1,6 +1,7 @@
 /*  diagnosis - says in a sentence why a training is slow */
 #include "actors/gateway/api/diagnosis.h"
 
+#include "actors/protocol/preparation.h"
 #include "runtime/record/units.h"
 
 #include <math.h>
@@ -55,6 +56,18 @@ static void say (char text[DIAGNOSIS_MAX], const char *format, ...)
 
 /*  ---- jobs that make no progress ------------------------------------------------------------- */
 
+static void explain_preparation (const task_t *tasks, size_t count, char text[DIAGNOSIS_MAX])
+{
+    arena_t arena;
+    arena_init (&arena, 0, NULL, 0);
+    const char *what = preparation_describe (tasks, count, &arena);
+    size_t size = strnlen (what, DIAGNOSIS_MAX - sizeof ("The job is preparing ."));
+    while (((unsigned char)what[size] & 0xc0) == 0x80) /* inside a character of UTF-8 */
+        size--;
+    say (text, "The job is preparing %.*s.", (int)size, what);
+    arena_reset (&arena);
+}
+
 static bool explain_phase (const job_t *job, const task_t *tasks, size_t count,
                            char text[DIAGNOSIS_MAX])
 {
@@ -71,6 +84,8 @@ static bool explain_phase (const job_t *job, const task_t *tasks, size_t count,
     else if (job->phase == JOB_RECOVERING && job_is_stalled (job))
         say (text, "The job waits for the network (%s): nexus job show says more.",
              job->stall.reason);
+    else if (preparation_find (tasks, count))
+        explain_preparation (tasks, count, text);
     else if (!job->spec.aggregation.shards)
         say (text, "This job has no aggregators, so there is nothing to measure.");
     else if (absent.count && absent.count == count)
@@ -246,6 +261,8 @@ void diagnosis_write (const job_t *job, const task_t *tasks, size_t count,
         return;
     if (profile->round_ms > 0)
         explain_rounds (profile, text);
+    else if (profile->encoding && *profile->encoding) /* which has figures of its own */
+        say (text, "The ranks exchange gradients; the times of a round follow after some rounds.");
     else
         say (text, "There is no measurement yet: it takes some rounds, and at least 2 seconds.");
 }

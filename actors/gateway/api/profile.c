@@ -202,10 +202,12 @@ static int show_profile (call_t *call)
     qsort (out->ranks.items, out->ranks.count, sizeof (*out->ranks.items), compare_ranks);
     for (size_t i = 0; i < out->ranks.count; i++) /* the mean */
         out->round_ms += out->ranks.items[i].round_ms / (double)out->ranks.count;
+    if (write_encoding (call))
+        return -1;
     diagnosis_write (&self->job, self->tasks, self->task_count, out, text);
     write_tunnel_limit (call, text);
     out->summary = text;
-    return write_encoding (call);
+    return 0;
 }
 
 /*  ---- the questions -------------------------------------------------------------------------- */

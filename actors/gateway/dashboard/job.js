@@ -11,6 +11,10 @@ import { Profile } from "./profile.js";
 import { Ago, AskButton, Cut, Duration, Empty, Facts, Fault, html, Section, State, Table, Tabs } from "./ui.js";
 
 export const ended = (phase) => ["succeeded", "failed", "cancelled", "timed_out"].includes(phase);
+const phaseOf = (task) => (task.lost ? "lost" : task.preparing ? "preparing" : task.phase);
+// The message of a job that runs or has succeeded says nothing new.
+export const whyOf = (job) =>
+  job.reason === "Preparing" ? `Preparing ${job.message}` : ["running", "succeeded"].includes(job.phase) ? "" : job.message;
 const isZero = (key) => !key || /^0+$/.test(key);
 
 function StopButton({ job }) {
@@ -29,7 +33,7 @@ function Ranks({ detail }) {
   const last = (task) => task.runs.at(-1);
   const columns = [
     { title: "Rank", class: "slim", show: (task) => task.rank },
-    { title: "Phase", class: "slim", show: (task) => html`<${State} is=${task.lost ? "lost" : task.phase} />` },
+    { title: "Phase", class: "slim", show: (task) => html`<${State} is=${phaseOf(task)} />` },
     {
       title: "Worker",
       class: "slim",
@@ -50,7 +54,7 @@ function Ranks({ detail }) {
 
 function summary(tasks) {
   const phases = {};
-  for (const task of tasks) phases[task.phase] = (phases[task.phase] ?? 0) + 1;
+  for (const task of tasks) phases[phaseOf(task)] = (phases[phaseOf(task)] ?? 0) + 1;
   return Object.entries(phases)
     .map(([phase, amount]) => `${amount} ${phase}`)
     .join(", ");
@@ -98,7 +102,7 @@ export function Job({ id, part }) {
       ${!over && phase !== "stopping" && mayStop(caller, job) && html`<${StopButton} job=${job} />`}
     </div>
     <${Fault} error=${error} />
-    ${!["running", "succeeded"].includes(phase) && job.message && html`<p class=${`why ${phase}`}>${job.message}</p>`}
+    ${whyOf(job) && html`<p class=${`why ${phase}`}>${whyOf(job)}</p>`}
     <${Facts} items=${[
       ["Submitted", html`<${Ago} at=${job.submitted_ms} />${job.owner && ` by ${job.owner}`}`],
       [over ? "Took" : "Runs for", html`<${Duration} from=${job.started_ms} to=${job.ended_ms} />`],

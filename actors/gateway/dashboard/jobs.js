@@ -1,6 +1,6 @@
 // The list of jobs, a page at a time.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { ended } from "./job.js";
+import { ended, whyOf } from "./job.js";
 import { useResource } from "./live.js";
 import { Ago, Cut, Duration, Fault, html, State, Table, Tabs } from "./ui.js";
 
@@ -19,7 +19,7 @@ const columns = [
   {
     title: "Why",
     class: "grows wide",
-    show: (job) => html`<${Cut}>${job.phase === "running" || job.phase === "succeeded" ? "" : job.message}<//>`,
+    show: (job) => html`<${Cut}>${whyOf(job)}<//>`,
   },
   { title: "Ranks", class: "slim right wide", show: (job) => job.spec.gang.min },
   {

@@ -18,6 +18,7 @@ const TONES = {
     "draining",
     "unreachable",
     "assigned",
+    "preparing",
     "waiting",
     "stopping",
     "suspended",

@@ -52,7 +52,8 @@ def job(job: SubmittedJob) -> str:
     """Returns the job's phase, its ranks, and the curve of its loss if it has one."""
     detail = job.detail()
     names = {worker.key: worker.name for worker in detail.workers}
-    ranks = ((task.rank, task.phase, names.get(task.worker, ""), task.attempt, task.reason)
+    ranks = ((task.rank, "preparing" if task.preparing else task.phase, names.get(task.worker, ""),
+              task.attempt, task.reason)
              for task in detail.tasks)
     return (f"<p>{escape(job.id)} {_state(detail.job.phase)} {escape(detail.job.message)}</p>"
             + _table(("rank", "phase*", "worker", "attempt", ""), ranks)
