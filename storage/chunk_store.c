@@ -19,9 +19,18 @@
 enum {
     NAME_DIGITS = 64,
     EVICT_UNUSED_S = 600, /* a chunk that was used since then stays, even above the limit */
-    EVICT_PAUSE_S = 10    /* after a search that has found too little to delete */
+    EVICT_PAUSE_S = 10,   /* after a search that has found too little to delete */
+    PENDING_MAX = 32      /* each has an open descriptor */
 };
 #define RESERVE_CACHE (UINT64_C (64) << 20) /* what a cache leaves free on the file system */
+
+/*  A chunk of a durable store that is written, but has only its temporary name. */
+typedef struct {
+    record_key_t name;
+    char part[16];
+    size_t size;
+    int fd;
+} pending_t;
 
 struct chunk_store {
     chunk_store_config_t config;
@@ -30,7 +39,10 @@ struct chunk_store {
     uint64_t bytes;
     int64_t evicted_s; /* when too little could be deleted */
     bool unflushed;
-    uint8_t scratch[CHUNK_BYTES_MAX + 1]; /* one byte more shows that a file is too long */
+    pending_t pending[PENDING_MAX];
+    size_t pending_count;
+    int failure; /* errno of a pending chunk that was lost, until a flush reports it */
+    uint8_t scratch[CHUNK_BYTES_MAX];
 };
 
 /*  A stored chunk, as a list of the directory shows it. */
@@ -60,10 +72,59 @@ static int fail (const chunk_store_t *self, const char *doing, int code, nexus_e
     return file_error (self->dir, doing, code, error);
 }
 
+int64_t chunk_store_now_ms (void)
+{
+    struct timespec now;
+    clock_gettime (CLOCK_REALTIME, &now);
+    return now.tv_sec * INT64_C (1000) + now.tv_nsec / 1000000;
+}
+
+/*  ---- pending chunks ------------------------------------------------------------------------ */
+
+static const pending_t *find_pending (const chunk_store_t *self, const record_key_t *name)
+{
+    for (size_t i = 0; i < self->pending_count; i++)
+        if (record_key_equal (&self->pending[i].name, name))
+            return &self->pending[i];
+    return NULL;
+}
+
+/*  Closes a written chunk, and gives it its name. Deletes it and returns an errno on failure. */
+static int name_chunk (const chunk_store_t *self, const pending_t *chunk, int code)
+{
+    char file[NAME_DIGITS + 1];
+    make_file_name (&chunk->name, file);
+    if (close (chunk->fd) && !code)
+        code = errno;
+    if (!code && renameat (self->fd, chunk->part, self->fd, file))
+        code = errno;
+    if (code)
+        unlinkat (self->fd, chunk->part, 0);
+    return code;
+}
+
+/*  Waits for the disk, and names the pending chunks. The first flush commits the journal of the file
+    system for all of them, if their bytes are written and no rename comes between. */
+static void settle (chunk_store_t *self)
+{
+    int codes[PENDING_MAX];
+    for (size_t i = 0; i < self->pending_count; i++)
+        codes[i] = fdatasync (self->pending[i].fd) ? errno : 0;
+    for (size_t i = 0; i < self->pending_count; i++) {
+        int code = name_chunk (self, &self->pending[i], codes[i]);
+        if (code) {
+            self->failure = code;
+            self->bytes -= self->pending[i].size;
+        }
+    }
+    self->pending_count = 0;
+}
+
 /*  ---- opening ------------------------------------------------------------------------------- */
 
-/*  Lists the chunks and adds up their sizes. Deletes incomplete ones. */
-static int list (chunk_store_t *self, items_t *items, nexus_error_t *error)
+/*  Adds up the sizes of the chunks again. Deletes incomplete ones, and those that keep does not want.
+    Returns the number of the latter, or -1. */
+static int64_t walk (chunk_store_t *self, chunk_keep_fn *keep, void *context, nexus_error_t *error)
 {
     int fd = openat (self->fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     DIR *dir = fd < 0 ? NULL : fdopendir (fd);
@@ -73,23 +134,27 @@ static int list (chunk_store_t *self, items_t *items, nexus_error_t *error)
             close (fd);
         return fail (self, "list the chunks", code, error);
     }
+    settle (self);
     self->bytes = 0;
+    int64_t deleted = 0;
     const struct dirent *entry;
     while ((entry = readdir (dir))) {
         struct stat status;
-        item_t item;
+        record_key_t name;
         if (!strncmp (entry->d_name, "part.", 5))
             unlinkat (self->fd, entry->d_name, 0);
-        else if (parse_file_name (entry->d_name, &item.name) &&
-                 !fstatat (self->fd, entry->d_name, &status, AT_SYMLINK_NOFOLLOW)) {
-            item.size = (uint64_t)status.st_size;
-            item.used_s = status.st_mtime;
-            self->bytes += item.size;
-            *array_add (items) = item;
-        }
+        if (!parse_file_name (entry->d_name, &name) ||
+            fstatat (self->fd, entry->d_name, &status, AT_SYMLINK_NOFOLLOW))
+            continue;
+        int64_t used_ms = status.st_mtim.tv_sec * INT64_C (1000) + status.st_mtim.tv_nsec / 1000000;
+        if (keep && !keep (context, &name, (uint64_t)status.st_size, used_ms) &&
+            !unlinkat (self->fd, entry->d_name, 0))
+            deleted++;
+        else
+            self->bytes += (uint64_t)status.st_size;
     }
     closedir (dir);
-    return 0;
+    return deleted;
 }
 
 static int open_dir (chunk_store_t *self, nexus_error_t *error)
@@ -99,12 +164,9 @@ static int open_dir (chunk_store_t *self, nexus_error_t *error)
     self->fd = open (self->dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (self->fd < 0)
         return fail (self, "open the directory", errno, error);
-    items_t items = {0};
-    int rc = list (self, &items, error);
-    array_free (&items);
     /*  A process that was killed may have renamed chunks that are not durable yet. */
     self->unflushed = true;
-    return rc ? -1 : chunk_store_flush (self, error);
+    return walk (self, NULL, NULL, error) < 0 ? -1 : chunk_store_flush (self, error);
 }
 
 chunk_store_t *chunk_store_open (const char *dir, const chunk_store_config_t *config,
@@ -125,6 +187,7 @@ void chunk_store_close (chunk_store_t **self_p)
     *self_p = NULL;
     if (!self)
         return;
+    settle (self);
     if (self->fd >= 0)
         close (self->fd);
     free (self->dir);
@@ -139,89 +202,88 @@ static void drop (chunk_store_t *self, const char *file, uint64_t size)
         self->bytes -= size < self->bytes ? size : self->bytes;
 }
 
-/*  Reads a chunk into scratch. Returns its size, or -1 with errno. */
-static ssize_t load (chunk_store_t *self, const char *file)
+/*  Reads a chunk into CHUNK_BYTES_MAX bytes. Returns the size of its file, or -1 with errno. */
+static ssize_t load (const chunk_store_t *self, const char *file, uint8_t *out)
 {
+    struct stat status;
     int fd = openat (self->fd, file, O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
     if (fd < 0)
         return -1;
     size_t size = 0;
-    ssize_t got = 1;
-    while (size < sizeof (self->scratch) && got) {
-        got = read (fd, self->scratch + size, sizeof (self->scratch) - size);
-        if (got < 0 && errno != EINTR)
-            break;
+    ssize_t got = fstat (fd, &status) ? -1 : 1;
+    while (got > 0 && status.st_size <= CHUNK_BYTES_MAX && size < (size_t)status.st_size) {
+        got = TEMP_FAILURE_RETRY (read (fd, out + size, (size_t)status.st_size - size));
         size += got > 0 ? (size_t)got : 0;
     }
     int code = errno;
     close (fd);
     errno = code;
-    return got < 0 ? -1 : (ssize_t)size;
+    return got < 0 ? -1 : got ? status.st_size : (ssize_t)size;
 }
 
-int64_t chunk_store_read (chunk_store_t *self, const record_key_t *name, void *out,
-                          nexus_error_t *error)
+static int64_t read_chunk (chunk_store_t *self, const record_key_t *name, bool check, void *out,
+                           nexus_error_t *error)
 {
     char file[NAME_DIGITS + 1];
+    const pending_t *pending = find_pending (self, name);
     make_file_name (name, file);
-    ssize_t size = load (self, file);
+    ssize_t size = load (self, pending ? pending->part : file, out);
     if (size < 0 && errno == ENOENT)
         return nexus_error_set (error, NEXUS_NOT_FOUND, "chunk %.16s... is not stored here", file);
     if (size < 0 && errno != EIO) /* a disk returns EIO for damaged sectors */
         return fail (self, "read a chunk", errno, error);
-    if (size < 0 || size > CHUNK_BYTES_MAX ||
-        !chunk_name_matches (name, self->scratch, (size_t)size)) {
+    if (size <= 0 || size > CHUNK_BYTES_MAX ||
+        (check && !chunk_name_matches (name, out, (size_t)size))) {
         drop (self, file, size > 0 ? (uint64_t)size : 0);
         return nexus_error_set (error, NEXUS_CORRUPT,
                                 "%.300s/%s: the chunk was damaged and is deleted; check the disk",
                                 self->dir, file);
     }
-    memcpy (out, self->scratch, (size_t)size);
     return size;
+}
+
+int64_t chunk_store_read (chunk_store_t *self, const record_key_t *name, void *out,
+                          nexus_error_t *error)
+{
+    return read_chunk (self, name, true, out, error);
+}
+
+int64_t chunk_store_read_unchecked (chunk_store_t *self, const record_key_t *name, void *out,
+                                    nexus_error_t *error)
+{
+    return read_chunk (self, name, false, out, error);
 }
 
 bool chunk_store_has (const chunk_store_t *self, const record_key_t *name)
 {
     char file[NAME_DIGITS + 1];
     make_file_name (name, file);
-    return !faccessat (self->fd, file, F_OK, 0);
+    return find_pending (self, name) || !faccessat (self->fd, file, F_OK, 0);
 }
 
 bool chunk_store_use (chunk_store_t *self, const record_key_t *name)
 {
     char file[NAME_DIGITS + 1];
+    struct timespec times[2] = {{.tv_nsec = UTIME_OMIT}};
     make_file_name (name, file);
-    return !utimensat (self->fd, file, NULL, AT_SYMLINK_NOFOLLOW);
+    if (find_pending (self, name))
+        settle (self);
+    clock_gettime (CLOCK_REALTIME, &times[1]); /* the kernel's own time for files is coarser */
+    return !utimensat (self->fd, file, times, AT_SYMLINK_NOFOLLOW);
 }
 
 /*  ---- deleting ------------------------------------------------------------------------------ */
 
-static int compare_names (const void *a, const void *b)
+size_t chunk_store_sweep (chunk_store_t *self, chunk_keep_fn *keep, void *context)
 {
-    return record_key_compare (a, b);
+    int64_t deleted = walk (self, keep, context, NULL);
+    return deleted > 0 ? (size_t)deleted : 0;
 }
 
-size_t chunk_store_sweep (chunk_store_t *self, int64_t unused_s, const record_key_t *keep,
-                          size_t keep_count)
+static bool list_item (void *items, const record_key_t *name, uint64_t size, int64_t used_ms)
 {
-    items_t items = {0};
-    size_t deleted = 0;
-    int64_t now_s = time (NULL);
-    nexus_error_t error;
-    if (list (self, &items, &error))
-        return 0;
-    for (size_t i = 0; i < items.count; i++) {
-        const item_t *item = &items.items[i];
-        char file[NAME_DIGITS + 1];
-        if (now_s - item->used_s < unused_s ||
-            (keep_count && bsearch (&item->name, keep, keep_count, sizeof (*keep), compare_names)))
-            continue;
-        make_file_name (&item->name, file);
-        drop (self, file, item->size);
-        deleted++;
-    }
-    array_free (&items);
-    return deleted;
+    *array_add ((items_t *)items) = (item_t){*name, size, used_ms / 1000};
+    return true;
 }
 
 static int compare_used (const void *a, const void *b)
@@ -234,9 +296,9 @@ static int compare_used (const void *a, const void *b)
 static void evict (chunk_store_t *self, uint64_t bytes)
 {
     items_t items = {0};
-    nexus_error_t error;
     int64_t now_s = time (NULL);
-    if (now_s - self->evicted_s < EVICT_PAUSE_S || list (self, &items, &error) || !items.count)
+    if (now_s - self->evicted_s < EVICT_PAUSE_S || walk (self, list_item, &items, NULL) < 0 ||
+        !items.count)
         return;
     qsort (items.items, items.count, sizeof (item_t), compare_used);
     for (size_t i = 0; i < items.count && self->bytes > bytes; i++) {
@@ -287,39 +349,42 @@ static int write_all (int fd, const uint8_t *data, size_t size)
     return 0;
 }
 
-static int write_file (const chunk_store_t *self, const char *file, const void *data, size_t size,
+static int write_file (chunk_store_t *self, const record_key_t *name, const void *data, size_t size,
                        nexus_error_t *error)
 {
-    char part[32];
-    snprintf (part, sizeof (part), "part.%08" PRIx32, randombytes_random ());
-    int fd = openat (self->fd, part, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    if (fd < 0)
+    pending_t chunk = {.name = *name, .size = size};
+    snprintf (chunk.part, sizeof (chunk.part), "part.%08" PRIx32, randombytes_random ());
+    if (self->pending_count == PENDING_MAX)
+        settle (self);
+    chunk.fd = openat (self->fd, chunk.part, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    if (chunk.fd < 0)
         return fail (self, "create a chunk", errno, error);
-    int rc = write_all (fd, data, size) || (self->config.durable && fdatasync (fd));
-    int code = errno;
-    if (close (fd) && !rc)
-        rc = 1, code = errno;
-    if (!rc && renameat (self->fd, part, self->fd, file))
-        rc = 1, code = errno;
-    if (!rc)
+    int code = write_all (chunk.fd, data, size) ? errno : 0;
+    if (!code && self->config.durable) {
+        /*  The disk works while the next chunks come. */
+        (void)sync_file_range (chunk.fd, 0, 0, SYNC_FILE_RANGE_WRITE);
+        self->pending[self->pending_count++] = chunk;
         return 0;
-    unlinkat (self->fd, part, 0);
-    return fail (self, "write a chunk", code, error);
+    }
+    code = name_chunk (self, &chunk, code);
+    return code ? fail (self, "write a chunk", code, error) : 0;
 }
 
 int chunk_store_put (chunk_store_t *self, const record_key_t *name, const void *data, size_t size,
                      nexus_error_t *error)
 {
     char file[NAME_DIGITS + 1];
+    if (find_pending (self, name))
+        return 0;
     make_file_name (name, file);
-    ssize_t stored = load (self, file);
+    ssize_t stored = load (self, file, self->scratch);
     if (stored == (ssize_t)size && !memcmp (self->scratch, data, size))
         return chunk_store_use (self, name) ? 0 : fail (self, "mark a chunk as used", errno, error);
     if (stored >= 0)
         drop (self, file, (uint64_t)stored);
     if (check_room (self, size, error))
         return -1;
-    if (write_file (self, file, data, size, error)) {
+    if (write_file (self, name, data, size, error)) {
         error->code = NEXUS_UNAVAILABLE; /* another node may be able to store it */
         return -1;
     }
@@ -330,10 +395,13 @@ int chunk_store_put (chunk_store_t *self, const record_key_t *name, const void *
 
 int chunk_store_flush (chunk_store_t *self, nexus_error_t *error)
 {
+    settle (self);
+    int code = self->failure;
+    self->failure = 0;
     if (self->config.durable && self->unflushed && fsync (self->fd))
         return fail (self, "write the directory to disk", errno, error);
     self->unflushed = false;
-    return 0;
+    return code ? fail (self, "write a chunk", code, error) : 0;
 }
 
 uint64_t chunk_store_bytes (const chunk_store_t *self)

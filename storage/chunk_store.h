@@ -3,8 +3,8 @@
         DIR/NAME         a chunk; NAME is its hash (chunk_name.h) as 64 hex digits
         DIR/part.RANDOM  a chunk that is being written
 
-    There is no index. A chunk is written under a temporary name and then renamed, so a crash leaves
-    complete chunks only. Each read checks the bytes against the name; a damaged chunk is deleted.
+    There is no index. A chunk is written under a temporary name and then renamed, in a durable store
+    after it is on disk, so a crash leaves complete chunks only. A read checks the bytes against the name; a damaged chunk is deleted.
     The modification time of a file says when the chunk was last used.
 
     One thread uses a store at a time.
@@ -39,15 +39,23 @@ int chunk_store_flush (chunk_store_t *self, nexus_error_t *error);
 int64_t chunk_store_read (chunk_store_t *self, const record_key_t *name, void *out,
                           nexus_error_t *error);
 
+/*  Does the same, but does not compare the bytes with the name: for a receiver that does. */
+int64_t chunk_store_read_unchecked (chunk_store_t *self, const record_key_t *name, void *out,
+                                    nexus_error_t *error);
+
 /*  Returns whether the store has the chunk, without reading it. */
 bool chunk_store_has (const chunk_store_t *self, const record_key_t *name);
-/*  Marks a chunk as used now. Returns false if the store does not have it. */
+/*  Marks a chunk as used now. Returns false if the store does not have it, or not durably. */
 bool chunk_store_use (chunk_store_t *self, const record_key_t *name);
 
-/*  Deletes the chunks that were not used for this long and that keep does not name. keep is sorted.
-    Returns their number. */
-size_t chunk_store_sweep (chunk_store_t *self, int64_t unused_s, const record_key_t *keep,
-                          size_t keep_count);
+/*  Returns whether a chunk stays. used_ms is on the clock of chunk_store_now_ms. */
+typedef bool chunk_keep_fn (void *context, const record_key_t *name, uint64_t size,
+                            int64_t used_ms);
+/*  Deletes the chunks that keep does not want. Returns their number. */
+size_t chunk_store_sweep (chunk_store_t *self, chunk_keep_fn *keep, void *context);
+
+/*  Returns the time of day, in ms since 1970, with which files are marked as used. */
+int64_t chunk_store_now_ms (void);
 
 /*  Returns the size of all chunks in bytes. */
 uint64_t chunk_store_bytes (const chunk_store_t *self);

@@ -13,3 +13,5 @@
     after size bytes are written there, and less than reserve_max. The same holds for a tenth of the
     number of files. The code is NEXUS_UNAVAILABLE, because other nodes may have room. */
 int disk_room_check (const char *dir, uint64_t size, uint64_t reserve_max, nexus_error_t *error);
+/*  Returns the largest size that disk_room_check allows; INT64_MAX if the file system does not tell. */
+uint64_t disk_room (const char *dir, uint64_t reserve_max);

@@ -12,7 +12,9 @@
     - Every few minutes, and when a master connects, it compares the store with the ledger. It
       fetches what jobs need, and deletes what no job has used for a week. A checkpoint is deleted
       soon after a newer one has replaced it, or its job has ended.
-    - Chunks that other nodes read have a limited bandwidth, so that heartbeats are not delayed.
+    - If the store or its disk is full, the files of jobs that have ended and of failed uploads are
+      deleted at once. Outputs never are.
+    - The operator can limit the bandwidth of chunks that other nodes read.
 
     Receives: file_chunk_put, file_chunk_get, file_chunks_find, bundle_check; peer_event from
     "link". The disk can be slow, so the actor has its own thread. Its code is in master/.

@@ -1,16 +1,18 @@
-/*  fetcher - fetches missing chunks from masters into the local store */
+/*  fetcher - fetches missing chunks from masters */
 #include "actors/chunks/fetcher.h"
 
 #include <string.h>
 
-enum { ANSWER_MS = 30000, CONNECT_MS = 60000, ROUNDS_MAX = 30, AHEAD_MIN = 2, AHEAD_MAX = 8 };
-#define QUICK_NS MS_TO_NS (50)
-#define SLOW_NS  MS_TO_NS (250)
+enum {
+    ANSWER_MS = 30000,
+    MASTER_CONNECT_MS = 60000,
+    PATIENCE_MS = 600000 /* of a worker: what it has fetched is lost if another one takes over */
+};
 
 void fetcher_init (fetcher_t *self, chunk_store_t *store, const char *actor, bool local,
                    context_t *ctx)
 {
-    *self = (fetcher_t){.store = store, .actor = actor, .local = local, .ahead = AHEAD_MIN};
+    *self = (fetcher_t){.store = store, .actor = actor, .local = local};
     self->bytes = metrics_counter (context_metrics (ctx), "nexus_chunks_received_bytes_total",
                                    "Bytes of files of jobs fetched from masters.", NULL);
 }
@@ -28,14 +30,15 @@ static void ask (fetcher_t *self, context_t *ctx, fetch_t *fetch)
     fetch->asked++;
     fetch->asked_ns = context_now (ctx);
     address_t to = address_remote (&fetch->from, self->actor, 0);
-    file_chunk_get_t get = {.name = fetch->name, .local = self->local};
+    file_chunk_get_t get = {
+        .name = fetch->name, .local = self->local, .unchecked = !fetch->damaged};
     fetch->correlation = context_request (ctx, &to, &file_chunk_get_record, &get, ANSWER_MS);
     self->open++;
 }
 
 static void ask_more (fetcher_t *self, context_t *ctx)
 {
-    for (size_t i = 0; i < self->wanted_count && self->open < self->ahead; i++)
+    for (size_t i = 0; i < self->wanted_count && self->open < window_size (&self->window); i++)
         if (!self->wanted[i].correlation && !self->wanted[i].paused && self->masters.count)
             ask (self, ctx, &self->wanted[i]);
 }
@@ -52,16 +55,30 @@ void fetcher_take_peer (fetcher_t *self, context_t *ctx, const record_key_t *nod
     ask_more (self, ctx);
 }
 
-bool fetcher_want (fetcher_t *self, context_t *ctx, const record_key_t *name)
+static bool want (fetcher_t *self, context_t *ctx, const record_key_t *name, bool store)
 {
     for (size_t i = 0; i < self->wanted_count; i++)
-        if (record_key_equal (&self->wanted[i].name, name))
+        if (record_key_equal (&self->wanted[i].name, name)) {
+            self->wanted[i].store |= store;
             return true;
+        }
     if (self->wanted_count == FETCHER_WANTED_MAX)
         return false;
-    self->wanted[self->wanted_count++] = (fetch_t){.name = *name, .asked_ns = context_now (ctx)};
+    if (!self->wanted_count)
+        self->progress_ns = context_now (ctx);
+    self->wanted[self->wanted_count++] = (fetch_t){.name = *name, .store = store};
     ask_more (self, ctx);
     return true;
+}
+
+bool fetcher_want (fetcher_t *self, context_t *ctx, const record_key_t *name)
+{
+    return want (self, ctx, name, true);
+}
+
+bool fetcher_want_data (fetcher_t *self, context_t *ctx, const record_key_t *name)
+{
+    return want (self, ctx, name, false);
 }
 
 /*  ---- replies ------------------------------------------------------------------------------- */
@@ -73,25 +90,26 @@ static void end (fetcher_t *self, fetch_t *fetch)
     memmove (fetch, fetch + 1, (self->wanted_count - i) * sizeof (*fetch));
 }
 
-/*  Adapts the number of open requests to the time that an answer takes. */
-static void adapt (fetcher_t *self, int64_t duration_ns)
+/*  Returns whether the fetch has ended: the chunk is the right one. */
+static bool take_chunk (fetcher_t *self, fetch_t *fetch, const file_chunk_t *chunk, fetched_t *end)
 {
-    if (duration_ns < QUICK_NS && self->ahead < AHEAD_MAX)
-        self->ahead++;
-    else if (duration_ns > SLOW_NS && self->ahead > AHEAD_MIN)
-        self->ahead--;
+    if (!chunk_name_matches (&fetch->name, chunk->data.data, chunk->data.size)) {
+        fetch->asked = fetch->damaged ? fetch->asked : 0;
+        fetch->damaged = true;
+        return false;
+    }
+    metric_add (self->bytes, (double)chunk->data.size);
+    end->data = chunk->data;
+    if (!fetch->store ||
+        !chunk_store_put (self->store, &fetch->name, end->data.data, end->data.size, &end->error))
+        end->error.code = NEXUS_OK;
+    return true;
 }
 
-/*  Returns whether the fetch has ended: the chunk is stored, or this node can't store it. */
-static bool store (fetcher_t *self, const fetch_t *fetch, const file_chunk_t *chunk,
-                   nexus_error_t *error)
+static bool is_patient (const fetcher_t *self, context_t *ctx)
 {
-    if (!chunk_name_matches (&fetch->name, chunk->data.data, chunk->data.size))
-        return false;
-    metric_add (self->bytes, (double)chunk->data.size);
-    if (chunk_store_put (self->store, &fetch->name, chunk->data.data, chunk->data.size, error) == 0)
-        *error = (nexus_error_t){.code = NEXUS_OK};
-    return true;
+    return context_now (ctx) - self->progress_ns <
+           MS_TO_NS (self->local ? MASTER_CONNECT_MS : PATIENCE_MS);
 }
 
 static void explain (const fetch_t *fetch, nexus_error_t *error)
@@ -104,9 +122,9 @@ static void explain (const fetch_t *fetch, nexus_error_t *error)
 }
 
 /*  Prepares another round of questions, if that can help. */
-static bool try_again (const fetcher_t *self, fetch_t *fetch)
+static bool try_again (const fetcher_t *self, context_t *ctx, fetch_t *fetch)
 {
-    if (self->local || !fetch->unreachable || ++fetch->rounds > ROUNDS_MAX)
+    if (self->local || !fetch->unreachable || !is_patient (self, ctx))
         return false;
     fetch->asked = 0;
     fetch->unreachable = false;
@@ -121,6 +139,7 @@ bool fetcher_take_reply (fetcher_t *self, context_t *ctx, const message_t *reply
     while (fetch < last && fetch->correlation != reply->correlation)
         fetch++;
     ret_end->name = (record_key_t){{0}};
+    ret_end->data = (record_bytes_t){NULL, 0};
     if (fetch == last)
         return false;
     const file_chunk_t *chunk = message_body (reply, file_chunk);
@@ -128,9 +147,11 @@ bool fetcher_take_reply (fetcher_t *self, context_t *ctx, const message_t *reply
     self->open--;
     fetch->correlation = 0;
     fetch->unreachable |= !chunk && !(failure && failure->code == NEXUS_NOT_FOUND);
-    adapt (self, context_now (ctx) - fetch->asked_ns);
-    bool stored = chunk && store (self, fetch, chunk, &ret_end->error);
-    if (stored || (fetch->asked >= self->masters.count && !try_again (self, fetch))) {
+    if (chunk || (failure && failure->code == NEXUS_DEADLINE))
+        window_note (&self->window, context_now (ctx) - fetch->asked_ns);
+    bool stored = chunk && take_chunk (self, fetch, chunk, ret_end);
+    self->progress_ns = stored ? context_now (ctx) : self->progress_ns;
+    if (stored || (fetch->asked >= self->masters.count && !try_again (self, ctx, fetch))) {
         if (!stored)
             explain (fetch, &ret_end->error);
         ret_end->name = fetch->name;
@@ -144,10 +165,9 @@ bool fetcher_expire (fetcher_t *self, context_t *ctx, fetched_t *ret_end)
 {
     for (size_t i = 0; i < self->wanted_count; i++) {
         fetch_t *fetch = &self->wanted[i];
-        if (fetch->correlation || self->masters.count ||
-            context_now (ctx) - fetch->asked_ns < MS_TO_NS (CONNECT_MS))
+        if (fetch->correlation || self->masters.count || is_patient (self, ctx))
             continue;
-        ret_end->name = fetch->name;
+        *ret_end = (fetched_t){.name = fetch->name};
         nexus_error_set (&ret_end->error, NEXUS_UNAVAILABLE,
                          "the files can't be fetched: no master is connected");
         end (self, fetch);

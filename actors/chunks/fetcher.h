@@ -1,19 +1,21 @@
-/*  fetcher - fetches missing chunks from masters into the local store
+/*  fetcher - fetches missing chunks from masters
 
     A master fetches from the other masters, a worker from any master. The fetcher asks one master
-    after another until one sends the chunk. If some do not answer, a worker asks again for half a
-    minute: they may be restarting, or busy. It requests a few chunks ahead: more while the answers
-    come quickly, fewer when they are slow, so that heartbeats on the same connection are not
-    delayed.
+    after another until one sends the chunk. If some do not answer, a worker asks again for ten
+    minutes: they may be restarting, or busy. It requests chunks ahead (window.h).
+
+    The fetcher compares each chunk with its name, so the master need not. If they differ, it asks
+    again with the check, which makes the master repair its copy.
 */
 #pragma once
 
+#include "actors/chunks/window.h"
 #include "actors/protocol/bundle.h"
 #include "runtime/array.h"
 #include "runtime/behaviour.h"
 #include "storage/chunk_store.h"
 
-enum { FETCHER_WANTED_MAX = 32 };
+enum { FETCHER_WANTED_MAX = 128 };
 
 /*  A wanted chunk. */
 typedef struct {
@@ -23,8 +25,9 @@ typedef struct {
     int64_t asked_ns;
     size_t asked;     /* how many masters were asked */
     bool unreachable; /* one of them did not answer, and may have the chunk */
-    unsigned rounds;  /* how often all masters were asked in vain */
     bool paused;      /* until the next fetcher_expire */
+    bool store;       /* false: its owner takes the bytes from the end of the fetch */
+    bool damaged;     /* a master has sent wrong bytes */
 } fetch_t;
 
 typedef struct {
@@ -36,7 +39,9 @@ typedef struct {
     size_t next_master;
     fetch_t wanted[FETCHER_WANTED_MAX]; /* oldest first */
     size_t wanted_count;
-    size_t ahead, open; /* requests that may be open, and that are */
+    window_t window;
+    size_t open;         /* requests */
+    int64_t progress_ns; /* when the last chunk came, or the first one was wanted */
     metric_t *bytes;
 } fetcher_t;
 
@@ -45,6 +50,7 @@ typedef struct {
     record_key_t name;
     nexus_error_t
         error; /* code NEXUS_OK: the chunk is stored. NEXUS_NOT_FOUND: no master has it. */
+    record_bytes_t data; /* the checked chunk, even if it can't be stored; belongs to the reply */
 } fetched_t;
 
 void fetcher_init (fetcher_t *self, chunk_store_t *store, const char *actor, bool local,
@@ -57,6 +63,9 @@ void fetcher_take_peer (fetcher_t *self, context_t *ctx, const record_key_t *nod
 /*  Starts to fetch a chunk, unless that is happening already. Returns false if too many chunks are
     wanted: try again after the next end of a fetch. */
 bool fetcher_want (fetcher_t *self, context_t *ctx, const record_key_t *name);
+
+/*  Does the same, but does not store the chunk. */
+bool fetcher_want_data (fetcher_t *self, context_t *ctx, const record_key_t *name);
 
 /*  Takes a reply. Returns false if it is not one of the fetcher's. If a fetch has ended, *ret_end
     says which and how; otherwise ret_end->name is zero. */

@@ -6,9 +6,9 @@
 
 enum { ARENA_BYTES_MAX = 4 * BUNDLE_LIST_BYTES_MAX, DAMAGED_MAX = 3 };
 
-void gather_init (gather_t *self, const record_key_t *bundle, bool files)
+void gather_init (gather_t *self, const record_key_t *bundle)
 {
-    *self = (gather_t){.name = *bundle, .files = files, .names = &self->name, .count = 1};
+    *self = (gather_t){.name = *bundle, .names = &self->name, .count = 1};
     arena_init (&self->arena, ARENA_BYTES_MAX, NULL, 0);
 }
 
@@ -36,15 +36,12 @@ static int no_memory (gather_t *self)
                             "the list of files does not fit into memory");
 }
 
-/*  Lists all chunks of the bundle. */
-static int list_chunks (gather_t *self)
+record_key_t *gather_list_chunks (const gather_t *self, size_t *ret_count)
 {
     size_t lists = 1 + self->parts.size / sizeof (record_key_t), total = lists, count = lists;
     for (size_t i = 0; i < self->bundle.files.count; i++)
         total += bundle_file_chunks (&self->bundle.files.items[i]);
-    record_key_t *names = arena_alloc (&self->arena, total * sizeof (*names));
-    if (!names)
-        return no_memory (self);
+    record_key_t *names = memory_new (total * sizeof (*names));
     names[0] = self->name;
     if (self->parts.size)
         memcpy (names + 1, self->parts.data, self->parts.size);
@@ -55,12 +52,12 @@ static int list_chunks (gather_t *self)
         count += chunks->size / sizeof (*names);
     }
     qsort (names, total, sizeof (*names), compare_names);
-    self->count = 0;
+    count = 0;
     for (size_t i = 0; i < total; i++)
         if (!i || !record_key_equal (&names[i - 1], &names[i]))
-            names[self->count++] = names[i];
-    self->names = names;
-    return 0;
+            names[count++] = names[i];
+    *ret_count = count;
+    return names;
 }
 
 /*  Reads the chunks that names lists, one after the other. Returns their size, or -1. */
@@ -109,7 +106,9 @@ static int read_list (gather_t *self, chunk_store_t *store)
         return 0;
     }
     self->stage = GATHER_FILES;
-    return bundle_check (&self->bundle, &self->bytes, &self->error) || list_chunks (self) ? -1 : 0;
+    for (size_t i = 0; i < self->bundle.files.count; i++)
+        self->bytes += self->bundle.files.items[i].size;
+    return 0;
 }
 
 /*  ---- fetching ------------------------------------------------------------------------------ */
@@ -117,10 +116,12 @@ static int read_list (gather_t *self, chunk_store_t *store)
 /*  Requests the missing chunks of this stage, as many as the fetcher takes. */
 static void want_missing (gather_t *self, fetcher_t *fetcher, context_t *ctx)
 {
-    while (self->next < self->count && self->waiting_count < FETCHER_WANTED_MAX) {
+    while (self->next < self->count && self->waiting_count < WINDOW_MAX) {
         const record_key_t *name = &self->names[self->next];
-        if (!chunk_store_use (fetcher->store, name)) {
-            if (fetcher->alone) {
+        /*  A worker's cache keeps what is used. A master must know when a sender needed a chunk. */
+        if (!(fetcher->local ? chunk_store_has (fetcher->store, name)
+                             : chunk_store_use (fetcher->store, name))) {
+            if (fetcher->alone || self->local) {
                 nexus_error_set (&self->error, NEXUS_NOT_FOUND,
                                  "the master does not have all chunks of the files");
                 return;
@@ -154,21 +155,10 @@ int gather_continue (gather_t *self, fetcher_t *fetcher, context_t *ctx)
 
 void gather_take_end (gather_t *self, const fetched_t *end)
 {
-    for (size_t i = 0; i < self->waiting_count; i++)
+    for (size_t i = self->waiting_count; i-- > 0;) /* a list can name a part twice */
         if (record_key_equal (&self->waiting[i], &end->name)) {
             self->waiting[i] = self->waiting[--self->waiting_count];
             if (end->error.code && !self->error.code)
                 self->error = end->error;
-            return;
         }
-}
-
-int gather_again (gather_t *self, const nexus_error_t *reason, fetcher_t *fetcher, context_t *ctx)
-{
-    self->error = *reason;
-    if (!is_lost (self))
-        return -1;
-    self->stage = GATHER_FILES;
-    self->next = 0;
-    return gather_continue (self, fetcher, ctx);
 }

@@ -7,6 +7,7 @@
     - It deletes old working directories.
 
         DIR/chunks           fetched chunks (storage/chunk_store.h)
+        DIR/partial          files that are being fetched (stage.h)
         DIR/unpack           working directories that are being filled
         DIR/tasks/JOB.RANK   working directories
         DIR/memory/JOB.RANK  whose each is, and what was copied of it (task_memory.h)

@@ -49,9 +49,6 @@ RECORD_DEFINE (bundle_pack, 157, 0, "Sends files of a directory to the masters."
 #define RECORD_SELF bundle_packed_t
 RECORD_DEFINE (bundle_packed, 158, 0, "The files are stored on the masters.", BUNDLE_PACKED)
 #undef RECORD_SELF
-#define RECORD_SELF bundle_progress_t
-RECORD_DEFINE (bundle_progress, 370, 0, "Tells how far the files of a rank have come.", BUNDLE_PROGRESS)
-#undef RECORD_SELF
 /* clang-format on */
 
 enum { NAME_BYTES = sizeof (record_key_t) };

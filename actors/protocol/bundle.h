@@ -15,7 +15,7 @@
     its name, call bundle_decode, and if the result has parts, join them and call bundle_decode
     again.
 
-    Ids of messages: 150-160, 370.
+    Ids of messages: 150-160.
 */
 #pragma once
 
@@ -252,13 +252,5 @@ RECORD_DECLARE (bundle_pack, BUNDLE_PACK)
     F (STRING, left_out, _, .since = 2, .max = 200, .doc = "What does not travel, and why.") \
     F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on this worker.")
 RECORD_DECLARE (bundle_packed, BUNDLE_PACKED)
-
-/*  From "chunks" to "executor" while a bundle_unpack or a bundle_pack takes long. To a request, the
-    reply is done, or a failure if the rank no longer waits. */
-#define BUNDLE_PROGRESS(F) \
-    F (STRING, job_id, _, .max = 63, .doc = "The job.") \
-    F (UINT, rank, _, .max = 4095, .doc = "The rank.") \
-    F (STRING, text, _, .max = 100, .doc = "What the rank does, and how much of it is done.")
-RECORD_DECLARE (bundle_progress, BUNDLE_PROGRESS)
 
 /* clang-format on */

@@ -87,6 +87,7 @@ static void test_damage (void **state)
     record_key_t name = put_text (self, "hello");
     path_of (path, dir, &name);
     for (int longer = 0; longer < 2; longer++) {
+        assert_int_equal (chunk_store_flush (self, &error), 0);
         int fd = open (path, O_WRONLY);
         assert_int_equal (pwrite (fd, "J", 1, 0), 1);
         if (longer)
@@ -99,6 +100,7 @@ static void test_damage (void **state)
         assert_int_equal (chunk_store_read (self, &name, out, &error), 5);
     }
     /* Storing a chunk again repairs it, too. */
+    assert_int_equal (chunk_store_flush (self, &error), 0);
     assert_int_equal (truncate (path, 2), 0);
     put_text (self, "hello");
     assert_int_equal (chunk_store_read (self, &name, out, &error), 5);
@@ -137,6 +139,36 @@ static void test_limit (void **state)
     temp_dir_remove (dir);
 }
 
+static bool keep_fresh (void *kept, const record_key_t *name, uint64_t size, int64_t used_ms)
+{
+    (void)size;
+    return chunk_store_now_ms () - used_ms < 1000000 || (kept && record_key_equal (kept, name));
+}
+
+/*  A chunk gets its name only when it is on disk, but can be read before. */
+static void test_flush (void **state)
+{
+    (void)state;
+    char dir[64], path[200], text[20];
+    temp_dir_new (dir);
+    chunk_store_t *self = open_store (dir, &large);
+    record_key_t name = put_text (self, "hello");
+    put_text (self, "hello");
+    path_of (path, dir, &name);
+    assert_int_equal (access (path, F_OK), -1);
+    assert_int_equal (chunk_store_read (self, &name, out, NULL), 5);
+    for (int i = 100; i < 140; i++) {
+        snprintf (text, sizeof (text), "%d", i);
+        name = put_text (self, text);
+    }
+    assert_int_equal (chunk_store_flush (self, NULL), 0);
+    path_of (path, dir, &name);
+    assert_int_equal (access (path, F_OK), 0);
+    assert_int_equal (chunk_store_bytes (self), 5 + 40 * 3);
+    chunk_store_close (&self);
+    temp_dir_remove (dir);
+}
+
 static void test_sweep (void **state)
 {
     (void)state;
@@ -145,14 +177,15 @@ static void test_sweep (void **state)
     chunk_store_t *self = open_store (dir, &large);
     record_key_t kept = put_text (self, "kept"), old = put_text (self, "old"),
                  fresh = put_text (self, "fresh");
+    assert_int_equal (chunk_store_flush (self, NULL), 0);
     age (dir, &kept, 2000);
     age (dir, &old, 2000);
-    assert_int_equal (chunk_store_sweep (self, 1000, &kept, 1), 1);
+    assert_int_equal (chunk_store_sweep (self, keep_fresh, &kept), 1);
     assert_true (chunk_store_has (self, &kept) && chunk_store_has (self, &fresh));
     assert_false (chunk_store_has (self, &old));
     assert_int_equal (chunk_store_bytes (self), 9);
     assert_true (chunk_store_use (self, &kept));
-    assert_int_equal (chunk_store_sweep (self, 1000, NULL, 0), 0);
+    assert_int_equal (chunk_store_sweep (self, keep_fresh, NULL), 0);
     chunk_store_close (&self);
     temp_dir_remove (dir);
 }
@@ -160,10 +193,9 @@ static void test_sweep (void **state)
 int main (void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test (test_restart),
-        cmocka_unit_test (test_damage),
-        cmocka_unit_test (test_limit),
-        cmocka_unit_test (test_sweep),
+        cmocka_unit_test (test_restart), cmocka_unit_test (test_damage),
+        cmocka_unit_test (test_limit),   cmocka_unit_test (test_sweep),
+        cmocka_unit_test (test_flush),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

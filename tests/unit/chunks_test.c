@@ -7,7 +7,7 @@
 #include "temp_dir.h"
 
 #include "runtime/simulator/harness.h"
-#include "storage/chunk_name.h"
+#include "storage/chunk_store.h"
 #include "transport/link.h"
 
 #include <fcntl.h>
@@ -164,6 +164,10 @@ static void test_majority (void **state)
         harness_reply_failure (harness, harness_message (harness), NEXUS_EXHAUSTED, "it is full");
     }
     expect_failure (id, NEXUS_EXHAUSTED, "it is full");
+    for (int i = 0; i < 2; i++) {
+        const file_chunks_find_t *notice = harness_expect (harness, file_chunks_find);
+        assert_true (notice && notice->refused);
+    }
 
     connect_master (1, false);
     connect_master (2, false);
@@ -267,7 +271,7 @@ static void test_damage (void **state)
     const char *const answers[] = {"jello", "hello"}; /* the first master lies */
     for (int i = 0; i < 2; i++) {
         const file_chunk_get_t *question = harness_expect (harness, file_chunk_get);
-        assert_true (question && question->local);
+        assert_true (question && question->local && question->unchecked == !i);
         harness_reply (harness, harness_message (harness), &file_chunk_record,
                        &(file_chunk_t){.data = {(const uint8_t *)answers[i], 5}});
     }
@@ -277,33 +281,32 @@ static void test_damage (void **state)
     assert_true (is_stored ("hello"));
 }
 
-/*  A worker can't make masters believe that it is one, nor fill their disks. */
+/*  A worker can't make masters believe that it is one, nor take the last room from new jobs. */
 static void test_worker (void **state)
 {
     (void)state;
     record_key_t worker = key_of (7);
     address_t from = address_remote (&worker, "chunks", 0);
-    config.bytes_max = 40000;
+    config.bytes_max = 32;
     begin (1);
     harness_set_role (harness, ROLE_WORKER);
-    file_chunk_put_t chunk = {.data = {(const uint8_t *)"123456", 6}, .local = true};
+    file_chunk_put_t chunk = {.data = {(const uint8_t *)"a chunk that has thirty bytes.", 30},
+                              .local = true,
+                              .name = name_of ("x")};
     harness_ask (harness, &from, &file_chunk_put_record, &chunk);
     assert_true (harness_quiet (harness));
     chunk.local = false;
     uint64_t id = harness_ask (harness, &from, &file_chunk_put_record, &chunk);
     assert_non_null (harness_expect_reply (harness, id, done));
-    /*  Each chunk takes a block of the disk. What the worker sends to other masters counts, too. */
-    address_t master = address_remote (&masters[1].key, "chunks", 0);
-    file_chunk_put_t copy = {.data = chunk.data, .local = true, .worker = worker};
-    harness_set_role (harness, ROLE_MASTER);
-    id = harness_ask (harness, &master, &file_chunk_put_record, &copy);
-    assert_non_null (harness_expect_reply (harness, id, done));
-    harness_set_role (harness, ROLE_WORKER);
+    assert_false (is_stored ("x")); /* the name that it claims */
+    chunk.data.size = 1;
     id = harness_ask (harness, &from, &file_chunk_put_record, &chunk);
-    expect_failure (id, NEXUS_EXHAUSTED, "a day");
+    harness_advance (harness, 10);
+    expect_failure (id, NEXUS_EXHAUSTED, "raise files.size");
     harness_set_role (harness, ROLE_TASK);
     harness_ask (harness, &from, &file_chunk_put_record, &chunk);
     assert_true (harness_quiet (harness));
+    assert_non_null (harness_expect_reply (harness, put ("a"), done));
 }
 
 /*  A worker can record only outputs that the masters have. A wrong list would stop the deletion of
@@ -313,10 +316,10 @@ static void test_outputs (void **state)
     (void)state;
     record_key_t worker = key_of (7);
     address_t from = address_remote (&worker, "chunks", 0);
-    config.bytes_max = 4 << 20;
+    config.bytes_max = 2 << 20;
     begin (1);
     put_copy ("hello");
-    record_key_t good = store_bundle ("hello", 5), huge = store_bundle ("hello", (1 << 20) + 1);
+    record_key_t good = store_bundle ("hello", 5), huge = store_bundle ("hello", 2 << 20);
     record_key_t incomplete = store_bundle ("lost", 4);
     const struct {
         record_key_t bundle;
@@ -389,21 +392,27 @@ static void test_collect (void **state)
     assert_false (is_stored ("used"));
 }
 
-/*  Stores a checkpoint with this content, and lists it as the newest one of rank 0. */
-static void set_checkpoint (const char *text)
+/*  Replaces rank 0 of the first job. */
+static void store_task (const task_t *task)
 {
-    task_t task = ledger_fixture_task (&fixture, "test-1", 0);
     buffer_t bytes = {0};
     ledger_key_t key = ledger_key_number ("test-1", 0);
-    put_copy (text);
-    task.checkpoint.bundle = store_bundle (text, strlen (text));
-    record_encode (&task_record, &task, &bytes);
+    record_encode (&task_record, task, &bytes);
     tables_txn_t *txn = tables_begin (fixture.tables, true, NULL);
     assert_int_equal (tables_put (txn, LEDGER_TASKS, (slice_t){key.bytes, key.size},
                                   (slice_t){bytes.data, bytes.size}, NULL),
                       0);
     assert_int_equal (tables_commit (&txn, NULL), 0);
     buffer_free (&bytes);
+}
+
+/*  Stores a checkpoint with this content, and lists it as the newest one of rank 0. */
+static void set_checkpoint (const char *text)
+{
+    task_t task = ledger_fixture_task (&fixture, "test-1", 0);
+    put_copy (text);
+    task.checkpoint.bundle = store_bundle (text, strlen (text));
+    store_task (&task);
 }
 
 /*  Only the newest checkpoint of a rank stays, until its job ends. */
@@ -436,16 +445,175 @@ static void test_collect_checkpoints (void **state)
     assert_false (is_stored ("second"));
 }
 
+/*  ---- a full store ---------------------------------------------------------------------- */
+
+/*  Makes the millisecond pass in which chunks were used. */
+static void tick (void)
+{
+    for (int64_t start_ms = chunk_store_now_ms (); chunk_store_now_ms () < start_ms + 2;)
+        usleep (500);
+}
+
+/*  Returns a text of 1,000 times this letter. It is valid until the next call. */
+static const char *kilo (char letter)
+{
+    static char text[1001];
+    return memset (text, letter, 1000);
+}
+
+static uint64_t put_when_full (char letter)
+{
+    tick ();
+    uint64_t id = put (kilo (letter));
+    harness_advance (harness, 10);
+    return id;
+}
+
+static void submit_files (char letter)
+{
+    const char *command = "true";
+    job_spec_t spec;
+    record_init (&job_spec_record, &spec);
+    spec.name = "test";
+    spec.command = (record_strings_t){&command, 1};
+    put_copy (kilo (letter));
+    spec.bundle = store_bundle (kilo (letter), 1000);
+    assert_non_null (harness_expect_reply (harness, check (&spec.bundle), done));
+    assert_int_equal (
+        COMMAND (&fixture, submit_job, .spec = spec, .time_ms = chunk_store_now_ms ()), NEXUS_OK);
+}
+
+static void end_job (const char *id)
+{
+    assert_int_equal (COMMAND (&fixture, end_job, .job_id = id, .ending = JOB_CANCELLED,
+                               .time_ms = chunk_store_now_ms ()),
+                      NEXUS_OK);
+}
+
+static void set_outputs (char letter)
+{
+    task_t task = ledger_fixture_task (&fixture, "test-1", 0);
+    put_copy (kilo (letter));
+    task_run_t run = {.outputs = store_bundle (kilo (letter), 1000)};
+    task.runs.items = &run;
+    task.runs.count = 1;
+    store_task (&task);
+}
+
+/*  Files of ended jobs and refused uploads give way. Outputs, the files of other jobs, and what a
+    sender has asked for, do not. */
+static void test_full (void **state)
+{
+    (void)state;
+    config.bytes_max = 5500;
+    begin (1);
+    submit_files ('a');
+    submit_files ('b');
+    submit_files ('c');
+    end_job ("test-1");
+    end_job ("test-2");
+    set_outputs ('o');
+    tick ();
+    record_key_t name = name_of (kilo ('b'));
+    uint64_t id = harness_ask (harness, NULL, &file_chunks_find_record,
+                               &(file_chunks_find_t){.names = {name.bytes, 32}});
+    const file_chunks_t *answer = harness_expect_reply (harness, id, file_chunks);
+    assert_true (answer && !answer->names.size && answer->job_bytes == 5500);
+    assert_non_null (harness_expect_reply (harness, put_when_full ('x'), done));
+    assert_non_null (harness_expect_reply (harness, put_when_full ('y'), done));
+    assert_false (is_stored (kilo ('a')));
+    for (const char *letter = "bcoxy"; *letter; letter++)
+        assert_true (is_stored (kilo (*letter)));
+
+    expect_failure (put_when_full ('z'), NEXUS_EXHAUSTED, "KiB of outputs, 1.0");
+    assert_non_null (harness_expect_reply (harness, put_when_full ('z'), done));
+    assert_false (is_stored (kilo ('x')));
+    assert_true (is_stored (kilo ('o')) && is_stored (kilo ('c')));
+}
+
+/*  A bundle was checked, so its job may be in the ledger any moment. */
+static void test_pin (void **state)
+{
+    (void)state;
+    config.bytes_max = 1500;
+    begin (1);
+    put_copy (kilo ('a'));
+    record_key_t bundle = store_bundle (kilo ('a'), 1000);
+    assert_non_null (harness_expect_reply (harness, check (&bundle), done));
+    for (int i = 0; i < 2; i++)
+        expect_failure (put_when_full ('x'), NEXUS_EXHAUSTED, "is full");
+    harness_advance (harness, 121000);
+    assert_non_null (harness_expect_reply (harness, put_when_full ('x'), done));
+}
+
+/*  The other two masters are a majority. */
+static void test_full_master_forwards (void **state)
+{
+    (void)state;
+    config.bytes_max = 500;
+    begin (3);
+    uint64_t id = put_when_full ('a');
+    for (int i = 0; i < 2; i++) {
+        assert_int_equal (harness_count (harness, &done_record), 0);
+        assert_non_null (harness_expect (harness, file_chunk_put));
+        harness_reply (harness, harness_message (harness), &done_record, &(done_t){0});
+    }
+    assert_non_null (harness_expect_reply (harness, id, done));
+    assert_false (is_stored (kilo ('a')));
+}
+
+/*  An older master would delete the chunks of a list that it cannot read. The chunks are asked for in
+    batches. */
+static void test_large_bundle (void **state)
+{
+    (void)state;
+    enum { CHUNKS = 40000, DIFFERENT = FIND_NAMES_MAX + 1 };
+    record_key_t *names = memory_new (CHUNKS * sizeof (*names)), name;
+    for (unsigned i = 0; i < CHUNKS; i++)
+        names[i] = chunk_name (&(unsigned){i % DIFFERENT}, sizeof (i));
+    bundle_file_t file = {.path = "model",
+                          .size = (uint64_t)CHUNKS * CHUNK_BYTES_MAX,
+                          .chunks = {names->bytes, CHUNKS * sizeof (*names)}};
+    config.job_bytes = UINT64_MAX;
+    begin (3);
+    assert_int_equal (
+        bundle_encode (&(bundle_t){.files = {&file, 1}}, store_list, NULL, &name, NULL), 0);
+    for (uint64_t ahead = 0; ahead < 2; ahead++) { /* 0: the others are older */
+        uint64_t id = check (&name);
+        for (int i = 0; i < 4; i++) {
+            const file_chunks_find_t *find = harness_expect (harness, file_chunks_find);
+            assert_true (find && (find->names.size == FIND_NAMES_MAX * sizeof (name)) == (i < 2));
+            harness_reply (harness, harness_message (harness), &file_chunks_record,
+                           &(file_chunks_t){.ahead = ahead});
+            harness_advance (harness, 1);
+        }
+        if (ahead)
+            assert_non_null (harness_expect_reply (harness, id, done));
+        else
+            expect_failure (id, NEXUS_EXHAUSTED, "upgrade all masters");
+    }
+    free (names);
+}
+
 #define TEST(function) cmocka_unit_test_setup_teardown (function, setup, teardown)
 
 int main (void)
 {
     const struct CMUnitTest tests[] = {
-        TEST (test_majority),      TEST (test_alone),
-        TEST (test_find),          TEST (test_check),
-        TEST (test_check_spreads), TEST (test_damage),
-        TEST (test_worker),        TEST (test_collect),
-        TEST (test_outputs),       TEST (test_collect_checkpoints),
+        TEST (test_full),
+        TEST (test_pin),
+        TEST (test_full_master_forwards),
+        TEST (test_large_bundle),
+        TEST (test_majority),
+        TEST (test_alone),
+        TEST (test_find),
+        TEST (test_check),
+        TEST (test_check_spreads),
+        TEST (test_damage),
+        TEST (test_worker),
+        TEST (test_collect),
+        TEST (test_outputs),
+        TEST (test_collect_checkpoints),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

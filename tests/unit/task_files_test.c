@@ -4,11 +4,13 @@
 #include "actors/chunks/task_files.h"
 #include "actors/chunks/worker/choose_saves.h"
 #include "actors/protocol/cluster.h"
+#include "actors/protocol/kept.h"
 #include "ledger_fixture.h"
 #include "temp_dir.h"
 
 #include "runtime/simulator/harness.h"
 #include "storage/chunk_name.h"
+#include "storage/tree.h"
 #include "transport/link.h"
 
 #include <fcntl.h>
@@ -263,6 +265,10 @@ static void test_masters_restart (void **state)
         harness_advance (harness, 1000);
     }
     harness_advance (harness, 20000);
+    const char *text = "";
+    while (harness_count (harness, &pack_progress_record))
+        text = ((const pack_progress_t *)harness_expect (harness, pack_progress))->text;
+    assert_string_equal (text, "waits for a master to send its files");
     assert_true (harness_quiet (harness));
     peer_event_t event = {.node = masters[1], .role = ROLE_MASTER, .up = true, .channels = true};
     harness_deliver (harness, NULL, &peer_event_record, &event);
@@ -487,6 +493,7 @@ static void test_checkpoint (void **state)
     packed = harness_expect_reply (harness, copy ("saved"), bundle_packed);
     assert_true (packed && !packed->files);
 
+    assert_int_equal (tree_remove (path_in ("tasks/test-1.0"), NULL), 0);
     mkdir (path_in ("tasks/test-1.7"), 0700);
     mkdir (path_in ("tasks/test-1.7/saved"), 0700);
     write_text ("secret", "key");

@@ -3,28 +3,11 @@
 
 #include "transport/link.h"
 
-#include <inttypes.h>
-#include <stdlib.h>
-
 enum {
     POLL_MS = 1000,
-    START_MS = 5000,     /* the other masters should be connected then */
-    CONNECTED_MS = 2000, /* after a master has connected */
-    BLOCK_BYTES = 4096   /* the least that a chunk takes on a disk */
+    START_MS = 5000,    /* the other masters should be connected then */
+    CONNECTED_MS = 2000 /* after a master has connected */
 };
-#define DAY_NS MS_TO_NS (86400000)
-
-/*  What a worker has stored since a time: in this day, or in CHECKPOINT_UNUSED_MS. */
-typedef struct {
-    uint64_t bytes;
-    int64_t since_ns;
-} allowance_t;
-
-uint64_t chunks_bytes_max (const chunks_t *self)
-{
-    const files_config_t *config = self->args->config;
-    return self->args->checkpoints ? config->checkpoint_bytes : config->bytes_max;
-}
 
 /*  ---- life ---------------------------------------------------------------------------------- */
 
@@ -40,7 +23,7 @@ static int chunks_start (void *state, context_t *ctx, const void *args, nexus_er
     chunks_t *self = state;
     address_t link = address_local ("link", 0);
     self->args = args;
-    chunk_store_config_t config = {.bytes_max = chunks_bytes_max (self), .durable = true};
+    chunk_store_config_t config = {.bytes_max = room_store_limit (self), .durable = true};
     self->store = chunk_store_open (self->args->dir, &config, error);
     if (!self->store)
         return -1;
@@ -68,53 +51,10 @@ static void chunks_stop (void *state, context_t *ctx)
     collect_stop (self);
     runs_stop (self);
     fetcher_free (&self->fetcher);
-    for (size_t i = 0; i < self->allowances.count; i++)
-        free (self->allowances.items[i].value);
-    key_table_free (&self->allowances);
     chunk_store_close (&self->store);
 }
 
 /*  ---- workers ------------------------------------------------------------------------------- */
-
-static allowance_t *find_allowance (chunks_t *self, context_t *ctx, const record_key_t *worker)
-{
-    allowance_t *allowance = key_table_find (&self->allowances, worker);
-    if (!allowance)
-        key_table_add (&self->allowances, worker, allowance = memory_new (sizeof (*allowance)));
-    int64_t period_ns = self->args->checkpoints ? MS_TO_NS (CHECKPOINT_UNUSED_MS) : DAY_NS;
-    if (!allowance->since_ns || context_now (ctx) - allowance->since_ns > period_ns)
-        *allowance = (allowance_t){.since_ns = context_now (ctx)};
-    return allowance;
-}
-
-/*  Returns whether a worker may store that much more. Copies from other masters are counted, too,
-    so that a worker gains nothing by asking all masters. */
-static bool is_allowed (chunks_t *self, context_t *ctx, const message_t *message)
-{
-    const file_chunk_put_t *put = message->body;
-    const record_key_t *worker = put->local ? &put->worker : &message->from.node;
-    if (message->role == ROLE_LOCAL || record_key_is_zero (worker))
-        return true;
-    uint64_t max = chunks_bytes_max (self) / WORKER_PART;
-    allowance_t *allowance = find_allowance (self, ctx, worker);
-    uint64_t size = put->data.size > BLOCK_BYTES ? put->data.size : BLOCK_BYTES;
-    if (!put->local && allowance->bytes + size > max) {
-        if (self->args->checkpoints)
-            context_reply_failure (ctx, message, NEXUS_EXHAUSTED,
-                                   "a worker may store checkpoints of %" PRIu64
-                                   " MiB in 5 minutes: save fewer, or raise files.checkpoints of "
-                                   "the masters",
-                                   max >> 20);
-        else
-            context_reply_failure (ctx, message, NEXUS_EXHAUSTED,
-                                   "a worker may store outputs of %" PRIu64
-                                   " MiB a day: write less, or raise files.size of the masters",
-                                   max >> 20);
-        return false;
-    }
-    allowance->bytes += size;
-    return true;
-}
 
 /*  Returns whether a worker has so many open requests that it must wait. */
 static bool is_busy (const chunks_t *self, const record_key_t *worker)
@@ -192,7 +132,7 @@ static void chunks_receive (void *state, context_t *ctx, const message_t *messag
         search_take_check (self, ctx, message);
     else if (message_body (message, file_chunks_find))
         search_take_find (self, ctx, message);
-    else if (message_body (message, file_chunk_put) && is_allowed (self, ctx, message))
+    else if (message_body (message, file_chunk_put))
         copy_take_put (self, ctx, message);
 }
 
@@ -200,13 +140,12 @@ static void chunks_timer (void *state, context_t *ctx, uint64_t id, uint64_t dat
 {
     chunks_t *self = state;
     fetched_t end;
-    (void)id;
     if (data == TIMER_DELIVER)
         deliver_timer (self, ctx);
     else if (data == TIMER_COLLECT)
         collect_timer (self, ctx);
     else if (data == TIMER_SEARCH)
-        search_timer (self, ctx);
+        search_timer (self, ctx, id);
     else {
         while (fetcher_expire (&self->fetcher, ctx, &end))
             take_end (self, ctx, &end);

@@ -3,6 +3,7 @@
         chunks.c   the behaviour
         voters.c   the masters of the cluster, and when a majority of them has a chunk
         copy.c     stores chunks here and on the other masters
+        room.c     how much more this master can store
         deliver.c  sends chunks
         search.c   finds out which chunks are missing
         collect.c  compares the store with the ledger
@@ -13,11 +14,10 @@
 #include "actors/chunks/chunks.h"
 #include "actors/chunks/gather.h"
 #include "actors/chunks/window.h"
-#include "runtime/key_table.h"
 
 /*  ---- voters.c ------------------------------------------------------------------------------ */
 
-enum { VOTERS_MAX = 64, COPIES_AHEAD = 2, COPIES_WAITING_MAX = 256 };
+enum { VOTERS_MAX = 64, COPIES_WAITING_MAX = 256 };
 
 /*  A set of masters: bit i is voters.items[i]. */
 typedef uint64_t voter_set_t;
@@ -29,8 +29,12 @@ typedef struct {
     bool votes, votes_outgoing; /* as in conf_member_t */
     /*  Chunks that are copied to it, oldest first; the first `sent` are on their way. */
     ARRAY (record_key_t) copies;
-    uint64_t correlations[COPIES_AHEAD];
+    struct {
+        uint64_t correlation;
+        int64_t asked_ns;
+    } open[WINDOW_MAX];
     size_t sent;
+    window_t window;
 } voter_t;
 
 typedef struct {
@@ -58,10 +62,13 @@ typedef struct {
     record_key_t name;
     voter_set_t stored;   /* the masters that have it on disk */
     size_t open;          /* masters that were asked and have not answered */
+    bool written;         /* here, but not flushed yet */
     nexus_error_t reason; /* why the last master that refused did so */
 } put_t;
 
 void copy_take_put (chunks_t *self, context_t *ctx, const message_t *message);
+/*  Stores or refuses the chunks that have waited for a comparison to make room. */
+void copy_resume (chunks_t *self, context_t *ctx);
 /*  Copies a chunk to the other masters that are connected. Returns their number. A master that is
     too slow gets the chunk later: see collect.c. */
 size_t copy_to_others (chunks_t *self, const record_key_t *name);
@@ -70,6 +77,34 @@ void copy_flush (chunks_t *self, context_t *ctx);
 /*  Returns false if the reply is not for copy.c. */
 bool copy_take_reply (chunks_t *self, context_t *ctx, const message_t *reply);
 void copy_stop (chunks_t *self);
+
+/*  ---- room.c -------------------------------------------------------------------------------- */
+
+/*  What the last comparison with the ledger has kept. */
+typedef enum { USE_OUTPUTS, USE_JOBS, USE_OTHER, USES } use_t;
+
+typedef struct {
+    uint64_t used[USES]; /* bytes */
+    int64_t refused_ms;  /* when an upload was last refused, as chunk_store_now_ms; 0: never */
+    int64_t made_ns;     /* when a comparison last made room */
+    int64_t pause_ns;    /* no comparison makes room before, because the last one has not */
+} room_t;
+
+/*  Returns the limit for the store itself. A full master can still fetch lists of files. */
+uint64_t room_store_limit (const chunks_t *self);
+/*  Returns how many more bytes of files may be stored. */
+uint64_t room_find (const chunks_t *self);
+/*  Returns whether a chunk may be stored. Workers leave some room for the files of new jobs. */
+bool room_allows (const chunks_t *self, size_t size, bool from_worker);
+/*  Return the most that one job, or one run, could store if all other files were deleted. */
+uint64_t room_for_job (const chunks_t *self);
+uint64_t room_for_run (const chunks_t *self);
+/*  Returns the same for a run now, without what is known not to give way. */
+uint64_t room_left_for_run (const chunks_t *self, context_t *ctx);
+/*  Says what is full, what uses it, and what to do. The code is NEXUS_EXHAUSTED. */
+void room_explain (const chunks_t *self, nexus_error_t *error);
+/*  Notes that an upload was refused, so that its chunks give way. */
+void room_note_refusal (chunks_t *self);
 
 /*  ---- deliver.c ------------------------------------------------------------------------------ */
 
@@ -101,8 +136,11 @@ typedef struct {
     record_key_t *names; /* the chunks ... */
     voter_set_t *stored; /* ... and the masters that have each */
     size_t count;
+    size_t next, batch;             /* the masters are asked for `batch` chunks from `next` on */
     size_t total;                   /* of the bundle; count gets smaller with each repetition */
-    bool repeated;                  /* waits to ask again, because chunks are being copied */
+    bool large;                     /* older masters can't read the list, so they don't count */
+    bool outdated;                  /* one of them has answered */
+    uint64_t timer;                 /* waits to ask for the next batch, or again; 0: none */
     uint64_t questions[VOTERS_MAX]; /* correlation of the question to each master; 0: none */
     size_t open;
 } search_t;
@@ -111,25 +149,57 @@ void search_take_find (chunks_t *self, context_t *ctx, const message_t *message)
 void search_take_check (chunks_t *self, context_t *ctx, const message_t *message);
 bool search_take_reply (chunks_t *self, context_t *ctx, const message_t *reply);
 void search_take_end (chunks_t *self, context_t *ctx, const fetched_t *end);
-/*  Asks again for the chunks that were being copied. */
-void search_timer (chunks_t *self, context_t *ctx);
+void search_timer (chunks_t *self, context_t *ctx, uint64_t timer);
 void search_stop (chunks_t *self);
 
 /*  ---- collect.c ----------------------------------------------------------------------------- */
 
+/*  A bundle or a chunk, and why it is kept. */
+typedef struct {
+    use_t use;        /* USE_OTHER: only jobs that have ended have it as their files ... */
+    int64_t ended_ms; /* ... the last one until then */
+} need_t;
+
+typedef struct {
+    record_key_t name;
+    need_t claim;
+} claimed_bundle_t;
+
+typedef struct {
+    uint64_t prefix; /* of the name: a collision only keeps a chunk longer */
+    int64_t rank;    /* its claim as one number; the higher one is stronger */
+} claimed_chunk_t;
+
+/*  A bundle that was checked, and that the ledger may be about to list. */
+typedef struct {
+    record_key_t name;
+    int64_t checked_ms; /* as chunk_store_now_ms */
+    int64_t checked_ns;
+} pin_t;
+
 /*  A comparison of the store with the ledger. */
 typedef struct {
-    ARRAY (record_key_t) bundles; /* that jobs of the last week use */
+    bool running;
+    bool tight;       /* the store is full: fetch no files, and delete all that may give way */
+    int64_t begun_ms; /* as chunk_store_now_ms */
+    ARRAY (claimed_bundle_t) bundles; /* that jobs of the last week use */
     size_t next;
-    gather_t *gather;          /* of the bundle before next */
-    ARRAY (record_key_t) keep; /* the chunks of the bundles before that */
-    bool incomplete;           /* some bundles can't be read now: delete nothing */
-    bool again;                /* something has changed meanwhile */
-    uint64_t timer;            /* starts or continues a comparison */
+    gather_t *gather;             /* of the bundle before next: its list, and then ... */
+    record_key_t *missing;        /* ... these chunks */
+    ARRAY (claimed_chunk_t) keep; /* the chunks of the bundles so far */
+    size_t sorted;                /* so many of them are in order, each once */
+    ARRAY (pin_t) pins;
+    bool incomplete; /* some bundles can't be read now: delete nothing */
+    bool again;      /* something has changed meanwhile */
+    uint64_t timer;  /* starts or continues a comparison */
 } collect_t;
 
 /*  Starts a comparison after this time, or after the one that runs. */
 void collect_soon (chunks_t *self, context_t *ctx, int64_t delay_ms);
+/*  Starts a comparison that makes room. It calls copy_resume at its end, in a later turn. */
+void collect_make_room (chunks_t *self, context_t *ctx);
+/*  Keeps the chunks of a bundle until the ledger can be expected to list it. */
+void collect_pin (chunks_t *self, context_t *ctx, const record_key_t *bundle);
 void collect_timer (chunks_t *self, context_t *ctx);
 void collect_take_end (chunks_t *self, context_t *ctx, const fetched_t *end);
 void collect_stop (chunks_t *self);
@@ -150,15 +220,11 @@ void runs_stop (chunks_t *self);
 
 enum {
     WORKER_REQUESTS_MAX = 2 * WINDOW_MAX, /* that may wait at a time */
-    WORKER_PART = 4, /* a worker may store this part of the store's limit in a day ... */
-    /*  ... or of checkpoints in this time. Chunks of a checkpoint that were not used for so long are
-        deleted, if the ledger does not list it. While a checkpoint travels, its worker asks for its
-        chunks more often than that (pack.c), and this counts as use. */
+    /*  Chunks of a checkpoint that were not used for so long are deleted, if the ledger does not list
+        it. While a checkpoint travels, its worker asks for its chunks more often than that (pack.c),
+        and this counts as use. */
     CHECKPOINT_UNUSED_MS = 300000
 };
-
-/*  Returns the limit for the whole store. */
-uint64_t chunks_bytes_max (const chunks_t *self);
 
 struct chunks {
     const chunks_args_t *args;
@@ -167,11 +233,12 @@ struct chunks {
     voters_t voters;
     ARRAY (put_t *) puts;
     ARRAY (message_t *) unflushed; /* copies from other masters that must be confirmed */
+    ARRAY (message_t *) parked;    /* chunks that wait for room */
     deliver_t deliver;
     ARRAY (search_t *) searches;
     collect_t collect;
     ARRAY (run_request_t) runs;
-    key_table_t allowances; /* of workers: allowance_t */
+    room_t room;
     metric_t *bytes_metric;
     uint8_t data[CHUNK_BYTES_MAX];
 };

@@ -5,6 +5,11 @@
     it takes one bundle after another, and fetches what is missing. At the end it deletes the chunks
     that no bundle names. Chunks of an upload that has no job yet were used recently, so they stay.
 
+    If the store is full, more gives way: the files of jobs that have ended, unless a sender has asked
+    for them since, and uploads that were refused or have stood still for an hour. A sender that
+    needs one of these after all learns that when its bundle is checked, before anything is
+    acknowledged. From that check until the ledger lists the bundle, a pin keeps it.
+
     How long ago a job ended is measured with the cluster clock, because the time of day of masters
     can differ. */
 #include "actors/chunks/master/chunks_private.h"
@@ -21,12 +26,15 @@ enum {
     RETRY_MS = 30000,
     PAGE = 256,               /* jobs that are read at once */
     UPLOAD_MS_MAX = 86400000, /* time between an upload and its job */
+    STALLED_MS = 3600000,     /* the same in a full store */
+    PIN_MS = 120000,
+    PINS_MAX = 4096,
     BUNDLES_MAX = 1 << 20
 };
 
 void collect_soon (chunks_t *self, context_t *ctx, int64_t delay_ms)
 {
-    if (self->collect.bundles.count) {
+    if (self->collect.running || self->collect.tight) {
         self->collect.again = true;
         return;
     }
@@ -34,29 +42,70 @@ void collect_soon (chunks_t *self, context_t *ctx, int64_t delay_ms)
     self->collect.timer = context_after (ctx, MS_TO_NS (delay_ms), TIMER_COLLECT);
 }
 
+/*  ---- pins ---------------------------------------------------------------------------------- */
+
+static void drop_pin (collect_t *self, const record_key_t *bundle, int64_t checked_ms_max)
+{
+    for (size_t i = 0; i < self->pins.count; i++)
+        if (record_key_equal (&self->pins.items[i].name, bundle) &&
+            self->pins.items[i].checked_ms <= checked_ms_max) {
+            array_remove (&self->pins, i);
+            return;
+        }
+}
+
+static void expire_pins (collect_t *self, context_t *ctx)
+{
+    while (
+        self->pins.count == PINS_MAX ||
+        (self->pins.count && context_now (ctx) - self->pins.items->checked_ns > MS_TO_NS (PIN_MS)))
+        array_remove (&self->pins, 0);
+}
+
+void collect_pin (chunks_t *self, context_t *ctx, const record_key_t *bundle)
+{
+    drop_pin (&self->collect, bundle, INT64_MAX);
+    expire_pins (&self->collect, ctx);
+    *array_add (&self->collect.pins) = (pin_t){*bundle, chunk_store_now_ms (), context_now (ctx)};
+}
+
 /*  ---- what jobs use ------------------------------------------------------------------------- */
 
-static void add_bundle (collect_t *self, const record_key_t *bundle)
+static int64_t rank_claim (const need_t *claim)
 {
-    if (!record_key_is_zero (bundle) && self->bundles.count < BUNDLES_MAX)
-        *array_add (&self->bundles) = *bundle;
+    return claim->use == USE_OTHER ? claim->ended_ms : INT64_MAX - claim->use;
+}
+
+static void add_bundle (collect_t *self, const record_key_t *bundle, need_t claim)
+{
+    if (record_key_is_zero (bundle))
+        return;
+    if (self->bundles.count < BUNDLES_MAX)
+        *array_add (&self->bundles) = (claimed_bundle_t){*bundle, claim};
+    else
+        self->incomplete = true;
 }
 
 static int add_job (chunks_t *self, tables_txn_t *txn, const job_t *job, nexus_error_t *error)
 {
+    static const need_t of_run = {.use = USE_OUTPUTS};
     arena_t arena;
     task_t *tasks;
     size_t count;
     arena_init (&arena, 0, NULL, 0);
     int rc = ledger_list_tasks (txn, job->id, &arena, &tasks, &count, error);
-    if (!self->args->checkpoints)
-        add_bundle (&self->collect, &job->spec.bundle);
+    if (!self->args->checkpoints) {
+        bool ended = job_phase_ended ((job_phase_t)job->phase);
+        add_bundle (&self->collect, &job->spec.bundle,
+                    (need_t){ended ? USE_OTHER : USE_JOBS, job->ended_ms});
+        drop_pin (&self->collect, &job->spec.bundle, job->submitted_ms);
+    }
     for (size_t i = 0; !rc && i < count; i++)
         if (self->args->checkpoints)
-            add_bundle (&self->collect, &tasks[i].checkpoint.bundle);
+            add_bundle (&self->collect, &tasks[i].checkpoint.bundle, of_run);
         else
             for (size_t k = 0; k < tasks[i].runs.count; k++)
-                add_bundle (&self->collect, &tasks[i].runs.items[k].outputs);
+                add_bundle (&self->collect, &tasks[i].runs.items[k].outputs, of_run);
     arena_reset (&arena);
     return rc;
 }
@@ -91,24 +140,108 @@ static int64_t add_page (chunks_t *self, ledger_key_t *after, nexus_error_t *err
     return rc ? -1 : (int64_t)count;
 }
 
-static int compare_names (const void *a, const void *b)
+static int compare_bundles (const void *a, const void *b)
 {
-    return record_key_compare (a, b);
+    const claimed_bundle_t *x = a, *y = b;
+    int order = record_key_compare (&x->name, &y->name);
+    int64_t first = rank_claim (&x->claim), second = rank_claim (&y->claim);
+    return order ? order : (first < second) - (first > second);
 }
 
-/*  Sorts the names, and removes repeated ones. Returns their number. */
-static size_t sort_names (record_key_t *names, size_t count)
+/*  Keeps the strongest claim on each bundle. */
+static void merge_bundles (collect_t *self)
 {
+    claimed_bundle_t *items = self->bundles.items;
     size_t kept = 0;
-    if (count)
-        qsort (names, count, sizeof (*names), compare_names);
-    for (size_t i = 0; i < count; i++)
-        if (!i || !record_key_equal (&names[i - 1], &names[i]))
-            names[kept++] = names[i];
-    return kept;
+    if (self->bundles.count)
+        qsort (items, self->bundles.count, sizeof (*items), compare_bundles);
+    for (size_t i = 0; i < self->bundles.count; i++)
+        if (!kept || !record_key_equal (&items[kept - 1].name, &items[i].name))
+            items[kept++] = items[i];
+    self->bundles.count = kept;
 }
 
-/*  ---- the comparison ------------------------------------------------------------------------ */
+/*  ---- the chunks that stay ------------------------------------------------------------------ */
+
+static uint64_t find_prefix (const record_key_t *name)
+{
+    uint64_t prefix;
+    memcpy (&prefix, name->bytes, sizeof (prefix));
+    return prefix;
+}
+
+static int compare_chunks (const void *a, const void *b)
+{
+    uint64_t x = ((const claimed_chunk_t *)a)->prefix, y = ((const claimed_chunk_t *)b)->prefix;
+    return (x > y) - (x < y);
+}
+
+/*  Sorts the chunks, and keeps the strongest claim on each. */
+static void merge_chunks (collect_t *self)
+{
+    claimed_chunk_t *items = self->keep.items;
+    size_t kept = 0;
+    if (self->keep.count)
+        qsort (items, self->keep.count, sizeof (*items), compare_chunks);
+    for (size_t i = 0; i < self->keep.count; i++)
+        if (!kept || items[kept - 1].prefix != items[i].prefix)
+            items[kept++] = items[i];
+        else if (items[i].rank > items[kept - 1].rank)
+            items[kept - 1].rank = items[i].rank;
+    self->keep.count = self->sorted = kept;
+}
+
+static claimed_chunk_t *find_chunk (const collect_t *self, const record_key_t *name)
+{
+    claimed_chunk_t key = {.prefix = find_prefix (name)};
+    return self->sorted
+               ? bsearch (&key, self->keep.items, self->sorted, sizeof (key), compare_chunks)
+               : NULL;
+}
+
+/*  Keeps the chunks of a bundle. Moves those that no bundle has claimed as strongly to the start of
+    names, and returns their number: many jobs have the same data. */
+static size_t claim_chunks (collect_t *self, record_key_t *names, size_t count, const need_t *claim)
+{
+    int64_t rank = rank_claim (claim);
+    size_t fresh = 0;
+    for (size_t i = 0; i < count; i++) {
+        claimed_chunk_t *known = find_chunk (self, &names[i]);
+        if (!known || (claim->use != USE_OTHER && known->rank < rank))
+            names[fresh++] = names[i];
+        if (!known)
+            *array_add (&self->keep) = (claimed_chunk_t){find_prefix (&names[i]), rank};
+        else if (known->rank < rank)
+            known->rank = rank;
+    }
+    if (self->keep.count > self->sorted + self->sorted / 2)
+        merge_chunks (self);
+    return fresh;
+}
+
+/*  ---- deleting ------------------------------------------------------------------------------ */
+
+typedef struct {
+    const collect_t *collect;
+    int64_t unused_ms; /* a chunk without a claim is deleted if it was not used after this time */
+    uint64_t used[USES];
+} sweep_t;
+
+static bool stays (void *context, const record_key_t *name, uint64_t size, int64_t used_ms)
+{
+    sweep_t *sweep = context;
+    const collect_t *collect = sweep->collect;
+    const claimed_chunk_t *chunk = find_chunk (collect, name);
+    use_t use =
+        chunk && chunk->rank > INT64_MAX - USE_OTHER ? (use_t)(INT64_MAX - chunk->rank) : USE_OTHER;
+    bool spare = chunk ? collect->tight && use == USE_OTHER &&
+                             (used_ms <= chunk->rank || used_ms <= sweep->unused_ms)
+                       : used_ms <= sweep->unused_ms;
+    if (spare && !collect->incomplete && used_ms < collect->begun_ms)
+        return false;
+    sweep->used[use] += size;
+    return true;
+}
 
 static bool majority_is_connected (const voters_t *voters)
 {
@@ -118,29 +251,69 @@ static bool majority_is_connected (const voters_t *voters)
     return voters_are_majority (voters, set);
 }
 
-/*  Ends the comparison: deletes what no job uses, if all lists of files could be read. */
-static void finish (chunks_t *self, context_t *ctx)
+static int64_t find_unused_ms (const chunks_t *self)
+{
+    int64_t keep_ms = (int64_t)self->args->config->keep_ms;
+    int64_t upload_ms = self->collect.tight ? STALLED_MS : UPLOAD_MS_MAX;
+    return self->args->checkpoints ? CHECKPOINT_UNUSED_MS
+           : keep_ms < upload_ms   ? keep_ms
+                                   : upload_ms;
+}
+
+/*  Deletes what no job uses, if all lists of files could be read. */
+static void sweep_store (chunks_t *self, context_t *ctx)
 {
     collect_t *collect = &self->collect;
-    int64_t keep_ms = (int64_t)self->args->config->keep_ms;
-    int64_t unused_ms = self->args->checkpoints   ? CHECKPOINT_UNUSED_MS
-                        : keep_ms < UPLOAD_MS_MAX ? keep_ms
-                                                  : UPLOAD_MS_MAX;
-    int64_t period_max_ms = self->args->checkpoints ? CHECKPOINTS_PERIOD_MS : PERIOD_MS;
-    bool complete = !collect->incomplete && majority_is_connected (&self->voters);
-    size_t count = sort_names (collect->keep.items, collect->keep.count), deleted = 0;
-    if (complete)
-        deleted = chunk_store_sweep (self->store, unused_ms / 1000, collect->keep.items, count);
+    sweep_t sweep = {collect, collect->begun_ms - find_unused_ms (self), {0}};
+    if (collect->tight && self->room.refused_ms > sweep.unused_ms)
+        sweep.unused_ms = self->room.refused_ms;
+    collect->incomplete |= !majority_is_connected (&self->voters);
+    merge_chunks (collect);
+    size_t deleted = chunk_store_sweep (self->store, stays, &sweep);
+    memcpy (self->room.used, sweep.used, sizeof (sweep.used));
     if (deleted)
         log_info (context_log (ctx),
                   self->args->checkpoints ? "deleted checkpoints that no job needs any more"
+                  : collect->tight        ? "deleted files of ended jobs and uploads to make room"
                                           : "deleted files that no job has used lately",
                   LOG_UINT ("chunks", deleted));
-    array_free (&collect->bundles);
-    array_free (&collect->keep);
-    int64_t period_ms = unused_ms < period_max_ms ? unused_ms : period_max_ms;
-    collect_soon (self, ctx, complete && !collect->again ? period_ms : RETRY_MS);
+}
+
+/*  ---- the comparison ------------------------------------------------------------------------ */
+
+static void end_gather (collect_t *self)
+{
+    if (self->gather)
+        gather_free (self->gather);
+    free (self->gather);
+    free (self->missing);
+    self->gather = NULL;
+    self->missing = NULL;
+}
+
+static void clear (collect_t *self)
+{
+    end_gather (self);
+    array_free (&self->bundles);
+    array_free (&self->keep);
+    self->sorted = self->next = 0;
+    self->running = self->tight = self->incomplete = false;
+}
+
+static void finish (chunks_t *self, context_t *ctx)
+{
+    collect_t *collect = &self->collect;
+    sweep_store (self, ctx);
+    bool tight = collect->tight, retry = collect->incomplete || collect->again;
+    clear (collect);
+    int64_t period_ms = self->args->checkpoints ? CHECKPOINTS_PERIOD_MS : PERIOD_MS;
+    period_ms = find_unused_ms (self) < period_ms ? find_unused_ms (self) : period_ms;
+    collect_soon (self, ctx, retry ? RETRY_MS : period_ms);
     collect->again = false;
+    if (!tight)
+        return;
+    self->room.made_ns = context_now (ctx);
+    copy_resume (self, ctx);
 }
 
 static void begin (chunks_t *self, context_t *ctx)
@@ -149,57 +322,88 @@ static void begin (chunks_t *self, context_t *ctx)
     ledger_key_t after = {.size = 0};
     nexus_error_t error;
     int64_t count = PAGE;
-    collect->next = 0;
-    collect->incomplete = false;
+    collect->running = true;
+    collect->begun_ms = chunk_store_now_ms ();
     while (count == PAGE)
         count = add_page (self, &after, &error);
     if (count < 0)
         log_warning (context_log (ctx), "the files of jobs can't be compared with the ledger",
                      LOG_TEXT ("why", error.text));
-    collect->incomplete = count < 0;
-    collect->bundles.count = sort_names (collect->bundles.items, collect->bundles.count);
+    collect->incomplete |= count < 0;
+    expire_pins (collect, ctx);
+    /*  What was checked lately stays in any comparison that makes no room. */
+    for (size_t i = 0; collect->tight && i < collect->pins.count; i++)
+        add_bundle (collect, &collect->pins.items[i].name, (need_t){.use = USE_JOBS});
+    merge_bundles (collect);
 }
 
-static void end_bundle (chunks_t *self, context_t *ctx)
+/*  Keeps the chunks that a list names. Returns whether it has begun to fetch those that are missing.
+    Files of jobs that have ended are only fetched while there is plenty of room. */
+static bool take_list (chunks_t *self, const need_t *claim)
 {
     collect_t *collect = &self->collect;
-    gather_t *gather = collect->gather;
-    if (gather->error.code) {
-        log_warning (context_log (ctx), "files of a job are missing on this master",
-                     LOG_TEXT ("why", gather->error.text));
-        collect->incomplete |=
-            gather->error.code != NEXUS_NOT_FOUND && gather->error.code != NEXUS_INVALID;
-    }
-    for (size_t i = 0; gather->stage >= GATHER_FILES && i < gather->count; i++)
-        *array_add (&collect->keep) = gather->names[i];
-    gather_free (gather);
-    free (gather);
-    collect->gather = NULL;
+    size_t count;
+    uint64_t room = claim->use == USE_OTHER ? 4 * collect->gather->bytes : 0;
+    collect->missing = gather_list_chunks (collect->gather, &count);
+    count = claim_chunks (collect, collect->missing, count, claim);
+    if (collect->tight || room_find (self) <= room)
+        return false;
+    gather_free (collect->gather);
+    gather_init_chunks (collect->gather, collect->missing, count);
+    return true;
 }
 
 /*  Continues with the present bundle. Takes the next one in another turn, so that requests don't
     wait for the whole comparison. */
 static void go_on (chunks_t *self, context_t *ctx)
 {
-    if (gather_continue (self->collect.gather, &self->fetcher, ctx) == 1)
+    collect_t *collect = &self->collect;
+    const need_t *claim = &collect->bundles.items[collect->next - 1].claim;
+    const nexus_error_t *error = &collect->gather->error;
+    if (collect->missing && !room_find (self))
+        room_explain (self, &collect->gather->error);
+    int rc = gather_continue (collect->gather, &self->fetcher, ctx);
+    if (!rc && !collect->missing && take_list (self, claim))
+        rc = gather_continue (collect->gather, &self->fetcher, ctx);
+    if (rc == 1)
         return;
-    end_bundle (self, ctx);
-    self->collect.timer = context_after (ctx, 0, TIMER_COLLECT);
+    if (rc && claim->use != USE_OTHER) {
+        log_warning (context_log (ctx), "files of a job are missing on this master",
+                     LOG_TEXT ("why", error->text));
+        bool passing = error->code != NEXUS_NOT_FOUND && error->code != NEXUS_INVALID;
+        collect->incomplete |= passing && !collect->missing;
+        collect->again |= passing;
+    }
+    end_gather (collect);
+    collect->timer = context_after (ctx, 0, TIMER_COLLECT);
 }
 
 void collect_timer (chunks_t *self, context_t *ctx)
 {
     collect_t *collect = &self->collect;
     collect->timer = 0;
-    if (!collect->bundles.count)
+    if (!collect->running)
         begin (self, ctx);
     if (collect->next == collect->bundles.count) {
         finish (self, ctx);
         return;
     }
+    const claimed_bundle_t *bundle = &collect->bundles.items[collect->next++];
     collect->gather = memory_new (sizeof (gather_t));
-    gather_init (collect->gather, &collect->bundles.items[collect->next++], true);
+    gather_init (collect->gather, &bundle->name);
+    collect->gather->local = collect->tight && bundle->claim.use == USE_OTHER;
     go_on (self, ctx);
+}
+
+void collect_make_room (chunks_t *self, context_t *ctx)
+{
+    collect_t *collect = &self->collect;
+    if (collect->tight)
+        return;
+    collect->again |= collect->running;
+    clear (collect);
+    collect_soon (self, ctx, 1); /* a chunk that was used in this millisecond would stay */
+    collect->tight = true;
 }
 
 void collect_take_end (chunks_t *self, context_t *ctx, const fetched_t *end)
@@ -212,9 +416,6 @@ void collect_take_end (chunks_t *self, context_t *ctx, const fetched_t *end)
 
 void collect_stop (chunks_t *self)
 {
-    if (self->collect.gather)
-        gather_free (self->collect.gather);
-    free (self->collect.gather);
-    array_free (&self->collect.bundles);
-    array_free (&self->collect.keep);
+    clear (&self->collect);
+    array_free (&self->collect.pins);
 }

@@ -1,11 +1,13 @@
 /*  copy - stores chunks here and on the other masters */
 #include "actors/chunks/master/chunks_private.h"
 
-#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { COPY_MS = 30000 };
+enum {
+    COPY_MS = 30000,
+    PAUSE_MS = 5000 /* after a comparison that has made too little room */
+};
 
 /*  ---- waiting senders ----------------------------------------------------------------------- */
 
@@ -16,20 +18,33 @@ static void end_put (chunks_t *self, size_t i)
     array_remove (&self->puts, i);
 }
 
+/*  Tells all masters that an upload has failed for lack of room. */
+static void announce_refusal (chunks_t *self, context_t *ctx)
+{
+    room_note_refusal (self);
+    for (size_t i = 1; i < self->voters.count; i++) {
+        address_t to = address_remote (&self->voters.items[i].key, self->args->name, 0);
+        if (self->voters.items[i].connected)
+            context_send (ctx, &to, &file_chunks_find_record,
+                          &(file_chunks_find_t){.local = true, .refused = true});
+    }
+}
+
 /*  Replies if a majority has the chunk, or can't have it any more. Returns whether it did. */
 static bool settle (chunks_t *self, context_t *ctx, size_t i)
 {
     const put_t *put = self->puts.items[i];
     if (voters_are_majority (&self->voters, put->stored))
         context_reply (ctx, put->request, &done_record, &(done_t){0});
-    else if (!put->open)
-        context_reply_failure (
-            ctx, put->request,
-            put->reason.code == NEXUS_EXHAUSTED ? NEXUS_EXHAUSTED : NEXUS_UNAVAILABLE,
-            "too few masters could store the chunk: %s",
-            put->reason.code ? put->reason.text : "the others are not connected; retry");
-    else
+    else if (put->open || put->written)
         return false;
+    else if (put->reason.code == NEXUS_EXHAUSTED) {
+        context_reply_failure (ctx, put->request, NEXUS_EXHAUSTED, "%s", put->reason.text);
+        announce_refusal (self, ctx);
+    } else
+        context_reply_failure (
+            ctx, put->request, NEXUS_UNAVAILABLE, "too few masters could store the chunk: %s",
+            put->reason.code ? put->reason.text : "the others are not connected; retry");
     end_put (self, i);
     return true;
 }
@@ -56,33 +71,46 @@ static void note (chunks_t *self, context_t *ctx, const record_key_t *name, size
 
 /*  ---- copies to one master ------------------------------------------------------------------ */
 
-/*  Returns the worker that has sent a chunk, or zero. */
-static record_key_t find_worker (const chunks_t *self, const record_key_t *name)
+/*  Returns the request that has brought a chunk, if it still waits. */
+static const message_t *find_request (const chunks_t *self, const record_key_t *name)
 {
-    for (size_t i = 0; i < self->puts.count; i++) {
-        const put_t *put = self->puts.items[i];
-        if (put->request->role == ROLE_WORKER && record_key_equal (&put->name, name))
-            return put->request->from.node;
+    for (size_t i = 0; i < self->puts.count; i++)
+        if (record_key_equal (&self->puts.items[i]->name, name))
+            return self->puts.items[i]->request;
+    return NULL;
+}
+
+/*  Prepares the copy of a chunk. Its bytes belong to a request, or are in self->data. */
+static int load_copy (chunks_t *self, const record_key_t *name, file_chunk_put_t *put,
+                      nexus_error_t *error)
+{
+    const message_t *request = find_request (self, name);
+    if (request) {
+        put->data = ((const file_chunk_put_t *)request->body)->data;
+        if (request->role == ROLE_WORKER)
+            put->worker = request->from.node;
+        return 0;
     }
-    return (record_key_t){{0}};
+    int64_t size = chunk_store_read (self->store, name, self->data, error);
+    put->data = (record_bytes_t){self->data, size < 0 ? 0 : (size_t)size};
+    return size < 0 ? -1 : 0;
 }
 
 static void send_copies (chunks_t *self, context_t *ctx, size_t i)
 {
     voter_t *voter = &self->voters.items[i];
-    while (voter->sent < COPIES_AHEAD && voter->sent < voter->copies.count) {
+    while (voter->sent < window_size (&voter->window) && voter->sent < voter->copies.count) {
         nexus_error_t error;
         record_key_t name = voter->copies.items[voter->sent];
-        int64_t size = chunk_store_read (self->store, &name, self->data, &error);
-        if (size < 0) {
+        file_chunk_put_t put = {.local = true};
+        if (load_copy (self, &name, &put, &error)) {
             array_remove (&voter->copies, voter->sent);
             note (self, ctx, &name, i, &error);
             continue;
         }
         address_t to = address_remote (&voter->key, self->args->name, 0);
-        file_chunk_put_t put = {
-            .data = {self->data, (size_t)size}, .local = true, .worker = find_worker (self, &name)};
-        voter->correlations[voter->sent++] =
+        voter->open[voter->sent].asked_ns = context_now (ctx);
+        voter->open[voter->sent++].correlation =
             context_request (ctx, &to, &file_chunk_put_record, &put, COPY_MS);
     }
 }
@@ -115,14 +143,15 @@ bool copy_take_reply (chunks_t *self, context_t *ctx, const message_t *reply)
     for (size_t i = 1; i < self->voters.count; i++) {
         voter_t *voter = &self->voters.items[i];
         for (size_t k = 0; k < voter->sent; k++) {
-            if (voter->correlations[k] != reply->correlation)
+            if (voter->open[k].correlation != reply->correlation)
                 continue;
             const failure_t *failure = message_body (reply, failure);
             record_key_t name = voter->copies.items[k];
             array_remove (&voter->copies, k);
             voter->sent--;
-            memmove (voter->correlations + k, voter->correlations + k + 1,
-                     (voter->sent - k) * sizeof (voter->correlations[0]));
+            window_note (&voter->window, context_now (ctx) - voter->open[k].asked_ns);
+            memmove (voter->open + k, voter->open + k + 1,
+                     (voter->sent - k) * sizeof (*voter->open));
             nexus_error_t refusal;
             if (failure)
                 nexus_error_set (&refusal, (nexus_code_t)failure->code, "%s", failure->text);
@@ -136,33 +165,67 @@ bool copy_take_reply (chunks_t *self, context_t *ctx, const message_t *reply)
 
 /*  ---- storing here -------------------------------------------------------------------------- */
 
+static bool has_room (const chunks_t *self, const message_t *message, const record_key_t *name)
+{
+    const file_chunk_put_t *chunk = message->body;
+    bool from_worker =
+        chunk->local ? !record_key_is_zero (&chunk->worker) : message->role == ROLE_WORKER;
+    return room_allows (self, chunk->data.size, from_worker) || chunk_store_has (self->store, name);
+}
+
+/*  Stores a chunk. If there is no room, and it may wait, a comparison with the ledger makes some. */
+static void store (chunks_t *self, context_t *ctx, const message_t *message, bool may_wait)
+{
+    const file_chunk_put_t *chunk = message->body;
+    nexus_error_t error = {.code = NEXUS_OK};
+    record_key_t name = message->role == ROLE_LOCAL && !record_key_is_zero (&chunk->name)
+                            ? chunk->name
+                            : chunk_name (chunk->data.data, chunk->data.size);
+    bool room = has_room (self, message, &name);
+    if (!room && may_wait) {
+        *array_add (&self->parked) = message_retain ((message_t *)message);
+        collect_make_room (self, ctx);
+        return;
+    }
+    if (!room) {
+        room_explain (self, &error);
+        if (context_now (ctx) >= self->room.pause_ns)
+            self->room.pause_ns = context_now (ctx) + MS_TO_NS (PAUSE_MS);
+    }
+    bool written =
+        room && !chunk_store_put (self->store, &name, chunk->data.data, chunk->data.size, &error);
+    if (!written && (room || chunk->local))
+        context_reply_failure (ctx, message, error.code, "%s", error.text);
+    else if (chunk->local)
+        *array_add (&self->unflushed) = message_retain ((message_t *)message);
+    else { /* if this master is full, the others can still be a majority */
+        put_t *put = memory_new (sizeof (*put));
+        *put = (put_t){.request = message_retain ((message_t *)message),
+                       .name = name,
+                       .open = copy_to_others (self, &name),
+                       .written = written,
+                       .reason = error};
+        *array_add (&self->puts) = put;
+    }
+}
+
 void copy_take_put (chunks_t *self, context_t *ctx, const message_t *message)
 {
     const file_chunk_put_t *chunk = message->body;
-    nexus_error_t error;
-    record_key_t name = chunk_name (chunk->data.data, chunk->data.size);
-    if (!chunk->local && self->puts.count == PUTS_MAX) {
+    if (self->parked.count + (chunk->local ? 0 : self->puts.count) >= PUTS_MAX)
         context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
                                "this master stores too many chunks at once: retry");
-        return;
+    else
+        store (self, ctx, message, context_now (ctx) >= self->room.pause_ns);
+}
+
+void copy_resume (chunks_t *self, context_t *ctx)
+{
+    for (size_t i = 0; i < self->parked.count; i++) {
+        store (self, ctx, self->parked.items[i], false);
+        message_release (&self->parked.items[i]);
     }
-    if (chunk_store_put (self->store, &name, chunk->data.data, chunk->data.size, &error)) {
-        if (self->args->checkpoints && error.code == NEXUS_EXHAUSTED)
-            nexus_error_set (&error, NEXUS_EXHAUSTED,
-                             "the space of a master for checkpoints is full (%" PRIu64
-                             " MiB): raise files.checkpoints of the masters",
-                             chunks_bytes_max (self) >> 20);
-        context_reply_failure (ctx, message, error.code, "%s", error.text);
-        return;
-    }
-    message_t *request = message_retain ((message_t *)message);
-    if (chunk->local) {
-        *array_add (&self->unflushed) = request;
-        return;
-    }
-    put_t *put = memory_new (sizeof (*put));
-    *put = (put_t){.request = request, .name = name, .open = copy_to_others (self, &name)};
-    *array_add (&self->puts) = put;
+    self->parked.count = 0;
 }
 
 /*  Confirms the copies that other masters have sent. */
@@ -189,10 +252,11 @@ void copy_flush (chunks_t *self, context_t *ctx)
     confirm (self, ctx, rc ? &error : NULL);
     for (size_t i = 0; i < self->puts.count;) {
         put_t *put = self->puts.items[i];
-        if (rc)
+        if (put->written && rc)
             put->reason = error;
-        else
+        else if (put->written)
             put->stored |= 1;
+        put->written = false;
         i += !settle (self, ctx, i);
     }
 }
@@ -203,6 +267,9 @@ void copy_stop (chunks_t *self)
         end_put (self, self->puts.count - 1);
     for (size_t i = 0; i < self->unflushed.count; i++)
         message_release (&self->unflushed.items[i]);
+    for (size_t i = 0; i < self->parked.count; i++)
+        message_release (&self->parked.items[i]);
+    array_free (&self->parked);
     for (size_t i = 0; i < self->voters.count; i++)
         array_free (&self->voters.items[i].copies);
     array_free (&self->puts);

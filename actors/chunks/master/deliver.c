@@ -3,12 +3,15 @@
 
 #include <string.h>
 
-/*  The maximum that is sent at once after a pause. */
-enum { BURST = 2 * CHUNK_BYTES_MAX };
+/*  Returns the maximum that is sent at once after a pause: what a late timer must make up for. */
+static int64_t find_burst (const chunks_t *self)
+{
+    return INT64_C (2) * CHUNK_BYTES_MAX + (int64_t)self->args->config->bytes_per_second / 100;
+}
 
 void deliver_start (chunks_t *self, context_t *ctx)
 {
-    self->deliver.budget = BURST;
+    self->deliver.budget = find_burst (self);
     self->deliver.budget_ns = context_now (ctx);
     self->deliver.bytes = metrics_counter (context_metrics (ctx), "nexus_chunks_sent_bytes_total",
                                            "Bytes of files of jobs sent to other nodes.", NULL);
@@ -37,7 +40,8 @@ static void fetch (chunks_t *self, context_t *ctx, const message_t *message)
     if (get->local || self->fetcher.alone)
         context_reply_failure (ctx, message, NEXUS_NOT_FOUND,
                                "the masters have no such chunk of a file");
-    else if (!fetcher_want (&self->fetcher, ctx, &get->name))
+    else if (!(room_find (self) ? fetcher_want : fetcher_want_data) (&self->fetcher, ctx,
+                                                                     &get->name))
         context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
                                "this master fetches too many chunks at once: retry");
     else
@@ -49,7 +53,8 @@ static size_t answer (chunks_t *self, context_t *ctx, const message_t *message)
 {
     const file_chunk_get_t *get = message->body;
     nexus_error_t error;
-    int64_t size = chunk_store_read (self->store, &get->name, self->data, &error);
+    int64_t size = (get->unchecked ? chunk_store_read_unchecked : chunk_store_read) (
+        self->store, &get->name, self->data, &error);
     if (size < 0) {
         if (error.code == NEXUS_CORRUPT)
             log_warning (context_log (ctx), error.text);
@@ -74,10 +79,12 @@ void deliver_take_end (chunks_t *self, context_t *ctx, const fetched_t *end)
             continue;
         }
         array_remove (&self->deliver.fetching, i);
-        if (end->error.code)
+        if (!end->data.size)
             context_reply_failure (ctx, message, end->error.code, "%s", end->error.text);
-        else
-            deliver_take_get (self, ctx, message);
+        else {
+            context_reply (ctx, message, &file_chunk_record, &(file_chunk_t){end->data});
+            self->deliver.budget -= message->role == ROLE_LOCAL ? 0 : (int64_t)end->data.size;
+        }
         message_release (&message);
     }
 }
@@ -89,11 +96,11 @@ static void refill (chunks_t *self, context_t *ctx)
     deliver_t *deliver = &self->deliver;
     int64_t rate = (int64_t)self->args->config->bytes_per_second;
     int64_t passed_ns = context_now (ctx) - deliver->budget_ns;
-    int64_t enough_ns = BURST * INT64_C (1000000000) / rate + 1;
+    int64_t burst = find_burst (self), enough_ns = burst * INT64_C (1000000000) / rate + 1;
     deliver->budget_ns = context_now (ctx);
     deliver->budget += (passed_ns < enough_ns ? passed_ns : enough_ns) * (rate / 1000) / 1000000;
-    if (deliver->budget > BURST)
-        deliver->budget = BURST;
+    if (deliver->budget > burst)
+        deliver->budget = burst;
 }
 
 /*  Answers requests within the bandwidth; the others wait for a timer. */

@@ -7,14 +7,16 @@
     the other masters are asked, too.
 
     A confirmed chunk can be on one reachable master only, if another one that has it has just
-    failed. A job that needs the chunk waits until the reachable masters have copied it. */
+    failed. A job that needs the chunk waits until the reachable masters have copied it.
+
+    The chunks are asked for in batches, so that other requests do not wait for a long list. */
 #include "actors/chunks/master/chunks_private.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { ANSWER_MS = 5000, REPEAT_MS = 200 };
+enum { ANSWER_MS = 5000, REPEAT_MS = 200, CATCH_UP_MS = 5000 };
 
 /*  ---- the end ------------------------------------------------------------------------------- */
 
@@ -31,12 +33,20 @@ static void end_search (chunks_t *self, size_t i)
     array_remove (&self->searches, i);
 }
 
-static bool has_all (const chunks_t *self, const search_t *search)
+/*  Returns the bundle that is checked, or zero. */
+static record_key_t find_bundle (const search_t *search)
+{
+    const bundle_check_t *check = message_body (search->request, bundle_check);
+    const run_files_t *run = message_body (search->request, run_files);
+    return check ? check->bundle : run ? run->bundle : (record_key_t){{0}};
+}
+
+static bool has_all (const chunks_t *self, const search_t *search, size_t first, size_t count)
 {
     size_t i = 0;
-    while (i < search->count && voters_are_majority (&self->voters, search->stored[i]))
+    while (i < count && voters_are_majority (&self->voters, search->stored[first + i]))
         i++;
-    return i == search->count;
+    return i == count;
 }
 
 /*  Moves the missing chunks to the start of names. Returns their number. */
@@ -54,7 +64,8 @@ static size_t select_missing (const chunks_t *self, search_t *search)
 static bool spread (chunks_t *self, context_t *ctx, search_t *search)
 {
     int64_t deadline_ns = search->request->deadline_ns;
-    if (message_body (search->request, file_chunks_find) || has_all (self, search) ||
+    if (message_body (search->request, file_chunks_find) || search->outdated ||
+        has_all (self, search, 0, search->count) ||
         (deadline_ns && context_now (ctx) + MS_TO_NS (ANSWER_MS) > deadline_ns))
         return false;
     for (size_t i = 0; i < search->count; i++)
@@ -68,8 +79,8 @@ static bool spread (chunks_t *self, context_t *ctx, search_t *search)
         else
             fetcher_want (&self->fetcher, ctx, &search->names[i]);
     search->count = select_missing (self, search);
-    search->repeated = true;
-    context_after (ctx, MS_TO_NS (REPEAT_MS), TIMER_SEARCH);
+    search->next = 0;
+    search->timer = context_after (ctx, MS_TO_NS (REPEAT_MS), TIMER_SEARCH);
     return true;
 }
 
@@ -78,9 +89,16 @@ static void reply (chunks_t *self, context_t *ctx, search_t *search)
     size_t missing = select_missing (self, search);
     if (message_body (search->request, file_chunks_find)) {
         file_chunks_t chunks = {{search->names->bytes, missing * sizeof (record_key_t)},
-                                self->args->config->job_bytes, -1, WORKER_REQUESTS_MAX};
+                                room_for_job (self),
+                                (int64_t)room_left_for_run (self, ctx),
+                                WORKER_REQUESTS_MAX};
         context_reply (ctx, search->request, &file_chunks_record, &chunks);
-    } else if (missing && message_body (search->request, run_files))
+    } else if (missing && search->outdated)
+        context_reply_failure (
+            ctx, search->request, NEXUS_EXHAUSTED,
+            "masters of an older release cannot keep a file of more than 8 GiB, or "
+            "more than 32,768 files: upgrade all masters first");
+    else if (missing && message_body (search->request, run_files))
         context_reply_failure (ctx, search->request, NEXUS_UNAVAILABLE,
                                "the masters lack %zu of %zu chunks of the outputs: send them again",
                                missing, search->total);
@@ -95,12 +113,17 @@ static void reply (chunks_t *self, context_t *ctx, search_t *search)
         context_reply (ctx, search->request, &done_record, &(done_t){0});
 }
 
-/*  Ends the search, unless it must be repeated. Returns whether it has ended. */
+/*  Ends a batch, and after the last one the search, unless it must be repeated. Returns whether it has ended. */
 static bool conclude (chunks_t *self, context_t *ctx, size_t index)
 {
     search_t *search = self->searches.items[index];
     memset (search->questions, 0, sizeof (search->questions));
     search->open = 0;
+    search->next += search->batch;
+    if (search->next < search->count) {
+        search->timer = context_after (ctx, 0, TIMER_SEARCH);
+        return false;
+    }
     if (spread (self, ctx, search))
         return false;
     reply (self, ctx, search);
@@ -114,8 +137,15 @@ static bool conclude (chunks_t *self, context_t *ctx, size_t index)
 static void ask (chunks_t *self, context_t *ctx, size_t index)
 {
     search_t *search = self->searches.items[index];
-    file_chunks_find_t find = {{search->names->bytes, search->count * sizeof (record_key_t)}, true};
-    for (size_t i = 0; i < search->count; i++)
+    size_t left = search->count - search->next;
+    search->batch = left < FIND_NAMES_MAX ? left : FIND_NAMES_MAX;
+    file_chunks_find_t find = {
+        .names = {search->names[search->next].bytes, search->batch * sizeof (record_key_t)},
+        .local = true,
+        .bundle = find_bundle (search)};
+    if (!record_key_is_zero (&find.bundle))
+        collect_pin (self, ctx, &find.bundle);
+    for (size_t i = search->next; i < search->next + search->batch; i++)
         search->stored[i] = chunk_store_use (self->store, &search->names[i]);
     for (size_t i = 1; i < self->voters.count; i++) {
         const voter_t *voter = &self->voters.items[i];
@@ -130,11 +160,11 @@ static void ask (chunks_t *self, context_t *ctx, size_t index)
         conclude (self, ctx, index);
 }
 
-void search_timer (chunks_t *self, context_t *ctx)
+void search_timer (chunks_t *self, context_t *ctx, uint64_t timer)
 {
     for (size_t i = self->searches.count; i-- > 0;)
-        if (self->searches.items[i]->repeated) {
-            self->searches.items[i]->repeated = false;
+        if (self->searches.items[i]->timer == timer) {
+            self->searches.items[i]->timer = 0;
             ask (self, ctx, i);
         }
 }
@@ -145,7 +175,7 @@ static void take_missing (search_t *search, size_t voter, const record_bytes_t *
 {
     size_t next = 0, count = missing->size / sizeof (record_key_t);
     const record_key_t *names = (const void *)missing->data;
-    for (size_t i = 0; i < search->count; i++)
+    for (size_t i = search->next; i < search->next + search->batch; i++)
         if (next < count && record_key_equal (&names[next], &search->names[i]))
             next++;
         else
@@ -163,9 +193,11 @@ bool search_take_reply (chunks_t *self, context_t *ctx, const message_t *message
             continue;
         const file_chunks_t *chunks = message_body (message, file_chunks);
         search->questions[voter] = 0;
-        if (chunks)
+        if (chunks && search->large && !chunks->ahead)
+            search->outdated = true;
+        else if (chunks)
             take_missing (search, voter, &chunks->names);
-        if (--search->open == 0 || has_all (self, search))
+        if (--search->open == 0 || has_all (self, search, search->next, search->batch))
             conclude (self, ctx, i);
         return true;
     }
@@ -186,13 +218,12 @@ static search_t *add_search (chunks_t *self, context_t *ctx, const message_t *me
     return *array_add (&self->searches) = search;
 }
 
-static void set_names (search_t *search, const void *names, size_t count)
+/*  Takes over names. */
+static void set_names (search_t *search, record_key_t *names, size_t count)
 {
     search->count = search->total = count;
-    search->names = memory_new ((count + 1) * sizeof (record_key_t));
+    search->names = names;
     search->stored = memory_new ((count + 1) * sizeof (voter_set_t));
-    if (count)
-        memcpy (search->names, names, count * sizeof (record_key_t));
 }
 
 /*  Answers with the chunks that this master's own store lacks. */
@@ -205,7 +236,14 @@ static void answer_local (chunks_t *self, context_t *ctx, const message_t *messa
     for (size_t i = 0; i < count; i++)
         if (!chunk_store_use (self->store, &names[i]))
             list[missing++] = names[i];
-    file_chunks_t chunks = {{list->bytes, missing * sizeof (*list)}};
+    if (find->refused)
+        room_note_refusal (self);
+    if (!record_key_is_zero (&find->bundle)) {
+        collect_pin (self, ctx, &find->bundle);
+        if (missing) /* the others were a majority without this master */
+            collect_soon (self, ctx, CATCH_UP_MS);
+    }
+    file_chunks_t chunks = {{list->bytes, missing * sizeof (*list)}, 0, -1, WORKER_REQUESTS_MAX};
     context_reply (ctx, message, &file_chunks_record, &chunks);
     free (list);
 }
@@ -225,7 +263,10 @@ void search_take_find (chunks_t *self, context_t *ctx, const message_t *message)
     search_t *search = add_search (self, ctx, message);
     if (!search)
         return;
-    set_names (search, find->names.data, find->names.size / sizeof (record_key_t));
+    record_key_t *names = memory_new (find->names.size + sizeof (record_key_t));
+    if (find->names.size)
+        memcpy (names, find->names.data, find->names.size);
+    set_names (search, names, find->names.size / sizeof (record_key_t));
     ask (self, ctx, self->searches.count - 1);
 }
 
@@ -235,12 +276,13 @@ void search_take_find (chunks_t *self, context_t *ctx, const message_t *message)
     user that fetches them. */
 static int check_outputs (const chunks_t *self, const gather_t *gather, nexus_error_t *error)
 {
-    uint64_t max = chunks_bytes_max (self) / WORKER_PART;
+    uint64_t max = room_for_run (self);
     if (gather->bytes <= max)
         return 0;
     return nexus_error_set (error, NEXUS_INVALID,
                             "the %s %" PRIu64 " MiB, and %" PRIu64
-                            " MiB are allowed: name fewer files, or raise files.%s of the masters",
+                            " MiB are allowed: name fewer files, or raise files.%s of the masters "
+                            "and make room on their disks",
                             self->args->checkpoints ? "checkpoint has" : "outputs have",
                             gather->bytes >> 20, max >> 20,
                             self->args->checkpoints ? "checkpoints" : "size");
@@ -249,17 +291,13 @@ static int check_outputs (const chunks_t *self, const gather_t *gather, nexus_er
 static int check_job (const chunks_t *self, const gather_t *gather, nexus_error_t *error)
 {
     uint64_t max = self->args->config->job_bytes;
+    max = max < BUNDLE_BYTES_MAX ? max : BUNDLE_BYTES_MAX;
     if (gather->bytes > max)
         return nexus_error_set (error, NEXUS_INVALID,
                                 "the job's files have %" PRIu64 " MiB, and %" PRIu64
                                 " MiB are allowed: leave out what the job does not need "
                                 "(.nexusignore), or raise files.job_size of the masters",
                                 gather->bytes >> 20, max >> 20);
-    if (gather->count > BUNDLE_CHUNKS_MAX)
-        return nexus_error_set (error, NEXUS_INVALID,
-                                "the job's files have %zu chunks, and %d are allowed: pack small "
-                                "files into an archive",
-                                gather->count, BUNDLE_CHUNKS_MAX);
     return 0;
 }
 
@@ -274,7 +312,12 @@ static bool advance (chunks_t *self, context_t *ctx, size_t index)
         return true;
     bool outputs = message_body (search->request, run_files);
     if (rc == 0 && (outputs ? check_outputs : check_job) (self, search->gather, &error) == 0) {
-        set_names (search, search->gather->names, search->gather->count);
+        const gather_t *gather = search->gather;
+        size_t total;
+        record_key_t *names = gather_list_chunks (gather, &total);
+        set_names (search, names, total);
+        search->large =
+            !bundle_suits_first_format (&gather->bundle, gather->parts.size / sizeof (*names));
         gather_free (search->gather);
         free (search->gather);
         search->gather = NULL;
@@ -311,7 +354,7 @@ void search_take_check (chunks_t *self, context_t *ctx, const message_t *message
     if (!search)
         return;
     search->gather = memory_new (sizeof (gather_t));
-    gather_init (search->gather, run ? &run->bundle : &check->bundle, false);
+    gather_init (search->gather, run ? &run->bundle : &check->bundle);
     advance (self, ctx, self->searches.count - 1);
 }
 

@@ -1,14 +1,14 @@
 /*  progress - tells "executor" how far the files of a rank have come, for the rank's reason */
 #include "actors/chunks/worker/progress.h"
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/kept.h"
 
 #include <stdio.h>
 
 enum { FIRST_MS = 2000, PERIOD_MS = 5000 };
 
-void progress_report (progress_t *self, context_t *ctx, const char *job_id, uint64_t rank,
-                      const char *doing, uint64_t done_bytes, uint64_t total_bytes)
+void progress_report (progress_t *self, context_t *ctx, const message_t *request, const char *doing,
+                      uint64_t done_bytes, uint64_t total_bytes)
 {
     int64_t now_ns = context_now (ctx);
     if (!self->next_ns)
@@ -21,7 +21,9 @@ void progress_report (progress_t *self, context_t *ctx, const char *job_id, uint
     double unit = large ? 1 << 30 : 1 << 20;
     snprintf (text, sizeof (text), "%.50s: %.1f of %.1f %s", doing, (double)done_bytes / unit,
               (double)total_bytes / unit, large ? "GiB" : "MiB");
+    if (!total_bytes)
+        snprintf (text, sizeof (text), "%.50s", doing);
     address_t executor = address_local ("executor", 0);
-    bundle_progress_t progress = {.job_id = job_id, .rank = rank, .text = text};
-    self->request = context_request (ctx, &executor, &bundle_progress_record, &progress, PERIOD_MS);
+    pack_progress_t progress = {.request = request->correlation, .text = text};
+    self->request = context_request (ctx, &executor, &pack_progress_record, &progress, PERIOD_MS);
 }

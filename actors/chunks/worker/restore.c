@@ -24,7 +24,7 @@ static void add_copy (restore_t *self, uint64_t rank, const record_key_t *bundle
     if (record_key_is_zero (bundle) || (rank == self->request->rank && is_local (self)))
         return;
     self->copies[self->count].rank = rank;
-    gather_init (&self->copies[self->count++].list, bundle, false);
+    gather_init (&self->copies[self->count++].list, bundle);
 }
 
 void restore_begin (restore_t *self)
@@ -51,7 +51,7 @@ void restore_take_end (restore_t *self, const fetched_t *end)
 {
     for (size_t i = 0; i < self->count; i++)
         gather_take_end (&self->copies[i].list, end);
-    tree_writer_take_end (&self->writer, end);
+    stage_take_end (&self->writer.stage, end);
 }
 
 /*  ---- planning ------------------------------------------------------------------------------ */

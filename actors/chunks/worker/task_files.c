@@ -99,7 +99,7 @@ static void take_reply (task_files_t *self, context_t *ctx, const message_t *rep
         fetcher_take_reply (&self->checkpoints, ctx, reply, &end)) {
         if (!record_key_is_zero (&end.name))
             unpack_take_end (self, ctx, &end);
-    } else if (!expire_take_reply (self, ctx, reply))
+    } else if (!expire_take_reply (self, ctx, reply) && !unpack_take_reply (self, ctx, reply))
         pack_take_reply (self, ctx, reply);
 }
 
@@ -130,14 +130,17 @@ static void task_files_timer (void *state, context_t *ctx, uint64_t id, uint64_t
         pack_timer (self, ctx);
     else if (data == TIMER_PACE)
         pack_pace (self, ctx);
+    else if (data == TIMER_UNPACK)
+        unpack_timer (self, ctx);
     else if (data == TIMER_EXPIRE) {
+        unpack_expire (self);
         expire_begin (self, ctx);
         schedule_expire (self, ctx);
     } else {
         while (fetcher_expire (&self->fetcher, ctx, &end) ||
                fetcher_expire (&self->checkpoints, ctx, &end))
             unpack_take_end (self, ctx, &end);
-        unpack_forget_fresh (self, ctx);
+        unpack_poll (self, ctx);
         context_after (ctx, MS_TO_NS (POLL_MS), TIMER_POLL);
     }
 }

@@ -12,6 +12,7 @@
 #pragma once
 
 #include "actors/chunks/task_files.h"
+#include "actors/chunks/worker/progress.h"
 #include "actors/chunks/worker/restore.h"
 #include "storage/boot_id.h"
 #include "transport/link.h"
@@ -30,6 +31,7 @@ typedef struct {
     gather_t files;           /* the list of the job's files */
     tree_writer_t writer;     /* of these */
     restore_t restore;
+    progress_t progress;
 } unpack_t;
 
 /*  A directory that was filled lately. */
@@ -41,10 +43,15 @@ typedef struct {
 /*  Deletes the working directories that a power failure may have damaged, and what a killed worker
     was unpacking. */
 int unpack_recover (task_files_t *self, nexus_error_t *error);
-/*  Forgets directories that are on disk by now. */
-void unpack_forget_fresh (task_files_t *self, context_t *ctx);
+/*  Reports progress, and forgets directories that are on disk by now. Call it every second. */
+void unpack_poll (task_files_t *self, context_t *ctx);
 void unpack_take (task_files_t *self, context_t *ctx, const message_t *message);
 void unpack_take_end (task_files_t *self, context_t *ctx, const fetched_t *end);
+void unpack_timer (task_files_t *self, context_t *ctx);
+/*  Returns false if the reply is not for unpack.c. */
+bool unpack_take_reply (task_files_t *self, context_t *ctx, const message_t *reply);
+/*  Deletes what interrupted attempts have fetched long ago. */
+void unpack_expire (task_files_t *self);
 void unpack_stop (task_files_t *self);
 
 /*  ---- pack.c -------------------------------------------------------------------------------- */
@@ -128,6 +135,7 @@ struct task_files {
     char *tasks, *unpack, *memory; /* paths */
     chunk_store_t *store;
     fetcher_t fetcher, checkpoints; /* of files of jobs, and of checkpoints */
+    uint64_t unpack_timer;          /* 0: none */
     ARRAY (unpack_t *) unpacks;
     ARRAY (pack_t *) packs;             /* the first one is sent now */
     ARRAY (record_key_t) older_masters; /* that get chunks on the control connection */
@@ -138,4 +146,4 @@ struct task_files {
     uint8_t data[CHUNK_BYTES_MAX];
 };
 
-enum { TIMER_POLL, TIMER_PACK, TIMER_PACE, TIMER_EXPIRE };
+enum { TIMER_POLL, TIMER_UNPACK, TIMER_PACK, TIMER_PACE, TIMER_EXPIRE };

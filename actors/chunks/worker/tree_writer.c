@@ -3,141 +3,36 @@
 
 #include "storage/beneath.h"
 #include "storage/file_error.h"
-#include "storage/tree.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
-enum { AHEAD_MAX = 256 }; /* chunks that are fetched before they are written */
-
-void tree_writer_init (tree_writer_t *self, const task_files_args_t *args, const char *stage)
+void tree_writer_init (tree_writer_t *self, const task_files_args_t *args, const char *stage,
+                       const char *tasks)
 {
-    *self = (tree_writer_t){.args = args, .stage = memory_copy_text (stage)};
-    gather_init_chunks (&self->gather, NULL, 0);
+    *self = (tree_writer_t){.args = args};
+    stage_init (&self->stage, stage, tasks, args->config->cache_bytes);
 }
 
 void tree_writer_free (tree_writer_t *self)
 {
-    nexus_error_t ignored;
-    if (self->entries.count)
-        tree_remove (self->stage, &ignored);
-    free (self->stage);
+    stage_free (&self->stage);
     array_free (&self->entries);
-    array_free (&self->names);
-    gather_free (&self->gather);
-}
-
-static int fail (const char *path, nexus_error_t *error)
-{
-    return file_error (path, "write the files of the job", errno, error);
-}
-
-/*  ---- fetching ------------------------------------------------------------------------------ */
-
-static void make_staged_path (const tree_writer_t *self, size_t index, char path[PATH_MAX])
-{
-    snprintf (path, PATH_MAX, "%s/%zu", self->stage, index);
-}
-
-static int open_staged (const tree_writer_t *self, size_t index)
-{
-    char path[PATH_MAX];
-    make_staged_path (self, index, path);
-    int fd = open (path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
-    if (fd < 0 && errno == ENOENT && !mkdir (self->stage, 0700))
-        fd = open (path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
-    return fd;
-}
-
-static int write_at (int fd, const uint8_t *data, size_t size, off_t offset)
-{
-    while (size) {
-        ssize_t written = pwrite (fd, data, size, offset);
-        if (written < 0 && errno != EINTR)
-            return -1;
-        written = written > 0 ? written : 0;
-        data += written;
-        offset += written;
-        size -= (size_t)written;
-    }
-    return 0;
-}
-
-/*  Writes the next chunk. One that has another size than the file allows is an error. */
-static int write_chunk (tree_writer_t *self, chunk_store_t *store, uint8_t *data,
-                        nexus_error_t *error)
-{
-    while (self->chunk == bundle_file_chunks (&self->entries.items[self->file])) {
-        self->file++;
-        self->chunk = 0;
-    }
-    const bundle_file_t *file = &self->entries.items[self->file];
-    int64_t size = chunk_store_read (store, bundle_file_chunk (file, self->chunk), data, error);
-    if (size < 0)
-        return -1;
-    if ((size_t)size != bundle_file_chunk_size (file, self->chunk))
-        return nexus_error_set (error, NEXUS_INVALID,
-                                "\"%.300s\": a chunk has the wrong size; send the files again",
-                                file->path);
-    int fd = open_staged (self, self->file);
-    int rc = fd < 0 || write_at (fd, data, (size_t)size, (off_t)self->chunk * CHUNK_BYTES_MAX)
-                 ? fail (file->path, error)
-                 : 0;
-    if (fd >= 0 && close (fd) && !rc)
-        rc = fail (file->path, error);
-    self->chunk += !rc;
-    return rc;
-}
-
-/*  Chooses the chunks that come next. They leave most of the cache to others. */
-static void open_window (tree_writer_t *self)
-{
-    uint64_t max = self->args->config->cache_bytes / CHUNK_BYTES_MAX / 4;
-    max = max < AHEAD_MAX ? max : AHEAD_MAX;
-    self->names.count = 0;
-    for (size_t i = self->file, k = self->chunk;
-         i < self->entries.count && self->names.count < max;)
-        if (k < bundle_file_chunks (&self->entries.items[i]))
-            *array_add (&self->names) = *bundle_file_chunk (&self->entries.items[i], k++);
-        else
-            i++, k = 0;
-    gather_free (&self->gather);
-    gather_init_chunks (&self->gather, self->names.items, self->names.count);
 }
 
 int tree_writer_fetch (tree_writer_t *self, fetcher_t *fetcher, context_t *ctx, uint8_t *data,
                        nexus_error_t *error)
 {
-    gather_t *gather = &self->gather;
-    int rc = gather_continue (gather, fetcher, ctx);
-    while (rc == 0) {
-        if (!gather->count) {
-            open_window (self);
-            if (!gather->count)
-                return 0;
-            rc = gather_continue (gather, fetcher, ctx);
-        } else if (write_chunk (self, fetcher->store, data, error))
-            rc = gather_again (gather, error, fetcher, ctx);
-        else {
-            gather->names++;
-            gather->count--;
-        }
-    }
-    if (rc < 0)
-        *error = gather->error;
-    return rc;
+    return stage_fill (&self->stage, &self->entries, fetcher, ctx, data, error);
 }
 
-void tree_writer_take_end (tree_writer_t *self, const fetched_t *end)
+static int fail (const char *path, nexus_error_t *error)
 {
-    /*  A chunk can be in the window several times. */
-    for (size_t count = 0; count != self->gather.waiting_count;) {
-        count = self->gather.waiting_count;
-        gather_take_end (&self->gather, end);
-    }
+    return file_error (path, "write the files of the job", errno, error);
 }
 
 /*  ---- placing ------------------------------------------------------------------------------- */
@@ -188,9 +83,10 @@ static int place_file (const tree_writer_t *self, size_t index, int folder, cons
 {
     const bundle_file_t *file = &self->entries.items[index];
     char staged[PATH_MAX];
-    make_staged_path (self, index, staged);
-    int fd = open_staged (self, index); /* no chunk has created an empty file */
-    bool failed = fd < 0 || beneath_set_time (AT_FDCWD, staged, file->mtime_ms) ||
+    int fd = stage_open (&self->stage, index, staged); /* no chunk has created an empty file */
+    /*  An earlier attempt may have staged a longer file under this index. */
+    bool failed = fd < 0 || (self->stage.resumed && ftruncate (fd, (off_t)file->size)) ||
+                  beneath_set_time (AT_FDCWD, staged, file->mtime_ms) ||
                   fchmod (fd, (mode_t)file->mode) || give (self, fd) ||
                   renameat (AT_FDCWD, staged, folder, name);
     close_quietly (fd);

@@ -1,7 +1,11 @@
 /*  unpack - writes bundles into working directories
 
     A new directory is filled with the files of the job under another name, where no task can reach it,
-    and then renamed. Then it gets the checkpoints (restore.h).
+    and then renamed. Then it gets the checkpoints (restore.h). Ranks that need the same files get them
+    one after the other, so the later ones find them on the worker (sources.h).
+
+    What was fetched for a rank stays in DIR/partial for an hour if the worker stops, the masters are
+    gone, or the attempt ends. The next attempt continues with it.
 
     Nothing is flushed, because that can take long. The kernel writes the files to disk within half
     a minute. A power failure before that could leave incomplete files in a directory that looks
@@ -22,6 +26,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+
+enum { PARTIAL_KEEP_MS = 3600000, SILENT_MS = 10000 };
 
 static int fail (const char *path, nexus_error_t *error)
 {
@@ -44,7 +50,7 @@ static int mark_fresh (task_files_t *self, context_t *ctx, const char *to, nexus
     return 0;
 }
 
-void unpack_forget_fresh (task_files_t *self, context_t *ctx)
+static void forget_fresh (task_files_t *self, context_t *ctx)
 {
     while (self->fresh.count && context_now (ctx) - self->fresh.items[0].filled_ns > FRESH_NS) {
         unlink (self->fresh.items[0].marker);
@@ -71,7 +77,52 @@ int unpack_recover (task_files_t *self, nexus_error_t *error)
     }
     if (dir)
         closedir (dir);
+    char partial[PATH_MAX];
+    snprintf (partial, sizeof (partial), "%s/partial", self->args->dir);
+    if (!rc && mkdir (partial, 0700) && errno != EEXIST)
+        rc = file_error (partial, "create the directory", errno, error);
     return rc ? -1 : tree_remove (self->unpack, error);
+}
+
+/*  ---- interrupted attempts ------------------------------------------------------------------ */
+
+static bool is_staging (const task_files_t *self, const char *path)
+{
+    for (size_t i = 0; i < self->unpacks.count; i++) {
+        const unpack_t *unpack = self->unpacks.items[i];
+        if (!strcmp (unpack->writer.stage.dir, path) ||
+            !strcmp (unpack->restore.writer.stage.dir, path))
+            return true;
+    }
+    return false;
+}
+
+void unpack_expire (task_files_t *self)
+{
+    int64_t keep_ms = (int64_t)self->args->config->keep_ms;
+    int64_t old_ms =
+        chunk_store_now_ms () - (keep_ms < PARTIAL_KEEP_MS ? keep_ms : PARTIAL_KEEP_MS);
+    char path[PATH_MAX];
+    snprintf (path, sizeof (path), "%s/partial", self->args->dir);
+    DIR *dir = opendir (path);
+    const struct dirent *item;
+    while (dir && (item = readdir (dir))) {
+        uint64_t bytes = 0;
+        int64_t changed_s = 0;
+        nexus_error_t ignored;
+        snprintf (path, sizeof (path), "%s/partial/%s", self->args->dir, item->d_name);
+        if (item->d_name[0] != '.' && !is_staging (self, path) &&
+            !tree_measure (path, &bytes, &changed_s, NULL) && changed_s * 1000 <= old_ms)
+            tree_remove (path, &ignored);
+    }
+    if (dir)
+        closedir (dir);
+}
+
+static void keep_stages (unpack_t *unpack)
+{
+    unpack->writer.stage.keep = unpack->needs_files;
+    unpack->restore.writer.stage.keep = true;
 }
 
 /*  ---- a directory --------------------------------------------------------------------------- */
@@ -164,18 +215,66 @@ static void end_unpack (task_files_t *self, size_t i)
     array_remove (&self->unpacks, i);
 }
 
+/*  Returns whether an earlier request gets files that this one needs, too. */
+static bool is_queued (const task_files_t *self, size_t index)
+{
+    const unpack_t *unpack = self->unpacks.items[index];
+    const bundle_unpack_t *request = unpack->request->body;
+    for (size_t i = 0; i < index; i++) {
+        const unpack_t *earlier = self->unpacks.items[i];
+        const bundle_unpack_t *other = earlier->request->body;
+        if (unpack->needs_files
+                ? earlier->needs_files && record_key_equal (&other->bundle, &request->bundle)
+                : unpack->restore.count && !unpack->restore.planned &&
+                      !strcmp (other->job_id, request->job_id))
+            return true;
+    }
+    return false;
+}
+
+static void go_on_soon (task_files_t *self, context_t *ctx)
+{
+    if (!self->unpack_timer)
+        self->unpack_timer = context_after (ctx, 0, TIMER_UNPACK);
+}
+
+static void report (task_files_t *self, context_t *ctx, size_t index)
+{
+    unpack_t *unpack = self->unpacks.items[index];
+    bool files = unpack->needs_files;
+    const stage_t *stage = files ? &unpack->writer.stage : &unpack->restore.writer.stage;
+    const fetcher_t *fetcher = files ? &self->fetcher : &self->checkpoints;
+    bool silent =
+        fetcher->wanted_count && context_now (ctx) - fetcher->progress_ns > MS_TO_NS (SILENT_MS);
+    const char *doing = is_queued (self, index) ? "waits for files that another rank gets"
+                        : silent                ? "waits for a master to send its files"
+                        : files                 ? "gets its files"
+                                                : "gets its checkpoint";
+    progress_report (&unpack->progress, ctx, unpack->request, doing, stage->done_bytes,
+                     stage->total_bytes);
+    if (stage->busy)
+        go_on_soon (self, ctx);
+}
+
 /*  Continues with a request. Returns false if it has ended. */
 static bool advance (task_files_t *self, context_t *ctx, size_t i)
 {
     unpack_t *unpack = self->unpacks.items[i];
     const bundle_unpack_t *request = unpack->request->body;
     nexus_error_t error = {.code = NEXUS_OK};
-    int rc = unpack->needs_files ? write_job_files (self, ctx, unpack, &error) : 0;
-    unpack->needs_files = rc;
+    int rc = 0;
+    if (unpack->needs_files) {
+        rc = is_queued (self, i) ? 1 : write_job_files (self, ctx, unpack, &error);
+        unpack->needs_files = rc;
+    }
     if (!rc && request->paths.count && (request->attempt || unpack->restore.count))
-        rc = write_checkpoints (self, ctx, unpack, &error);
-    if (rc == 1)
+        rc = is_queued (self, i) ? 1 : write_checkpoints (self, ctx, unpack, &error);
+    if (rc == 1) {
+        report (self, ctx, i);
         return true;
+    }
+    if (rc && error.code == NEXUS_UNAVAILABLE)
+        keep_stages (unpack);
     if (rc == 0)
         context_reply (ctx, unpack->request, &bundle_unpacked_record,
                        &(bundle_unpacked_t){.left_out = unpack->restore.left_out});
@@ -211,15 +310,21 @@ static int claim_directory (unpack_t *unpack, nexus_error_t *error)
     return 0;
 }
 
-/*  Ends a request for this directory that nobody waits for any more. */
+/*  Ends a request that nobody waits for any more. */
+static void cancel (task_files_t *self, context_t *ctx, size_t i)
+{
+    context_reply_failure (ctx, self->unpacks.items[i]->request, NEXUS_CONFLICT,
+                           "the attempt has ended");
+    keep_stages (self->unpacks.items[i]);
+    end_unpack (self, i);
+    go_on_soon (self, ctx);
+}
+
 static void cancel_earlier (task_files_t *self, context_t *ctx, const char *dir)
 {
     for (size_t i = self->unpacks.count; i-- > 0;)
-        if (!strcmp (self->unpacks.items[i]->dir, dir)) {
-            context_reply_failure (ctx, self->unpacks.items[i]->request, NEXUS_CONFLICT,
-                                   "a later attempt has begun");
-            end_unpack (self, i);
-        }
+        if (!strcmp (self->unpacks.items[i]->dir, dir))
+            cancel (self, ctx, i);
 }
 
 void unpack_take (task_files_t *self, context_t *ctx, const message_t *message)
@@ -232,9 +337,12 @@ void unpack_take (task_files_t *self, context_t *ctx, const message_t *message)
     unpack->dir = task_files_path (self->tasks, request->job_id, request->rank, &unpack->arena);
     unpack->memory = task_files_path (self->memory, request->job_id, request->rank, &unpack->arena);
     unpack->restore = (restore_t){.request = request, .dir = unpack->dir, .arena = &unpack->arena};
-    gather_init (&unpack->files, &request->bundle, false);
-    tree_writer_init (&unpack->writer, self->args, name_unfinished (self, unpack));
-    tree_writer_init (&unpack->restore.writer, self->args, name_unfinished (self, unpack));
+    gather_init (&unpack->files, &request->bundle);
+    const char *stage =
+        arena_printf (&unpack->arena, "%s/partial%s", self->args->dir, strrchr (unpack->dir, '/'));
+    tree_writer_init (&unpack->writer, self->args, stage, self->tasks);
+    tree_writer_init (&unpack->restore.writer, self->args,
+                      arena_printf (&unpack->arena, "%s.saves", stage), self->tasks);
     cancel_earlier (self, ctx, unpack->dir);
     pack_cancel_copies (self, ctx, request->job_id, request->rank);
     *array_add (&self->unpacks) = unpack;
@@ -247,21 +355,56 @@ void unpack_take (task_files_t *self, context_t *ctx, const message_t *message)
     advance (self, ctx, self->unpacks.count - 1);
 }
 
+static void advance_all (task_files_t *self, context_t *ctx)
+{
+    for (size_t i = 0; i < self->unpacks.count;)
+        i += advance (self, ctx, i);
+}
+
 void unpack_take_end (task_files_t *self, context_t *ctx, const fetched_t *end)
 {
-    for (size_t i = 0; i < self->unpacks.count;) {
+    for (size_t i = 0; i < self->unpacks.count; i++) {
         unpack_t *unpack = self->unpacks.items[i];
         gather_take_end (&unpack->files, end);
-        tree_writer_take_end (&unpack->writer, end);
+        stage_take_end (&unpack->writer.stage, end);
         restore_take_end (&unpack->restore, end);
-        i += advance (self, ctx, i);
     }
+    advance_all (self, ctx);
+}
+
+void unpack_poll (task_files_t *self, context_t *ctx)
+{
+    forget_fresh (self, ctx);
+    for (size_t i = 0; i < self->unpacks.count; i++)
+        report (self, ctx, i);
+}
+
+void unpack_timer (task_files_t *self, context_t *ctx)
+{
+    self->unpack_timer = 0;
+    advance_all (self, ctx);
+}
+
+bool unpack_take_reply (task_files_t *self, context_t *ctx, const message_t *reply)
+{
+    const failure_t *failure = message_body (reply, failure);
+    for (size_t i = 0; i < self->unpacks.count; i++) {
+        unpack_t *unpack = self->unpacks.items[i];
+        if (unpack->progress.request != reply->correlation)
+            continue;
+        if (failure && failure->code == NEXUS_NOT_FOUND)
+            cancel (self, ctx, i);
+        return true;
+    }
+    return false;
 }
 
 void unpack_stop (task_files_t *self)
 {
-    while (self->unpacks.count)
+    while (self->unpacks.count) {
+        keep_stages (self->unpacks.items[self->unpacks.count - 1]);
         end_unpack (self, self->unpacks.count - 1);
+    }
     array_free (&self->unpacks);
     for (size_t i = 0; i < self->fresh.count; i++)
         free (self->fresh.items[i].marker);
