@@ -29,7 +29,9 @@ enum {
     CONNECT_FIRST_MS = 1000, /* in the first round, so that a frozen master delays little */
     CONNECT_LEAST_MS = 200,
     ANSWER_MS = 15000,
-    PAUSE_MS = 250 /* between two rounds over the masters */
+    FILES_WAIT_MS = 40000,
+    FILES_PATIENCE_MS = 60000, /* over a slow link a failure is noticed late */
+    PAUSE_MS = 250             /* between two rounds over the masters */
 };
 
 /*  A master: an endpoint, or one address of an endpoint whose name stands for several masters. */
@@ -46,6 +48,9 @@ struct client {
     size_t target; /* the master that answered last */
     int64_t wait_ms, patience_ms;
     bool insists; /* --patience was given: also retry refused connections */
+    bool patient; /* see client_new_patient */
+    const atomic_bool *cancelled;
+    int64_t round_trip_us;
     bool json, stale;
     uint64_t index; /* the highest X-Nexus-Index so far */
     CURL *curl;
@@ -94,6 +99,20 @@ client_t *client_new_for_dir (const char *dir, nexus_error_t *error)
     return cluster_access_read (dir, &cluster, error) ? NULL : client_new_for (&cluster, error);
 }
 
+client_t *client_new_patient (const client_t *other, const atomic_bool *cancelled,
+                              nexus_error_t *error)
+{
+    client_t *self = client_new_for (&other->cluster, error);
+    if (!self)
+        return NULL;
+    self->target = other->target;
+    self->wait_ms = FILES_WAIT_MS;
+    self->patience_ms = other->insists ? other->patience_ms : FILES_PATIENCE_MS;
+    self->insists = self->patient = true;
+    self->cancelled = cancelled;
+    return self;
+}
+
 void client_destroy (client_t **self_p)
 {
     client_t *self = *self_p;
@@ -121,6 +140,11 @@ void client_set_patience (client_t *self, int64_t patience_ms)
 void client_set_stale (client_t *self, bool stale)
 {
     self->stale = stale;
+}
+
+int64_t client_round_trip_ms (const client_t *self)
+{
+    return self->round_trip_us / 1000;
 }
 
 const problem_t *client_problem (const client_t *self)
@@ -247,6 +271,36 @@ static struct curl_slist *headers_for (const client_t *self, const sending_t *se
     return headers;
 }
 
+static bool is_cancelled (const client_t *self)
+{
+    return self->cancelled && *self->cancelled;
+}
+
+static int check_cancelled (void *self, curl_off_t to_get, curl_off_t got, curl_off_t to_send,
+                            curl_off_t sent)
+{
+    (void)to_get, (void)got, (void)to_send, (void)sent;
+    return is_cancelled (self);
+}
+
+static void prepare_for_files (client_t *self)
+{
+    /*  Otherwise libcurl changes the handler of SIGPIPE, which all threads share. */
+    curl_easy_setopt (self->curl, CURLOPT_NOSIGNAL, 1L);
+    curl_easy_setopt (self->curl, CURLOPT_XFERINFOFUNCTION, check_cancelled);
+    curl_easy_setopt (self->curl, CURLOPT_XFERINFODATA, self);
+    curl_easy_setopt (self->curl, CURLOPT_NOPROGRESS, 0L);
+}
+
+static void note_round_trip (client_t *self)
+{
+    curl_off_t connected_us = 0, total_us = 0;
+    curl_easy_getinfo (self->curl, CURLINFO_APPCONNECT_TIME_T, &connected_us);
+    curl_easy_getinfo (self->curl, CURLINFO_TOTAL_TIME_T, &total_us);
+    if (!self->round_trip_us || total_us - connected_us < self->round_trip_us)
+        self->round_trip_us = total_us - connected_us;
+}
+
 static CURLcode send_once (client_t *self, const target_t *target, int connect_ms,
                            const sending_t *sending, client_response_t *response)
 {
@@ -283,8 +337,12 @@ static CURLcode send_once (client_t *self, const target_t *target, int connect_m
     }
     if (request->method)
         curl_easy_setopt (curl, CURLOPT_CUSTOMREQUEST, request->method);
+    if (self->patient)
+        prepare_for_files (self);
     self->curl_error[0] = 0;
     CURLcode code = curl_easy_perform (curl);
+    if (code == CURLE_OK)
+        note_round_trip (self);
     curl_easy_getinfo (curl, CURLINFO_RESPONSE_CODE, &response->status);
     curl_slist_free_all (headers);
     curl_slist_free_all (connect_to);
@@ -383,7 +441,7 @@ static bool is_passing (const sending_t *sending, CURLcode code, long status)
                (code == CURLE_OK && status == 503);
     if (code != CURLE_OK)
         return code != CURLE_SSL_CACERT_BADFILE && code != CURLE_URL_MALFORMAT &&
-               code != CURLE_WRITE_ERROR;
+               code != CURLE_WRITE_ERROR && code != CURLE_ABORTED_BY_CALLBACK;
     return status == 502 || status == 503 || status == 504;
 }
 
@@ -465,8 +523,10 @@ int client_send (client_t *self, const client_request_t *request, client_respons
         int rc = send_round (self, first, until, &sending, response, &answered, error);
         if (rc > 0)
             break;
+        if (first && self->patient) /* a broken connection may have used up the time */
+            until = now_ms () + self->patience_ms;
         /*  If all masters refuse connections, waiting rarely helps. */
-        bool again = self->patience_ms && now_ms () < until &&
+        bool again = self->patience_ms && now_ms () < until && !is_cancelled (self) &&
                      (answered || self->insists || (first && self->target_count > 1));
         if (rc < 0 || !again) {
             client_response_free (response);

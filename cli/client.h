@@ -12,6 +12,8 @@
 #include "cli/cluster_access.h"
 #include "runtime/buffer.h"
 
+#include <stdatomic.h>
+
 typedef struct client client_t;
 
 /*  Options for a command's table. CLUSTER_OPTIONS come last. */
@@ -51,6 +53,11 @@ client_t *client_new (const options_t *options, nexus_error_t *error);
 client_t *client_new_for_dir (const char *dir, nexus_error_t *error);
 /*  Creates a client for any cluster. The texts that *cluster points to must outlive it. */
 client_t *client_new_for (const cluster_access_t *cluster, nexus_error_t *error);
+/*  Creates a client for the files of jobs, with the cluster of another one. It keeps trying for a
+    minute, or as --patience says, also while all masters refuse connections. A request fails soon
+    after *cancelled becomes true; cancelled may be NULL. */
+client_t *client_new_patient (const client_t *other, const atomic_bool *cancelled,
+                              nexus_error_t *error);
 void client_destroy (client_t **self_p);
 
 /*  Sends a request. Returns -1 with NEXUS_UNAVAILABLE if no master answered, or with the
@@ -61,6 +68,9 @@ void client_response_free (client_response_t *response);
 
 /*  Returns the details of the last error that a master sent; valid until the next request. */
 const problem_t *client_problem (const client_t *self);
+
+/*  Returns the time of the quickest request so far, without connecting; 0 before the first one. */
+int64_t client_round_trip_ms (const client_t *self);
 
 /*  Sets how long a master may work on a request. The time for the network is added. Default: 0. */
 void client_set_wait (client_t *self, int64_t wait_ms);

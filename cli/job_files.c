@@ -9,6 +9,7 @@
 #include <fts.h>
 #include <inttypes.h>
 #include <limits.h>
+#include <search.h>
 #include <stdio.h>
 #include <sys/stat.h>
 #include <sys/xattr.h>
@@ -32,6 +33,9 @@ struct job_files {
     ARRAY (job_chunk_t) chunks;
     bundle_entries_t left_out; /* text says why */
     ARRAY (ignore_t *) rules;  /* all that were read */
+    size_t sorted;             /* how many files there were after job_files_close */
+    job_chunk_fn *observer;
+    void *owner;
 };
 
 /*  What applies in a folder of a search. */
@@ -439,7 +443,8 @@ int job_files_too_large (job_files_t *self, uint64_t limit, nexus_error_t *error
                        figure_bytes (self->files.items[i].entry.size).text);
     nexus_error_set (error, NEXUS_INVALID,
                      "the files of the job have %s, and the limit is %s. The largest are %.*s. To "
-                     "leave files out, name them in " IGNORE_FILE,
+                     "leave files out, name them in " IGNORE_FILE ". The masters' files.job_size "
+                     "and files.size, or their disk, set the limit",
                      figure_bytes (job_files_bytes (self)).text, figure_bytes (limit).text,
                      (int)largest.size, (const char *)largest.data);
     buffer_free (&largest);
@@ -484,23 +489,49 @@ static int sort_files (job_files_t *self, nexus_error_t *error)
     return 0;
 }
 
+static int compare_inodes (const void *a, const void *b)
+{
+    const job_file_t *x = a, *y = b;
+    if (x->device != y->device)
+        return x->device < y->device ? -1 : 1;
+    return (x->inode > y->inode) - (x->inode < y->inode);
+}
+
+static void keep (void *key)
+{
+    (void)key;
+}
+
 /*  Notes the links whose targets are files on this machine, and do not travel. */
 static void note_targets (job_files_t *self)
 {
+    void *inodes = NULL; /* a tree of all files, from the first link on */
     for (size_t i = 0; i < self->files.count; i++) {
         const job_file_t *link = &self->files.items[i];
         struct stat status;
-        size_t k = 0;
         if (link->entry.kind != BUNDLE_LINK || stat (link->source, &status) ||
             !link->entry.text[strspn (link->entry.text, "./")])
             continue;
-        while (k < self->files.count && !is_same_file (&self->files.items[k], &status))
-            k++;
-        if (k == self->files.count)
+        for (size_t k = inodes ? self->files.count : 0; k < self->files.count; k++)
+            (void)tsearch (&self->files.items[k], &inodes, compare_inodes);
+        if (!tfind (&(job_file_t){.device = status.st_dev, .inode = status.st_ino}, &inodes,
+                    compare_inodes))
             *array_add (&self->left_out) = (bundle_file_t){
                 .path = arena_printf (&self->arena, "the target of %s", link->entry.path),
                 .text = "a link"};
     }
+    tdestroy (inodes, keep);
+}
+
+int job_files_close (job_files_t *self, nexus_error_t *error)
+{
+    if (self->sorted == self->files.count)
+        return 0;
+    if (sort_files (self, error))
+        return -1;
+    note_targets (self);
+    self->sorted = self->files.count;
+    return 0;
 }
 
 const char *job_files_left_out (const job_files_t *self, arena_t *arena)
@@ -534,7 +565,31 @@ const char *job_files_left_out (const job_files_t *self, arena_t *arena)
 static int fail_changed (const char *path, nexus_error_t *error)
 {
     return nexus_error_set (error, NEXUS_CONFLICT,
-                            "%s has changed while it was read; submit the job again", path);
+                            "%s has changed while it was read; submit the job again when the file "
+                            "is complete, or name it in " IGNORE_FILE,
+                            path);
+}
+
+static int64_t mtime_ns_of (const struct stat *status)
+{
+    return (int64_t)((uint64_t)status->st_mtim.tv_sec * 1000000000 +
+                     (uint64_t)status->st_mtim.tv_nsec);
+}
+
+static bool is_unchanged (const job_chunk_t *chunk, const struct stat *status)
+{
+    return (uint64_t)status->st_size == chunk->file_size && mtime_ns_of (status) == chunk->mtime_ns;
+}
+
+static int open_source (const char *path, struct stat *ret_status, nexus_error_t *error)
+{
+    int fd = open (path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+    if (fd >= 0 && !fstat (fd, ret_status))
+        return fd;
+    nexus_error_set (error, NEXUS_IO, "cannot read %s: %s", path, strerror (errno));
+    if (fd >= 0)
+        close (fd);
+    return -1;
 }
 
 /*  Reads a whole piece of a file. */
@@ -552,39 +607,71 @@ static int read_piece (int fd, const char *path, void *data, uint64_t offset, si
     return 0;
 }
 
-static int name_chunks (job_files_t *self, const job_file_t *file, arena_t *arena,
-                        bundle_file_t *ret_file, nexus_error_t *error)
+/*  The state of job_files_name. */
+typedef struct {
+    job_files_t *files;
+    arena_t *arena;
+    void *names; /* a tree of those so far */
+    uint8_t *data;
+} naming_t;
+
+static int compare_keys (const void *a, const void *b)
 {
-    size_t count = (size_t)((file->entry.size + CHUNK_BYTES_MAX - 1) / CHUNK_BYTES_MAX);
-    record_key_t *names = arena_alloc (arena, count * sizeof (*names));
-    uint8_t *data = memory_new (CHUNK_BYTES_MAX);
-    int fd = open (file->source, O_RDONLY | O_CLOEXEC), rc = 0;
+    return record_key_compare (a, b);
+}
+
+/*  Reads a chunk, and stores its name in *name, which stays valid. */
+static int name_chunk (naming_t *self, int fd, job_chunk_t *chunk, record_key_t *name,
+                       nexus_error_t *error)
+{
+    job_files_t *files = self->files;
+    struct stat status;
+    if (read_piece (fd, chunk->path, self->data, chunk->offset, chunk->size, error))
+        return -1;
+    if (fstat (fd, &status) || !is_unchanged (chunk, &status))
+        return fail_changed (chunk->path, error);
+    chunk->name = *name = chunk_name (self->data, chunk->size);
+    record_key_t **first = tsearch (name, &self->names, compare_keys);
+    bool repeated = first && *first != name;
+    if (!repeated)
+        *array_add (&files->chunks) = *chunk;
+    return files->observer ? files->observer (files->owner, chunk, repeated, error) : 0;
+}
+
+/*  The file travels as it is now, which may be long after it was found. */
+static int name_file (naming_t *self, const char *source, bundle_file_t *entry,
+                      nexus_error_t *error)
+{
+    struct stat status;
+    int fd = open_source (source, &status, error), rc = 0;
     if (fd < 0)
-        rc =
-            nexus_error_set (error, NEXUS_IO, "cannot read %s: %s", file->source, strerror (errno));
+        return -1;
+    job_chunk_t chunk = {
+        .path = source, .file_size = (uint64_t)status.st_size, .mtime_ns = mtime_ns_of (&status)};
+    size_t count = (size_t)((chunk.file_size + CHUNK_BYTES_MAX - 1) / CHUNK_BYTES_MAX);
+    record_key_t *names = arena_alloc (self->arena, count * sizeof (*names));
+    entry->size = chunk.file_size;
+    entry->chunks = (record_bytes_t){(const uint8_t *)names, count * sizeof (*names)};
     for (size_t i = 0; i < count && rc == 0; i++) {
-        uint64_t offset = (uint64_t)i * CHUNK_BYTES_MAX, left = file->entry.size - offset;
-        size_t size = left < CHUNK_BYTES_MAX ? (size_t)left : CHUNK_BYTES_MAX;
-        rc = read_piece (fd, file->source, data, offset, size, error);
-        names[i] = chunk_name (data, size);
-        *array_add (&self->chunks) = (job_chunk_t){names[i], file->source, offset, size};
+        chunk.offset = (uint64_t)i * CHUNK_BYTES_MAX;
+        chunk.size = bundle_file_chunk_size (entry, i);
+        rc = name_chunk (self, fd, &chunk, &names[i], error);
     }
-    if (fd >= 0)
-        close (fd);
-    free (data);
-    ret_file->chunks = (record_bytes_t){(const uint8_t *)names, count * sizeof (*names)};
+    close (fd);
     return rc;
 }
 
-static int compare_chunks (const void *a, const void *b)
+void job_files_observe (job_files_t *self, job_chunk_fn *observer, void *owner)
 {
-    return record_key_compare (&((const job_chunk_t *)a)->name, &((const job_chunk_t *)b)->name);
+    self->observer = observer;
+    self->owner = owner;
 }
 
 int job_files_name (job_files_t *self, arena_t *arena, bundle_t *ret_bundle, nexus_error_t *error)
 {
     bundle_entries_t entries = {0};
-    int rc = sort_files (self, error);
+    naming_t naming = {.files = self, .arena = arena, .data = memory_new (CHUNK_BYTES_MAX)};
+    int rc = job_files_close (self, error);
     for (size_t i = 0; i < self->files.count && !rc; i++) {
         const job_file_t *file = &self->files.items[i];
         bundle_file_t *entry = array_add (&entries);
@@ -592,22 +679,14 @@ int job_files_name (job_files_t *self, arena_t *arena, bundle_t *ret_bundle, nex
         entry->path = arena_strdup (arena, entry->path);
         entry->text = arena_strdup (arena, entry->text);
         if (entry->kind == BUNDLE_REGULAR)
-            rc = name_chunks (self, file, arena, entry, error);
+            rc = name_file (&naming, file->source, entry, error);
     }
-    bundle_t bundle = bundle_of_entries (&entries, arena);
+    tdestroy (naming.names, keep);
+    free (naming.data);
+    if (rc == 0)
+        *ret_bundle = bundle_of_entries (&entries, arena);
     array_free (&entries);
-    if (rc)
-        return -1;
-    note_targets (self);
-    if (self->chunks.count)
-        qsort (self->chunks.items, self->chunks.count, sizeof (job_chunk_t), compare_chunks);
-    size_t kept = 0;
-    for (size_t i = 0; i < self->chunks.count; i++)
-        if (!kept || compare_chunks (&self->chunks.items[kept - 1], &self->chunks.items[i]))
-            self->chunks.items[kept++] = self->chunks.items[i];
-    self->chunks.count = kept;
-    *ret_bundle = bundle;
-    return 0;
+    return rc;
 }
 
 const job_chunk_t *job_files_chunks (const job_files_t *self, size_t *ret_count)
@@ -616,15 +695,29 @@ const job_chunk_t *job_files_chunks (const job_files_t *self, size_t *ret_count)
     return self->chunks.items;
 }
 
-int job_chunk_read (const job_chunk_t *chunk, void *data, nexus_error_t *error)
+static int read_chunk (const job_chunk_t *chunk, bool checked, void *data, nexus_error_t *error)
 {
-    int fd = open (chunk->path, O_RDONLY | O_CLOEXEC);
+    struct stat status;
+    int fd = open_source (chunk->path, &status, error);
     if (fd < 0)
-        return nexus_error_set (error, NEXUS_IO, "cannot read %s: %s", chunk->path,
-                                strerror (errno));
+        return -1;
     int rc = read_piece (fd, chunk->path, data, chunk->offset, chunk->size, error);
     close (fd);
-    if (rc == 0 && !chunk_name_matches (&chunk->name, data, chunk->size))
-        rc = fail_changed (chunk->path, error);
-    return rc;
+    bool unchanged = is_unchanged (chunk, &status);
+    if (rc || (unchanged && !checked))
+        return rc;
+    if ((!unchanged && (uint64_t)status.st_size <= chunk->file_size) ||
+        !chunk_name_matches (&chunk->name, data, chunk->size))
+        return fail_changed (chunk->path, error);
+    return 0;
+}
+
+int job_chunk_read (const job_chunk_t *chunk, void *data, nexus_error_t *error)
+{
+    return read_chunk (chunk, true, data, error);
+}
+
+int job_chunk_read_unchecked (const job_chunk_t *chunk, void *data, nexus_error_t *error)
+{
+    return read_chunk (chunk, false, data, error);
 }

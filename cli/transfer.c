@@ -1,37 +1,43 @@
 /*  transfer - sends or gets many chunks of files at once */
 #include "cli/transfer.h"
 
+#include "runtime/array.h"
 #include "runtime/clock.h"
-#include "runtime/memory.h"
-#include "runtime/record/units.h"
 #include "storage/chunk_name.h"
 
 #include <pthread.h>
 #include <sodium.h>
-#include <stdio.h>
 #include <stdlib.h>
-#include <unistd.h>
 
 enum {
-    THREADS_MAX = 8,
-    WAIT_MS = 40000,
-    PATIENCE_MS = 60000, /* over a slow link a failure is noticed late */
+    THREADS_MAX = 32,
+    WINDOW_FIRST = 2 * CHUNK_BYTES_MAX,
+    WINDOW_MAX = THREADS_MAX * CHUNK_BYTES_MAX,
     QUICK_MS = 400,
-    SLOW_MS = 1200,
-    PROGRESS_MS = 200
+    SLOW_MS = 1200
 };
 
 typedef struct {
-    const transfer_t *transfer;
-    const options_t *options;
+    transfer_t *transfer;
+    client_t *client;
+    pthread_t thread;
+} runner_t;
+
+struct transfer {
+    client_t *model; /* of the threads' clients */
+    transfer_fn *run;
+    void *owner;
+    int64_t round_trip_ms;
+    atomic_bool ends;
     pthread_mutex_t mutex; /* protects the rest */
-    pthread_cond_t change;
-    size_t next, done;    /* items */
-    size_t running, most; /* requests: how many run, and may run */
-    int64_t shown_ns;     /* when the progress was printed; at first the start */
-    bool shown;
-    nexus_error_t error; /* of the first thread that failed */
-} pool_t;
+    pthread_cond_t work, done;
+    ARRAY (transfer_item_t) items;
+    size_t next, finished;  /* items */
+    size_t running, window; /* bytes that are under way, and may be */
+    runner_t runners[THREADS_MAX];
+    size_t runner_count, idle;
+    nexus_error_t error; /* the first one */
+};
 
 const char *transfer_path (client_t *client, const record_key_t *chunk)
 {
@@ -40,116 +46,176 @@ const char *transfer_path (client_t *client, const record_key_t *chunk)
                         sodium_bin2hex (hex, sizeof (hex), chunk->bytes, sizeof (chunk->bytes)));
 }
 
-static void show_progress (pool_t *self)
+/*  Round trips are no sign of a queue. A new connection needs about seven for its first chunk. */
+size_t transfer_adapt (size_t window, size_t size, int64_t duration_ms, int64_t round_trip_ms)
 {
-    int64_t now_ns = clock_now_ns ();
-    const transfer_t *transfer = self->transfer;
-    if (!isatty (STDERR_FILENO) || now_ns - self->shown_ns < PROGRESS_MS * INT64_C (1000000))
-        return;
-    self->shown_ns = now_ns;
-    self->shown = true;
-    fprintf (stderr, "\r%s files: %zu %% of %s\033[K", transfer->verb,
-             self->done * 100 / transfer->count, figure_bytes (transfer->bytes).text);
+    if (duration_ms < QUICK_MS + 2 * round_trip_ms)
+        return window + size < WINDOW_MAX ? window + size : WINDOW_MAX;
+    if (duration_ms > SLOW_MS + 7 * round_trip_ms)
+        return window > CHUNK_BYTES_MAX + size ? window - size : CHUNK_BYTES_MAX;
+    return window;
 }
 
-static bool has_more (const pool_t *self)
+/*  ---- with the mutex ---------------------------------------------------------------------- */
+
+static bool may_start (const transfer_t *self)
 {
-    return !self->error.code && self->next < self->transfer->count;
+    return !self->ends && self->next < self->items.count &&
+           self->running + self->items.items[self->next].size <= self->window;
 }
 
-/*  Waits until another request may run. Returns whether item *ret_i is the next one for this
-    thread. */
-static bool take_next (pool_t *self, size_t *ret_i)
+static void fail (transfer_t *self, const nexus_error_t *error)
 {
-    pthread_mutex_lock (&self->mutex);
-    while (has_more (self) && self->running >= self->most)
-        pthread_cond_wait (&self->change, &self->mutex);
-    bool more = has_more (self);
-    if (more) {
-        *ret_i = self->next++;
-        self->running++;
-    }
-    pthread_mutex_unlock (&self->mutex);
-    return more;
-}
-
-/*  Adapts the number of requests to the time that one has taken. */
-static void adapt (pool_t *self, int64_t duration_ns)
-{
-    int64_t duration_ms = duration_ns / 1000000;
-    if (duration_ms < QUICK_MS && self->most < THREADS_MAX)
-        self->most++;
-    else if (duration_ms > SLOW_MS && self->most > 1)
-        self->most--;
-}
-
-static void fail (pool_t *self, const nexus_error_t *error)
-{
-    pthread_mutex_lock (&self->mutex);
-    if (!self->error.code)
+    if (!self->ends)
         self->error = *error;
-    pthread_cond_broadcast (&self->change);
-    pthread_mutex_unlock (&self->mutex);
+    self->ends = true;
+    pthread_cond_signal (&self->done);
 }
 
-static void finish (pool_t *self, int64_t begun_ns)
+static int report (const transfer_t *self, nexus_error_t *error)
 {
-    pthread_mutex_lock (&self->mutex);
-    self->done++;
-    self->running--;
-    adapt (self, clock_now_ns () - begun_ns);
-    show_progress (self);
-    pthread_cond_broadcast (&self->change);
-    pthread_mutex_unlock (&self->mutex);
+    if (!self->error.code)
+        return 0;
+    *error = self->error;
+    return -1;
 }
 
-static void *run_thread (void *argument)
+static void *run_items (void *argument);
+
+/*  Finds a thread for the next item. A new one costs a handshake, so it needs enough work. */
+static void wake (transfer_t *self)
 {
-    pool_t *self = argument;
-    const transfer_t *transfer = self->transfer;
     nexus_error_t error;
-    size_t i;
-    client_t *client = client_new (self->options, &error);
-    if (!client) {
+    if (!may_start (self))
+        return;
+    if (self->idle) {
+        pthread_cond_signal (&self->work);
+        return;
+    }
+    if (self->runner_count == THREADS_MAX || self->items.count - self->next <= self->runner_count)
+        return;
+    runner_t *runner = &self->runners[self->runner_count];
+    *runner = (runner_t){self, client_new_patient (self->model, &self->ends, &error)};
+    if (runner->client && !pthread_create (&runner->thread, NULL, run_items, runner)) {
+        self->runner_count++;
+        return;
+    }
+    if (runner->client)
+        nexus_error_set (&error, NEXUS_EXHAUSTED, "cannot start a thread to move the files");
+    client_destroy (&runner->client);
+    if (!self->runner_count)
         fail (self, &error);
-        return NULL;
-    }
+}
+
+/*  Runs the next item, and releases the mutex meanwhile. */
+static void run_next (transfer_t *self, client_t *client, void *room)
+{
+    nexus_error_t error;
+    transfer_item_t item = self->items.items[self->next++];
+    self->running += item.size;
+    wake (self);
+    pthread_mutex_unlock (&self->mutex);
+    int64_t begun_ns = clock_now_ns ();
+    int rc = self->run (self->owner, client, &item, room, &error);
+    int64_t duration_ms = (clock_now_ns () - begun_ns) / 1000000;
+    pthread_mutex_lock (&self->mutex);
+    size_t window = transfer_adapt (self->window, item.size, duration_ms, self->round_trip_ms);
+    /*  A window that is not used says nothing about the link. */
+    if (window < self->window || self->running + CHUNK_BYTES_MAX > self->window)
+        self->window = window;
+    self->running -= item.size;
+    if (rc)
+        fail (self, &error);
+    if (++self->finished == self->items.count)
+        pthread_cond_signal (&self->done);
+}
+
+/*  ---- threads ----------------------------------------------------------------------------- */
+
+/*  A thread that has finished an item takes the next one, so few connections stay in use. */
+static void *run_items (void *argument)
+{
+    const runner_t *runner = argument;
+    transfer_t *self = runner->transfer;
     void *room = memory_new (CHUNK_BYTES_MAX);
-    client_set_wait (client, WAIT_MS);
-    client_set_patience (client, PATIENCE_MS);
-    while (take_next (self, &i)) {
-        int64_t begun_ns = clock_now_ns ();
-        if (transfer->run (transfer->self, client, i, room, &error))
-            fail (self, &error);
-        else
-            finish (self, begun_ns);
-    }
+    pthread_mutex_lock (&self->mutex);
+    while (!self->ends)
+        if (may_start (self))
+            run_next (self, runner->client, room);
+        else {
+            self->idle++;
+            pthread_cond_wait (&self->work, &self->mutex);
+            self->idle--;
+        }
+    pthread_mutex_unlock (&self->mutex);
     free (room);
-    client_destroy (&client);
     return NULL;
 }
 
-int transfer_run (const transfer_t *transfer, const options_t *options, nexus_error_t *error)
+transfer_t *transfer_new (const client_t *client, transfer_fn *run, void *owner)
 {
-    pthread_t threads[THREADS_MAX];
-    pool_t pool = {.transfer = transfer,
-                   .options = options,
-                   .mutex = PTHREAD_MUTEX_INITIALIZER,
-                   .change = PTHREAD_COND_INITIALIZER,
-                   .most = 2,
-                   .shown_ns = clock_now_ns ()};
-    size_t count = 0;
-    while (count < THREADS_MAX && count < transfer->count &&
-           !pthread_create (&threads[count], NULL, run_thread, &pool))
-        count++;
-    if (!count && transfer->count)
-        run_thread (&pool);
-    for (size_t i = 0; i < count; i++)
-        pthread_join (threads[i], NULL);
-    if (pool.shown)
-        fprintf (stderr, "\r\033[K");
-    if (!pool.error.code)
-        return 0;
-    *error = pool.error;
-    return -1;
+    transfer_t *self = memory_new (sizeof (*self));
+    *self = (transfer_t){.run = run,
+                         .owner = owner,
+                         .round_trip_ms = client_round_trip_ms (client),
+                         .mutex = PTHREAD_MUTEX_INITIALIZER,
+                         .work = PTHREAD_COND_INITIALIZER,
+                         .done = PTHREAD_COND_INITIALIZER,
+                         .window = WINDOW_FIRST};
+    self->model = client_new_patient (client, NULL, &self->error);
+    self->ends = !self->model;
+    return self;
+}
+
+int transfer_add (transfer_t *self, transfer_item_t item, nexus_error_t *error)
+{
+    pthread_mutex_lock (&self->mutex);
+    *array_add (&self->items) = item;
+    wake (self);
+    int rc = report (self, error);
+    pthread_mutex_unlock (&self->mutex);
+    return rc;
+}
+
+int transfer_check (transfer_t *self, nexus_error_t *error)
+{
+    pthread_mutex_lock (&self->mutex);
+    int rc = report (self, error);
+    pthread_mutex_unlock (&self->mutex);
+    return rc;
+}
+
+int transfer_wait (transfer_t *self, nexus_error_t *error)
+{
+    pthread_mutex_lock (&self->mutex);
+    while (!self->ends && self->finished < self->items.count)
+        pthread_cond_wait (&self->done, &self->mutex);
+    int rc = report (self, error);
+    pthread_mutex_unlock (&self->mutex);
+    return rc;
+}
+
+void transfer_destroy (transfer_t **self_p)
+{
+    transfer_t *self = *self_p;
+    if (!self)
+        return;
+    pthread_mutex_lock (&self->mutex);
+    self->ends = true;
+    pthread_cond_broadcast (&self->work);
+    pthread_mutex_unlock (&self->mutex);
+    for (size_t i = 0; i < self->runner_count; i++) {
+        pthread_join (self->runners[i].thread, NULL);
+        client_destroy (&self->runners[i].client);
+    }
+    client_destroy (&self->model);
+    array_free (&self->items);
+    free (self);
+    *self_p = NULL;
+}
+
+void transfer_explain (nexus_error_t *error)
+{
+    if (error->code == NEXUS_UNAVAILABLE || error->code == NEXUS_DEADLINE)
+        nexus_error_prefix (error, "the transfer has stopped, and the same command continues it: ");
 }

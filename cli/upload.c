@@ -3,162 +3,197 @@
 
 #include "cli/job_files.h"
 #include "cli/left_behind.h"
+#include "cli/progress.h"
 #include "cli/transfer.h"
 #include "runtime/array.h"
+#include "runtime/clock.h"
 
 #include <sodium.h>
 #include <stdio.h>
 
-enum {
-    QUICKLY_READ_BYTES = 16 << 20,
-    QUESTION_MAX = 8192,
-    HEX_SIZE = 2 * sizeof (record_key_t) + 1
-};
+enum { QUESTION_MAX = 2048, QUESTION_MS = 50, HEX_SIZE = 2 * sizeof (record_key_t) + 1 };
 
 /*  A chunk that may have to be sent: of a file, or of the list of files. */
 typedef struct {
     job_chunk_t chunk;
     const void *data; /* of the list; NULL: read the file */
-} item_t;
+} piece_t;
 
 typedef struct {
-    arena_t *arena;
-    ARRAY (item_t) items;
+    arena_t arena;
+    client_t *client; /* for questions */
+    progress_t *progress;
+    transfer_t *transfer;
+    ARRAY (piece_t) unasked;
+    int64_t question_ns; /* when the next question is due */
 } upload_t;
 
 /*  ---- what the masters lack --------------------------------------------------------------- */
 
-/*  Asks the masters about some items. Appends those that they lack to kept, and returns how many
-    these are, or -1. *ret_limit gets the limit for the files of a job. */
-static int find_missing (const upload_t *self, client_t *client, const item_t *items, size_t count,
-                         item_t *kept, uint64_t *ret_limit, nexus_error_t *error)
+/*  Asks the masters about some pieces. */
+static int ask (client_t *client, const piece_t *pieces, size_t count, arena_t *arena,
+                missing_chunks_t *ret_answer, nexus_error_t *error)
 {
-    const char **names = arena_alloc (self->arena, count * sizeof (*names));
+    const char **names = arena_alloc (arena, count * sizeof (*names));
     chunk_names_t question = {.hashes = {names, count}};
-    missing_chunks_t missing;
-    int found = 0;
     for (size_t i = 0; i < count; i++)
-        names[i] = sodium_bin2hex (arena_alloc (self->arena, HEX_SIZE), HEX_SIZE,
-                                   items[i].chunk.name.bytes, sizeof (record_key_t));
+        names[i] = sodium_bin2hex (arena_alloc (arena, HEX_SIZE), HEX_SIZE,
+                                   pieces[i].chunk.name.bytes, sizeof (record_key_t));
     json_t *json = record_to_json (&chunk_names_record, &question, RECORD_REQUEST);
     char *body = json_dumps (json, JSON_COMPACT);
-    int rc = client_fetch (client, "/api/v1/chunks/missing", body, &missing_chunks_record,
-                           self->arena, &missing, error);
+    int rc = client_fetch (client, "/api/v1/chunks/missing", body, &missing_chunks_record, arena,
+                           ret_answer, error);
     free (body);
     json_decref (json);
-    if (rc)
-        return -1;
-    for (size_t i = 0; i < count && found < (int)missing.missing.count; i++)
-        if (strcmp (missing.missing.items[found], names[i]) == 0)
-            kept[found++] = items[i];
-    *ret_limit = missing.job_bytes;
-    return found;
+    return rc;
 }
 
-/*  Removes the items that the masters have. Fails if they do not accept so large files. */
-static int keep_missing (upload_t *self, client_t *client, job_files_t *files, nexus_error_t *error)
+static bool is_named (const piece_t *piece, const char *name)
 {
-    size_t kept = 0;
-    uint64_t limit;
-    for (size_t i = 0; i < self->items.count; i += QUESTION_MAX) {
-        size_t left = self->items.count - i;
-        int found = find_missing (self, client, self->items.items + i,
-                                  left < QUESTION_MAX ? left : QUESTION_MAX,
-                                  self->items.items + kept, &limit, error);
-        if (found < 0)
-            return -1;
-        if (job_files_bytes (files) > limit)
-            return job_files_too_large (files, limit, error);
-        kept += (size_t)found;
+    char hex[HEX_SIZE];
+    sodium_bin2hex (hex, sizeof (hex), piece->chunk.name.bytes, sizeof (record_key_t));
+    return strcmp (hex, name) == 0;
+}
+
+/*  Starts to send those of the unasked pieces that the masters lack. */
+static int send_missing (upload_t *self, nexus_error_t *error)
+{
+    arena_t arena;
+    missing_chunks_t answer;
+    int64_t begun_ns = clock_now_ns ();
+    arena_init (&arena, 0, NULL, 0);
+    int rc = transfer_check (self->transfer, error) ||
+             ask (self->client, self->unasked.items, self->unasked.count, &arena, &answer, error);
+    for (size_t i = 0, found = 0; rc == 0 && i < self->unasked.count; i++) {
+        const piece_t *piece = &self->unasked.items[i];
+        if (found < answer.missing.count && is_named (piece, answer.missing.items[found])) {
+            transfer_item_t item = {.subject = arena_copy (&self->arena, piece, sizeof (*piece)),
+                                    .size = piece->chunk.size};
+            found++;
+            progress_set_verb (self->progress, "sending");
+            rc = transfer_add (self->transfer, item, error);
+        } else if (!piece->data)
+            progress_skip (self->progress, (int64_t)piece->chunk.size);
     }
-    self->items.count = kept;
+    self->unasked.count = 0;
+    arena_reset (&arena);
+    /*  Over a long round trip, questions take at most half of the time. */
+    int64_t now_ns = clock_now_ns ();
+    self->question_ns = now_ns + (now_ns - begun_ns) + QUESTION_MS * INT64_C (1000000);
+    return rc ? -1 : 0;
+}
+
+static int add_piece (upload_t *self, piece_t piece, nexus_error_t *error)
+{
+    *array_add (&self->unasked) = piece;
+    return self->unasked.count == QUESTION_MAX || clock_now_ns () >= self->question_ns
+               ? send_missing (self, error)
+               : 0;
+}
+
+static int add_file_chunk (void *owner, const job_chunk_t *chunk, bool repeated,
+                           nexus_error_t *error)
+{
+    upload_t *self = owner;
+    if (!repeated)
+        return add_piece (self, (piece_t){*chunk, NULL}, error);
+    progress_skip (self->progress, (int64_t)chunk->size);
     return 0;
 }
 
-static int send_item (void *self, client_t *client, size_t i, void *room, nexus_error_t *error)
+static int add_list_chunk (void *owner, const record_key_t *name, const void *data, size_t size,
+                           nexus_error_t *error)
 {
-    const item_t *item = &((upload_t *)self)->items.items[i];
+    upload_t *self = owner;
+    piece_t piece = {{.name = *name, .size = size}, arena_copy (&self->arena, data, size)};
+    return add_piece (self, piece, error);
+}
+
+static int send_piece (void *owner, client_t *client, const transfer_item_t *item, void *room,
+                       nexus_error_t *error)
+{
+    const upload_t *self = owner;
+    const piece_t *piece = item->subject;
     client_response_t response;
-    if (!item->data && job_chunk_read (&item->chunk, room, error))
+    if (!piece->data && job_chunk_read_unchecked (&piece->chunk, room, error))
         return -1;
-    client_request_t request = {.path = transfer_path (client, &item->chunk.name),
+    client_request_t request = {.path = transfer_path (client, &piece->chunk.name),
                                 .method = "PUT",
-                                .body = item->data ? item->data : room,
-                                .body_size = item->chunk.size,
+                                .body = piece->data ? piece->data : room,
+                                .body_size = item->size,
                                 .body_type = "application/octet-stream"};
-    if (client_send (client, &request, &response, error))
-        return nexus_error_prefix (error, "cannot send the files of the job: ");
-    client_response_free (&response);
-    return 0;
+    if (client_send (client, &request, &response, error) == 0) {
+        client_response_free (&response);
+        progress_add (self->progress, piece->data ? 0 : item->size);
+        return 0;
+    }
+    /*  The master refuses a chunk with another hash. Only this side can name the file. */
+    if (error->code == NEXUS_INVALID && !piece->data && job_chunk_read (&piece->chunk, room, error))
+        return -1;
+    return nexus_error_prefix (error, "cannot send the files of the job: ");
 }
 
 /*  ---- the whole --------------------------------------------------------------------------- */
 
-static int add_list_chunk (void *self, const record_key_t *name, const void *data, size_t size,
-                           nexus_error_t *error)
+/*  Finds the files, and checks before they are read that the masters accept so many. */
+static int find_files (client_t *client, const job_source_t *source, job_files_t *files,
+                       arena_t *arena, nexus_error_t *error)
 {
-    upload_t *upload = self;
-    (void)error;
-    *array_add (&upload->items) =
-        (item_t){{.name = *name, .size = size}, arena_copy (upload->arena, data, size)};
-    return 0;
-}
-
-/*  Finds the files. If reading them takes a while, the masters are asked for their limit first. */
-static int find_files (const upload_t *self, client_t *client, const job_source_t *source,
-                       job_files_t *files, nexus_error_t *error)
-{
-    const uint64_t bytes_max = (uint64_t)BUNDLE_CHUNKS_MAX * CHUNK_BYTES_MAX; /* of any cluster */
     const record_strings_t *names = &source->spec.files;
-    uint64_t limit = bytes_max;
-    item_t any = {.data = NULL}; /* a question needs a chunk */
+    const piece_t any = {.data = NULL}; /* a question needs a chunk */
+    missing_chunks_t answer;
     for (size_t i = 0; i < names->count; i++)
         if (job_files_add (files, i < source->folder_files ? source->folder : ".", names->items[i],
                            error))
             return -1;
-    if (job_files_bytes (files) > QUICKLY_READ_BYTES &&
-        find_missing (self, client, &any, 1, &any, &limit, error) < 0)
+    if (job_files_close (files, error) || ask (client, &any, 1, arena, &answer, error))
         return -1;
-    limit = limit < bytes_max ? limit : bytes_max;
-    return job_files_bytes (files) > limit ? job_files_too_large (files, limit, error) : 0;
+    if (job_files_bytes (files) > answer.job_bytes)
+        return job_files_too_large (files, answer.job_bytes, error);
+    const char *left_out = job_files_left_out (files, arena);
+    if (left_out)
+        fprintf (stderr, "nexus: %s\n", left_out);
+    return 0;
 }
 
 /*  Sends the chunks of the files, and those of the list. */
-static int send_files (upload_t *self, client_t *client, const options_t *options,
-                       const bundle_t *bundle, job_files_t *files, record_key_t *ret_name,
-                       nexus_error_t *error)
+static int send_files (upload_t *self, const options_t *options, job_source_t *source,
+                       job_files_t *files, nexus_error_t *error)
 {
-    size_t count;
-    const job_chunk_t *chunks = job_files_chunks (files, &count);
-    for (size_t i = 0; i < count; i++)
-        *array_add (&self->items) = (item_t){chunks[i], NULL};
-    if (bundle_encode (bundle, add_list_chunk, self, ret_name, error) ||
-        keep_missing (self, client, files, error))
+    bundle_t bundle;
+    job_files_observe (files, add_file_chunk, self);
+    if (job_files_name (files, &self->arena, &bundle, error) ||
+        bundle_encode (&bundle, add_list_chunk, self, &source->spec.bundle, error) ||
+        (self->unasked.count && send_missing (self, error)))
         return -1;
-    transfer_t transfer = {
-        .verb = "sending", .count = self->items.count, .run = send_item, .self = self};
-    for (size_t i = 0; i < self->items.count; i++)
-        transfer.bytes += self->items.items[i].chunk.size;
-    return transfer_run (&transfer, options, error);
+    progress_hide (self->progress, true);
+    left_behind_explain (options, files, &bundle);
+    job_source_inspect (source, files);
+    progress_hide (self->progress, false);
+    return transfer_wait (self->transfer, error);
 }
 
 int upload_files (client_t *client, const options_t *options, job_source_t *source, arena_t *arena,
                   nexus_error_t *error)
 {
-    bundle_t bundle;
-    upload_t upload = {.arena = arena};
+    upload_t self = {.client = NULL};
     job_files_t *files = job_files_new ();
-    int rc = find_files (&upload, client, source, files, error) ||
-             job_files_name (files, arena, &bundle, error);
+    arena_init (&self.arena, 0, NULL, 0);
+    int rc = find_files (client, source, files, arena, error) ||
+             !(self.client = client_new_patient (client, NULL, error));
     if (rc == 0) {
-        const char *left_out = job_files_left_out (files, arena);
-        if (left_out)
-            fprintf (stderr, "nexus: %s\n", left_out);
-        left_behind_explain (options, files, &bundle);
-        job_source_inspect (source, files);
+        self.progress = progress_new ("reading", job_files_bytes (files));
+        self.transfer = transfer_new (client, send_piece, &self);
+        self.question_ns = clock_now_ns () + QUESTION_MS * INT64_C (1000000);
+        rc = send_files (&self, options, source, files, error);
+        if (rc)
+            transfer_explain (error);
     }
-    rc = rc || send_files (&upload, client, options, &bundle, files, &source->spec.bundle, error);
+    transfer_destroy (&self.transfer);
+    progress_destroy (&self.progress, rc ? NULL : "sent");
+    client_destroy (&self.client);
     job_files_destroy (&files);
-    array_free (&upload.items);
+    array_free (&self.unasked);
+    arena_reset (&self.arena);
     return rc ? -1 : 0;
 }

@@ -1,7 +1,7 @@
 /*  upload - sends the files of a job to the masters
 
-    Only chunks that the masters do not have are sent, several at a time. On a terminal, a line
-    shows the progress.
+    Only chunks that the masters do not have are sent, so an upload that was interrupted continues
+    where it has stopped. The first chunks travel while later ones are still read and named.
 */
 #pragma once
 

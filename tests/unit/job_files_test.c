@@ -5,6 +5,7 @@
 
 #include "temp_dir.h"
 
+#include <fcntl.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdint.h>
@@ -221,11 +222,15 @@ static void test_files_are_cut_into_chunks (void **state)
         assert_int_equal (job_chunk_read (&chunks[i], data, &error), 0);
         assert_true (chunk_name_matches (&chunks[i].name, data, chunks[i].size));
     }
+    /*  A file that only grows travels as it was. */
+    assert_int_equal (truncate (path_of ("home/a"), (off_t)3 * CHUNK_BYTES_MAX), 0);
+    assert_int_equal (job_chunk_read_unchecked (&chunks[2], data, &error), 0);
     put_long ("home/a", "3");
-    int changed = 0;
-    for (size_t i = 0; i < count; i++)
-        changed += job_chunk_read (&chunks[i], data, &error) != 0;
-    assert_int_equal (changed, 1);
+    assert_int_equal (job_chunk_read (&chunks[0], data, &error), -1);
+    /*  Another change is noticed before the changed chunk is read. */
+    const struct timespec times[] = {{.tv_sec = 1}, {.tv_sec = 1}};
+    assert_int_equal (utimensat (AT_FDCWD, path_of ("home/a"), times, 0), 0);
+    assert_int_equal (job_chunk_read_unchecked (&chunks[2], data, &error), -1);
     assert_int_equal (error.code, NEXUS_CONFLICT);
     free (data);
 }
