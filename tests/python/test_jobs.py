@@ -16,7 +16,7 @@ import pytest
 
 import nexus
 from conftest import NEXUS
-from nexus import Client, Job, _files, _msgpack, _notebook
+from nexus import Client, Job, _bundle, _connection, _download, _files, _msgpack, _notebook
 from nexus.api import MetricPoint
 
 
@@ -98,82 +98,57 @@ def test_files_that_cannot_travel(folder: Path) -> None:
 
 def test_files_above_the_limit_are_not_sent(cluster: Path, folder: Path) -> None:
     with (folder / "data/huge").open("wb") as stream:
-        stream.truncate(257 << 20)
+        stream.truncate(513 << 30)
     with Client(dir=cluster) as client:
-        with pytest.raises(nexus.Invalid, match="limit is 256.0 MiB. The largest are data/huge"):
+        with pytest.raises(nexus.Invalid, match="limit is .*iB. The largest are data/huge"):
             client.submit(Job("huge", ["true"]), files=["data"])
 
 
 def test_long_lists_have_parts(folder: Path) -> None:
-    files = {f"{'x' * 100}/{i}": folder / "data/a" for i in range(3000)}
-    upload = _files.Upload(files)
-    first, parts = _msgpack.decode(upload.read(upload.bundle))
-    text = b"".join(upload.read(part) for part in _files._cut(parts))
-    assert not first and len(parts) == 2 * 32 and len(_msgpack.decode(text)[0]) == 3000
+    *parts, last = _bundle.encode([_bundle.File(f"{'x' * 100}/{i}", 0o644, 0) for i in range(3000)], [])
+    assert _msgpack.decode(last) == [[], b"".join(map(_bundle.name_of, parts))]
+    assert len(parts) == 2 and len(_msgpack.decode(b"".join(parts))[0]) == 3000
 
 
 def test_paths_do_not_leave_the_directory(folder: Path) -> None:
     (folder / "link").symlink_to("/tmp")
     for path in ("../x", "/x", "link/x"):
         with pytest.raises(nexus.Invalid, match="leads out of"):
-            _files._choose(folder, _files.File(path, 0o644, 0))
+            _download.choose(folder, _bundle.File(path, 0o644, 0))
 
 
 def test_a_worker_gives_no_rights(folder: Path) -> None:
     """The list of files comes from a worker. It can neither make a program that runs with the rights
     of this user, nor write through a link, nor let this process read without end."""
     chunk = b"#!/bin/sh"
-    stored = {_files.name_of(data): data for data in (
-        chunk, _msgpack.encode([[["a", 0o6777, 9, 0, _files.name_of(chunk)]], b""]),
-        _msgpack.encode([[["a", 0o644, 1 << 40, 0, _files.name_of(chunk)]], b""]),
-        _msgpack.encode([[], _files.name_of(chunk) * 33]))}
+    stored = {_bundle.name_of(data): data for data in (
+        chunk, _msgpack.encode([[["a", 0o6777, 9, 0, _bundle.name_of(chunk)]], b""]),
+        _msgpack.encode([[["a", 0o644, 1 << 40, 0, _bundle.name_of(chunk)]], b""]),
+        _msgpack.encode([[], _bundle.name_of(chunk) * 513]))}
     lists = [name.hex() for name in stored][1:]
 
     class Connection:
-        transport = types.SimpleNamespace()
+        transport, round_trip = _connection.Asynchronous(), 0.0
+
+        def make_patient(self, _: Any) -> Any:
+            return self
 
         async def get_chunk(self, name: str) -> bytes:
             return stored[bytes.fromhex(name)]
 
-    async def call(function: Any) -> Any:
-        return function()
-
-    async def gather(function: Any, items: Any) -> None:
-        for item in items:
-            await function(item)
-
     async def fetch(name: str) -> None:
         connection: Any = Connection()
-        connection.transport.call, connection.transport.gather = call, gather
-        await _files.download(connection, await _files.read_bundle(connection, name), folder)
+        await _files.download(connection, await _bundle.read_bundle(connection, name), folder)
 
     (folder / "outside").write_text("mine")
-    (folder / ".a.part").symlink_to("outside")
+    (folder / ".nexus-fetch").mkdir()
+    (folder / ".nexus-fetch" / _bundle.name_of(b"a")[:16].hex()).symlink_to("../outside")
     asyncio.run(fetch(lists[0]))
     assert (folder / "a").read_bytes() == chunk and (folder / "outside").read_text() == "mine"
     assert (folder / "a").stat().st_mode & 0o7022 == 0
     for name in lists[1:]:
         with pytest.raises(nexus.Corrupt):
             asyncio.run(fetch(name))
-
-
-def test_a_slow_link_gets_few_chunks_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    now = 0.0
-    monkeypatch.setattr(_files, "monotonic", lambda: now)
-
-    async def take(seconds: float) -> None:
-        nonlocal now
-        now += seconds
-
-    transport: Any = None
-    pace = _files.Pace(transport, take)
-
-    async def most_after(seconds: float) -> int:
-        for _ in range(10):
-            await pace(seconds)
-        return pace.most
-
-    assert [asyncio.run(most_after(seconds)) for seconds in (0.1, 0.8, 2)] == [8, 8, 1]
 
 
 REPORT = """

@@ -11,14 +11,16 @@ for an event loop, so :func:`run` can drive them to their end in the caller's th
 from __future__ import annotations
 
 import asyncio
+import copy
 import json
+import queue
 import re
 import secrets
 import socket
 import ssl
+import threading
 import time
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 
@@ -41,10 +43,10 @@ PLUGIN_PATHS = "/api/v1/custom/"
 """What the paths of all plugins begin with."""
 PAUSE = 0.25
 """Seconds between two rounds over the masters."""
-CONNECTIONS = 32
+FILES_PATIENCE, FILES_WAIT = 60.0, 40.0
+"""Seconds that replace the patience, and add to the time for an answer, while files travel."""
+CONNECTIONS = 40
 """Requests that are under way at once. More of them wait for their turn."""
-PARALLEL = 8
-"""Requests that :meth:`Transport.gather` sends at once."""
 
 
 def run(coroutine: Coroutine[Any, Any, T]) -> T:
@@ -84,8 +86,8 @@ class Transport(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
-    async def gather(self, work: Work[T], items: Iterable[Any]) -> list[T]:
-        """Does the work for all items, several at once."""
+    async def gather(self, work: Work[None], items: Sequence[Any]) -> None:
+        """Does the work for all items at once. Raises the first error without waiting for the others."""
         ...
 
     async def call(self, function: Callable[[], T]) -> T:
@@ -112,9 +114,22 @@ class Blocking:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    async def gather(self, work: Work[T], items: Iterable[Any]) -> list[T]:
-        with ThreadPoolExecutor(PARALLEL) as threads:
-            return list(threads.map(lambda item: run(work(item)), items))
+    async def gather(self, work: Work[None], items: Sequence[Any]) -> None:
+        ends: queue.SimpleQueue[BaseException | None] = queue.SimpleQueue()
+
+        def do(item: Any) -> None:
+            try:
+                run(work(item))
+            except BaseException as error:
+                ends.put(error)
+            else:
+                ends.put(None)
+
+        for item in items:  # daemons, so that Ctrl-C does not wait for a master
+            threading.Thread(target=do, args=[item], daemon=True).start()
+        for _ in items:
+            if error := ends.get():
+                raise error
 
     async def call(self, function: Callable[[], T]) -> T:
         return function()
@@ -133,14 +148,13 @@ class Asynchronous:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def gather(self, work: Work[T], items: Iterable[Any]) -> list[T]:
-        slots = asyncio.Semaphore(PARALLEL)
-
-        async def in_turn(item: Any) -> T:
-            async with slots:
-                return await work(item)
-
-        return await asyncio.gather(*map(in_turn, items))
+    async def gather(self, work: Work[None], items: Sequence[Any]) -> None:
+        tasks = [asyncio.create_task(work(item)) for item in items]
+        try:
+            await asyncio.gather(*tasks)
+        finally:
+            for task in tasks:
+                task.cancel()
 
     async def call(self, function: Callable[[], T]) -> T:
         return await asyncio.to_thread(function)
@@ -216,6 +230,16 @@ class Connection(AsyncOperations):
         self._index = 0  # the highest X-Nexus-Index so far
         self._patience = PATIENCE if patience is None else patience
         self._insists = patience is not None  # also retry when all masters refuse connections
+        self._cancelled: threading.Event | None = None  # see make_patient
+        self.round_trip = 0.0  # seconds of the quickest request so far
+
+    def make_patient(self, cancelled: threading.Event) -> Connection:
+        """Returns a connection for the files of jobs, with the same transport. Until the event is set, it
+        keeps trying for a minute, or as the user has said, also while all masters refuse connections."""
+        other = copy.copy(self)
+        other._patience = self._patience if self._insists else FILES_PATIENCE
+        other._insists, other._cancelled = True, cancelled
+        return other
 
     async def request(self, method: str, path: str, *, headers: Mapping[str, str] | None = None,
                       **options: Any) -> httpx.Response:
@@ -236,6 +260,10 @@ class Connection(AsyncOperations):
             # round may be too short.
             waits = answer.kind == BUSY or self._insists
             again = waits or (first and len(self._targets) > 1)
+            if self._cancelled:
+                again = not self._cancelled.is_set()
+                if first:  # a broken connection may have used up the time
+                    until = time.monotonic() + self._patience
             if answer.kind == UNTRUSTED or not again or time.monotonic() >= until:
                 raise answer.error
             if waits:
@@ -262,7 +290,9 @@ class Connection(AsyncOperations):
             # In the first round a master that doesn't respond must not use up the time.
             left = until - time.monotonic()
             connect = min(left / count, 1.0) if first and count > 1 else min(left, 10.0)
-            timeout = httpx.Timeout(ANSWER + wait, connect=max(connect, 0.2), pool=None)
+            timeout = httpx.Timeout(ANSWER + (FILES_WAIT if self._cancelled else wait), connect=max(connect, 0.2),
+                                    pool=None)
+            begun = time.monotonic()
             try:
                 answer = await self.transport.send(method, target.url + path, timeout=timeout,
                                                    headers={**headers, **target.headers()}, **options)
@@ -273,6 +303,7 @@ class Connection(AsyncOperations):
                 continue
             if answer.status_code not in ((503,) if once else (502, 503, 504)):
                 self._last = at
+                self.round_trip = min(self.round_trip or ANSWER, time.monotonic() - begun)
                 return answer
             failures.append(_Failure(BUSY, _problem(answer)))
         self._resolved = False  # the name may have other addresses now

@@ -23,7 +23,7 @@ def _head(number: int, kind: tuple[int, int, dict[int, int]]) -> bytes:
 
 
 def encode(value: Any) -> bytes:
-    """Encodes integers from 0 on, text, bytes, and lists of them."""
+    """Encodes integers from 0 on, text, bytes, and lists or iterators of them."""
     if isinstance(value, int):
         return _head(value, _UINT)
     if isinstance(value, str):
@@ -31,33 +31,37 @@ def encode(value: Any) -> bytes:
         return _head(len(text), _STR) + text
     if isinstance(value, bytes):
         return _head(len(value), _BIN) + value
-    return _head(len(value), _ARRAY) + b"".join(map(encode, value))
+    items, count = bytearray(), 0
+    for item in value:
+        items += encode(item)
+        count += 1
+    return _head(count, _ARRAY) + items
+
+
+#: For each first byte: the type, how many bytes its number has, and the number of a short form.
+_FIRST = {**{short + number: (kind, 0, number) for kind in (_UINT, _STR, _ARRAY)
+             for short, limit, _ in [kind] for number in range(limit)},
+          **{first: (kind, size, 0) for kind in (_UINT, _STR, _BIN, _ARRAY) for size, first in kind[2].items()}}
 
 
 def _decode(data: bytes, at: int) -> tuple[Any, int]:
     """Returns the value that begins there, and where the next one begins."""
-    first = data[at]
-    for kind in (_UINT, _STR, _BIN, _ARRAY):
-        short, limit, sizes = kind
-        size = next((size for size, code in sizes.items() if code == first), 0)
-        if size:
-            number = int.from_bytes(data[at + 1:at + 1 + size], "big")
-        elif short <= first < short + limit:
-            number = first - short
-        else:
-            continue
-        at += 1 + size
-        if kind is _UINT:
-            return number, at
-        if kind is _ARRAY:
-            items = []
-            for _ in range(number):
-                item, at = _decode(data, at)
-                items.append(item)
-            return items, at
-        piece = data[at:at + number]
-        return (piece.decode() if kind is _STR else piece), at + number
-    raise ValueError(f"unexpected byte {first:#x}")
+    if data[at] not in _FIRST:
+        raise ValueError(f"unexpected byte {data[at]:#x}")
+    kind, size, number = _FIRST[data[at]]
+    if size:
+        number = int.from_bytes(data[at + 1:at + 1 + size], "big")
+    at += 1 + size
+    if kind is _UINT:
+        return number, at
+    if kind is _ARRAY:
+        items = []
+        for _ in range(number):
+            item, at = _decode(data, at)
+            items.append(item)
+        return items, at
+    piece = data[at:at + number]
+    return (piece.decode() if kind is _STR else piece), at + number
 
 
 def decode(data: bytes) -> Any:

@@ -1,0 +1,327 @@
+"""Writes files of bundles into a directory, as cli/download.h describes.
+
+The parts and the stamps (cli/stamp.h) are those of the command, so each continues the other's work.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import logging
+import os
+import stat
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING
+
+from nexus._bundle import CHUNK, FOLDER, LINK, REGULAR, File, get_chunk, name_of
+from nexus._progress import Progress, format_bytes
+from nexus._transfer import Transfer
+from nexus.errors import Corrupt, Error, Exhausted, Exists, Invalid, NotFound
+
+if TYPE_CHECKING:
+    from nexus._connection import Connection
+
+logger = logging.getLogger("nexus")
+
+PARTS = ".nexus-fetch"
+STAMP = "user.nexus.stamp"
+STAMPED = 1 << 20  # bytes; smaller files are read again
+WAITING = 8192  # chunks that are planned and not yet requested
+SHOWN = 10  # files in an error
+
+
+@dataclass(slots=True)
+class _Target:
+    """An entry that must be written."""
+
+    file: File
+    missing: int  # chunks
+    present: frozenset[int] | None = None  # the chunks that the part had at the start; None: there was none
+    error: Error | None = None
+
+
+# ---- what is in the directory -------------------------------------------------------------------
+
+
+def _make_stamp(fd: int, file: File) -> bytes:
+    status, boot = os.fstat(fd), Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    mtime, ctime = divmod(status.st_mtime_ns, 10**9), divmod(status.st_ctime_ns // 10**7, 100)
+    text = " ".join(map(str, (boot, status.st_ino, status.st_size, *mtime, *ctime, "")))
+    return name_of(text.encode() + file.chunks)
+
+
+def _has_stamp(fd: int, file: File) -> bool:
+    with suppress(OSError, AttributeError):  # not every system has extended attributes
+        return file.size >= STAMPED and os.getxattr(fd, STAMP) == _make_stamp(fd, file)
+    return False
+
+
+def _write_stamp(fd: int, file: File) -> None:
+    with suppress(OSError, AttributeError):
+        for _ in range(3 if file.size >= STAMPED else 0):
+            os.setxattr(fd, STAMP, _make_stamp(fd, file))
+            if _has_stamp(fd, file):
+                return
+
+
+@contextmanager
+def _opened(path: str | Path, flags: int, folder: int | None = None) -> Iterator[int]:
+    fd = os.open(path, flags | os.O_NOFOLLOW, 0o666, dir_fd=folder)
+    try:
+        yield fd
+    finally:
+        os.close(fd)
+
+
+def _has_chunk(fd: int, file: File, index: int) -> bool:
+    return name_of(os.pread(fd, file.chunk_size(index), index * CHUNK)) == file.chunk_name(index)
+
+
+def _has_content(fd: int, file: File, progress: Progress) -> bool:
+    if _has_stamp(fd, file):
+        progress.count(skipped=file.size)
+        return True
+    changed = os.fstat(fd).st_ctime_ns
+    for index in range(file.count):
+        if not _has_chunk(fd, file, index):
+            return False
+        progress.count(skipped=file.chunk_size(index))
+    if os.fstat(fd).st_ctime_ns == changed:
+        _write_stamp(fd, file)
+    return True
+
+
+def _is_there(target: str, file: File, progress: Progress) -> bool:
+    """Returns whether the target has this content already. Raises if it has another."""
+    if not os.path.lexists(target):
+        return False
+    if file.kind == FOLDER and os.path.isdir(target):
+        return True
+    if file.kind == LINK and os.path.islink(target) and os.readlink(target) == file.text:
+        return True
+    if file.kind == REGULAR and os.path.isfile(target) and os.stat(target).st_size == file.size:
+        with open(target, "rb", buffering=0) as stream:
+            if _has_content(stream.fileno(), file, progress):
+                return True
+    raise Exists(f"{target} exists and has another content; choose another directory")
+
+
+def choose(root: Path, file: File) -> Path:
+    """Returns where a file belongs. Its path comes from a worker, so it must not leave the root."""
+    path = PurePosixPath(file.path)
+    target = root / path
+    if path.is_absolute() or ".." in path.parts or not target.parent.resolve().is_relative_to(root):
+        raise Invalid(f"{file.path!r} leads out of {root}")
+    if file.kind == LINK and target.parent.resolve() != target.parent:
+        raise Invalid(f"{file.path!r} is behind a link, so it may lead out of {root}")
+    return target
+
+
+def _part_of(file: File) -> str:
+    return name_of(file.path.encode())[:16].hex()
+
+
+def _set_time(path: str | Path, file: File, folder: int | None = None) -> None:
+    if file.mtime_ms > 0:
+        with suppress(OSError, OverflowError, NotImplementedError):  # not every system keeps times
+            os.utime(path, ns=(file.mtime_ms * 10**6,) * 2, dir_fd=folder, follow_symlinks=False)
+
+
+class _Download:
+    def __init__(self, connection: Connection, root: Path, progress: Progress):
+        self._connection, self._root, self._progress = connection, root, progress
+        self._transfer = Transfer(connection, self._get)
+        self.targets: list[_Target] = []
+        self._parts = -1  # the locked folder
+        self._mode = 0  # what the umask leaves of 0o777
+        self._lock = threading.Lock()  # for the two above, and the targets
+
+    def find_targets(self, files: Sequence[File]) -> None:
+        checked = set()
+        for file in files:
+            folder, _, name = file.path.rpartition("/")
+            if file.kind == LINK or folder not in checked or name == ".." or file.path.startswith("/"):
+                choose(self._root, file)
+                checked.add(folder)
+            if not _is_there(f"{self._root}/{file.path}", file, self._progress):
+                self.targets.append(_Target(file, file.count))
+
+    # ---- parts ----------------------------------------------------------------------------------
+
+    def _try_lock(self) -> bool:
+        self._root.mkdir(parents=True, exist_ok=True)
+        with suppress(FileExistsError):
+            os.mkdir(self._root / PARTS, 0o700)
+        with suppress(BlockingIOError, FileNotFoundError), _opened(self._root / PARTS, os.O_DIRECTORY) as fd:
+            try:
+                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise
+            except OSError:  # this file system has no locks
+                pass
+            if os.fstat(fd).st_nlink:  # another download may have removed it
+                self._parts = os.dup(fd)
+        return self._parts >= 0
+
+    def _unlock(self) -> None:
+        with suppress(OSError):
+            os.rmdir(self._root / PARTS)  # unless it has parts
+        with self._lock:
+            os.close(self._parts)
+            self._parts = -1
+
+    def _resume(self, target: _Target) -> None:
+        """Finds the chunks that an earlier download has left in the part."""
+        file, part = target.file, _part_of(target.file)
+        status = os.stat(part, dir_fd=self._parts, follow_symlinks=False)
+        if not stat.S_ISREG(status.st_mode) or status.st_nlink != 1:
+            os.unlink(part, dir_fd=self._parts)
+            return
+        os.chmod(part, 0o600, dir_fd=self._parts)  # a complete part has the permissions of its file
+        present = []
+        with _opened(part, os.O_RDONLY, self._parts) as fd:
+            for index in range(file.count):
+                if _has_chunk(fd, file, index):
+                    present.append(index)
+                    self._progress.count(skipped=file.chunk_size(index))
+        target.present = frozenset(present)
+        target.missing -= len(present)
+
+    def _prepare(self) -> None:
+        # Reading the umask changes it for all threads, so a new folder tells.
+        with suppress(FileExistsError):
+            os.mkdir("umask", dir_fd=self._parts)
+        self._mode = stat.S_IMODE(os.stat("umask", dir_fd=self._parts).st_mode)
+        os.rmdir("umask", dir_fd=self._parts)
+        parts = set(os.listdir(self._parts))
+        for target in self.targets:
+            if parts and target.file.kind == REGULAR and _part_of(target.file) in parts:
+                self._resume(target)
+        disk = os.statvfs(self._parts)
+        needed = sum(min(target.file.size, target.missing * CHUNK) for target in self.targets)
+        if disk.f_blocks and needed > (free := disk.f_bavail * disk.f_frsize):
+            raise Exhausted(f"the files need {format_bytes(needed)} more in {self._root}, and its disk has "
+                            f"{format_bytes(free)} free; make room, or choose another directory")
+
+    def _finish(self, file: File, fd: int) -> None:
+        """Gives a complete part its name."""
+        part, path = _part_of(file), f"{self._root}/{file.path}"
+        os.ftruncate(fd, file.size)
+        os.fchmod(fd, file.mode & self._mode)
+        _set_time(part, file, self._parts)
+        try:
+            os.rename(part, path, src_dir_fd=self._parts)
+        except FileNotFoundError:
+            os.makedirs(os.path.dirname(path), exist_ok=True)
+            os.rename(part, path, src_dir_fd=self._parts)
+        _write_stamp(fd, file)
+
+    def _write(self, target: _Target, index: int, chunk: bytes) -> None:
+        """Writes a chunk, unless it is empty, and finishes the part if nothing is missing then."""
+        with self._lock:
+            self._transfer.check()  # a request may end after the download has been interrupted
+            with _opened(_part_of(target.file), os.O_WRONLY | os.O_CREAT, self._parts) as fd:
+                at = 0
+                while at < len(chunk):
+                    at += os.pwrite(fd, chunk[at:], index * CHUNK + at)
+                os.close(os.dup(fd))  # a network file system reports a full disk only then
+                target.missing -= bool(chunk)
+                if not target.missing:
+                    self._finish(target.file, fd)
+
+    # ---- getting the files ----------------------------------------------------------------------
+
+    async def _get(self, piece: tuple[_Target, int]) -> None:
+        target, index = piece
+        file, keeper = target.file, target.file.keeper
+        target.error = target.error or (keeper.error if keeper else None)
+        if target.error:
+            return
+        try:
+            chunk = await get_chunk(self._transfer.connection, file.chunk_name(index), keeper)
+        except Error as error:
+            if not keeper and not isinstance(error, NotFound):
+                raise
+            if keeper and not isinstance(error, (NotFound, Corrupt)):
+                keeper.error = error
+            target.error = error
+            return
+        if len(chunk) != file.chunk_size(index):
+            raise Corrupt(f"{file.path!r}: a chunk does not match the file's size")
+        await self._connection.transport.call(lambda: self._write(target, index, chunk))
+        self._progress.count(moved=len(chunk))
+
+    async def _produce(self) -> None:
+        for target in sorted(self.targets, key=lambda target: target.file.keeper is not None):
+            if target.file.kind == REGULAR and not target.missing:
+                await self._connection.transport.call(partial(self._write, target, 0, b""))
+            for index in range(target.file.count):
+                if index not in (target.present or ()):
+                    self._transfer.add((target, index), target.file.chunk_size(index))
+                    await self._transfer.drain(WAITING)
+
+    def _make_others(self) -> None:
+        """Creates the links and folders. Their times come last, because new entries change them."""
+        others = [target.file for target in self.targets if target.file.kind != REGULAR]
+        for file in others:
+            path = choose(self._root, file)  # again, because there are new links
+            (path if file.kind == FOLDER else path.parent).mkdir(parents=True, exist_ok=True)
+            if file.kind == LINK:
+                path.symlink_to(file.text)
+        for file in others:
+            _set_time(self._root / file.path, file)
+
+    async def write_targets(self) -> None:
+        transport, waits = self._connection.transport, False
+        while not self._try_lock():
+            if not waits:
+                self._progress.erase()
+                logger.warning("waiting for another fetch into %s", self._root)
+            waits = True
+            await transport.sleep(0.1)
+        try:
+            if waits:  # the other one may have written the same files
+                files, self.targets = [target.file for target in self.targets], []
+                await transport.call(lambda: self.find_targets(files))
+            await transport.call(self._prepare)
+            self._progress.verb = "fetching"
+            await self._transfer.run(sum(target.missing for target in self.targets), self._produce)
+            await transport.call(self._make_others)
+        except OSError as error:
+            if error.errno in (errno.ENOSPC, errno.EDQUOT):
+                raise Exhausted(f"cannot write into {self._root}: {error.strerror}; make room, and the same call "
+                                "continues") from error
+            raise
+        finally:
+            self._unlock()
+
+
+def _describe_failure(file: File, error: Error) -> str:
+    if keeper := file.keeper:
+        return f"rank {keeper.rank}: {file.path} is on worker {keeper.worker_name}: {error}"
+    return f"cannot fetch {file.path}: {error}"
+
+
+async def download(connection: Connection, files: Sequence[File], directory: Path) -> list[Path]:
+    """Writes entries into a directory, and returns the paths of the files and links.
+
+    One that is there already is left alone. Raises :class:`Exists` if it has another content. If the
+    cluster cannot deliver some files, the others arrive, and then the first reason is raised.
+    """
+    failures = [(file, file.keeper.error) for file in files if file.kind > LINK and file.keeper and file.keeper.error]
+    files, root = [file for file in files if file.kind <= LINK], await connection.transport.call(directory.resolve)
+    with Progress("checking", "fetched", sum(file.size for file in files)) as progress:
+        job = _Download(connection, root, progress)
+        await connection.transport.call(lambda: job.find_targets(files))
+        if job.targets:
+            await job.write_targets()
+    failures += [(target.file, target.error) for target in job.targets if target.error]
+    if failures:
+        more = [f"and {len(failures) - SHOWN} more"] if len(failures) > SHOWN else []
+        raise type(failures[0][1])("\n".join([*(_describe_failure(*failure) for failure in failures[:SHOWN]), *more]))
+    return [root / file.path for file in files if file.kind != FOLDER]

@@ -1,0 +1,281 @@
+"""Large files in the command and in the Python client: resuming, the bar, memory and errors."""
+
+import contextlib
+import filecmp
+import os
+import pty
+import re
+import select
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+
+import pytest
+from conftest import NEXUS, Cluster
+
+from nexus import _progress, _transfer
+
+CHUNK, MIB = 256 << 10, 1 << 20
+SIZE = 20 * MIB
+PYTHON = "import nexus, sys; client = nexus.Client(); "
+CLIENTS = {
+    "command": {"submit": [NEXUS, "job", "submit", "job.yaml"], "fetch": [NEXUS, "job", "fetch", "--rank", "0"]},
+    "python": {"submit": [sys.executable, "-c", PYTHON + "print(client.submit('job.yaml').id)"],
+               "fetch": [sys.executable, "-c", PYTHON + "client.job(sys.argv[1]).fetch(sys.argv[2], rank=0)"]},
+}
+both = pytest.mark.parametrize("client", CLIENTS.values(), ids=CLIENTS)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    dir = Cluster(tmp_path_factory.mktemp("cluster") / "nexus")
+    dir.nexus("up", "--port", "0", "--masters", "1", "--workers", "1", "--detach", "--dir", str(dir))
+    yield dir
+    dir.nexus("down")
+
+
+class Link:
+    """Forwards connections to the master, counts the bytes, and holds all back after a limit."""
+
+    def __init__(self, master):
+        self.bytes, self.limit, self.connections = 0, float("inf"), []
+        self._master = master
+        self._server = socket.create_server(("127.0.0.1", 0))
+        self.endpoint = f"https://127.0.0.1:{self._server.getsockname()[1]}"
+        self._lock = threading.Lock()
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def _accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                pair = self._server.accept()[0], socket.create_connection(self._master)
+                self.connections += pair
+                for ends in pair, pair[::-1]:
+                    ends[0].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    threading.Thread(target=self._forward, args=ends, daemon=True).start()
+
+    def _forward(self, source, target):
+        with contextlib.suppress(OSError):
+            while data := source.recv(CHUNK):
+                while self.bytes >= self.limit and source in self.connections:
+                    time.sleep(0.01)
+                target.sendall(data)
+                with self._lock:
+                    self.bytes += len(data)
+            target.shutdown(socket.SHUT_WR)
+
+    def start_until(self, limit, command):
+        """Starts a command, and returns it when it hangs after so many bytes."""
+        self.bytes, self.limit = 0, limit
+        process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        while self.bytes < limit:
+            assert process.poll() is None, process.communicate()
+            time.sleep(0.01)
+        return process
+
+    def cut(self):
+        """Breaks all connections, and lets new ones pass."""
+        for end in list(self.connections):
+            with contextlib.suppress(OSError):
+                end.shutdown(socket.SHUT_RDWR)
+        self.connections, self.bytes, self.limit = [], 0, float("inf")
+
+    def close(self):
+        self._server.shutdown(socket.SHUT_RDWR)
+        self.cut()
+
+
+@pytest.fixture(autouse=True)
+def home(cluster, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("NEXUS_DIR", str(cluster))
+    monkeypatch.setenv("TERM", "xterm")
+    (tmp_path / "job.yaml").write_text("name: copy\ncommand: ['true']\nfiles: [data]\noutputs: [data]\n")
+
+
+@pytest.fixture
+def link(cluster, monkeypatch):
+    link = Link(("127.0.0.1", int(re.search(r"https://[^:]+:(\d+)", (cluster / "client.yaml").read_text())[1])))
+    monkeypatch.setenv("NEXUS_API_ENDPOINT", link.endpoint)
+    yield link
+    link.close()
+
+
+def write_data(size):
+    """Writes a file whose chunks all differ."""
+    with open("data", "wb") as stream:
+        for at in range(0, size, CHUNK):
+            stream.seek(at)
+            stream.write(os.urandom(16))
+        stream.truncate(size)
+
+
+def run(*command):
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.strip()
+
+
+def wait(cluster, job):
+    assert cluster.wait(job) == "succeeded"
+    return job
+
+
+def make_job(cluster, size=SIZE):
+    write_data(size)
+    return wait(cluster, run(*CLIENTS["command"]["submit"]))
+
+
+def change(path, offset):
+    with open(path, "r+b") as stream:
+        stream.seek(offset)
+        stream.write(b"changed")
+
+
+@both
+def test_a_killed_submission_sends_only_the_rest(cluster, link, client):
+    write_data(SIZE)
+    process = link.start_until(15 * MIB, client["submit"])
+    process.kill()
+    process.communicate()
+    link.cut()
+    job = run(*client["submit"])
+    assert link.bytes < 5 * MIB + 33 * CHUNK  # 32 chunks may have been under way
+    run(*client["fetch"], wait(cluster, job), "out")
+    assert filecmp.cmp("data", "out/data", shallow=False)
+
+
+@pytest.mark.parametrize(("first", "second", "stop"),
+                         [("command", "python", signal.SIGKILL), ("python", "command", signal.SIGINT)])
+def test_an_interrupted_fetch_gets_only_the_rest(cluster, link, first, second, stop):
+    job = make_job(cluster)
+    process = link.start_until(15 * MIB, [*CLIENTS[first]["fetch"], job, "out"])
+    while not any(entry.stat().st_size for entry in os.scandir("out/.nexus-fetch") if entry.is_file()):
+        time.sleep(0.01)
+    process.send_signal(stop)
+    process.communicate()
+    assert os.listdir("out") == [".nexus-fetch"]
+    (part,) = (entry.path for entry in os.scandir("out/.nexus-fetch"))
+    change(part, 100)
+    with open(part, "rb") as theirs, open("data", "rb") as ours:
+        missing = sum(theirs.read(CHUNK) != ours.read(CHUNK) for _ in range(SIZE // CHUNK)) * CHUNK
+    link.cut()
+    run(*CLIENTS[second]["fetch"], job, "out")
+    assert missing < link.bytes < missing + CHUNK
+    assert filecmp.cmp("data", "out/data", shallow=False) and os.listdir("out") == ["data"]
+
+    link.cut()
+    run(*CLIENTS[first]["fetch"], job, "out")
+    assert link.bytes < CHUNK
+    status = os.stat("out/data")  # a change is found even if size and time stay
+    change("out/data", 100)
+    os.utime("out/data", ns=(status.st_atime_ns, status.st_mtime_ns))
+    for client in CLIENTS.values():
+        assert "another content" in subprocess.run([*client["fetch"], job, "out"], capture_output=True, text=True).stderr
+
+
+@both
+def test_broken_connections_do_not_end_a_transfer(cluster, link, client):
+    def run_with_cut(*command):
+        process = link.start_until(MIB, command)
+        link.cut()
+        printed, errors = process.communicate()
+        assert process.returncode == 0, errors
+        return printed.strip()
+
+    write_data(4 * MIB)
+    run_with_cut(*client["fetch"], wait(cluster, run_with_cut(*client["submit"])), "out")
+    assert filecmp.cmp("data", "out/data", shallow=False)
+
+
+@both
+def test_a_file_that_changes_is_not_submitted(cluster, link, client):
+    write_data(SIZE)
+    jobs = cluster.nexus("job", "list", "--json").count("copy-")
+    process = link.start_until(MIB, client["submit"])
+    change("data", 0)
+    link.cut()
+    assert "data has changed while it was read" in process.communicate()[1] and process.returncode
+    assert cluster.nexus("job", "list", "--json").count("copy-") == jobs
+
+
+@both
+def test_a_full_disk_is_found_at_the_start(cluster, link, client):
+    small = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs -o size=1m none out && exec "$@"', "sh"]
+    os.mkdir("out")
+    if subprocess.run([*small, "true"], capture_output=True).returncode:
+        pytest.skip("this machine allows no mount namespace")
+    job = make_job(cluster, 2 * MIB)
+    link.cut()
+    done = subprocess.run([*small, *client["fetch"], job, "out"], capture_output=True, text=True)
+    assert done.returncode and re.search("need 2.00 MiB more in .*out, and its disk has 1.00 MiB free", done.stderr)
+    assert link.bytes < CHUNK
+
+
+def run_on_terminal(link, *command):
+    """Returns what a command prints, and what it shows. It cannot end before it has shown a rate."""
+    ours, theirs = pty.openpty()
+    link.bytes, link.limit = 0, 15 * MIB
+    process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=theirs, text=True)
+    os.close(theirs)
+    shown = b""
+    with contextlib.suppress(OSError):  # the end
+        while select.select([ours], [], [], 60)[0]:
+            shown += os.read(ours, 4096)
+            if re.search(rb"(sending|fetching).* left", shown):
+                link.limit = float("inf")
+    os.close(ours)
+    printed = process.communicate(timeout=60)[0]
+    assert process.returncode == 0, shown
+    return printed, shown.decode()
+
+
+@both
+def test_a_terminal_gets_a_bar(cluster, link, client):
+    bar = r"\r{} \[#* *\] \d+%, [\d.]+ \w+ of 20.0 MiB, [\d.]+ \w+/s, \w+ left.*{} 20.0 MiB in \w+ \([\d.]+ \w+/s\)\r\n"
+    write_data(SIZE)
+    printed, shown = run_on_terminal(link, *client["submit"])
+    assert re.fullmatch(r"copy-\d+\n", printed)
+    assert shown.startswith("\rreading [") and re.search(bar.format("sending", "sent"), shown)
+    printed, shown = run_on_terminal(link, *client["fetch"], wait(cluster, printed.strip()), "out")
+    assert "%" not in printed and re.search(bar.format("fetching", "fetched"), shown)
+    assert max(map(len, re.split(r"\r|\033\[K", shown))) < 80
+    assert run_on_terminal(link, *client["fetch"], make_job(cluster, 1000), "small")[1] == ""
+
+
+def test_a_pipe_gets_few_plain_lines(capsys, monkeypatch):
+    now = 0
+    monkeypatch.setattr(_progress, "monotonic", lambda: now)
+    progress = _progress.Progress("sending", "sent", 100 * MIB)
+    for now in range(1, 41):
+        if now <= 20:
+            progress.count(moved=MIB)
+        progress._tick()
+    assert capsys.readouterr() == ("", "nexus: sending 5%, 5.00 MiB of 100 MiB, 1.00 MiB/s, 1m36s left\n"
+                                       "nexus: sending 20%, 20.0 MiB of 100 MiB, no progress for 15s\n")
+
+
+@both
+def test_memory_does_not_grow_with_the_files(cluster, client):
+    def run_in_little_memory(*command):
+        process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+        printed = process.stdout.read()
+        _, process.returncode, usage = os.wait4(process.pid, 0)
+        assert process.returncode == 0 and usage.ru_maxrss * 1024 < 96 * MIB
+        return printed.strip()
+
+    write_data(96 * MIB)
+    run_in_little_memory(*client["fetch"], wait(cluster, run_in_little_memory(*client["submit"])), "out")
+    assert os.stat("out/data").st_size == 96 * MIB
+
+
+@pytest.mark.parametrize(("seconds", "round_trip", "chunks"),
+                         [(0.1, 0, 32), (0.8, 0, 4), (2, 0, 1), (0.8, 0.6, 32), (4, 0.6, 4), (6, 0.6, 1)])
+def test_the_window_follows_the_queue_and_not_the_round_trip(seconds, round_trip, chunks):
+    window = 4 * CHUNK
+    for _ in range(40):
+        window = _transfer.adapt(window, CHUNK, seconds, round_trip)
+    assert window == chunks * CHUNK
