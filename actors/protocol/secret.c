@@ -64,6 +64,22 @@ static void derive_key (const cluster_root_t *root, uint8_t key[KEY])
                         sizeof (root->secret_key));
 }
 
+/*  The nonce is a keyed hash of all that is encrypted with it, as in SIV (RFC 5297). So it never
+    serves for two texts, and an actor needs no random numbers. The time hides that a value is set
+    again. */
+static void derive_nonce (const secret_t *self, const cluster_root_t *root, const char *value,
+                          uint8_t nonce[NONCE])
+{
+    const char *texts[] = {"nexus secret nonce", self->owner, self->name, value};
+    crypto_generichash_state state;
+    crypto_generichash_init (&state, root->secret_key, sizeof (root->secret_key), NONCE);
+    for (size_t i = 0; i < sizeof (texts) / sizeof (texts[0]); i++)
+        crypto_generichash_update (&state, (const uint8_t *)texts[i], strlen (texts[i]) + 1);
+    crypto_generichash_update (&state, (const uint8_t *)&self->updated_ms,
+                               sizeof (self->updated_ms));
+    crypto_generichash_final (&state, nonce, NONCE);
+}
+
 int secret_seal (secret_t *self, const cluster_root_t *root, const char *value, arena_t *arena)
 {
     const ledger_key_t row = secret_key (self->owner, self->name);
@@ -71,7 +87,7 @@ int secret_seal (secret_t *self, const cluster_root_t *root, const char *value, 
     uint8_t key[KEY], *sealed = arena_alloc (arena, NONCE + padded + TAG);
     if (!sealed)
         return -1;
-    randombytes_buf (sealed, NONCE);
+    derive_nonce (self, root, value, sealed);
     memcpy (sealed + NONCE, value, size + 1);
     if (sodium_pad (NULL, sealed + NONCE, size, BLOCK, padded))
         return -1;

@@ -64,7 +64,7 @@ RECORD_DECLARE (secret_removal, SECRET_REMOVAL)
     name, because it may be a value by mistake. */
 int secret_check_name (const char *name, nexus_error_t *error);
 
-/*  Encrypts a value for self->owner and self->name. Sets self->root, and self->sealed, which is in the
+/*  Encrypts a value for self->owner, self->name and self->updated_ms. Sets self->root, and self->sealed, which is in the
     arena. Returns -1 if the arena is full. */
 int secret_seal (secret_t *self, const cluster_root_t *root, const char *value, arena_t *arena);
 /*  Returns the value, in the arena. Returns NULL with an error for the user if the secret is damaged, or
