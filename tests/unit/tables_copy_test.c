@@ -134,6 +134,18 @@ static void test_copy (void **state)
     tables_abort (&txn);
     assert_null (tables_begin (copy, true, &error));
     tables_close (&copy);
+    /*  A later release has one more table. */
+    static const char *const more[] = {"people", "places", "things"};
+    copy = tables_open_copy (file, more, TABLES + 1, &error);
+    assert_non_null (copy);
+    txn = tables_begin (copy, false, NULL);
+    assert_int_equal (tables_count (txn, TABLES), 0);
+    assert_false (tables_get (txn, TABLES, SLICE ("people"), NULL));
+    assert_int_equal (tables_each (txn, TABLES, (slice_t){0}, (slice_t){0}, NULL, NULL), 0);
+    assert_false (tables_failed (txn, &error));
+    tables_abort (&txn);
+    tables_close (&copy);
+    assert_null (tables_open_copy (file, more + TABLES, 1, &error));
     assert_int_equal (tables_copy_check (file, &one, &error), 0);
     assert_memory_equal (one.hash, two.hash, 32);
     tables_close (&tables);
