@@ -3,6 +3,7 @@
 #include "cli/simulate/workload.h"
 
 #include "actors/executor/messages.h"
+#include "actors/executor/task_secrets.h"
 #include "actors/protocol/bundle.h"
 
 #include <stdio.h>
@@ -65,6 +66,16 @@ static void check_process (const workload_t *workload, const fake_process_t *pro
                          process->worker + 1, WORKER_CPU, running + 1);
 }
 
+/*  Checks that a rank has the secret if its job names it, and not otherwise. */
+static void check_secret (const workload_t *workload, const task_order_t *order)
+{
+    const char *value = task_secrets_find (&order->secrets, SIMULATED_SECRET_NAME);
+    if (order->spec.secrets.count ? !value || strcmp (value, SIMULATED_SECRET_VALUE) != 0
+                                  : order->secrets.size != 0)
+        simulation_fail (workload->simulation, "rank %llu of %s starts with wrong secrets",
+                         (unsigned long long)order->rank, order->job_id);
+}
+
 static void begin_process (processes_t *self, context_t *ctx, const message_t *message,
                            const process_start_t *start)
 {
@@ -82,6 +93,7 @@ static void begin_process (processes_t *self, context_t *ctx, const message_t *m
                               .port = start->order.place.port};
     snprintf (process.job_id, sizeof process.job_id, "%s", start->order.job_id);
     check_process (workload, &process);
+    check_secret (workload, &start->order);
     *array_add (&workload->processes) = process;
     process_started_t started = {.id = process.pid, .pid = process.pid};
     for (size_t i = 0; i < sizeof started.key.bytes; i++)

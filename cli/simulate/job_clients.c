@@ -2,6 +2,8 @@
     them, and one worker is drained for a while */
 #include "cli/simulate/workload.h"
 
+#include "actors/protocol/secret.h"
+
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -57,14 +59,32 @@ static uint64_t propose_for_user (context_t *ctx, const char *operation, const r
     return id;
 }
 
+static uint64_t set_secret (const workload_t *workload, context_t *ctx)
+{
+    arena_t arena = {.limit = 0};
+    set_secret_t command = {
+        {.owner = "client", .name = SIMULATED_SECRET_NAME, .updated_ms = context_wall_ms (ctx)}};
+    (void)secret_seal (&command.secret, &workload->services[0].root, SIMULATED_SECRET_VALUE, &arena);
+    uint64_t id =
+        propose_for_user (ctx, "setSecret", &set_secret_record, &command, &(client_command_t){0});
+    arena_reset (&arena);
+    return id;
+}
+
+static bool uses_secret (unsigned job)
+{
+    return job % 4 >= 2;
+}
+
 static uint64_t submit_job (const workload_t *workload, context_t *ctx, unsigned number)
 {
     const wanted_job_t *job = &workload->jobs[number];
-    const char *command_line[] = {"true"};
-    submit_job_t command = {.time_ms = context_wall_ms (ctx)};
+    const char *command_line[] = {"true"}, *secrets[] = {SIMULATED_SECRET_NAME};
+    submit_job_t command = {.time_ms = context_wall_ms (ctx), .owner = "client"};
     record_init (&job_spec_record, &command.spec);
     command.spec.name = "job";
     command.spec.command = (record_strings_t){command_line, 1};
+    command.spec.secrets = (record_strings_t){secrets, uses_secret (number)};
     command.spec.gang.min = job->ranks;
     command.spec.priority = job->priority;
     command.spec.launch = (int)job->launch;
@@ -107,12 +127,14 @@ static uint64_t drain_worker (const workload_t *workload, context_t *ctx, unsign
 
 static bool is_possible (const workload_t *workload, const wanted_t *wanted)
 {
-    const wanted_t *items = workload->wanted.items; /* the token, the workers, then the others */
+    const wanted_t *items = workload->wanted.items; /* the token, the workers, others, the secret */
     if (wanted->done || simulator_now (workload->simulation->sim) < wanted->since_ns)
         return false;
     switch (wanted->kind) {
     case ASK_WORKER:
         return items[0].done;
+    case ASK_JOB:
+        return !uses_secret (wanted->number) || items[workload->wanted.count - 1].done;
     case ASK_CANCEL:
         return workload->jobs[wanted->number].id[0] != 0;
     case ASK_DRAIN:
@@ -131,6 +153,8 @@ static uint64_t ask (const workload_t *workload, context_t *ctx, const wanted_t 
         return add_join_token (ctx);
     case ASK_WORKER:
         return add_worker (workload, ctx, wanted->number);
+    case ASK_SECRET:
+        return set_secret (workload, ctx);
     case ASK_JOB:
         return submit_job (workload, ctx, wanted->number);
     case ASK_DRAIN:
@@ -245,7 +269,7 @@ static child_t make_services (simulation_t *simulation, simulated_master_t *mast
                           .master_count = simulation->options.masters,
                           .lost = {LOST_MS_MIN, LOST_MS_MAX},
                           .unreachable_ms = UNREACHABLE_MS};
-    self->scheduler = (scheduler_args_t){.tables = master->tables};
+    self->scheduler = (scheduler_args_t){.tables = master->tables, .root = &self->root};
     self->children[0] =
         (child_t){.behaviour = &registry_behaviour, .name = "registry", .args = &self->registry};
     self->children[1] =
@@ -321,6 +345,7 @@ static void add_workload (simulation_t *simulation)
     for (unsigned i = 0; i < simulation->options.jobs; i++)
         want_job (self, i);
     want_drain (self);
+    want (self, (wanted_t){.kind = ASK_SECRET});
 }
 
 static void free_workload (simulation_t *simulation)

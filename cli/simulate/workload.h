@@ -62,9 +62,13 @@ typedef struct {
     supervisor_spec_t supervisor;
 } services_t;
 
+/*  The secret that half of the jobs name. */
+#define SIMULATED_SECRET_NAME  "TOKEN"
+#define SIMULATED_SECRET_VALUE "the value of the token"
+
 /*  A request of the clients. They repeat it, on any master, until it is done. */
 typedef struct {
-    enum { ASK_TOKEN, ASK_WORKER, ASK_JOB, ASK_CANCEL, ASK_DRAIN, ASK_UNDRAIN } kind;
+    enum { ASK_TOKEN, ASK_WORKER, ASK_JOB, ASK_CANCEL, ASK_DRAIN, ASK_UNDRAIN, ASK_SECRET } kind;
     unsigned number;  /* of the worker, of the job */
     int64_t since_ns; /* not before this time */
     bool done;
