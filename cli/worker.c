@@ -113,6 +113,8 @@ static void print_worker (const void *value)
             offer->gpus == 1 ? "" : "s");
     printf ("%-11s%" PRIu64 " ranks, %" PRIu64 " aggregators, load %.2f\n", "Runs", status->tasks,
             status->shards, status->load);
+    for (size_t i = 0; i < status->keeps.count; i++)
+        printable_print (stdout, "%-11s%s\n", i ? "" : "Outputs", status->keeps.items[i]);
     print_gpus (worker);
 }
 
@@ -133,14 +135,39 @@ static void print_removed (const void *value)
     printf ("%s is removed\n", ((const worker_t *)value)->name);
 }
 
-static int run_drain (options_t *options)
+/*  Posts to a path of a worker. If that succeeds, warns about the outputs that only this worker has. */
+static int take_away (options_t *options, const char *path, const char *body,
+                      void (*print) (const void *value), const char *advice)
 {
     const char *name = options_argument (options, 0);
+    nexus_error_t error;
+    worker_status_t status = {.keeps.count = 0};
+    arena_t arena;
+    client_t *client = client_new (options, &error);
+    if (!client)
+        return command_fail (&error);
+    arena_init (&arena, 0, NULL, 0);
+    int rc =
+        client_fetch (client, client_path (client, "/api/v1/workers/{}", name), NULL,
+                      &worker_status_record, &arena, &status, &error)
+            ? command_fail (&error)
+            : client_print (client, client_path (client, path, name), body, &worker_record, print);
+    if (!rc && status.keeps.count)
+        printable_print (stderr, "nexus: warning: only %s has these outputs; %s\n", name, advice);
+    for (size_t i = 0; !rc && i < status.keeps.count; i++)
+        printable_print (stderr, "  %s\n", status.keeps.items[i]);
+    arena_reset (&arena);
+    client_destroy (&client);
+    return rc;
+}
+
+static int run_drain (options_t *options)
+{
     json_t *json = json_pack ("{s:s, s:b}", "reason", options_text (options, "reason"), "force",
                               options_flag (options, "force"));
     char *body = json ? json_dumps (json, 0) : NULL;
-    int rc = body ? client_run (options, body, &worker_record, print_state,
-                                "/api/v1/workers/{}/drain", name)
+    int rc = body ? take_away (options, "/api/v1/workers/{}/drain", body, print_state,
+                               "get them with nexus job fetch before you turn it off")
                   : command_fail_usage ("--reason: this is not UTF-8 text");
     free (body);
     json_decref (json);
@@ -155,9 +182,9 @@ static int run_undrain (options_t *options)
 
 static int run_remove (options_t *options)
 {
-    return client_run (options, options_flag (options, "force") ? "{\"force\": true}" : "{}",
-                       &worker_record, print_removed, "/api/v1/workers/{}/remove",
-                       options_argument (options, 0));
+    return take_away (options, "/api/v1/workers/{}/remove",
+                      options_flag (options, "force") ? "{\"force\": true}" : "{}", print_removed,
+                      "fetch no longer gets them: copy them from tasks/JOB.RANK in its directory");
 }
 
 const command_t command_worker_list = {

@@ -4,6 +4,7 @@
       the masters over the worker's connections, and keeps them for other ranks and later jobs. Many
       ranks of one job fetch them once.
     - It sends outputs and checkpoints to the masters, and records them in the ledger.
+    - It serves the outputs that do not fit on the masters.
     - It deletes old working directories.
 
         DIR/chunks           fetched chunks (storage/chunk_store.h)
@@ -11,13 +12,14 @@
         DIR/unpack           working directories that are being filled
         DIR/tasks/JOB.RANK   working directories
         DIR/memory/JOB.RANK  whose each is, and what was copied of it (task_memory.h)
+        DIR/kept, sending    its outputs that the masters don't have (kept_files.h)
 
     A working directory is filled completely before it gets its name, and only once: a rank that
     restarts on the same worker finds the directory as its last run has left it. Only the
     checkpoints are brought up to date (restore.h).
 
-    Receives: bundle_unpack, bundle_pack; peer_event from "link". The disk can be slow, so the actor
-    has its own thread. Its code is in worker/.
+    Receives: bundle_unpack, bundle_pack; kept_chunk_get from masters; peer_event from "link". The disk
+    can be slow, so the actor has its own thread. Its code is in worker/.
 */
 #pragma once
 
@@ -27,7 +29,8 @@
 
 /*  All pointers are borrowed. */
 typedef struct {
-    const char *dir; /* the worker's */
+    const char *dir;  /* the worker's */
+    const char *name; /* the worker's */
     const task_files_config_t *config;
     /*  Makes the user of tasks the owner of an open file. Returns -1 with errno. */
     int (*give) (const void *owner, int fd);

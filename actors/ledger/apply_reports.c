@@ -351,6 +351,7 @@ int apply_set_run_files (application_t *self, const void *body)
             (self->worker && !record_key_equal (&run->worker, self->worker)))
             continue;
         run->outputs = files->bundle;
+        run->kept = files->kept;
         application_put_task (self, &task);
         return 0;
     }

@@ -297,6 +297,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                           .gpu_names = self->gpus.names};
     self->logs = (logs_args_t){.dir = path_in (self, "logs"), .config = &config->output};
     self->files = (task_files_args_t){.dir = config->dir,
+                                      .name = config->name,
                                       .config = &config->files,
                                       .give = give_to_tasks,
                                       .owner = self->sandbox};

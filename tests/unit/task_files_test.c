@@ -15,9 +15,7 @@
 
 #include <fcntl.h>
 #include <setjmp.h>
-#include <signal.h>
 #include <stdarg.h>
-#include <sys/resource.h>
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
@@ -324,6 +322,17 @@ static uint64_t pack (const char **paths, size_t count)
     return harness_ask (harness, NULL, &bundle_pack_record, &request);
 }
 
+/*  Both masters answer that they have room. */
+static void give_room (void)
+{
+    for (int i = 0; i < 2; i++) {
+        const file_chunks_find_t *find = harness_find (harness, file_chunks_find);
+        assert_true (find && !find->names.size);
+        harness_reply (harness, harness_message (harness), &file_chunks_record,
+                       &(file_chunks_t){.room = 1 << 20});
+    }
+}
+
 static void test_pack (void **state)
 {
     (void)state;
@@ -337,6 +346,7 @@ static void test_pack (void **state)
     assert_int_equal (symlink ("../../secret", path_in ("tasks/test-1.0/link.pt")), 0);
     assert_int_equal (mkfifo (path_in ("tasks/test-1.0/pipe.pt"), 0600), 0);
     uint64_t id = pack (paths, 3);
+    give_room ();
     const file_chunks_find_t *find = harness_expect (harness, file_chunks_find);
     assert_non_null (find);
     assert_int_equal (find->names.size, 3 * 32); /* two files and their list */
@@ -344,6 +354,7 @@ static void test_pack (void **state)
     /* The first master does not answer; the next one lacks the last chunk, which is the list. */
     harness_reply_failure (harness, harness_message (harness), NEXUS_UNAVAILABLE, "no leader");
     harness_advance (harness, 1000);
+    give_room ();
     find = harness_expect (harness, file_chunks_find);
     assert_non_null (find);
     file_chunks_t missing = {.names = {find->names.data + 64, 32}};
@@ -384,26 +395,19 @@ static void test_pack_nothing (void **state)
         assert_int_equal (packed->unmatched.count, 1);
         mkdir (path_in ("tasks/test-1.0"), 0700);
     }
-    write_text ("tasks/test-1.0/large.pt", "12345");
-    config.outputs_bytes = 4;
-    const failure_t *failure = harness_expect_reply (harness, pack (paths, 1), failure);
-    assert_true (failure && failure->code == NEXUS_EXHAUSTED);
 }
 
-/*  The disk of the worker is full: the chunks are read from the files again. */
-static void test_pack_with_a_full_disk (void **state)
+/*  A file changes between the time at which its chunks get their names and that of sending them. */
+static void test_pack_a_changing_file (void **state)
 {
     (void)state;
     static const char *paths[] = {"*.pt"};
-    const struct rlimit none = {0, RLIM_INFINITY}, all = {RLIM_INFINITY, RLIM_INFINITY};
     mkdir (path_in ("tasks/test-1.0"), 0700);
     write_text ("tasks/test-1.0/a.pt", "model");
     write_text ("tasks/test-1.0/b.pt", "other");
-    signal (SIGXFSZ, SIG_IGN);
-    assert_int_equal (setrlimit (RLIMIT_FSIZE, &none), 0);
     uint64_t id = pack (paths, 1);
+    give_room ();
     const file_chunks_find_t *find = harness_expect (harness, file_chunks_find);
-    assert_int_equal (setrlimit (RLIMIT_FSIZE, &all), 0);
     assert_non_null (find);
     assert_int_equal (find->names.size, 3 * 32);
     write_text ("tasks/test-1.0/b.pt", "later");
@@ -414,23 +418,6 @@ static void test_pack_with_a_full_disk (void **state)
     const failure_t *failure = harness_expect_reply (harness, id, failure);
     assert_non_null (failure);
     assert_non_null (strstr (failure->text, "b.pt has changed"));
-
-    /* The list of files is sent from memory. */
-    unlink (path_in ("tasks/test-1.0/b.pt"));
-    assert_int_equal (setrlimit (RLIMIT_FSIZE, &none), 0);
-    id = pack (paths, 1);
-    find = harness_expect (harness, file_chunks_find);
-    assert_int_equal (setrlimit (RLIMIT_FSIZE, &all), 0);
-    assert_non_null (find);
-    harness_reply (harness, harness_message (harness), &file_chunks_record,
-                   &(file_chunks_t){.names = find->names});
-    for (int i = 0; i < 2; i++) {
-        assert_non_null (harness_expect (harness, file_chunk_put));
-        harness_reply (harness, harness_message (harness), &done_record, &(done_t){0});
-    }
-    assert_non_null (harness_expect (harness, run_files));
-    harness_reply (harness, harness_message (harness), &done_record, &(done_t){0});
-    assert_non_null (harness_expect_reply (harness, id, bundle_packed));
 }
 
 /*  ---- checkpoints --------------------------------------------------------------------------- */
@@ -651,7 +638,7 @@ int main (void)
         TEST (test_hostile),
         TEST (test_pack),
         TEST (test_pack_nothing),
-        TEST (test_pack_with_a_full_disk),
+        TEST (test_pack_a_changing_file),
         TEST (test_checkpoint),
         TEST (test_many_files),
         TEST (test_checkpoint_behind_a_link),

@@ -1,7 +1,8 @@
 /*  expire - deletes old working directories
 
-    Directories of jobs that may still run here stay. Of the others, those without a change for too
-    long are deleted, and then the oldest ones, while all together are too large. */
+    Directories of jobs that may still run here stay, and so do those with outputs that the masters
+    don't have, for files.keep. Of the others, those without a change for too long are deleted, and
+    then the oldest ones, while all together are too large. */
 #include "actors/chunks/worker/task_files_private.h"
 
 #include "actors/protocol/cluster.h"
@@ -44,14 +45,17 @@ static bool is_used (const task_states_t *states, const char *name)
 }
 
 /*  Lists the directories that no task here needs. */
-static void list_unused (const task_files_t *self, const task_states_t *states, old_dirs_t *dirs)
+static void list_unused (task_files_t *self, const task_states_t *states, int64_t now_ms,
+                         old_dirs_t *dirs)
 {
     DIR *dir = opendir (self->tasks);
     const struct dirent *item;
     while (dir && (item = readdir (dir))) {
         char path[PATH_MAX];
         old_dir_t old = {.bytes = 0};
-        if (item->d_name[0] == '.' || is_used (states, item->d_name))
+        if (item->d_name[0] == '.' || is_used (states, item->d_name) ||
+            kept_files_need (&self->kept, item->d_name, now_ms,
+                             (int64_t)self->args->config->keep_ms))
             continue;
         snprintf (path, sizeof (path), "%s/%s", self->tasks, item->d_name);
         snprintf (old.name, sizeof (old.name), "%s", item->d_name);
@@ -107,7 +111,7 @@ bool expire_take_reply (task_files_t *self, context_t *ctx, const message_t *rep
     self->expire_request = 0;
     if (!states)
         return true;
-    list_unused (self, states, &dirs);
+    list_unused (self, states, context_wall_ms (ctx), &dirs);
     if (dirs.count)
         qsort (dirs.items, dirs.count, sizeof (old_dir_t), compare_changes);
     for (size_t i = 0; i < dirs.count; i++)
@@ -121,5 +125,6 @@ bool expire_take_reply (task_files_t *self, context_t *ctx, const message_t *rep
     }
     array_free (&dirs);
     forget_deleted (self, states);
+    kept_files_tidy (&self->kept);
     return true;
 }

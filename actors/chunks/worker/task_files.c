@@ -63,7 +63,8 @@ static int task_files_start (void *state, context_t *ctx, const void *args, nexu
     task_files_t *self = state;
     address_t link = address_local ("link", 0);
     self->args = args;
-    if (open_dirs (self, error)) {
+    if (open_dirs (self, error) ||
+        kept_files_open (&self->kept, self->args->dir, self->tasks, error)) {
         close_dirs (self);
         return -1;
     }
@@ -80,6 +81,7 @@ static void task_files_stop (void *state, context_t *ctx)
     task_files_t *self = state;
     unpack_stop (self);
     pack_stop (self, ctx);
+    kept_files_close (&self->kept);
     fetcher_free (&self->fetcher);
     fetcher_free (&self->checkpoints);
     close_dirs (self);
@@ -103,12 +105,28 @@ static void take_reply (task_files_t *self, context_t *ctx, const message_t *rep
         pack_take_reply (self, ctx, reply);
 }
 
+static void serve_kept (task_files_t *self, context_t *ctx, const message_t *message)
+{
+    const kept_chunk_get_t *get = message->body;
+    char name[NAME_MAX + 1];
+    nexus_error_t error;
+    snprintf (name, sizeof (name), "%s.%" PRIu64, get->job_id, get->rank);
+    int64_t size = kept_files_read (&self->kept, name, &get->name, self->data, &error);
+    if (size < 0)
+        context_reply_failure (ctx, message, error.code, "%s", error.text);
+    else
+        context_reply (ctx, message, &kept_chunk_record,
+                       &(kept_chunk_t){{self->data, (size_t)size}});
+}
+
 static void task_files_receive (void *state, context_t *ctx, const message_t *message)
 {
     task_files_t *self = state;
     const peer_event_t *event = message_body (message, peer_event);
     if (message->flags & MESSAGE_REPLY)
         take_reply (self, ctx, message);
+    else if (message->role == ROLE_MASTER && message_body (message, kept_chunk_get))
+        serve_kept (self, ctx, message);
     else if (message->role != ROLE_LOCAL)
         return;
     else if (event && event->role == ROLE_MASTER) {
@@ -141,6 +159,7 @@ static void task_files_timer (void *state, context_t *ctx, uint64_t id, uint64_t
                fetcher_expire (&self->checkpoints, ctx, &end))
             unpack_take_end (self, ctx, &end);
         unpack_poll (self, ctx);
+        pack_poll (self, ctx);
         context_after (ctx, MS_TO_NS (POLL_MS), TIMER_POLL);
     }
 }

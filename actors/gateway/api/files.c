@@ -1,8 +1,9 @@
 /*  files - the operations on chunks of the files of jobs */
 #include "actors/gateway/api/handlers.h"
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/kept.h"
 
+#include <inttypes.h>
 #include <sodium.h>
 #include <string.h>
 
@@ -83,8 +84,8 @@ int api_put_chunk (call_t *call)
                                 "the chunk has another hash than %.64s: it was damaged on the way, "
                                 "or the hash is not its BLAKE2b-256",
                                 upload->hash);
-    return ask_chunks (call, &file_chunk_put_record, &(file_chunk_put_t){.data = upload->data},
-                       when_stored);
+    return ask_chunks (call, &file_chunk_put_record,
+                       &(file_chunk_put_t){.data = upload->data, .name = name}, when_stored);
 }
 
 static int show_chunk (call_t *call)
@@ -96,10 +97,70 @@ static int show_chunk (call_t *call)
     return 0;
 }
 
+/*  ---- outputs that stay on a worker ------------------------------------------------ */
+
+/*  call->state is the worker's name. */
+static int show_kept_chunk (call_t *call)
+{
+    const kept_chunk_t *chunk = call_reply (call, kept_chunk);
+    const failure_t *failure = call_reply (call, failure);
+    if (failure && (failure->code == NEXUS_UNAVAILABLE || failure->code == NEXUS_DEADLINE))
+        return nexus_error_set (&call->error, NEXUS_UNAVAILABLE,
+                                "worker %s does not answer: fetch again when it is back (%s)",
+                                (const char *)call->state, failure->text);
+    if (!chunk)
+        return call_reply_failed (call);
+    ((file_chunk_t *)call->output)->data = chunk->data;
+    return 0;
+}
+
+static const task_run_t *find_run (call_t *call, const chunk_query_t *query)
+{
+    task_t task;
+    int found = ledger_get (call->txn, LEDGER_TASKS, ledger_key_number (query->job, query->rank),
+                            &call->arena, &task, &call->error);
+    for (size_t i = 0; found > 0 && i < task.runs.count; i++)
+        if (task.runs.items[i].attempt == query->attempt)
+            return &task.runs.items[i];
+    if (found >= 0)
+        nexus_error_set (&call->error, NEXUS_NOT_FOUND,
+                         "job %s has no attempt %" PRIu64 " of rank %" PRIu64, query->job,
+                         query->attempt, query->rank);
+    return NULL;
+}
+
+/*  Asks the worker over the connection that it has made. A lost worker is no reason for the client
+    to try other masters, so that is a conflict. */
+static int get_kept_chunk (call_t *call, const chunk_query_t *query, const record_key_t *name)
+{
+    const task_run_t *run = find_run (call, query);
+    worker_t worker;
+    int found = run ? ledger_get (call->txn, LEDGER_WORKERS, ledger_key_node (&run->worker),
+                                  &call->arena, &worker, &call->error)
+                    : -1;
+    if (found < 0)
+        return -1;
+    if (!found)
+        return nexus_error_set (&call->error, NEXUS_NOT_FOUND,
+                                "worker %s was removed; its directory may still have the files, in "
+                                "tasks/%s.%" PRIu64,
+                                run->worker_name, query->job, query->rank);
+    if (worker_is_silent (&worker))
+        return nexus_error_set (&call->error, NEXUS_CONFLICT,
+                                "worker %s is %s: fetch again when it is back", worker.name,
+                                record_choice_name (&worker_state_choices, worker.state));
+    address_t to = address_remote (&worker.key, "chunks", 0);
+    kept_chunk_get_t get = {.job_id = query->job, .rank = query->rank, .name = *name};
+    call->state = arena_strdup (&call->arena, worker.name);
+    return call_ask (call, &to, &kept_chunk_get_record, &get, CHUNK_MS, show_kept_chunk);
+}
+
 int api_get_chunk (call_t *call)
 {
+    const chunk_query_t *query = call->input;
     file_chunk_get_t get = {.local = false};
-    if (parse_hash (call, ((const chunk_query_t *)call->input)->hash, &get.name))
+    if (parse_hash (call, query->hash, &get.name))
         return -1;
-    return ask_chunks (call, &file_chunk_get_record, &get, show_chunk);
+    return *query->job ? get_kept_chunk (call, query, &get.name)
+                       : ask_chunks (call, &file_chunk_get_record, &get, show_chunk);
 }

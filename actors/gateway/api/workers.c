@@ -1,6 +1,9 @@
 /*  workers - the operations that list, drain and remove workers */
 #include "actors/gateway/api/handlers.h"
 
+#include "actors/protocol/kept.h"
+
+#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -20,7 +23,31 @@ typedef struct {
     size_t count;
     bool shards;
     arena_t scratch;
+    call_t *call;
 } load_t;
+
+/*  Notes which outputs of a rank only a worker has. */
+static void add_kept (load_t *load, const task_t *task)
+{
+    enum { KEEPS_MAX = 64 };
+    arena_t *arena = &load->call->arena;
+    for (size_t k = 0; k < task->runs.count; k++) {
+        const task_run_t *run = &task->runs.items[k];
+        if (run->kept.until_ms < context_wall_ms (load->call->ctx) || !kept_is_current (task, k))
+            continue;
+        for (size_t i = 0; i < load->count; i++) {
+            record_strings_t *keeps = &load->items[i].keeps;
+            if (!record_key_equal (&load->items[i].worker.key, &run->worker))
+                continue;
+            if (!keeps->items)
+                keeps->items = arena_alloc (arena, KEEPS_MAX * sizeof (char *));
+            if (keeps->items && keeps->count < KEEPS_MAX)
+                keeps->items[keeps->count++] =
+                    arena_printf (arena, "job %s, rank %" PRIu64 ": %s", task->job_id, task->rank,
+                                  kept_describe (&run->kept, run->worker_name, &load->scratch));
+        }
+    }
+}
 
 /*  Adds a task or a shard to its worker's count. */
 static bool count_one (void *context, slice_t key, slice_t value)
@@ -35,6 +62,8 @@ static bool count_one (void *context, slice_t key, slice_t value)
     const record_t *record = load->shards ? &shard_record : &task_record;
     if (record_decode (record, value.data, value.size, &load->scratch, &of, NULL))
         return true;
+    if (!load->shards)
+        add_kept (load, &of.task);
     if (!load->shards && of.task.phase != TASK_ASSIGNED && of.task.phase != TASK_RUNNING)
         return true;
     const record_key_t *worker = load->shards ? &of.shard.worker : &of.task.worker;
@@ -46,7 +75,7 @@ static bool count_one (void *context, slice_t key, slice_t value)
 
 static void count_load (call_t *call, worker_status_t *items, size_t count)
 {
-    load_t load = {.items = items, .count = count};
+    load_t load = {.items = items, .count = count, .call = call};
     arena_init (&load.scratch, 4 << 20, NULL, 0);
     for (int shards = 0; shards <= 1; shards++) {
         load.shards = shards;
