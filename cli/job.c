@@ -3,6 +3,7 @@
 #include "cli/aggregators.h"
 #include "cli/client.h"
 #include "cli/command.h"
+#include "cli/kept.h"
 #include "cli/printable.h"
 #include "cli/table.h"
 #include "cli/watch.h"
@@ -263,6 +264,7 @@ static void print_job (const void *value)
             printf ("%s%s", i ? ", " : "", job->spec.outputs.items[i]);
         printf (" (to get them: nexus job fetch %s)\n", job->id);
     }
+    kept_print (detail);
     print_time ("Submitted", job->submitted_ms);
     print_time ("Started", job->started_ms);
     print_time ("Ended", job->ended_ms);

@@ -28,10 +28,9 @@ void kept_print (const job_detail_t *detail)
     if (count > RUNS_SHOWN)
         printf ("%-11sand outputs of %zu more runs (nexus job show --json names them)\n", "",
                 count - RUNS_SHOWN);
-    if (why)
-        printable_print (stdout,
-                         "%-11sReason: %s\n%-11sTo get them while the worker runs: nexus job fetch "
-                         "%s\n",
-                         "", why, "", detail->job.id);
+    if (why) {
+        printable_print (stdout, "%-11sReason: %s\n", "", why);
+        printf ("%-11sTo get them while the worker runs: nexus job fetch %s\n", "", detail->job.id);
+    }
     arena_reset (&arena);
 }

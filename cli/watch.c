@@ -5,6 +5,7 @@
 #include "cli/aggregators.h"
 #include "cli/command.h"
 #include "cli/job_lines.h"
+#include "cli/kept.h"
 #include "cli/printable.h"
 #include "cli/table.h"
 #include "runtime/clock.h"
@@ -396,6 +397,8 @@ static int take_job (watch_t *self)
         return -1;
     if (detail->job.phase == JOB_FAILED && !self->quiet)
         watch_show_failure (self->client, detail);
+    if (!self->quiet)
+        kept_print (detail);
     return exit_code (&detail->job);
 }
 

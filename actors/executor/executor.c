@@ -504,11 +504,14 @@ static void take_stored (executor_t *self, context_t *ctx, run_t *run, const mes
     const failure_t *failure = message_body (reply, failure);
     char reason[sizeof (run->reason)], start[REASON_START], whole[2 * sizeof (reason)];
     run->store_request = 0;
-    run->state.outputs_lost = !stored;
+    run->state.outputs_lost = !stored || stored->kept.files;
     shorten_text (run->reason, start, sizeof (start));
     if (!stored)
         snprintf (whole, sizeof (whole), "%s; its outputs are lost: %s", start,
                   failure && failure->text ? failure->text : "the worker could not store them");
+    else if (stored->kept.files)
+        snprintf (whole, sizeof (whole), "%s; %s stay%s on its worker: %s", start,
+                  stored->kept.names, stored->kept.files == 1 ? "s" : "", stored->kept.why);
     else if (stored->left_out && *stored->left_out)
         snprintf (whole, sizeof (whole), "%s; outputs: left out %s",
                   shorten_text (run->reason, start, REASON_START / 2), stored->left_out);

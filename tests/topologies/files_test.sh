@@ -109,11 +109,11 @@ echo 'find . -name "*.key" -o -name client.yaml | wc -l; ls -d */home' >keys.sh
 expect 0 "^0$" "$nexus" job logs keys-7
 expect 0 "/home$" "$nexus" job logs keys-7
 
-# Outputs that are too large: the job succeeds, and says that they are lost.
+# Outputs that are too large: the job succeeds, and says where they are.
 echo 'truncate -s 300M huge' >huge.sh
-expect 0 "succeeded; rank 0 exited with code 0; its outputs are lost: more than 256 MiB" \
+expect 0 "succeeded; rank 0 exited with code 0; huge stays on its worker: .* at most 256 MiB" \
     "$nexus" job submit huge.sh -o huge --wait
-expect 66 "rank 0 of huge-8 has no outputs: .* more than 256 MiB" "$nexus" job fetch huge-8
+expect 0 "huge \(300 MiB\) stays on worker w[12] until" "$nexus" job show huge-8
 
 # The workers are gone. A link that leads out of the folder is not followed.
 "$nexus" worker remove w1 >/dev/null

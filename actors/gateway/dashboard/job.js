@@ -2,7 +2,7 @@
 import { post } from "./api.js";
 import { mayStop, useCaller } from "./caller.js";
 import { Chart } from "./chart.js";
-import { bytes, clock, duration, plural, words } from "./format.js";
+import { bytes, clock, date, duration, plural, words } from "./format.js";
 import { useResource } from "./live.js";
 import { Log } from "./log.js";
 import { useCurves } from "./metrics.js";
@@ -50,6 +50,17 @@ function Ranks({ detail }) {
     <${Section} title="Ranks" more=${html`<small>${summary(tasks)}</small>`}>
       <${Table} label="Ranks" columns=${columns} rows=${tasks} id=${(task) => task.rank} empty="It has no ranks yet" />
     <//>`;
+}
+
+// Names the outputs that do not fit on the masters. A later run on the same worker replaces those of an earlier one.
+function Kept({ task }) {
+  const stored = task.runs.filter((run) => !isZero(run.outputs) || run.kept.files);
+  return [...new Map(stored.map((run) => [run.worker, run])).values()]
+    .filter((run) => run.kept.files)
+    .map(
+      ({ kept, worker_name }) => html`
+        <p class="why">Rank ${task.rank}: ${kept.names} (${bytes(kept.bytes)}) ${kept.files === 1 ? "stays" : "stay"} on worker ${worker_name} until ${date(kept.until_ms)}: ${kept.why}</p>`,
+    );
 }
 
 function summary(tasks) {
@@ -103,6 +114,7 @@ export function Job({ id, part }) {
     </div>
     <${Fault} error=${error} />
     ${whyOf(job) && html`<p class=${`why ${phase}`}>${whyOf(job)}</p>`}
+    ${tasks.map((task) => html`<${Kept} key=${task.rank} task=${task} />`)}
     <${Facts} items=${[
       ["Submitted", html`<${Ago} at=${job.submitted_ms} />${job.owner && ` by ${job.owner}`}`],
       [over ? "Took" : "Runs for", html`<${Duration} from=${job.started_ms} to=${job.ended_ms} />`],

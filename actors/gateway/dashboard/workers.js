@@ -22,6 +22,7 @@ function Drain({ status }) {
       ${(error) => html`
         <p>${tasks + shards ? `${plural(tasks, "rank")} and ${plural(shards, "aggregator")} move to other workers.` : "It has no work now."}
           ${" "}It gets no new ranks until it is returned to service.</p>
+        ${status.keeps.length > 0 && html`<p>Only this worker has these outputs. Fetch them before you turn it off: ${status.keeps.join("; ")}.</p>`}
         <label>Reason <input name="reason" maxlength="200" placeholder="for example: new disk" /></label>
         ${error?.status === 409 && html`<label class="check"><input type="checkbox" name="force" /> Drain it even if a job loses its training</label>`}`}
     <//>`;

@@ -13,7 +13,8 @@ def describe(detail: JobDetail) -> Iterator[str]:
     for task in detail.tasks:
         latest = {run.worker: run for run in task.runs if run.outputs or run.kept.files}
         for run in latest.values():
-            if kept := run.kept if run.kept.files else None:
+            kept = run.kept
+            if kept.files:
                 until = datetime.fromtimestamp(kept.until_ms / 1000, timezone.utc)
                 yield (f"job {detail.job.id}, rank {task.rank}: {kept.names} ({kept.bytes / 2**20:.1f} MiB) "
                        f"stay{'s' if kept.files == 1 else ''} on worker {run.worker_name} until "

@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, TypeVar
 
-from nexus import _files, _needs, _notebook, _program
+from nexus import _files, _kept, _needs, _notebook, _program
 from nexus._connection import Connection, iterate, run
 from nexus._documents import Document, read_text
 from nexus.api import JobDetail, JobInfo, MetricPoint
@@ -274,6 +274,8 @@ class AsyncSubmittedJob:
         ``TimeoutError``) after ``timeout``. Failures of single masters don't matter.
         """
         async for detail in self._changes(timeout):
+            for line in _kept.describe(detail) if detail.job.phase in ENDED else ():
+                logger.warning("%s", line)
             if detail.job.phase == "succeeded":
                 return detail
             if detail.job.phase in ENDED:
