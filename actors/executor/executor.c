@@ -15,7 +15,7 @@ enum {
     START_TIMEOUT_MS = 60000,
     KILL_TIMEOUT_MS = 10000,
     FILES_TIMEOUT_MS = 3600000, /* over slow connections; the task can be stopped meanwhile */
-    OUTPUTS_TIMEOUT_MS = 3600000,
+    OUTPUTS_TIMEOUT_MS = 604800000, /* gigabytes over a slow link, or masters that are away */
     COPY_TIMEOUT_MS = 3600000,
     LAST_COPY_TIMEOUT_MS = 600000,   /* other ranks wait for it */
     CLOSING_COPY_TIMEOUT_MS = 30000, /* the worker waits for it, and the masters may be gone */
@@ -253,6 +253,17 @@ static void remove_run (executor_t *self, size_t i)
     self->changed = true;
 }
 
+static void store_outputs (executor_t *self, context_t *ctx, run_t *run, const char *reason);
+
+/*  Continues with the outputs of a program that has succeeded before the worker was restarted. */
+static void resume_outputs (executor_t *self, context_t *ctx, run_t *run, const task_order_t *order)
+{
+    follow (run, order);
+    run->outputs.resumes = true;
+    run->ending = TASK_SUCCEEDED;
+    store_outputs (self, ctx, run, "exited with code 0");
+}
+
 /*  Does the next thing that the orders require. Returns false if the run was removed. */
 static bool pursue (executor_t *self, context_t *ctx, size_t i)
 {
@@ -273,7 +284,9 @@ static bool pursue (executor_t *self, context_t *ctx, size_t i)
         if (order->stop) {
             follow (run, order);
             set_phase (self, run, TASK_STOPPED, "stopped before it was started");
-        } else
+        } else if (order->finishing)
+            resume_outputs (self, ctx, run, order);
+        else
             begin (self, ctx, run, order);
     }
     return true;
@@ -504,6 +517,11 @@ static void take_stored (executor_t *self, context_t *ctx, run_t *run, const mes
     const failure_t *failure = message_body (reply, failure);
     char reason[sizeof (run->reason)], start[REASON_START], whole[2 * sizeof (reason)];
     run->store_request = 0;
+    if (run->outputs.resumes && failure && failure->code == NEXUS_CORRUPT) {
+        run->ending = TASK_STOPPED; /* so it runs again */
+        end_run (self, ctx, run, failure->text);
+        return;
+    }
     run->state.outputs_lost = !stored || stored->kept.files;
     shorten_text (run->reason, start, sizeof (start));
     if (!stored)

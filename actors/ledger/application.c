@@ -204,6 +204,8 @@ void application_end_run (application_t *self, task_t *task, task_phase_t phase,
     task->phase = (int)phase;
     task->key = (record_key_t){{0}};
     task->gpus = (record_ints_t){NULL, 0};
+    if (task->finishing && task->lost) /* the time for its worker to return */
+        task->not_before_ms = 0;
     task->lost = task->leaving = task->finishing = task->preparing = task->prepared = false;
     if (phase == TASK_WAITING)
         task->worker = (record_key_t){{0}};

@@ -4,7 +4,10 @@
 #include <inttypes.h>
 #include <string.h>
 
-enum { DAY_MS = 86400000 };
+enum {
+    DAY_MS = 86400000,
+    FINISHING_MS = 300000 /* that a lost worker has to return with the outputs of a rank */
+};
 
 /*  ---- the jobs of a worker ------------------------------------------------------- */
 
@@ -76,9 +79,10 @@ static bool leaves_checkpoint (const task_t *task, const workers_t *others)
 }
 
 /*  Takes its ranks and aggregators from a worker. An aggregator with the last copy of a part stays
-    until it has been copied to one of the other workers. */
+    until it has been copied to one of the other workers. With finishes, a rank stays that only has to
+    send its outputs. */
 static void displace_job (application_t *self, const char *job_id, const record_key_t *worker,
-                          const workers_t *others, const char *why, int64_t time_ms)
+                          const workers_t *others, bool finishes, const char *why, int64_t time_ms)
 {
     job_state_t state;
     if (!application_load (self, job_id, &state))
@@ -89,6 +93,12 @@ static void displace_job (application_t *self, const char *job_id, const record_
         task_t *task = &state.tasks[i];
         if (!task_is_placed (task) || memcmp (&task->worker, worker, sizeof (*worker)))
             continue;
+        if (finishes && task->finishing && !stopping) {
+            task->lost = false;
+            task->not_before_ms = 0;
+            application_put_task (self, task);
+            continue;
+        }
         if (!stopping)
             application_restart_together (self, &state, 0);
         task->leaving = !stopping && leaves_checkpoint (task, others);
@@ -125,12 +135,12 @@ static void mark_job (application_t *self, const char *job_id, const worker_t *w
     if (!application_load (self, job_id, &state))
         return;
     if (lost && state.job.phase == JOB_STOPPING) {
-        displace_job (self, job_id, &worker->key, &(workers_t){NULL, 0}, why, time_ms);
+        displace_job (self, job_id, &worker->key, &(workers_t){NULL, 0}, false, why, time_ms);
         return;
     }
     if (lost)
         application_forgive (self, &state, &worker->key);
-    bool has_outputs = false;
+    bool has_outputs = false, finishes = false;
     for (size_t i = 0; i < state.task_count; i++) {
         task_t *task = &state.tasks[i];
         if (!task_is_placed (task) || memcmp (&task->worker, &worker->key, sizeof (worker->key)))
@@ -140,6 +150,9 @@ static void mark_job (application_t *self, const char *job_id, const worker_t *w
         else
             task->lost = lost;
         has_outputs |= task_awaits_outputs (&state.job, task);
+        finishes |= task->finishing;
+        if (task->finishing)
+            task->not_before_ms = lost ? application_clock (self, 0) + FINISHING_MS : 0;
         task->leaving &= worker->drain;
         task->reason = lost ? why : "";
         application_put_task (self, task);
@@ -159,6 +172,9 @@ static void mark_job (application_t *self, const char *job_id, const worker_t *w
                 &self->arena, "%s; %s", why,
                 has_outputs ? "a rank there has succeeded, and the job waits for its outputs; "
                               "nexus job stop gives them up"
+                : finishes && state.job.spec.restart.replace_lost
+                    ? "a rank there has succeeded, and the job waits five minutes for its outputs; "
+                      "then the rank runs again"
                 : state.job.spec.restart.replace_lost
                     ? "its ranks and aggregators of this job continue if it returns, and restart "
                       "on other workers when resources are free"
@@ -168,8 +184,9 @@ static void mark_job (application_t *self, const char *job_id, const worker_t *w
 }
 
 typedef enum {
-    DISPLACE, /* what it ran waits for another worker */
-    MARK      /* the worker is lost or has returned, or its drain has ended */
+    DISPLACE,         /* what it ran waits for another worker */
+    DISPLACE_RUNNING, /* ... but it may finish sending outputs */
+    MARK              /* the worker is lost or has returned, or its drain has ended */
 } change_t;
 
 static void change_jobs (application_t *self, const worker_t *worker, change_t change,
@@ -183,8 +200,9 @@ static void change_jobs (application_t *self, const worker_t *worker, change_t c
     tables_each (self->txn, LEDGER_PLACEMENTS, (slice_t){kept.key.bytes, sizeof (kept.key.bytes)},
                  (slice_t){NULL, 0}, note_job, &placed);
     for (size_t i = 0; i < placed.count; i++)
-        if (change == DISPLACE)
-            displace_job (self, placed.jobs[i], &kept.key, others, why, time_ms);
+        if (change != MARK)
+            displace_job (self, placed.jobs[i], &kept.key, others,
+                          change == DISPLACE_RUNNING, why, time_ms);
         else
             mark_job (self, placed.jobs[i], &kept, why, time_ms);
 }
@@ -454,7 +472,8 @@ int apply_set_worker (application_t *self, const void *body)
     bool drained = worker.drain && !before.drain, undrained = !worker.drain && before.drain;
     const char *reason = drained ? command->worker.reason : worker.reason;
     if (restarted || drained)
-        change_jobs (self, &worker, DISPLACE, &others,
+        change_jobs (self, &worker, worker_is_silent (&worker) ? DISPLACE : DISPLACE_RUNNING,
+                     &others,
                      restarted ? "restarted"
                      : *reason ? reason
                                : "drained",

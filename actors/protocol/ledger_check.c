@@ -347,6 +347,13 @@ static const worker_t *find_worker (const check_t *self, const record_key_t *key
     return NULL;
 }
 
+/*  A rank may stay on a drained worker until it has sent its outputs. */
+static bool is_finishing_on_drained (check_t *self, const task_t *task)
+{
+    const worker_t *worker = find_worker (self, &task->worker);
+    return task->finishing && worker && worker->drain;
+}
+
 /*  Checks the worker of a rank or an aggregator, and its row in "held". */
 static int check_place (check_t *self, const char *job, bool is_shard, uint64_t number, bool placed,
                         const record_key_t *key, bool lost, bool leaving)
@@ -423,7 +430,8 @@ static int check_job (void *context, slice_t key, slice_t value)
                                  : "has ended, but is in table active");
     for (size_t i = 0; i < state.task_count; i++)
         if (check_place (self, id, false, i, task_is_placed (&state.tasks[i]),
-                         &state.tasks[i].worker, state.tasks[i].lost, false))
+                         &state.tasks[i].worker, state.tasks[i].lost,
+                         is_finishing_on_drained (self, &state.tasks[i])))
             return -1;
     for (size_t i = 0; i < state.shard_count; i++)
         if (check_place (self, id, true, i, state.shards[i].phase != SHARD_WAITING,

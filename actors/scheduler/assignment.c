@@ -40,7 +40,7 @@ static void add_group (const cluster_state_t *cluster, const cluster_job_t *job,
                                    .node = task->worker};
         if (task->phase == TASK_RUNNING)
             member->key = task->key;
-        view->complete &= member->done || !record_key_is_zero (&member->key);
+        view->complete &= member->done || task->finishing || !record_key_is_zero (&member->key);
     }
     for (size_t i = 0; i < job->shard_count; i++) {
         const shard_t *shard = &job->shards[i];
@@ -169,6 +169,7 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
             order->secrets = job->secrets;
         order->hold =
             task->phase == TASK_ASSIGNED && awaited > (size_t)preparation_is_awaited (task);
+        order->finishing = task->finishing;
         order->submitted_ms = job->job.submitted_ms;
         order->restarts =
             (job_restarts_together (&job->job) || task->leaving) && job->job.phase != JOB_STOPPING;

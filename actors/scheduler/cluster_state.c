@@ -62,7 +62,7 @@ bool cluster_rank_waits (const cluster_job_t *job, size_t rank, bool lost)
     const task_t *task = &job->tasks[rank];
     return task->phase == TASK_WAITING ||
            (lost && task->lost && job->job.spec.restart.replace_lost &&
-            !task_awaits_outputs (&job->job, task));
+            !task_awaits_outputs (&job->job, task) && !(task->finishing && job->grace_ms));
 }
 
 bool cluster_shard_waits (const cluster_job_t *job, size_t index, bool lost)
@@ -96,6 +96,28 @@ size_t cluster_ranks_needed (const cluster_job_t *job, bool lost)
     for (size_t i = 0; i < job->task_count; i++)
         waiting += cluster_rank_waits (job, i, lost);
     return job->job.epoch ? waiting : (size_t)job->job.spec.gang.min;
+}
+
+static void count_waiting (cluster_job_t *job)
+{
+    job->waits = any_waits (job, true, true);
+    job->lacks_workers = any_waits (job, false, false);
+    job->needed = cluster_ranks_needed (job, !job->lacks_workers);
+}
+
+int64_t cluster_end_graces (cluster_state_t *self, int64_t clock_ms)
+{
+    int64_t next_ms = INT64_MAX;
+    for (size_t i = 0; i < self->job_count; i++) {
+        cluster_job_t *job = self->jobs[i];
+        if (job->grace_ms > clock_ms)
+            next_ms = job->grace_ms < next_ms ? job->grace_ms : next_ms;
+        else if (job->grace_ms) {
+            job->grace_ms = 0;
+            count_waiting (job);
+        }
+    }
+    return next_ms;
 }
 
 bool cluster_worker_matches (const cluster_worker_t *worker, const job_spec_t *spec)
@@ -202,9 +224,11 @@ static cluster_job_t *read_job (tables_txn_t *txn, const char *id, uint64_t chan
     if (found > 0 &&
         !ledger_list_tasks (txn, id, &job->arena, &job->tasks, &job->task_count, error) &&
         !ledger_list_shards (txn, id, &job->arena, &job->shards, &job->shard_count, error)) {
-        job->waits = any_waits (job, true, true);
-        job->lacks_workers = any_waits (job, false, false);
-        job->needed = cluster_ranks_needed (job, !job->lacks_workers);
+        for (size_t i = 0; i < job->task_count; i++)
+            if (job->tasks[i].finishing && job->tasks[i].lost &&
+                job->tasks[i].not_before_ms > job->grace_ms)
+                job->grace_ms = job->tasks[i].not_before_ms;
+        count_waiting (job);
         return job;
     }
     if (!found)

@@ -31,6 +31,7 @@ typedef struct {
     bool lacks_workers; /* some ranks or parts of the parameters have no worker */
     bool waits;         /* ... or their worker is lost, or the second copy of a part has none */
     size_t needed;      /* that many ranks must find resources at once */
+    int64_t grace_ms;   /* until then, a lost rank that sent its outputs is not replaced; or 0 */
     bool one_site;      /* its ranks may only run at this site (cluster_choose_site) */
     size_t site;
     size_t *groups; /* by rank: number of its worker among those of the job; or NULL */
@@ -58,6 +59,8 @@ typedef struct {
 /*  Reads the ledger; of jobs, only those that have changed since the last call. Returns -1 if the
     ledger can't be read or is too large for memory. */
 int cluster_state_read (cluster_state_t *self, tables_txn_t *txn, nexus_error_t *error);
+/*  Ends each grace_ms that has passed. Returns the next one, or INT64_MAX. */
+int64_t cluster_end_graces (cluster_state_t *self, int64_t clock_ms);
 void cluster_state_clear (cluster_state_t *self);
 
 /*  Return NULL if there is none. */

@@ -103,7 +103,7 @@ static void plan (scheduler_t *self, context_t *ctx)
     bool figures = context_now (ctx) - self->figures_ns >= MS_TO_NS (FIGURES_MS);
     queue_decisions_t decisions;
     arena_t arena;
-    self->plan_ms = INT64_MAX;
+    self->plan_ms = cluster_end_graces (&self->cluster, clock_ms);
     end_overdue (self, ctx, clock_ms);
     end_without_secrets (self, ctx);
     if (self->plan_count)

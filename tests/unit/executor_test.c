@@ -249,6 +249,33 @@ static void test_lost_outputs_are_reported (void **state)
                          "exited with code 0; outputs: no file matches \"model.pt\"");
 }
 
+/*  The worker was restarted after the program had succeeded. */
+static void test_outputs_are_resumed (void **state)
+{
+    (void)state;
+    for (uint64_t damaged = 0; damaged < 2; damaged++) {
+        again ();
+        task_order_t *order = add ("a-1", 3, damaged);
+        order->spec.outputs = (record_strings_t){paths, 2};
+        order->finishing = true;
+        give ();
+        const message_t *request = expect_pack (damaged);
+        assert_true (((const bundle_pack_t *)request->body)->resumes);
+        assert_true (expect_state (3, damaged, TASK_RUNNING).finishing);
+        if (damaged)
+            harness_reply_failure (harness, request, NEXUS_CORRUPT, "power failure");
+        else
+            harness_reply (harness, request, &bundle_packed_record,
+                           &(bundle_packed_t){.kept = {.files = 1, .names = "a", .why = "full"}});
+        message_release ((message_t **)&request);
+        task_state_t end = expect_state (3, damaged, damaged ? TASK_STOPPED : TASK_SUCCEEDED);
+        assert_string_equal (end.reason, damaged ? "power failure"
+                                                 : "exited with code 0; a stays on its worker: full");
+        assert_int_equal (end.outputs_lost, !damaged);
+        assert_int_equal (harness_count (harness, &process_start_record), 0);
+    }
+}
+
 /*  While a rank runs, its checkpoints are copied. */
 static void test_checkpoints_are_copied (void **state)
 {
@@ -816,6 +843,7 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_outputs_are_stored_before_a_task_ends, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_lost_outputs_are_reported, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_outputs_are_resumed, setup, teardown),
         cmocka_unit_test_setup_teardown (test_checkpoints_are_copied, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_that_ends_copies_the_last_checkpoint, setup,
                                          teardown),

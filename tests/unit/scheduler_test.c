@@ -809,6 +809,49 @@ static void test_ranks_of_a_lost_worker_stay_until_another_one_has_room (void **
     assert_int_equal (expect_assignment (1, NULL)->tasks.count, 0);
 }
 
+static void test_a_rank_that_sends_its_outputs_waits_for_its_worker (void **state)
+{
+    (void)state;
+    add_worker (1);
+    lead (3, true);
+    here (1, 0);
+    const char *job = submit (1);
+    changed ();
+    commit_all ();
+    report (1, 101,
+            &(task_state_t){.job_id = job, .phase = TASK_RUNNING, .reason = "", .finishing = true},
+            1);
+    commit_all ();
+    add_worker (2);
+    hear (1, WORKER_LOST, 101);
+    changed ();
+    assert_int_equal (commit_all (), 0);
+
+    hear (1, WORKER_ACTIVE, 201); /* it was restarted */
+    worker_t drained = {.key = key_of (1), .name = "x", .state = WORKER_DRAINING};
+    assert_int_equal (COMMAND (&fixture, set_worker, .worker = drained), NEXUS_OK);
+    ledger_fixture_expect_sound (&fixture);
+    changed ();
+    report (1, 201, NULL, 0);
+    assert_int_equal (commit_all (), 0);
+    assert_int_equal (phase (job), JOB_RUNNING);
+    const assignment_t *assignment = expect_assignment (1, NULL);
+    assert_int_equal (assignment->tasks.count, 1);
+    const task_order_t *order = assignment->tasks.items;
+    assert_true (order->finishing && !order->stop && order->attempt == 0);
+
+    hear (1, WORKER_LOST, 201);
+    changed ();
+    int seconds = 0;
+    for (; seconds < 400 && !ledger_fixture_task (&fixture, job, 0).attempt; seconds++) {
+        harness_advance (harness, 1000);
+        commit_all ();
+    }
+    assert_in_range (seconds, 295, 305);
+    task_t task = ledger_fixture_task (&fixture, job, 0);
+    assert_true (task.attempt == 1 && !task.not_before_ms);
+}
+
 static void test_a_rank_returns_to_its_last_worker (void **state)
 {
     (void)state;
@@ -1020,6 +1063,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_removed_worker_gets_no_assignment, setup, teardown),
         cmocka_unit_test_setup_teardown (
             test_ranks_of_a_lost_worker_stay_until_another_one_has_room, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_rank_that_sends_its_outputs_waits_for_its_worker,
+                                         setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_rank_returns_to_its_last_worker, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_damaged_ledger_stops_the_scheduler, setup,
                                          teardown),
