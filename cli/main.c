@@ -1,6 +1,7 @@
 /*  main - the nexus program: finds the command, checks its arguments, runs it */
 #include "actors/agent/cuda_probe.h"
 #include "actors/aggregator/cuda/cuda.h"
+#include "actors/executor/setup/preparer.h"
 #include "cli/cluster_access.h"
 #include "cli/command.h"
 #include "cli/help.h"
@@ -232,6 +233,8 @@ static int run (int argc, char **argv)
         return run_version (NULL);
     if (!strcmp (argv[1], CUDA_PROBE_ARGUMENT))
         return cuda_probe_main (cuda_check_gpu);
+    if (!strcmp (argv[1], PREPARER_ARGUMENT))
+        return preparer_main (argc, argv);
     if (argc > 2 && !strcmp (argv[1], "completion") && !strcmp (argv[2], "--")) {
         completion_print (argc - 3, argv + 3);
         return 0;

@@ -174,8 +174,8 @@ static void put_table (const task_order_t *order, const char *const values[TASK_
     }
 }
 
-void environment_make (const launch_config_t *config, const task_order_t *order, const char *file,
-                       arena_t *arena, environment_t *out)
+static void put_all (const launch_config_t *config, const task_order_t *order, const char *file,
+                     bool tells_rank, arena_t *arena, environment_t *out)
 {
     const resources_t *resources = &order->spec.resources;
     const rank_place_t seen = find_seen_place (order), *place = &seen;
@@ -205,5 +205,38 @@ void environment_make (const launch_config_t *config, const task_order_t *order,
     for (size_t i = 0; i < order->spec.env.count; i++)
         put (out, arena, order->spec.env.items[i].key, order->spec.env.items[i].value);
     put_python (config, arena, out);
-    put_table (order, values, false, arena, out);
+    if (tells_rank)
+        put_table (order, values, false, arena, out);
+}
+
+void environment_make (const launch_config_t *config, const task_order_t *order, const char *file,
+                       arena_t *arena, environment_t *out)
+{
+    put_all (config, order, file, true, arena, out);
+}
+
+/*  ---- requirements and setup ----------------------------------------------------------------- */
+
+void environment_make_for_preparer (const launch_config_t *config, const task_order_t *order,
+                                    const char *file, arena_t *arena, environment_t *out)
+{
+    /*  Only those that say where packages come from. A cache of the worker would serve all owners. */
+    static const char *const sources[] = {
+        "PIP_INDEX_URL",    "PIP_EXTRA_INDEX_URL", "PIP_FIND_LINKS",     "PIP_NO_INDEX",
+        "PIP_TRUSTED_HOST", "PIP_CONFIG_FILE",     "UV_DEFAULT_INDEX",   "UV_INDEX",
+        "UV_INDEX_URL",     "UV_EXTRA_INDEX_URL",  "UV_FIND_LINKS",      "UV_CONFIG_FILE",
+        "UV_NATIVE_TLS",    "UV_OFFLINE",          "UV_INSECURE_HOST"};
+    inherit (order, sources, sizeof (sources) / sizeof (*sources), arena, out);
+    put_all (config, order, file, false, arena, out);
+    put (out, arena, "NEXUS_TASK_FILE", file); /* for orphans.h */
+}
+
+void environment_activate (environment_t *self, const char *variable, arena_t *arena)
+{
+    size_t size = strcspn (variable, "=");
+    const char *name = arena_strndup (arena, variable, size), *value = variable + size + 1;
+    const char *path = environment_get (self, "PATH");
+    if (name && variable[size])
+        put (self, arena, name,
+             strcmp (name, "PATH") ? value : arena_printf (arena, "%s:%s", value, path));
 }

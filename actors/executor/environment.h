@@ -17,5 +17,11 @@ typedef struct {
 /*  Fills *out, with all texts in the arena. file: the task's NEXUS_TASK_FILE. */
 void environment_make (const launch_config_t *config, const task_order_t *order, const char *file,
                        arena_t *arena, environment_t *out);
+/*  The same for the rank's preparer. Its result serves other ranks and jobs, too, so nothing tells it
+    the rank. It also gets the worker's settings for pip and uv. */
+void environment_make_for_preparer (const launch_config_t *config, const task_order_t *order,
+                                    const char *file, arena_t *arena, environment_t *out);
+/*  Adds a "NAME=value" of the preparer. A PATH goes before the one that is there. */
+void environment_activate (environment_t *self, const char *variable, arena_t *arena);
 /*  Returns the value of a variable, or NULL. */
 const char *environment_get (const environment_t *self, const char *name);

@@ -1,6 +1,7 @@
 /*  executor - the actor that makes a worker's tasks follow its orders */
 #include "actors/executor/executor.h"
 
+#include "actors/executor/setup/preparer.h"
 #include "actors/executor/shorten.h"
 #include "actors/protocol/bundle.h"
 #include "runtime/array.h"
@@ -14,8 +15,10 @@
 enum {
     START_TIMEOUT_MS = 60000,
     KILL_TIMEOUT_MS = 10000,
-    FILES_TIMEOUT_MS = 3600000, /* over slow connections; the task can be stopped meanwhile */
-    OUTPUTS_TIMEOUT_MS = 604800000, /* gigabytes over a slow link, or masters that are away */
+    PREPARER_GRACE_MS = 2000, /* it has nothing to save */
+    /*  Only requests need a limit: "chunks" itself ends a transfer that makes no progress. */
+    FILES_TIMEOUT_MS = 7 * 24 * 3600000,
+    OUTPUTS_TIMEOUT_MS = FILES_TIMEOUT_MS,
     COPY_TIMEOUT_MS = 3600000,
     LAST_COPY_TIMEOUT_MS = 600000,   /* other ranks wait for it */
     CLOSING_COPY_TIMEOUT_MS = 30000, /* the worker waits for it, and the masters may be gone */
@@ -35,6 +38,9 @@ typedef struct {
     char signal[9];            /* the signal that stops it */
     int64_t grace_ms;
     uint64_t files_request; /* request for its files in progress; it has not started then */
+    bool sets_up;           /* start_request and id are those of its preparer */
+    bool is_set_up;         /* "process" keeps what the preparer has made */
+    bool ready;             /* its program starts as soon as its order allows it */
     uint64_t start_request; /* request to "process" in progress; then id is 0 */
     int64_t id;             /* task number of "process"; 0: it does not run */
     bool left;              /* its first process has ended, others still run */
@@ -68,11 +74,11 @@ static address_t process_address (void)
     return address_local ("process", 0);
 }
 
-/*  Returns true if its process runs or is starting, or if its outputs are being stored. */
+/*  Returns true from the start of its preparation until its outputs are stored. */
 static bool is_live (const run_t *run)
 {
-    return run->files_request || run->start_request || run->id || run->last_request ||
-           run->store_request;
+    return run->files_request || run->ready || run->start_request || run->id ||
+           run->last_request || run->store_request;
 }
 
 /*  Returns true if it runs and must stop. Masters that were restored from a backup may order a lower
@@ -87,6 +93,7 @@ static bool is_unwanted (const executor_t *self, const run_t *run)
 static void set_phase (executor_t *self, run_t *run, task_phase_t phase, const char *reason)
 {
     run->state.phase = (int)phase;
+    run->state.preparing = phase == TASK_ASSIGNED && run->state.preparing;
     snprintf (run->reason, sizeof (run->reason), "%s", reason);
     self->changed = true;
 }
@@ -132,6 +139,7 @@ static void follow (run_t *run, const task_order_t *order)
     note_files (run, order);
     note_gpus (run, &order->place.gpus);
     run->followed = true;
+    run->sets_up = false;
     run->state = (task_state_t){.job_id = run->job_id,
                                 .rank = run->state.rank,
                                 .attempt = order->attempt,
@@ -175,10 +183,51 @@ static bool must_wait (const executor_t *self, const task_order_t *order)
 
 static void start_process (context_t *ctx, run_t *run, const task_order_t *order)
 {
-    process_start_t start = {.order = *order};
+    process_start_t start = {.order = *order, .prepare = run->sets_up};
     address_t process = process_address ();
     run->start_request =
         context_request (ctx, &process, &process_start_record, &start, START_TIMEOUT_MS);
+}
+
+/*  Starts the program of a run that is ready, unless other ranks are not. */
+static void start_unless_held (executor_t *self, context_t *ctx, run_t *run)
+{
+    bool held = run->order->hold;
+    if (held ? !run->state.prepared : run->state.preparing) {
+        run->state.preparing = false;
+        set_phase (self, run, TASK_ASSIGNED, held ? "waits until the other ranks are prepared" : "");
+    }
+    run->state.prepared = true;
+    if (held)
+        return;
+    run->ready = run->is_set_up = false;
+    start_process (ctx, run, run->order);
+}
+
+/*  Continues when the files are in the working directory. */
+static void set_up (executor_t *self, context_t *ctx, run_t *run)
+{
+    run->sets_up = preparer_is_needed (&run->order->spec);
+    run->ready = !run->sets_up;
+    if (run->ready) {
+        start_unless_held (self, ctx, run);
+        return;
+    }
+    run->state.preparing = true;
+    set_phase (self, run, TASK_ASSIGNED, "looks for its environment");
+    start_process (ctx, run, run->order);
+}
+
+/*  Ends a run that waits for its files or for other ranks. */
+static void stop_unstarted (executor_t *self, context_t *ctx, run_t *run)
+{
+    address_t process = process_address ();
+    if (run->is_set_up)
+        context_send (ctx, &process, &preparation_drop_record,
+                      &(preparation_drop_t){.job_id = run->job_id, .rank = run->state.rank});
+    run->files_request = 0;
+    run->ready = run->is_set_up = false;
+    set_phase (self, run, TASK_STOPPED, "stopped before it was started");
 }
 
 static void begin (executor_t *self, context_t *ctx, run_t *run, const task_order_t *order)
@@ -187,15 +236,18 @@ static void begin (executor_t *self, context_t *ctx, run_t *run, const task_orde
         return;
     follow (run, order);
     char reason[sizeof (run->reason)] = "";
+    bool has_files = !record_key_is_zero (&order->spec.bundle);
+    if (has_files || order->copies.count)
+        snprintf (reason, sizeof (reason), "gets its %s", has_files ? "files" : "checkpoints");
     double mib = (double)order->checkpoint.bytes / (1 << 20);
     if (order->replaces && order->checkpoint.bytes)
         snprintf (reason, sizeof (reason),
                   "gets its checkpoint of %.1f %s from the masters, then it starts",
                   mib < 1024 ? mib : mib / 1024, mib < 1024 ? "MiB" : "GiB");
+    run->state.preparing = *reason || preparer_is_needed (&order->spec);
     set_phase (self, run, TASK_ASSIGNED, reason);
-    if (!order->submitted_ms && record_key_is_zero (&order->spec.bundle) &&
-        record_key_is_zero (&order->checkpoint.bundle)) {
-        start_process (ctx, run, order);
+    if (!order->submitted_ms && !has_files && record_key_is_zero (&order->checkpoint.bundle)) {
+        set_up (self, ctx, run);
         return;
     }
     address_t chunks = address_local ("chunks", 0);
@@ -241,8 +293,9 @@ static void stop_run (const executor_t *self, context_t *ctx, run_t *run)
         kill_left (ctx, run);
         return;
     }
-    send_signal (ctx, run, run->signal);
-    run->kill_timer = context_after (ctx, MS_TO_NS (run->grace_ms), (uint64_t)run->id);
+    int64_t grace_ms = run->sets_up ? PREPARER_GRACE_MS : run->grace_ms;
+    send_signal (ctx, run, run->sets_up ? "TERM" : run->signal);
+    run->kill_timer = context_after (ctx, MS_TO_NS (grace_ms), (uint64_t)run->id);
 }
 
 static void remove_run (executor_t *self, size_t i)
@@ -269,10 +322,10 @@ static bool pursue (executor_t *self, context_t *ctx, size_t i)
 {
     run_t *run = self->runs.items[i];
     const task_order_t *order = run->order;
-    if (run->files_request && is_unwanted (self, run)) {
-        run->files_request = 0;
-        set_phase (self, run, TASK_STOPPED, "stopped before it was started");
-    }
+    if ((run->files_request || run->ready) && is_unwanted (self, run))
+        stop_unstarted (self, ctx, run);
+    if (run->ready)
+        start_unless_held (self, ctx, run);
     if (is_live (run)) {
         /*  A task that is starting is stopped when its process is known. */
         if ((run->left || is_unwanted (self, run)) && !run->stopping && run->id)
@@ -378,25 +431,28 @@ static run_t *find_run (const executor_t *self, int64_t id)
 }
 
 /*  Notes that a task can't start. Another worker gets it, if there is one. */
-static void fail_start (executor_t *self, context_t *ctx, run_t *run, const message_t *reply)
+static void fail_start (executor_t *self, context_t *ctx, run_t *run, const char *reason)
 {
-    const failure_t *failure = message_body (reply, failure);
     run->state.exit_code = 127;
     run->state.not_started = true;
-    set_phase (self, run, TASK_FAILED,
-               failure && failure->text ? failure->text : "the worker could not start it");
+    set_phase (self, run, TASK_FAILED, reason);
     log_warning (context_log (ctx), "a task could not start; another worker tries, if there is one",
                  LOG_TEXT ("job", run->job_id), LOG_UINT ("rank", run->state.rank),
                  LOG_TEXT ("reason", run->reason));
 }
 
-/*  Starts the process when the files are in the working directory. */
+static const char *explain_refusal (const message_t *reply)
+{
+    const failure_t *failure = message_body (reply, failure);
+    return failure && failure->text ? failure->text : "the worker could not start it";
+}
+
 static void take_files (executor_t *self, context_t *ctx, run_t *run, const message_t *reply)
 {
     const bundle_unpacked_t *unpacked = message_body (reply, bundle_unpacked);
     run->files_request = 0;
     if (!unpacked) {
-        fail_start (self, ctx, run, reply);
+        fail_start (self, ctx, run, explain_refusal (reply));
         return;
     }
     if (unpacked->left_out && *unpacked->left_out) {
@@ -405,21 +461,30 @@ static void take_files (executor_t *self, context_t *ctx, run_t *run, const mess
                      LOG_TEXT ("job", run->job_id), LOG_UINT ("rank", run->state.rank),
                      LOG_TEXT ("which", unpacked->left_out));
     }
-    start_process (ctx, run, run->order);
+    set_up (self, ctx, run);
 }
 
 static void take_started (executor_t *self, context_t *ctx, run_t *run, const message_t *reply)
 {
     run->start_request = 0;
     const process_started_t *started = message_body (reply, process_started);
-    if (started) {
+    if (started && run->sets_up)
+        run->id = started->id;
+    else if (started) {
         run->id = started->id;
         run->state.pid = started->pid;
         run->state.key = started->key;
         set_phase (self, run, TASK_RUNNING, run->left_out);
         copy_later (ctx, run, MS_TO_NS (run->copies.announce ? ANNOUNCE_MS : COPY_PERIOD_MS));
     } else
-        fail_start (self, ctx, run, reply);
+        fail_start (self, ctx, run, explain_refusal (reply));
+}
+
+static void take_phase (executor_t *self, const preparation_phase_t *phase)
+{
+    run_t *run = find_run (self, phase->id);
+    if (run && run->sets_up)
+        set_phase (self, run, TASK_ASSIGNED, phase->text);
 }
 
 /*  Sets the reason why the first process has ended, for the job's record. */
@@ -485,6 +550,30 @@ static void take_last_copied (executor_t *self, context_t *ctx, run_t *run, cons
                    shorten_text (failure ? whole : run->reason, reason, sizeof (reason)));
 }
 
+/*  how: the end of the preparer, as for a program. */
+static void end_set_up (executor_t *self, context_t *ctx, run_t *run, const process_ended_t *ended,
+                        const char *how)
+{
+    char reason[sizeof (run->reason) + 30];
+    bool explained = ended->error && *ended->error;
+    snprintf (reason, sizeof (reason), "%s%s", explained ? "" : "its set-up has ended: ",
+              explained ? ended->error : how);
+    run->sets_up = false;
+    run->is_set_up = ended->exit_code == 0;
+    run->state.exit_code = 0;
+    if (run->ending == TASK_STOPPED)
+        stop_unstarted (self, ctx, run);
+    else if (run->is_set_up)
+        run->ready = true;
+    else if (ended->exit_code == PREPARER_WORKER_LACKS || !explained)
+        fail_start (self, ctx, run, reason);
+    else {
+        run->state.exit_code = ended->exit_code;
+        run->state.setup_failed = true;
+        end_run (self, ctx, run, reason);
+    }
+}
+
 static void take_ended (executor_t *self, context_t *ctx, const process_ended_t *ended)
 {
     run_t *run = find_run (self, ended->id);
@@ -499,6 +588,10 @@ static void take_ended (executor_t *self, context_t *ctx, const process_ended_t 
                   : ended->exit_code == 0 ? TASK_SUCCEEDED
                                           : TASK_FAILED;
     run->left = run->stopping = run->stopped = run->killed = run->stuck = false;
+    if (run->sets_up) {
+        end_set_up (self, ctx, run, ended, reason);
+        return;
+    }
     bool restarts = run->order && (run->order->restarts || (self->closing && !run->order->stop));
     if (run->copies.paths.count && run->ending != TASK_SUCCEEDED && restarts && !self->kill_all) {
         set_phase (self, run, TASK_RUNNING, reason);
@@ -664,6 +757,8 @@ static void executor_receive (void *state, context_t *ctx, const message_t *mess
         take_reply (self, ctx, message);
     else if (message_body (message, task_orders))
         take_orders (self, message);
+    else if (message_body (message, preparation_phase))
+        take_phase (self, message->body);
     else if (message_body (message, main_process_ended))
         take_main_ended (self, ctx, message->body);
     else if (message_body (message, process_ended))

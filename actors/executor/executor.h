@@ -5,12 +5,16 @@
     state of all tasks to the agent whenever one changes. It never tries again by itself: the ledger
     counts failures and orders the next attempt.
 
+    A task gets its files, then its requirements and set-up. While its order says hold, it waits.
+    Then its program starts.
+
     Every stop is the same, whatever its reason: all processes of the task get the job's stop
     signal, then the job's grace to end, then SIGKILL. If a program ends and leaves other processes
     running, they are stopped in the same way; the program's exit code decides whether the task
     succeeded. A task's resources are free when its last process has ended.
 
     launch.h        starts the program of a task
+    setup/          requirements and setup commands (preparer.h)
     environment.h   the environment variables of a task
     error_file.h    the exception that has ended a program
     process.h       watches, signals and reaps the processes of tasks
@@ -22,8 +26,9 @@
     logs.h          stores the output of tasks
     output.h        one stored output, with notices where a part is missing
 
-    Sends: process_start, process_signal to "process"; task_states to "agent"; tasks_stopped.
-    Takes: task_orders; main_process_ended, process_ended; tasks_stop.
+    Sends: process_start, process_signal, preparation_drop to "process"; task_states to "agent";
+    tasks_stopped.
+    Takes: task_orders; preparation_phase, main_process_ended, process_ended; tasks_stop.
 */
 #pragma once
 

@@ -2,6 +2,7 @@
 #include "actors/executor/hidden_files.h"
 
 #include "actors/executor/landlock.h"
+#include "actors/executor/setup/cache.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -14,6 +15,7 @@
 #include <sys/mount.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -63,7 +65,8 @@ int hidden_files_init (hidden_files_t *self, const char *dir, const char *token,
     for (size_t i = 0; i < configured->count; i++)
         if (hide (self, configured->items[i], error))
             return -1;
-    self->shown = arena_printf (&self->arena, "%s/tasks", real);
+    self->shown[0] = arena_printf (&self->arena, "%s/tasks", real);
+    self->shown[1] = arena_printf (&self->arena, "%s/" CACHE_FOLDER, real);
     return 0;
 }
 
@@ -219,22 +222,37 @@ static int close_covers (const hidden_files_t *self)
     return 0;
 }
 
-int hidden_files_enter (const hidden_files_t *self, const char *task_dir)
+/*  In a user namespace, a mount must keep the restrictions that it has. */
+static int make_read_only (const char *path)
 {
-    int rc = 0;
-    char own[PATH_MAX]; /* in tasks/, a task sees only its own directory */
-    snprintf (own, sizeof (own), "%s%s", self->real_dir, task_dir + strlen (self->dir));
+    struct statfs status;
+    if (statfs (path, &status))
+        return errno;
+    unsigned long kept = (unsigned long)status.f_flags & (MS_NOSUID | MS_NODEV | MS_NOEXEC);
+    return mount (NULL, path, NULL, MS_REMOUNT | MS_BIND | MS_RDONLY | kept, NULL) ? errno : 0;
+}
+
+int hidden_files_enter (const hidden_files_t *self, const task_view_t *view)
+{
+    const char *const shown[] = {view->dir, view->cache};
+    size_t count = view->cache ? 2 : 1;
+    char real[2][PATH_MAX];
+    int fds[2], rc = 0;
     if ((self->user_namespace >= 0 && setns (self->user_namespace, CLONE_NEWUSER)) ||
         unshare (CLONE_NEWNS) || mount (NULL, "/", NULL, MS_REC | MS_SLAVE, NULL))
         return errno;
-    int shown = open (own, O_PATH | O_CLOEXEC);
-    if (shown < 0)
-        return errno;
+    for (size_t i = 0; i < count; i++) {
+        snprintf (real[i], PATH_MAX, "%s%s", self->real_dir, shown[i] + strlen (self->dir));
+        if ((fds[i] = open (real[i], O_PATH | O_CLOEXEC)) < 0)
+            return errno;
+    }
     mode_t mask = umask (022);
     for (size_t i = 0; !rc && i < self->hidden_count; i++)
         rc = cover (self->hidden[i]);
-    if (!rc)
-        rc = uncover (self, shown, own);
+    for (size_t i = 0; !rc && i < count; i++)
+        rc = uncover (self, fds[i], real[i]);
+    if (!rc && view->cache && !view->writes_cache)
+        rc = make_read_only (real[1]);
     umask (mask);
     return rc ? rc : close_covers (self);
 }

@@ -16,9 +16,16 @@ typedef struct {
     const char *real_dir;           /* without symbolic links */
     const char *hidden[HIDDEN_MAX]; /* real paths; none is inside another one */
     size_t hidden_count;
-    const char *shown;  /* in real_dir: tasks/ */
-    int user_namespace; /* in which tasks may mount; -1: none */
+    const char *shown[2]; /* in real_dir: tasks/ and environments/ */
+    int user_namespace;   /* in which tasks may mount; -1: none */
 } hidden_files_t;
+
+/*  What one task sees of the worker's directory. The paths begin with that directory. */
+typedef struct {
+    const char *dir;   /* its own */
+    const char *cache; /* the environments of its job's owner; or NULL */
+    bool writes_cache;
+} task_view_t;
 
 /*  Lists the files to hide. dir is borrowed, and must contain tasks/. token is
     the file of the join token, or NULL. Call hidden_files_clear also after it has returned -1. */
@@ -30,8 +37,8 @@ void hidden_files_clear (hidden_files_t *self);
     if the system permits it. */
 void hidden_files_make_user_namespace (hidden_files_t *self);
 /*  Call it in a forked child. Moves the child into a mount namespace in which the files are
-    hidden, except for the task's own directory. Uses system calls only. Returns 0 or an errno. */
-int hidden_files_enter (const hidden_files_t *self, const char *task_dir);
+    hidden, except for what the view names. Uses system calls only. Returns 0 or an errno. */
+int hidden_files_enter (const hidden_files_t *self, const task_view_t *view);
 
 /*  Removes files that do not exist now from the list. Landlock needs this, because its rules
     cannot change later. */

@@ -3,6 +3,8 @@
 
 #include "actors/executor/environment.h"
 #include "actors/executor/error_file.h"
+#include "actors/executor/setup/cache.h"
+#include "actors/executor/setup/preparer.h"
 #include "actors/executor/shim.h"
 #include "transport/identity.h"
 
@@ -29,20 +31,21 @@ typedef struct {
     environment_t environment;
     const char *workdir;
     const sandbox_t *sandbox;
-    const char *dir; /* the task's own directory */
-    int output;      /* write end */
-    int status;      /* write end: errno if exec fails; negative if the sandbox fails */
-    int control;     /* the shim's end */
-    char name[128];  /* the name that ps shows */
+    task_view_t view;
+    int program_fd; /* runs instead of program; or -1 */
+    int input;      /* -1: none */
+    int output;     /* write end; -1: a new pipe */
+    int status;     /* write end: errno if exec fails; negative if the sandbox fails */
+    int control;    /* the shim's end */
+    char name[128]; /* the name that ps shows */
 } plan_t;
 
 /*  ---- program --------------------------------------------------------------------------- */
 
 /*  Finds the program. A path is used as it is; a name is searched in the task's PATH. */
-static int find_program (plan_t *plan, const task_order_t *order, arena_t *arena,
+static int find_program (plan_t *plan, const char *name, const task_order_t *order, arena_t *arena,
                          nexus_error_t *error)
 {
-    const char *name = order->spec.command.items[0];
     if (strchr (name, '/')) {
         plan->program = arena_strdup (arena, name);
         return 0;
@@ -106,13 +109,13 @@ static int write_task_file (const launch_config_t *config, const task_order_t *o
                             const keypair_t *key, const plan_t *plan, const char *path,
                             arena_t *arena, nexus_error_t *error)
 {
-    int dir = open_task_dir (config, plan->dir, error);
+    int dir = open_task_dir (config, plan->view.dir, error);
     if (dir < 0)
         return -1;
     const char *shared = order->spec.checkpoint.dir;
     const char *checkpoints = shared && *shared
                                   ? arena_printf (arena, "%s/%s", shared, order->job_id)
-                                  : arena_printf (arena, "%s/" CHECKPOINT_FOLDER, plan->dir);
+                                  : arena_printf (arena, "%s/" CHECKPOINT_FOLDER, plan->view.dir);
     task_file_t file = {.job_id = order->job_id,
                         .rank = order->rank,
                         .world = order->world,
@@ -167,7 +170,7 @@ static void run_child (const void *argument)
 {
     const plan_t *plan = argument;
     end_before_worker (); /* first, because the sandbox may forbid it */
-    int failure = -sandbox_enter (plan->sandbox, plan->dir);
+    int failure = -sandbox_enter (plan->sandbox, &plan->view);
     if (failure)
         _exit (write (plan->status, &failure, sizeof (failure)) < 0 ? 126 : 127);
     for (int i = 1; i < NSIG; i++)
@@ -175,11 +178,14 @@ static void run_child (const void *argument)
     sigset_t none;
     sigemptyset (&none);
     sigprocmask (SIG_SETMASK, &none, NULL);
-    int input = open ("/dev/null", O_RDONLY);
+    int input = plan->input < 0 ? open ("/dev/null", O_RDONLY) : plan->input;
     if (dup2 (input, 0) >= 0 && dup2 (plan->output, 1) >= 0 && dup2 (plan->output, 2) >= 0 &&
         dup2 (plan->status, 3) >= 0 && fcntl (3, F_SETFD, FD_CLOEXEC) >= 0 &&
         !chdir (plan->workdir)) {
-        shim_close_from (4);
+        bool by_fd = plan->program_fd >= 0 && dup3 (plan->program_fd, 4, O_CLOEXEC) >= 0;
+        shim_close_from (by_fd ? 5 : 4);
+        if (by_fd)
+            fexecve (4, plan->argv, plan->environment.items);
         execve (plan->program, plan->argv, plan->environment.items);
     }
     int reason = errno;
@@ -240,17 +246,24 @@ static void close_both (const int ends[2])
             close (ends[i]);
 }
 
+int launch_fail_pipes (nexus_error_t *error)
+{
+    return nexus_error_set (error, NEXUS_EXHAUSTED,
+                            "cannot open the pipes of another task: %s; raise the worker's limit of "
+                            "open files (ulimit -n)",
+                            strerror (errno));
+}
+
 /*  Forks the shim, which forks the program. */
 static int spawn (const launch_config_t *config, plan_t *plan, launched_t *task,
                   nexus_error_t *error)
 {
     int output[2] = {-1, -1}, status[2] = {-1, -1}, control[2] = {-1, -1};
-    if (pipe2 (output, O_CLOEXEC) || pipe2 (status, O_CLOEXEC) ||
+    if ((plan->output < 0 ? pipe2 (output, O_CLOEXEC)
+                          : (output[1] = fcntl (plan->output, F_DUPFD_CLOEXEC, 0)) < 0) ||
+        pipe2 (status, O_CLOEXEC) ||
         socketpair (AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, control)) {
-        nexus_error_set (error, NEXUS_EXHAUSTED,
-                         "cannot open the pipes of another task: %s; raise the worker's limit of "
-                         "open files (ulimit -n)",
-                         strerror (errno));
+        launch_fail_pipes (error);
         close_both (output);
         close_both (status);
         return -1;
@@ -271,7 +284,8 @@ static int spawn (const launch_config_t *config, plan_t *plan, launched_t *task,
     task->output = output[0];
     if (!reason)
         return 0;
-    close (output[0]);
+    if (output[0] >= 0)
+        close (output[0]);
     close (control[0]); /* the shim then kills what it has started, and ends */
     if (task->shim > 0)
         shim_reap (task->shim, REAP_TIMEOUT_MS);
@@ -301,10 +315,62 @@ static int check_port (const task_order_t *order, nexus_error_t *error)
 
 /*  ---- the whole ------------------------------------------------------------------------- */
 
-static int launch (const launch_config_t *config, const task_order_t *order, launched_t *task,
-                   arena_t *arena, nexus_error_t *error)
+static int check_size (const arena_t *arena, nexus_error_t *error)
+{
+    return arena->failed
+               ? nexus_error_set (error, NEXUS_EXHAUSTED,
+                                  "the job's command and env together are larger than 4 MiB")
+               : 0;
+}
+
+static int plan_program (const launch_config_t *config, const task_order_t *order,
+                         const launch_setup_t *setup, const keypair_t *key, const char *file,
+                         plan_t *plan, arena_t *arena, nexus_error_t *error)
 {
     const record_strings_t *command = &order->spec.command;
+    environment_make (config, order, file, arena, &plan->environment);
+    for (size_t i = 0; setup && i < setup->variable_count; i++)
+        environment_activate (&plan->environment, setup->variables[i], arena);
+    plan->argv = arena_alloc (arena, (command->count + 1) * sizeof (char *));
+    for (size_t i = 0; plan->argv && i < command->count; i++)
+        plan->argv[i] = arena_strdup (arena, command->items[i]);
+    keyring_entry_t entry = {.key = key->public_key, .role = ROLE_TASK};
+    snprintf (entry.name, sizeof (entry.name), "%.50s.%" PRIu64, order->job_id, order->rank);
+    return check_size (arena, error) || check_port (order, error) ||
+                   find_program (plan, command->items[0], order, arena, error) ||
+                   write_task_file (config, order, key, plan, file, arena, error) ||
+                   keyring_allow (config->keyring, config->domain, &entry, error)
+               ? -1
+               : 0;
+}
+
+/*  A preparer gets no key, and its task file does not exist. */
+static int plan_preparer (const launch_config_t *config, const task_order_t *order,
+                          const launch_setup_t *setup, const char *file, plan_t *plan,
+                          arena_t *arena, nexus_error_t *error)
+{
+    const char *const folders[] = {plan->view.dir, plan->view.cache};
+    environment_make_for_preparer (config, order, file, arena, &plan->environment);
+    plan->argv = preparer_make_arguments (order, plan->view.cache, arena);
+    plan->view.writes_cache = true;
+    plan->input = setup->reports;
+    plan->program_fd = setup->nexus;
+    if (check_size (arena, error) ||
+        find_program (plan, config->nexus ? config->nexus : "nexus", order, arena, error))
+        return -1;
+    for (size_t i = 0; i < 2; i++) {
+        int fd = open_task_dir (config, folders[i], error);
+        if (fd < 0)
+            return -1;
+        close (fd);
+    }
+    return 0;
+}
+
+static int launch (const launch_config_t *config, const task_order_t *order,
+                   const launch_setup_t *setup, launched_t *task, arena_t *arena,
+                   nexus_error_t *error)
+{
     char *dir =
         arena_printf (arena, "%s/tasks/%s.%" PRIu64, config->dir, order->job_id, order->rank);
     keypair_t key;
@@ -317,22 +383,14 @@ static int launch (const launch_config_t *config, const task_order_t *order, lau
     plan_t plan = {.workdir =
                        order->spec.workdir && *order->spec.workdir ? order->spec.workdir : dir,
                    .sandbox = config->sandbox,
-                   .dir = dir};
+                   .view = {dir, setup ? cache_owner_folder (config->dir, order->owner, arena) : NULL},
+                   .program_fd = -1,
+                   .input = -1,
+                   .output = setup ? setup->output : -1};
     snprintf (plan.name, sizeof (plan.name), "%s.%" PRIu64, order->job_id, order->rank);
-    environment_make (config, order, task->file, arena, &plan.environment);
-    plan.argv = arena_alloc (arena, (command->count + 1) * sizeof (char *));
-    for (size_t i = 0; plan.argv && i < command->count; i++)
-        plan.argv[i] = arena_strdup (arena, command->items[i]);
-    keyring_entry_t entry = {.key = key.public_key, .role = ROLE_TASK};
-    snprintf (entry.name, sizeof (entry.name), "%.50s.%" PRIu64, order->job_id, order->rank);
-    int rc = arena->failed
-                 ? nexus_error_set (error, NEXUS_EXHAUSTED,
-                                    "the job's command and env together are larger than 4 MiB")
-                 : 0;
-    if (rc || check_port (order, error) || find_program (&plan, order, arena, error) ||
-        write_task_file (config, order, &key, &plan, task->file, arena, error) ||
-        keyring_allow (config->keyring, config->domain, &entry, error))
-        rc = -1;
+    int rc = setup && setup->reports >= 0
+                 ? plan_preparer (config, order, setup, task->file, &plan, arena, error)
+                 : plan_program (config, order, setup, &key, task->file, &plan, arena, error);
     keypair_wipe (&key); /* before the fork copies the key */
     if (!rc)
         rc = spawn (config, &plan, task, error);
@@ -341,15 +399,15 @@ static int launch (const launch_config_t *config, const task_order_t *order, lau
     return rc;
 }
 
-int launch_task (const launch_config_t *config, const task_order_t *order, launched_t *ret_task,
-                 nexus_error_t *error)
+int launch_task (const launch_config_t *config, const task_order_t *order,
+                 const launch_setup_t *setup, launched_t *ret_task, nexus_error_t *error)
 {
     if (!order->spec.command.count || !*order->spec.command.items[0])
         return nexus_error_set (error, NEXUS_INVALID, "the job has no command");
     launched_t task = {.shim = -1};
     arena_t arena;
     arena_init (&arena, MEMORY_MAX, NULL, 0);
-    int rc = launch (config, order, &task, &arena, error);
+    int rc = launch (config, order, setup, &task, &arena, error);
     arena_reset (&arena);
     if (!rc)
         *ret_task = task;

@@ -22,14 +22,26 @@ typedef struct {
     const char *domain;    /* ... in this domain */
     sandbox_t *sandbox;    /* hides the files of nodes from tasks; NULL: no sandbox */
     gpu_names_t *gpu_names; /* NULL: CUDA knows the GPUs by their numbers */
+    const char *nexus;      /* that program, as a path or a name for the PATH */
 } launch_config_t;
+
+enum { LAUNCH_VARIABLES_MAX = 8 };
+
+/*  For a rank with requirements or a setup command (setup/preparation.h). All is borrowed. */
+typedef struct {
+    int output;  /* write end of the pipe for its output */
+    int reports; /* the preparer's end of its socket, to start the preparer; -1: start the program */
+    int nexus;   /* with reports: config->nexus, opened; or -1 */
+    const char *variables[LAUNCH_VARIABLES_MAX]; /* from the preparer */
+    size_t variable_count;
+} launch_setup_t;
 
 /*  A running task. */
 typedef struct {
     pid_t shim;
     pid_t pid;        /* first process of the program */
     int control;      /* socket to the shim */
-    int output;       /* read end of the pipe with the task's output */
+    int output;       /* read end of the pipe with the task's output; -1 with a launch_setup_t */
     record_key_t key; /* the task's public key */
     char file[1200];  /* its NEXUS_TASK_FILE */
 } launched_t;
@@ -38,9 +50,11 @@ enum { LAUNCH_TIMEOUT_MS = 10000 }; /* the longest time that launch_task takes *
 
 /*  Starts the program of a task and waits until it runs. The caller must close both descriptors,
     and call launch_clean_up when the task has ended. On failure returns -1 with a reason for the
-    user who submitted the job, and leaves nothing behind. */
-int launch_task (const launch_config_t *config, const task_order_t *order, launched_t *ret_task,
-                 nexus_error_t *error);
+    user who submitted the job, and leaves nothing behind. setup may be NULL. */
+int launch_task (const launch_config_t *config, const task_order_t *order,
+                 const launch_setup_t *setup, launched_t *ret_task, nexus_error_t *error);
+/*  Sets the error for a pipe that cannot be opened, from errno. Returns -1. */
+int launch_fail_pipes (nexus_error_t *error);
 /*  Rejects the task's key from now on, and removes its files. Removes its directory if it is
     empty. */
 void launch_clean_up (const launch_config_t *config, const record_key_t *key, char *file);

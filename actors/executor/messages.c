@@ -26,4 +26,13 @@ RECORD_DEFINE (tasks_stop, 116, 0, "Stop all tasks.", TASKS_STOP)
 #define RECORD_SELF tasks_stopped_t
 RECORD_DEFINE (tasks_stopped, 117, 0, "All tasks have stopped.", TASKS_STOPPED)
 #undef RECORD_SELF
+#define RECORD_SELF preparation_phase_t
+RECORD_DEFINE (preparation_phase, 340, 0, "What a preparer does.", PREPARATION_PHASE)
+#undef RECORD_SELF
+#define RECORD_SELF preparation_drop_t
+RECORD_DEFINE (preparation_drop, 341, 0, "Forget a prepared rank.", PREPARATION_DROP)
+#undef RECORD_SELF
+#define RECORD_SELF environment_released_t
+RECORD_DEFINE (environment_released, 342, 0, "An environment is not in use.", ENVIRONMENT_RELEASED)
+#undef RECORD_SELF
 /* clang-format on */

@@ -1,7 +1,7 @@
 /*  messages - the messages between the executor and its I/O actors
 
     "executor" decides, "process" starts and signals processes, and "logs" stores their output.
-    These messages stay within the process. They have the ids 110-119.
+    These messages stay within the process. They have the ids 110-119 and 340-349.
 */
 #pragma once
 
@@ -12,7 +12,8 @@
 /*  "executor" to "process", as a request: start this rank. The reply is process_started or a
     failure. When the task has ended, process_ended follows. */
 #define PROCESS_START(F) \
-    F (RECORD, order, task_order, .doc = "What to run.")
+    F (RECORD, order, task_order, .doc = "What to run.") \
+    F (BOOL, prepare, _, .since = 2, .doc = "Run its preparer, not its program. If that succeeds, another process_start or a preparation_drop must follow.")
 RECORD_DECLARE (process_start, PROCESS_START)
 #define PROCESS_STARTED(F) \
     F (INT, id, _, .doc = "Number of the task in the other messages.") \
@@ -27,8 +28,22 @@ RECORD_DECLARE (main_process_ended, MAIN_PROCESS_ENDED)
 #define PROCESS_ENDED(F) \
     F (INT, id, _, .doc = "Number of the task.") \
     F (INT, exit_code, _, .doc = "Exit code of the first process; 128 + n: signal n killed it.") \
-    F (STRING, error, _, .max = 150, .doc = "The exception that ended the program, if the program has said it.")
+    F (STRING, error, _, .max = 200, .doc = "The exception that ended the program, if the program has said it; or why a preparer has failed.")
 RECORD_DECLARE (process_ended, PROCESS_ENDED)
+/*  "process" to "executor": a preparer has reached another phase. */
+#define PREPARATION_PHASE(F) \
+    F (INT, id, _, .doc = "Number of the task.") \
+    F (STRING, text, _, .max = 200, .doc = "What the rank does now.")
+RECORD_DECLARE (preparation_phase, PREPARATION_PHASE)
+/*  "executor" to "process": this rank was prepared, but does not start. */
+#define PREPARATION_DROP(F) \
+    F (STRING, job_id, _, .max = 63, .doc = "Job.") \
+    F (UINT, rank, _, .doc = "Rank.")
+RECORD_DECLARE (preparation_drop, PREPARATION_DROP)
+/*  "process" to "trimmer": a preparer or a rank no longer uses the cache. */
+#define ENVIRONMENT_RELEASED(F) \
+    F (BOOL, changed, _, .doc = "It was a preparer, so the cache may have grown.")
+RECORD_DECLARE (environment_released, ENVIRONMENT_RELEASED)
 /*  "executor" to "process": send this signal to every process of the task. */
 #define PROCESS_SIGNAL(F) \
     F (INT, id, _, .doc = "Number of the task.") \

@@ -3,10 +3,12 @@
 
 #include "actors/executor/error_file.h"
 #include "actors/executor/orphans.h"
+#include "actors/executor/setup/preparation.h"
 #include "actors/executor/shim.h"
 #include "runtime/array.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdio.h>
@@ -20,7 +22,8 @@ enum {
     END_TIMEOUT_MS = 4000, /* for killed tasks to end when the worker stops; the host allows 5 s */
     CHECK_MS = 20,         /* until the first check of killed tasks; later ones are less frequent */
     CHECK_MAX_MS = 200,
-    TASKS_MAX = 4096
+    TASKS_MAX = 4096,
+    EXCEPTION_MAX = 150 /* bytes in a reason */
 };
 
 typedef struct {
@@ -32,23 +35,123 @@ typedef struct {
     bool killed;   /* SIGKILL was sent */
     record_key_t key;
     char file[1200]; /* its NEXUS_TASK_FILE */
+    preparation_t *preparation; /* or NULL */
+    bool prepares;              /* it is the preparer */
 } task_process_t;
 
 typedef struct {
     const process_args_t *args;
     ARRAY (task_process_t) tasks;
+    ARRAY (preparation_t *) prepared; /* ranks between their preparer and their program */
+    int nexus; /* open, because the user of tasks may not reach it, and an upgrade may replace it */
     int64_t check_ms; /* until the next check; 0: none is needed */
     bool stopping;
 } process_t;
 
 static void read_shim (void *state, context_t *ctx, void *socket, int fd, short events);
 
+/*  ---- preparations ---------------------------------------------------------------------- */
+
+/*  Removes the preparation of a rank from the list. Returns NULL if it has none. */
+static preparation_t *take_prepared (process_t *self, const char *job_id, uint64_t rank)
+{
+    for (size_t i = 0; i < self->prepared.count; i++) {
+        preparation_t *preparation = self->prepared.items[i];
+        if (preparation->rank == rank && !strcmp (preparation->job_id, job_id)) {
+            array_remove_unordered (&self->prepared, i);
+            return preparation;
+        }
+    }
+    return NULL;
+}
+
+static void tell_trimmer (const process_t *self, context_t *ctx, bool changed)
+{
+    address_t trimmer = address_local ("trimmer", 0);
+    if (!self->stopping)
+        context_send (ctx, &trimmer, &environment_released_record,
+                      &(environment_released_t){.changed = changed});
+}
+
+static void release (const process_t *self, context_t *ctx, preparation_t *preparation)
+{
+    if (!preparation)
+        return;
+    preparation_destroy (&preparation);
+    tell_trimmer (self, ctx, false);
+}
+
+static void end_reports (context_t *ctx, preparation_t *preparation)
+{
+    if (preparation->reports >= 0)
+        context_poll (ctx, NULL, preparation->reports, 0, NULL);
+    preparation_close (&preparation->reports);
+}
+
+static void read_preparer (void *state, context_t *ctx, void *socket, int fd, short events)
+{
+    process_t *self = state;
+    address_t executor = address_local ("executor", 0);
+    (void)socket;
+    (void)events;
+    for (size_t i = 0; i < self->tasks.count; i++) {
+        preparation_t *preparation = self->tasks.items[i].preparation;
+        if (!preparation || preparation->reports != fd)
+            continue;
+        if (!preparation_read (preparation))
+            end_reports (ctx, preparation);
+        if (*preparation->phase)
+            context_send (
+                ctx, &executor, &preparation_phase_record,
+                &(preparation_phase_t){.id = self->tasks.items[i].shim, .text = preparation->phase});
+        *preparation->phase = 0;
+        return;
+    }
+}
+
+/*  Keeps what a preparer has made, or writes why it has failed into text. */
+static void end_preparer (process_t *self, context_t *ctx, task_process_t *task, char *text)
+{
+    preparation_t *preparation = task->preparation;
+    if (preparation->reports >= 0)
+        preparation_read (preparation);
+    end_reports (ctx, preparation);
+    memcpy (text, preparation->failure, sizeof (preparation->failure));
+    if (!task->exit_code && preparation->lock < 0)
+        task->exit_code = 1;
+    if (!task->exit_code) {
+        *array_add (&self->prepared) = preparation;
+        task->preparation = NULL;
+    }
+    tell_trimmer (self, ctx, true);
+}
+
 /*  ---- starting -------------------------------------------------------------------------- */
 
-static int start_task (process_t *self, context_t *ctx, const message_t *message,
-                       nexus_error_t *error)
+/*  Starts the preparer, whose output begins the rank's log. */
+static int launch_preparer (const process_t *self, const task_order_t *order,
+                            preparation_t **preparation_p, launched_t *launched,
+                            nexus_error_t *error)
 {
-    const task_order_t *order = &((const process_start_t *)message->body)->order;
+    int output;
+    preparation_t *preparation = *preparation_p = preparation_new (order, &output, error);
+    if (!preparation)
+        return -1;
+    preparation->launch.nexus = self->nexus;
+    int rc = launch_task (&self->args->launch, order, &preparation->launch, launched, error);
+    preparation_close (&preparation->launch.reports);
+    if (rc)
+        preparation_close (&output);
+    launched->output = output;
+    return rc;
+}
+
+/*  *preparation_p: what the rank has, or NULL. On success the task takes it over. */
+static int start_task (process_t *self, context_t *ctx, const message_t *message,
+                       preparation_t **preparation_p, nexus_error_t *error)
+{
+    const process_start_t *start = message->body;
+    const task_order_t *order = &start->order;
     launched_t launched;
     /*  After the deadline the executor ignores the reply, and nothing would control the task. */
     if (message->deadline_ns &&
@@ -59,28 +162,51 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
         return nexus_error_set (error, NEXUS_EXHAUSTED,
                                 "the worker runs %d tasks already, which is the maximum",
                                 TASKS_MAX);
-    if (launch_task (&self->args->launch, order, &launched, error))
+    if (start->prepare ? launch_preparer (self, order, preparation_p, &launched, error)
+                       : launch_task (&self->args->launch, order,
+                                      *preparation_p ? &(*preparation_p)->launch : NULL, &launched,
+                                      error))
         return -1;
     task_process_t *task = array_add (&self->tasks);
     *task = (task_process_t){.shim = launched.shim,
                              .control = launched.control,
                              .exit_code = 128 + SIGKILL,
-                             .key = launched.key};
+                             .key = launched.key,
+                             .preparation = *preparation_p,
+                             .prepares = start->prepare};
+    *preparation_p = NULL;
+    if (task->prepares)
+        context_poll (ctx, NULL, task->preparation->reports, POLLIN, read_preparer);
+    else if (task->preparation)
+        preparation_close (&task->preparation->launch.output);
     memcpy (task->file, launched.file, sizeof (task->file));
     context_poll (ctx, NULL, launched.control, POLLIN, read_shim);
     address_t logs = address_local ("logs", 0);
-    context_send (ctx, &logs, &log_capture_record,
-                  &(log_capture_t){.job_id = order->job_id,
-                                   .rank = order->rank,
-                                   .attempt = order->attempt,
-                                   .fd = launched.output});
+    if (launched.output >= 0)
+        context_send (ctx, &logs, &log_capture_record,
+                      &(log_capture_t){.job_id = order->job_id,
+                                       .rank = order->rank,
+                                       .attempt = order->attempt,
+                                       .fd = launched.output});
     context_reply (
         ctx, message, &process_started_record,
         &(process_started_t){.id = launched.shim, .pid = launched.pid, .key = launched.key});
-    log_info (context_log (ctx), "task is running", LOG_TEXT ("job", order->job_id),
-              LOG_UINT ("rank", order->rank), LOG_UINT ("attempt", order->attempt),
-              LOG_INT ("pid", launched.pid));
+    log_info (context_log (ctx), task->prepares ? "task is being set up" : "task is running",
+              LOG_TEXT ("job", order->job_id), LOG_UINT ("rank", order->rank),
+              LOG_UINT ("attempt", order->attempt), LOG_INT ("pid", launched.pid));
     return 0;
+}
+
+static void take_start (process_t *self, context_t *ctx, const message_t *message)
+{
+    const process_start_t *start = message->body;
+    preparation_t *preparation = take_prepared (self, start->order.job_id, start->order.rank);
+    nexus_error_t error;
+    if (start->prepare)
+        preparation_destroy (&preparation);
+    if (start_task (self, ctx, message, &preparation, &error))
+        context_reply_failure (ctx, message, error.code, "%s", error.text);
+    release (self, ctx, preparation);
 }
 
 /*  ---- ending ---------------------------------------------------------------------------- */
@@ -92,7 +218,11 @@ static void remove_task (process_t *self, context_t *ctx, size_t i)
         context_poll (ctx, NULL, task->control, 0, NULL);
         close (task->control);
     }
-    launch_clean_up (&self->args->launch, &task->key, task->file);
+    if (task->preparation)
+        end_reports (ctx, task->preparation);
+    release (self, ctx, task->preparation);
+    if (task->preparation || !task->prepares) /* the directory of a prepared rank stays */
+        launch_clean_up (&self->args->launch, &task->key, task->file);
     array_remove_unordered (&self->tasks, i);
 }
 
@@ -116,8 +246,11 @@ static bool read_report (task_process_t *task)
 static void end_task (process_t *self, context_t *ctx, size_t i)
 {
     address_t executor = address_local ("executor", 0);
-    char text[150];
-    error_file_read (self->tasks.items[i].file, text, sizeof (text));
+    char text[PREPARATION_TEXT_MAX];
+    if (self->tasks.items[i].prepares)
+        end_preparer (self, ctx, &self->tasks.items[i], text);
+    else
+        error_file_read (self->tasks.items[i].file, text, EXCEPTION_MAX);
     process_ended_t ended = {.id = self->tasks.items[i].shim,
                              .exit_code = self->tasks.items[i].exit_code,
                              .error = text};
@@ -247,7 +380,11 @@ static int process_begin (void *state, context_t *ctx, const void *args, nexus_e
         log_info (context_log (ctx),
                   "killed processes that tasks of an earlier run had left behind",
                   LOG_UINT ("processes", orphans));
-    return sandbox_make_dirs (self->args->launch.dir, error);
+    if (sandbox_make_dirs (self->args->launch.dir, error))
+        return -1;
+    const char *nexus = self->args->launch.nexus;
+    self->nexus = nexus && *nexus == '/' ? open (nexus, O_RDONLY | O_CLOEXEC) : -1;
+    return 0;
 }
 
 static void process_receive (void *state, context_t *ctx, const message_t *message)
@@ -255,12 +392,13 @@ static void process_receive (void *state, context_t *ctx, const message_t *messa
     process_t *self = state;
     if (message->role != ROLE_LOCAL)
         return;
-    if (message_body (message, process_start)) {
-        nexus_error_t error;
-        if (start_task (self, ctx, message, &error))
-            context_reply_failure (ctx, message, error.code, "%s", error.text);
-    } else if (message_body (message, process_signal))
+    const preparation_drop_t *drop = message_body (message, preparation_drop);
+    if (message_body (message, process_start))
+        take_start (self, ctx, message);
+    else if (message_body (message, process_signal))
         send_signal (self, ctx, message->body);
+    else if (drop)
+        release (self, ctx, take_prepared (self, drop->job_id, drop->rank));
 }
 
 static void process_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
@@ -295,6 +433,10 @@ static void process_stop (void *state, context_t *ctx)
     while (self->tasks.count)
         remove_task (self, ctx, self->tasks.count - 1);
     array_free (&self->tasks);
+    for (size_t i = 0; i < self->prepared.count; i++)
+        preparation_destroy (&self->prepared.items[i]);
+    array_free (&self->prepared);
+    preparation_close (&self->nexus);
 }
 
 const behaviour_t process_behaviour = {

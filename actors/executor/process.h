@@ -6,8 +6,12 @@
     tasks. When a worker starts, it kills processes that tasks of an earlier run have left behind
     (orphans.h).
 
-    Sends: process_started; main_process_ended, process_ended to "executor"; log_capture to "logs".
-    Takes: process_start, process_signal from "executor".
+    The preparer of a rank (setup/preparer.h) is a task, too. What it has prepared is kept until the
+    rank's program has ended.
+
+    Sends: process_started; preparation_phase, main_process_ended, process_ended to "executor";
+    log_capture to "logs"; environment_released to "trimmer".
+    Takes: process_start, process_signal, preparation_drop from "executor".
 */
 #pragma once
 

@@ -1,8 +1,8 @@
 /*  sandbox - keeps tasks away from the files and processes of nodes */
 #include "actors/executor/sandbox.h"
 
-#include "actors/executor/hidden_files.h"
 #include "actors/executor/landlock.h"
+#include "actors/executor/setup/cache.h"
 #include "runtime/memory.h"
 
 #include <errno.h>
@@ -76,14 +76,14 @@ static int drop_capabilities (void)
     return 0;
 }
 
-int sandbox_enter (const sandbox_t *self, const char *dir)
+int sandbox_enter (const sandbox_t *self, const task_view_t *view)
 {
     if (!self)
         return 0;
     int at_parents_death = 0;
     pid_t parent = getppid ();
     prctl (PR_GET_PDEATHSIG, &at_parents_death);
-    int rc = self->mounts ? hidden_files_enter (&self->files, dir) : 0;
+    int rc = self->mounts ? hidden_files_enter (&self->files, view) : 0;
     if (!rc && self->user)
         rc = become_user (self);
     if (!rc && self->args.config->sandbox && !geteuid ())
@@ -109,7 +109,7 @@ static void *launch (void *argument)
     if (self->args.config->sandbox)
         self->landlock =
             landlock_restrict (files->hidden, self->landlock_hides ? files->hidden_count : 0,
-                               &files->shown, self->landlock_hides);
+                               files->shown, self->landlock_hides ? 2 : 0);
     sem_post (&self->done);
     for (;;) {
         wait_for (&self->go);
@@ -209,7 +209,7 @@ typedef struct {
 static void run_probe (const void *argument)
 {
     const probe_t *probe = argument;
-    int reason = sandbox_enter (probe->self, probe->dir);
+    int reason = sandbox_enter (probe->self, &(task_view_t){.dir = probe->dir});
     if (!reason && access (probe->dir, F_OK))
         reason = errno;
     _exit (write (probe->report, &reason, sizeof (reason)) < 0);
@@ -248,9 +248,9 @@ static int fail_thread (int reason, nexus_error_t *error)
     private. */
 static int open_path (const sandbox_t *self, nexus_error_t *error)
 {
-    char tasks[PATH_MAX];
-    snprintf (tasks, sizeof (tasks), "%s/tasks", self->args.dir);
-    if (!chmod (self->files.real_dir, 0711) && !chmod (tasks, 0711))
+    const char *tasks = self->files.shown[0];
+    if (!chmod (self->files.real_dir, 0711) && !chmod (tasks, 0711) &&
+        !chmod (self->files.shown[1], 0711))
         return 0;
     return nexus_error_set (error, NEXUS_IO, "cannot let tasks into %s: %s", tasks,
                             strerror (errno));
@@ -309,7 +309,7 @@ static int make_dir (const char *dir, const char *name, nexus_error_t *error)
 
 int sandbox_make_dirs (const char *dir, nexus_error_t *error)
 {
-    return make_dir (dir, "tasks", error);
+    return make_dir (dir, "tasks", error) || make_dir (dir, CACHE_FOLDER, error) ? -1 : 0;
 }
 
 static int prepare (sandbox_t *self, log_t *log, nexus_error_t *error)

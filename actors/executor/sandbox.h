@@ -18,7 +18,7 @@
 */
 #pragma once
 
-#include "actors/protocol/config.h"
+#include "actors/executor/hidden_files.h"
 
 #include <sys/types.h>
 
@@ -31,7 +31,7 @@ typedef struct {
     const char *token; /* file of the join token; or NULL */
 } sandbox_args_t;
 
-/*  Creates DIR/tasks if it does not exist. */
+/*  Creates DIR/tasks and DIR/environments if they do not exist. */
 int sandbox_make_dirs (const char *dir, nexus_error_t *error);
 
 /*  Tests which kinds of sandbox this system allows. If tasks can read the files of nodes, logs a
@@ -45,10 +45,10 @@ void sandbox_destroy (sandbox_t **self_p);
     system calls. Only one thread may call this at a time. With self NULL, forks without a
     sandbox. */
 pid_t sandbox_fork (sandbox_t *self, void (*run) (const void *argument), const void *argument);
-/*  Call it in a child of that fork, or in a child of that child. Hides the files, except for the
-    task's own directory, and changes the user. Returns 0, or an errno; then the task must not
+/*  Call it in a child of that fork, or in a child of that child. Hides the files, except for
+    those of the view, and changes the user. Returns 0, or an errno; then the task must not
     run. */
-int sandbox_enter (const sandbox_t *self, const char *dir);
+int sandbox_enter (const sandbox_t *self, const task_view_t *view);
 /*  Makes the user of tasks the owner of an open file or directory. Takes a descriptor, because
     tasks could replace a path by a link to another file. Returns 0, or -1 with errno. */
 int sandbox_give (const sandbox_t *self, int fd);

@@ -10,6 +10,7 @@
 #include "actors/executor/executor.h"
 #include "actors/executor/logs.h"
 #include "actors/executor/process.h"
+#include "actors/executor/setup/trimmer.h"
 #include "actors/node/capacity.h"
 #include "actors/node/former_checkpoints.h"
 #include "actors/node/join.h"
@@ -76,6 +77,7 @@ struct worker_node {
     state_store_t *states;
     sandbox_t *sandbox;
     process_args_t process;
+    trimmer_args_t trimmer;
     logs_args_t logs;
     task_files_args_t files;
     auditor_args_t auditor;
@@ -294,7 +296,10 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                           .keyring = self->keyring,
                           .domain = CONTROL_DOMAIN,
                           .sandbox = self->sandbox,
-                          .gpu_names = self->gpus.names};
+                          .gpu_names = self->gpus.names,
+                          .nexus = self->gpus.program};
+    self->trimmer =
+        (trimmer_args_t){.dir = config->dir, .bytes_max = config->files.environment_bytes};
     self->logs = (logs_args_t){.dir = path_in (self, "logs"), .config = &config->output};
     self->files = (task_files_args_t){.dir = config->dir,
                                       .name = config->name,
@@ -307,6 +312,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     const child_t children[] = {
         {.behaviour = &paths_behaviour, .name = "paths", .args = &self->paths, .thread = true},
         {.behaviour = &logs_behaviour, .name = "logs", .args = &self->logs, .thread = true},
+        {.behaviour = &trimmer_behaviour, .name = "trimmer", .args = &self->trimmer},
         {.behaviour = &process_behaviour,
          .name = "process",
          .args = &self->process,

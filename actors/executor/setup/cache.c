@@ -1,0 +1,214 @@
+/*  cache - the environments that a worker keeps */
+#include "actors/executor/setup/cache.h"
+
+#include "runtime/array.h"
+#include "storage/boot_id.h"
+#include "storage/chunk_name.h"
+#include "storage/tree.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <sodium.h>
+#include <stdio.h>
+#include <sys/file.h>
+#include <unistd.h>
+
+#define MANIFEST "manifest"
+#define TRASH    ".trash"
+
+enum { FOLDER_FLAGS = O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC };
+
+const char *cache_owner_folder (const char *dir, const char *owner, arena_t *arena)
+{
+    char hex[2 * 12 + 1];
+    record_key_t digest = chunk_name (owner ? owner : "", owner ? strlen (owner) : 0);
+    sodium_bin2hex (hex, sizeof (hex), digest.bytes, sizeof (hex) / 2);
+    return arena_printf (arena, "%s/" CACHE_FOLDER "/%s", dir, hex);
+}
+
+int cache_use (const char *path, bool create)
+{
+    for (;;) {
+        struct stat locked, named;
+        if (create && mkdir (path, 0700) && errno != EEXIST)
+            return -1;
+        int fd = open (path, FOLDER_FLAGS);
+        if (fd < 0 && (!create || errno != ENOENT))
+            return -1;
+        if (fd < 0)
+            continue;
+        int rc = flock (fd, LOCK_SH), reason = errno;
+        /*  cache_trim renames a folder before it unlocks it. */
+        if (!rc && !fstat (fd, &locked) && !lstat (path, &named) && locked.st_ino == named.st_ino)
+            return fd;
+        close (fd);
+        errno = reason;
+        if (rc)
+            return -1;
+    }
+}
+
+/*  ---- manifests ------------------------------------------------------------------------------ */
+
+typedef struct {
+    char text[sizeof (MANIFEST) + BOOT_ID_MAX + 1];
+} fresh_name_t;
+
+static fresh_name_t fresh_name (void)
+{
+    char boot[BOOT_ID_MAX];
+    fresh_name_t name;
+    boot_id_read (boot);
+    snprintf (name.text, sizeof (name.text), MANIFEST ".%s", boot);
+    return name;
+}
+
+int cache_open_manifest (int entry)
+{
+    const int flags = O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC;
+    int fd = openat (entry, fresh_name ().text, flags); /* first, because it may be renamed now */
+    return fd < 0 ? openat (entry, MANIFEST, flags) : fd;
+}
+
+int cache_complete (int entry, const char *name)
+{
+    return renameat (entry, name, entry, fresh_name ().text);
+}
+
+static bool has_file (int folder, const char *name)
+{
+    struct stat status;
+    return !fstatat (folder, name, &status, AT_SYMLINK_NOFOLLOW);
+}
+
+/*  ---- trimming ------------------------------------------------------------------------------- */
+
+typedef struct {
+    char *path;
+    struct timespec used;
+    uint64_t bytes;
+} item_t;
+
+typedef struct {
+    char root[PATH_MAX];
+    ARRAY (item_t) items;
+    uint64_t bytes;
+} survey_t;
+
+static bool ends_with (const char *text, const char *ending)
+{
+    return strlen (text) >= strlen (ending) &&
+           !strcmp (text + strlen (text) - strlen (ending), ending);
+}
+
+static bool is_worth_keeping (const char *path, int fd)
+{
+    return !ends_with (path, TRASH) && (ends_with (path, "/" CACHE_DOWNLOADS) ||
+                                        has_file (fd, fresh_name ().text) || has_file (fd, MANIFEST));
+}
+
+/*  Deletes a folder unless it is in use. Without force, only one that is not worth keeping. Returns
+    true if it is gone. */
+static bool evict (const char *path, bool force)
+{
+    char trash[PATH_MAX + sizeof (TRASH)];
+    snprintf (trash, sizeof (trash), "%s%s", path, ends_with (path, TRASH) ? "" : TRASH);
+    int fd = open (path, FOLDER_FLAGS);
+    bool goes = fd < 0 || (!flock (fd, LOCK_EX | LOCK_NB) && (force || !is_worth_keeping (path, fd)));
+    goes = goes && (fd >= 0 || errno == EACCES) && !rename (path, trash);
+    if (fd >= 0) {
+        flock (fd, LOCK_UN); /* a child that is being forked may share the descriptor */
+        close (fd);
+    }
+    return goes && !tree_remove (trash, NULL);
+}
+
+/*  uv links the files of its cache into environments, so each name counts for its share. */
+static int add_size (void *bytes, const tree_entry_t *entry)
+{
+    const struct stat *status = entry->status;
+    uint64_t names = S_ISREG (status->st_mode) && status->st_nlink ? status->st_nlink : 1;
+    *(uint64_t *)bytes += (uint64_t)status->st_blocks * 512 / names;
+    return 0;
+}
+
+static int survey_entry (void *argument, const tree_entry_t *entry)
+{
+    survey_t *self = argument;
+    char path[PATH_MAX];
+    if (!strchr (entry->path, '/'))
+        return 0; /* the folder of an owner */
+    if (!S_ISDIR (entry->status->st_mode)) {
+        /*  A preparer that was killed has left its log. */
+        int log = ends_with (entry->name, ".log")
+                      ? openat (entry->dir, entry->name,
+                                O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
+                      : -1;
+        if (log >= 0 && entry->status->st_size && !flock (log, LOCK_EX | LOCK_NB))
+            unlinkat (entry->dir, entry->name, 0);
+        if (log >= 0)
+            close (log);
+        return 0;
+    }
+    if (snprintf (path, sizeof (path), "%s/%s", self->root, entry->path) >= PATH_MAX ||
+        evict (path, false))
+        return TREE_SKIP;
+    item_t item = {.path = memory_copy_text (path), .used = entry->status->st_mtim};
+    tree_walk (path, add_size, &item.bytes, NULL);
+    self->bytes += item.bytes;
+    *array_add (&self->items) = item;
+    return TREE_SKIP;
+}
+
+static int compare_use (const void *a, const void *b)
+{
+    struct timespec x = ((const item_t *)a)->used, y = ((const item_t *)b)->used;
+    return x.tv_sec != y.tv_sec ? (x.tv_sec > y.tv_sec) - (x.tv_sec < y.tv_sec)
+                                : (x.tv_nsec > y.tv_nsec) - (x.tv_nsec < y.tv_nsec);
+}
+
+static void forget_items (survey_t *self)
+{
+    while (self->items.count)
+        free (self->items.items[--self->items.count].path);
+    self->bytes = 0;
+}
+
+static void flush_entry (const char *path)
+{
+    fresh_name_t fresh = fresh_name ();
+    int fd = open (path, FOLDER_FLAGS);
+    if (fd < 0)
+        return;
+    if (has_file (fd, fresh.text) && !syncfs (fd))
+        renameat (fd, fresh.text, fd, MANIFEST);
+    close (fd);
+}
+
+cache_trimmed_t cache_trim (const char *dir, uint64_t bytes_max)
+{
+    survey_t self = {.bytes = 0};
+    cache_trimmed_t result = {0};
+    snprintf (self.root, sizeof (self.root), "%s/" CACHE_FOLDER, dir);
+    /*  A deletion raises the shares of linked files, so all is measured again after it. */
+    for (bool again = true; again;) {
+        unsigned before = result.evicted;
+        forget_items (&self);
+        tree_walk (self.root, survey_entry, &self, NULL);
+        if (self.items.count)
+            qsort (self.items.items, self.items.count, sizeof (item_t), compare_use);
+        for (size_t i = 0; i < self.items.count && self.bytes > bytes_max; i++)
+            if (evict (self.items.items[i].path, true)) {
+                self.bytes -= self.items.items[i].bytes;
+                result.evicted++;
+            }
+        again = result.evicted > before;
+    }
+    for (size_t i = 0; i < self.items.count; i++)
+        flush_entry (self.items.items[i].path);
+    result.bytes = self.bytes;
+    forget_items (&self);
+    array_free (&self.items);
+    return result;
+}

@@ -1,0 +1,49 @@
+/*  cache - the environments that a worker keeps
+
+        DIR/environments/OWNER/            a digest of the owner's name; only its tasks see it
+            lock                           byte KEY is locked while that set-up is looked up or runs
+            KEY.log                        its output, for ranks that wait (console.h)
+            downloads/                     the caches of uv and pip
+            KEY-RANDOM/                    an entry
+                venv/                      the virtual environment
+                work/                      the folder of the setup command, with what it has written
+                active                     link to the environment that this command has made
+                ranks/                     which working directories have got the results
+                manifest                   the files that were read (manifest.h)
+
+    An entry is complete if it has a manifest, which is written last. Its first name ends with the ID
+    of this boot, so it does not count after a power failure. The worker flushes the disk in the
+    background, and then renames it.
+
+    Whoever uses an entry or downloads/ holds a shared flock on that folder. The kernel releases it
+    however a process ends. The folder's time of change is that of its last use.
+*/
+#pragma once
+
+#include "runtime/arena.h"
+#include "runtime/error.h"
+
+#include <stdint.h>
+
+#define CACHE_FOLDER    "environments"
+#define CACHE_DOWNLOADS "downloads"
+
+/*  Returns the folder of an owner. dir: the worker's. */
+const char *cache_owner_folder (const char *dir, const char *owner, arena_t *arena);
+
+/*  Opens a folder and marks it as in use until the descriptor is closed. Returns -1 with errno. */
+int cache_use (const char *path, bool create);
+
+/*  Opens the manifest of an open entry. Returns -1 if the entry is not complete. */
+int cache_open_manifest (int entry);
+/*  Completes an entry: the file with this name in it becomes its manifest. Returns -1 with errno. */
+int cache_complete (int entry, const char *name);
+
+typedef struct {
+    uint64_t bytes;   /* that are left */
+    unsigned evicted; /* complete entries and caches of downloads */
+} cache_trimmed_t;
+
+/*  Deletes what is incomplete, and then what was unused for longest, until all fits into bytes_max.
+    Deletes nothing that is in use. Flushes new entries. It is slow, and follows no link. */
+cache_trimmed_t cache_trim (const char *dir, uint64_t bytes_max);

@@ -1,0 +1,38 @@
+/*  preparer - gives a rank its environment: the job's requirements, then its setup command
+
+    The preparer is the program nexus with the argument below. The worker starts it as it starts a
+    task: in the sandbox, as the user of tasks, in the rank's working directory, and with the job's
+    variables. So it can be stopped at any time, and it may wait for disks and locks.
+
+    It computes a key from the job, locks that key, and looks for an entry of the cache whose manifest
+    matches. If there is none, it builds one. Then it copies the results into the working directory.
+    A rank that restarts in the same directory keeps its entry.
+
+    preparation.h    the worker's side
+    report.h         what the preparer tells the worker
+    cache.h          the entries on disk, and their size limit
+    inputs.h         which files a set-up depends on
+    manifest.h       the stored list of those
+    copy.h           copies files in and out
+    console.h        runs commands, and shows phase and output
+    virtual_env.py   builds the virtual environment
+*/
+#pragma once
+
+#include "actors/protocol/cluster.h"
+
+#define PREPARER_ARGUMENT "--prepare"
+
+/*  Its exit status if the fault is this worker's, not the job's. */
+enum { PREPARER_WORKER_LACKS = 69 };
+
+static inline bool preparer_is_needed (const job_spec_t *spec)
+{
+    return spec->setup.count || (spec->requirements && *spec->requirements);
+}
+
+/*  Returns the preparer's command line, which ends with NULL. cache: the folder of the job's owner. */
+char **preparer_make_arguments (const task_order_t *order, const char *cache, arena_t *arena);
+
+/*  Is the preparer, and returns its exit status. The arguments are those of main. */
+int preparer_main (int argc, char **argv);
