@@ -171,6 +171,7 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
             task->phase == TASK_ASSIGNED && awaited > (size_t)preparation_is_awaited (task);
         order->finishing = task->finishing;
         order->submitted_ms = job->job.submitted_ms;
+        order->owner = job->job.owner;
         order->restarts =
             (job_restarts_together (&job->job) || task->leaving) && job->job.phase != JOB_STOPPING;
         if (gpus.count)
