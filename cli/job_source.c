@@ -376,7 +376,8 @@ static int add_needs (const reader_t *self, job_source_t *source, const char *re
                       nexus_error_t *error)
 {
     source->named_files = source->spec.files;
-    if (!record_key_is_zero (&source->spec.bundle) && !source->spec.files.count)
+    bool has_workdir = source->spec.workdir && *source->spec.workdir; /* all is on the workers */
+    if ((has_workdir || !record_key_is_zero (&source->spec.bundle)) && !source->spec.files.count)
         return 0;
     if (requirements && *requirements &&
         job_needs_add_requirements (source, requirements, is_from_job_file (self, "requirements"),

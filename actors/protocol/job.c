@@ -329,13 +329,11 @@ static void check_env (const job_spec_t *spec, arena_t *arena, record_faults_t *
 static void check_setup (const job_spec_t *spec, arena_t *arena, record_faults_t *faults)
 {
     nexus_error_t error;
-    if (spec->requirements && *spec->requirements && bundle_path_check (spec->requirements, &error))
+    bool travels = spec->requirements && *spec->requirements && !(spec->workdir && *spec->workdir);
+    if (travels && bundle_path_check (spec->requirements, &error))
         record_fault (faults, arena, "requirements", 0, "%s", error.text);
     if (spec->setup.count && !*spec->setup.items[0])
         record_fault (faults, arena, "setup", 0, "the program's name is empty");
-    if (spec->setup.count && spec->workdir && *spec->workdir)
-        record_fault (faults, arena, "setup", 0,
-                      "its results go into a directory of the rank's own; remove workdir or setup");
 }
 
 static bool is_variable_name (const char *name)

@@ -44,18 +44,11 @@ static const char *find_place (const char *path, arena_t *arena)
 
 int job_input_accept (job_spec_t *spec, arena_t *arena, record_faults_t *faults)
 {
-    bool has_requirements = spec->requirements && *spec->requirements;
-    if (has_requirements)
+    if (spec->requirements && *spec->requirements && !(spec->workdir && *spec->workdir))
         spec->requirements = find_place (spec->requirements, arena);
     normalize_paths (&spec->outputs, arena);
     normalize_paths (&spec->checkpoint.copy, arena);
     int rc = job_spec_check (spec, arena, faults);
-    if (has_requirements && spec->workdir && *spec->workdir) {
-        record_fault (faults, arena, "requirements", 0,
-                      "a job with this file runs in a directory of its own; remove workdir or "
-                      "requirements");
-        rc = -1;
-    }
     if (!spec->resources.memory || spec->resources.memory >= 1 << 20)
         return rc;
     record_fault (faults, arena, "resources.memory", 0,

@@ -135,10 +135,9 @@ def test_fields(master, options, fields, expected):
     compare(master, ["a.py", *options], lambda: Job.program("a.py", **fields), expected)
 
 
-@pytest.mark.parametrize("field", ["setup", "requirements"])
-def test_they_need_a_directory_of_their_own(master, field):
-    save({"a.yaml": f"name: a\ncommand: x\nworkdir: /srv\n{field}: {R}", R: ""})
-    compare(master, ["a.yaml"], lambda: "a.yaml", f"remove workdir or {field}")
+def test_with_workdir_they_name_files_of_the_workers(master):
+    save({"a.yaml": f"name: a\ncommand: x\nworkdir: /srv\nrequirements: ../{R}\nsetup: sh s.sh", "s.sh": ""})
+    compare(master, ["a.yaml"], lambda: "a.yaml", {"requirements": f"../{R}", "bundle": False})
 
 
 @pytest.mark.parametrize("option", ["--setup", "--requirements"])

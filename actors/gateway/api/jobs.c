@@ -46,7 +46,8 @@ static int check_files (call_t *call, const job_spec_t *spec)
     bundle_check_t check = {spec->bundle};
     if (!record_key_is_zero (&spec->bundle))
         return call_ask (call, &chunks, &bundle_check_record, &check, FILES_MS, when_files_checked);
-    if (!spec->files.count && !(spec->requirements && *spec->requirements))
+    bool has_workdir = spec->workdir && *spec->workdir;
+    if (!spec->files.count && (has_workdir || !spec->requirements || !*spec->requirements))
         return propose_job (call);
     record_fault (&call->faults, &call->arena, spec->files.count ? "files" : "requirements", 0,
                   "the job names files, but they were not sent: use nexus job submit, or send them "

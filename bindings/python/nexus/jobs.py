@@ -162,7 +162,7 @@ def _explain_command(path: Path, document: Document, sent: Collection[str]) -> N
 def _find_files(document: Document, folder: Path, files: list[str], program: Path | None) -> _files.Found | None:
     """Finds the files of a job, with those that its requirements and setup need. None: it has none."""
     named, requirements, setup = (document.texts(name) for name in ("files", "requirements", "setup"))
-    if document.texts("bundle") and not named and not files:
+    if (document.texts("bundle") or document.texts("workdir")) and not named and not files:
         return None
     if len(requirements) > 1:
         raise Invalid("requirements: expected the path of one requirements.txt or pyproject.toml")
