@@ -13,3 +13,15 @@ install (TARGETS nexus RUNTIME DESTINATION ${CMAKE_INSTALL_BINDIR})
 # A second name of the command.
 file (CREATE_LINK nexus ${CMAKE_BINARY_DIR}/loomos SYMBOLIC)
 install (FILES ${CMAKE_BINARY_DIR}/loomos DESTINATION ${CMAKE_INSTALL_BINDIR})
+
+# The command itself writes its manual pages and completions, from its table of commands.
+if (NEXUS_WHEEL OR NEXUS_SANITIZE OR CMAKE_CROSSCOMPILING)
+    return ()
+endif ()
+set (share ${CMAKE_CURRENT_BINARY_DIR}/share)
+add_custom_command (TARGET nexus POST_BUILD VERBATIM
+                    COMMAND sh ${CMAKE_SOURCE_DIR}/cmake/command-files $<TARGET_FILE:nexus> ${share})
+install (DIRECTORY ${share}/man1 DESTINATION ${CMAKE_INSTALL_MANDIR})
+install (FILES ${share}/nexus DESTINATION ${CMAKE_INSTALL_DATADIR}/bash-completion/completions)
+install (FILES ${share}/nexus.fish DESTINATION ${CMAKE_INSTALL_DATADIR}/fish/vendor_completions.d)
+install (FILES ${share}/_nexus DESTINATION ${CMAKE_INSTALL_DATADIR}/zsh/site-functions)

@@ -25,7 +25,8 @@ static const struct {
       "    found=(\"${(@f)$(nexus completion -- \"${(@)words[2,CURRENT]}\" 2>/dev/null | tr '\\t' ':')}\")\n"
       "    if [[ -n $found ]]; then _describe nexus found; else _files; fi\n"
       "}\n"
-      "compdef _nexus nexus\n" },
+      "# As a file in fpath, this script is the body of the first call.\n"
+      "if [[ $funcstack[1] == _nexus ]]; then _nexus \"$@\"; else compdef _nexus nexus; fi\n" },
     { "fish",
       "function __nexus_complete\n"
       "    set -l found (nexus completion -- (commandline -opc)[2..] (commandline -ct) 2>/dev/null)\n"

@@ -5,6 +5,8 @@
 
 enum { WIDTH = 80, COLUMN = 28, SUMMARY_COLUMN = 32 };
 
+const option_t help_option = {"help", 'h', .doc = "Show this help."};
+
 static bool is_in_group (const command_t *command, const char *group)
 {
     size_t size = strlen (group);
@@ -27,16 +29,13 @@ static void print_summary (const command_t *command, FILE *file)
 
 void help_print (FILE *file)
 {
-    fputs ("Nexus turns machines in different places into one cluster for training.\n\n"
-           "Usage: nexus COMMAND [OPTIONS] [ARGUMENTS]\n",
-           file);
+    fputs (HELP_DESCRIPTION "\n\nUsage: nexus COMMAND [OPTIONS] [ARGUMENTS]\n", file);
     for (size_t i = 0; i < commands_count; i++) {
         if (commands[i]->section)
             fprintf (file, "\n%s:\n", commands[i]->section);
         print_summary (commands[i], file);
     }
-    fputs ("\nnexus COMMAND --help shows a command's options and an example.\n"
-           "Options in SECONDS accept units: 90, 90s, 5m, 1.5h.\n"
+    fputs ("\nnexus COMMAND --help shows a command's options and an example.\n" HELP_UNITS "\n"
            "Exit codes: docs/reference.md#exit-codes\n",
            file);
 }
@@ -88,20 +87,27 @@ static void print_text (const char *text, int column, FILE *file)
     }
 }
 
-static void print_option (const option_t *option, FILE *file)
+help_text_t help_describe_option (const option_t *option)
 {
-    char text[1000], letter[8] = "    ";
-    int used = snprintf (text, sizeof (text), "%s", option->doc);
+    help_text_t help;
+    char *text = help.text;
+    int used = snprintf (text, sizeof (help), "%s", option->doc);
     if (option->former)
-        used += snprintf (text + used, sizeof (text) - (size_t)used, " Former name: --%s.",
+        used += snprintf (text + used, sizeof (help) - (size_t)used, " Former name: --%s.",
                           option->former);
     if (option->def && *option->def)
-        used += snprintf (text + used, sizeof (text) - (size_t)used, " Default: %s.", option->def);
+        used += snprintf (text + used, sizeof (help) - (size_t)used, " Default: %s.", option->def);
     for (size_t i = 0; i < 2 && option->environment[i]; i++)
-        used += snprintf (text + used, sizeof (text) - (size_t)used, "%s%s", i ? ", " : " [",
+        used += snprintf (text + used, sizeof (help) - (size_t)used, "%s%s", i ? ", " : " [",
                           option->environment[i]);
     if (option->environment[0])
-        snprintf (text + used, sizeof (text) - (size_t)used, "]");
+        snprintf (text + used, sizeof (help) - (size_t)used, "]");
+    return help;
+}
+
+static void print_option (const option_t *option, FILE *file)
+{
+    char letter[8] = "    ";
     if (option->letter)
         snprintf (letter, sizeof (letter), "-%c, ", option->letter);
     int column = fprintf (file, "  %s--%s%s%s", letter, option->name, option->argument ? " " : "",
@@ -109,25 +115,24 @@ static void print_option (const option_t *option, FILE *file)
     if (column + 2 > COLUMN) /* the text begins on the next line */
         column = fprintf (file, "\n") - 1;
     fprintf (file, "%*s", COLUMN - column, "");
-    print_text (text, COLUMN, file);
+    print_text (help_describe_option (option).text, COLUMN, file);
 }
 
 static void print_options (const option_t *table, FILE *file)
 {
-    static const option_t help = {"help", 'h', .doc = "Show this help."};
     const char *group = NULL;
     fputs ("\nOptions:\n", file);
     for (const option_t *option = table; option->name; option++) {
         if (option->group && option->group != group) {
             if (!group)
-                print_option (&help, file);
+                print_option (&help_option, file);
             fprintf (file, "\n%s:\n", option->group);
         }
         group = option->group;
         print_option (option, file);
     }
     if (!group)
-        print_option (&help, file);
+        print_option (&help_option, file);
 }
 
 void help_print_command (const command_t *command, FILE *file)

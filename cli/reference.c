@@ -13,7 +13,9 @@
 #include "actors/protocol/task_variables.h"
 #include "cli/client.h"
 #include "cli/command.h"
+#include "cli/exit_codes.h"
 #include "cli/local_cluster.h"
+#include "cli/man_pages.h"
 #include "transport/link.h"
 
 #include <assert.h>
@@ -24,6 +26,7 @@
 static const option_t reference_options[] = {
     {"openapi", 0, .doc = "Print the description of the HTTPS API for programs (OpenAPI 3.1)."},
     {"proto", 0, .doc = "Print the .proto file of the gRPC API, for protoc."},
+    {"man", 0, "DIR", .doc = "Write the manual pages of all commands into DIR."},
     {0}};
 static const option_t cluster_options[] = {CLUSTER_OPTIONS, {0}};
 
@@ -129,35 +132,13 @@ static void put_commands (page_t *self)
 
 static void put_exit_codes (page_t *self)
 {
-    static const struct {
-        int code;
-        const char *meaning;
-    } outcomes[] = {
-        {EXIT_JOB_SUCCEEDED, "The command succeeded. With a job's outcome: the job succeeded."},
-        {EXIT_JOB_FAILED, "The job failed."},
-        {EXIT_JOB_NOT_PLACED, "The job was accepted, but did not start within `--timeout`."},
-        {EXIT_JOB_CANCELLED, "The job was cancelled."},
-        {EXIT_JOB_TIMED_OUT, "The job ran longer than its `max_runtime`."},
-        {EX_USAGE, "The command line is wrong."},
-        {EX_DATAERR, "A file, a name or a value is wrong."},
-        {EX_NOINPUT, "Not found: a file, a job, a node, a key, or the cluster's configuration."},
-        {EX_UNAVAILABLE, "No master answers, or the cluster has no leader."},
-        {EX_CANTCREAT, "It exists already."},
-        {EX_IOERR, "Reading or writing failed. If the command created something, its name is on "
-                   "standard error."},
-        {EX_TEMPFAIL, "Not possible now; try again later. `nexus job watch`: the job still runs "
-                      "after `--timeout`."},
-        {EX_NOPERM, "Not allowed: the token, its role, or a certificate."},
-        {79, "The node was removed from the cluster. Do not restart it."},
-        {80, "Another process uses the node's identity. Do not restart it."},
-    };
     buffer_t *out = &self->text;
     buffer_printf (out,
                    "## Exit codes\n\n`nexus job submit --wait` and `nexus job watch` exit with the "
                    "outcome of the job, 0 to 4. Codes from 64 to 78 are those of sysexits.h.\n\n"
                    "| Code | Meaning |\n| --- | --- |\n");
-    for (size_t i = 0; i < sizeof (outcomes) / sizeof (outcomes[0]); i++)
-        buffer_printf (out, "| %d | %s |\n", outcomes[i].code, outcomes[i].meaning);
+    for (size_t i = 0; i < exit_codes_count; i++)
+        buffer_printf (out, "| %d | %s |\n", exit_codes[i].code, exit_codes[i].meaning);
     buffer_printf (out, "\nEach error of the API has an HTTP status and an exit code:\n\n"
                         "| Error | Number | HTTP status | Exit code |\n"
                         "| --- | --- | --- | --- |\n");
@@ -407,6 +388,9 @@ static int print_proto (void)
 
 static int run_reference (options_t *options)
 {
+    nexus_error_t error;
+    if (options_text (options, "man"))
+        return man_pages_write (options_text (options, "man"), &error) ? command_fail (&error) : 0;
     if (options_flag (options, "openapi"))
         return print_openapi ();
     if (options_flag (options, "proto"))

@@ -17,4 +17,10 @@ fi
 if command -v zsh >/dev/null; then
     expect zsh "submit show stop" "$(zsh -fc 'compdef() { }; source <(nexus completion zsh)
         _describe() { print -l ${(P)2%%:*}; }; words=(nexus job s); CURRENT=3; _nexus' | paste -sd' ')"
+    # As the packages install it, it must also answer the first time.
+    folder=$(mktemp -d)
+    trap 'rm -rf "$folder"' EXIT
+    nexus completion zsh >"$folder/_nexus"
+    expect zsh "submit show stop" "$(zsh -fc 'fpath=($1); autoload _nexus
+        _describe() { print -l ${(P)2%%:*}; }; words=(nexus job s); CURRENT=3; _nexus' - "$folder" | paste -sd' ')"
 fi
