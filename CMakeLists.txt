@@ -2,14 +2,21 @@
 # built, so a new file needs no line here. Layers see only what lies below them:
 # cli -> bindings -> actors -> transport, storage -> runtime.
 cmake_minimum_required (VERSION 3.25)
-project (nexus VERSION 0.2.0 LANGUAGES C DESCRIPTION "One training cluster out of scattered machines")
+project (nexus VERSION 0.2.0 LANGUAGES NONE DESCRIPTION "One training cluster out of scattered machines")
 
 option (NEXUS_WERROR "Treat warnings as errors" OFF)
 option (NEXUS_FUZZ "Build the fuzz targets with libFuzzer (clang)" OFF)
 option (NEXUS_COVERAGE "Measure coverage" OFF)
 option (BUILD_TESTING "Build the tests" ON)
 option (NEXUS_PLANTED_BUGS "Build in the planted bugs that the simulator has to find" OFF)
+option (NEXUS_WHEEL "Build only what a Python wheel contains" OFF)
 set (NEXUS_SANITIZE "" CACHE STRING "Sanitizers: address,undefined or thread")
+if (NEXUS_WHEEL)
+    set (BUILD_TESTING OFF)
+    # The optimisation of the preset "release", without the time and the size of debug information.
+    set (CMAKE_C_FLAGS_RELEASE -O2 CACHE STRING "")
+    add_link_options ($<$<CONFIG:Release>:-s> -Wl,--as-needed)
+endif ()
 
 set (CMAKE_C_STANDARD 17)
 set (CMAKE_C_EXTENSIONS OFF)
@@ -24,7 +31,8 @@ if (CCACHE)
     set (CMAKE_C_COMPILER_LAUNCHER ${CCACHE})
 endif ()
 
-include (cmake/dependencies.cmake)
+include (cmake/dependencies.cmake) # also enables the language C
+include (cmake/left_out.cmake)
 include (cmake/version.cmake)
 include (GNUInstallDirs)
 set (CMAKE_INSTALL_DEFAULT_COMPONENT_NAME runtime)
@@ -102,6 +110,10 @@ target_link_libraries (nexus_simulator PUBLIC nexus_static)
 
 add_subdirectory (cli)
 add_subdirectory (bindings)
+include (cmake/wheel.cmake)
+if (NEXUS_WHEEL)
+    return ()
+endif ()
 add_subdirectory (docs)
 if (BUILD_TESTING)
     enable_testing ()

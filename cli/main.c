@@ -2,6 +2,7 @@
 #include "actors/agent/cuda_probe.h"
 #include "actors/aggregator/cuda/cuda.h"
 #include "actors/executor/setup/preparer.h"
+#include "actors/node/program_dir.h"
 #include "cli/cluster_access.h"
 #include "cli/command.h"
 #include "cli/help.h"
@@ -17,10 +18,28 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+/*  Prints which optional parts the build of a wheel has left out, and why (cmake/left_out.cmake). */
+static void print_left_out (void)
+{
+    arena_t arena;
+    buffer_t text = {0};
+    nexus_error_t error;
+    arena_init (&arena, 0, NULL, 0);
+    const char *dir = program_dir_find (&arena);
+    if (dir &&
+        !command_read_file (arena_printf (&arena, "%s/left-out.txt", dir), 1 << 20, &text,
+                            &error) &&
+        text.size)
+        fwrite (text.data, 1, text.size, stderr);
+    buffer_free (&text);
+    arena_reset (&arena);
+}
+
 static int run_version (options_t *options)
 {
     (void)options;
     printf ("nexus %s (%s)\n", NEXUS_VERSION, NEXUS_COMMIT);
+    print_left_out ();
     return 0;
 }
 

@@ -1,7 +1,7 @@
 # The module for GPUs (actors/aggregator/cuda): libnexus-cuda.so. It is built if nvcc of the CUDA Toolkit 12 or
 # later is on the PATH or under /usr/local/cuda, and can compile. Nothing else needs nvcc or a C++ compiler.
 function (nexus_without_cuda reason)
-    message (STATUS "No module for GPUs: ${reason}")
+    nexus_leave_out ("No module for GPUs: ${reason}")
     string (REPLACE "\n" " " reason "${reason}")
     add_custom_target (gpu_bench VERBATIM COMMAND ${CMAKE_COMMAND} -E echo "gpu_bench: ${reason}" COMMAND false)
 endfunction ()
@@ -12,7 +12,8 @@ if (NEXUS_SANITIZE OR NEXUS_FUZZ OR NEXUS_PLANTED_BUGS OR NEXUS_COVERAGE)
 endif ()
 find_program (NEXUS_NVCC nvcc PATHS /usr/local/cuda/bin DOC "Compiler of the CUDA Toolkit")
 if (NOT NEXUS_NVCC)
-    nexus_without_cuda ("nvcc is missing. Install the CUDA Toolkit 12 or later.")
+    nexus_without_cuda ("nvcc is missing. For GPUs, install the CUDA Toolkit 12 or later, then build or install \
+Nexus again.")
     return ()
 endif ()
 
@@ -41,10 +42,17 @@ version that it supports. It says:\n${output}")
     set (NEXUS_NVCC_WORKS ${NEXUS_NVCC} CACHE INTERNAL "nvcc that can compile")
 endif ()
 
+# An nvcc that passes the check may still fail on the module. pip then installs the rest, and the wheel says why.
+if (NEXUS_WHEEL)
+    file (REMOVE ${CMAKE_BINARY_DIR}/nvcc/errors.txt)
+    set (optional sh ${CMAKE_SOURCE_DIR}/cmake/nvcc-optional ${CMAKE_BINARY_DIR}/nvcc/errors.txt)
+endif ()
+
 function (nexus_compile_cuda source object)
     add_custom_command (OUTPUT ${object} DEPFILE ${object}.d DEPENDS ${source} VERBATIM
                         COMMENT "Building for GPUs: ${source}"
-                        COMMAND ${CCACHE} ${NEXUS_NVCC} ${flags} -MD -MF ${object}.d -c ${source} -o ${object})
+                        COMMAND ${optional} ${CMAKE_C_COMPILER_LAUNCHER} ${NEXUS_NVCC} ${flags} -MD -MF ${object}.d
+                                -c ${source} -o ${object})
 endfunction ()
 file (GLOB sources CONFIGURE_DEPENDS actors/aggregator/cuda/*.cu)
 foreach (source ${sources})
@@ -57,8 +65,8 @@ endforeach ()
 # the C++ library.
 set (module ${CMAKE_BINARY_DIR}/libnexus-cuda.so)
 add_custom_command (OUTPUT ${module} DEPENDS ${objects} VERBATIM COMMENT "Linking libnexus-cuda.so"
-                    COMMAND ${NEXUS_NVCC} -shared -cudart=static -Xlinker=--as-needed,-soname,libnexus-cuda.so,-s
-                            ${objects} -o ${module})
+                    COMMAND ${optional} ${NEXUS_NVCC} -shared -cudart=static
+                            -Xlinker=--as-needed,-soname,libnexus-cuda.so,-s ${objects} -o ${module})
 add_custom_target (nexus_cuda ALL DEPENDS ${module})
 install (FILES ${module} DESTINATION ${CMAKE_INSTALL_LIBDIR})
 # These load the module with dlopen, so the linker does not know that they need it. They are defined later.

@@ -9,7 +9,7 @@ find_program (NODE NAMES node nodejs)
 
 function (nexus_install_dashboard_packages)
     if (NOT NPM OR NOT NODE)
-        set (NEXUS_DASHBOARD_FAULT "npm is missing: cmake/packages dashboard" PARENT_SCOPE)
+        set (NEXUS_DASHBOARD_FAULT "npm is missing (sudo apt-get install npm)" PARENT_SCOPE)
         return ()
     endif ()
     file (SHA256 ${dashboard_lock} wanted)
@@ -33,8 +33,19 @@ function (nexus_install_dashboard_packages)
 endfunction ()
 nexus_install_dashboard_packages ()
 
+# A Node.js that is too old must not stop pip either.
+if (NEXUS_WHEEL AND NOT NEXUS_DASHBOARD_FAULT)
+    execute_process (COMMAND ${NODE} ${dashboard_source}/bundle.mjs ${dashboard_build} ${dashboard_build}/pages.c
+                     RESULT_VARIABLE result OUTPUT_QUIET ERROR_VARIABLE errors)
+    if (NOT result EQUAL 0)
+        string (REGEX MATCH "[^\n]*Error[^\n]*" errors "${errors}")
+        set (NEXUS_DASHBOARD_FAULT "${NODE} cannot build it; Node.js 18 or later can (${errors})")
+    endif ()
+endif ()
+
 if (NEXUS_DASHBOARD_FAULT)
-    message (STATUS "The dashboard is left out: ${NEXUS_DASHBOARD_FAULT}. Then configure again.")
+    nexus_leave_out ("The dashboard is left out: ${NEXUS_DASHBOARD_FAULT}. To get it, correct that, then configure or \
+install Nexus again.")
 else ()
     file (GLOB dashboard_files CONFIGURE_DEPENDS ${dashboard_source}/*)
     add_custom_command (OUTPUT ${dashboard_build}/pages.c

@@ -1,27 +1,66 @@
-# Finds the libraries that Nexus needs. If some are missing, the error lists all of them, with their
-# Debian packages.
-find_package (PkgConfig REQUIRED)
-find_package (Threads REQUIRED)
+# Finds the compiler and the libraries that this build needs. If some are missing, the error lists all of
+# them, and one command that installs them.
+if (NOT CMAKE_SYSTEM_NAME STREQUAL Linux)
+    message (FATAL_ERROR "Nexus runs only on Linux. The client for Python alone works on any system: "
+                         "pip install ./bindings/python")
+endif ()
+
+function (nexus_lacks what packages)
+    set_property (GLOBAL APPEND_STRING PROPERTY NEXUS_MISSING "   ${what}\n")
+    set_property (GLOBAL APPEND_STRING PROPERTY NEXUS_MISSING_PACKAGES " ${packages}")
+endfunction ()
+
+include (CheckLanguage)
+check_language (C)
+if (CMAKE_C_COMPILER)
+    enable_language (C)
+    find_package (Threads REQUIRED)
+    set (imported IMPORTED_TARGET)
+else ()
+    unset (CMAKE_C_COMPILER CACHE) # the next run looks again
+    nexus_lacks ("a C compiler that works" "gcc libc6-dev")
+endif ()
+find_package (PkgConfig QUIET)
+if (NOT PKG_CONFIG_FOUND)
+    nexus_lacks ("pkg-config, which finds the libraries below" pkg-config)
+endif ()
+
+# Defines the target PkgConfig::ID.
+function (nexus_find id module package)
+    if (PKG_CONFIG_FOUND)
+        pkg_check_modules (${id} QUIET ${imported} ${module})
+    endif ()
+    if (${id}_FOUND)
+        return ()
+    endif ()
+    string (REGEX REPLACE ">=.*" "" name ${module})
+    string (REGEX REPLACE ">=(.*)" " \\1 or newer" what ${module})
+    if (PKG_CONFIG_FOUND)
+        execute_process (COMMAND ${PKG_CONFIG_EXECUTABLE} --modversion ${name} OUTPUT_VARIABLE version
+                         OUTPUT_STRIP_TRAILING_WHITESPACE ERROR_QUIET)
+    endif ()
+    if (version)
+        string (APPEND what " (this system has ${version}; an older system than Debian 12 may have no newer one)")
+    endif ()
+    nexus_lacks ("${what}" ${package})
+endfunction ()
 
 add_library (nexus_dependencies INTERFACE)
-set (NEXUS_MISSING "")
-# Also lists the modules for nexus.pc, and the packages for the Debian package of the headers.
+# A library of libnexus. Also lists the modules for nexus.pc, and the packages for the Debian package of the headers.
 function (nexus_needs module package)
     string (MAKE_C_IDENTIFIER dep_${module} id)
-    pkg_check_modules (${id} IMPORTED_TARGET ${module})
-    if (${id}_FOUND)
-        target_link_libraries (nexus_dependencies INTERFACE PkgConfig::${id})
-        string (REGEX REPLACE ">=.*" "" name ${module})
-        set (NEXUS_MODULES ${NEXUS_MODULES} ${name} PARENT_SCOPE)
-        set (NEXUS_PACKAGES ${NEXUS_PACKAGES} ${package} PARENT_SCOPE)
-    else ()
-        set (NEXUS_MISSING "${NEXUS_MISSING}  ${module}: apt-get install ${package}\n" PARENT_SCOPE)
-    endif ()
+    nexus_find (${id} ${module} ${package})
+    target_link_libraries (nexus_dependencies INTERFACE PkgConfig::${id})
+    string (REGEX REPLACE ">=.*" "" name ${module})
+    set (NEXUS_MODULES ${NEXUS_MODULES} ${name} PARENT_SCOPE)
+    set (NEXUS_PACKAGES ${NEXUS_PACKAGES} ${package} PARENT_SCOPE)
 endfunction ()
 nexus_needs (libzmq>=4.3.4 libzmq3-dev)
 nexus_needs (libczmq>=4.2 libczmq-dev)
 nexus_needs (libsodium>=1.0.18 libsodium-dev)
-pkg_check_modules (MSGPACK_C QUIET msgpack-c) # its name since version 6
+if (PKG_CONFIG_FOUND)
+    pkg_check_modules (MSGPACK_C QUIET msgpack-c) # its name since version 6
+endif ()
 if (MSGPACK_C_FOUND)
     nexus_needs (msgpack-c libmsgpack-c-dev)
 else ()
@@ -36,20 +75,21 @@ nexus_needs (hogweed>=3.6 nettle-dev)
 nexus_needs (gmp>=6.2 libgmp-dev)
 list (JOIN NEXUS_MODULES " " NEXUS_MODULES)
 list (JOIN NEXUS_PACKAGES ", " NEXUS_PACKAGES)
-# Only the nexus command needs libcurl, not libnexus.
-pkg_check_modules (CURL IMPORTED_TARGET libcurl>=7.88)
-if (NOT CURL_FOUND)
-    string (APPEND NEXUS_MISSING "  libcurl: apt-get install libcurl4-gnutls-dev\n")
+
+nexus_find (CURL libcurl>=7.88 libcurl4-gnutls-dev) # for the nexus command
+if (NOT NEXUS_WHEEL) # for the examples
+    nexus_find (OPENBLAS openblas libopenblas-dev)
+    nexus_find (EXAMPLES_ZLIB zlib zlib1g-dev)
 endif ()
-pkg_check_modules (CMOCKA IMPORTED_TARGET cmocka)
-if (NOT CMOCKA_FOUND)
-    string (APPEND NEXUS_MISSING "  cmocka: apt-get install libcmocka-dev\n")
+if (BUILD_TESTING)
+    nexus_find (CMOCKA cmocka libcmocka-dev)
 endif ()
-pkg_check_modules (OPENBLAS IMPORTED_TARGET openblas)
-if (NOT OPENBLAS_FOUND)
-    string (APPEND NEXUS_MISSING "  openblas: apt-get install libopenblas-dev\n")
-endif ()
-if (NEXUS_MISSING)
-    message (FATAL_ERROR "These libraries are missing:\n${NEXUS_MISSING}")
+
+get_property (missing GLOBAL PROPERTY NEXUS_MISSING)
+get_property (packages GLOBAL PROPERTY NEXUS_MISSING_PACKAGES)
+if (missing)
+    message (FATAL_ERROR "Nexus cannot be built, because these are missing:\n${missing}"
+                         "On Debian and Ubuntu, install them and try again:\n"
+                         "   sudo apt-get install${packages}\n")
 endif ()
 target_link_libraries (nexus_dependencies INTERFACE Threads::Threads m)

@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -32,10 +33,22 @@ def venv(tmp_path: Path) -> Path:
 
 def test_pip_install(venv: Path, tmp_path: Path) -> None:
     source = shutil.copytree(SOURCE, tmp_path / "source")
-    run(venv / "python3", "-m", "pip", "install", "-q", "--no-build-isolation", source, cwd=tmp_path)
+    output = subprocess.run([venv / "python3", "-m", "pip", "install", "-v", "--no-build-isolation", source],
+                            check=True, capture_output=True, text=True, cwd=tmp_path, env=ENVIRONMENT)
+    assert "only the Python client is installed" in output.stderr
     program = "import nexus; print(nexus.__file__, nexus.Client.__name__)"
     path, name = run(venv / "python3", "-c", program, cwd=tmp_path).split()
     assert Path(path).is_relative_to(venv.parent) and name == "Client"
+    missing = subprocess.run([venv / "python3", "-m", "nexus", "status"], capture_output=True, text=True,
+                             cwd=tmp_path, env={"PATH": str(venv)})
+    assert missing.returncode == 72 and "only the Python client: run pip install at the root" in missing.stderr
+
+
+def test_both_projects_describe_the_same_package() -> None:
+    root, alone = (tomllib.loads((folder / "pyproject.toml").read_text())["project"]
+                   for folder in (SOURCE.parents[1], SOURCE))
+    for key in "name", "description", "requires-python", "dependencies":
+        assert root[key] == alone[key]
 
 
 def test_wheel_contains_the_command_and_its_libraries(venv: Path, tmp_path: Path) -> None:
@@ -48,6 +61,7 @@ def test_wheel_contains_the_command_and_its_libraries(venv: Path, tmp_path: Path
     program = "from nexus._library import library; print(library._name)"
     assert run(venv / "python3", "-c", program, cwd=tmp_path).strip() == str(package / "lib/libnexus.so.0")
     assert (package / "lib/libnexus-cuda.so").exists() == (BUILD / "libnexus-cuda.so").exists()
+    assert (package / "lib/python/nexus/torch/__init__.py").exists()  # for the tasks of a worker
     libraries = [line.split()[2] for line in run("ldd", package / "lib/nexus", cwd=tmp_path).splitlines()
                  if "=> /" in line]
     outside = {Path(path).name.split(".")[0] for path in libraries if not path.startswith(str(package))}

@@ -11,6 +11,7 @@ import os
 from pathlib import Path
 from typing import Any
 
+import nexus
 from nexus.errors import Error, from_code
 
 SONAME = "libnexus.so.0"
@@ -116,18 +117,36 @@ def _candidates() -> list[str]:
     chosen = os.environ.get("NEXUS_LIBRARY")
     if chosen:
         return [chosen]
-    near = [package / "lib" / SONAME, *(folder / SONAME for folder in package.parents[:4])]
-    return [*(str(path) for path in near if path.exists()), SONAME]
+    # After pip install --editable the package has two folders.
+    folders = [*(Path(folder, "lib") for folder in nexus.__path__), *package.parents[:4]]
+    return [*(str(folder / SONAME) for folder in folders if (folder / SONAME).exists()), SONAME]
+
+
+def _advise(path: Path) -> str:
+    """Returns what to do if this library cannot be loaded. A wheel lists the libraries that it needs."""
+    listing = path.with_name("libraries.txt")
+    missing = {}
+    for line in listing.read_text().splitlines() if path.is_absolute() and listing.exists() else ():
+        name, package, place = line.split()
+        try:
+            c.CDLL(place if os.path.exists(place) else name)
+        except OSError:
+            missing[name] = package
+    if missing:
+        return (f"these libraries are missing: {' '.join(missing)}. On Debian and Ubuntu, install them: "
+                f"sudo apt-get install {' '.join(missing.values())}")
+    return "run pip install at the root of the repository of Nexus, or set NEXUS_LIBRARY to the path of the library"
 
 
 def _load() -> c.CDLL:
-    reason: OSError | None = None
-    for path in _candidates():
+    candidates = _candidates()
+    reasons = []
+    for path in candidates:
         try:
             return c.CDLL(path)
         except OSError as error:
-            reason = error
-    raise Error(f"can't load libnexus ({reason}): install it, or set NEXUS_LIBRARY to its path")
+            reasons.append(error)
+    raise Error(f"can't load libnexus ({reasons[0]}): {_advise(Path(candidates[0]))}")
 
 
 library = _load()
