@@ -42,7 +42,7 @@ RECORD_DECLARE (preparation_phase, PREPARATION_PHASE)
 RECORD_DECLARE (preparation_drop, PREPARATION_DROP)
 /*  "process" to "trimmer": a preparer or a rank no longer uses the cache. */
 #define ENVIRONMENT_RELEASED(F) \
-    F (BOOL, changed, _, .doc = "It was a preparer, so the cache may have grown.")
+    F (BOOL, changed, _, .doc = "A preparer has written to the cache.")
 RECORD_DECLARE (environment_released, ENVIRONMENT_RELEASED)
 /*  "executor" to "process": send this signal to every process of the task. */
 #define PROCESS_SIGNAL(F) \

@@ -123,7 +123,7 @@ static void end_preparer (process_t *self, context_t *ctx, task_process_t *task,
         *array_add (&self->prepared) = preparation;
         task->preparation = NULL;
     }
-    tell_trimmer (self, ctx, true);
+    tell_trimmer (self, ctx, preparation->builds);
 }
 
 /*  ---- starting -------------------------------------------------------------------------- */

@@ -12,6 +12,7 @@
 #include <sodium.h>
 #include <stdio.h>
 #include <sys/file.h>
+#include <time.h>
 #include <unistd.h>
 
 #define MANIFEST "manifest"
@@ -175,15 +176,24 @@ static void forget_items (survey_t *self)
     self->bytes = 0;
 }
 
-static void flush_entry (const char *path)
+/*  Returns true if the entry must wait for that. To flush gigabytes at once would delay the Raft log of
+    a master on the same disk. */
+static bool flush_entry (const char *path)
 {
     fresh_name_t fresh = fresh_name ();
+    struct stat status;
     int fd = open (path, FOLDER_FLAGS);
     if (fd < 0)
-        return;
-    if (has_file (fd, fresh.text) && !syncfs (fd))
-        renameat (fd, fresh.text, fd, MANIFEST);
+        return false;
+    bool is_fresh = !fstatat (fd, fresh.text, &status, AT_SYMLINK_NOFOLLOW);
+    bool waits = is_fresh && llabs (time (NULL) - status.st_ctime) < CACHE_FRESH_S;
+    if (is_fresh && !waits && !syncfs (fd)) {
+        struct stat folder; /* keeps the time of its last use */
+        if (!fstat (fd, &folder) && !renameat (fd, fresh.text, fd, MANIFEST))
+            futimens (fd, (struct timespec[]){folder.st_atim, folder.st_mtim});
+    }
     close (fd);
+    return waits;
 }
 
 cache_trimmed_t cache_trim (const char *dir, uint64_t bytes_max)
@@ -206,7 +216,7 @@ cache_trimmed_t cache_trim (const char *dir, uint64_t bytes_max)
         again = result.evicted > before;
     }
     for (size_t i = 0; i < self.items.count; i++)
-        flush_entry (self.items.items[i].path);
+        result.has_fresh |= flush_entry (self.items.items[i].path);
     result.bytes = self.bytes;
     forget_items (&self);
     array_free (&self.items);

@@ -12,8 +12,8 @@
                 manifest                   the files that were read (manifest.h)
 
     An entry is complete if it has a manifest, which is written last. Its first name ends with the ID
-    of this boot, so it does not count after a power failure. The worker flushes the disk in the
-    background, and then renames it.
+    of this boot, so it does not count after a power failure. A minute later, when the kernel has
+    written most of it, the worker flushes the disk and renames the manifest.
 
     Whoever uses an entry or downloads/ holds a shared flock on that folder. The kernel releases it
     however a process ends. The folder's time of change is that of its last use.
@@ -39,11 +39,14 @@ int cache_open_manifest (int entry);
 /*  Completes an entry: the file with this name in it becomes its manifest. Returns -1 with errno. */
 int cache_complete (int entry, const char *name);
 
+enum { CACHE_FRESH_S = 60 };
+
 typedef struct {
     uint64_t bytes;   /* that are left */
     unsigned evicted; /* complete entries and caches of downloads */
+    bool has_fresh;   /* an entry is too young to be flushed */
 } cache_trimmed_t;
 
 /*  Deletes what is incomplete, and then what was unused for longest, until all fits into bytes_max.
-    Deletes nothing that is in use. Flushes new entries. It is slow, and follows no link. */
+    Deletes nothing that is in use. Flushes entries. It is slow, and follows no link. */
 cache_trimmed_t cache_trim (const char *dir, uint64_t bytes_max);

@@ -173,14 +173,14 @@ int console_run (console_t *self, const console_command_t *command)
     return code;
 }
 
-/*  Keeps printable ASCII without colours, because a reason must be valid text. */
+/*  Removes colours, other control characters and repeated spaces. */
 static void make_plain (char *line)
 {
     char *to = line;
     for (const char *at = line; *at; at++)
         if (at[0] == '\033' && at[1] == '[' && at[2 + strspn (at + 2, "0123456789;?")])
             at += 2 + strspn (at + 2, "0123456789;?");
-        else if ((*at > ' ' && *at <= '~') || (*at == ' ' && to > line && to[-1] != ' '))
+        else if (((unsigned char)*at > ' ' && *at != '\177') || (*at == ' ' && to > line && to[-1] != ' '))
             *to++ = *at;
     *to = 0;
 }

@@ -75,6 +75,8 @@ static void take_report (preparation_t *self, report_t *report)
     launch_setup_t *launch = &self->launch;
     if (report->kind == REPORT_PHASE)
         copy_text (report->text, self->phase);
+    else if (report->kind == REPORT_BUILD)
+        self->builds = true;
     else if (report->kind == REPORT_FAILURE)
         copy_text (report->text, self->failure);
     else if (report->kind == REPORT_VARIABLE && launch->variable_count < LAUNCH_VARIABLES_MAX)

@@ -15,6 +15,7 @@ typedef struct {
     launch_setup_t launch;
     int reports; /* the worker's end of the socket; -1 after the preparer's end */
     int lock;    /* -1: the environment is not ready */
+    bool builds; /* the preparer has written to the cache */
     char phase[PREPARATION_TEXT_MAX], failure[PREPARATION_TEXT_MAX];
     arena_t arena;
 } preparation_t;

@@ -378,6 +378,7 @@ static int fill_entry (preparer_t *self)
         console_say (&self->console, "an earlier set-up is not reused: %s%s has changed",
                      strcmp (self->changed, ".") ? self->changed : "",
                      strcmp (self->changed, ".") ? "" : "the list of the job's files");
+    console_set_phase (&self->console, "copies its files for the set-up");
     if (inputs_begin (&self->inputs, work, &error))
         return fail_with (self, &error);
     self->console.inputs = &self->inputs;
@@ -391,6 +392,7 @@ static int build_entry (preparer_t *self)
                                 randombytes_random ());
     setenv ("PIP_CACHE_DIR", arena_printf (&self->arena, "%s/pip", downloads), 0);
     setenv ("UV_CACHE_DIR", arena_printf (&self->arena, "%s/uv", downloads), 0);
+    report_send (REPORT_BUILD, "", -1);
     console_share (&self->console, shared_log (self));
     int downloads_fd = cache_use (downloads, true);
     self->entry_fd = downloads_fd < 0 ? -1 : cache_use (self->entry, true);

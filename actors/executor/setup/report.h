@@ -11,6 +11,7 @@ enum { REPORT_TEXT_MAX = 4200 };
 
 typedef enum {
     REPORT_PHASE = 'p',    /* what the rank does now */
+    REPORT_BUILD = 'b',    /* it adds an entry to the cache */
     REPORT_VARIABLE = 'v', /* NAME=value for the rank; the value of PATH goes before its own */
     REPORT_FAILURE = 'f',  /* why the set-up has failed */
     REPORT_LOCK = 'l'      /* with a descriptor that keeps the environment in the cache */

@@ -22,6 +22,7 @@ typedef struct {
 typedef struct {
     trim_t *trim;
     side_thread_t *thread;
+    uint64_t timer; /* until fresh entries are flushed */
     bool busy, again, too_large;
 } trimmer_t;
 
@@ -57,6 +58,9 @@ static void end_trim (void *state, context_t *ctx, void *socket, int fd, short e
                      "the environments in use are larger than files.environments, so later jobs "
                      "must set them up again: raise it in the worker's configuration",
                      LOG_UINT ("bytes", result.bytes));
+    context_cancel (ctx, self->timer);
+    if (result.has_fresh)
+        self->timer = context_after (ctx, MS_TO_NS (CACHE_FRESH_S * 1000), 0);
     self->too_large = too_large;
     self->busy = false;
     if (self->again)
@@ -90,6 +94,14 @@ static void trimmer_receive (void *state, context_t *ctx, const message_t *messa
         begin_trim (self);
 }
 
+static void trimmer_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
+{
+    (void)ctx;
+    (void)timer;
+    (void)data;
+    begin_trim (state);
+}
+
 static void trimmer_stop (void *state, context_t *ctx)
 {
     trimmer_t *self = state;
@@ -103,5 +115,6 @@ const behaviour_t trimmer_behaviour = {
     .state_size = sizeof (trimmer_t),
     .start = trimmer_start,
     .receive = trimmer_receive,
+    .timer = trimmer_timer,
     .stop = trimmer_stop,
 };
