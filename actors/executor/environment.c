@@ -2,6 +2,7 @@
 #include "actors/executor/environment.h"
 
 #include "actors/executor/error_file.h"
+#include "actors/executor/task_secrets.h"
 #include "actors/protocol/task_variables.h"
 
 #include <inttypes.h>
@@ -58,6 +59,9 @@ static bool is_set_by_job (const task_order_t *order, const char *name)
 {
     for (size_t i = 0; i < order->spec.env.count; i++)
         if (!strcasecmp (order->spec.env.items[i].key, name))
+            return true;
+    for (size_t i = 0; i < order->spec.secrets.count; i++)
+        if (!strcasecmp (order->spec.secrets.items[i], name))
             return true;
     return false;
 }
@@ -174,6 +178,16 @@ static void put_table (const task_order_t *order, const char *const values[TASK_
     }
 }
 
+static void put_secrets (const task_order_t *order, arena_t *arena, environment_t *self)
+{
+    for (size_t i = 0; i < order->spec.secrets.count; i++) {
+        const char *name = order->spec.secrets.items[i];
+        const char *value = task_secrets_find (&order->secrets, name);
+        if (value)
+            put (self, arena, name, value);
+    }
+}
+
 static void put_all (const launch_config_t *config, const task_order_t *order, const char *file,
                      bool tells_rank, arena_t *arena, environment_t *out)
 {
@@ -204,6 +218,7 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
     put_table (order, values, true, arena, out);
     for (size_t i = 0; i < order->spec.env.count; i++)
         put (out, arena, order->spec.env.items[i].key, order->spec.env.items[i].value);
+    put_secrets (order, arena, out);
     put_python (config, arena, out);
     if (tells_rank)
         put_table (order, values, false, arena, out);

@@ -1,7 +1,7 @@
 /*  environment - the environment variables of a task
 
-    A few of the worker's variables, such as its proxies, then defaults, then the job's env, then the variables that tell
-    the program its rank (task_variables.h). Later ones replace earlier ones.
+    A few of the worker's variables, such as its proxies, then defaults, then the job's env and secrets, then the variables
+    that tell the program its rank (task_variables.h). Later ones replace earlier ones.
 */
 #pragma once
 

@@ -1,6 +1,7 @@
 /*  error_file - the exception that has ended a program */
 #include "actors/executor/error_file.h"
 
+#include "actors/executor/mask.h"
 #include "actors/executor/shorten.h"
 #include "runtime/memory.h"
 #include "runtime/record/record.h"
@@ -50,15 +51,16 @@ static void copy_line (const char *from, char *text, size_t size)
         *text = 0;
 }
 
-void error_file_read (const char *task_file, char *text, size_t size)
+void error_file_read (const char *task_file, const record_bytes_t *secrets, char *text, size_t size)
 {
     json_t *root = load (task_file);
     json_t *message = json_object_get (root, "message");
     if (json_is_object (message))
         message = json_object_get (message, "message");
-    *text = 0;
-    if (json_is_string (message))
-        copy_line (json_string_value (message), text, size);
+    /*  A secret is masked first, because a shortened one would not be found. */
+    char *masked = mask_text (secrets, json_is_string (message) ? json_string_value (message) : "");
+    copy_line (masked, text, size);
+    free (masked);
     json_decref (root);
 }
 

@@ -6,12 +6,12 @@
 */
 #pragma once
 
-#include <stddef.h>
+#include "runtime/record/record.h"
 
 /*  The name of the file is that of the task file with this ending. */
 #define ERROR_FILE_ENDING ".error"
 
-/*  Reads the exception's message into text, in one line and cut to size. text is "" if there is no
-    (valid) file. */
-void error_file_read (const char *task_file, char *text, size_t size);
+/*  Reads the exception's message into text, in one line, with the secrets masked, and cut to size. text
+    is "" if there is no (valid) file. */
+void error_file_read (const char *task_file, const record_bytes_t *secrets, char *text, size_t size);
 void error_file_remove (const char *task_file);

@@ -6,6 +6,7 @@
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/setup/preparer.h"
 #include "actors/executor/shim.h"
+#include "actors/executor/task_secrets.h"
 #include "transport/identity.h"
 
 #include <errno.h>
@@ -404,6 +405,8 @@ int launch_task (const launch_config_t *config, const task_order_t *order,
 {
     if (!order->spec.command.count || !*order->spec.command.items[0])
         return nexus_error_set (error, NEXUS_INVALID, "the job has no command");
+    if (task_secrets_check (order, error))
+        return -1;
     launched_t task = {.shim = -1};
     arena_t arena;
     arena_init (&arena, MEMORY_MAX, NULL, 0);

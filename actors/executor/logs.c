@@ -3,6 +3,7 @@
 
 #include "actors/executor/log_copies.h"
 #include "actors/executor/log_relay.h"
+#include "actors/executor/mask.h"
 #include "actors/executor/output.h"
 #include "runtime/array.h"
 #include "transport/pace/pacer.h"
@@ -34,6 +35,7 @@ typedef struct {
     job_log_run_t run; /* its job_id is the text above */
     int fd;            /* -1: the run has ended */
     output_t *output;
+    mask_t *mask; /* NULL: the run has no secrets */
     bool failed; /* output was lost, and this node has logged that */
 } capture_t;
 
@@ -343,6 +345,7 @@ static void take_read (logs_t *self, context_t *ctx, const message_t *message, u
 static void drop_capture (logs_t *self, size_t i)
 {
     output_destroy (&self->captures.items[i]->output);
+    mask_destroy (&self->captures.items[i]->mask);
     free (self->captures.items[i]);
     array_remove_unordered (&self->captures, i);
 }
@@ -384,11 +387,12 @@ static void hurry (logs_t *self, context_t *ctx)
 static bool drain (logs_t *self, context_t *ctx, capture_t *capture)
 {
     ssize_t size = read (capture->fd, self->piece, PIECE);
-    if (size == 0 || (size < 0 && errno != EAGAIN && errno != EINTR))
-        return false;
+    bool end = size == 0 || (size < 0 && errno != EAGAIN && errno != EINTR);
+    record_bytes_t shown =
+        mask_take (capture->mask, (record_bytes_t){self->piece, size > 0 ? (size_t)size : 0}, end);
     nexus_error_t error;
     output_set_time (capture->output, context_wall_ms (ctx));
-    if (size > 0 && output_append (capture->output, self->piece, (size_t)size, &error) &&
+    if (shown.size && output_append (capture->output, shown.data, shown.size, &error) &&
         !capture->failed) {
         capture->failed = true;
         log_error (context_log (ctx),
@@ -398,11 +402,11 @@ static bool drain (logs_t *self, context_t *ctx, capture_t *capture)
                    LOG_TEXT ("job", capture->job), LOG_UINT ("rank", capture->run.rank),
                    LOG_TEXT ("reason", error.text));
     }
-    if (size > 0) {
+    if (shown.size) {
         wake_readers (self, ctx, &capture->run);
         hurry (self, ctx);
     }
-    return true;
+    return !end;
 }
 
 static void readable (void *state, context_t *ctx, void *socket, int fd, short events)
@@ -424,6 +428,7 @@ static void take_capture (logs_t *self, context_t *ctx, const log_capture_t *ord
     strncpy (capture->job, order->job_id, sizeof (capture->job) - 1);
     capture->run = (job_log_run_t){capture->job, order->rank, order->attempt};
     capture->fd = (int)order->fd;
+    capture->mask = mask_new (&order->secrets);
     capture->output = output_new (self->args->dir, &capture->run);
     /*  Each read follows a poll. But if another process reads the data first, a read without
         this flag would block. */

@@ -55,7 +55,8 @@ RECORD_DECLARE (process_signal, PROCESS_SIGNAL)
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
     F (UINT, rank, _, .doc = "Rank.") \
     F (UINT, attempt, _, .doc = "Attempt of the rank.") \
-    F (INT, fd, _, .doc = "Read end of a pipe.")
+    F (INT, fd, _, .doc = "Read end of a pipe.") \
+    F (BYTES, secrets, _, .since = 2, .flags = RECORD_SECRET, .doc = "As in the task_order: they are masked.")
 RECORD_DECLARE (log_capture, LOG_CAPTURE)
 
 /*  The node to "executor": the worker ends. Its tasks are stopped as their jobs say, and no others

@@ -37,6 +37,7 @@ typedef struct {
     char file[1200]; /* its NEXUS_TASK_FILE */
     preparation_t *preparation; /* or NULL */
     bool prepares;              /* it is the preparer */
+    buffer_t secrets;           /* as in its order */
 } task_process_t;
 
 typedef struct {
@@ -151,8 +152,11 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
                        preparation_t **preparation_p, nexus_error_t *error)
 {
     const process_start_t *start = message->body;
-    const task_order_t *order = &start->order;
+    task_order_t used = start->order;
+    const task_order_t *order = &used;
     launched_t launched;
+    if (*preparation_p) /* its log masks these values, not newer ones */
+        used.secrets = (*preparation_p)->secrets;
     /*  After the deadline the executor ignores the reply, and nothing would control the task. */
     if (message->deadline_ns &&
         context_now (ctx) + MS_TO_NS (LAUNCH_TIMEOUT_MS) > message->deadline_ns)
@@ -180,6 +184,8 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
     else if (task->preparation)
         preparation_close (&task->preparation->launch.output);
     memcpy (task->file, launched.file, sizeof (task->file));
+    if (order->secrets.size)
+        buffer_append (&task->secrets, order->secrets.data, order->secrets.size);
     context_poll (ctx, NULL, launched.control, POLLIN, read_shim);
     address_t logs = address_local ("logs", 0);
     if (launched.output >= 0)
@@ -187,7 +193,8 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
                       &(log_capture_t){.job_id = order->job_id,
                                        .rank = order->rank,
                                        .attempt = order->attempt,
-                                       .fd = launched.output});
+                                       .fd = launched.output,
+                                       .secrets = order->secrets});
     context_reply (
         ctx, message, &process_started_record,
         &(process_started_t){.id = launched.shim, .pid = launched.pid, .key = launched.key});
@@ -223,6 +230,7 @@ static void remove_task (process_t *self, context_t *ctx, size_t i)
     release (self, ctx, task->preparation);
     if (task->preparation || !task->prepares) /* the directory of a prepared rank stays */
         launch_clean_up (&self->args->launch, &task->key, task->file);
+    buffer_free (&task->secrets);
     array_remove_unordered (&self->tasks, i);
 }
 
@@ -247,10 +255,12 @@ static void end_task (process_t *self, context_t *ctx, size_t i)
 {
     address_t executor = address_local ("executor", 0);
     char text[PREPARATION_TEXT_MAX];
+    const buffer_t *secrets = &self->tasks.items[i].secrets;
     if (self->tasks.items[i].prepares)
         end_preparer (self, ctx, &self->tasks.items[i], text);
     else
-        error_file_read (self->tasks.items[i].file, text, EXCEPTION_MAX);
+        error_file_read (self->tasks.items[i].file, &(record_bytes_t){secrets->data, secrets->size},
+                         text, EXCEPTION_MAX);
     process_ended_t ended = {.id = self->tasks.items[i].shim,
                              .exit_code = self->tasks.items[i].exit_code,
                              .error = text};

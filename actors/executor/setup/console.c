@@ -115,18 +115,29 @@ static int spawn (const console_command_t *command, int output, pid_t *ret_pid)
     return rc;
 }
 
+static void keep_output (console_t *self, record_bytes_t output, bool quiet)
+{
+    for (size_t at = 0, size = 0; at < output.size; at += size) {
+        if (self->tail_size > CONSOLE_TAIL_MAX - PIECE) {
+            memmove (self->tail, self->tail + self->tail_size - PIECE, PIECE);
+            self->tail_size = PIECE;
+        }
+        size = output.size - at < PIECE ? output.size - at : PIECE;
+        memcpy (self->tail + self->tail_size, output.data + at, size);
+        if (!quiet)
+            show (self, self->tail + self->tail_size, size);
+        self->tail_size += size;
+        self->tail[self->tail_size] = 0;
+    }
+}
+
 /*  Reads a piece of output. Returns as read does. */
 static ssize_t take_output (console_t *self, int fd, bool quiet)
 {
-    if (self->tail_size > CONSOLE_TAIL_MAX - PIECE) {
-        memmove (self->tail, self->tail + self->tail_size - PIECE, PIECE);
-        self->tail_size = PIECE;
-    }
-    ssize_t size = read (fd, self->tail + self->tail_size, PIECE);
-    if (size > 0 && !quiet)
-        show (self, self->tail + self->tail_size, (size_t)size);
-    self->tail_size += size > 0 ? (size_t)size : 0;
-    self->tail[self->tail_size] = 0;
+    uint8_t piece[PIECE];
+    ssize_t size = read (fd, piece, PIECE);
+    if (size > 0)
+        keep_output (self, mask_take (self->mask, (record_bytes_t){piece, (size_t)size}, false), quiet);
     return size;
 }
 
@@ -148,6 +159,7 @@ static int await_end (console_t *self, pid_t pid, int output, bool quiet)
     /*  A process that the command has left may write for ever. */
     for (int i = 0; i < 16 && take_output (self, output, quiet) > 0; i++)
         ;
+    keep_output (self, mask_take (self->mask, (record_bytes_t){NULL, 0}, true), quiet);
     return WIFEXITED (status) ? WEXITSTATUS (status) : 128 + WTERMSIG (status);
 }
 

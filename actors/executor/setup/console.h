@@ -6,6 +6,7 @@
 */
 #pragma once
 
+#include "actors/executor/mask.h"
 #include "actors/executor/setup/inputs.h"
 
 enum { CONSOLE_TAIL_MAX = 1 << 17 };
@@ -25,6 +26,7 @@ typedef struct {
     int shared;       /* the file that this process writes or follows; or -1 */
     bool follows;
     inputs_t *inputs; /* gets its events; or NULL */
+    mask_t *mask;     /* keeps secrets out of the tail and the shared file; or NULL */
     size_t tail_size;
     char tail[CONSOLE_TAIL_MAX + 1]; /* the end of the last command's output */
 } console_t;

@@ -12,6 +12,7 @@ enum { PREPARATION_TEXT_MAX = 200 };
 typedef struct {
     char job_id[64];
     uint64_t rank;
+    record_bytes_t secrets; /* as in the order with which the preparer has started */
     launch_setup_t launch;
     int reports; /* the worker's end of the socket; -1 after the preparer's end */
     int lock;    /* -1: the environment is not ready */

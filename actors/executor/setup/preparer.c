@@ -118,19 +118,17 @@ static int fail_disk (preparer_t *self, const char *path)
     return fail_with (self, &error);
 }
 
-/*  Hides the values of secrets in the output that becomes a reason. */
-static void mask_tail (preparer_t *self)
+/*  Returns the mask for the secrets in this process's environment, or NULL if there are none. */
+static mask_t *make_mask (preparer_t *self)
 {
     char *names = arena_strdup (&self->arena, self->argv[ARG_SECRETS]);
-    console_t *console = &self->console;
-    for (const char *name; (name = strsep (&names, " "));) {
-        const char *value = getenv (name);
-        size_t size = value ? strlen (value) : 0;
-        for (char *at = console->tail;
-             size && (at = memmem (at, console->tail_size - (size_t)(at - console->tail), value, size));
-             at += size)
-            memset (at, '*', size);
-    }
+    buffer_t secrets = {0};
+    for (const char *name; (name = strsep (&names, " "));)
+        if (getenv (name))
+            buffer_printf (&secrets, "%s=%s%c", name, getenv (name), 0);
+    mask_t *mask = mask_new (&(record_bytes_t){secrets.data, secrets.size});
+    buffer_free (&secrets);
+    return mask;
 }
 
 static int fail_command (preparer_t *self, int status, const char *what)
@@ -138,7 +136,6 @@ static int fail_command (preparer_t *self, int status, const char *what)
     char lines[sizeof (self->result.failure)];
     if (strstr (self->console.tail, strerror (ENOSPC)))
         status = PREPARER_WORKER_LACKS;
-    mask_tail (self);
     console_last_lines (&self->console, lines, sizeof (lines) - strlen (what) - 2);
     console_say (&self->console, "%s", what);
     return fail (self, status, "%s%s%s", what, *lines ? ": " : "", lines);
@@ -475,7 +472,9 @@ int preparer_main (int argc, char **argv)
     self->setup.items = arena_copy (&self->arena, argv + ARG_SETUP,
                                     (self->setup.count + 1) * sizeof (char *));
     inputs_init (&self->inputs, &self->setup, &self->arena);
+    self->console.mask = make_mask (self);
     prepare (self);
+    mask_destroy (&self->console.mask);
     int status = self->result.status;
     if (status)
         report_send (REPORT_FAILURE, self->result.failure, -1);
