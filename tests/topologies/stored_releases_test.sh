@@ -115,6 +115,7 @@ for archive in "$root"/tests/releases/*/cluster.tar.xz; do
     echo "$release: the backup"
     unpack
     rm -r cluster/m1/log cluster/m1/ledger
+    expect 0 "complete backup" "$nexus" backup --check backup # it lacks newer tables
     "$nexus" restore backup --dir "$dir" >/dev/null 2>&1 || fail "$release: the backup is refused"
     start some
     check_ledger
