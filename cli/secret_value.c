@@ -38,17 +38,33 @@ static size_t convert_utf16 (const uint8_t *data, size_t size, char *text)
     return done ? (size_t)(to - text) : 0;
 }
 
-/*  Returns the new size. */
+/*  Removes the byte order mark, and the CR of line ends. Returns the new size. */
 static size_t normalize_lines (char *text, size_t size)
 {
     size_t kept = 0;
     for (size_t i = byte_order_mark_size (text, size); i < size; i++)
         if (text[i] != '\r' || (i + 1 < size && text[i + 1] != '\n'))
             text[kept++] = text[i];
-    size_t trimmed = kept;
-    while (trimmed && text[trimmed - 1] == '\n')
-        trimmed--;
-    return memchr (text, '\n', trimmed) ? kept : trimmed;
+    return kept;
+}
+
+/*  If only one line is not blank, keeps that line without its end. Returns the new size. */
+static size_t trim_single_line (char *text, size_t size)
+{
+    size_t start = 0, length = 0;
+    for (size_t at = 0, end = 0; at < size; at = end + 1) {
+        bool blank = true;
+        for (end = at; end < size && text[end] != '\n'; end++)
+            blank &= text[end] == ' ' || text[end] == '\t';
+        if (blank)
+            continue;
+        if (length)
+            return size;
+        start = at;
+        length = end - at;
+    }
+    memmove (text, text + start, length);
+    return length;
 }
 
 int secret_value_from_file (const uint8_t *data, size_t size, buffer_t *out, nexus_error_t *error)
@@ -58,7 +74,7 @@ int secret_value_from_file (const uint8_t *data, size_t size, buffer_t *out, nex
     size_t converted = convert_utf16 (data, size, text);
     if (!converted && size)
         memcpy (text, data, size);
-    size = normalize_lines (text, converted ? converted : size);
+    size = trim_single_line (text, normalize_lines (text, converted ? converted : size));
     text[size] = 0;
     int rc = secret_value_check (text, size, error);
     if (rc == 0)

@@ -29,6 +29,7 @@ static void test_saved_forms (void **state)
     (void)state;
     EXPECT ("hf_x", "hf_x");
     EXPECT ("hf_x\n", "hf_x");
+    EXPECT ("\nhf_x\n  \n", "hf_x");
     EXPECT ("hf_x\r", "hf_x");
     EXPECT ("\xef\xbb\xbfhf_x\r\n\r\n", "hf_x");
     EXPECT ("\xff\xfeh\0\xe4\0\r\0\n\0", "h\xc3\xa4");
