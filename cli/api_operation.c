@@ -112,6 +112,12 @@ static bool is_flag (const json_t *schema)
            !json_is_true (json_object_get (schema, "default"));
 }
 
+/*  Such a field gets no option, because ps and the shell's history show arguments. */
+static bool is_password (const json_t *schema)
+{
+    return strcmp (text_of (schema, "format"), "password") == 0;
+}
+
 static bool is_known (const option_t *table, const char *name)
 {
     for (; table->name; table++)
@@ -169,7 +175,8 @@ const option_t *api_operation_options (const api_operation_t *self, const option
         make_option (text_of (parameter, "name"), text_of (parameter, "description"),
                      json_object_get (parameter, "schema"), NULL, more, arena);
     json_object_foreach ((json_t *)(uintptr_t)self->fields, field,
-                         schema) if (count < OPTIONS_MAX - 20) table[count++] =
+                         schema) if (count < OPTIONS_MAX - 20 &&
+                                     !is_password (schema)) table[count++] =
         make_option (field, text_of (schema, "description"), schema,
                      "Fields of the body, instead of --file", more, arena);
     for (; more->name; more++)
@@ -250,7 +257,7 @@ json_t *api_operation_body (const api_operation_t *self, const options_t *option
         write_name (field, name, sizeof (name));
         snprintf (other, sizeof (other), BODY_PREFIX "%s", name);
         const char *option = options_known (options, other) ? other : name;
-        const char *text = options_text (options, option);
+        const char *text = is_password (schema) ? NULL : options_text (options, option);
         if (!text)
             continue;
         json_t *value = NULL;

@@ -139,6 +139,8 @@ static json_t *field_schema (const record_field_t *field)
         set (schema, "default", default_to_json (field));
     if (field->flags & RECORD_READONLY)
         set (schema, "readOnly", json_true ());
+    if (field->flags & RECORD_SECRET && field->type == RECORD_TYPE_STRING)
+        set (schema, "format", json_string ("password"));
     return schema;
 }
 
