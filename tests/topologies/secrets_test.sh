@@ -53,6 +53,7 @@ while b"is set" not in shown:
 assert b"of bob" not in shown and os.waitpid(pid, 0)[1] == 0, shown
 END
 expect 64 "never an argument" "$nexus" secret set A=b
+expect 64 "unknown option --value" "$nexus" api set-secret A --value b
 expect 65 "no such variable" "$nexus" secret set A --from-env NO_SUCH_VARIABLE
 gets "$alice" "$value"
 gets "$bob" "value of bob"
