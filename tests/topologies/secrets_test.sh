@@ -79,9 +79,11 @@ kill -KILL "$(pid_of "$(leader)")"
 until_true 30 "the new token is known" as "$alice" secret list
 gets "$alice" "$value"
 
-# No command line, file or answer has the value while a rank has it.
+# No command line, file or answer has the value while a rank and a set-up have it.
 submit "$alice" 'echo "has $HF_TOKEN"; exec sleep 600' --name holds
 until_true 30 "the rank runs" expect 0 'has \*\*\*' "$nexus" job logs holds-6
+submit "$alice" true --name prepares --setup "sh -c 'echo gets \$HF_TOKEN; exec sleep 600'"
+until_true 30 "the set-up runs" expect 0 'gets \*\*\*' "$nexus" job logs prepares-7
 "$nexus" backup "$work/backup"
 {
     as "$alice" secret list --json
@@ -98,6 +100,7 @@ done
 found=$(files_with "${value#hf_}")
 [ -z "$found" ] || fail "these files have the value: $found"
 "$nexus" job stop holds-6
+"$nexus" job stop prepares-7
 
 # A restored cluster needs the root key for its secrets.
 "$nexus" down --dir "$dir" >/dev/null
