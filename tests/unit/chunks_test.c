@@ -546,6 +546,40 @@ static void test_pin (void **state)
     assert_non_null (harness_expect_reply (harness, put_when_full ('x'), done));
 }
 
+/*  Records a checkpoint as another master does. */
+static void record_checkpoint (const char *text)
+{
+    set_checkpoint (text);
+    record_key_t name = name_of (text);
+    file_chunks_find_t find = {
+        .names = {name.bytes, 32}, .local = true, .bundle = store_bundle (text, strlen (text))};
+    assert_non_null (harness_expect_reply (
+        harness, harness_ask (harness, NULL, &file_chunks_find_record, &find), file_chunks));
+    tick ();
+}
+
+/*  A replaced checkpoint does not stay for minutes, but while a worker may be reading it. */
+static void test_replaced_checkpoint (void **state)
+{
+    (void)state;
+    record_key_t worker = key_of (7);
+    address_t from = address_remote (&worker, "chunks", 0);
+    args.checkpoints = true;
+    begin (1);
+    submit_files ('a');
+    record_checkpoint ("first");
+    harness_advance (harness, 50000);
+    record_checkpoint ("second");
+    harness_set_role (harness, ROLE_WORKER);
+    uint64_t id = harness_ask (harness, &from, &file_chunk_get_record,
+                               &(file_chunk_get_t){.name = name_of ("first")});
+    assert_non_null (harness_expect_reply (harness, id, file_chunk));
+    harness_advance (harness, 20000);
+    assert_true (is_stored ("first"));
+    harness_advance (harness, 30000);
+    assert_true (!is_stored ("first") && is_stored ("second"));
+}
+
 /*  The other two masters are a majority. */
 static void test_full_master_forwards (void **state)
 {
@@ -602,6 +636,7 @@ int main (void)
     const struct CMUnitTest tests[] = {
         TEST (test_full),
         TEST (test_pin),
+        TEST (test_replaced_checkpoint),
         TEST (test_full_master_forwards),
         TEST (test_large_bundle),
         TEST (test_majority),

@@ -116,6 +116,7 @@ typedef struct {
     int64_t budget;               /* bytes that may be sent now; negative after a chunk */
     int64_t budget_ns;            /* when the budget was last increased */
     uint64_t timer;               /* 0: none */
+    int64_t read_ns;              /* when a worker last asked for a chunk; 0: never */
     metric_t *bytes;
 } deliver_t;
 
@@ -157,7 +158,7 @@ void search_stop (chunks_t *self);
 /*  A bundle or a chunk, and why it is kept. */
 typedef struct {
     use_t use;        /* USE_OTHER: only jobs that have ended have it as their files ... */
-    int64_t ended_ms; /* ... the last one until then */
+    int64_t ended_ms; /* ... the last one until then. Or: a replaced checkpoint, and its check */
 } need_t;
 
 typedef struct {

@@ -10,6 +10,10 @@
     needs one of these after all learns that when its bundle is checked, before anything is
     acknowledged. From that check until the ledger lists the bundle, a pin keeps it.
 
+    Large checkpoints that follow each other quickly would fill the disk in the minutes for which
+    unused chunks stay. So one that the ledger has replaced is deleted at once, unless workers are
+    reading checkpoints: a rank that starts may still need it.
+
     How long ago a job ended is measured with the cluster clock, because the time of day of masters
     can differ. */
 #include "actors/chunks/master/chunks_private.h"
@@ -28,6 +32,8 @@ enum {
     UPLOAD_MS_MAX = 86400000, /* time between an upload and its job */
     STALLED_MS = 3600000,     /* the same in a full store */
     PIN_MS = 120000,
+    COMMIT_MS = 10000,  /* a bundle that was checked so long before another is recorded before it */
+    READING_MS = 30000, /* after a worker has read a chunk */
     PINS_MAX = 4096,
     BUNDLES_MAX = 1 << 20
 };
@@ -224,6 +230,7 @@ static size_t claim_chunks (collect_t *self, record_key_t *names, size_t count, 
 typedef struct {
     const collect_t *collect;
     int64_t unused_ms; /* a chunk without a claim is deleted if it was not used after this time */
+    bool frees;        /* chunks with the weakest claim are deleted, too */
     uint64_t used[USES];
 } sweep_t;
 
@@ -234,7 +241,7 @@ static bool stays (void *context, const record_key_t *name, uint64_t size, int64
     const claimed_chunk_t *chunk = find_chunk (collect, name);
     use_t use =
         chunk && chunk->rank > INT64_MAX - USE_OTHER ? (use_t)(INT64_MAX - chunk->rank) : USE_OTHER;
-    bool spare = chunk ? collect->tight && use == USE_OTHER &&
+    bool spare = chunk ? sweep->frees && use == USE_OTHER &&
                              (used_ms <= chunk->rank || used_ms <= sweep->unused_ms)
                        : used_ms <= sweep->unused_ms;
     if (spare && !collect->incomplete && used_ms < collect->begun_ms)
@@ -264,7 +271,11 @@ static int64_t find_unused_ms (const chunks_t *self)
 static void sweep_store (chunks_t *self, context_t *ctx)
 {
     collect_t *collect = &self->collect;
-    sweep_t sweep = {collect, collect->begun_ms - find_unused_ms (self), {0}};
+    sweep_t sweep = {.collect = collect,
+                     .unused_ms = collect->begun_ms - find_unused_ms (self),
+                     .frees = collect->tight || self->args->checkpoints};
+    collect->incomplete |= self->args->checkpoints && !collect->tight && self->deliver.read_ns &&
+                           context_now (ctx) - self->deliver.read_ns < MS_TO_NS (READING_MS);
     if (collect->tight && self->room.refused_ms > sweep.unused_ms)
         sweep.unused_ms = self->room.refused_ms;
     collect->incomplete |= !majority_is_connected (&self->voters);
@@ -316,6 +327,30 @@ static void finish (chunks_t *self, context_t *ctx)
     copy_resume (self, ctx);
 }
 
+static int compare_name (const void *name, const void *bundle)
+{
+    return record_key_compare (name, &((const claimed_bundle_t *)bundle)->name);
+}
+
+/*  Adds the pinned bundles to those of the ledger, which are merged. A checkpoint is replaced if the
+    ledger does not list it, but one that was checked well after it. */
+static void add_pins (chunks_t *self)
+{
+    collect_t *collect = &self->collect;
+    size_t listed = collect->bundles.count;
+    int64_t replaced_ms = 0;
+    for (size_t i = collect->pins.count; i-- > 0;) {
+        const pin_t *pin = &collect->pins.items[i];
+        if (self->args->checkpoints && !replaced_ms && listed &&
+            bsearch (&pin->name, collect->bundles.items, listed, sizeof (claimed_bundle_t),
+                     compare_name))
+            replaced_ms = NS_TO_MS (pin->checked_ns) - COMMIT_MS;
+        bool replaced = replaced_ms && NS_TO_MS (pin->checked_ns) <= replaced_ms;
+        add_bundle (collect, &pin->name,
+                    (need_t){replaced ? USE_OTHER : USE_JOBS, pin->checked_ms});
+    }
+}
+
 static void begin (chunks_t *self, context_t *ctx)
 {
     collect_t *collect = &self->collect;
@@ -331,10 +366,12 @@ static void begin (chunks_t *self, context_t *ctx)
                      LOG_TEXT ("why", error.text));
     collect->incomplete |= count < 0;
     expire_pins (collect, ctx);
-    /*  What was checked lately stays in any comparison that makes no room. */
-    for (size_t i = 0; collect->tight && i < collect->pins.count; i++)
-        add_bundle (collect, &collect->pins.items[i].name, (need_t){.use = USE_JOBS});
     merge_bundles (collect);
+    /*  Files that were checked lately stay in any comparison that makes no room. */
+    if (collect->tight || self->args->checkpoints) {
+        add_pins (self);
+        merge_bundles (collect);
+    }
 }
 
 /*  Keeps the chunks that a list names. Returns whether it has begun to fetch those that are missing.
@@ -346,7 +383,7 @@ static bool take_list (chunks_t *self, const need_t *claim)
     uint64_t room = claim->use == USE_OTHER ? 4 * collect->gather->bytes : 0;
     collect->missing = gather_list_chunks (collect->gather, &count);
     count = claim_chunks (collect, collect->missing, count, claim);
-    if (collect->tight || room_find (self) <= room)
+    if (collect->tight || collect->gather->local || room_find (self) <= room)
         return false;
     gather_free (collect->gather);
     gather_init_chunks (collect->gather, collect->missing, count);
@@ -391,7 +428,8 @@ void collect_timer (chunks_t *self, context_t *ctx)
     const claimed_bundle_t *bundle = &collect->bundles.items[collect->next++];
     collect->gather = memory_new (sizeof (gather_t));
     gather_init (collect->gather, &bundle->name);
-    collect->gather->local = collect->tight && bundle->claim.use == USE_OTHER;
+    collect->gather->local =
+        (collect->tight || self->args->checkpoints) && bundle->claim.use == USE_OTHER;
     go_on (self, ctx);
 }
 

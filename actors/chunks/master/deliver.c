@@ -150,6 +150,8 @@ void deliver_take_get (chunks_t *self, context_t *ctx, const message_t *message)
         answer (self, ctx, message);
         return;
     }
+    if (message->role == ROLE_WORKER)
+        deliver->read_ns = context_now (ctx);
     if (deliver->waiting.count + deliver->fetching.count >= DELIVER_WAITING_MAX ||
         count_waiting (deliver, &message->from.node) >= DELIVER_WAITING_NODE_MAX) {
         context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,

@@ -143,10 +143,10 @@ static void ask (chunks_t *self, context_t *ctx, size_t index)
         .names = {search->names[search->next].bytes, search->batch * sizeof (record_key_t)},
         .local = true,
         .bundle = find_bundle (search)};
-    if (!record_key_is_zero (&find.bundle))
-        collect_pin (self, ctx, &find.bundle);
     for (size_t i = search->next; i < search->next + search->batch; i++)
         search->stored[i] = chunk_store_use (self->store, &search->names[i]);
+    if (!record_key_is_zero (&find.bundle))
+        collect_pin (self, ctx, &find.bundle);
     for (size_t i = 1; i < self->voters.count; i++) {
         const voter_t *voter = &self->voters.items[i];
         if (!voter->connected || !(voter->votes || voter->votes_outgoing))
