@@ -4,6 +4,7 @@
 #include "actors/executor/setup/preparer.h"
 #include "actors/executor/shorten.h"
 #include "actors/protocol/bundle.h"
+#include "actors/protocol/kept.h"
 #include "runtime/array.h"
 
 #include <inttypes.h>
@@ -19,7 +20,7 @@ enum {
     /*  Only requests need a limit: "chunks" itself ends a transfer that makes no progress. */
     FILES_TIMEOUT_MS = 7 * 24 * 3600000,
     OUTPUTS_TIMEOUT_MS = FILES_TIMEOUT_MS,
-    COPY_TIMEOUT_MS = 3600000,
+    COPY_TIMEOUT_MS = FILES_TIMEOUT_MS,
     LAST_COPY_TIMEOUT_MS = 600000,   /* other ranks wait for it */
     CLOSING_COPY_TIMEOUT_MS = 30000, /* the worker waits for it, and the masters may be gone */
     COPY_PERIOD_MS = 3000,           /* between two looks for a new checkpoint */
@@ -28,9 +29,10 @@ enum {
 
 /*  A rank on this worker, in its current attempt. */
 typedef struct {
-    task_state_t state; /* as reported; its texts are in the two fields below */
+    task_state_t state; /* as reported; its texts are in the fields below */
     char job_id[64];
     char reason[200];
+    char progress[101];        /* of its files: takes the place of reason while they travel */
     const task_order_t *order; /* its order in the newest list; NULL: not listed */
     bool followed;             /* false: no attempt was ordered yet, and state is empty */
     resources_t need;          /* resources of that attempt */
@@ -77,8 +79,8 @@ static address_t process_address (void)
 /*  Returns true from the start of its preparation until its outputs are stored. */
 static bool is_live (const run_t *run)
 {
-    return run->files_request || run->ready || run->start_request || run->id ||
-           run->last_request || run->store_request;
+    return run->files_request || run->ready || run->start_request || run->id || run->last_request ||
+           run->store_request;
 }
 
 /*  Returns true if it runs and must stop. Masters that were restored from a backup may order a lower
@@ -95,6 +97,7 @@ static void set_phase (executor_t *self, run_t *run, task_phase_t phase, const c
     run->state.phase = (int)phase;
     run->state.preparing = phase == TASK_ASSIGNED && run->state.preparing;
     snprintf (run->reason, sizeof (run->reason), "%s", reason);
+    run->state.reason = run->reason;
     self->changed = true;
 }
 
@@ -195,7 +198,8 @@ static void start_unless_held (executor_t *self, context_t *ctx, run_t *run)
     bool held = run->order->hold;
     if (held ? !run->state.prepared : run->state.preparing) {
         run->state.preparing = false;
-        set_phase (self, run, TASK_ASSIGNED, held ? "waits until the other ranks are prepared" : "");
+        set_phase (self, run, TASK_ASSIGNED,
+                   held ? "waits until the other ranks are prepared" : "");
     }
     run->state.prepared = true;
     if (held)
@@ -406,6 +410,8 @@ static void take_copied (executor_t *self, context_t *ctx, run_t *run, const mes
     run->copy_request = 0;
     if (!run->id)
         return;
+    self->changed |= run->state.reason != run->reason;
+    run->state.reason = run->reason;
     if (!packed && (!failure || failure->code != NEXUS_UNAVAILABLE))
         snprintf (reason, sizeof (reason), "its newest checkpoint is not copied: %s",
                   failure && failure->text ? failure->text : "the masters do not answer");
@@ -451,6 +457,7 @@ static void take_files (executor_t *self, context_t *ctx, run_t *run, const mess
 {
     const bundle_unpacked_t *unpacked = message_body (reply, bundle_unpacked);
     run->files_request = 0;
+    run->state.reason = run->reason;
     if (!unpacked) {
         fail_start (self, ctx, run, explain_refusal (reply));
         return;
@@ -556,8 +563,8 @@ static void end_set_up (executor_t *self, context_t *ctx, run_t *run, const proc
 {
     char reason[sizeof (run->reason) + 30];
     bool explained = ended->error && *ended->error;
-    snprintf (reason, sizeof (reason), "%s%s", explained ? "" : "its set-up has ended: ",
-              explained ? ended->error : how);
+    snprintf (reason, sizeof (reason), "%s%s",
+              explained ? "" : "its set-up has ended: ", explained ? ended->error : how);
     run->sets_up = false;
     run->is_set_up = ended->exit_code == 0;
     run->state.exit_code = 0;
@@ -652,6 +659,25 @@ static void take_reply (executor_t *self, context_t *ctx, const message_t *reply
             continue;
         return;
     }
+}
+
+/*  Shows how far the files of a run have come. The failure ends a fetch that no run waits for. */
+static void take_progress (executor_t *self, context_t *ctx, const message_t *message)
+{
+    const pack_progress_t *progress = message->body;
+    uint64_t request = progress->request;
+    for (size_t i = 0; request && i < self->runs.count; i++) {
+        run_t *run = self->runs.items[i];
+        if (request != run->files_request && request != run->store_request &&
+            request != run->last_request && (request != run->copy_request || !run->id))
+            continue;
+        self->changed |= strcmp (run->state.reason, progress->text) != 0;
+        snprintf (run->progress, sizeof (run->progress), "%s", progress->text);
+        run->state.reason = run->progress;
+        context_reply (ctx, message, &done_record, &(done_t){0});
+        return;
+    }
+    context_reply_failure (ctx, message, NEXUS_NOT_FOUND, "no rank waits for these files");
 }
 
 static void take_main_ended (executor_t *self, context_t *ctx, const main_process_ended_t *left)
@@ -759,6 +785,8 @@ static void executor_receive (void *state, context_t *ctx, const message_t *mess
         take_orders (self, message);
     else if (message_body (message, preparation_phase))
         take_phase (self, message->body);
+    else if (message_body (message, pack_progress))
+        take_progress (self, ctx, message);
     else if (message_body (message, main_process_ended))
         take_main_ended (self, ctx, message->body);
     else if (message_body (message, process_ended))

@@ -3,6 +3,7 @@
     It covers orders, starts and ends of tasks that happen at the same time. */
 #include "actors/executor/executor.h"
 #include "actors/protocol/bundle.h"
+#include "actors/protocol/kept.h"
 #include "runtime/simulator/harness.h"
 
 #include <setjmp.h>
@@ -217,6 +218,13 @@ static void test_outputs_are_stored_before_a_task_ends (void **state)
     ended (77, 3);
     const message_t *request = expect_pack (0);
     (void)expect_state (3, 0, TASK_RUNNING);
+    pack_progress_t progress = {request->correlation, "sends its outputs: 1.0 of 4.7 GiB"};
+    uint64_t id = harness_ask (harness, NULL, &pack_progress_record, &progress);
+    assert_non_null (harness_expect_reply (harness, id, done));
+    assert_string_equal (expect_state (3, 0, TASK_RUNNING).reason, progress.text);
+    progress.request++;
+    id = harness_ask (harness, NULL, &pack_progress_record, &progress);
+    assert_non_null (harness_expect_reply (harness, id, failure));
     again ();
     add ("a-1", 3, 1); /* the next attempt would change the files */
     give ();
@@ -269,8 +277,9 @@ static void test_outputs_are_resumed (void **state)
                            &(bundle_packed_t){.kept = {.files = 1, .names = "a", .why = "full"}});
         message_release ((message_t **)&request);
         task_state_t end = expect_state (3, damaged, damaged ? TASK_STOPPED : TASK_SUCCEEDED);
-        assert_string_equal (end.reason, damaged ? "power failure"
-                                                 : "exited with code 0; a stays on its worker: full");
+        assert_string_equal (end.reason, damaged
+                                             ? "power failure"
+                                             : "exited with code 0; a stays on its worker: full");
         assert_int_equal (end.outputs_lost, !damaged);
         assert_int_equal (harness_count (harness, &process_start_record), 0);
     }
