@@ -2,7 +2,8 @@
 
     Directories of jobs that may still run here stay, and so do those with outputs that the masters
     don't have, for files.keep. Of the others, those without a change for too long are deleted, and
-    then the oldest ones, while all together are too large. */
+    then the oldest ones, while all together are too large, or the disk has no
+    room for the files of a rank. */
 #include "actors/chunks/worker/task_files_private.h"
 
 #include "actors/protocol/cluster.h"
@@ -109,8 +110,10 @@ bool expire_take_reply (task_files_t *self, context_t *ctx, const message_t *rep
     if (!self->expire_request || reply->correlation != self->expire_request)
         return false;
     self->expire_request = 0;
-    if (!states)
+    if (!states) {
+        unpack_take_room (self, ctx);
         return true;
+    }
     list_unused (self, states, context_wall_ms (ctx), &dirs);
     if (dirs.count)
         qsort (dirs.items, dirs.count, sizeof (old_dir_t), compare_changes);
@@ -118,7 +121,8 @@ bool expire_take_reply (task_files_t *self, context_t *ctx, const message_t *rep
         bytes += dirs.items[i].bytes;
     for (size_t i = 0; i < dirs.count; i++) {
         int64_t age_ms = context_wall_ms (ctx) - dirs.items[i].changed_s * 1000;
-        if (age_ms <= (int64_t)config->keep_ms && bytes <= config->keep_bytes)
+        if (age_ms <= (int64_t)config->keep_ms && bytes <= config->keep_bytes &&
+            !unpack_needs_room (self, bytes))
             break;
         delete (self, ctx, &dirs.items[i]);
         bytes -= dirs.items[i].bytes;
@@ -126,5 +130,6 @@ bool expire_take_reply (task_files_t *self, context_t *ctx, const message_t *rep
     array_free (&dirs);
     forget_deleted (self, states);
     kept_files_tidy (&self->kept);
+    unpack_take_room (self, ctx);
     return true;
 }

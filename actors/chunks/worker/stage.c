@@ -85,17 +85,27 @@ static int select_file (stage_t *self, size_t file)
 
 /*  Large files leave the reserve of a master, which may have the same disk. Small ones leave as much
     as they take, so that a small job starts on a disk that is almost full. */
+static uint64_t find_room (const stage_t *self)
+{
+    return disk_room (self->tasks,
+                      self->total_bytes < DISK_ROOM_MASTER ? self->total_bytes : DISK_ROOM_MASTER);
+}
+
+uint64_t stage_find_lack (const stage_t *self)
+{
+    uint64_t room = self->total_bytes > CHECK_BYTES ? find_room (self) : UINT64_MAX;
+    return room < self->total_bytes ? self->total_bytes - room : 0;
+}
+
 static int check_room (stage_t *self, uint64_t bytes)
 {
-    uint64_t reserve = self->total_bytes < DISK_ROOM_MASTER ? self->total_bytes : DISK_ROOM_MASTER;
-    uint64_t room = disk_room (self->tasks, reserve);
+    uint64_t room = find_room (self);
     self->unchecked_bytes = 0;
     if (room >= bytes)
         return 0;
     return nexus_error_set (
         &self->error, NEXUS_EXHAUSTED,
-        "its files have %s, and the worker's disk has room for %s more: make room "
-        "there, or lower files.size of the worker",
+        "its files have %s, and the worker's disk has room for only %s: make room there",
         figure_bytes (self->total_bytes).text, figure_bytes (room).text);
 }
 
@@ -241,6 +251,7 @@ static void begin (stage_t *self, const bundle_entries_t *entries, chunk_store_t
         self->total_bytes += entries->items[i].size;
     if (self->total_bytes)
         sources_open (&self->sources, self->tasks);
+    self->wants_room = !self->resumed && stage_find_lack (self);
 }
 
 /*  Moves on to a file that has a further chunk. Returns false after the last one. */
@@ -260,6 +271,8 @@ int stage_fill (stage_t *self, const bundle_entries_t *entries, fetcher_t *fetch
     size_t steps = 0;
     if (!self->entries)
         begin (self, entries, fetcher->store);
+    if (self->wants_room)
+        return 1;
     for (; !self->error.code && steps < TURN_CHUNKS && has_next (self); steps++) {
         self->missing = self->missing || !find_next (self, data);
         if (self->error.code || (self->missing && !want_next (self, fetcher, ctx)))

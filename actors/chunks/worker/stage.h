@@ -32,6 +32,7 @@ typedef struct {
     uint64_t unchecked_bytes; /* that were written since the disk was asked for room */
     bool resumed;             /* dir has existed */
     bool busy;                /* stage_fill can go on at once */
+    bool wants_room;          /* it waits, until the owner has made room and cleared this */
     bool keep;                /* stage_free leaves dir for a later attempt */
     chunk_place_t next;       /* the chunk to look for */
     bool missing;             /* it must be fetched */
@@ -57,6 +58,8 @@ void stage_free (stage_t *self);
 int stage_fill (stage_t *self, const bundle_entries_t *entries, fetcher_t *fetcher, context_t *ctx,
                 uint8_t *data, nexus_error_t *error);
 void stage_take_end (stage_t *self, const fetched_t *end);
+/*  Returns how many bytes the disk lacks for the files. */
+uint64_t stage_find_lack (const stage_t *self);
 
 /*  Opens the file of an entry, and creates it if it is missing. path gets its path, and has PATH_MAX
     bytes. Returns -1 with errno. */

@@ -46,6 +46,10 @@ int unpack_recover (task_files_t *self, nexus_error_t *error);
 void unpack_poll (task_files_t *self, context_t *ctx);
 void unpack_take (task_files_t *self, context_t *ctx, const message_t *message);
 void unpack_take_end (task_files_t *self, context_t *ctx, const fetched_t *end);
+/*  Returns true if a rank waits for room on the disk, and deleting so many bytes would be enough. */
+bool unpack_needs_room (const task_files_t *self, uint64_t bytes_max);
+/*  Lets these ranks go on: what could be deleted is gone. */
+void unpack_take_room (task_files_t *self, context_t *ctx);
 void unpack_timer (task_files_t *self, context_t *ctx);
 /*  Returns false if the reply is not for unpack.c. */
 bool unpack_take_reply (task_files_t *self, context_t *ctx, const message_t *reply);

@@ -238,11 +238,16 @@ static void go_on_soon (task_files_t *self, context_t *ctx)
         self->unpack_timer = context_after (ctx, 0, TIMER_UNPACK);
 }
 
+static stage_t *find_stage (unpack_t *unpack)
+{
+    return unpack->needs_files ? &unpack->writer.stage : &unpack->restore.writer.stage;
+}
+
 static void report (task_files_t *self, context_t *ctx, size_t index)
 {
     unpack_t *unpack = self->unpacks.items[index];
     bool files = unpack->needs_files;
-    const stage_t *stage = files ? &unpack->writer.stage : &unpack->restore.writer.stage;
+    const stage_t *stage = find_stage (unpack);
     const fetcher_t *fetcher = files ? &self->fetcher : &self->checkpoints;
     bool silent =
         fetcher->wanted_count && context_now (ctx) - fetcher->progress_ns > MS_TO_NS (SILENT_MS);
@@ -254,6 +259,8 @@ static void report (task_files_t *self, context_t *ctx, size_t index)
                      stage->total_bytes);
     if (stage->busy)
         go_on_soon (self, ctx);
+    if (stage->wants_room && !self->expire_request)
+        expire_begin (self, ctx);
 }
 
 /*  Continues with a request. Returns false if it has ended. */
@@ -377,6 +384,24 @@ void unpack_poll (task_files_t *self, context_t *ctx)
     forget_fresh (self, ctx);
     for (size_t i = 0; i < self->unpacks.count; i++)
         report (self, ctx, i);
+}
+
+bool unpack_needs_room (const task_files_t *self, uint64_t bytes_max)
+{
+    for (size_t i = 0; i < self->unpacks.count; i++) {
+        const stage_t *stage = find_stage (self->unpacks.items[i]);
+        uint64_t lack = stage->wants_room ? stage_find_lack (stage) : 0;
+        if (lack && lack <= bytes_max)
+            return true;
+    }
+    return false;
+}
+
+void unpack_take_room (task_files_t *self, context_t *ctx)
+{
+    for (size_t i = 0; i < self->unpacks.count; i++)
+        find_stage (self->unpacks.items[i])->wants_room = false;
+    advance_all (self, ctx);
 }
 
 void unpack_timer (task_files_t *self, context_t *ctx)

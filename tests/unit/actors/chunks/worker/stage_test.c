@@ -2,8 +2,10 @@
 
     The test plays a master and the executor. */
 #include "actors/chunks/task_files.h"
+#include "actors/chunks/worker/stage.h"
 #include "actors/protocol/kept.h"
 #include "runtime/simulator/harness.h"
+#include "storage/disk_room.h"
 #include "temp_dir.h"
 #include "transport/link.h"
 
@@ -170,11 +172,43 @@ static void test_progress (void **state)
     assert_int_equal (access (path_in ("partial/a-1.0"), F_OK), -1);
 }
 
+/*  Old directories give way first. If that is not enough, the rank fails long before the disk is full. */
+static void test_no_room (void **state)
+{
+    (void)state;
+    if (disk_room (dir, 0) >= BUNDLE_BYTES_MAX)
+        skip ();
+    size_t size = BUNDLE_CHUNKS_MAX * sizeof (record_key_t);
+    bundle_file_t file = {
+        .path = "a", .size = BUNDLE_BYTES_MAX, .chunks = {memory_new (size), size}};
+    bundle_entries_t entries = {&file, 1};
+    chunk_store_t *cache =
+        chunk_store_open (path_in ("chunks"), &(chunk_store_config_t){.bytes_max = SIZE}, NULL);
+    nexus_error_t error;
+    for (size_t i = 0; i < 100; i++)
+        memcpy ((uint8_t *)(uintptr_t)file.chunks.data + i * sizeof (*names), names,
+                sizeof (*names));
+    assert_int_equal (chunk_store_put (cache, names, content, CHUNK_BYTES_MAX, &error), 0);
+    stage_t stage;
+    fetcher_t fetcher = {.store = cache};
+    stage_init (&stage, path_in ("partial/a"), dir, SIZE);
+    assert_int_equal (stage_fill (&stage, &entries, &fetcher, NULL, found, &error), 1);
+    assert_true (stage.wants_room && !stage.done_bytes);
+    stage.wants_room = false;
+    assert_int_equal (stage_fill (&stage, &entries, &fetcher, NULL, found, &error), -1);
+    assert_non_null (
+        strstr (error.text, "its files have 512 GiB, and the worker's disk has room for only"));
+    stage_free (&stage);
+    assert_int_equal (access (path_in ("partial/a"), F_OK), -1);
+    chunk_store_close (&cache);
+    free ((void *)(uintptr_t)file.chunks.data);
+}
+
 #define TEST(function) cmocka_unit_test_setup_teardown (function, setup, teardown)
 
 int main (void)
 {
     const struct CMUnitTest tests[] = {TEST (test_restart), TEST (test_ranks_and_jobs),
-                                       TEST (test_progress)};
+                                       TEST (test_progress), TEST (test_no_room)};
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
