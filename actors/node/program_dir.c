@@ -2,6 +2,8 @@
 #include "actors/node/program_dir.h"
 
 #include <limits.h>
+#include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 const char *program_dir_find (arena_t *arena)
@@ -11,6 +13,15 @@ const char *program_dir_find (arena_t *arena)
     while (size > 0 && path[size - 1] != '/')
         size--;
     return size > 1 ? arena_printf (arena, "%.*s", (int)size - 1, path) : NULL;
+}
+
+const char *program_dir_for_path (const char *program_dir, arena_t *arena)
+{
+    const char *path = getenv ("PATH");
+    bool is_there =
+        program_dir && path &&
+        strstr (arena_printf (arena, ":%s:", path), arena_printf (arena, ":%s:", program_dir));
+    return is_there ? NULL : program_dir;
 }
 
 const char *program_dir_find_python (const char *program_dir, arena_t *arena)

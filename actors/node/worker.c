@@ -288,7 +288,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                            .threads_max = (unsigned)ceil (capacity.cores)};
     self->process.launch =
         (launch_config_t){.dir = config->dir,
-                          .path = program_dir,
+                          .path = program_dir_for_path (program_dir, &self->arena),
                           .python = program_dir_find_python (program_dir, &self->arena),
                           .interface = found ? arena_strdup (&self->arena, interface) : NULL,
                           .endpoint = self->agent_endpoint,

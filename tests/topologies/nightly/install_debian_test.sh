@@ -105,9 +105,11 @@ dpkg --remove nexus-cluster-dev python3-nexus nexus-cluster >/dev/null
 expect 0 '/var/lib/nexus is kept' dpkg --purge nexus-cluster
 [ ! -e /etc/default/nexus-worker ] || fail "the purge has left the token"
 
-# The same cluster starts again, without any option.
+# The same cluster starts again, without any option. Ranks use the first python3 on the PATH of the worker.
 install_packages
-echo OPTIONS= >>/etc/default/nexus-worker
+python3 -m venv --system-site-packages --without-pip "$work/env"
+printf 'OPTIONS=\nPATH=%s/env/bin:/usr/bin\n' "$work" >>/etc/default/nexus-worker
 start_nodes
 expect 0 succeeded as_user nexus job show "$job"
+train "$work/env" /usr as_user nexus
 stop_nodes
