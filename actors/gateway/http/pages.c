@@ -11,8 +11,10 @@
 
 #ifndef NEXUS_DASHBOARD
 static const unsigned char missing[] =
-    "This master was built without the dashboard, because npm was missing.\n"
-    "To add it, in the source folder of Nexus: cmake/packages dashboard\n"
+    "This master was built without the dashboard, because npm was missing or failed.\n"
+    "If pip has installed it: nexus version says why. Install npm, then repeat pip install\n"
+    "with --force-reinstall --no-deps --no-cache-dir.\n"
+    "Otherwise, in the source folder of Nexus: cmake/packages dashboard\n"
     "Then configure and build again: cmake --preset release && cmake --build --preset release\n"
     "The API and the nexus command work without it: nexus --help\n";
 
