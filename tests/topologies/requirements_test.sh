@@ -3,7 +3,7 @@
 # The worker's Python is a virtual environment itself, with the packages "large" and "old".
 . "$(dirname "$0")/setup_lib.sh"
 pip=$(/usr/bin/python3 -c 'import pip; print(pip.__path__[0])') || exit 77
-uv=$("$root/tests/conda" pip)/bin/uv || { echo "skipped: the part with uv"; uv=; }
+uv=$("$root/tests/conda" uv)/bin/uv || { echo "skipped: the part with uv"; uv=; }
 
 /usr/bin/python3 -m venv --without-pip "$work/python"
 packages=$(echo "$work"/python/lib/python*/site-packages)

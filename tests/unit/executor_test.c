@@ -843,6 +843,84 @@ static void test_random_orders_are_followed (void **state)
     }
 }
 
+/*  ---- set-up ---------------------------------------------------------------------------- */
+
+static task_order_t *start_preparer (int64_t pid)
+{
+    again ();
+    task_order_t *order = add ("a-1", 3, (uint64_t)pid);
+    order->spec.requirements = "requirements.txt";
+    order->spec.stop.signal = "USR1";
+    order->hold = true;
+    give ();
+    const message_t *request = expect_start (3, (uint64_t)pid);
+    assert_true (((const process_start_t *)request->body)->prepare);
+    started (request, pid);
+    return order;
+}
+
+static void test_a_prepared_rank_waits_for_the_others (void **state)
+{
+    (void)state;
+    task_order_t *order = start_preparer (1);
+    harness_deliver (harness, NULL, &preparation_phase_record,
+                     &(preparation_phase_t){.id = 1, .text = "installs"});
+    harness_advance (harness, 24 * 3600000);
+    task_state_t reported = expect_state (3, 1, TASK_ASSIGNED);
+    assert_true (reported.preparing && !reported.prepared && !reported.pid);
+    assert_string_equal (reported.reason, "installs");
+    ended (1, 0);
+    assert_int_equal (harness_count (harness, &process_start_record), 0);
+    reported = expect_state (3, 1, TASK_ASSIGNED);
+    assert_true (reported.prepared && !reported.preparing);
+    order->hold = false;
+    give ();
+    const message_t *request = expect_start (3, 1);
+    assert_false (((const process_start_t *)request->body)->prepare);
+    started (request, 77);
+    assert_int_equal (expect_state (3, 1, TASK_RUNNING).pid, 77);
+}
+
+static void test_a_rank_stops_during_and_after_its_set_up (void **state)
+{
+    (void)state;
+    start_preparer (1)->stop = true;
+    give ();
+    expect_signal (1, "TERM");
+    ended (1, 0); /* it has succeeded meanwhile */
+    assert_non_null (harness_find (harness, preparation_drop));
+    assert_false (expect_state (3, 1, TASK_STOPPED).preparing);
+
+    task_order_t *order = start_preparer (2);
+    ended (2, 0);
+    order->stop = true;
+    give ();
+    assert_int_equal (harness_count (harness, &process_start_record), 0);
+    assert_non_null (harness_find (harness, preparation_drop));
+    (void)expect_state (3, 2, TASK_STOPPED);
+}
+
+static void test_a_failed_set_up_is_the_fault_of_the_job_or_of_the_worker (void **state)
+{
+    (void)state;
+    static const struct {
+        int exit_code;
+        const char *error, *reason;
+        bool is_of_job;
+    } cases[] = {{1, "no such package", "no such package", true},
+                 {69, "no pip", "no pip", false},
+                 {139, "", "its set-up has ended: killed by signal 11 (SIGSEGV)", false}};
+    for (int64_t i = 0; i < 3; i++) {
+        (void)start_preparer (i + 1);
+        harness_deliver (harness, NULL, &process_ended_record,
+                         &(process_ended_t){i + 1, cases[i].exit_code, cases[i].error});
+        task_state_t reported = expect_state (3, (uint64_t)i + 1, TASK_FAILED);
+        assert_string_equal (reported.reason, cases[i].reason);
+        assert_int_equal (reported.setup_failed, cases[i].is_of_job);
+        assert_int_equal (reported.not_started, !cases[i].is_of_job);
+    }
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -860,6 +938,12 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_last_checkpoint_is_copied_before_a_restart, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_that_ends_waits_for_outputs, setup,
+                                         teardown),
+        cmocka_unit_test_setup_teardown (test_a_prepared_rank_waits_for_the_others, setup,
+                                         teardown),
+        cmocka_unit_test_setup_teardown (test_a_rank_stops_during_and_after_its_set_up, setup,
+                                         teardown),
+        cmocka_unit_test_setup_teardown (test_a_failed_set_up_is_the_fault_of_the_job_or_of_the_worker, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_task_that_cannot_start_has_failed, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_task_gets_its_signal_its_grace_and_sigkill, setup,

@@ -105,8 +105,9 @@ static bool ends_with (const char *text, const char *ending)
 
 static bool is_worth_keeping (const char *path, int fd)
 {
-    return !ends_with (path, TRASH) && (ends_with (path, "/" CACHE_DOWNLOADS) ||
-                                        has_file (fd, fresh_name ().text) || has_file (fd, MANIFEST));
+    return !ends_with (path, TRASH) &&
+           (ends_with (path, "/" CACHE_DOWNLOADS) || has_file (fd, fresh_name ().text) ||
+            has_file (fd, MANIFEST));
 }
 
 /*  Deletes a folder unless it is in use. Without force, only one that is not worth keeping. Returns
@@ -116,7 +117,8 @@ static bool evict (const char *path, bool force)
     char trash[PATH_MAX + sizeof (TRASH)];
     snprintf (trash, sizeof (trash), "%s%s", path, ends_with (path, TRASH) ? "" : TRASH);
     int fd = open (path, FOLDER_FLAGS);
-    bool goes = fd < 0 || (!flock (fd, LOCK_EX | LOCK_NB) && (force || !is_worth_keeping (path, fd)));
+    bool goes =
+        fd < 0 || (!flock (fd, LOCK_EX | LOCK_NB) && (force || !is_worth_keeping (path, fd)));
     goes = goes && (fd >= 0 || errno == EACCES) && !rename (path, trash);
     if (fd >= 0) {
         flock (fd, LOCK_UN); /* a child that is being forked may share the descriptor */
@@ -142,10 +144,10 @@ static int survey_entry (void *argument, const tree_entry_t *entry)
         return 0; /* the folder of an owner */
     if (!S_ISDIR (entry->status->st_mode)) {
         /*  A preparer that was killed has left its log. */
-        int log = ends_with (entry->name, ".log")
-                      ? openat (entry->dir, entry->name,
-                                O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
-                      : -1;
+        int log =
+            ends_with (entry->name, ".log")
+                ? openat (entry->dir, entry->name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
+                : -1;
         if (log >= 0 && entry->status->st_size && !flock (log, LOCK_EX | LOCK_NB))
             unlinkat (entry->dir, entry->name, 0);
         if (log >= 0)

@@ -137,7 +137,8 @@ static ssize_t take_output (console_t *self, int fd, bool quiet)
     uint8_t piece[PIECE];
     ssize_t size = read (fd, piece, PIECE);
     if (size > 0)
-        keep_output (self, mask_take (self->mask, (record_bytes_t){piece, (size_t)size}, false), quiet);
+        keep_output (self, mask_take (self->mask, (record_bytes_t){piece, (size_t)size}, false),
+                     quiet);
     return size;
 }
 
@@ -192,7 +193,8 @@ static void make_plain (char *line)
     for (const char *at = line; *at; at++)
         if (at[0] == '\033' && at[1] == '[' && at[2 + strspn (at + 2, "0123456789;?")])
             at += 2 + strspn (at + 2, "0123456789;?");
-        else if (((unsigned char)*at > ' ' && *at != '\177') || (*at == ' ' && to > line && to[-1] != ' '))
+        else if (((unsigned char)*at > ' ' && *at != '\177') ||
+                 (*at == ' ' && to > line && to[-1] != ' '))
             *to++ = *at;
     *to = 0;
 }
@@ -201,7 +203,7 @@ const char *console_last_lines (console_t *self, char *out, size_t size)
 {
     size_t count = 0;
     *out = 0;
-    for (size_t end = self->tail_size; end && count < LINES_MAX; end -= end > 0) {
+    for (size_t end = self->tail_size; end && count<LINES_MAX; end -= end> 0) {
         self->tail[end] = 0;
         while (end && !strchr ("\r\n", self->tail[end - 1]))
             end--;

@@ -165,7 +165,8 @@ static void take_event (inputs_t *self, const struct inotify_event *event)
         return;
     const char *folder = self->watched.items[event->wd];
     /*  Programs also open a folder just to reach its files. */
-    if (!folder || (event->mask & IN_ISDIR ? event->len || !(event->mask & IN_ACCESS) : !event->len))
+    if (!folder ||
+        (event->mask & IN_ISDIR ? event->len || !(event->mask & IN_ACCESS) : !event->len))
         return;
     snprintf (path, sizeof (path), "%s/%s", folder, event->len ? event->name : "");
     input_t *input = find_file (self, !event->len ? folder : path + (strcmp (folder, ".") ? 0 : 2));
@@ -176,7 +177,8 @@ static void take_event (inputs_t *self, const struct inotify_event *event)
 void inputs_take_events (inputs_t *self)
 {
     _Alignas(struct inotify_event) char bytes[65536];
-    for (ssize_t size; self->events >= 0 && (size = read (self->events, bytes, sizeof (bytes))) > 0;)
+    for (ssize_t size;
+         self->events >= 0 && (size = read (self->events, bytes, sizeof (bytes))) > 0;)
         for (ssize_t at = 0; at < size && self->events >= 0;) {
             const struct inotify_event *event = (const void *)(bytes + at);
             at += (ssize_t)(sizeof (*event) + event->len);

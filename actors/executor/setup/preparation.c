@@ -41,8 +41,9 @@ preparation_t *preparation_new (const task_order_t *order, int *ret_output, nexu
     self->lock = -1;
     arena_init (&self->arena, 0, NULL, 0);
     if (order->secrets.size)
-        self->secrets = (record_bytes_t){
-            arena_copy (&self->arena, order->secrets.data, order->secrets.size), order->secrets.size};
+        self->secrets =
+            (record_bytes_t){arena_copy (&self->arena, order->secrets.data, order->secrets.size),
+                             order->secrets.size};
     *ret_output = output[0];
     return self;
 }

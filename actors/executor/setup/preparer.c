@@ -183,10 +183,11 @@ static int run_setup (preparer_t *self, const char *dir)
         return fail (self, PREPARER_WORKER_LACKS, "cannot run the setup command %.60s: %s; %s",
                      words[0], why, advice);
     }
-    return code ? fail_command (self, 1,
-                                arena_printf (&self->arena, "its setup command %s %d",
-                                              code > 128 ? "was killed by signal" : "exited with code",
-                                              code > 128 ? code - 128 : code))
+    return code ? fail_command (
+                      self, 1,
+                      arena_printf (&self->arena, "its setup command %s %d",
+                                    code > 128 ? "was killed by signal" : "exited with code",
+                                    code > 128 ? code - 128 : code))
                 : 0;
 }
 
@@ -215,9 +216,9 @@ static int describe_requirements (preparer_t *self, buffer_t *facts)
 static int compute_key (preparer_t *self)
 {
     buffer_t facts = {0};
-    for (int i = ARG_WORKDIR; self->argv[i]; i++)
-        if (self->setup.count || i <= ARG_REQUIREMENTS)
-            buffer_append (&facts, self->argv[i], strlen (self->argv[i]) + 1);
+    size_t end = self->setup.count ? ARG_SETUP + self->setup.count : ARG_REQUIREMENTS + 1;
+    for (size_t i = ARG_WORKDIR; i < end; i++)
+        buffer_append (&facts, self->argv[i], strlen (self->argv[i]) + 1);
     buffer_append (&facts, virtual_env_py, sizeof (virtual_env_py));
     if (!*self->argv[ARG_WORKDIR])
         inputs_describe_named (&self->inputs, &facts);
@@ -247,7 +248,8 @@ static int lock_key (preparer_t *self, int lock)
             console_set_phase (&self->console, "waits for the same set-up of another rank");
             told = true;
         }
-        console_header_t other = told ? console_follow (&self->console, log) : (console_header_t){0};
+        console_header_t other =
+            told ? console_follow (&self->console, log) : (console_header_t){0};
         if (other.status && !strcmp (other.job, self->argv[ARG_JOB]))
             return fail (self, other.status, "%s", other.failure);
         if (locked)
@@ -304,7 +306,7 @@ static bool find_entry (preparer_t *self, bool pinned)
 }
 
 /*  Sets a variable for the commands that follow, or for the rank. */
-static void export (preparer_t *self, bool for_rank, const char *name, const char *value)
+static void export(preparer_t *self, bool for_rank, const char *name, const char *value)
 {
     const char *path = getenv ("PATH");
     if (for_rank)
@@ -318,8 +320,8 @@ static void export (preparer_t *self, bool for_rank, const char *name, const cha
 static void activate (preparer_t *self, bool for_rank, const char *prefix)
 {
     bool conda = !access (arena_printf (&self->arena, "%s/conda-meta", prefix), F_OK);
-    export (self, for_rank, conda ? "CONDA_PREFIX" : "VIRTUAL_ENV", prefix);
-    export (self, for_rank, "PATH", arena_printf (&self->arena, "%s/bin", prefix));
+    export(self, for_rank, conda ? "CONDA_PREFIX" : "VIRTUAL_ENV", prefix);
+    export(self, for_rank, "PATH", arena_printf (&self->arena, "%s/bin", prefix));
 }
 
 /*  Lets the editable installs of an environment use the files of each rank. */
@@ -360,9 +362,9 @@ static int complete (preparer_t *self, const char *work)
                    (!manifest.size || fwrite (manifest.data, manifest.size, 1, file) == 1);
     written = file && !fclose (file) && written;
     buffer_free (&manifest);
-    if (!rc && (!written || (made && symlink (made, in_entry (self, "active"))) ||
-                mkdir (in_entry (self, "ranks"), 0700) ||
-                cache_complete (self->entry_fd, "unfinished")))
+    if (!rc &&
+        (!written || (made && symlink (made, in_entry (self, "active"))) ||
+         mkdir (in_entry (self, "ranks"), 0700) || cache_complete (self->entry_fd, "unfinished")))
         rc = fail_disk (self, self->entry);
     return rc;
 }
@@ -385,8 +387,8 @@ static int fill_entry (preparer_t *self)
 static int build_entry (preparer_t *self)
 {
     const char *downloads = arena_printf (&self->arena, "%s/" CACHE_DOWNLOADS, self->cache);
-    self->entry = arena_printf (&self->arena, "%s/%016" PRIx64 "-%08" PRIx32, self->cache, self->key,
-                                randombytes_random ());
+    self->entry = arena_printf (&self->arena, "%s/%016" PRIx64 "-%08" PRIx32, self->cache,
+                                self->key, randombytes_random ());
     setenv ("PIP_CACHE_DIR", arena_printf (&self->arena, "%s/pip", downloads), 0);
     setenv ("UV_CACHE_DIR", arena_printf (&self->arena, "%s/uv", downloads), 0);
     report_send (REPORT_BUILD, "", -1);
@@ -447,7 +449,7 @@ static void prepare (preparer_t *self)
     }
     if ((!find_entry (self, true) && obtain_entry (self)) || deliver (self))
         return;
-    export (self, true, "NEXUS_PROJECT_DIR", self->dir);
+    export(self, true, "NEXUS_PROJECT_DIR", self->dir);
     if (*self->argv[ARG_REQUIREMENTS])
         activate (self, true, in_entry (self, "venv"));
     if (realpath (in_entry (self, "active"), made)) {
@@ -469,8 +471,8 @@ int preparer_main (int argc, char **argv)
     self->entry_fd = self->console.shared = -1;
     arena_init (&self->arena, 0, NULL, 0);
     self->setup.count = (size_t)(argc - ARG_SETUP);
-    self->setup.items = arena_copy (&self->arena, argv + ARG_SETUP,
-                                    (self->setup.count + 1) * sizeof (char *));
+    self->setup.items =
+        arena_copy (&self->arena, argv + ARG_SETUP, (self->setup.count + 1) * sizeof (char *));
     inputs_init (&self->inputs, &self->setup, &self->arena);
     self->console.mask = make_mask (self);
     prepare (self);

@@ -335,7 +335,7 @@ def relocate(folder: Path) -> None:
 
 
 def main(action: str, path: str, *rest: str) -> None:
-    if sys.version_info < (3, 8):  # noqa: UP036
+    if sys.version_info < (3, 8):
         fail(f"{sys.executable} is older than Python 3.8", WORKER_LACKS)
     try:
         if action == "identify":
