@@ -51,7 +51,8 @@ start_unit() {
     local unit=$units/nexus-$1.service user
     user=$(sed -n 's/^User=//p' "$unit")
     setpriv --reuid="$user" --regid="$user" --init-groups --reset-env sh -ac \
-        "$(cat "$(sed -n 's/^EnvironmentFile=-//p' "$unit")"); exec $(sed -n 's/^ExecStart=//p' "$unit")" \
+        "$(cat "$(sed -n 's/^EnvironmentFile=-//p' "$unit")")
+        exec $(sed -n 's/^ExecStart=//p' "$unit")" \
         >/dev/null 2>>"$dir/$1/node.log" &
     pid=$!
 }
