@@ -332,13 +332,15 @@ static int plan_program (const launch_config_t *config, const task_order_t *orde
     environment_make (config, order, file, arena, &plan->environment);
     for (size_t i = 0; setup && i < setup->variable_count; i++)
         environment_activate (&plan->environment, setup->variables[i], arena);
-    plan->argv = arena_alloc (arena, (command->count + 1) * sizeof (char *));
-    for (size_t i = 0; plan->argv && i < command->count; i++)
-        plan->argv[i] = arena_strdup (arena, command->items[i]);
+    size_t first = setup && setup->python == LAUNCH_PYTHON_BEFORE;
+    const char *name = setup && setup->python ? "python3" : command->items[0];
+    plan->argv = arena_alloc (arena, (first + command->count + 1) * sizeof (char *));
+    for (size_t i = 0; plan->argv && i < first + command->count; i++)
+        plan->argv[i] = arena_strdup (arena, i ? command->items[i - first] : name);
     keyring_entry_t entry = {.key = key->public_key, .role = ROLE_TASK};
     snprintf (entry.name, sizeof (entry.name), "%.50s.%" PRIu64, order->job_id, order->rank);
     return check_size (arena, error) || check_port (order, error) ||
-                   find_program (plan, command->items[0], order, arena, error) ||
+                   find_program (plan, name, order, arena, error) ||
                    write_task_file (config, order, key, plan, file, arena, error) ||
                    keyring_allow (config->keyring, config->domain, &entry, error)
                ? -1

@@ -34,6 +34,8 @@ typedef struct {
     int nexus;   /* with reports: config->nexus, opened; or -1 */
     const char *variables[LAUNCH_VARIABLES_MAX]; /* from the preparer */
     size_t variable_count;
+    /*  Where python3 goes, relative to the first word of the job's command. */
+    enum { LAUNCH_PYTHON_NOWHERE, LAUNCH_PYTHON_BEFORE, LAUNCH_PYTHON_INSTEAD } python;
 } launch_setup_t;
 
 /*  A running task. */

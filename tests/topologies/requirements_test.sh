@@ -49,16 +49,22 @@ says "versions 1 2 5 2"
 [ "$(cat "$packages"/old.py "$packages"/old-1.dist-info/METADATA | grep -ci "version.* '\?1")" = 2 ] ||
     fail "the worker's own package was changed"
 
+# A program that names its Python by a path runs in the environment too.
+sed -i '1i #!/home/someone/env/bin/python' train.py
+chmod +x train.py
 wheel wheels helper 3
 submit 0
 says "not reused: wheels has changed"
 says "versions 1 3 5 2"
+echo "{name: a, files: [.], requirements: requirements.txt, command: $work/python/bin/python3 train.py}" >job.yaml
+run 0 job.yaml
+says "versions 1 3 5 2"
 
 echo no-such-package >>more.txt
-submit 1 --name wrong
+submit 1
 says "w1.*requirements could not be installed.*no-such-package"
-expect 0 "no-such-package" "$nexus" job logs wrong-5
-expect 0 '"failures": ?1\b' "$nexus" job show wrong-5 --json
+expect 0 "no-such-package" "$nexus" job logs "$id"
+expect 0 '"failures": ?1\b' "$nexus" job show "$id" --json
 
 # The code of a project is always that of the job, also if the environment is reused.
 mkdir -p "$work/other/src/project"

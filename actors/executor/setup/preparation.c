@@ -81,6 +81,9 @@ static void take_report (preparation_t *self, report_t *report)
         copy_text (report->text, self->phase);
     else if (report->kind == REPORT_BUILD)
         self->builds = true;
+    else if (report->kind == REPORT_SCRIPT || report->kind == REPORT_PYTHON)
+        launch->python =
+            report->kind == REPORT_SCRIPT ? LAUNCH_PYTHON_BEFORE : LAUNCH_PYTHON_INSTEAD;
     else if (report->kind == REPORT_FAILURE)
         copy_text (report->text, self->failure);
     else if (report->kind == REPORT_VARIABLE && launch->variable_count < LAUNCH_VARIABLES_MAX)

@@ -4,6 +4,7 @@
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/setup/console.h"
 #include "actors/executor/setup/copy.h"
+#include "actors/executor/setup/job_python.h"
 #include "actors/executor/setup/manifest.h"
 #include "actors/executor/setup/report.h"
 #include "actors/executor/shorten.h"
@@ -29,6 +30,7 @@ enum {
     ARG_CACHE = 2,
     ARG_JOB,          /* with the time of submission, because IDs may be used again */
     ARG_KEPT_AFTER,   /* files that are newer were written by the rank; seconds since 1970 */
+    ARG_PROGRAM,      /* the first word of the job's command */
     ARG_WORKDIR,      /* or empty */
     ARG_REQUIREMENTS, /* or empty */
     ARG_VARIABLES,    /* a digest of the job's env */
@@ -42,6 +44,7 @@ typedef struct {
     char **argv;
     record_strings_t setup;
     char cache[PATH_MAX], dir[PATH_MAX]; /* real paths; dir is the current directory */
+    job_python_t python;
     uint64_t key;
     const char *entry; /* its path */
     int entry_fd;
@@ -79,6 +82,7 @@ char **preparer_make_arguments (const task_order_t *order, const char *cache, ar
         [ARG_JOB] = arena_printf (arena, "%s.%" PRId64, order->job_id, order->submitted_ms),
         [ARG_KEPT_AFTER] = arena_printf (arena, "%" PRId64,
                                          order->attempt ? order->submitted_ms / 1000 : INT64_MAX),
+        [ARG_PROGRAM] = spec->command.items[0],
         [ARG_WORKDIR] = spec->workdir ? spec->workdir : "",
         [ARG_REQUIREMENTS] = spec->requirements ? spec->requirements : "",
         [ARG_VARIABLES] = arena_printf (arena, "%016" PRIx64, variables),
@@ -205,7 +209,7 @@ static int describe_requirements (preparer_t *self, buffer_t *facts)
         return -1;
     }
     const char *arguments[4] = {"identify", file, own ? "tracked" : "", self->argv[ARG_SECRETS]};
-    if (run_python (self, "python3", NULL, arguments))
+    if (run_python (self, self->python.base, NULL, arguments))
         return -1;
     char line[70];
     buffer_printf (facts, "%s", console_last_lines (&self->console, line, sizeof (line)));
@@ -341,7 +345,7 @@ static int run_steps (preparer_t *self, const char *work)
     if (*file) {
         console_set_phase (&self->console, "installs its requirements");
         console_say (&self->console, "installing the requirements in %s", file);
-        if (run_python (self, "python3", work, (const char *[4]){"build", file, venv}))
+        if (run_python (self, self->python.base, work, (const char *[4]){"build", file, venv}))
             return -1;
         activate (self, false, venv);
     }
@@ -450,8 +454,14 @@ static void prepare (preparer_t *self)
     if ((!find_entry (self, true) && obtain_entry (self)) || deliver (self))
         return;
     export(self, true, "NEXUS_PROJECT_DIR", self->dir);
-    if (*self->argv[ARG_REQUIREMENTS])
+    bool has_venv = *self->argv[ARG_REQUIREMENTS];
+    if (has_venv)
         activate (self, true, in_entry (self, "venv"));
+    if (has_venv && self->python.is_path)
+        report_send (REPORT_PYTHON, "", -1);
+    if (self->python.is_script &&
+        (has_venv || !access (in_entry (self, "active/bin/python3"), X_OK)))
+        report_send (REPORT_SCRIPT, "", -1);
     if (realpath (in_entry (self, "active"), made)) {
         console_say (&self->console, "the rank runs in the environment %s of the setup command",
                      strrchr (made, '/') + 1);
@@ -473,6 +483,7 @@ int preparer_main (int argc, char **argv)
     self->setup.count = (size_t)(argc - ARG_SETUP);
     self->setup.items =
         arena_copy (&self->arena, argv + ARG_SETUP, (self->setup.count + 1) * sizeof (char *));
+    self->python = job_python_find (argv[ARG_PROGRAM], &self->arena);
     inputs_init (&self->inputs, &self->setup, &self->arena);
     self->console.mask = make_mask (self);
     prepare (self);

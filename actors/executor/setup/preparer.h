@@ -15,6 +15,7 @@
     manifest.h       the stored list of those
     copy.h           copies files in and out
     console.h        runs commands, and shows phase and output
+    job_python.h     which Python the job asks for
     virtual_env.py   builds the virtual environment
 */
 #pragma once

@@ -13,6 +13,8 @@ typedef enum {
     REPORT_PHASE = 'p',    /* what the rank does now */
     REPORT_BUILD = 'b',    /* it adds an entry to the cache */
     REPORT_VARIABLE = 'v', /* NAME=value for the rank; the value of PATH goes before its own */
+    REPORT_SCRIPT = 's',   /* the job's program is a script for the environment's Python */
+    REPORT_PYTHON = 'y',   /* it is a Python, and that of the environment replaces it */
     REPORT_FAILURE = 'f',  /* why the set-up has failed */
     REPORT_LOCK = 'l'      /* with a descriptor that keeps the environment in the cache */
 } report_kind_t;
