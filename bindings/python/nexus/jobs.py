@@ -197,7 +197,8 @@ async def submit(connection: Connection, job: Job | str | os.PathLike[str] | Map
     if found is not None:
         bundle, sent = await _files.send(connection, found), found
         wanted = job._wanted_shards if isinstance(job, Job) and not fields["aggregation"]["shards"] else 0
-        if wanted and await transport.call(lambda: any(map(_program.uses_nexus, found.values()))):
+        paths = found.values()
+        if wanted and await transport.call(lambda: any(map(_program.uses_nexus, paths))):
             fields["aggregation"] = {**fields["aggregation"], "shards": wanted}
     if document:  # sent as it is, so that the master reads it and errors name its lines
         _explain_command(path, document, sent)
