@@ -1,6 +1,8 @@
 /*  preparation - ranks whose workers get their files or set up their environments */
 #include "actors/protocol/preparation.h"
 
+#include "actors/protocol/cluster.h"
+
 #include <inttypes.h>
 #include <string.h>
 
@@ -43,9 +45,13 @@ bool preparation_is_awaited (const task_t *task)
 size_t preparation_count_awaited (const job_t *job, const task_t *tasks, size_t count)
 {
     size_t awaited = 0;
-    for (size_t i = 0; i < count && job_ranks_are_coupled (&job->spec); i++) {
-        /*  With a quorum, the ranks that run need only some of the others to continue. */
-        if (tasks[i].phase == TASK_RUNNING && !job_restarts_together (job))
+    /*  The ranks of a plain job may meet by their own means, with limits of their own. */
+    if (!job_ranks_are_coupled (&job->spec) &&
+        !(job_needed_features (&job->spec) & WORKER_FEATURE_SETUP))
+        return 0;
+    for (size_t i = 0; i < count; i++) {
+        /*  Ranks that have started may need only some of the others to continue. */
+        if (tasks[i].phase >= TASK_RUNNING && !job_restarts_together (job))
             return 0;
         awaited += preparation_is_awaited (&tasks[i]);
     }

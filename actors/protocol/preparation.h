@@ -2,8 +2,8 @@
 
     This can take hours, and must use up no time limit of the job:
 
-    - Ranks that need each other are held until all are prepared (task_order.hold). So the time limits
-      of their programs, for example those of PyTorch's rendezvous, begin together.
+    - Ranks that need each other, or have a set-up, are held until all are prepared (task_order.hold).
+      So the time limits of their programs, such as that of PyTorch's rendezvous, begin together.
     - If other ranks already run, their view says so (group_view.waits_for), and their calls wait.
     - max_runtime stands still.
 */

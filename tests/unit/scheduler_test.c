@@ -966,12 +966,18 @@ static void test_coupled_ranks_are_held_until_all_are_prepared (void **state)
     assert_string_equal (ledger_fixture_job (&fixture, job).reason, "Placed");
 }
 
-static void test_independent_ranks_are_not_held (void **state)
+static void test_plain_ranks_are_held_only_for_a_setup (void **state)
 {
     (void)state;
-    job_spec_t spec = spec_with_setup (2);
+    job_spec_t spec = spec_of (2);
+    spec.resources.cpu = 0.5;
     place_spec (&spec);
     assert_false (expect_assignment (1, NULL)->tasks.items[0].hold);
+    spec.setup = spec.command;
+    submit_spec (&spec);
+    changed ();
+    commit_all ();
+    assert_true (expect_assignment (1, NULL)->tasks.items[2].hold);
 }
 
 static void test_running_ranks_and_max_runtime_wait_for_a_preparing_rank (void **state)
@@ -1072,7 +1078,8 @@ int main (void)
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_coupled_ranks_are_held_until_all_are_prepared, setup,
                                          teardown),
-        cmocka_unit_test_setup_teardown (test_independent_ranks_are_not_held, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_plain_ranks_are_held_only_for_a_setup, setup,
+                                         teardown),
         cmocka_unit_test_setup_teardown (
             test_running_ranks_and_max_runtime_wait_for_a_preparing_rank, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_setup_that_fails_at_first_ends_the_job, setup,
