@@ -63,6 +63,8 @@ int api_delete_entry (call_t *call);
 int api_find_missing_chunks (call_t *call);
 int api_put_chunk (call_t *call);
 int api_get_chunk (call_t *call);
+int api_put_chunks (call_t *call);
+int api_get_chunks (call_t *call);
 
 int api_add_plugin (call_t *call);
 int api_list_plugins (call_t *call);

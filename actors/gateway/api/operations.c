@@ -4,6 +4,7 @@
 #include "actors/gateway/api/handlers.h"
 #include "actors/protocol/api_paths.h"
 #include "actors/protocol/bundle.h"
+#include "actors/protocol/chunk_batch.h"
 #include "actors/protocol/command.h"
 #include "actors/protocol/invitation.h"
 #include "actors/protocol/plugin.h"
@@ -124,6 +125,10 @@ const operation_t operations[] = {
       &chunk_upload_record, NULL, AT_ONCE | AT_SITES, "Store a chunk of a file; done when a majority of the masters has it on disk" },
     { "getChunk", "GET /api/v1/chunks/{hash}", "files", API_VIEWER, api_get_chunk,
       &chunk_query_record, &file_chunk_record, AT_ONCE, "Read a chunk of a file, or a list of files" },
+    { "putChunks", "POST /api/v1/chunks", "files", API_SUBMITTER, api_put_chunks,
+      &chunk_batch_record, NULL, AT_ONCE | AT_SITES, "Store several small chunks, as putChunk does" },
+    { "getChunks", "GET /api/v1/chunks", "files", API_VIEWER, api_get_chunks,
+      &chunk_batch_query_record, &chunk_batch_record, AT_ONCE, "Read several chunks, which the master does not check" },
 
     { "addPlugin", "POST /api/v1/plugins", "plugins", API_ADMIN, api_add_plugin,
       &plugin_request_record, &plugin_admission_record, AT_ONCE | CREATES, "Admit a process of a plugin, which serves endpoints of its own" },

@@ -25,6 +25,8 @@ static const route_form_t forms[] = {
     { "putEntry", "application/json", .request_field = "value" },
     { "putChunk", TEXT, .request_field = "data" },
     { "getChunk", BINARY, .response_field = "data" },
+    { "putChunks", TEXT, .request_field = "data" },
+    { "getChunks", BINARY, .response_field = "data" },
     { "readBackup", BINARY, .response_field = "data" },
     { "listScrapeTargets", "application/json", .response_field = "json" },
     { "readWorkerMetrics", "text/plain; version=0.0.4; charset=utf-8", .response_field = "text",

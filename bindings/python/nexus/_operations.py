@@ -513,6 +513,19 @@ class Operations:
         return self._call(read_bytes, "GET", f"/api/v1/chunks/{quote(hash)}", job=job, rank=rank,
                           attempt=attempt)
 
+    def put_chunks(self, data: bytes) -> str:
+        """Store several small chunks, as putChunk does."""
+        return self._call(read_text, "POST", "/api/v1/chunks", data=data)
+
+    def get_chunks(self, *, hashes: str | None = None) -> bytes:
+        """Read several chunks, which the master does not check.
+
+        hashes: Hashes of up to 32 chunks, with commas between them. The answer ends before the
+            first chunk that does not fit or cannot be read. The caller must check each chunk, and
+            asks getChunk for one that is wrong or missing.
+        """
+        return self._call(read_bytes, "GET", "/api/v1/chunks", hashes=hashes)
+
     def add_plugin(self, *, name: str, key: str) -> PluginAdmission:
         """Admit a process of a plugin, which serves endpoints of its own.
 
@@ -1095,6 +1108,19 @@ class AsyncOperations:
         """
         return await self._call(read_bytes, "GET", f"/api/v1/chunks/{quote(hash)}", job=job,
                                 rank=rank, attempt=attempt)
+
+    async def put_chunks(self, data: bytes) -> str:
+        """Store several small chunks, as putChunk does."""
+        return await self._call(read_text, "POST", "/api/v1/chunks", data=data)
+
+    async def get_chunks(self, *, hashes: str | None = None) -> bytes:
+        """Read several chunks, which the master does not check.
+
+        hashes: Hashes of up to 32 chunks, with commas between them. The answer ends before the
+            first chunk that does not fit or cannot be read. The caller must check each chunk, and
+            asks getChunk for one that is wrong or missing.
+        """
+        return await self._call(read_bytes, "GET", "/api/v1/chunks", hashes=hashes)
 
     async def add_plugin(self, *, name: str, key: str) -> PluginAdmission:
         """Admit a process of a plugin, which serves endpoints of its own.
