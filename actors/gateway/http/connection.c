@@ -100,6 +100,18 @@ static void forget_input (http_connection_t *self, size_t size)
         memmove (self->in.data, self->in.data + size, self->in.size);
 }
 
+/*  Receives a body of a known length without a copy, except for its last byte, at which the parser
+    ends it. */
+static int receive_content (http_connection_t *self)
+{
+    size_t got, wanted = (size_t)self->head.body.left - 1;
+    tls_next_t next =
+        tls_stream_receive (self->stream, self->body.data + self->body.size, wanted, &got);
+    self->body.size += got;
+    self->head.body.left -= got;
+    return next_of (next);
+}
+
 static int read_body (http_connection_t *self)
 {
     size_t used = 0;
@@ -112,11 +124,18 @@ static int read_body (http_connection_t *self)
         self->head.expects = false;
         return GOES_ON;
     }
+    /*  The owner has accepted this length. A buffer that grows would copy the body again. */
+    if (self->head.body.state == HTTP_BODY_LENGTH && !self->body.data && self->in.size &&
+        self->head.body.left <= self->body.limit)
+        (void)buffer_reserve (&self->body, (size_t)self->head.body.left);
     http_parse_t found = http_body_parse (&self->head.body, (const char *)self->in.data,
                                           self->in.size, &self->body, &used);
     forget_input (self, used);
     if (found == HTTP_INCOMPLETE)
-        return receive (self);
+        return self->head.body.state == HTTP_BODY_LENGTH && self->head.body.left > 1 &&
+                       self->head.body.left <= self->body.capacity - self->body.size
+                   ? receive_content (self)
+                   : receive (self);
     if (found == HTTP_REFUSED)
         return break_off (self, self->head.body.fault);
     self->state = IS_ASKED;
@@ -177,6 +196,8 @@ void http_connection_answer (http_connection_t *self, const http_answer_t *answe
         buffer_append (out, answer->data, self->answer.size);
         release_answer (self);
     }
+    if (self->answer.size)
+        tls_stream_cork (self->stream, true);
     self->sent = 0;
     self->after = closes ? LINGERS : READS_HEAD;
     self->state = SENDS;
@@ -185,6 +206,8 @@ void http_connection_answer (http_connection_t *self, const http_answer_t *answe
 /*  Runs after the response, after each piece of it, and after "100 Continue". */
 static int end_sending (http_connection_t *self)
 {
+    if (self->answer.size)
+        tls_stream_cork (self->stream, false);
     buffer_free (&self->out);
     release_answer (self);
     self->sent = 0;

@@ -2,6 +2,8 @@
 #include "actors/gateway/tls/tls_stream.h"
 
 #include <errno.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -77,6 +79,12 @@ tls_next_t tls_stream_send (tls_stream_t *self, const void *data, size_t size, s
     while (is_brief (sent));
     *ret_size = sent > 0 ? (size_t)sent : 0;
     return next_of (self, sent);
+}
+
+void tls_stream_cork (const tls_stream_t *self, bool corked)
+{
+    const int value = corked;
+    (void)setsockopt (self->fd, IPPROTO_TCP, TCP_CORK, &value, sizeof (value));
 }
 
 void tls_stream_end (tls_stream_t *self)

@@ -33,5 +33,8 @@ tls_next_t tls_stream_handshake (tls_stream_t *self, const tls_identity_t *ident
 tls_next_t tls_stream_receive (tls_stream_t *self, void *data, size_t size, size_t *ret_size);
 tls_next_t tls_stream_send (tls_stream_t *self, const void *data, size_t size, size_t *ret_size);
 
+/*  While a stream is corked, the kernel sends only full segments, not one for each record. */
+void tls_stream_cork (const tls_stream_t *self, bool corked);
+
 /*  Tells the client that nothing more will be sent. */
 void tls_stream_end (tls_stream_t *self);
