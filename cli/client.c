@@ -65,6 +65,7 @@ client_t *client_new_for (const cluster_access_t *cluster, nexus_error_t *error)
 {
     client_t *self = memory_new (sizeof (*self));
     self->cluster = *cluster;
+    (void)!sodium_init (); /* selects the fastest hash for this CPU */
     curl_global_init (CURL_GLOBAL_ALL);
     self->curl = curl_easy_init ();
     if (!self->curl) {
@@ -227,6 +228,8 @@ static size_t receive_header (char *data, size_t one, size_t size, void *context
         response->end = strstr (line, "true") != NULL;
     else if (strncasecmp (line, "x-nexus-more:", 13) == 0)
         response->more = strstr (line, "true") != NULL;
+    else if (self->patient && strncasecmp (line, "content-length:", 15) == 0)
+        (void)buffer_reserve (&response->body, strtoul (line + 15, NULL, 10) % BODY_MAX + 1);
     else if (strncasecmp (line, "etag:", 5) == 0)
         response->version = strtoull (line + 5 + strspn (line + 5, " \""), NULL, 10);
     else if (strncasecmp (line, "x-nexus-index:", 14) == 0) {

@@ -1,6 +1,7 @@
 /*  download - writes files of bundles into a directory */
 #include "cli/download.h"
 
+#include "actors/protocol/chunk_batch.h"
 #include "cli/progress.h"
 #include "cli/stamp.h"
 #include "cli/transfer.h"
@@ -39,7 +40,8 @@ typedef struct {
     uint8_t *room; /* for a chunk, in the first thread */
     ARRAY (target_t) targets;
     progress_t *progress;
-    pthread_mutex_t mutex; /* protects the errors of entries and sources */
+    atomic_bool no_batches; /* a master is of an older release */
+    pthread_mutex_t mutex;  /* protects the errors of entries and sources */
 } download_t;
 
 /*  ---- chunks and lists -------------------------------------------------------------------- */
@@ -324,7 +326,7 @@ static int write_all (int fd, const uint8_t *data, size_t size, uint64_t offset)
 }
 
 /*  Writes a chunk, unless it is NULL, and finishes the part if nothing is missing then. */
-static int write_part (const download_t *self, target_t *target, const buffer_t *chunk,
+static int write_part (const download_t *self, target_t *target, const record_bytes_t *chunk,
                        size_t index, nexus_error_t *error)
 {
     int fd = openat (self->parts, target->part, O_WRONLY | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600);
@@ -361,27 +363,76 @@ static bool give_up (download_t *self, download_entry_t *entry, const nexus_erro
     return failed;
 }
 
-static int get_piece (void *owner, client_t *client, const transfer_item_t *item, void *room,
+static const record_key_t *name_of (const transfer_item_t *item)
+{
+    return bundle_file_chunk (&((const target_t *)item->subject)->entry->file, item->index);
+}
+
+static int write_piece (const download_t *self, const transfer_item_t *item, record_bytes_t chunk,
+                        nexus_error_t *error)
+{
+    target_t *target = item->subject;
+    if (chunk.size != item->size)
+        return nexus_error_set (error, NEXUS_CORRUPT,
+                                "%.300s: a chunk does not match the file's size",
+                                target->entry->path);
+    progress_add (self->progress, item->size);
+    return write_part (self, target, &chunk, item->index, error);
+}
+
+static int get_piece (download_t *self, client_t *client, const transfer_item_t *item,
                       nexus_error_t *error)
 {
-    download_t *self = owner;
-    target_t *target = item->subject;
-    download_entry_t *entry = target->entry;
+    download_entry_t *entry = ((target_t *)item->subject)->entry;
     client_response_t response;
-    (void)room;
     if (give_up (self, entry, NULL))
         return 0;
-    if (get_chunk (client, entry->source, bundle_file_chunk (&entry->file, item->index), &response,
-                   error))
+    if (get_chunk (client, entry->source, name_of (item), &response, error))
         return (entry->source || error->code == NEXUS_NOT_FOUND) && give_up (self, entry, error)
                    ? 0
                    : -1;
-    int rc = response.body.size == item->size
-                 ? write_part (self, target, &response.body, item->index, error)
-                 : nexus_error_set (error, NEXUS_CORRUPT,
-                                    "%.300s: a chunk does not match the file's size", entry->path);
+    int rc =
+        write_piece (self, item, (record_bytes_t){response.body.data, response.body.size}, error);
     client_response_free (&response);
-    progress_add (self->progress, item->size);
+    return rc;
+}
+
+/*  Returns how many of the first items the masters have sent as a batch, or -1. */
+static int get_batch (download_t *self, client_t *client, const transfer_item_t *items,
+                      size_t count, client_response_t *response,
+                      record_bytes_t chunks[CHUNK_BATCH_MAX], nexus_error_t *error)
+{
+    enum { DIGITS = 2 * sizeof (record_key_t) };
+    char path[40 + CHUNK_BATCH_MAX * (DIGITS + 1)], *end = stpcpy (path, "/api/v1/chunks?hashes");
+    for (size_t i = 0; i < count; i++, end += DIGITS) {
+        *end++ = i ? ',' : '=';
+        sodium_bin2hex (end, DIGITS + 1, name_of (&items[i])->bytes, sizeof (record_key_t));
+    }
+    if (client_send (client, &(client_request_t){.path = path}, response, error) == 0)
+        return chunk_batch_split (response->body.data, response->body.size, chunks, error);
+    if (error->code != NEXUS_NOT_FOUND)
+        return -1;
+    self->no_batches = true;
+    return 0;
+}
+
+/*  A chunk that the batch lacks is requested alone: then the master repairs it, or says why not. */
+static int get_pieces (void *owner, client_t *client, const transfer_item_t *items, size_t count,
+                       void *room, nexus_error_t *error)
+{
+    download_t *self = owner;
+    client_response_t response = {0};
+    record_bytes_t chunks[CHUNK_BATCH_MAX];
+    bool alone = self->no_batches || ((const target_t *)items->subject)->entry->source;
+    int got = alone ? 0 : get_batch (self, client, items, count, &response, chunks, error);
+    int rc = got < 0 ? -1 : 0;
+    (void)room;
+    for (size_t i = 0; i < count && rc == 0; i++)
+        rc = i < (size_t)got &&
+                     chunk_name_matches (name_of (&items[i]), chunks[i].data, chunks[i].size)
+                 ? write_piece (self, &items[i], chunks[i], error)
+                 : get_piece (self, client, &items[i], error);
+    client_response_free (&response);
     return rc;
 }
 
@@ -402,7 +453,7 @@ static int add_pieces (const download_t *self, transfer_t *transfer, target_t *t
 /*  Gets the files of the masters, or those of workers. */
 static int get_files (download_t *self, const client_t *client, bool kept, nexus_error_t *error)
 {
-    transfer_t *transfer = transfer_new (client, get_piece, self);
+    transfer_t *transfer = transfer_new (client, get_pieces, self);
     int rc = 0;
     for (size_t i = 0; i < self->targets.count && rc == 0; i++) {
         target_t *target = &self->targets.items[i];

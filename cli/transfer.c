@@ -1,9 +1,9 @@
 /*  transfer - sends or gets many chunks of files at once */
 #include "cli/transfer.h"
 
+#include "actors/protocol/chunk_batch.h"
 #include "runtime/array.h"
 #include "runtime/clock.h"
-#include "storage/chunk_name.h"
 
 #include <pthread.h>
 #include <sodium.h>
@@ -13,6 +13,7 @@ enum {
     THREADS_MAX = 32,
     WINDOW_FIRST = 2 * CHUNK_BYTES_MAX,
     WINDOW_MAX = THREADS_MAX * CHUNK_BYTES_MAX,
+    COST_LEAST = CHUNK_BYTES_MAX / CHUNK_BATCH_MAX, /* what a small item takes of the window */
     QUICK_MS = 400,
     SLOW_MS = 1200
 };
@@ -56,12 +57,17 @@ size_t transfer_adapt (size_t window, size_t size, int64_t duration_ms, int64_t 
     return window;
 }
 
+static size_t cost_of (const transfer_item_t *item)
+{
+    return item->size > COST_LEAST ? item->size : COST_LEAST;
+}
+
 /*  ---- with the mutex ---------------------------------------------------------------------- */
 
 static bool may_start (const transfer_t *self)
 {
     return !self->ends && self->next < self->items.count &&
-           self->running + self->items.items[self->next].size <= self->window;
+           self->running + cost_of (&self->items.items[self->next]) <= self->window;
 }
 
 static void fail (transfer_t *self, const nexus_error_t *error)
@@ -107,26 +113,33 @@ static void wake (transfer_t *self)
         fail (self, &error);
 }
 
-/*  Runs the next item, and releases the mutex meanwhile. */
+/*  Runs the next items, and releases the mutex meanwhile. They travel together only if enough are
+    left for the other threads. */
 static void run_next (transfer_t *self, client_t *client, void *room)
 {
     nexus_error_t error;
-    transfer_item_t item = self->items.items[self->next++];
-    self->running += item.size;
+    transfer_item_t items[CHUNK_BATCH_MAX];
+    size_t count = 0, cost = 0, most = (self->items.count - self->next - 1) / THREADS_MAX + 1;
+    while (count < most && cost + cost_of (&self->items.items[self->next]) <= CHUNK_BYTES_MAX) {
+        items[count] = self->items.items[self->next++];
+        cost += cost_of (&items[count++]);
+    }
+    self->running += cost;
     wake (self);
     pthread_mutex_unlock (&self->mutex);
     int64_t begun_ns = clock_now_ns ();
-    int rc = self->run (self->owner, client, &item, room, &error);
+    int rc = self->run (self->owner, client, items, count, room, &error);
     int64_t duration_ms = (clock_now_ns () - begun_ns) / 1000000;
     pthread_mutex_lock (&self->mutex);
-    size_t window = transfer_adapt (self->window, item.size, duration_ms, self->round_trip_ms);
+    size_t window = transfer_adapt (self->window, cost, duration_ms, self->round_trip_ms);
     /*  A window that is not used says nothing about the link. */
     if (window < self->window || self->running + CHUNK_BYTES_MAX > self->window)
         self->window = window;
-    self->running -= item.size;
+    self->running -= cost;
+    self->finished += count;
     if (rc)
         fail (self, &error);
-    if (++self->finished == self->items.count)
+    if (self->finished == self->items.count)
         pthread_cond_signal (&self->done);
 }
 

@@ -1,6 +1,7 @@
 /*  upload - sends the files of a job to the masters */
 #include "cli/upload.h"
 
+#include "actors/protocol/chunk_batch.h"
 #include "cli/job_files.h"
 #include "cli/left_behind.h"
 #include "cli/progress.h"
@@ -25,7 +26,8 @@ typedef struct {
     progress_t *progress;
     transfer_t *transfer;
     ARRAY (piece_t) unasked;
-    int64_t question_ns; /* when the next question is due */
+    int64_t question_ns;    /* when the next question is due */
+    atomic_bool no_batches; /* a master is of an older release */
 } upload_t;
 
 /*  ---- what the masters lack --------------------------------------------------------------- */
@@ -109,28 +111,72 @@ static int add_list_chunk (void *owner, const record_key_t *name, const void *da
     return add_piece (self, piece, error);
 }
 
-static int send_piece (void *owner, client_t *client, const transfer_item_t *item, void *room,
-                       nexus_error_t *error)
+/*  ---- sending ----------------------------------------------------------------------------- */
+
+static int send_bytes (client_t *client, const char *method, const char *path, const void *data,
+                       size_t size, nexus_error_t *error)
 {
-    const upload_t *self = owner;
-    const piece_t *piece = item->subject;
     client_response_t response;
+    client_request_t request = {.path = path,
+                                .method = method,
+                                .body = data,
+                                .body_size = size,
+                                .body_type = "application/octet-stream"};
+    if (client_send (client, &request, &response, error))
+        return nexus_error_prefix (error, "cannot send the files of the job: ");
+    client_response_free (&response);
+    return 0;
+}
+
+static int send_piece (client_t *client, const piece_t *piece, void *room, nexus_error_t *error)
+{
     if (!piece->data && job_chunk_read_unchecked (&piece->chunk, room, error))
         return -1;
-    client_request_t request = {.path = transfer_path (client, &piece->chunk.name),
-                                .method = "PUT",
-                                .body = piece->data ? piece->data : room,
-                                .body_size = item->size,
-                                .body_type = "application/octet-stream"};
-    if (client_send (client, &request, &response, error) == 0) {
-        client_response_free (&response);
-        progress_add (self->progress, piece->data ? 0 : item->size);
+    if (!send_bytes (client, "PUT", transfer_path (client, &piece->chunk.name),
+                     piece->data ? piece->data : room, piece->chunk.size, error))
         return 0;
-    }
     /*  The master refuses a chunk with another hash. Only this side can name the file. */
-    if (error->code == NEXUS_INVALID && !piece->data && job_chunk_read (&piece->chunk, room, error))
-        return -1;
-    return nexus_error_prefix (error, "cannot send the files of the job: ");
+    if (error->code == NEXUS_INVALID && !piece->data)
+        (void)job_chunk_read (&piece->chunk, room, error);
+    return -1;
+}
+
+static int send_batch (client_t *client, const transfer_item_t *items, size_t count, void *room,
+                       nexus_error_t *error)
+{
+    buffer_t batch = {0};
+    int rc = 0;
+    for (size_t i = 0; i < count && rc == 0; i++) {
+        const piece_t *piece = items[i].subject;
+        rc = piece->data ? 0 : job_chunk_read (&piece->chunk, room, error);
+        chunk_batch_append (&batch, piece->data ? piece->data : room, piece->chunk.size);
+    }
+    if (rc == 0)
+        rc = batch.failed
+                 ? nexus_error_set (error, NEXUS_EXHAUSTED, "no memory for the files of the job")
+                 : send_bytes (client, "POST", "/api/v1/chunks", batch.data, batch.size, error);
+    buffer_free (&batch);
+    return rc;
+}
+
+static int send_pieces (void *owner, client_t *client, const transfer_item_t *items, size_t count,
+                        void *room, nexus_error_t *error)
+{
+    upload_t *self = owner;
+    bool sent = count > 1 && !self->no_batches;
+    if (sent && send_batch (client, items, count, room, error)) {
+        if (error->code != NEXUS_NOT_FOUND)
+            return -1;
+        self->no_batches = true;
+        sent = false;
+    }
+    for (size_t i = 0; i < count; i++) {
+        const piece_t *piece = items[i].subject;
+        if (!sent && send_piece (client, piece, room, error))
+            return -1;
+        progress_add (self->progress, piece->data ? 0 : piece->chunk.size);
+    }
+    return 0;
 }
 
 /*  ---- the whole --------------------------------------------------------------------------- */
@@ -183,7 +229,7 @@ int upload_files (client_t *client, const options_t *options, job_source_t *sour
              !(self.client = client_new_patient (client, NULL, error));
     if (rc == 0) {
         self.progress = progress_new ("reading", job_files_bytes (files));
-        self.transfer = transfer_new (client, send_piece, &self);
+        self.transfer = transfer_new (client, send_pieces, &self);
         self.question_ns = clock_now_ns () + QUESTION_MS * INT64_C (1000000);
         rc = send_files (&self, options, source, files, error);
         if (rc)

@@ -2,7 +2,8 @@
 
 For each size (default: 0.5 and 5), in one file or in N files: a plain copy, rsync over ssh, and the four
 ways of Nexus with one master and one worker. All runs on this machine, in TMPDIR, which needs five times
-the size. The data is random, differs for each way, and is in the page cache at the start.
+the size. The data is random, and is in the page cache at the start. A client's
+peak memory is never below that of this program, which starts it.
 """
 
 from __future__ import annotations
@@ -116,7 +117,7 @@ def start_sshd(folder: Path) -> Iterator[tuple[Server, str]]:
     (folder / "config").write_text(
         f"ListenAddress 127.0.0.1:{port}\nHostKey {folder}/host\nAuthorizedKeysFile {folder}/user.pub\n"
         f"AllowUsers {pwd.getpwuid(os.getuid()).pw_name}\nAuthenticationMethods publickey\nDisableForwarding yes\n"
-        "StrictModes no\nPidFile none\n")
+        f"StrictModes no\nPidFile none\nSetEnv HOME={folder}\n")  # the user's .bashrc would take time
     if os.getuid() == 0:
         os.makedirs("/run/sshd", 0o755, exist_ok=True)  # sshd needs this empty folder
     with subprocess.Popen([SSHD, "-D", "-f", folder / "config", "-E", folder / "log"]) as sshd:

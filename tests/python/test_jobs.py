@@ -133,6 +133,9 @@ def test_a_worker_gives_no_rights(folder: Path) -> None:
         def make_patient(self, _: Any) -> Any:
             return self
 
+        async def get_chunks(self, hashes: str) -> bytes:
+            raise nexus.NotFound("an older master has no such operation")
+
         async def get_chunk(self, name: str) -> bytes:
             return stored[bytes.fromhex(name)]
 

@@ -16,7 +16,8 @@ import time
 import pytest
 from conftest import NEXUS, Cluster
 
-from nexus import _progress, _transfer
+import nexus
+from nexus import _bundle, _progress, _transfer
 
 CHUNK, MIB = 256 << 10, 1 << 20
 SIZE = 20 * MIB
@@ -200,6 +201,38 @@ def test_a_file_that_changes_is_not_submitted(cluster, link, client):
     link.cut()
     assert "data has changed while it was read" in process.communicate()[1] and process.returncode
     assert cluster.nexus("job", "list", "--json").count("copy-") == jobs
+
+
+@both
+def test_small_files_travel_together(cluster, client):
+    def count_requests():
+        return sum(map(int, re.findall(r"^nexus_http_requests_total\S* (\d+)", api.read_metrics(), re.MULTILINE)))
+
+    names = [str(number) for number in range(600)]
+    os.mkdir("data")
+    for name in names:
+        with open(f"data/{name}", "wb") as stream:
+            stream.write(os.urandom(20 + int(name)))
+    job = wait(cluster, run(*client["submit"]))
+    with nexus.Client() as api:
+        before = count_requests()
+        run(*client["fetch"], job, "out")
+        assert before < count_requests() < before + 400
+    assert filecmp.cmpfiles("data", "out/data", names, shallow=False)[0] == names
+
+
+@both
+def test_a_damaged_chunk_costs_only_its_file(cluster, client):
+    os.mkdir("data")
+    for name in "abc":
+        with open(f"data/{name}", "wb") as stream:
+            stream.write(content := os.urandom(100))
+    job = wait(cluster, run(*client["submit"]))
+    (stored,) = (cluster / "m1/chunks").rglob(_bundle.name_of(content).hex())
+    change(stored, 0)
+    done = subprocess.run([*client["fetch"], job, "out"], capture_output=True, text=True)
+    assert done.returncode and "cannot fetch data/c: " in done.stderr
+    assert sorted(os.listdir("out/data")) == ["a", "b"]
 
 
 @both

@@ -21,6 +21,7 @@ CHUNK = 256 << 10
 NAME = 32  # bytes of a chunk's name
 PARTS = 512  # chunks of a list of files
 FILES = 1_000_000  # in a list
+BATCH = 32  # chunks in one request (actors/protocol/chunk_batch.h)
 TRIES = 3  # to get a chunk that arrives damaged
 REGULAR, FOLDER, LINK, LEFT_OUT = range(4)  # kinds of entries; from the last on they are notes
 
@@ -77,6 +78,21 @@ def encode(files: list[File], others: list[File]) -> list[bytes]:
     if len(parts) > PARTS:
         raise Invalid(f"the list of files is longer than {PARTS * CHUNK >> 20} MiB: pack the files into an archive")
     return parts if len(parts) == 1 else [*parts, _msgpack.encode([[], b"".join(map(name_of, parts))])]
+
+
+def join_batch(chunks: list[bytes]) -> bytes:
+    return b"".join(len(chunk).to_bytes(4, "little") + chunk for chunk in chunks)
+
+
+def split_batch(batch: bytes) -> list[bytes]:
+    """Returns the chunks of a batch. The caller checks each with its name."""
+    chunks: list[bytes] = []
+    at = 0
+    while at < len(batch) and len(chunks) < BATCH:
+        end = at + 4 + int.from_bytes(batch[at:at + 4], "little")
+        chunks.append(batch[at + 4:end])
+        at = end
+    return chunks
 
 
 async def get_chunk(connection: Connection, name: bytes, keeper: Keeper | None) -> bytes:

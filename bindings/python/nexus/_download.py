@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
-from nexus._bundle import CHUNK, FOLDER, LINK, REGULAR, File, get_chunk, name_of
+from nexus._bundle import CHUNK, FOLDER, LINK, REGULAR, File, get_chunk, name_of, split_batch
 from nexus._progress import Progress, format_bytes
 from nexus._transfer import Transfer
 from nexus.errors import Corrupt, Error, Exhausted, Exists, Invalid, NotFound
@@ -236,25 +236,45 @@ class _Download:
 
     # ---- getting the files ----------------------------------------------------------------------
 
-    async def _get(self, piece: tuple[_Target, int]) -> None:
-        target, index = piece
-        file, keeper = target.file, target.file.keeper
+    async def _get_alone(self, target: _Target, index: int) -> bytes | None:
+        """Returns a chunk, or notes why its file cannot arrive."""
+        keeper = target.file.keeper
         target.error = target.error or (keeper.error if keeper else None)
         if target.error:
-            return
+            return None
         try:
-            chunk = await get_chunk(self._transfer.connection, file.chunk_name(index), keeper)
+            return await get_chunk(self._transfer.connection, target.file.chunk_name(index), keeper)
         except Error as error:
             if not keeper and not isinstance(error, NotFound):
                 raise
             if keeper and not isinstance(error, (NotFound, Corrupt)):
                 keeper.error = error
             target.error = error
-            return
-        if len(chunk) != file.chunk_size(index):
-            raise Corrupt(f"{file.path!r}: a chunk does not match the file's size")
-        await self._connection.transport.call(lambda: self._write(target, index, chunk))
-        self._progress.count(moved=len(chunk))
+            return None
+
+    async def _get_batch(self, pieces: list[tuple[_Target, int]]) -> dict[bytes, bytes]:
+        """Returns chunks of the masters by their names."""
+        names = [target.file.chunk_name(index).hex() for target, index in pieces if not target.file.keeper]
+        if not names or not self._transfer.batches:
+            return {}
+        try:
+            batch = await self._transfer.connection.get_chunks(hashes=",".join(names))
+        except NotFound:
+            self._transfer.batches = False
+            return {}
+        return {name_of(chunk): chunk for chunk in split_batch(batch)}
+
+    async def _get(self, pieces: list[tuple[_Target, int]]) -> None:
+        """A chunk that the batch lacks is requested alone: then the master repairs it, or says why not."""
+        batch = await self._get_batch(pieces)
+        for target, index in pieces:
+            file = target.file
+            if (chunk := batch.get(file.chunk_name(index)) or await self._get_alone(target, index)) is None:
+                continue
+            if len(chunk) != file.chunk_size(index):
+                raise Corrupt(f"{file.path!r}: a chunk does not match the file's size")
+            await self._connection.transport.call(partial(self._write, target, index, chunk))
+            self._progress.count(moved=len(chunk))
 
     async def _produce(self) -> None:
         for target in sorted(self.targets, key=lambda target: target.file.keeper is not None):

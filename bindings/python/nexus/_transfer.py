@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from nexus._bundle import CHUNK
+from nexus._bundle import BATCH, CHUNK
 from nexus.errors import Cancelled, Deadline, Unavailable
 
 if TYPE_CHECKING:
@@ -29,9 +29,9 @@ def adapt(window: int, size: int, seconds: float, round_trip: float) -> int:
 
 
 class Transfer(Generic[T]):
-    """Does some work for each item, with as many at once as the link carries without a long queue."""
+    """Does some work for batches of items, with as many at once as the link carries without a long queue."""
 
-    def __init__(self, connection: Connection, work: Callable[[T], Awaitable[None]]):
+    def __init__(self, connection: Connection, work: Callable[[list[T]], Awaitable[None]]):
         self._ended = threading.Event()
         self.connection = connection.make_patient(self._ended)
         self._round_trip = connection.round_trip
@@ -39,6 +39,7 @@ class Transfer(Generic[T]):
         self._lock = threading.Lock()
         self._items: deque[tuple[T, int]] = deque()
         self._running, self._window = 0, 2 * CHUNK  # bytes that are under way, and may be
+        self.batches = True  # False: a master is of an older release
         self._complete = False  # no more items are added
 
     def check(self) -> None:
@@ -47,7 +48,7 @@ class Transfer(Generic[T]):
             raise Cancelled("the transfer has ended")
 
     def add(self, item: T, size: int) -> None:
-        self._items.append((item, size))
+        self._items.append((item, max(size, CHUNK // BATCH)))
 
     async def drain(self, most: int) -> None:
         """Waits until at most so many items have not started."""
@@ -72,21 +73,28 @@ class Transfer(Generic[T]):
         finally:
             self._ended.set()
 
-    def _take(self) -> tuple[T, int] | None:
+    def _take(self) -> tuple[list[T], int] | None:
+        """Returns the next items and their size. They travel together only if enough are left for others."""
         with self._lock:
             if not self._items or self._running + self._items[0][1] > self._window:
                 return None
-            self._running += self._items[0][1]
-            return self._items.popleft()
+            items: list[T] = []
+            size, most = 0, (len(self._items) - 1) // RUNNERS + 1
+            while len(items) < most and size + self._items[0][1] <= CHUNK:
+                item, cost = self._items.popleft()
+                items.append(item)
+                size += cost
+            self._running += size
+            return items, size
 
     async def _run_items(self, number: int) -> None:
         while not self._ended.is_set() and (not self._complete or self._items):
             if not (taken := self._take()):
                 await self.connection.transport.sleep(PAUSE * (1 + number / 2))
                 continue
-            item, size = taken
+            items, size = taken
             begun = monotonic()
-            await self._work(item)
+            await self._work(items)
             with self._lock:
                 window = adapt(self._window, size, monotonic() - begun, self._round_trip)
                 # A window that is not used says nothing about the link.

@@ -16,7 +16,7 @@ from nexus._bundle import CHUNK, FILES, FOLDER, LINK, NAME, File, name_of
 from nexus._progress import Progress, format_bytes
 from nexus._search import IGNORE, Found
 from nexus._transfer import Transfer
-from nexus.errors import Conflict, Exhausted, Invalid
+from nexus.errors import Conflict, Exhausted, Invalid, NotFound
 
 if TYPE_CHECKING:
     from nexus._connection import Connection
@@ -108,7 +108,7 @@ def _measure(files: Found, limit: int) -> int:
 
 class _Upload:
     def __init__(self, connection: Connection, files: Found, progress: Progress):
-        self.transfer = Transfer(connection, self._put)
+        self.transfer = Transfer(connection, self._send)
         self.bundle = b""
         self._connection, self._progress = self.transfer.connection, progress
         self._pieces = name_pieces(files)
@@ -157,9 +157,24 @@ class _Upload:
         except Invalid:  # the master refuses a chunk with another hash, but only this side can name the file
             await transport.call(lambda: read_piece(piece, checked=True))
             raise
+
+    async def _put_batch(self, pieces: list[Piece]) -> bool:
+        chunks = await self._connection.transport.call(lambda: [read_piece(piece, checked=True) for piece in pieces])
+        try:
+            await self._connection.put_chunks(_bundle.join_batch(chunks))
+        except NotFound:
+            self.transfer.batches = False
+            return False
+        return True
+
+    async def _send(self, pieces: list[Piece]) -> None:
+        try:
+            if not (len(pieces) > 1 and self.transfer.batches and await self._put_batch(pieces)):
+                for piece in pieces:
+                    await self._put(piece)
         except Exhausted as error:
             raise Exhausted(f"cannot send the files of the job: {error}") from None
-        self._progress.count(moved=0 if isinstance(piece.source, bytes) else piece.size)
+        self._progress.count(moved=sum(piece.size for piece in pieces if not isinstance(piece.source, bytes)))
 
 
 async def send(connection: Connection, files: Found) -> str:
