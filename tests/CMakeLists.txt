@@ -213,8 +213,9 @@ endforeach ()
 
 # ThreadSanitizer runs the tests with the label "threads": all unit tests except these, which are slow there
 # and run no threads of Nexus, and the topologies that reach the threads of the command and of ranks.
-set (single_threaded apply audit choose_workers cuda_codec fault_kinds help kernel layers linearizability lmdb_check
-     nccl queue raft raft_election raft_membership record recorder reference requests scheduler shard subscribers)
+set (single_threaded apply audit choose_workers cuda_codec fault_kinds help install kernel layers linearizability
+     lmdb_check man nccl queue raft raft_election raft_membership record recorder reference requests scheduler shard
+     subscribers)
 list (JOIN single_threaded "|" single_threaded)
 get_directory_property (tests TESTS)
 list (FILTER tests INCLUDE REGEX "^unit\\.|^topology\\.(api|embed|files|grpc|net_threads|threads)_test")
