@@ -48,8 +48,17 @@ static void fetch (chunks_t *self, context_t *ctx, const message_t *message)
         *array_add (&self->deliver.fetching) = message_retain ((message_t *)message);
 }
 
-/*  Returns the number of bytes that were sent. */
-static size_t answer (chunks_t *self, context_t *ctx, const message_t *message)
+static void send_chunk (chunks_t *self, context_t *ctx, const message_t *message,
+                        record_bytes_t data)
+{
+    context_reply (ctx, message, &file_chunk_record, &(file_chunk_t){data});
+    if (message->role == ROLE_LOCAL)
+        return;
+    self->deliver.budget -= (int64_t)data.size;
+    metric_add (self->deliver.bytes, (double)data.size);
+}
+
+static void answer (chunks_t *self, context_t *ctx, const message_t *message)
 {
     const file_chunk_get_t *get = message->body;
     nexus_error_t error;
@@ -62,11 +71,9 @@ static size_t answer (chunks_t *self, context_t *ctx, const message_t *message)
             fetch (self, ctx, message);
         else
             context_reply_failure (ctx, message, error.code, "%s", error.text);
-        return 0;
+        return;
     }
-    file_chunk_t chunk = {.data = {self->data, (size_t)size}};
-    context_reply (ctx, message, &file_chunk_record, &chunk);
-    return (size_t)size;
+    send_chunk (self, ctx, message, (record_bytes_t){self->data, (size_t)size});
 }
 
 void deliver_take_end (chunks_t *self, context_t *ctx, const fetched_t *end)
@@ -81,10 +88,8 @@ void deliver_take_end (chunks_t *self, context_t *ctx, const fetched_t *end)
         array_remove (&self->deliver.fetching, i);
         if (!end->data.size)
             context_reply_failure (ctx, message, end->error.code, "%s", end->error.text);
-        else {
-            context_reply (ctx, message, &file_chunk_record, &(file_chunk_t){end->data});
-            self->deliver.budget -= message->role == ROLE_LOCAL ? 0 : (int64_t)end->data.size;
-        }
+        else
+            send_chunk (self, ctx, message, end->data);
         message_release (&message);
     }
 }
@@ -112,7 +117,7 @@ static void go_on (chunks_t *self, context_t *ctx)
     for (; done < count && deliver->budget > 0; done++) {
         message_t *message = deliver->waiting.items[done];
         if (!message->deadline_ns || message->deadline_ns > context_now (ctx))
-            deliver->budget -= (int64_t)answer (self, ctx, message);
+            answer (self, ctx, message);
         message_release (&message);
     }
     deliver->waiting.count -= done;
