@@ -67,6 +67,12 @@ def here(clean, monkeypatch):
     save({"a.py": ""})
 
 
+@pytest.fixture(scope="module", autouse=True)
+def secrets(master):
+    for name in ("A", "_b2"):
+        master.nexus("secret", "set", name, text="a made-up value")
+
+
 def submit_both(master, caplog, arguments, job):
     """Returns for each client the stored job, the paths of its files, and its notes."""
     done = subprocess.run([NEXUS, "job", "submit", "--dir", master, *arguments], capture_output=True, text=True,
