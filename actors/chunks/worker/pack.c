@@ -125,6 +125,7 @@ static void retry (task_files_t *self, context_t *ctx, const nexus_error_t *reas
     }
     int64_t pause_ms = (int64_t)PAUSE_MS << (pack->failures < 6 ? pack->failures : 6);
     pack->open.count = 0;
+    pack->window = (window_t){0};
     pack->failures++;
     pack->choice++;
     pack->pause = context_after (ctx, MS_TO_NS (pause_ms < PAUSE_MS_MAX ? pause_ms : PAUSE_MS_MAX),
@@ -238,18 +239,29 @@ static int send_chunk (task_files_t *self, context_t *ctx, pack_t *pack, nexus_e
     return 0;
 }
 
-/*  Sends the next missing chunks. To an older master only one at a time: heartbeats wait behind them. */
+/*  Returns true if no further chunk may be on its way. The window counts whole chunks, so many small
+    files travel at once. An older master gets one chunk at a time: heartbeats wait behind them. */
+static bool is_window_full (const task_files_t *self, const pack_t *pack)
+{
+    size_t bytes = 0;
+    if (find_older (self, &pack->master) < self->older_masters.count)
+        return pack->open.count;
+    for (size_t i = 0; i < pack->open.count; i++)
+        if (pack->open.items[i].kind == &file_chunk_put_record)
+            bytes += pack->outgoing.pieces.items[pack->open.items[i].first].size;
+    /*  One request is left for the next question. */
+    return pack->open.count >= WINDOW_MAX - 1 ||
+           bytes + CHUNK_BYTES_MAX > window_size (&pack->window) * CHUNK_BYTES_MAX;
+}
+
+/*  Sends the next missing chunks. */
 static int send_more (task_files_t *self, context_t *ctx, pack_t *pack, nexus_error_t *error)
 {
-    size_t ahead = window_size (&pack->window);
-    if (find_older (self, &pack->master) < self->older_masters.count)
-        ahead = 1;
-    ahead -= ahead == WINDOW_MAX; /* for the next question */
     while (pack->next < pack->found) {
         int64_t wait_ns = is_checkpoint (pack) ? pack->next_ns - context_now (ctx) : 0;
         if (!is_in_question (&pack->outgoing.pieces.items[pack->next]))
             pack->next++;
-        else if (pack->open.count >= ahead)
+        else if (is_window_full (self, pack))
             break;
         else if (wait_ns > 0) {
             wake_after (ctx, pack, wait_ns);

@@ -237,8 +237,9 @@ int pack_list_outputs (task_files_t *self, pack_t *pack, int64_t now_ms, nexus_e
     }
     if (pack->all_kept)
         return 0;
-    for (size_t i = 0; i < pack->entries.count; i++)
-        *array_add (&entries) = pack->entries.items[i];
+    array_reserve (&entries, pack->entries.count + 1);
+    entries.count = pack->entries.count;
+    memcpy (entries.items, pack->entries.items, entries.count * sizeof (bundle_file_t));
     int rc = pack->why_kept ? add_notes (self, pack, &entries, error) : 0;
     if (!rc) {
         bundle_t bundle = bundle_of_entries (&entries, &pack->arena);
