@@ -101,8 +101,9 @@ static void print_tasks (const job_detail_t *detail)
         table_cell (table, "%s", find_worker (detail, &task->worker)->name);
         table_cell (table, "%s", pushed ? figure_bytes (pushed).text : "");
         table_cell (table, "%s", pulled ? figure_bytes (pulled).text : "");
-        table_cell (table, "%s%s", task->reason,
-                    task->finishing && !task->lost ? "; it sends its outputs" : "");
+        /*  After some seconds, the reason tells how far the outputs are. */
+        bool sends = task->finishing && !task->lost && !strncmp (task->reason, "exited", 6);
+        table_cell (table, "%s%s", task->reason, sends ? "; it sends its outputs" : "");
     }
     table_show (&table, 2);
 }

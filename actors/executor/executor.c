@@ -17,7 +17,8 @@ enum {
     START_TIMEOUT_MS = 60000,
     KILL_TIMEOUT_MS = 10000,
     PREPARER_GRACE_MS = 2000, /* it has nothing to save */
-    /*  Only requests need a limit: "chunks" itself ends a transfer that makes no progress. */
+    /*  Only requests need a limit: "chunks" itself ends a fetch that makes no progress, and outputs
+        wait for masters that are away. */
     FILES_TIMEOUT_MS = 7 * 24 * 3600000,
     OUTPUTS_TIMEOUT_MS = FILES_TIMEOUT_MS,
     COPY_TIMEOUT_MS = FILES_TIMEOUT_MS,

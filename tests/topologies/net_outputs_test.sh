@@ -23,7 +23,7 @@ printf '%s\n' "name: training" "command: [/usr/bin/python3, $work/train.py]" "ga
 job=$(admin job submit "$work/training.yaml")
 shows() { admin job show "$job" | grep -E "$1"; }
 until_true 60 "the first rank" shows "succeeded +0 +0 +w1"
-until_true 60 "the upload" shows "running +0 +0 +w2 .*it sends its outputs"
+until_true 60 "the upload" shows "running +0 +0 +w2 .*sends its outputs"
 
 cut_off home2
 until_true 90 "the reason" shows "recovering \(WorkerLost: worker w2.*waits for its outputs"

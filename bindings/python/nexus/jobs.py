@@ -384,7 +384,7 @@ class AsyncSubmittedJob:
         for task in (await self.detail()).tasks:
             if rank not in (None, task.rank):
                 continue
-            if task.outputs_lost:
+            if task.outputs_lost and not (task.runs and task.runs[-1].kept.files):
                 logger.warning("the outputs of rank %d of job %s could not be stored: %s", task.rank,
                                self.id, task.reason)
             for file in await _files.read_outputs(self._connection, task):
