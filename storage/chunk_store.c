@@ -385,7 +385,9 @@ int chunk_store_put (chunk_store_t *self, const record_key_t *name, const void *
     if (check_room (self, size, error))
         return -1;
     if (write_file (self, name, data, size, error)) {
-        error->code = NEXUS_UNAVAILABLE; /* another node may be able to store it */
+        /*  A quota shows only now, and does not pass. Else another node may be able to store it. */
+        if (error->code != NEXUS_EXHAUSTED || !self->config.durable)
+            error->code = NEXUS_UNAVAILABLE;
         return -1;
     }
     self->bytes += size;

@@ -194,7 +194,7 @@ static void store (chunks_t *self, context_t *ctx, const message_t *message, boo
     }
     bool written =
         room && !chunk_store_put (self->store, &name, chunk->data.data, chunk->data.size, &error);
-    if (!written && (room || chunk->local))
+    if (!written && (error.code != NEXUS_EXHAUSTED || chunk->local))
         context_reply_failure (ctx, message, error.code, "%s", error.text);
     else if (chunk->local)
         *array_add (&self->unflushed) = message_retain ((message_t *)message);
