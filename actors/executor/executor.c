@@ -55,6 +55,8 @@ typedef struct {
     arena_t arena;          /* memory of outputs */
     bundle_pack_t outputs;  /* the files to store when it ends; no paths: none */
     uint64_t store_request; /* request to store them in progress: no process of it is left */
+    int64_t waits_ns;       /* ... since when no master takes them, while the worker ends; or 0 */
+    bool given_up;          /* ... and the worker no longer waits for that */
     task_phase_t ending;    /* ... and this will be its phase */
     bundle_pack_t copies;   /* the checkpoints to copy while it runs; no paths: none */
     char left_out[200];     /* the checkpoints without which it has started */
@@ -675,6 +677,13 @@ static void take_progress (executor_t *self, context_t *ctx, const message_t *me
         self->changed |= strcmp (run->state.reason, progress->text) != 0;
         snprintf (run->progress, sizeof (run->progress), "%s", progress->text);
         run->state.reason = run->progress;
+        /*  The masters may be gone for good. The outputs are sent after the next start. */
+        if (!self->closing || strncmp (progress->text, PACK_WAITS, strlen (PACK_WAITS)) != 0)
+            run->waits_ns = 0;
+        else if (!run->waits_ns)
+            run->waits_ns = context_now (ctx);
+        else
+            run->given_up = context_now (ctx) - run->waits_ns >= MS_TO_NS (CLOSING_COPY_TIMEOUT_MS);
         context_reply (ctx, message, &done_record, &(done_t){0});
         return;
     }
@@ -696,14 +705,14 @@ static void take_main_ended (executor_t *self, context_t *ctx, const main_proces
 /*  ---- the worker ends ------------------------------------------------------------------- */
 
 /*  Counts the tasks that the worker waits for. Tasks that did not end after SIGKILL do not count,
-    and outputs do not if the worker ends at once. */
+    and outputs do not if the worker ends at once or no master takes them. */
 static uint64_t count_live (const executor_t *self, int64_t *ret_grace_ms)
 {
     uint64_t count = 0;
     *ret_grace_ms = 0;
     for (size_t i = 0; i < self->runs.count; i++) {
         const run_t *run = self->runs.items[i];
-        if (!is_live (run) || run->stuck ||
+        if (!is_live (run) || run->stuck || run->given_up ||
             ((run->last_request || run->store_request) && self->kill_all))
             continue;
         count++;

@@ -20,6 +20,8 @@
 
 #define KEPT_NOTE   "it stays on worker "
 #define KEPT_NOTICE "MORE-OUTPUTS-ON-WORKER.txt"
+/*  A pack_progress begins with this while no master takes the files. */
+#define PACK_WAITS "waits for the masters to take its files"
 
 /* clang-format off */
 

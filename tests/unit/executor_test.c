@@ -257,6 +257,24 @@ static void test_lost_outputs_are_reported (void **state)
                          "exited with code 0; outputs: no file matches \"model.pt\"");
 }
 
+static void test_a_worker_ends_if_no_master_takes_its_outputs (void **state)
+{
+    (void)state;
+    start_with_outputs (0, 77);
+    ended (77, 0);
+    const message_t *request = expect_pack (0);
+    harness_deliver (harness, NULL, &tasks_stop_record, &(tasks_stop_t){.now = false});
+    for (int i = 0; i < 4; i++) {
+        assert_int_equal (harness_count (harness, &tasks_stopped_record), 0);
+        harness_advance (harness, 31000);
+        pack_progress_t progress = {request->correlation, i < 2 ? "sends its outputs" : PACK_WAITS};
+        harness_ask (harness, NULL, &pack_progress_record, &progress);
+    }
+    assert_int_equal (harness_count (harness, &tasks_stopped_record), 1);
+    assert_true (expect_state (3, 0, TASK_RUNNING).finishing);
+    message_release ((message_t **)&request);
+}
+
 /*  The worker was restarted after the program had succeeded. */
 static void test_outputs_are_resumed (void **state)
 {
@@ -931,6 +949,8 @@ int main (void)
                                          teardown),
         cmocka_unit_test_setup_teardown (test_lost_outputs_are_reported, setup, teardown),
         cmocka_unit_test_setup_teardown (test_outputs_are_resumed, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_worker_ends_if_no_master_takes_its_outputs, setup,
+                                         teardown),
         cmocka_unit_test_setup_teardown (test_checkpoints_are_copied, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_that_ends_copies_the_last_checkpoint, setup,
                                          teardown),

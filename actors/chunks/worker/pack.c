@@ -644,7 +644,7 @@ static void report_progress (context_t *ctx, pack_t *pack)
     if (!is_urgent (pack) && (pack->failures || travel - stored < REPORTED_BYTES))
         return;
     bool reads = !pack->failures && !outgoing_is_read (outgoing) && stored == travel;
-    const char *doing = pack->failures         ? "waits for the masters to take its files"
+    const char *doing = pack->failures         ? PACK_WAITS
                         : is_checkpoint (pack) ? "copies its checkpoint"
                         : reads                ? "reads its outputs"
                                                : "sends its outputs";
