@@ -394,9 +394,9 @@ NEXUS_EXPORT nexus_request_t *nexus_plugin_receive (nexus_plugin_t *plugin, int6
 NEXUS_EXPORT int nexus_plugin_answer (nexus_plugin_t *plugin, nexus_request_t **request_p,
                                       const nexus_response_t *response, nexus_error_t *error);
 
-/*  Asks the masters to send no more requests. nexus_plugin_receive returns those that have arrived,
-    and then fails with NEXUS_CANCELLED. So a plugin can stop without an error for its callers. Does
-    not block. */
+/*  Asks the masters to send no more requests. nexus_plugin_receive returns those that they have sent,
+    and then fails with NEXUS_CANCELLED, after two seconds at most. So a plugin can stop without an
+    error for its callers. Does not block. */
 NEXUS_EXPORT void nexus_plugin_stop (nexus_plugin_t *plugin);
 
 /*  Disconnects, frees the plugin, and sets *plugin_p to NULL. Accepts NULL. All requests must be

@@ -46,7 +46,7 @@ struct nexus_plugin {
     pthread_cond_t changed;
     waiting_t *first, **last;
     size_t count;
-    bool stops;          /* nexus_plugin_stop was called */
+    bool has_left;       /* after nexus_plugin_stop: no more requests come */
     bool ended;          /* there are no more requests */
     nexus_error_t error; /* why; NEXUS_OK: the host knows */
 };
@@ -97,6 +97,16 @@ static bool take (void *owner, const message_t *call)
 }
 
 /*  Runs on the thread of the actor "plugin". */
+static void left (void *owner)
+{
+    nexus_plugin_t *self = owner;
+    pthread_mutex_lock (&self->lock);
+    self->has_left = true;
+    pthread_cond_broadcast (&self->changed);
+    pthread_mutex_unlock (&self->lock);
+}
+
+/*  Runs on the thread of the actor "plugin". */
 static void end (void *owner, const nexus_error_t *error)
 {
     nexus_plugin_t *self = owner;
@@ -143,7 +153,7 @@ nexus_request_t *nexus_plugin_receive (nexus_plugin_t *plugin, int64_t timeout_m
     end.tv_sec += end.tv_nsec / 1000000000;
     end.tv_nsec %= 1000000000;
     pthread_mutex_lock (&plugin->lock);
-    while (!plugin->first && !plugin->ended && !plugin->stops && !rc)
+    while (!plugin->first && !plugin->ended && !plugin->has_left && !rc)
         rc = timeout_ms < 0 ? pthread_cond_wait (&plugin->changed, &plugin->lock)
                             : pthread_cond_timedwait (&plugin->changed, &plugin->lock, &end);
     waiting_t *request = plugin->ended ? NULL : pop (plugin);
@@ -151,7 +161,7 @@ nexus_request_t *nexus_plugin_receive (nexus_plugin_t *plugin, int64_t timeout_m
         read_reason (plugin);
     if (!request && plugin->ended)
         nexus_error_set (error, plugin->error.code, "%s", plugin->error.text);
-    else if (!request && plugin->stops)
+    else if (!request && plugin->has_left)
         nexus_error_set (error, NEXUS_CANCELLED, "the plugin was stopped");
     else if (!request)
         nexus_error_set (error, NEXUS_DEADLINE, "there was no request");
@@ -166,11 +176,9 @@ void nexus_plugin_stop (nexus_plugin_t *plugin)
         message_new (&plugin_stop_record, &(plugin_stop_t){.now = true}, NULL, &to, &from);
     if (plugin->runtime)
         runtime_send (plugin->runtime, &message);
+    else
+        left (plugin);
     message_release (&message);
-    pthread_mutex_lock (&plugin->lock);
-    plugin->stops = true;
-    pthread_cond_broadcast (&plugin->changed);
-    pthread_mutex_unlock (&plugin->lock);
 }
 
 /*  ---- answers -------------------------------------------------------------------------- */
@@ -274,6 +282,7 @@ static void compose (nexus_plugin_t *self, const char *openapi)
                                             .document = {document, strlen (openapi)},
                                             .take = take,
                                             .end = end,
+                                            .left = left,
                                             .owner = self};
     self->children[0] =
         (child_t){.behaviour = &plugin_process_behaviour, .name = "plugin", .args = &self->process};

@@ -384,6 +384,7 @@ static void test_keys_in_the_ledger (void **state)
 static struct {
     size_t taken;
     bool full, ended;
+    bool has_left;
     nexus_error_t error;
     record_key_t master;
     uint64_t correlation;
@@ -406,12 +407,19 @@ static void end (void *owner, const nexus_error_t *error)
         program.error = *error;
 }
 
+static void has_left (void *owner)
+{
+    (void)owner;
+    program.has_left = true;
+}
+
 static const master_t masters[] = {{.key = {{7}}, .name = "m1", .endpoint = "tcp://m1:1"}};
 static const plugin_process_args_t process_args = {.masters = masters,
                                                    .master_count = 1,
                                                    .document = {(const uint8_t *)"{}", 2},
                                                    .take = take,
-                                                   .end = end};
+                                                   .end = end,
+                                                   .left = has_left};
 
 static int setup_process (void **state)
 {
@@ -482,7 +490,13 @@ static void test_process_stops (void **state)
     const plugin_register_t *left = harness_expect (harness, plugin_register);
     assert_non_null (left);
     assert_int_equal (left->document.size, 0);
+    /*  This call was on its way. */
     plugin_call_t request = {.method = "GET", .path = "/api/v1/custom/a"};
+    harness_ask (harness, &master, &plugin_call_record, &request);
+    assert_int_equal (program.taken, 1);
+    assert_false (program.has_left);
+    harness_reply (harness, harness_message (harness), &done_record, &(done_t){0});
+    assert_true (program.has_left);
     expect_answer (harness_ask (harness, &master, &plugin_call_record, &request), 503,
                    "shutting down");
     harness_deliver (harness, &master, &plugin_ask_record, &(plugin_ask_t){0});

@@ -311,6 +311,7 @@ static void register_process (const plugins_t *self, context_t *ctx, const messa
     const plugin_register_t *registration = message->body;
     if (process && !registration->document.size) { /* it continues with its open calls */
         process->connected = false;
+        context_reply (ctx, message, &done_record, &(done_t){0});
         return;
     }
     record_key_t hash;

@@ -6,6 +6,7 @@
 
 enum {
     REGISTER_MS = 10000,
+    LEAVE_MS = 2000,                /* masters of 7317fe0 do not reply */
     AGAIN_MS = 1500,                /* masters accept one registration a second */
     CALL_MS = PLUGIN_ANSWER_MS * 2, /* then no master waits for the answer any more */
     TICK_MS = 5000,
@@ -41,6 +42,7 @@ typedef struct {
     ARRAY (served_t) served;
     ARRAY (open_call_t) calls; /* that the program works on */
     bool stops;
+    bool has_left; /* no master sends calls any more */
 } plugin_node_t;
 
 /*  ---- registration ---------------------------------------------------------------------- */
@@ -66,14 +68,27 @@ static void take_question (plugin_node_t *self, context_t *ctx, const record_key
     register_at (self, ctx, &self->served.items[i]);
 }
 
+static void leave_if_confirmed (plugin_node_t *self)
+{
+    for (size_t i = 0; i < self->served.count; i++)
+        if (self->served.items[i].correlation)
+            return;
+    self->has_left = true;
+    self->args->left (self->args->owner);
+}
+
+/*  A master's reply comes behind all calls that it has sent. */
 static void leave (plugin_node_t *self, context_t *ctx)
 {
+    if (self->stops)
+        return;
     self->stops = true;
     for (size_t i = 0; i < self->served.count; i++) {
         address_t to = address_remote (&self->served.items[i].key, "plugins", 0);
-        if (self->served.items[i].accepted)
-            context_send (ctx, &to, &plugin_register_record, &(plugin_register_t){{NULL, 0}});
+        self->served.items[i].correlation = context_request (
+            ctx, &to, &plugin_register_record, &(plugin_register_t){{NULL, 0}}, LEAVE_MS);
     }
+    leave_if_confirmed (self);
 }
 
 static void refused (const plugin_node_t *self, const char *master, const failure_t *failure)
@@ -97,7 +112,9 @@ static void take_registered (plugin_node_t *self, context_t *ctx, const message_
     const char *name = master ? master->name : "a master";
     served->correlation = 0;
     served->accepted = !failure;
-    if (!failure)
+    if (self->stops)
+        leave_if_confirmed (self);
+    else if (!failure)
         log_info (context_log (ctx), "a master serves the plugin", LOG_TEXT ("master", name));
     else if (failure->code == NEXUS_UNAVAILABLE)
         context_after (ctx, MS_TO_NS (AGAIN_MS), AGAIN);
@@ -109,11 +126,11 @@ static void take_registered (plugin_node_t *self, context_t *ctx, const message_
 
 static void take_call (plugin_node_t *self, context_t *ctx, const message_t *message)
 {
-    if (self->stops || self->calls.count >= OPEN_MAX ||
+    if (self->has_left || self->calls.count >= OPEN_MAX ||
         !self->args->take (self->args->owner, message)) {
         context_reply (ctx, message, &plugin_answer_record,
                        &(plugin_answer_t){.status = 503,
-                                          .problem = self->stops
+                                          .problem = self->has_left
                                                          ? "the plugin is shutting down"
                                                          : "the plugin has too many open calls"});
         return;
@@ -164,7 +181,7 @@ static void process_timer (void *state, context_t *ctx, uint64_t timer, uint64_t
     plugin_node_t *self = state;
     (void)timer;
     if (data == AGAIN) {
-        for (size_t i = 0; i < self->served.count; i++)
+        for (size_t i = 0; i < self->served.count && !self->stops; i++)
             if (!self->served.items[i].accepted && !self->served.items[i].correlation)
                 register_at (self, ctx, &self->served.items[i]);
         return;

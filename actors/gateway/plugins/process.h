@@ -19,6 +19,8 @@ typedef struct {
     /*  Reports that the actor ends: a master has refused the operations (error), or the node stops
         (NULL). */
     void (*end) (void *owner, const nexus_error_t *error);
+    /*  Reports that no more calls come after a plugin_stop. */
+    void (*left) (void *owner);
     void *owner;
 } plugin_process_args_t;
 
@@ -33,7 +35,7 @@ extern const behaviour_t plugin_process_behaviour; /* "plugin" */
 /* clang-format on */
 RECORD_DECLARE (plugin_reply, PLUGIN_REPLY)
 
-/*  Asks the masters to send no more calls, and refuses those that still come. The program continues
-    with the calls that it has. */
+/*  Asks the masters to send no more calls, and takes those that are on their way. The program
+    continues with the calls that it has. */
 #define PLUGIN_STOP(F) F (BOOL, now, _, .def = "true", .doc = "Not used.")
 RECORD_DECLARE (plugin_stop, PLUGIN_STOP)
