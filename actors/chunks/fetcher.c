@@ -103,6 +103,8 @@ static bool take_chunk (fetcher_t *self, fetch_t *fetch, const file_chunk_t *chu
     if (!fetch->store ||
         !chunk_store_put (self->store, &fetch->name, end->data.data, end->data.size, &end->error))
         end->error.code = NEXUS_OK;
+    else if (end->error.code == NEXUS_EXHAUSTED) /* another node may have room */
+        end->error.code = NEXUS_UNAVAILABLE;
     return true;
 }
 

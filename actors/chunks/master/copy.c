@@ -30,6 +30,15 @@ static void announce_refusal (chunks_t *self, context_t *ctx)
     }
 }
 
+/*  Returns true if masters that are not connected now could complete a majority. */
+static bool may_be_stored_later (const chunks_t *self, const put_t *put)
+{
+    voter_set_t set = put->stored;
+    for (size_t i = 1; i < self->voters.count; i++)
+        set |= (voter_set_t)!self->voters.items[i].connected << i;
+    return voters_are_majority (&self->voters, set);
+}
+
 /*  Replies if a majority has the chunk, or can't have it any more. Returns whether it did. */
 static bool settle (chunks_t *self, context_t *ctx, size_t i)
 {
@@ -38,7 +47,7 @@ static bool settle (chunks_t *self, context_t *ctx, size_t i)
         context_reply (ctx, put->request, &done_record, &(done_t){0});
     else if (put->open || put->written)
         return false;
-    else if (put->reason.code == NEXUS_EXHAUSTED) {
+    else if (put->reason.code == NEXUS_EXHAUSTED && !may_be_stored_later (self, put)) {
         context_reply_failure (ctx, put->request, NEXUS_EXHAUSTED, "%s", put->reason.text);
         announce_refusal (self, ctx);
     } else
