@@ -36,7 +36,7 @@ void help_print (FILE *file)
         print_summary (commands[i], file);
     }
     fputs ("\nnexus COMMAND --help shows a command's options and an example.\n" HELP_UNITS "\n"
-           "Exit codes: docs/reference.md#exit-codes\n",
+           "nexus reference lists the exit codes, and the fields of all files.\n",
            file);
 }
 
@@ -73,7 +73,7 @@ static void print_paragraph (const char *text, size_t size, int column, FILE *fi
 static size_t paragraph_size (const char *text)
 {
     size_t size = strcspn (text, "\n");
-    while (text[size] && text[size + 1] && !strchr (" \n", text[size + 1]))
+    while (size && text[size] && text[size + 1] && !strchr (" \n", text[size + 1]))
         size += 1 + strcspn (text + size + 1, "\n");
     return size;
 }

@@ -178,7 +178,7 @@ const command_t command_master = {
         "With --new it creates a cluster, logs you in, and prints the command for workers. HOST "
         "need not be an address of this machine, if a router forwards the port. Later, the same "
         "command or nexus master alone starts that master again. It runs in the foreground until "
-        "it gets SIGTERM or SIGINT. docs/reference.md lists the fields of a configuration file.",
+        "it gets SIGTERM or SIGINT. nexus reference lists the fields of a configuration file.",
     .example = "nexus master --new m1.example.org\n"
                "nexus master --config m1/master.yaml",
     .options = master_options,
@@ -190,7 +190,7 @@ const command_t command_worker = {
     .details =
         "Joins the cluster at the first start. Runs in the foreground until it gets SIGTERM or "
         "SIGINT: the first signal stops the tasks, a second one kills them. The options below "
-        "replace a configuration file; docs/reference.md lists the fields of such a file.",
+        "replace a configuration file; nexus reference lists the fields of such a file.",
     .example = "nexus worker --master https://m1.example.org:7443 --token nexus-join-...",
     .options = worker_options,
     .run = run_worker,

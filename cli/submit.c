@@ -137,9 +137,10 @@ const command_t command_job_submit = {
         "with the interpreter that its first line names (#!), and else a .sh file "
         "with sh.\n\n"
         "Any other FILE describes the job in YAML, or in JSON if its name ends in .json. \"-\" "
-        "reads standard input. docs/reference.md#the-job-file lists the fields. The options below "
+        "reads standard input. nexus reference lists the fields. The options below "
         "replace values of the job file; --env, --files, --secret and --outputs add to them.\n\n"
-        "docs/use/files.md#your-files says which files travel.\n\n"
+        "Other files travel if --files names them. Of a folder, virtual environments and what a "
+        ".nexusignore describes stay behind; with --files . also what git ignores.\n\n"
         "With --wait, the " WATCH_EXIT_CODES,
     .example = "nexus job submit train.py --ranks 4 -- --epochs 3\n"
                "nexus job submit train.py --files . --requirements requirements.txt\n"

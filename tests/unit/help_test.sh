@@ -20,6 +20,7 @@ while read -r command; do
         { before = $0 }' <<<"$help" || { echo "nexus $command --help: this line begins too early"; bad=1; }
     awk '/^  (-., |    )--/ && !/--[^ ]+( [^ ]+)?$/ && substr ($0, 27, 2) != "  " { print; bad = 1 }
         END { exit bad }' <<<"$help" || { echo "nexus $command --help: no space after the option"; bad=1; }
+    ! grep '^ [^ ]' <<<"$help" || { echo "nexus $command --help: this line begins with a space"; bad=1; }
     grep -q '^Example:$' <<<"$help" || { echo "nexus $command --help has no example"; bad=1; }
 done <<<"$commands"
 check docs/reference.md < <(sed -n '/^## Commands$/,/^## Exit codes$/{/^```$/,/^```$/p}' docs/reference.md)
