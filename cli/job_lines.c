@@ -1,6 +1,7 @@
 /*  job_lines - prints the output of a job's ranks as lines */
 #include "cli/job_lines.h"
 
+#include "actors/protocol/preparation.h"
 #include "cli/command.h"
 #include "runtime/clock.h"
 #include "runtime/memory.h"
@@ -90,9 +91,24 @@ static void print_line (reader_t *self, const char *line, size_t size)
 
 /*  ---- answers -------------------------------------------------------------------------------- */
 
+/*  Returns the last line that says that a step of a set-up has succeeded, or the first line. */
+static const char *find_last_step (const char *line, const char *end)
+{
+    static const char *const marks[] = {"[nexus: " SETUP_SAYS_COMMAND "]\n",
+                                        "[nexus: " SETUP_SAYS_COMPLETE "]\n"};
+    for (size_t i = 0; i < sizeof (marks) / sizeof (*marks) && line < end; i++) {
+        const char *mark = memmem (line, (size_t)(end - line), marks[i], strlen (marks[i]));
+        const char *before = mark ? memrchr (line, '\n', (size_t)(mark - line)) : NULL;
+        line = before ? before + 1 : line;
+    }
+    return line;
+}
+
 static void print_lines (reader_t *self, const buffer_t *body)
 {
     const char *line = (const char *)body->data, *end = line + body->size;
+    if (self->wanted->last_step)
+        line = find_last_step (line, end);
     self->printed |= body->size > 0;
     while (line < end) {
         const char *stop = memchr (line, '\n', (size_t)(end - line));

@@ -16,6 +16,7 @@ typedef struct {
     size_t ranks;     /* number of the job's ranks */
     bool follow;      /* until the job ends */
     bool timestamps;
+    bool last_step;     /* leave out the steps of a set-up that have succeeded; needs tail */
     const char *indent; /* before each line; NULL: none */
 } printed_lines_t;
 

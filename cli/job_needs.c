@@ -259,3 +259,20 @@ void job_needs_explain_unused (const job_source_t *source, const char *program, 
             join (i < source->folder_files ? source->folder : ".", spec->files.items[i], arena),
             arena);
 }
+
+/*  ---- secrets in env ------------------------------------------------------------------------ */
+
+void job_needs_explain_secrets (const job_spec_t *spec)
+{
+    static const char *const endings[] = {"_TOKEN",      "_PASSWORD",   "_SECRET",
+                                          "_SECRET_KEY", "_ACCESS_KEY", "_API_KEY"};
+    for (size_t i = 0; i < spec->env.count; i++) {
+        const char *name = spec->env.items[i].key;
+        for (size_t e = 0; e < sizeof (endings) / sizeof (*endings); e++)
+            if (has_ending (name, endings[e]) || !strcmp (name, endings[e] + 1))
+                printable_print (stderr,
+                                 "nexus: the cluster stores the value of %s in plain text; if it "
+                                 "is secret, use nexus secret set %s, and --secret %s\n",
+                                 name, name, name);
+    }
+}

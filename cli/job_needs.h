@@ -17,6 +17,9 @@ int job_needs_add_requirements (job_source_t *source, const char *name, bool in_
     this machine that it names and that do not travel. */
 void job_needs_add_setup (job_source_t *source, bool in_job_file, arena_t *arena);
 
+/*  Prints a note for each variable in env whose name is that of a token or a password. */
+void job_needs_explain_secrets (const job_spec_t *spec);
+
 /*  Prints a note if a folder of the job lists dependencies that the job does not install. program
     is the path of the submitted program, or NULL. */
 void job_needs_explain_unused (const job_source_t *source, const char *program, arena_t *arena);

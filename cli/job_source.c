@@ -422,6 +422,7 @@ static int read_source (reader_t *self, job_source_t *source)
     if (is_program)
         choose_defaults (self, source);
     print_notes (self, source);
+    job_needs_explain_secrets (&source->spec);
     return 0;
 }
 

@@ -233,18 +233,21 @@ static void show (block_t *block, bool running)
     fflush (stdout);
 }
 
+/*  Removes the block from a terminal, so that the next text stays above it. */
+static void erase (block_t *block)
+{
+    if (block->drawn)
+        printf ("\033[%zuA\r\033[J", block->drawn);
+    block->drawn = 0;
+}
+
 /*  Prints the lines that were appended to the file, above the block. */
 static void show_notes (block_t *block, FILE *notes)
 {
     char line[LINE_SIZE];
-    bool first = true;
     clearerr (notes);
     while (fgets (line, sizeof (line), notes)) {
-        if (first && block->drawn)
-            printf ("\033[%zuA\r\033[J", block->drawn);
-        if (first)
-            block->drawn = 0;
-        first = false;
+        erase (block);
         fputs (line, stdout);
     }
     fflush (stdout);
@@ -276,10 +279,27 @@ static int exit_code (const job_t *job)
     }
 }
 
+/*  Prints the end of a failed run's output. options are those of nexus job logs that show all. */
+static void show_last_lines (client_t *client, const job_detail_t *detail, const task_t *task,
+                             uint64_t attempt, const char *options)
+{
+    nexus_error_t error;
+    printf ("The last lines of its output (all: nexus job logs %s --rank %" PRIu64 "%s):\n",
+            detail->job.id, task->rank, options);
+    printed_lines_t lines = {.id = detail->job.id,
+                             .rank = (int64_t)task->rank,
+                             .attempt = (int64_t)attempt,
+                             .tail = FAILURE_LINES,
+                             .ranks = detail->tasks.count,
+                             .last_step = true,
+                             .indent = "    "};
+    if (job_lines_print (client, &lines, &error) < 0)
+        (void)command_fail (&error);
+}
+
 void watch_show_failure (client_t *client, const job_detail_t *detail)
 {
     size_t i = 0;
-    nexus_error_t error;
     while (i < detail->tasks.count && detail->tasks.items[i].phase != TASK_FAILED)
         i++;
     if (i == detail->tasks.count)
@@ -288,18 +308,8 @@ void watch_show_failure (client_t *client, const job_detail_t *detail)
     size_t runs = task->runs.count;
     printable_print (stdout, "\nrank %" PRIu64 " failed on worker %s: %s\n", task->rank,
                      runs ? task->runs.items[runs - 1].worker_name : "", task->reason);
-    if (!runs || task->runs.items[runs - 1].not_started)
-        return;
-    printf ("The last lines of its output (all: nexus job logs %s --rank %" PRIu64 "):\n",
-            detail->job.id, task->rank);
-    printed_lines_t lines = {.id = detail->job.id,
-                             .rank = (int64_t)task->rank,
-                             .attempt = (int64_t)task->attempt,
-                             .tail = FAILURE_LINES,
-                             .ranks = detail->tasks.count,
-                             .indent = "    "};
-    if (job_lines_print (client, &lines, &error) < 0)
-        (void)command_fail (&error);
+    if (runs && !task->runs.items[runs - 1].not_started)
+        show_last_lines (client, detail, task, task->attempt, "");
 }
 
 /*  ---- Ctrl-C -------------------------------------------------------------------------- */
@@ -331,12 +341,13 @@ typedef struct {
     bool quiet;
     FILE *notes;
     int64_t begun_ms, timeout_ms;
-    int64_t answered_ms; /* when a master answered last */
-    int64_t shown_ms;    /* when the progress was shown last */
-    int shown_phase;     /* the job's phase then */
+    int64_t answered_ms;  /* when a master answered last */
+    int64_t shown_ms;     /* when the progress was shown last */
+    int shown_phase;      /* the job's phase then */
     bool shown_preparing; /* a rank was preparing then */
-    uint64_t index;      /* of the job's state; 0: not known */
-    bool started;        /* the job was placed */
+    uint64_t index;       /* of the job's state; 0: not known */
+    bool started;         /* the job was placed */
+    bool shown_retry;     /* a failure that is retried was shown */
     view_t view;
     block_t block;
 } watch_t;
@@ -386,12 +397,42 @@ static void show_progress (watch_t *self)
     show (&self->block, job->phase == JOB_RUNNING);
 }
 
+/*  Shows the first failure of a program above the block, because the other attempts may take
+    minutes and often end the same way. */
+static void show_retry (watch_t *self)
+{
+    const job_detail_t *detail = &self->view.detail;
+    if (detail->job.phase == JOB_STOPPING || job_phase_ended ((job_phase_t)detail->job.phase))
+        return;
+    for (size_t i = 0; i < detail->tasks.count && !self->shown_retry; i++) {
+        const task_t *task = &detail->tasks.items[i];
+        for (size_t r = task->runs.count; r-- > 0 && !self->shown_retry;) {
+            const task_run_t *run = &task->runs.items[r];
+            char option[40];
+            if (!run->counted || run->not_started)
+                continue;
+            self->shown_retry = true;
+            erase (&self->block);
+            printable_print (stdout,
+                             "attempt %" PRIu64 " of rank %" PRIu64 " failed on worker %s: %s\n",
+                             run->attempt, task->rank, run->worker_name, run->ending);
+            snprintf (option, sizeof (option), " --attempt %" PRIu64, run->attempt);
+            show_last_lines (self->client, detail, task, run->attempt, option);
+            printf ("The job continues. To stop it: nexus job stop %s\n\n", self->id);
+            fflush (stdout);
+            client_set_wait (self->client, INTERVAL_MS);
+        }
+    }
+}
+
 /*  Returns the exit code if the job has ended, otherwise -1. */
 static int take_job (watch_t *self)
 {
     const job_detail_t *detail = &self->view.detail;
     self->answered_ms = now_ms ();
     self->started = detail->job.started_ms != 0;
+    if (!self->quiet)
+        show_retry (self);
     show_progress (self);
     if (!job_phase_ended ((job_phase_t)detail->job.phase))
         return -1;

@@ -636,7 +636,7 @@ static void take_stored (executor_t *self, context_t *ctx, run_t *run, const mes
     else if (stored->left_out && *stored->left_out)
         snprintf (whole, sizeof (whole), "%s; outputs: left out %s",
                   shorten_text (run->reason, start, REASON_START / 2), stored->left_out);
-    else if (stored->unmatched.count)
+    else if (stored->unmatched.count && run->ending != TASK_FAILED) /* a failure explains it */
         snprintf (whole, sizeof (whole), "%s; outputs: no file matches \"%s\"", start,
                   stored->unmatched.items[0]);
     else

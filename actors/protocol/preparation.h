@@ -16,6 +16,11 @@
 /*  The reason of a job after the set-up of a rank has failed. */
 #define REASON_SETUP_FAILED "SetupFailed"
 
+/*  What a set-up says in the rank's output, as "[nexus: TEXT]", when a step has succeeded. The output
+    before such a line does not explain a later failure. */
+#define SETUP_SAYS_COMMAND  "running the setup command"
+#define SETUP_SAYS_COMPLETE "the set-up is complete"
+
 /*  Returns the first rank that is preparing, or NULL. */
 const task_t *preparation_find (const task_t *tasks, size_t count);
 /*  Returns which rank is preparing, on which worker, and what it does; NULL if none is. */

@@ -181,3 +181,11 @@ def test_notes(master, caplog, files, program, fields, note):
     for _, _, notes in submit_both(master, caplog, [program, *options], Job.program(program, **fields)):
         assert len(notes) == bool(note)
         assert not note or re.search(note, notes[0])
+
+
+def test_a_token_in_env_gets_a_note(master, caplog):
+    env = {"HF_TOKEN": "hunter2", "MAX_TOKENS": "5", "SORT_KEY": "a", "PASSWORD": "hunter2"}
+    options = [f"--env={name}={value}" for name, value in env.items()]
+    for _, _, notes in submit_both(master, caplog, ["a.py", *options], Job.program("a.py", env=env)):
+        assert sorted(re.search("value of (.*) in plain text", note)[1] for note in notes) == ["HF_TOKEN", "PASSWORD"]
+        assert "hunter2" not in "".join(notes)

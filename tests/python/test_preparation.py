@@ -80,6 +80,36 @@ def test_a_failed_setup_names_its_worker_and_its_last_lines(workers):
         assert "first line\n" in text
 
 
+def test_the_last_lines_are_those_of_the_step_that_has_failed(workers):
+    spec = {"name": "step", "command": ["sh", "-c", "echo cause $((6 * 7)); exit 3"], "resources": {"cpu": 0.25},
+            "setup": "echo noise $((6 * 7))", "restart": {"attempts": 0}}
+    with nexus.Client(dir=workers) as client:
+        job = client.submit(spec)
+        with pytest.raises(nexus.JobFailed) as failure:
+            job.wait(60)
+    assert "noise 42" in workers.nexus("job", "logs", job.id)
+    for text in (workers.nexus("job", "watch", job.id, check=False), failure.value.log_tail):
+        assert "cause 42" in text
+        assert "noise 42" not in text
+
+
+def test_the_first_failure_is_shown_while_the_job_continues(workers, caplog):
+    spec = {"name": "retried", "command": ["sh", "-c", "echo cause $((6 * 7)); exit 3"], "resources": {"cpu": 0.25},
+            "restart": {"delay": "1m"}}
+    with nexus.Client(dir=workers) as client:
+        job = client.submit(spec)
+        deadline = time.monotonic() + 60
+        while not job.detail().tasks[0].failures:
+            assert time.monotonic() < deadline
+            time.sleep(0.1)
+        with pytest.raises(TimeoutError):
+            job.wait(0.5)
+        watched = workers.nexus("job", "watch", job.id, "--timeout", "2s", check=False)
+        job.stop()
+    for text in (watched, caplog.text):
+        assert text.count("attempt 0 of rank 0 failed on worker") == text.count("cause 42") == 1
+
+
 def meet_under_torchrun():
     from datetime import timedelta
 

@@ -76,9 +76,9 @@ echo 'factor = 7' >src/model.py
 submit --ranks 2 --wait >/dev/null || fail "train-3"
 expect_uploads 2 "a small change"
 
-# A rank that fails or is stopped keeps its outputs, too. The job says what is missing.
+# A rank that fails or is stopped keeps its outputs, too. Missing ones are no cause of a failure.
 expect 1 "" submit --env CODE=3 --name failing --outputs nothing --wait
-expect 0 "exited with code 3; outputs: no file matches \"nothing\"" "$nexus" job show failing-4
+expect 0 "exited with code 3; failures: " "$nexus" job show failing-4
 expect 0 "^2 files" "$nexus" job fetch failing-4 --rank 0
 cat >slow.sh <<'SH'
 echo half >state; echo ready; sleep 100

@@ -8,6 +8,7 @@
 #include "actors/executor/setup/manifest.h"
 #include "actors/executor/setup/report.h"
 #include "actors/executor/shorten.h"
+#include "actors/protocol/preparation.h"
 #include "storage/chunk_name.h"
 #include "storage/file_error.h"
 
@@ -176,7 +177,7 @@ static int run_setup (preparer_t *self, const char *dir)
     console_t *console = &self->console;
     char *const *words = self->argv + ARG_SETUP;
     console_set_phase (console, "runs its setup command");
-    console_say (console, "running the setup command");
+    console_say (console, SETUP_SAYS_COMMAND);
     int code = console_run (console, &(console_command_t){.words = words, .dir = dir});
     if (code < 0) {
         const char *why = strerror (errno);
@@ -385,7 +386,10 @@ static int fill_entry (preparer_t *self)
     if (inputs_begin (&self->inputs, work, &error))
         return fail_with (self, &error);
     self->console.inputs = &self->inputs;
-    return run_steps (self, work) || complete (self, work) ? -1 : 0;
+    if (run_steps (self, work) || complete (self, work))
+        return -1;
+    console_say (&self->console, SETUP_SAYS_COMPLETE);
+    return 0;
 }
 
 static int build_entry (preparer_t *self)

@@ -17,6 +17,7 @@ logger = logging.getLogger("nexus")
 
 LISTS_MAX = 256
 SCRIPTS = (".sh", ".py", ".yml", ".yaml")
+SECRET_ENDINGS = ("_TOKEN", "_PASSWORD", "_SECRET", "_SECRET_KEY", "_ACCESS_KEY", "_API_KEY")
 USUAL_NAMES = ("requirements.txt", "pyproject.toml")
 
 
@@ -102,3 +103,11 @@ def explain_unused(folders: Iterable[Path], commands: Iterable[str]) -> None:
             logger.warning("the dependencies in %s are not installed; to install them on the workers, name this "
                            "file in requirements", path)
             return
+
+
+def explain_secrets(names: Iterable[str]) -> None:
+    """Warns of each variable in env whose name is that of a token or a password."""
+    for name in names:
+        if f"_{name}".endswith(SECRET_ENDINGS):
+            logger.warning("the cluster stores the value of %s in plain text; if it is secret, store it with "
+                           "nexus secret set, and name it in secrets", name)

@@ -31,6 +31,7 @@ PAUSE = 1.0
 INTERPRETERS = {".py": "python3", ".sh": "sh"}
 """How a program runs, by the end of its name."""
 TAIL = 20
+SETUP_STEPS = ("[nexus: running the setup command]\n", "[nexus: the set-up is complete]\n")  # as in preparation.h
 """Lines of the failed rank in :class:`JobFailed`."""
 
 
@@ -207,7 +208,9 @@ async def submit(connection: Connection, job: Job | str | os.PathLike[str] | Map
         content = json.dumps({**fields, "bundle": bundle}, default=_plain).encode()
     response = await connection.request("POST", "/api/v1/jobs", content=content,
                                         headers={"Content-Type": kind})
-    return JobInfo.read(response).id
+    info = JobInfo.read(response)
+    _needs.explain_secrets(info.spec.env)
+    return info.id
 
 
 # ---- following ----------------------------------------------------------------------------------
@@ -274,7 +277,9 @@ class AsyncSubmittedJob:
         Raises :class:`JobFailed` if the job ends otherwise, and :class:`Deadline` (a
         ``TimeoutError``) after ``timeout``. Failures of single masters don't matter.
         """
+        told = False
         async for detail in self._changes(timeout):
+            told = told or await self._explain_retry(detail)
             for line in _kept.describe(detail) if detail.job.phase in ENDED else ():
                 logger.warning("%s", line)
             if detail.job.phase == "succeeded":
@@ -308,16 +313,35 @@ class AsyncSubmittedJob:
                     raise
                 await self._connection.transport.sleep(PAUSE)
 
+    async def _last_lines(self, rank: int, attempt: int | None = None) -> str:
+        """Returns the end of a run's output, without the steps of a set-up that have succeeded."""
+        try:
+            answer = await self._insist(lambda: self._connection.read_job_lines(
+                self.id, rank=rank, attempt=attempt, tail=TAIL, max=1 << 20))
+        except Error as error:
+            return f"(its output can't be read: {error})"
+        tail = ""
+        for line in map(LogLine.parse, answer.data.decode("utf-8", "replace").split("\n")[:-1]):
+            tail = line if line.endswith(SETUP_STEPS) else tail + line
+        return f"{tail}(its output can't be read: {answer.missing})" if answer.missing else str(tail)
+
+    async def _explain_retry(self, detail: JobDetail) -> bool:
+        """Warns of a failure after which the job continues. Returns whether there is one."""
+        if detail.job.phase in (*ENDED, "stopping"):
+            return False
+        for task in detail.tasks:
+            for failed in reversed(task.runs):
+                if failed.counted and not failed.not_started:
+                    logger.warning("job %s continues, but attempt %d of rank %d failed on worker %s: %s\n%s",
+                                   self.id, failed.attempt, task.rank, failed.worker_name, failed.ending,
+                                   (await self._last_lines(task.rank, failed.attempt)).rstrip("\n"))
+                    return True
+        return False
+
     async def _failure(self, detail: JobDetail) -> JobFailed:
         job = detail.job
         rank = next((task.rank for task in detail.tasks if task.phase == "failed"), None)
-        reason, tail = job.message or job.reason, ""
-        try:
-            if rank is not None:
-                async for line in self.logs(rank, tail=TAIL):
-                    tail += line
-        except Error as error:
-            tail += f"(its output can't be read: {error})"
+        reason, tail = job.message or job.reason, "" if rank is None else await self._last_lines(rank)
         text = f"job {job.id} {job.phase.replace('_', ' ')}: {reason}"
         failure = JobFailed(f"{text}\n{tail}" if tail else text)
         failure.job_id, failure.phase, failure.reason = job.id, job.phase, reason
