@@ -237,8 +237,9 @@ int pack_list_outputs (task_files_t *self, pack_t *pack, int64_t now_ms, nexus_e
     }
     if (pack->all_kept)
         return 0;
-    array_reserve (&entries, pack->entries.count + 1);
     entries.count = pack->entries.count;
+    entries.capacity = entries.count + 1;
+    entries.items = memory_new (entries.capacity * sizeof (bundle_file_t));
     memcpy (entries.items, pack->entries.items, entries.count * sizeof (bundle_file_t));
     int rc = pack->why_kept ? add_notes (self, pack, &entries, error) : 0;
     if (!rc) {
