@@ -172,7 +172,7 @@ def start_cluster(folder: Path) -> Iterator[tuple[Server, Server]]:
 def measure_job(size: int, count: int, servers: list[Server]) -> None:
     """Lets the job run. Its rank prints when it starts and when it ends."""
     os.sync()
-    step, begun = Step("master to worker", True, size, servers), time.time()
+    step, begun = Step("master to worker", False, size, servers), time.time()
     nexus("worker", "undrain", "w1")
     with subprocess.Popen([BUILD / "nexus", "job", "logs", "bench-1", "--follow"], stdout=subprocess.PIPE,
                           stderr=subprocess.DEVNULL, text=True) as logs:

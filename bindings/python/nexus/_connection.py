@@ -104,12 +104,19 @@ def _send_at_once(response: httpx.Response) -> None:
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 
+def _detach(response: httpx.Response) -> httpx.Response:
+    """A response and its finished stream refer to each other. Without that, its content and that of its
+    request are freed at once, and do not wait for the garbage collector."""
+    response.stream = httpx.ByteStream(b"")
+    return response
+
+
 class Blocking:
     def __init__(self, **options: Any):
         self._client = httpx.Client(event_hooks={"response": [_send_at_once]}, **options)
 
     async def send(self, method: str, url: str, **options: Any) -> httpx.Response:
-        return self._client.request(method, url, **options)
+        return _detach(self._client.request(method, url, **options))
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
@@ -143,7 +150,7 @@ class Asynchronous:
         self._client = httpx.AsyncClient(**options)
 
     async def send(self, method: str, url: str, **options: Any) -> httpx.Response:
-        return await self._client.request(method, url, **options)
+        return _detach(await self._client.request(method, url, **options))
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
