@@ -7,6 +7,7 @@ the files with the names of their chunks (actors/protocol/bundle.h has the forma
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any
 
@@ -121,5 +122,6 @@ async def read_bundle(connection: Connection, name: str, keeper: Keeper | None =
         raise Corrupt("the list of files is too long")
     if parts:
         text = b"".join([await get_chunk(connection, part, keeper) for part in cut(parts, NAME)])
-        files, _, *rest = await connection.transport.call(lambda: _msgpack.decode(text))
+        whole: list[Any] = await connection.transport.call(partial(_msgpack.decode, text))
+        files, _, *rest = whole
     return [_read_entry(keeper, *entry) for entries in (files, *rest[:2]) for entry in entries]
