@@ -193,7 +193,12 @@ void progress_destroy (progress_t **self_p, const char *past)
 void progress_set_verb (progress_t *self, const char *verb)
 {
     pthread_mutex_lock (&self->mutex);
-    self->verb = verb;
+    if (strcmp (self->verb, verb) != 0) {
+        self->verb = verb;
+        self->begun_ms = now_ms ();
+        self->samples[0] = (sample_t){self->begun_ms, self->moved, self->skipped};
+        self->ticks = 1;
+    }
     pthread_mutex_unlock (&self->mutex);
 }
 

@@ -17,6 +17,7 @@ progress_t *progress_new (const char *verb, uint64_t bytes);
 /*  Removes the bar. If the progress was shown and past is not NULL ("sent"), a line sums it up. */
 void progress_destroy (progress_t **self_p, const char *past);
 
+/*  Begins another phase, unless the verb is the same. The rate and the time count from then. */
 void progress_set_verb (progress_t *self, const char *verb);
 /*  Counts bytes that were moved. */
 void progress_add (progress_t *self, uint64_t bytes);

@@ -291,6 +291,19 @@ def test_a_pipe_gets_few_plain_lines(capsys, monkeypatch):
                                        "nexus: sending 20%, 20.0 MiB of 100 MiB, no progress for 15s\n")
 
 
+def test_the_rate_does_not_count_the_time_of_reading(capsys, monkeypatch):
+    now = 0
+    monkeypatch.setattr(_progress, "monotonic", lambda: now)
+    progress = _progress.Progress("reading", "sent", 100 * MIB)
+    now = 50
+    progress.count(skipped=90 * MIB)
+    progress.set_verb("sending")
+    now = 51
+    progress.count(moved=5 * MIB)
+    progress._tick()
+    assert capsys.readouterr().err == "nexus: sending 95%, 95.0 MiB of 100 MiB, 5.00 MiB/s, 2s left\n"
+
+
 @both
 def test_memory_does_not_grow_with_the_files(cluster, client):
     def run_in_little_memory(*command):

@@ -309,7 +309,7 @@ class _Download:
                 files, self.targets = [target.file for target in self.targets], []
                 await transport.call(lambda: self.find_targets(files))
             await transport.call(self._prepare)
-            self._progress.verb = "fetching"
+            self._progress.set_verb("fetching")
             await self._transfer.run(sum(target.missing for target in self.targets), self._produce)
             await transport.call(self._make_others)
         except OSError as error:

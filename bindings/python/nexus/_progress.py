@@ -52,7 +52,7 @@ class Progress:
     """Shows the progress while it is entered. Thread-safe."""
 
     def __init__(self, verb: str, past: str, total: int):
-        self.verb, self._past, self._total = verb, past, total
+        self._verb, self._past, self._total = verb, past, total
         self._moved = self._skipped = 0
         self._begun = self._changed = monotonic()
         self._samples = deque([(self._begun, 0, 0)], SAMPLES)
@@ -76,6 +76,13 @@ class Progress:
             skipped = f"; {format_bytes(self._skipped)} were there already" if self._skipped else ""
             _write(f"{'' if _count_columns() else 'nexus: '}{self._past} {format_bytes(self._moved)} in "
                    f"{format_time(taken)} ({format_bytes(self._moved / taken)}/s){skipped}\n")
+
+    def set_verb(self, verb: str) -> None:
+        """Begins another phase, unless the verb is the same. The rate and the time count from then."""
+        with self._lock:
+            if verb != self._verb:
+                self._verb, self._begun = verb, monotonic()
+                self._samples = deque([(self._begun, self._moved, self._skipped)], SAMPLES)
 
     def count(self, *, moved: int = 0, skipped: int = 0) -> None:
         """Counts bytes that were moved, or that were there already."""
@@ -103,7 +110,7 @@ class Progress:
         part = done / self._total if self._total else 1
         width = min(columns - TEXT_COLUMNS, BAR_COLUMNS)
         bar = f"[{'#' * int(part * width):{width}}] " if width >= 8 else ""
-        line = f"{self.verb} {bar}{int(part * 100)}%, {format_bytes(done)} of {format_bytes(self._total)}"
+        line = f"{self._verb} {bar}{int(part * 100)}%, {format_bytes(done)} of {format_bytes(self._total)}"
         if now - self._changed >= STALLED:
             return f"{line}, no progress for {format_time(now - self._changed)}"
         return f"{line}, {format_bytes(rate)}/s, {format_time((self._total - done) / rate + 1)} left" if rate else line

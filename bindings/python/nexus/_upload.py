@@ -143,7 +143,7 @@ class _Upload:
             taken, missing = min(monotonic() - begun, 1.0), set(answer.missing)
             for piece in pieces:
                 if piece.name.hex() in missing:
-                    self._progress.verb = "sending"
+                    self._progress.set_verb("sending")
                     self.transfer.add(piece, piece.size)
                 else:
                     self._skip(piece)
