@@ -179,6 +179,7 @@ def test_an_interrupted_fetch_gets_only_the_rest(cluster, link, first, second, s
 
 
 @both
+@pytest.mark.nightly
 def test_broken_connections_do_not_end_a_transfer(cluster, link, client):
     def run_with_cut(*command):
         process = link.start_until(MIB, command)
@@ -193,6 +194,7 @@ def test_broken_connections_do_not_end_a_transfer(cluster, link, client):
 
 
 @both
+@pytest.mark.nightly
 def test_a_file_that_changes_is_not_submitted(cluster, link, client):
     write_data(SIZE)
     jobs = cluster.nexus("job", "list", "--json").count("copy-")
@@ -204,6 +206,7 @@ def test_a_file_that_changes_is_not_submitted(cluster, link, client):
 
 
 @both
+@pytest.mark.nightly
 def test_small_files_travel_together(cluster, client):
     def count_requests():
         return sum(map(int, re.findall(r"^nexus_http_requests_total\S* (\d+)", api.read_metrics(), re.MULTILINE)))
@@ -222,6 +225,7 @@ def test_small_files_travel_together(cluster, client):
 
 
 @both
+@pytest.mark.nightly
 def test_a_damaged_chunk_costs_only_its_file(cluster, client):
     os.mkdir("data")
     for name in "abc":
@@ -236,6 +240,7 @@ def test_a_damaged_chunk_costs_only_its_file(cluster, client):
 
 
 @both
+@pytest.mark.nightly
 def test_a_full_disk_is_found_at_the_start(cluster, link, client):
     small = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs -o size=1m none out && exec "$@"', "sh"]
     os.mkdir("out")
