@@ -19,6 +19,7 @@ enum { PROBLEMS_SHOWN = 3, LARGEST_SHOWN = 3, LEFT_OUT_SHOWN = 8 };
 
 /*  What is never useful in a job. A .nexusignore may contain "!__pycache__". */
 static const char always_ignored[] = ".git\n__pycache__\n";
+static const char why_keys[] = "keys of a cluster";
 
 typedef struct {
     bundle_file_t entry; /* without chunks; its mode is 0755 or 0644 */
@@ -245,16 +246,26 @@ static const char *find_real_path (const search_t *self, const FTSENT *entry)
                          entry->fts_path + self->source_size);
 }
 
+static bool contains (const FTSENT *entry, const char *name)
+{
+    char path[PATH_MAX];
+    return entry->fts_info != FTS_F &&
+           snprintf (path, sizeof (path), "%s/%s", entry->fts_path, name) < PATH_MAX &&
+           !access (path, F_OK);
+}
+
 /*  Returns true for a virtual environment of Python or conda, and for a link to one. */
 static bool is_environment (const FTSENT *entry)
 {
-    static const char *const marks[] = {"pyvenv.cfg", "conda-meta"};
-    char path[PATH_MAX];
-    for (size_t i = 0; i < sizeof (marks) / sizeof (*marks) && entry->fts_info != FTS_F; i++)
-        if (snprintf (path, sizeof (path), "%s/%s", entry->fts_path, marks[i]) < PATH_MAX &&
-            !access (path, F_OK))
-            return true;
-    return false;
+    return contains (entry, "pyvenv.cfg") || contains (entry, "conda-meta");
+}
+
+/*  Returns true for the folder of a local cluster, a master or a worker. */
+static bool has_keys (const FTSENT *entry)
+{
+    return (contains (entry, "root.key") && contains (entry, "cluster.yaml")) ||
+           (contains (entry, "node.key") &&
+            (contains (entry, "master.yaml") || contains (entry, "membership")));
 }
 
 /*  Returns true for a folder that nexus job fetch has named and created, or uses for its parts. */
@@ -275,6 +286,8 @@ static bool leave_out (search_t *self, const FTSENT *entry, const folder_t *fold
         why = rule->keeps ? NULL : IGNORE_FILE;
     else if (is_environment (entry))
         why = "virtual environment";
+    else if (is_folder && has_keys (entry))
+        why = why_keys;
     else if (is_fetched (entry))
         why = "fetched outputs";
     else if (folder->git && ignore_matches (folder->git, find_real_path (self, entry), is_folder))
@@ -534,16 +547,33 @@ int job_files_close (job_files_t *self, nexus_error_t *error)
     return 0;
 }
 
+static int compare_notes (const void *a, const void *b)
+{
+    return strcmp (((const bundle_file_t *)a)->path, ((const bundle_file_t *)b)->path);
+}
+
+/*  Returns true if the tree has no note with this path yet. A folder may be searched twice. */
+static bool is_new_note (const bundle_file_t *note, void **tree)
+{
+    const bundle_file_t **first = tsearch (note, tree, compare_notes);
+    return !first || *first == note;
+}
+
 const char *job_files_left_out (const job_files_t *self, arena_t *arena)
 {
-    const char *line = "not sent: ", *why = NULL;
+    const char *line = "not sent: ", *why = NULL, *advice = "";
     size_t count = 0;
+    void *noted = NULL;
     for (size_t i = 0; i < self->left_out.count; i++) {
         const bundle_file_t *note = &self->left_out.items[i];
         job_file_t key = {.entry = *note};
         if ((self->files.count &&
              bsearch (&key, self->files.items, self->files.count, sizeof (key), compare_paths)) ||
-            count++ >= LEFT_OUT_SHOWN)
+            !is_new_note (note, &noted))
+            continue;
+        if (note->text != why_keys)
+            advice = "; to send one, add --files PATH";
+        if (count++ >= LEFT_OUT_SHOWN)
             continue;
         if (why)
             line = strcmp (why, note->text) == 0 ? arena_printf (arena, "%s, ", line)
@@ -554,12 +584,13 @@ const char *job_files_left_out (const job_files_t *self, arena_t *arena)
                              note->kind == BUNDLE_FOLDER ? "/" : "");
         why = note->text;
     }
+    tdestroy (noted, keep);
     if (!count)
         return NULL;
-    return arena_printf (arena, "%s (%s)%s; to send one, add --files PATH", line, why,
-                         count > LEFT_OUT_SHOWN
-                             ? arena_printf (arena, " and %zu more", count - LEFT_OUT_SHOWN)
-                             : "");
+    return arena_printf (
+        arena, "%s (%s)%s%s", line, why,
+        count > LEFT_OUT_SHOWN ? arena_printf (arena, " and %zu more", count - LEFT_OUT_SHOWN) : "",
+        advice);
 }
 
 static int fail_changed (const char *path, nexus_error_t *error)

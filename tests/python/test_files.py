@@ -38,6 +38,9 @@ CASES = {
     "virtual environments": ({"my-env/pyvenv.cfg": "", "my-env/python": Path("/usr/bin/python3"), "venv/a": "",
                               "s/c/conda-meta/history": "", "s/a": "", "../e/pyvenv.cfg": "", ".venv": Path("../e")},
                              ".", "s/ s/a venv/ venv/a", ".venv, my-env/, s/c/ (virtual environment)"),
+    "searched twice": ({".gitignore": "a", "a": "", "b": ""}, ". ./", "b", "a (.gitignore)"),
+    "keys": ({"c/root.key": "", "c/cluster.yaml": "", "m/node.key": "", "m/master.yaml": "", "w/node.key": "",
+              "w/membership": "", "x/node.key": ""}, ".", "x/ x/node.key", "c/, m/, w/ (keys of a cluster)"),
     "named environments": ({"a/pyvenv.cfg": "", "b/pyvenv.cfg": "", NEXUSIGNORE: "!b"},
                            ". a", "a/ a/pyvenv.cfg b/ b/pyvenv.cfg", ""),
     "empty folders": ({"results": None, "a/b": None, "runs/.gitignore": "*", "runs/1": "", "__pycache__/x": ""},
@@ -106,7 +109,8 @@ def test_what_travels(cluster, project, caplog, case):
         other = client.submit(Job("list", ["true"], files=names.split(), cpu=0.1))
     assert bundle_of(cluster, other.id) == bundle_of(cluster, job)
     for said in (done.stderr, caplog.text):
-        assert re.findall("not sent: (.*); to send one", said) == [left_out] * bool(left_out)
+        assert re.findall("not sent: ([^;\n]*)", said) == [left_out] * bool(left_out)
+        assert ("; to send one" in said) == (bool(left_out) and case != "keys")
 
 
 @pytest.mark.parametrize("case", REFUSED)

@@ -15,6 +15,8 @@ from nexus.errors import Invalid, NotFound
 
 IGNORE, GIT_IGNORE = ".nexusignore", ".gitignore"
 ALWAYS_IGNORED = (".git", "__pycache__")
+KEYS = "keys of a cluster"
+NODE_FILES = (("root.key", "cluster.yaml"), ("node.key", "master.yaml"), ("node.key", "membership"))
 SHOWN = 8  # names in a message
 PATH_MOST = 1024  # bytes
 
@@ -36,12 +38,13 @@ class Found(dict[str, Path]):
         self.left_out: list[tuple[str, str]] = []  # path and why
 
     def describe_left_out(self) -> str:
-        notes = [(path, why) for path, why in self.left_out
+        notes = [(path, why) for path, why in dict(self.left_out).items()
                  if path not in self and path.removesuffix("/") not in self.others]
         groups = [f"{', '.join(path for path, _ in group)} ({why})"
                   for why, group in groupby(notes[:SHOWN], key=lambda note: note[1])]
         more = f" and {len(notes) - SHOWN} more" if len(notes) > SHOWN else ""
-        return f"not sent: {', '.join(groups)}{more}" if notes else ""
+        advice = "" if all(why == KEYS for _, why in notes) else "; to send one, name it in files"
+        return f"not sent: {', '.join(groups)}{more}{advice}" if notes else ""
 
 
 def link_is_inside(path: str, target: str) -> bool:
@@ -62,6 +65,11 @@ def _is_text(path: str) -> bool:
 def _is_environment(path: Path) -> bool:
     """Returns whether this is a virtual environment of Python or conda, or a link to one."""
     return any(os.path.exists(path / name) for name in ("pyvenv.cfg", "conda-meta"))
+
+
+def _has_keys(folder: Path) -> bool:
+    """Returns whether this is the folder of a local cluster, a master or a worker."""
+    return any(all(os.path.exists(folder / name) for name in names) for names in NODE_FILES)
 
 
 def _is_fetched(folder: Path) -> bool:
@@ -151,6 +159,8 @@ class _Search:
             why = IGNORE if own else ""
             if own is None and _is_environment(entry):
                 why = "virtual environment"
+            elif own is None and is_folder and _has_keys(entry):
+                why = KEYS
             elif own is None and is_folder and _is_fetched(entry):
                 why = "fetched outputs"
             elif own is None and git and _ignore.decide(git, real / name, is_folder):

@@ -182,7 +182,7 @@ async def send(connection: Connection, files: Found) -> str:
     limit = (await connection.find_missing_chunks(hashes=["00" * NAME])).job_size  # a question needs a chunk
     total = await connection.transport.call(lambda: _measure(files, limit))
     if left_out := files.describe_left_out():
-        logger.warning("%s; to send one, name it in files", left_out)
+        logger.warning("%s", left_out)
     with Progress("reading", "sent", total) as progress:
         upload = _Upload(connection, files, progress)
         await upload.transfer.run(len(files) + total // CHUNK, upload.produce)
