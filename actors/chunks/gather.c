@@ -57,7 +57,7 @@ record_key_t *gather_list_chunks (const gather_t *self, size_t *ret_count)
         if (!i || !record_key_equal (&names[i - 1], &names[i]))
             names[count++] = names[i];
     *ret_count = count;
-    return names;
+    return memory_grow (names, count * sizeof (*names));
 }
 
 /*  Reads the chunks that names lists, one after the other. Returns their size, or -1. */

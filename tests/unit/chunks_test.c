@@ -629,6 +629,30 @@ static void test_large_bundle (void **state)
     free (names);
 }
 
+/*  Long lists that wait for the other masters share a budget of memory. Short ones always pass. */
+static void test_long_lists_share_a_budget (void **state)
+{
+    (void)state;
+    enum { CHUNKS = 180000 };
+    record_key_t *names = memory_new (CHUNKS * sizeof (*names)), name;
+    for (unsigned i = 0; i < CHUNKS; i++)
+        memcpy (names[i].bytes, &i, sizeof (i));
+    bundle_file_t file = {.path = "model",
+                          .size = (uint64_t)CHUNKS * CHUNK_BYTES_MAX,
+                          .chunks = {names->bytes, CHUNKS * sizeof (*names)}};
+    config.job_bytes = UINT64_MAX;
+    begin (3);
+    assert_int_equal (
+        bundle_encode (&(bundle_t){.files = {&file, 1}}, store_list, NULL, &name, NULL), 0);
+    record_key_t small = store_bundle ("hello", 5);
+    check (&name);
+    check (&name);
+    expect_failure (check (&name), NEXUS_UNAVAILABLE, "other long lists");
+    check (&small);
+    assert_int_equal (harness_count (harness, &file_chunks_find_record), 3 * 2);
+    free (names);
+}
+
 #define TEST(function) cmocka_unit_test_setup_teardown (function, setup, teardown)
 
 int main (void)
@@ -639,6 +663,7 @@ int main (void)
         TEST (test_replaced_checkpoint),
         TEST (test_full_master_forwards),
         TEST (test_large_bundle),
+        TEST (test_long_lists_share_a_budget),
         TEST (test_majority),
         TEST (test_alone),
         TEST (test_find),

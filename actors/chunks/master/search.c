@@ -16,7 +16,12 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { ANSWER_MS = 5000, REPEAT_MS = 200, CATCH_UP_MS = 5000 };
+enum {
+    ANSWER_MS = 5000,
+    REPEAT_MS = 200,
+    CATCH_UP_MS = 5000,
+    NAMES_MAX = 1 << 19 /* in all searches of more than one batch, unless there is only one */
+};
 
 /*  ---- the end ------------------------------------------------------------------------------- */
 
@@ -301,6 +306,35 @@ static int check_job (const chunks_t *self, const gather_t *gather, nexus_error_
     return 0;
 }
 
+/*  A search holds its names until the other masters have answered. */
+static int check_memory (const chunks_t *self, size_t names, nexus_error_t *error)
+{
+    size_t held = 0;
+    for (size_t i = 0; i < self->searches.count; i++)
+        if (self->searches.items[i]->total > FIND_NAMES_MAX)
+            held += self->searches.items[i]->total;
+    if (names <= FIND_NAMES_MAX || !held || held + names <= NAMES_MAX)
+        return 0;
+    return nexus_error_set (error, NEXUS_UNAVAILABLE,
+                            "this master checks other long lists of files: retry");
+}
+
+/*  Takes the names of the chunks from the complete list. */
+static int take_names (const chunks_t *self, search_t *search, nexus_error_t *error)
+{
+    const gather_t *gather = search->gather;
+    size_t total;
+    record_key_t *names = gather_list_chunks (gather, &total);
+    if (check_memory (self, total, error)) {
+        free (names);
+        return -1;
+    }
+    set_names (search, names, total);
+    search->large =
+        !bundle_suits_first_format (&gather->bundle, gather->parts.size / sizeof (*names));
+    return 0;
+}
+
 /*  Waits for the list of files. Then asks for the chunks. Returns false if the search has ended. */
 static bool advance (chunks_t *self, context_t *ctx, size_t index)
 {
@@ -311,13 +345,8 @@ static bool advance (chunks_t *self, context_t *ctx, size_t index)
     if (rc == 1)
         return true;
     bool outputs = message_body (search->request, run_files);
-    if (rc == 0 && (outputs ? check_outputs : check_job) (self, search->gather, &error) == 0) {
-        const gather_t *gather = search->gather;
-        size_t total;
-        record_key_t *names = gather_list_chunks (gather, &total);
-        set_names (search, names, total);
-        search->large =
-            !bundle_suits_first_format (&gather->bundle, gather->parts.size / sizeof (*names));
+    if (rc == 0 && (outputs ? check_outputs : check_job) (self, search->gather, &error) == 0 &&
+        take_names (self, search, &error) == 0) {
         gather_free (search->gather);
         free (search->gather);
         search->gather = NULL;
