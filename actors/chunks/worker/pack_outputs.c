@@ -183,6 +183,7 @@ static int store_kept (task_files_t *self, pack_t *pack, int64_t now_ms, nexus_e
     kept->names = name_kept (pack, kept->files);
     /*  These are the only copies. A file that can't be flushed can still be fetched. */
     (void)outgoing_flush (&pack->outgoing, true);
+    unpack_flush (self, pack->name);
     int rc =
         kept_files_store (&self->kept, pack->name, &entries, kept->until_ms, &kept->bundle, error);
     array_free (&entries);

@@ -42,6 +42,8 @@ typedef struct {
 /*  Deletes the working directories that a power failure may have damaged, and what a killed worker
     was unpacking. */
 int unpack_recover (task_files_t *self, nexus_error_t *error);
+/*  Flushes the directory JOB.RANK if it was filled lately, so that unpack_recover leaves it. */
+void unpack_flush (task_files_t *self, const char *name);
 /*  Reports progress, and forgets directories that are on disk by now. Call it every second. */
 void unpack_poll (task_files_t *self, context_t *ctx);
 void unpack_take (task_files_t *self, context_t *ctx, const message_t *message);

@@ -50,12 +50,30 @@ static int mark_fresh (task_files_t *self, context_t *ctx, const char *to, nexus
     return 0;
 }
 
+static void unmark (task_files_t *self, size_t i)
+{
+    unlink (self->fresh.items[i].marker);
+    free (self->fresh.items[i].marker);
+    array_remove (&self->fresh, i);
+}
+
 static void forget_fresh (task_files_t *self, context_t *ctx)
 {
-    while (self->fresh.count && context_now (ctx) - self->fresh.items[0].filled_ns > FRESH_NS) {
-        unlink (self->fresh.items[0].marker);
-        free (self->fresh.items[0].marker);
-        array_remove (&self->fresh, 0);
+    while (self->fresh.count && context_now (ctx) - self->fresh.items[0].filled_ns > FRESH_NS)
+        unmark (self, 0);
+}
+
+void unpack_flush (task_files_t *self, const char *name)
+{
+    for (size_t i = self->fresh.count; i-- > 0;) {
+        if (strcmp (strrchr (self->fresh.items[i].marker, '@') + 1, name) != 0)
+            continue;
+        int fd = open (self->tasks, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+        if (fd < 0)
+            return;
+        (void)syncfs (fd); /* it also reports errors of other files */
+        close (fd);
+        unmark (self, i);
     }
 }
 

@@ -45,6 +45,12 @@ static const char *path_in (const char *name)
     return arena_printf (&arena, "%s/%s", dir, name);
 }
 
+static int give (const void *owner, int fd)
+{
+    (void)owner, (void)fd;
+    return 0;
+}
+
 static void restart (void)
 {
     if (harness)
@@ -67,7 +73,7 @@ static int setup (void **state)
     mkdir (path_in ("tasks"), 0700);
     mkdir (path_in ("tasks/test-1.0"), 0700);
     record_init (&task_files_config_record, &config);
-    args = (task_files_args_t){.dir = dir, .name = "w1", .config = &config};
+    args = (task_files_args_t){.dir = dir, .name = "w1", .config = &config, .give = give};
     memset (&masters, 0, sizeof (masters));
     masters.capacity = UINT64_MAX;
     for (size_t i = 0; i < MASTERS; i++)
@@ -133,6 +139,14 @@ static void answer_find (void)
     harness_reply (harness, harness_message (harness), &file_chunks_record,
                    &(file_chunks_t){.names = {missing->bytes, count * sizeof (*names)},
                                     .room = masters.rooms[master]});
+}
+
+static int keep_list (void *self, const record_key_t *name, const void *data, size_t size,
+                      nexus_error_t *error)
+{
+    (void)self, (void)error;
+    *array_add (&masters.chunks) = (chunk_t){*name, {arena_copy (&arena, data, size), size}};
+    return 0;
 }
 
 static void answer_put (void)
@@ -408,6 +422,29 @@ static void test_only_recorded_outputs_are_served (void **state)
     assert_int_equal (harness_count (harness, &kept_chunk_record), 0);
 }
 
+/*  A directory is marked for a minute after it was filled. After a reboot, a marked one is deleted. */
+static void test_kept_outputs_outlast_a_reboot (void **state)
+{
+    (void)state;
+    bundle_unpack_t unpack = {.job_id = "test-1"};
+    bundle_file_t file = {.path = "empty"};
+    assert_int_equal (
+        bundle_encode (&(bundle_t){.files = {&file, 1}}, keep_list, NULL, &unpack.bundle, NULL), 0);
+    assert_int_equal (rmdir (path_in ("tasks/test-1.0")), 0);
+    uint64_t id = harness_ask (harness, NULL, &bundle_unpack_record, &unpack);
+    assert_non_null (harness_find (harness, file_chunk_get));
+    harness_reply (harness, harness_message (harness), &file_chunk_record,
+                   &(file_chunk_t){find_chunk (&unpack.bundle)->data});
+    assert_non_null (harness_expect_reply (harness, id, bundle_unpacked));
+    assert_int_equal (rmdir (path_in ("unpack")), -1);
+    write_output ("model", 100);
+    config.outputs_bytes = 0;
+    pack_rank (0, false);
+    serve (SIZE_MAX);
+    assert_int_equal (masters.run.kept.files, 1);
+    assert_int_equal (rmdir (path_in ("unpack")), 0);
+}
+
 static void expire_after (int64_t ms)
 {
     harness_advance (harness, ms);
@@ -448,6 +485,7 @@ int main (void)
         TEST (test_a_majority_must_have_room),
         TEST (test_masters_that_become_full),
         TEST (test_only_recorded_outputs_are_served),
+        TEST (test_kept_outputs_outlast_a_reboot),
         TEST (test_kept_outputs_stay_for_their_time),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
