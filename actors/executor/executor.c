@@ -6,6 +6,7 @@
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/kept.h"
 #include "runtime/array.h"
+#include "storage/little_endian.h"
 
 #include <inttypes.h>
 #include <signal.h>
@@ -41,6 +42,7 @@ typedef struct {
     char signal[9];            /* the signal that stops it */
     int64_t grace_ms;
     uint64_t files_request; /* request for its files in progress; it has not started then */
+    uint64_t asked_copies;  /* sum_copies of the order at that time */
     bool sets_up;           /* start_request and id are those of its preparer */
     bool is_set_up;         /* "process" keeps what the preparer has made */
     bool ready;             /* its program starts as soon as its order allows it */
@@ -237,6 +239,37 @@ static void stop_unstarted (executor_t *self, context_t *ctx, run_t *run)
     set_phase (self, run, TASK_STOPPED, "stopped before it was started");
 }
 
+/*  Returns a value that changes with any checkpoint that the order names. */
+static uint64_t sum_copies (const task_order_t *order)
+{
+    uint64_t sum = 0;
+    for (size_t i = 0; i < order->copies.count; i++)
+        sum += get_u64 (order->copies.items[i].bundle.bytes);
+    return sum;
+}
+
+static void ask_for_files (context_t *ctx, run_t *run, const task_order_t *order)
+{
+    address_t chunks = address_local ("chunks", 0);
+    bundle_unpack_t unpack = {.bundle = order->spec.bundle,
+                              .job_id = order->job_id,
+                              .rank = order->rank,
+                              .replaces = order->replaces,
+                              .copies = {order->copies.items, order->copies.count},
+                              .paths = run->copies.paths,
+                              .no_snapshots = run->copies.no_snapshots,
+                              .together = order->spec.launch == LAUNCH_TORCHRUN && order->world > 1,
+                              .attempt = order->attempt,
+                              .submitted_ms = order->submitted_ms};
+    if (!order->submitted_ms) { /* an older leader names one bundle, and no others */
+        unpack.checkpoint = order->checkpoint.bundle;
+        unpack.together = false;
+    }
+    run->asked_copies = sum_copies (order);
+    run->files_request =
+        context_request (ctx, &chunks, &bundle_unpack_record, &unpack, FILES_TIMEOUT_MS);
+}
+
 static void begin (executor_t *self, context_t *ctx, run_t *run, const task_order_t *order)
 {
     if (must_wait (self, order))
@@ -257,23 +290,7 @@ static void begin (executor_t *self, context_t *ctx, run_t *run, const task_orde
         set_up (self, ctx, run);
         return;
     }
-    address_t chunks = address_local ("chunks", 0);
-    bundle_unpack_t unpack = {.bundle = order->spec.bundle,
-                              .job_id = order->job_id,
-                              .rank = order->rank,
-                              .replaces = order->replaces,
-                              .copies = {order->copies.items, order->copies.count},
-                              .paths = run->copies.paths,
-                              .no_snapshots = run->copies.no_snapshots,
-                              .together = order->spec.launch == LAUNCH_TORCHRUN && order->world > 1,
-                              .attempt = order->attempt,
-                              .submitted_ms = order->submitted_ms};
-    if (!order->submitted_ms) { /* an older leader names one bundle, and no others */
-        unpack.checkpoint = order->checkpoint.bundle;
-        unpack.together = false;
-    }
-    run->files_request =
-        context_request (ctx, &chunks, &bundle_unpack_record, &unpack, FILES_TIMEOUT_MS);
+    ask_for_files (ctx, run, order);
 }
 
 static void send_signal (context_t *ctx, const run_t *run, const char *name)
@@ -459,8 +476,15 @@ static const char *explain_refusal (const message_t *reply)
 static void take_files (executor_t *self, context_t *ctx, run_t *run, const message_t *reply)
 {
     const bundle_unpacked_t *unpacked = message_body (reply, bundle_unpacked);
+    const failure_t *failure = message_body (reply, failure);
     run->files_request = 0;
     run->state.reason = run->reason;
+    /*  While the job's files came, ranks that run have replaced their checkpoints. */
+    if (failure && failure->code == NEXUS_NOT_FOUND &&
+        sum_copies (run->order) != run->asked_copies) {
+        ask_for_files (ctx, run, run->order);
+        return;
+    }
     if (!unpacked) {
         fail_start (self, ctx, run, explain_refusal (reply));
         return;

@@ -384,6 +384,26 @@ static void test_a_checkpoint_is_fetched_first (void **state)
     assert_true (expect_state (3, 1, TASK_FAILED).not_started);
 }
 
+/*  The masters delete a checkpoint that its rank has replaced, also if an order has named it. */
+static void test_a_replaced_checkpoint_is_no_failure (void **state)
+{
+    (void)state;
+    rank_copy_t copy = {.bundle = {{1}}};
+    task_order_t *order = add ("job-1", 3, 1);
+    order->submitted_ms = 1;
+    order->copies.items = &copy;
+    order->copies.count = 1;
+    give ();
+    copy.bundle.bytes[0] = 2;
+    give ();
+    for (uint8_t asked = 1; asked <= 2; asked++) {
+        const bundle_unpack_t *unpack = harness_find (harness, bundle_unpack);
+        assert_true (unpack && unpack->copies.items[0].bundle.bytes[0] == asked);
+        harness_reply_failure (harness, harness_message (harness), NEXUS_NOT_FOUND, "it is gone");
+    }
+    assert_true (expect_state (3, 1, TASK_FAILED).not_started); /* there is no newer one */
+}
+
 static void test_a_worker_that_ends_waits_for_outputs (void **state)
 {
     (void)state;
@@ -986,6 +1006,7 @@ int main (void)
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_that_ends_waits_for_its_tasks, setup,
                                          teardown),
+        cmocka_unit_test_setup_teardown (test_a_replaced_checkpoint_is_no_failure, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_without_tasks_ends_at_once, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_second_signal_kills_the_tasks, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_task_waits_for_the_resources_of_one_that_stops,
