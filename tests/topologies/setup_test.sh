@@ -59,6 +59,14 @@ rm "$work/fault"
 run 0 "${job[@]}"
 says "has three"
 
+# It has found a file of one job and made none. A job without that file needs a run of its own.
+echo '[ -e corpus ] || echo downloaded >corpus' >get.sh
+echo 'cat corpus' >read.sh
+echo brought >corpus
+run 0 read.sh --files corpus --setup "sh get.sh"
+run 0 read.sh --setup "sh get.sh"
+says downloaded
+
 # Another owner gets a run of its own.
 before=$(wc -l <"$work/runs")
 token=$("$nexus" token create bob --role submitter --json | field token)

@@ -11,7 +11,10 @@
 #include <sys/inotify.h>
 #include <unistd.h>
 
-enum { NAMED_BYTES_MAX = 16 << 20 }; /* a larger file is no script, and is read at each start */
+enum {
+    NAMED_BYTES_MAX = 16 << 20, /* a larger file is no script, and is read at each start */
+    SCRIPT_BYTES_MAX = 65536    /* that are searched for names of files */
+};
 
 static int compare_paths (const void *a, const void *b)
 {
@@ -213,9 +216,39 @@ static int add_result (void *argument, const tree_entry_t *entry)
     return known && self->work ? 0 : TREE_SKIP;
 }
 
-/*  Goes backwards, so that a folder comes after its content. */
+/*  Appends the words of the command, and the start of each script that it names. */
+static void read_command (const inputs_t *self, buffer_t *text)
+{
+    for (size_t i = 0; i < self->named.count; i++) {
+        const input_t *word = &self->named.items[i];
+        buffer_printf (text, "%s\n", word->path);
+        int fd = may_be_script (word) ? open (word->path, O_RDONLY | O_CLOEXEC) : -1;
+        if (fd < 0)
+            continue;
+        uint8_t *room = buffer_reserve (text, SCRIPT_BYTES_MAX);
+        ssize_t size = room ? read (fd, room, SCRIPT_BYTES_MAX) : 0;
+        text->size += size > 0 ? (size_t)size : 0;
+        close (fd);
+    }
+}
+
+/*  Returns true if the text contains each name of the path. */
+static bool is_mentioned (const buffer_t *text, const char *path)
+{
+    for (size_t size; *path; path += size + (path[size] == '/')) {
+        size = strcspn (path, "/");
+        if (!text->size || !memmem (text->data, text->size, path, size))
+            return false;
+    }
+    return true;
+}
+
+/*  Goes backwards, so that a folder comes after its content. A test for existence causes no event.
+    After `[ -e data ] || download`, the results suit no job that lacks data. */
 static void remove_copies (const inputs_t *self, bool all_count, buffer_t *manifest)
 {
+    buffer_t command = {0};
+    read_command (self, &command);
     for (size_t i = self->files.count; i-- > 0;) {
         const input_t *input = &self->files.items[i];
         const char *path = in_work (self, input->path);
@@ -226,9 +259,12 @@ static void remove_copies (const inputs_t *self, bool all_count, buffer_t *manif
         bool linked = !folder && !lstat (path, &now) && (S_ISLNK (now.st_mode) || now.st_nlink > 1);
         if (all_count || input->used || !same || linked)
             manifest_add (manifest, input->path);
+        else if (is_mentioned (&command, input->path))
+            manifest_add_existing (manifest, input->path);
         if (same && strcmp (input->path, "."))
             remove (path);
     }
+    buffer_free (&command);
 }
 
 const char *inputs_end (inputs_t *self, buffer_t *manifest)
