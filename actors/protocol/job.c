@@ -308,8 +308,10 @@ static void check_files (const job_spec_t *spec, arena_t *arena, record_faults_t
                           error.text);
     for (size_t i = 0; i < spec->outputs.count; i++)
         if (bundle_path_check (spec->outputs.items[i], &error) != 0)
-            record_fault (faults, arena, arena_printf (arena, "outputs[%zu]", i), 0, "%s",
-                          error.text);
+            record_fault (
+                faults, arena, arena_printf (arena, "outputs[%zu]", i), 0,
+                "%s; outputs are in the rank's working directory, and '*' names all of it",
+                error.text);
 }
 
 static void check_env (const job_spec_t *spec, arena_t *arena, record_faults_t *faults)

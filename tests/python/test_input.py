@@ -109,7 +109,7 @@ VALUES = [
     ("outputs", ".//a/./.b//*.pt", ["a/.b/*.pt"]),
     ("outputs", "/tmp/out/", re.compile('"/tmp/out/": expected a relative path')),
     ("outputs", "./../out", re.compile("expected a relative path")),
-    ("outputs", "./", re.compile("expected a relative path")),
+    ("outputs", "./", re.compile(r"expected a relative path.*'\*' names all")),
     ("checkpoint.copy", "checkpoints/", ["checkpoints"]),
 ]
 OPTIONS = {"resources.memory": "--memory", "resources.cpu": "--cpu", "outputs": "--outputs",
