@@ -292,8 +292,8 @@ static void test_old_and_large (void **state)
     assert_int_equal (symlink ("step-1", path_of (0, "best")), 0);
     assert_string_equal (copy (0, true), "c/step-2 (older than checkpoint.keep)");
     expect_all_find ("best>step-1 step-1/a step-3/a step-4/a step-5/a");
-    write_sized (1, "step-1/b", "", (off_t)9000 * MIB);
-    assert_non_null (strstr (copy (1, true), "with c/step-1 it has more than 8128 MiB"));
+    write_sized (1, "step-1/b", "", (off_t)600000 * MIB);
+    assert_non_null (strstr (copy (1, true), "with c/step-1 it has more than 512 GiB"));
 }
 
 /*  Ranks that train models of their own never get those of others. */
