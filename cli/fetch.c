@@ -2,6 +2,7 @@
 #include "actors/protocol/kept.h"
 #include "cli/command.h"
 #include "cli/download.h"
+#include "cli/missing_outputs.h"
 #include "cli/printable.h"
 #include "runtime/record/units.h"
 
@@ -211,11 +212,14 @@ static int plan (fetch_t *self, const job_detail_t *detail, nexus_error_t *error
     bool one = options_source (self->options, "rank") != OPTION_UNSET;
     uint64_t rank = options_number (self->options, "rank");
     size_t found = 0, ended = 0;
-    if (!detail->job.spec.outputs.count)
+    if (!detail->job.spec.outputs.count) {
+        if (rank < detail->tasks.count)
+            missing_outputs_print_place (detail, &detail->tasks.items[rank]);
         return nexus_error_set (error, NEXUS_NOT_FOUND,
                                 "job %s keeps no files; to keep some, submit it with --outputs, or "
                                 "with outputs in the job file",
                                 self->id);
+    }
     if (one && rank >= detail->tasks.count)
         return nexus_error_set (error, NEXUS_NOT_FOUND, "job %s has no rank %" PRIu64, self->id,
                                 rank);
@@ -232,6 +236,7 @@ static int plan (fetch_t *self, const job_detail_t *detail, nexus_error_t *error
         found += (size_t)outputs;
         ended += has_ended (task);
     }
+    missing_outputs_print (detail);
     if (found)
         return 0;
     return nexus_error_set (error, NEXUS_NOT_FOUND,

@@ -6,6 +6,7 @@
 #include "cli/command.h"
 #include "cli/job_lines.h"
 #include "cli/kept.h"
+#include "cli/missing_outputs.h"
 #include "cli/printable.h"
 #include "cli/table.h"
 #include "runtime/clock.h"
@@ -194,6 +195,16 @@ static void fill (block_t *block, const view_t *view)
 
 /*  ---- showing ---------------------------------------------------------------------- */
 
+/*  Returns how many bytes of a line fit into a row: whole words, if it has some. */
+static int measure_row (const char *line, int width)
+{
+    int size = (int)strlen (line);
+    if (size <= width)
+        return size;
+    const char *space = memrchr (line, ' ', (size_t)width + 1);
+    return space && space > line ? (int)(space - line) : width > 0 ? width : 1;
+}
+
 static void redraw (block_t *block, bool running)
 {
     bool colours = command_colours (STDOUT_FILENO);
@@ -206,9 +217,10 @@ static void redraw (block_t *block, bool running)
         const char *line = block->lines[i], *end = line + strlen (line);
         bool bold = colours && i == 0;
         do { /* splits long lines, so that the number of lines on the terminal is known */
-            printf ("%s%.*s%s\n", bold ? (running ? "\033[1;32m" : "\033[1m") : "", width - 1, line,
+            int size = measure_row (line, width - 1);
+            printf ("%s%.*s%s\n", bold ? (running ? "\033[1;32m" : "\033[1m") : "", size, line,
                     bold ? "\033[0m" : "");
-            line += width - 1;
+            line += (size_t)size + strspn (line + size, " ");
             block->drawn++;
         } while (line < end);
     }
@@ -440,6 +452,8 @@ static int take_job (watch_t *self)
         watch_show_failure (self->client, detail);
     if (!self->quiet)
         kept_print (detail);
+    if (detail->job.phase == JOB_SUCCEEDED)
+        missing_outputs_print (detail);
     return exit_code (&detail->job);
 }
 

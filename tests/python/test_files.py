@@ -161,3 +161,21 @@ def test_outputs_of_all_attempts(cluster, project, caplog):
         assert "left out out/outside: a link that leads out" in said
         assert f"earlier attempt 0 on worker {worker}" in said
     assert "outputs: left out out/outside" in cluster.nexus("job", "show", job.id)
+
+
+def test_an_output_that_no_rank_has_written_is_named_with_the_place_of_the_files(cluster, project, caplog):
+    create(project, {"o.sh": "mkdir out; touch out/m.pt; [ $NEXUS_RANK = 0 ] || touch log"})
+    options = ["job", "submit", "o.sh", "--ranks", "2", "--cpu", "0.1", "--wait", "--dir", cluster, "--outputs"]
+    quiet, done = (subprocess.run([NEXUS, *options, name], capture_output=True, text=True, check=True, timeout=120)
+                   for name in ("log", "m.pt"))
+    assert "missing" not in quiet.stderr
+    job = done.stdout.split()[1]
+    fetched = subprocess.run([NEXUS, "job", "fetch", job, "--dir", cluster], capture_output=True, text=True, check=False)
+    with Client(dir=cluster) as client:
+        client.job(job).wait()
+        with pytest.raises(nexus.NotFound) as error:
+            client.job(job).fetch()
+    for said in (done.stderr, fetched.stderr, caplog.text, str(error.value)):
+        assert 'is missing: on rank 0, no file matches "m.pt"' in said
+        worker, folder = re.search(r"on worker (\S+) .* in (\S+) of the worker's folder", said).groups()
+        assert (Path(cluster) / worker / folder / "out/m.pt").exists()

@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, TypeVar
 
-from nexus import _files, _kept, _needs, _notebook, _program
+from nexus import _files, _kept, _missing, _needs, _notebook, _program
 from nexus._connection import Connection, iterate, run
 from nexus._documents import Document, read_text
 from nexus.api import JobDetail, JobInfo, MetricPoint
@@ -283,6 +283,8 @@ class AsyncSubmittedJob:
             for line in _kept.describe(detail) if detail.job.phase in ENDED else ():
                 logger.warning("%s", line)
             if detail.job.phase == "succeeded":
+                if missing := _missing.describe(detail):
+                    logger.warning("%s%s", missing, _missing.describe_place(detail))
                 return detail
             if detail.job.phase in ENDED:
                 raise await self._failure(detail)
@@ -404,8 +406,9 @@ class AsyncSubmittedJob:
         Raises :class:`NotFound` if there are none, and :class:`Exists` if a file exists with
         another content.
         """
-        files = []
-        for task in (await self.detail()).tasks:
+        files, detail = [], await self.detail()
+        missing, place = _missing.describe(detail), _missing.describe_place(detail, rank or 0)
+        for task in detail.tasks:
             if rank not in (None, task.rank):
                 continue
             if task.outputs_lost and not (task.runs and task.runs[-1].kept.files):
@@ -415,7 +418,9 @@ class AsyncSubmittedJob:
                 file.path = file.path if rank is not None else f"rank-{task.rank}/{file.path}"
                 files.append(file)
         if not files:
-            raise NotFound(f"job {self.id} has kept no files; outputs=[...] says which it keeps")
+            raise NotFound(f"job {self.id} has kept no files; {missing or 'outputs=[...] says which it keeps'}{place}")
+        if missing:
+            logger.warning("%s%s", missing, place)
         return await _files.download(self._connection, files, Path(directory))
 
 
