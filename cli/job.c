@@ -233,13 +233,32 @@ static void print_where_reason_is (const job_detail_t *detail)
     }
 }
 
-static void print_words (const char *title, const record_strings_t *words, const char *separator)
+static void print_names (const char *title, const record_strings_t *words)
 {
     if (!words->count)
         return;
     printf ("%-11s", title);
     for (size_t i = 0; i < words->count; i++)
-        printable_print (stdout, "%s%s", i ? separator : "", words->items[i]);
+        printable_print (stdout, "%s%s", i ? ", " : "", words->items[i]);
+    putchar ('\n');
+}
+
+/*  Prints the arguments of a command so that a shell would read them back. */
+static void print_command (const char *title, const record_strings_t *words)
+{
+    if (!words->count)
+        return;
+    printf ("%-10s", title);
+    for (size_t i = 0; i < words->count; i++) {
+        const char *word = words->items[i];
+        const char *quote = !*word || strpbrk (word, " \t\n'\"\\$`;&|<>()*?[]{}#~!") ? "'" : "";
+        printf (" %s", quote);
+        for (size_t size; *word; word += size) {
+            size = *word == '\'' ? 1 : strcspn (word, "'");
+            printable_print (stdout, *word == '\'' ? "'\\%.*s'" : "%.*s", (int)size, word);
+        }
+        fputs (quote, stdout);
+    }
     putchar ('\n');
 }
 
@@ -254,11 +273,11 @@ static void print_job (const void *value)
     putchar ('\n');
     if (!job_phase_ended ((job_phase_t)job->phase))
         print_lost_workers (detail);
-    print_words ("Command", &job->spec.command, " ");
+    print_command ("Command", &job->spec.command);
     if (job->spec.requirements && *job->spec.requirements)
         printable_print (stdout, "%-11s%s\n", "Packages", job->spec.requirements);
-    print_words ("Setup", &job->spec.setup, " ");
-    print_words ("Secrets", &job->spec.secrets, ", ");
+    print_command ("Setup", &job->spec.setup);
+    print_names ("Secrets", &job->spec.secrets);
     if (job->spec.outputs.count) {
         printf ("%-11s", "Outputs");
         for (size_t i = 0; i < job->spec.outputs.count; i++)

@@ -152,10 +152,11 @@ static int add_named (needs_t *self, list_t list, const requirement_path_t *name
     if (!place)
         return -1;
     if (strcmp (place, found.place) != 0)
-        return nexus_error_set (error, NEXUS_INVALID,
-                                "%s cannot travel, because it is outside the job's folder: submit "
-                                "the job from a folder that contains it",
-                                where);
+        return nexus_error_set (
+            error, NEXUS_INVALID, "%s cannot travel, because it is outside the %s", where,
+            self->in_job_file ? "job file's folder: move the job file to a folder that "
+                                "contains it, or submit it there with --requirements"
+                              : "job's folder: submit the job from a folder that contains it");
     *array_add (&self->names) = found.name;
     if (named->kind == REQUIREMENT_LIST)
         add_list (self, found);

@@ -354,14 +354,16 @@ static const char *describe_cluster (supervisor_t *self)
                                         missing, name, dir, name)
                         : arena_printf (arena, "%s%s\n", missing, explain_failing (self, name));
         }
+    const local_cluster_t *cluster = self->cluster;
+    uint64_t nodes = cluster->masters > cluster->workers ? cluster->masters : cluster->workers;
+    uint64_t sites = cluster->sites < nodes ? cluster->sites : nodes; /* those that have a node */
     return arena_printf (arena,
                          "The cluster is running: %s, %s, %s, in %s.\n%s"
                          "To see its state:  nexus status --dir %s\n"
                          "In a browser:      nexus dashboard --dir %s\n"
                          "To stop it:        nexus down --dir %s\n",
                          count_of (self, masters, "master"), count_of (self, workers, "worker"),
-                         count_of (self, self->cluster->sites, "site"), dir, missing, dir, dir,
-                         dir);
+                         count_of (self, sites, "site"), dir, missing, dir, dir, dir);
 }
 
 int supervisor_run (const char *dir, const local_cluster_t *cluster, bool is_new,

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -189,3 +190,15 @@ def test_a_token_in_env_gets_a_note(master, caplog):
     for _, _, notes in submit_both(master, caplog, ["a.py", *options], Job.program("a.py", env=env)):
         assert sorted(re.search("value of (.*) in plain text", note)[1] for note in notes) == ["HF_TOKEN", "PASSWORD"]
         assert "hunter2" not in "".join(notes)
+
+
+def test_a_job_file_in_a_subfolder(master):
+    save({"jobs/a.yaml": f"name: a\ncommand: x\nrequirements: ../{R}", R: "-r r/b.txt", "r/b.txt": ""})
+    compare(master, ["jobs/a.yaml"], lambda: "jobs/a.yaml", "cannot travel.*job file")
+    master.nexus("job", "submit", "jobs/a.yaml", "--files", ".", "--requirements", R)
+
+
+def test_show_quotes_the_words_of_a_command(master):
+    job = master.nexus("job", "submit", "a.py", "--setup", "echo \"it's\" '' | cat").split()[0]
+    (shown,) = re.findall("(?m)^Setup +(.*)", master.nexus("job", "show", job))
+    assert shlex.split(shown) == [*BASH, "echo \"it's\" '' | cat"]

@@ -61,7 +61,7 @@ def find_requirements(base: Path, name: str) -> list[str]:
                     raise NotFound(f"{where} does not exist")
             elif place != _find_place(found) or place == "..":
                 raise Invalid(f"{where} cannot travel, because it is outside the job's folder: submit the job "
-                              "from a folder that contains it")
+                              "from a folder that contains it; a job file must be in that folder, too")
             else:
                 names.append(found)
                 if named.kind == Kind.LIST and place not in map(_find_place, lists):
