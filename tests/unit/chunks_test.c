@@ -8,12 +8,15 @@
 
 #include "runtime/simulator/harness.h"
 #include "storage/chunk_store.h"
+#include "storage/disk_room.h"
 #include "transport/link.h"
 
 #include <fcntl.h>
+#include <sched.h>
 #include <setjmp.h>
 #include <sodium.h>
 #include <stdarg.h>
+#include <sys/mount.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -596,6 +599,27 @@ static void test_full_master_forwards (void **state)
     assert_false (is_stored (kilo ('a')));
 }
 
+/*  A master deletes nothing while it lacks a list of files, so a full one must be able to fetch it. */
+static void test_full_disk_has_room_for_lists (void **state)
+{
+    (void)state;
+    static uint8_t data[CHUNK_BYTES_MAX];
+    if (unshare (CLONE_NEWNS) || mount ("none", "/", NULL, MS_REC | MS_PRIVATE, NULL) ||
+        mount ("none", dir, "tmpfs", 0, "size=8m"))
+        skip ();
+    begin (3);
+    address_t from = address_remote (&masters[1].key, "chunks", 0);
+    for (data[0] = 0; data[0] < 32; data[0]++) {
+        harness_ask (harness, &from, &file_chunk_put_record,
+                     &(file_chunk_put_t){.data = {data, sizeof (data)}, .local = true});
+        harness_advance (harness, 10);
+    }
+    uint64_t room = disk_room (store, DISK_ROOM_MASTER);
+    assert_int_equal (umount2 (dir, MNT_DETACH), 0);
+    assert_true (harness_count (harness, &failure_record) > 0);
+    assert_true (room >= CHUNK_BYTES_MAX);
+}
+
 /*  An older master would delete the chunks of a list that it cannot read. The chunks are asked for in
     batches. */
 static void test_large_bundle (void **state)
@@ -662,6 +686,7 @@ int main (void)
         TEST (test_pin),
         TEST (test_replaced_checkpoint),
         TEST (test_full_master_forwards),
+        TEST (test_full_disk_has_room_for_lists),
         TEST (test_large_bundle),
         TEST (test_long_lists_share_a_budget),
         TEST (test_majority),

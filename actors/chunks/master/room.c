@@ -14,6 +14,7 @@ enum {
     JOBS_PART = 16    /* workers leave this part of the limit to new jobs ... */
 };
 #define JOBS_BYTES_MAX (UINT64_C (64) << 20) /* ... but no more than this */
+#define LISTS_BYTES_MAX (UINT64_C (64) << 20)
 
 static uint64_t least (uint64_t a, uint64_t b)
 {
@@ -37,14 +38,19 @@ static uint64_t find_room_in_limit (const chunks_t *self)
     return find_limit (self) - least (chunk_store_bytes (self->store), find_limit (self));
 }
 
-static uint64_t find_reserve (const chunks_t *self)
+/*  On a small disk, the reserve is the least that the store itself leaves. Lists of files need room
+    beyond that: a master that cannot fetch them deletes nothing, and would stay full for ever. */
+static uint64_t find_room_on_disk (const chunks_t *self)
 {
-    return DISK_ROOM_MASTER + chunk_store_bytes (self->store) / RESERVE_PART;
+    uint64_t part = chunk_store_bytes (self->store) / RESERVE_PART;
+    uint64_t most = disk_room (self->args->dir, DISK_ROOM_MASTER);
+    return least (disk_room (self->args->dir, DISK_ROOM_MASTER + part),
+                  most - least (most, least (part, LISTS_BYTES_MAX)));
 }
 
 uint64_t room_find (const chunks_t *self)
 {
-    return least (find_room_in_limit (self), disk_room (self->args->dir, find_reserve (self)));
+    return least (find_room_in_limit (self), find_room_on_disk (self));
 }
 
 static uint64_t find_room_for_jobs (const chunks_t *self)
@@ -92,7 +98,7 @@ uint64_t room_left_for_run (const chunks_t *self, context_t *ctx)
 void room_explain (const chunks_t *self, nexus_error_t *error)
 {
     const uint64_t *used = self->room.used;
-    bool disk = disk_room (self->args->dir, find_reserve (self)) < find_room_in_limit (self);
+    bool disk = find_room_on_disk (self) < find_room_in_limit (self);
     if (self->args->checkpoints) {
         nexus_error_set (error, NEXUS_EXHAUSTED,
                          "the space of a master for checkpoints is full (%s): %s",
