@@ -272,11 +272,26 @@ int local_cluster_find (const char *dir, arena_t *arena, local_cluster_t *ret_cl
                : 0;
 }
 
-/*  Keeps the keys and the logs of the cluster from travelling with jobs (ignore.h). */
-static int ignore_all (const char *dir, arena_t *arena, nexus_error_t *error)
+static int write_once (const char *path, const char *text, nexus_error_t *error)
 {
-    const char *path = arena_printf (arena, "%s/.nexusignore", dir);
-    return access (path, F_OK) ? file_write (path, "*\n", 2, error) : 0;
+    return access (path, F_OK) ? file_write (path, text, strlen (text), error) : 0;
+}
+
+/*  Keeps the keys and the logs of the cluster from travelling with jobs (ignore.h), and out of git.
+    Build tools such as hatchling obey the nearest .gitignore above a project, so a worker's folder
+    gets an empty one. */
+static int ignore_all (const char *dir, uint64_t workers, arena_t *arena, nexus_error_t *error)
+{
+    for (uint64_t i = 1; i <= workers; i++) {
+        const char *worker = arena_printf (arena, "%s/w%" PRIu64, dir, i);
+        if (!access (worker, F_OK) &&
+            write_once (arena_printf (arena, "%s/.gitignore", worker), "", error))
+            return -1;
+    }
+    return write_once (arena_printf (arena, "%s/.nexusignore", dir), "*\n", error) ||
+                   write_once (arena_printf (arena, "%s/.gitignore", dir), "*\n", error)
+               ? -1
+               : 0;
 }
 
 /*  Gives the masters of a cluster that an older version has made ports for gRPC. */
@@ -307,11 +322,13 @@ int local_cluster_make (const char *dir, uint64_t port, local_cluster_t *cluster
 {
     bool found;
     local_cluster_t existing;
-    if (file_make_dir (dir, error) || ignore_all (dir, arena, error) ||
+    if (file_make_dir (dir, error) || ignore_all (dir, cluster->workers, arena, error) ||
         local_cluster_find (dir, arena, &existing, &found, error))
         return -1;
-    if (!found)
-        return make_new (dir, port, cluster, arena, error);
+    if (!found) /* now the workers get their folders */
+        return make_new (dir, port, cluster, arena, error)
+                   ? -1
+                   : ignore_all (dir, cluster->workers, arena, error);
     if (existing.masters != cluster->masters || existing.workers != cluster->workers ||
         existing.sites != cluster->sites)
         return nexus_error_set (error, NEXUS_EXISTS,

@@ -6,6 +6,7 @@
         DIR/authority.pem     the certificates of the masters' APIs
         DIR/supervisor.pid    the process of nexus up; locked while it runs
         DIR/.nexusignore      keeps all of this from travelling with jobs
+        DIR/.gitignore        and out of git
         DIR/m1/ m2/ ...       one per master: master.yaml, node.key, log/, ledger/, node.log
         DIR/w1/ w2/ ...       one per worker: worker.yaml, node.key, membership, tasks/, logs/
 

@@ -241,10 +241,11 @@ static int fill_dir (setup_t *self, nexus_error_t *error)
             remove_attempt (self);
         return -1;
     }
-    /*  .nexusignore keeps the keys from travelling with a job that is submitted from above. */
-    if (!has_file (self, ".nexusignore") &&
-        file_write (path_in (self, ".nexusignore"), "*\n", 2, error))
-        return -1;
+    /*  These keep the keys out of a job that is submitted from above, and out of git. */
+    static const char *const rules[] = {".nexusignore", ".gitignore"};
+    for (size_t i = 0; i < sizeof (rules) / sizeof (*rules); i++)
+        if (!has_file (self, rules[i]) && file_write (path_in (self, rules[i]), "*\n", 2, error))
+            return -1;
     return write_local_access (self, error) || write_config (self, error) ? -1 : 0;
 }
 
