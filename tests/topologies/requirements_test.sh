@@ -49,6 +49,12 @@ says "versions 1 2 5 2"
 [ "$(cat "$packages"/old.py "$packages"/old-1.dist-info/METADATA | grep -ci "version.* '\?1")" = 2 ] ||
     fail "the worker's own package was changed"
 
+# The pip of a setup command does not change the worker's Python either.
+echo 'import helper; print("helper", helper.VERSION)' >alone.py
+run 0 alone.py --files wheels --setup "python3 -m pip install --no-index -f wheels helper==1"
+says "helper 1"
+[ ! -e "$packages/helper.py" ] || fail "a setup command has installed into the worker's Python"
+
 # A program that names its Python by a path runs in the environment too.
 sed -i '1i #!/home/someone/env/bin/python' train.py
 chmod +x train.py

@@ -41,11 +41,14 @@ enum {
 
 enum { WAIT_MS = 100 };
 
+#define NO_REQUIREMENTS "/dev/null"
+
 typedef struct {
     char **argv;
     record_strings_t setup;
     char cache[PATH_MAX], dir[PATH_MAX]; /* real paths; dir is the current directory */
     job_python_t python;
+    const char *requirements; /* NULL: no virtual environment; NO_REQUIREMENTS: an empty one */
     uint64_t key;
     const char *entry; /* its path */
     int entry_fd;
@@ -154,15 +157,22 @@ static char *in_entry (preparer_t *self, const char *name)
 }
 
 /*  Runs virtual_env.py. Its arguments end with the first NULL. */
-static int run_python (preparer_t *self, const char *python, const char *dir,
-                       const char *const arguments[4])
+static int call_python (preparer_t *self, const char *python, const char *dir,
+                        const char *const arguments[4])
 {
     const char *start[] = {python, "-Iu", "-"};
     char *words[3 + 4 + 1] = {NULL};
     for (size_t i = 0; i < 3 + 4; i++)
         words[i] = arena_strdup (&self->arena, i < 3 ? start[i] : arguments[i - 3]);
     console_command_t command = {words, dir, virtual_env_py, strcmp (arguments[0], "build") != 0};
-    int code = console_run (&self->console, &command);
+    return console_run (&self->console, &command);
+}
+
+/*  The same, where a failure of it is a failure of the set-up. */
+static int run_python (preparer_t *self, const char *python, const char *dir,
+                       const char *const arguments[4])
+{
+    int code = call_python (self, python, dir, arguments);
     if (code < 0)
         return fail (self, PREPARER_WORKER_LACKS,
                      "the job's requirements need %s on this worker's PATH: %s; install it there",
@@ -214,7 +224,20 @@ static int describe_requirements (preparer_t *self, buffer_t *facts)
         return -1;
     char line[70];
     buffer_printf (facts, "%s", console_last_lines (&self->console, line, sizeof (line)));
+    self->requirements = file;
     return 0;
+}
+
+/*  A setup command gets a virtual environment wherever there is a Python, because its "pip install"
+    would else change the worker's Python for all jobs. */
+static void describe_python (preparer_t *self, buffer_t *facts)
+{
+    char line[70];
+    const char *arguments[4] = {"identify", NO_REQUIREMENTS, "tracked", self->argv[ARG_SECRETS]};
+    if (call_python (self, self->python.base, NULL, arguments))
+        return;
+    buffer_printf (facts, "%s", console_last_lines (&self->console, line, sizeof (line)));
+    self->requirements = NO_REQUIREMENTS;
 }
 
 /*  A setup command may read any variable. For requirements, virtual_env.py knows which matter. */
@@ -228,6 +251,8 @@ static int compute_key (preparer_t *self)
     if (!*self->argv[ARG_WORKDIR])
         inputs_describe_named (&self->inputs, &facts);
     int rc = *self->argv[ARG_REQUIREMENTS] ? describe_requirements (self, &facts) : 0;
+    if (!*self->argv[ARG_REQUIREMENTS])
+        describe_python (self, &facts);
     self->key = digest (facts.data, facts.size) >> 2; /* it is also an offset in a file */
     buffer_free (&facts);
     return rc;
@@ -340,19 +365,21 @@ static int relocate (preparer_t *self, const char *prefix, const char *work)
 
 static int run_steps (preparer_t *self, const char *work)
 {
-    const char *file = self->argv[ARG_REQUIREMENTS], *venv = in_entry (self, "venv");
+    const char *file = self->requirements, *venv = in_entry (self, "venv");
     setenv ("NEXUS_PROJECT_DIR", work ? work : self->dir, 1);
     setenv ("PWD", work ? work : self->dir, 1);
-    if (*file) {
+    if (*self->argv[ARG_REQUIREMENTS]) {
         console_set_phase (&self->console, "installs its requirements");
         console_say (&self->console, "installing the requirements in %s", file);
+    }
+    if (file) {
         if (run_python (self, self->python.base, work, (const char *[4]){"build", file, venv}))
             return -1;
         activate (self, false, venv);
     }
     if (self->setup.count && run_setup (self, work))
         return -1;
-    return *file ? relocate (self, venv, work) : 0;
+    return file ? relocate (self, venv, work) : 0;
 }
 
 static int complete (preparer_t *self, const char *work)
@@ -458,7 +485,7 @@ static void prepare (preparer_t *self)
     if ((!find_entry (self, true) && obtain_entry (self)) || deliver (self))
         return;
     export(self, true, "NEXUS_PROJECT_DIR", self->dir);
-    bool has_venv = *self->argv[ARG_REQUIREMENTS];
+    bool has_venv = !faccessat (self->entry_fd, "venv", F_OK, 0);
     if (has_venv)
         activate (self, true, in_entry (self, "venv"));
     if (has_venv && self->python.is_path)

@@ -1,7 +1,7 @@
 """Builds the virtual environment of a job. The preparer runs this file with the worker's Python.
 
     identify FILE TRACKED SECRETS     prints a digest of all that decides the result
-    build FILE VENV                   builds it; the current folder has the job's files
+    build FILE VENV                   builds it, empty for /dev/null; the current folder has the job's files
     relocate ENVIRONMENT              makes its editable installs follow NEXUS_PROJECT_DIR
 
 The environment sees the packages of the worker's Python after its own. So a package that is there
@@ -171,6 +171,9 @@ class Environment:
         path = os.pathsep.join([*os.get_exec_path(), os.path.dirname(sys.executable)])
         wants_pip = os.environ.get("NEXUS_INSTALLER") == "pip"
         self.uv = None if wants_pip else shutil.which("uv", path=path)
+        self.command: list[str] = []
+
+    def prepare(self) -> None:
         self.command = self.prepare_uv(self.uv) if self.uv else self.prepare_pip()
 
     def prepare_pip(self) -> list[str]:
@@ -307,6 +310,10 @@ def build(file: Path, folder: Path) -> None:
     for name in ("PYTHONPATH", "VIRTUAL_ENV"):
         os.environ.pop(name, None)
     environment = Environment(folder)
+    if str(file) == os.devnull:  # for a setup command, which may need no installer
+        environment.finish()
+        return
+    environment.prepare()
     version = ".".join(map(str, sys.version_info[:3]))
     say(f"using {'uv' if environment.uv else 'pip'} and Python {version} ({sys.executable})")
     if file.suffix == ".toml" and not file.name.startswith("pylock"):
