@@ -168,6 +168,18 @@ static void add_preparation (block_t *block, const job_detail_t *detail)
     arena_reset (&arena);
 }
 
+/*  Gigabytes of outputs take minutes, in which a program seems to hang. */
+static void add_sending (block_t *block, const job_detail_t *detail)
+{
+    for (size_t i = 0; i < detail->tasks.count; i++) {
+        const task_t *task = &detail->tasks.items[i];
+        if (task->phase == TASK_RUNNING && task->reason && strstr (task->reason, "its outputs: ")) {
+            add (block, "   rank %" PRIu64 " %s", task->rank, task->reason);
+            return;
+        }
+    }
+}
+
 static void fill (block_t *block, const view_t *view)
 {
     const job_detail_t *detail = &view->detail;
@@ -182,6 +194,7 @@ static void fill (block_t *block, const view_t *view)
     add (block, "   leader %s, term %" PRIu64, *view->status.leader ? view->status.leader : "none",
          view->status.term);
     add_ranks (block, detail);
+    add_sending (block, detail);
     add_preparation (block, detail);
     if (detail->shards.count || view->metrics.points.count)
         add_progress (block, view);

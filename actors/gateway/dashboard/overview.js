@@ -3,6 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import { get, now, onEvents } from "./api.js";
 import { Sparkline } from "./chart.js";
 import { count, number, plural, words } from "./format.js";
+import { whyOf } from "./job.js";
 import { jobLink } from "./jobs.js";
 import { EventTable } from "./events.js";
 import { useResource } from "./live.js";
@@ -107,7 +108,7 @@ function Card({ job }) {
   return html`
     <a class="card" href=${jobLink(job)}>
       <header><b>${job.id}</b><${State} is=${job.phase} /></header>
-      ${curve ? html`<${Sparkline} values=${curve.values} label=${words(curve.name)} />` : html`<div class="spark">${curve === null && "It has reported no metrics."}</div>`}
+      ${curve ? html`<${Sparkline} values=${curve.values} label=${words(curve.name)} />` : html`<div class="spark">${whyOf(job) || (curve === null && "It has reported no metrics.")}</div>`}
       <footer><span>${plural(job.spec.gang.min, "rank")}, <${Duration} from=${job.started_ms} /></span>
         ${curve && html`<span>${words(curve.name)} <b>${number(curve.values.at(-1))}</b></span>`}</footer>
     </a>`;
