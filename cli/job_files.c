@@ -32,9 +32,10 @@ struct job_files {
     arena_t arena;
     ARRAY (job_file_t) files;
     ARRAY (job_chunk_t) chunks;
-    bundle_entries_t left_out; /* text says why */
-    ARRAY (ignore_t *) rules;  /* all that were read */
-    size_t sorted;             /* how many files there were after job_files_close */
+    bundle_entries_t left_out;  /* text says why */
+    ARRAY (ignore_t *) rules;   /* all that were read */
+    ARRAY (const char *) named; /* paths on this machine, from job_files_announce */
+    size_t sorted;              /* how many files there were after job_files_close */
     job_chunk_fn *observer;
     void *owner;
 };
@@ -71,6 +72,7 @@ void job_files_destroy (job_files_t **self_p)
     for (size_t i = 0; i < self->rules.count; i++)
         ignore_destroy (&self->rules.items[i]);
     array_free (&self->rules);
+    array_free (&self->named);
     array_free (&self->left_out);
     array_free (&self->files);
     array_free (&self->chunks);
@@ -170,7 +172,9 @@ static void add_entry (search_t *self, const FTSENT *entry, bundle_kind_t kind)
                           .kind = (int)kind};
     if (kind == BUNDLE_LINK && !(file.text = bundle_read_link (AT_FDCWD, entry->fts_path, file.path,
                                                                self->root, &self->files->arena)))
-        add_problem (self, entry->fts_path, "a symbolic link that leads out of the job's files");
+        add_problem (self, entry->fts_path,
+                     "a symbolic link that leads out of the job's files (to send its target, name "
+                     "the link with --files)");
     else if (*file.path)
         *array_add (&self->files->files) =
             (job_file_t){file, arena_strdup (&self->files->arena, entry->fts_path), status->st_dev,
@@ -330,6 +334,15 @@ static void leave_folder (const search_t *self, const FTSENT *entry)
         arena_printf (&self->files->arena, "%s/*", find_path (self, entry));
 }
 
+/*  Returns true for a link that is named, too. Its own search follows it. */
+static bool is_named_link (const job_files_t *files, const FTSENT *entry)
+{
+    for (size_t i = 0; entry->fts_info == FTS_SL && i < files->named.count; i++)
+        if (!strcmp (files->named.items[i], entry->fts_path))
+            return true;
+    return false;
+}
+
 /*  Handles one entry of a search. Each folder keeps its folder_t in fts_pointer. */
 static void visit (search_t *self, FTS *search, FTSENT *entry, const folder_t *top)
 {
@@ -339,7 +352,8 @@ static void visit (search_t *self, FTS *search, FTSENT *entry, const folder_t *t
         return;
     }
     entry->fts_pointer = NULL;
-    if (entry->fts_level > 0 && leave_out (self, entry, folder)) {
+    if (entry->fts_level > 0 &&
+        (is_named_link (self->files, entry) || leave_out (self, entry, folder))) {
         fts_set (search, entry, FTS_SKIP);
         return;
     }
@@ -398,6 +412,14 @@ static int report_problems (search_t *self, nexus_error_t *error)
                      (int)self->problems.size, (const char *)self->problems.data);
     buffer_free (&self->problems);
     return -1;
+}
+
+void job_files_announce (job_files_t *self, const char *base, const char *name)
+{
+    char *source = find_source (base, name);
+    if (is_inside (name))
+        *array_add (&self->named) = arena_strdup (&self->arena, source);
+    free (source);
 }
 
 int job_files_add (job_files_t *self, const char *base, const char *name, nexus_error_t *error)

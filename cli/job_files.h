@@ -37,6 +37,8 @@ void job_files_destroy (job_files_t **self_p);
     files arrive under the same relative path; "." is the whole folder. If name is absolute, or
     contains "..", they arrive under its last part. */
 int job_files_add (job_files_t *self, const char *base, const char *name, nexus_error_t *error);
+/*  Says that this name will be added. If it is a link, the search of its folder leaves it to that call. */
+void job_files_announce (job_files_t *self, const char *base, const char *name);
 
 /*  Returns where a file that was added as name arrives, relative to the working directory of the
     ranks, or NULL with an error. Free it. */

@@ -163,10 +163,32 @@ static int add_named (needs_t *self, list_t list, const requirement_path_t *name
     return 0;
 }
 
+/*  Prints a note for a lock file beside a pyproject.toml. */
+static void explain_locks (const char *project, arena_t *arena)
+{
+    static const char *const names[] = {"uv.lock", "poetry.lock", "pdm.lock"};
+    for (size_t i = 0; i < sizeof (names) / sizeof (*names); i++) {
+        const char *path = resolve (project, names[i], arena);
+        struct stat status;
+        if (!stat (path, &status))
+            printable_print (stderr,
+                             "nexus: the versions in %s are not used; to get them, export it to a "
+                             "requirements.txt\n",
+                             path);
+    }
+}
+
 static int add_all_named (needs_t *self, list_t list, nexus_error_t *error)
 {
     requirements_t found = {.has_dependencies = false};
-    int rc = read_requirements (find_here (self, list.name), self->arena, &found, error);
+    const char *path = find_here (self, list.name);
+    int rc = read_requirements (path, self->arena, &found, error);
+    if (rc == 0 && has_ending (path, ".toml"))
+        explain_locks (path, self->arena);
+    else if (rc == 0 && found.nexus_line)
+        rc = nexus_error_set (error, NEXUS_INVALID,
+                              "%s:%d: remove this line: each worker provides the package nexus",
+                              path, found.nexus_line);
     for (size_t i = 0; rc == 0 && i < found.paths.count; i++)
         rc = add_named (self, list, &found.paths.items[i], error);
     array_free (&found.paths);

@@ -357,6 +357,14 @@ static void print_advice (const reader_t *self, const nexus_error_t *error)
 /*  Says what a valid job will not do although its user may expect it. */
 static void print_notes (const reader_t *self, const job_source_t *source)
 {
+    static const char *const lists[] = {"outputs", "secret", "env", "site"};
+    for (size_t i = 0; i < sizeof (lists) / sizeof (*lists); i++)
+        if (options_known (self->options, lists[i]) &&
+            options_argument_after (self->options, lists[i]))
+            fprintf (stderr,
+                     "nexus: --%s takes one value, so the next word is an argument of the program; "
+                     "for another value, repeat --%s\n",
+                     lists[i], lists[i]);
     if (!self->program.is_program)
         left_behind_explain_command (self->file, &self->command, source, self->arena);
     else if (program_has_sbatch_lines (self->file))

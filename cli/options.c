@@ -21,6 +21,7 @@ typedef struct {
 typedef struct {
     const option_t *option;
     const char *value;
+    const char *next; /* the argument right after it, unless that is the first one; or NULL */
 } given_t;
 
 struct options {
@@ -228,15 +229,19 @@ options_t *options_parse (const option_t *table, int argc, char **argv, nexus_er
     options_t *self = memory_new (sizeof (*self) + ((size_t)argc + 1) * sizeof (char *));
     self->table = table;
     set_defaults (self);
-    bool more = true;
+    bool more = true, after_option = false;
     for (int i = 0; i < argc;) {
         int words = 1;
         if (more && strcmp (argv[i], "--") == 0)
             more = false;
         else if (more && argv[i][0] == '-' && argv[i][1])
             words = parse_option (self, argc - i, argv + i, error);
-        else
+        else {
+            if (more && after_option && self->count && self->given.count)
+                self->given.items[self->given.count - 1].next = argv[i];
             self->arguments[self->count++] = argv[i];
+        }
+        after_option = more && argv[i][0] == '-' && argv[i][1];
         if (words < 0) {
             options_destroy (&self);
             return NULL;
@@ -323,4 +328,12 @@ size_t options_count (const options_t *self)
 const char *options_argument (const options_t *self, size_t i)
 {
     return i < self->count ? self->arguments[i] : NULL;
+}
+
+const char *options_argument_after (const options_t *self, const char *name)
+{
+    for (size_t i = 0; i < self->given.count; i++)
+        if (self->given.items[i].next && !strcmp (self->given.items[i].option->name, name))
+            return self->given.items[i].next;
+    return NULL;
 }

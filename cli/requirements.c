@@ -2,6 +2,7 @@
 #include "cli/requirements.h"
 
 #include <string.h>
+#include <strings.h>
 
 #define BLANKS " \t"
 
@@ -54,6 +55,10 @@ static void read_requirement (parser_t *self, requirement_kind_t kind, char *tex
     bool has_marker = strchr (text, ';') != NULL;
     text[strcspn (text, ";#")] = 0;
     char *at = text + strcspn (text, "@/:");
+    size_t size = strcspn (text, BLANKS "@[=<>~!");
+    if ((size == 5 && !strncasecmp (text, "nexus", size) && !is_path && *at != '@') ||
+        (size == 13 && !strncasecmp (text, "nexus-cluster", size) && *at == '@'))
+        self->found.nexus_line = self->line;
     is_path |= *at == '@';
     text = *at == '@' ? at + 1 : text;
     char *word = take_word (&text);

@@ -26,6 +26,7 @@ typedef struct {
 typedef struct {
     ARRAY (requirement_path_t) paths;
     bool has_dependencies;
+    int nexus_line; /* that would download Nexus itself, or another package "nexus"; 0: none */
 } requirements_t;
 
 /*  Reads the text of a file. The texts of the result are in the arena. Free its array. */

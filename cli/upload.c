@@ -189,6 +189,9 @@ static int find_files (client_t *client, const job_source_t *source, job_files_t
     const piece_t any = {.data = NULL}; /* a question needs a chunk */
     missing_chunks_t answer;
     for (size_t i = 0; i < names->count; i++)
+        job_files_announce (files, i < source->folder_files ? source->folder : ".",
+                            names->items[i]);
+    for (size_t i = 0; i < names->count; i++)
         if (job_files_add (files, i < source->folder_files ? source->folder : ".", names->items[i],
                            error))
             return -1;

@@ -49,6 +49,8 @@ CASES = {
                "a/full": Path("/PROJECT/b")},
               ".", "a/ a/f a/full>../b a/up>../b b>a/f c>a d>none", ""),
     "a link to what is not sent": ({"a/l": Path("../b"), "b": ""}, "a", "a/ a/l>../b", "the target of a/l (a link)"),
+    "named links that lead out": ({"../far/f": "", "a": Path("../far"), "b": Path("../far"), ".gitignore": "b"},
+                                  ". a b", "a/ a/f b/ b/f", ""),
     "a named link is followed": ({"a/f": "", "b": Path("a")}, ". b", "a/ a/f b/ b/f", ""),
 }
 REFUSED = {
@@ -179,3 +181,11 @@ def test_an_output_that_no_rank_has_written_is_named_with_the_place_of_the_files
         assert 'is missing: on rank 0, no file matches "m.pt"' in said
         worker, folder = re.search(r"on worker (\S+) .* in (\S+) of the worker's folder", said).groups()
         assert (Path(cluster) / worker / folder / "out/m.pt").exists()
+
+
+def test_git_does_not_see_the_keys_of_a_cluster(cluster, tmp_path):
+    subprocess.run(["git", "init", "-q", tmp_path], check=True)
+    git = ["git", "--git-dir", tmp_path / ".git", "--work-tree", ".", "ls-files", "--others", "--exclude-standard"]
+    assert (Path(cluster) / "root.key").exists()
+    assert subprocess.run(git, cwd=cluster, capture_output=True, check=True).stdout == b""
+    assert (Path(cluster) / "w1/.gitignore").read_text() == ""

@@ -57,6 +57,9 @@ TRAVELS = {
     "missing list": ({R: "a \\\n b\n\n-r base.txt"}, R, "requirements.txt:4: base.txt does not exist"),
     "missing wheels": ({"pyproject.toml": PROJECT, "lib/a": ""}, "pyproject.toml", "toml:11: wheels does not exist"),
     "out of reach": ({R: "-e ../lib", "../lib/a": ""}, R, r"txt:1: \.\./lib cannot travel.*a folder that contains it"),
+    "pip freeze": ({R: "a\nnexus-cluster @ git+https://example.org/n@1"}, R, "txt:2: remove this line"),
+    "nexus": ({R: "Nexus>=1"}, R, "txt:1: remove this line"),
+    "similar to nexus": ({R: "nexus-tools\nnexus-cluster==1\nnexuses"}, R, [R]),
     "the folder above": ({R: "-e .."}, R, "cannot travel"),
 }
 
@@ -171,6 +174,7 @@ NOTES = [
     ({R: "torch", "b.txt": ""}, "a.py", {"requirements": "b.txt"}, None),
     ({R: "torch"}, "a.py", {"setup": f"pip download -r {R}", "files": R}, None),
     ({R: "torch"}, "a.py", {"setup": f"pip download -r {R}"}, "requirements.txt is not sent with the job; if setup"),
+    ({"pyproject.toml": "", "uv.lock": ""}, "a.py", {"requirements": "pyproject.toml"}, "in uv.lock are not used"),
     ({R: "-f /srv/wheels"}, "a.py", {"requirements": R}, "txt:1: /srv/wheels is not sent.*each worker must have it"),
 ]
 
@@ -202,3 +206,11 @@ def test_show_quotes_the_words_of_a_command(master):
     job = master.nexus("job", "submit", "a.py", "--setup", "echo \"it's\" '' | cat").split()[0]
     (shown,) = re.findall("(?m)^Setup +(.*)", master.nexus("job", "show", job))
     assert shlex.split(shown) == [*BASH, "echo \"it's\" '' | cat"]
+
+
+@pytest.mark.parametrize(("words", "noted"), [("a.py --outputs x y", True), ("a.py --outputs x -- y", False),
+                                              ("--outputs x a.py y", False)])
+def test_a_second_value_of_an_option_gets_a_note(master, words, noted):
+    done = subprocess.run([NEXUS, "job", "submit", "--dir", master, *words.split()], capture_output=True, text=True,
+                          check=True)
+    assert ("repeat --outputs" in done.stderr) == noted

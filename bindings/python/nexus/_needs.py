@@ -44,6 +44,13 @@ def _resolve(file: str, named: Named) -> str:
     return posixpath.normpath(posixpath.join(folder, named.path))
 
 
+def _explain_locks(project: Path) -> None:
+    """Warns of a lock file beside a pyproject.toml."""
+    for path in map(project.with_name, ("uv.lock", "poetry.lock", "pdm.lock")):
+        if os.path.exists(path):
+            logger.warning("the versions in %s are not used; to get them, export it to a requirements.txt", path)
+
+
 def find_requirements(base: Path, name: str) -> list[str]:
     """Returns a requirements file and all that it names, relative to base."""
     if name.endswith((".yml", ".yaml")):
@@ -51,7 +58,13 @@ def find_requirements(base: Path, name: str) -> list[str]:
                       "setup command")
     names, lists = [name], [name]
     for file in lists:
-        for named in _read(base / file).paths:
+        content = _read(base / file)
+        if file.endswith(".toml"):
+            _explain_locks(base / file)
+        elif content.nexus_line:
+            raise Invalid(f"{base / file}:{content.nexus_line}: remove this line: each worker provides the "
+                          "package nexus")
+        for named in content.paths:
             where, found = f"{base / file}:{named.line}: {named.path}", _resolve(file, named)
             place = _resolve(_find_place(file), named)
             if named.path.startswith(("/", "~")):

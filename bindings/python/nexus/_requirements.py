@@ -48,6 +48,7 @@ class Requirements:
     def __init__(self, text: str, is_toml: bool):
         self.paths: list[Named] = []
         self.has_dependencies = False
+        self.nexus_line = 0  # that would download Nexus itself, or another package "nexus"
         self._line = 1
         if is_toml:
             self._read_toml(text)
@@ -65,6 +66,9 @@ class Requirements:
         target, has_name = re.subn("^[^@/:]*@", "", re.split("[;#]", text)[0])
         word = _take_word(target)[0].partition("[")[0]
         self.has_dependencies = True
+        name = re.split(r"[ \t@\[=<>~!;#]", text)[0].lower()
+        if name == ("nexus-cluster" if has_name else "nexus") and not is_path:
+            self.nexus_line = self._line
         if is_path or has_name or word.startswith(".") or "/" in word or word.endswith(ARCHIVES):
             self._add(kind, word, ";" in text)
 

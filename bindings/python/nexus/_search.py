@@ -84,6 +84,7 @@ class _Search:
     def __init__(self) -> None:
         self.found = Found()
         self.problems: list[str] = []
+        self.named: set[Path] = set()  # a link among these is followed by its own search
         self.root: Path | None = None  # the real path of what becomes the working directory
 
     def read(self, folder: Path, name: str) -> list[Rule]:
@@ -132,7 +133,8 @@ class _Search:
         if link_is_inside(str(place), target):
             self.add(place, Other(source, target))
         else:
-            self.problems.append(f"{source}: a symbolic link that leads out of the job's files")
+            self.problems.append(f"{source}: a symbolic link that leads out of the job's files "
+                                 "(to send its target, name the link in files)")
 
     def visit(self, source: Path, real: Path, place: PurePosixPath, rules: list[Rule],
               git: list[Rule] | None) -> bool:
@@ -154,6 +156,9 @@ class _Search:
         notes, travels = self.found.left_out, False
         for name in names:
             entry = source / name
+            if entry in self.named and entry.is_symlink():
+                travels = True
+                continue
             is_folder = entry.is_dir() and not entry.is_symlink()
             own = _ignore.decide(rules, entry, is_folder)
             why = IGNORE if own else ""
@@ -195,7 +200,9 @@ def find(*wanted: tuple[Path, Iterable[str | os.PathLike[str]]]) -> Found:
     arrives under its last part.
     """
     search = _Search()
-    for base, name in [(base, Path(name)) for base, names in wanted for name in names]:
+    pairs = [(base, Path(name)) for base, names in wanted for name in names]
+    search.named = {base / name for base, name in pairs if not name.is_absolute() and ".." not in name.parts}
+    for base, name in pairs:
         inside = not name.is_absolute() and ".." not in name.parts
         source = base / name
         if not source.exists():
