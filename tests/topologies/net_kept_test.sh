@@ -7,7 +7,7 @@
 
 add_public server 1
 add_two_homes
-start_master server 198.51.100.1 7443 "files: {size: 6MiB}"
+start_master server 198.51.100.1 7443 "files: {size: 18MiB}"
 start_worker w1 home1
 await_workers w1
 mkdir "$work/project"
@@ -33,8 +33,8 @@ job.fetch("python", rank=0)'
 }
 is_whole() { [ "$(cksum <"$1/model")" = "$(cat "$1/sum")" ] || fail "$1/model is damaged"; }
 
-stays='model \(7.63? MiB\) stays on worker w1 until 2[0-9-]+ [0-9:]+ UTC'
-expect 0 "$stays" admin job submit train.sh -o model -o sum --wait -- 8000000
+stays='model \(19\.[0-9]+ MiB\) stays on worker w1 until 2[0-9-]+ [0-9:]+ UTC'
+expect 0 "$stays" admin job submit train.sh -o model -o sum --wait -- 20000000
 expect 0 "Reason: .*files.size" admin job show train-1
 [ "$(du -sk "$dir/m1/chunks" | cut -f 1)" -lt 1000 ] || fail "the master has got chunks of the model"
 expect 0 "job train-1, rank 0: $stays" admin worker drain w1

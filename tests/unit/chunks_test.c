@@ -312,6 +312,80 @@ static void test_worker (void **state)
     assert_non_null (harness_expect_reply (harness, put ("a"), done));
 }
 
+static void add_worker (unsigned n)
+{
+    buffer_t bytes = {0};
+    worker_t worker = {.key = key_of (n), .name = "w"};
+    ledger_key_t key = ledger_key_node (&worker.key);
+    record_encode (&worker_record, &worker, &bytes);
+    tables_txn_t *txn = tables_begin (fixture.tables, true, NULL);
+    assert_int_equal (tables_put (txn, LEDGER_WORKERS, ledger_slice (&key),
+                                  (slice_t){bytes.data, bytes.size}, NULL),
+                      0);
+    assert_int_equal (tables_commit (&txn, NULL), 0);
+    buffer_free (&bytes);
+    harness_advance (harness, 1000);
+}
+
+/*  Worker n sends 10,000 times a letter: itself, or through another master. */
+static uint64_t put_output (unsigned n, char letter, bool copied)
+{
+    static uint8_t data[10000];
+    record_key_t worker = key_of (n);
+    address_t from = address_remote (copied ? &masters[1].key : &worker, "chunks", 0);
+    file_chunk_put_t chunk = {.data = {memset (data, letter, sizeof (data)), sizeof (data)},
+                              .local = copied};
+    if (copied)
+        chunk.worker = worker;
+    harness_set_role (harness, copied ? ROLE_MASTER : ROLE_WORKER);
+    return harness_ask (harness, &from, &file_chunk_put_record, &chunk);
+}
+
+static int64_t ask_for_room (unsigned n)
+{
+    record_key_t worker = key_of (n);
+    address_t from = address_remote (&worker, "chunks", 0);
+    harness_set_role (harness, ROLE_WORKER);
+    uint64_t id = harness_ask (harness, &from, &file_chunks_find_record, &(file_chunks_find_t){0});
+    const file_chunks_t *chunks = harness_expect_reply (harness, id, file_chunks);
+    assert_non_null (chunks);
+    return chunks->room;
+}
+
+/*  One of several workers may take half of the store in a day. */
+static void test_budget (void **state)
+{
+    (void)state;
+    config.bytes_max = 64000;
+    begin (1);
+    add_worker (7);
+    assert_int_equal (ask_for_room (7), 60000);
+    add_worker (8);
+    assert_int_equal (ask_for_room (7), 32000);
+    for (const char *letter = "abaca"; *letter; letter++) /* a repeated chunk is free */
+        assert_non_null (
+            harness_expect_reply (harness, put_output (7, *letter, *letter == 'b'), done));
+    assert_int_equal (ask_for_room (7), 2000);
+    expect_failure (put_output (7, 'd', false), NEXUS_EXHAUSTED, "of outputs a day");
+    expect_failure (put_output (7, 'd', true), NEXUS_EXHAUSTED, "of outputs a day");
+    assert_int_equal (ask_for_room (8), 32000);
+    assert_non_null (harness_expect_reply (harness, put_output (8, 'e', false), done));
+    harness_advance (harness, 86401000);
+    assert_non_null (harness_expect_reply (harness, put_output (7, 'd', false), done));
+}
+
+static void test_checkpoints_have_no_budget (void **state)
+{
+    (void)state;
+    args.checkpoints = true;
+    config.checkpoint_bytes = 64000;
+    begin (1);
+    add_worker (7);
+    add_worker (8);
+    for (const char *letter = "abcdef"; *letter; letter++)
+        assert_non_null (harness_expect_reply (harness, put_output (7, *letter, false), done));
+}
+
 /*  A worker can record only outputs that the masters have. A wrong list would stop the deletion of
     old files, and one that names a chunk very often would fill the disk of who fetches it. */
 static void test_outputs (void **state)
@@ -696,6 +770,8 @@ int main (void)
         TEST (test_check_spreads),
         TEST (test_damage),
         TEST (test_worker),
+        TEST (test_budget),
+        TEST (test_checkpoints_have_no_budget),
         TEST (test_collect),
         TEST (test_outputs),
         TEST (test_collect_checkpoints),

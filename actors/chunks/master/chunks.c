@@ -15,6 +15,7 @@ static void refresh (chunks_t *self, context_t *ctx)
 {
     metric_set (self->bytes_metric, (double)chunk_store_bytes (self->store));
     voters_read (self, ctx);
+    budget_refresh (self, ctx);
     context_after (ctx, MS_TO_NS (POLL_MS), TIMER_POLL);
 }
 
@@ -50,6 +51,7 @@ static void chunks_stop (void *state, context_t *ctx)
     search_stop (self);
     collect_stop (self);
     runs_stop (self);
+    budget_stop (self);
     fetcher_free (&self->fetcher);
     chunk_store_close (&self->store);
 }

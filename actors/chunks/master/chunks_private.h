@@ -4,6 +4,7 @@
         voters.c   the masters of the cluster, and when a majority of them has a chunk
         copy.c     stores chunks here and on the other masters
         room.c     how much more this master can store
+        budget.c   how much of that one worker may take
         deliver.c  sends chunks
         search.c   finds out which chunks are missing
         collect.c  compares the store with the ledger
@@ -14,6 +15,7 @@
 #include "actors/chunks/chunks.h"
 #include "actors/chunks/gather.h"
 #include "actors/chunks/window.h"
+#include "runtime/key_table.h"
 
 /*  ---- voters.c ------------------------------------------------------------------------------ */
 
@@ -105,6 +107,23 @@ uint64_t room_left_for_run (const chunks_t *self, context_t *ctx);
 void room_explain (const chunks_t *self, nexus_error_t *error);
 /*  Notes that an upload was refused, so that its chunks give way. */
 void room_note_refusal (chunks_t *self);
+
+/*  ---- budget.c ------------------------------------------------------------------------------ */
+
+typedef struct {
+    bool applies;        /* the store has outputs, and the cluster has several workers */
+    key_table_t workers; /* what each has stored today */
+} budget_t;
+
+/*  Counts the workers of the cluster, and forgets what was stored a day ago. */
+void budget_refresh (chunks_t *self, context_t *ctx);
+/*  Returns how many more bytes a worker may store today. NULL is a sender that is no worker. */
+uint64_t budget_find_left (const chunks_t *self, const record_key_t *worker);
+/*  Counts a new chunk. */
+void budget_spend (chunks_t *self, context_t *ctx, const record_key_t *worker, size_t size);
+/*  Says what the budget is. The code is NEXUS_EXHAUSTED. */
+void budget_explain (const chunks_t *self, nexus_error_t *error);
+void budget_stop (chunks_t *self);
 
 /*  ---- deliver.c ------------------------------------------------------------------------------ */
 
@@ -240,6 +259,7 @@ struct chunks {
     collect_t collect;
     ARRAY (run_request_t) runs;
     room_t room;
+    budget_t budget;
     metric_t *bytes_metric;
     uint8_t data[CHUNK_BYTES_MAX];
 };

@@ -174,12 +174,13 @@ bool copy_take_reply (chunks_t *self, context_t *ctx, const message_t *reply)
 
 /*  ---- storing here -------------------------------------------------------------------------- */
 
-static bool has_room (const chunks_t *self, const message_t *message, const record_key_t *name)
+/*  Returns the worker that a chunk comes from, or NULL. */
+static const record_key_t *find_worker (const message_t *message)
 {
     const file_chunk_put_t *chunk = message->body;
-    bool from_worker =
-        chunk->local ? !record_key_is_zero (&chunk->worker) : message->role == ROLE_WORKER;
-    return room_allows (self, chunk->data.size, from_worker) || chunk_store_has (self->store, name);
+    if (chunk->local)
+        return record_key_is_zero (&chunk->worker) ? NULL : &chunk->worker;
+    return message->role == ROLE_WORKER ? &message->from.node : NULL;
 }
 
 /*  Stores a chunk. If there is no room, and it may wait, a comparison with the ledger makes some. */
@@ -190,19 +191,26 @@ static void store (chunks_t *self, context_t *ctx, const message_t *message, boo
     record_key_t name = message->role == ROLE_LOCAL && !record_key_is_zero (&chunk->name)
                             ? chunk->name
                             : chunk_name (chunk->data.data, chunk->data.size);
-    bool room = has_room (self, message, &name);
-    if (!room && may_wait) {
+    const record_key_t *worker = find_worker (message);
+    bool known = chunk_store_has (self->store, &name);
+    bool allowed = known || budget_find_left (self, worker) >= chunk->data.size;
+    bool room = known || (allowed && room_allows (self, chunk->data.size, worker != NULL));
+    if (allowed && !room && may_wait) {
         *array_add (&self->parked) = message_retain ((message_t *)message);
         collect_make_room (self, ctx);
         return;
     }
-    if (!room) {
+    if (!allowed)
+        budget_explain (self, &error);
+    else if (!room) {
         room_explain (self, &error);
         if (context_now (ctx) >= self->room.pause_ns)
             self->room.pause_ns = context_now (ctx) + MS_TO_NS (PAUSE_MS);
     }
     bool written =
         room && !chunk_store_put (self->store, &name, chunk->data.data, chunk->data.size, &error);
+    if (written && worker && !known)
+        budget_spend (self, ctx, worker, chunk->data.size);
     if (!written && (error.code != NEXUS_EXHAUSTED || chunk->local))
         context_reply_failure (ctx, message, error.code, "%s", error.text);
     else if (chunk->local)

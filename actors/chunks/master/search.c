@@ -93,9 +93,13 @@ static void reply (chunks_t *self, context_t *ctx, search_t *search)
 {
     size_t missing = select_missing (self, search);
     if (message_body (search->request, file_chunks_find)) {
+        const message_t *request = search->request;
+        uint64_t room = room_left_for_run (self, ctx);
+        uint64_t left =
+            budget_find_left (self, request->role == ROLE_WORKER ? &request->from.node : NULL);
         file_chunks_t chunks = {{search->names->bytes, missing * sizeof (record_key_t)},
                                 room_for_job (self),
-                                (int64_t)room_left_for_run (self, ctx),
+                                (int64_t)(left < room ? left : room),
                                 WORKER_REQUESTS_MAX};
         context_reply (ctx, search->request, &file_chunks_record, &chunks);
     } else if (missing && search->outdated)
