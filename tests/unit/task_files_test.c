@@ -618,10 +618,12 @@ static void test_expire (void **state)
     write_text ("tasks/test-1.0/file", "x");
     chmod (path_in ("tasks/test-1.1/locked"), 0500);
     config.keep_bytes = 1;
-    harness_advance (harness, 600000);
-    assert_non_null (harness_find (harness, task_states_get));
-    harness_reply (harness, harness_message (harness), &task_states_record, &states);
-    assert_int_equal (access (path_in ("tasks/test-1.1"), F_OK), -1);
+    for (int look = 0; look < 2; look++) { /* at the first one, rank 1 may be in its back-off */
+        harness_advance (harness, 600000);
+        assert_non_null (harness_find (harness, task_states_get));
+        harness_reply (harness, harness_message (harness), &task_states_record, &states);
+        assert_int_equal (access (path_in ("tasks/test-1.1"), F_OK), look ? -1 : 0);
+    }
     assert_int_equal (access (path_in ("tasks/test-1.0/file"), F_OK), 0);
 }
 

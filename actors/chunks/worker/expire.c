@@ -3,7 +3,10 @@
     Directories of jobs that may still run here stay, and so do those with outputs that the masters
     don't have, for files.keep. Of the others, those without a change for too long are deleted, and
     then the oldest ones, while all together are too large, or the disk has no
-    room for the files of a rank. */
+    room for the files of a rank.
+
+    A rank that waits for its restart has no order here, and looks like one that has ended. So a
+    directory gives way to the limit for the size only when it has been idle for a while. */
 #include "actors/chunks/worker/task_files_private.h"
 
 #include "actors/protocol/cluster.h"
@@ -17,14 +20,11 @@
 #include <string.h>
 #include <unistd.h>
 
-enum { ANSWER_MS = 5000 };
-
-typedef struct {
-    char name[NAME_MAX + 1];
-    uint64_t bytes;
-    int64_t changed_s;
-} old_dir_t;
-typedef ARRAY (old_dir_t) old_dirs_t;
+enum {
+    ANSWER_MS = 5000,
+    IDLE_MS = 300000, /* more than the longest back-off ... */
+    IDLE_PART = 10    /* ... but at most this part of files.keep */
+};
 
 void expire_begin (task_files_t *self, context_t *ctx)
 {
@@ -65,6 +65,35 @@ static void list_unused (task_files_t *self, const task_states_t *states, int64_
     }
     if (dir)
         closedir (dir);
+}
+
+static int compare_names (const void *a, const void *b)
+{
+    return strcmp (((const old_dir_t *)a)->name, ((const old_dir_t *)b)->name);
+}
+
+/*  Sets idle_ns of each directory, and remembers them for the next look. */
+static void note_idle (task_files_t *self, old_dirs_t *dirs, int64_t now_ns)
+{
+    old_dirs_t before = self->unused;
+    self->unused = (old_dirs_t){0};
+    if (dirs->count)
+        qsort (dirs->items, dirs->count, sizeof (old_dir_t), compare_names);
+    for (size_t i = 0; i < dirs->count; i++) {
+        old_dir_t *dir = &dirs->items[i];
+        const old_dir_t *known =
+            before.count ? bsearch (dir, before.items, before.count, sizeof (*dir), compare_names)
+                         : NULL;
+        dir->idle_ns = known && known->changed_s == dir->changed_s ? known->idle_ns : now_ns;
+        *array_add (&self->unused) = *dir;
+    }
+    array_free (&before);
+}
+
+static bool is_idle (const task_files_t *self, const old_dir_t *dir, int64_t now_ns)
+{
+    uint64_t part_ms = self->args->config->keep_ms / IDLE_PART;
+    return now_ns - dir->idle_ns >= MS_TO_NS (part_ms < IDLE_MS ? (int64_t)part_ms : IDLE_MS);
 }
 
 static int compare_changes (const void *a, const void *b)
@@ -115,14 +144,16 @@ bool expire_take_reply (task_files_t *self, context_t *ctx, const message_t *rep
         return true;
     }
     list_unused (self, states, context_wall_ms (ctx), &dirs);
+    note_idle (self, &dirs, context_now (ctx));
     if (dirs.count)
         qsort (dirs.items, dirs.count, sizeof (old_dir_t), compare_changes);
     for (size_t i = 0; i < dirs.count; i++)
         bytes += dirs.items[i].bytes;
     for (size_t i = 0; i < dirs.count; i++) {
         int64_t age_ms = context_wall_ms (ctx) - dirs.items[i].changed_s * 1000;
-        if (age_ms <= (int64_t)config->keep_ms && bytes <= config->keep_bytes &&
-            !unpack_needs_room (self, bytes))
+        bool too_large =
+            bytes > config->keep_bytes && is_idle (self, &dirs.items[i], context_now (ctx));
+        if (age_ms <= (int64_t)config->keep_ms && !too_large && !unpack_needs_room (self, bytes))
             break;
         delete (self, ctx, &dirs.items[i]);
         bytes -= dirs.items[i].bytes;

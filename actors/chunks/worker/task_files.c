@@ -80,6 +80,7 @@ static void task_files_stop (void *state, context_t *ctx)
 {
     task_files_t *self = state;
     unpack_stop (self);
+    array_free (&self->unused);
     pack_stop (self, ctx);
     kept_files_close (&self->kept);
     fetcher_free (&self->fetcher);

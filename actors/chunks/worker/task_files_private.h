@@ -61,6 +61,14 @@ void unpack_stop (task_files_t *self);
 
 /*  ---- expire.c ------------------------------------------------------------------------------ */
 
+typedef struct {
+    char name[NAME_MAX + 1];
+    uint64_t bytes;
+    int64_t changed_s;
+    int64_t idle_ns; /* since then it was found unused and unchanged at each look */
+} old_dir_t;
+typedef ARRAY (old_dir_t) old_dirs_t;
+
 /*  Asks "executor" which directories are in use. */
 void expire_begin (task_files_t *self, context_t *ctx);
 bool expire_take_reply (task_files_t *self, context_t *ctx, const message_t *reply);
@@ -81,6 +89,7 @@ struct task_files {
     ARRAY (record_key_t) older_masters; /* that get chunks on the control connection */
     kept_files_t kept;
     uint64_t expire_request;
+    old_dirs_t unused; /* at the last look, by name */
     uint64_t unpacked; /* number of directories that were filled */
     ARRAY (fresh_t) fresh;
     char boot_id[BOOT_ID_MAX];

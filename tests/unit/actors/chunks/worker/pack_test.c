@@ -468,6 +468,7 @@ static void test_kept_outputs_stay_for_their_time (void **state)
     expire_after (18000);
     expect_kept ("model", data);
     expire_after (6000);
+    expire_after (2000); /* it must be idle at two looks */
     assert_int_equal (access (path_in ("tasks/test-1.0"), F_OK), -1);
     assert_int_equal (access (path_in ("kept/test-1.0"), F_OK), -1);
     expect_refusal (&masters.run.kept.bundle, "no longer has");
