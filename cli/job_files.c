@@ -1,6 +1,7 @@
 /*  job_files - finds and reads the files that travel with a job */
 #include "cli/job_files.h"
 
+#include "cli/hash_cache.h"
 #include "cli/ignore.h"
 #include "runtime/record/units.h"
 
@@ -666,6 +667,7 @@ typedef struct {
     arena_t *arena;
     void *names; /* a tree of those so far */
     uint8_t *data;
+    hash_cache_t *cache;
 } naming_t;
 
 static int compare_keys (const void *a, const void *b)
@@ -673,17 +675,19 @@ static int compare_keys (const void *a, const void *b)
     return record_key_compare (a, b);
 }
 
-/*  Reads a chunk, and stores its name in *name, which stays valid. */
-static int name_chunk (naming_t *self, int fd, job_chunk_t *chunk, record_key_t *name,
+/*  Reads a chunk, and stores its name in *name, which stays valid. known: it is there already. */
+static int name_chunk (naming_t *self, int fd, job_chunk_t *chunk, record_key_t *name, bool known,
                        nexus_error_t *error)
 {
     job_files_t *files = self->files;
     struct stat status;
-    if (read_piece (fd, chunk->path, self->data, chunk->offset, chunk->size, error))
+    if (!known && read_piece (fd, chunk->path, self->data, chunk->offset, chunk->size, error))
         return -1;
     if (fstat (fd, &status) || !is_unchanged (chunk, &status))
         return fail_changed (chunk->path, error);
-    chunk->name = *name = chunk_name (self->data, chunk->size);
+    if (!known)
+        *name = chunk_name (self->data, chunk->size);
+    chunk->name = *name;
     record_key_t **first = tsearch (name, &self->names, compare_keys);
     bool repeated = first && *first != name;
     if (!repeated)
@@ -705,10 +709,17 @@ static int name_file (naming_t *self, const char *source, bundle_file_t *entry,
     record_key_t *names = arena_alloc (self->arena, count * sizeof (*names));
     entry->size = chunk.file_size;
     entry->chunks = (record_bytes_t){(const uint8_t *)names, count * sizeof (*names)};
-    for (size_t i = 0; i < count && rc == 0; i++) {
-        chunk.offset = (uint64_t)i * CHUNK_BYTES_MAX;
-        chunk.size = bundle_file_chunk_size (entry, i);
-        rc = name_chunk (self, fd, &chunk, &names[i], error);
+    hash_cache_select (self->cache, fd, &status);
+    for (size_t first = 0; first < count && rc == 0; first += HASH_CACHE_BLOCK) {
+        size_t block = count - first < HASH_CACHE_BLOCK ? count - first : HASH_CACHE_BLOCK;
+        bool known = hash_cache_get (self->cache, first, &names[first], block);
+        for (size_t i = first; i < first + block && rc == 0; i++) {
+            chunk.offset = (uint64_t)i * CHUNK_BYTES_MAX;
+            chunk.size = bundle_file_chunk_size (entry, i);
+            rc = name_chunk (self, fd, &chunk, &names[i], known, error);
+        }
+        if (!known && rc == 0)
+            hash_cache_put (self->cache, first, &names[first], block);
     }
     close (fd);
     return rc;
@@ -723,7 +734,10 @@ void job_files_observe (job_files_t *self, job_chunk_fn *observer, void *owner)
 int job_files_name (job_files_t *self, arena_t *arena, bundle_t *ret_bundle, nexus_error_t *error)
 {
     bundle_entries_t entries = {0};
-    naming_t naming = {.files = self, .arena = arena, .data = memory_new (CHUNK_BYTES_MAX)};
+    naming_t naming = {.files = self,
+                       .arena = arena,
+                       .data = memory_new (CHUNK_BYTES_MAX),
+                       .cache = hash_cache_new ()};
     int rc = job_files_close (self, error);
     for (size_t i = 0; i < self->files.count && !rc; i++) {
         const job_file_t *file = &self->files.items[i];
@@ -736,6 +750,7 @@ int job_files_name (job_files_t *self, arena_t *arena, bundle_t *ret_bundle, nex
     }
     tdestroy (naming.names, keep);
     free (naming.data);
+    hash_cache_destroy (&naming.cache);
     if (rc == 0)
         *ret_bundle = bundle_of_entries (&entries, arena);
     array_free (&entries);
@@ -760,8 +775,10 @@ static int read_chunk (const job_chunk_t *chunk, bool checked, void *data, nexus
     if (rc || (unchanged && !checked))
         return rc;
     if ((!unchanged && (uint64_t)status.st_size <= chunk->file_size) ||
-        !chunk_name_matches (&chunk->name, data, chunk->size))
+        !chunk_name_matches (&chunk->name, data, chunk->size)) {
+        hash_cache_forget (&status); /* the name may be a remembered one */
         return fail_changed (chunk->path, error);
+    }
     return 0;
 }
 

@@ -1,7 +1,9 @@
 """Large files in the command and in the Python client: resuming, the bar, memory and errors."""
 
 import contextlib
+import fcntl
 import filecmp
+import mmap
 import os
 import pty
 import re
@@ -12,12 +14,13 @@ import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
 
 import pytest
 from conftest import NEXUS, Cluster
 
 import nexus
-from nexus import _bundle, _progress, _transfer
+from nexus import _bundle, _hash_cache, _progress, _transfer
 
 CHUNK, MIB = 256 << 10, 1 << 20
 SIZE = 20 * MIB
@@ -94,6 +97,7 @@ def home(cluster, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("NEXUS_DIR", str(cluster))
     monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     (tmp_path / "job.yaml").write_text("name: copy\ncommand: ['true']\nfiles: [data]\noutputs: [data]\n")
 
 
@@ -134,6 +138,98 @@ def change(path, offset):
     with open(path, "r+b") as stream:
         stream.seek(offset)
         stream.write(b"changed")
+
+
+def settle():
+    """Waits until the data is old enough to be remembered. Returns the path of its entry."""
+    with open("data", "rb") as stream, contextlib.suppress(OSError):
+        fcntl.fcntl(stream, fcntl.F_GET_SEALS)
+        pytest.skip("files in tmpfs are not remembered")
+    status = os.stat("data")
+    while time.time() < status.st_ctime + _hash_cache.SETTLED:
+        time.sleep(0.1)
+    return Path(f"cache/nexus/hashes/{status.st_dev}-{status.st_ino}")
+
+
+def submit(client):
+    """Returns the ID of a new job, and how many bytes the client has read from files."""
+    process = subprocess.Popen(client["submit"], stdout=subprocess.PIPE, text=True)
+    job = process.stdout.read().strip()
+    os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
+    read = int(Path(f"/proc/{process.pid}/io").read_text().split()[1])
+    assert process.wait() == 0
+    return job, read
+
+
+def assert_arrives(cluster, job):
+    run(*CLIENTS["command"]["fetch"], wait(cluster, job), job)
+    assert filecmp.cmp("data", f"{job}/data", shallow=False)
+
+
+def test_unchanged_data_is_not_read_again(cluster):
+    size = 17 * MIB + 1  # two blocks
+    with open("data", "wb") as stream:
+        stream.truncate(size)
+    entry, written = settle(), set()
+    for writer, reader in ("command", "python"), ("python", "command"):
+        entry.unlink(missing_ok=True)
+        assert submit(CLIENTS[writer])[1] > size
+        written.add(entry.read_bytes())
+        job, read = submit(CLIENTS[reader])
+        assert read < 12 * MIB  # Python reads its modules
+    assert len(written) == 1
+    assert_arrives(cluster, job)
+
+    whole = entry.read_bytes()
+    for client in CLIENTS.values():  # an interrupted reader has left the first block
+        os.truncate(entry, 65 * 32 + 5)
+        assert MIB < submit(client)[1] < 13 * MIB and entry.read_bytes() == whole
+    assert sorted(os.listdir()) == sorted(["cache", "data", "job.yaml", job])
+
+
+@both
+def test_a_remembered_file_travels_with_its_new_content(cluster, client):
+    write_data(MIB)
+    with open("data", "r+b") as stream, mmap.mmap(stream.fileno(), 0) as mapped:
+        mapped[0] ^= 1  # further writes to a dirty page change no time
+        entry, status = settle(), os.stat("data")
+        submit(client)
+        before = entry.read_bytes()
+        mapped[1] ^= 1
+    assert os.stat("data").st_ctime_ns != status.st_ctime_ns
+    os.utime("data", ns=(status.st_atime_ns, status.st_mtime_ns))
+    job = submit(client)[0]
+    if time.time() < os.stat("data").st_ctime + _hash_cache.SETTLED - 1:
+        assert entry.read_bytes() == before  # too fresh to be remembered
+    assert_arrives(cluster, job)
+
+
+@both
+@pytest.mark.nightly
+def test_a_bad_cache_only_costs_time(cluster, client, monkeypatch):
+    write_data(MIB)
+    entry = settle()
+    entry.parent.mkdir(parents=True)
+    for age in 1, 2:
+        with open(entry.with_name(f"0-{age}"), "wb") as stream:
+            stream.truncate(40 * MIB)
+        os.utime(stream.name, (0, time.time() - 100 * age))
+    submit(client)
+    assert set(os.listdir(entry.parent)) == {".nexusignore", "0-1", entry.name}
+
+    whole = entry.read_bytes()
+    change(entry, 40)
+    assert_arrives(cluster, submit(client)[0])
+    assert entry.read_bytes() == whole
+
+    with open("data", "rb") as stream, _hash_cache.Entry(stream.fileno(), os.stat("data")) as cache:
+        cache.get(64, 1)
+        cache.put(0, os.urandom(4 * 32))  # wrong names under a good seal
+    assert "data has changed" in subprocess.run(client["submit"], capture_output=True, text=True).stderr
+    assert_arrives(cluster, submit(client)[0])
+
+    monkeypatch.setenv("XDG_CACHE_HOME", os.path.abspath("job.yaml"))  # no folder can be made there
+    assert_arrives(cluster, submit(client)[0])
 
 
 @both
@@ -310,6 +406,7 @@ def test_the_rate_does_not_count_the_time_of_reading(capsys, monkeypatch):
 
 
 @both
+@pytest.mark.nightly
 def test_memory_does_not_grow_with_the_files(cluster, client):
     def run_in_little_memory(*command):
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)

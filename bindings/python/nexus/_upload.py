@@ -11,7 +11,7 @@ from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
-from nexus import _bundle
+from nexus import _bundle, _hash_cache
 from nexus._bundle import CHUNK, FILES, FOLDER, LINK, NAME, File, name_of
 from nexus._progress import Progress, format_bytes
 from nexus._search import IGNORE, Found
@@ -63,28 +63,44 @@ def read_piece(piece: Piece, checked: bool = False) -> bytes:
     if version != piece.version and version[0] <= piece.version[0]:
         raise _changed(piece.source)
     if (checked or version != piece.version) and name_of(chunk) != piece.name:
+        _hash_cache.forget(piece.source.stat())  # the name may be a remembered one
         raise _changed(piece.source)
     return chunk
 
 
+def _name_file(path: Path, fd: int, status: os.stat_result, cache: _hash_cache.Entry) -> Iterator[Piece]:
+    """Yields the chunks of a file. Reads those whose names are not remembered."""
+    version, offsets = (status.st_size, status.st_mtime_ns), range(0, status.st_size, CHUNK)
+    for first in range(0, len(offsets), _hash_cache.BLOCK):
+        block = offsets[first:first + _hash_cache.BLOCK]
+        known, names = _bundle.cut(cache.get(first, len(block)), NAME), []
+        for index, offset in enumerate(block):
+            size = min(CHUNK, status.st_size - offset)
+            chunk = b"" if known else os.pread(fd, size, offset)
+            if (not known and len(chunk) != size) or _version(fd) != version:
+                raise _changed(path)
+            names.append(known[index] if known else name_of(chunk))
+            yield Piece(names[-1], size, path, offset, version)
+        if not known:
+            cache.put(first, b"".join(names))
+
+
 def name_pieces(files: Found) -> Iterator[Piece]:
-    """Reads the files, and yields their chunks, then those of their list. The last one names the bundle."""
-    entries, others = [], []
+    """Yields the chunks of the files, then those of their list. The last one names the bundle."""
+    entries, others, has_grown = [], [], False
     for target in sorted(files, key=str.encode):
         path, names = files[target], bytearray()
-        with path.open("rb") as stream:
+        with path.open("rb", buffering=0) as stream:
             status = os.fstat(stream.fileno())
-            version = status.st_size, status.st_mtime_ns
-            for offset in range(0, status.st_size, CHUNK):
-                size = min(CHUNK, status.st_size - offset)
-                chunk = stream.read(size)
-                if len(chunk) != size or _version(stream.fileno()) != version:
-                    raise _changed(path)
-                name = name_of(chunk)
-                names += name
-                yield Piece(name, size, path, offset, version)
+            with _hash_cache.Entry(stream.fileno(), status) as cache:
+                for piece in _name_file(path, stream.fileno(), status, cache):
+                    names += piece.name
+                    yield piece
+        has_grown |= cache.writes
         mode, mtime_ms = _describe(status)
         entries.append(File(target, mode, status.st_size, bytes(names), mtime_ms))
+    if has_grown:
+        _hash_cache.trim()
     for target, other in sorted(files.others.items(), key=lambda item: item[0].encode()):
         mode, mtime_ms = _describe(other.source.lstat())
         others.append(File(target, mode, 0, b"", mtime_ms, LINK if other.link else FOLDER, other.link))
