@@ -31,6 +31,9 @@ CLIENTS = {
                "fetch": [sys.executable, "-c", PYTHON + "client.job(sys.argv[1]).fetch(sys.argv[2], rank=0)"]},
 }
 both = pytest.mark.parametrize("client", CLIENTS.values(), ids=CLIENTS)
+python_at_night = pytest.mark.parametrize("client", [pytest.param(CLIENTS["command"], id="command"),
+                                                     pytest.param(CLIENTS["python"], id="python",
+                                                                  marks=pytest.mark.nightly)])
 
 
 @pytest.fixture(scope="module")
@@ -232,7 +235,7 @@ def test_a_bad_cache_only_costs_time(cluster, client, monkeypatch):
     assert_arrives(cluster, submit(client)[0])
 
 
-@both
+@python_at_night
 def test_a_killed_submission_sends_only_the_rest(cluster, link, client):
     write_data(SIZE)
     process = link.start_until(15 * MIB, client["submit"])
@@ -246,7 +249,8 @@ def test_a_killed_submission_sends_only_the_rest(cluster, link, client):
 
 
 @pytest.mark.parametrize(("first", "second", "stop"),
-                         [("command", "python", signal.SIGKILL), ("python", "command", signal.SIGINT)])
+                         [("command", "python", signal.SIGKILL),
+                          pytest.param("python", "command", signal.SIGINT, marks=pytest.mark.nightly)])
 def test_an_interrupted_fetch_gets_only_the_rest(cluster, link, first, second, stop):
     job = make_job(cluster)
     process = link.start_until(15 * MIB, [*CLIENTS[first]["fetch"], job, "out"])
@@ -367,7 +371,7 @@ def run_on_terminal(link, *command):
     return printed, shown.decode()
 
 
-@both
+@python_at_night
 def test_a_terminal_gets_a_bar(cluster, link, client):
     bar = r"\r{} \[#* *\] \d+%, [\d.]+ \w+ of 20.0 MiB, [\d.]+ \w+/s, \w+ left.*{} 20.0 MiB in \w+ \([\d.]+ \w+/s\)\r\n"
     write_data(SIZE)
