@@ -161,14 +161,16 @@ progress_t *progress_new (const char *verb, uint64_t bytes)
 
 static void sum_up (const progress_t *self, const char *past)
 {
-    char skipped[64] = "";
+    char rate[64] = "", skipped[64] = "";
     int64_t ms = now_ms () - self->begun_ms + 1;
+    if (self->moved >= SMALL_BYTES) /* fewer say nothing about the link */
+        snprintf (rate, sizeof (rate), " (%s/s)",
+                  figure_bytes (self->moved * 1000 / (uint64_t)ms).text);
     if (self->skipped)
         snprintf (skipped, sizeof (skipped), "; %s were there already",
                   figure_bytes (self->skipped).text);
-    fprintf (stderr, "%s%s %s in %s (%s/s)%s\n", self->terminal ? "" : "nexus: ", past,
-             figure_bytes (self->moved).text, figure_duration (ms).text,
-             figure_bytes (self->moved * 1000 / (uint64_t)ms).text, skipped);
+    fprintf (stderr, "%s%s %s in %s%s%s\n", self->terminal ? "" : "nexus: ", past,
+             figure_bytes (self->moved).text, figure_duration (ms).text, rate, skipped);
 }
 
 void progress_destroy (progress_t **self_p, const char *past)

@@ -431,3 +431,14 @@ def test_the_window_follows_the_queue_and_not_the_round_trip(seconds, round_trip
     for _ in range(40):
         window = _transfer.adapt(window, CHUNK, seconds, round_trip)
     assert window == chunks * CHUNK
+
+
+def test_a_few_bytes_have_no_rate(capsys, monkeypatch):
+    now = 0
+    monkeypatch.setattr(_progress, "monotonic", lambda: now)
+    with _progress.Progress("reading", "sent", 100 * MIB + 9) as progress:
+        now = 44
+        progress.count(moved=9, skipped=100 * MIB)
+        progress._tick()
+    shown = capsys.readouterr().err
+    assert shown.endswith("nexus: sent 9 B in 44s; 100 MiB were there already\n") and "B/s" not in shown

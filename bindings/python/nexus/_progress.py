@@ -73,9 +73,10 @@ class Progress:
         self.erase()
         if self._shown and self._moved and not kind:
             taken = monotonic() - self._begun
+            rate = f" ({format_bytes(self._moved / taken)}/s)" if self._moved >= SMALL else ""
             skipped = f"; {format_bytes(self._skipped)} were there already" if self._skipped else ""
             _write(f"{'' if _count_columns() else 'nexus: '}{self._past} {format_bytes(self._moved)} in "
-                   f"{format_time(taken)} ({format_bytes(self._moved / taken)}/s){skipped}\n")
+                   f"{format_time(taken)}{rate}{skipped}\n")
 
     def set_verb(self, verb: str) -> None:
         """Begins another phase, unless the verb is the same. The rate and the time count from then."""
@@ -105,7 +106,7 @@ class Progress:
 
     def _describe(self, now: float, columns: int) -> str:
         then, moved, skipped = self._samples[0]
-        rate = (self._moved - moved or max(self._skipped - skipped, 0)) / max(now - then, 1e-3)
+        rate = (self._moved - moved or max(self._skipped - skipped, 0)) // max(now - then, 1e-3)
         done = min(self._moved + self._skipped, self._total)
         part = done / self._total if self._total else 1
         width = min(columns - TEXT_COLUMNS, BAR_COLUMNS)
