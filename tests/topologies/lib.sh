@@ -9,6 +9,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 work=$(mktemp -d "${TMPDIR:-/tmp}/nexus-test-XXXXXX")
 dir=$work/cluster
 export NEXUS_DIR=$dir NO_COLOR=1
+export USER_CACHE_HOME=${USER_CACHE_HOME:-${XDG_CACHE_HOME:-~/.cache}} XDG_CACHE_HOME=$work/user-cache
 unset NEXUS_API_ENDPOINT LOOMOS_API_ENDPOINT
 
 finish() {
