@@ -186,8 +186,10 @@ def measure_job(size: int, count: int, servers: list[Server]) -> None:
 
 def measure_nexus(work: Path, size: int, count: int) -> None:
     command, python = BUILD / "nexus", sys.executable
+    os.environ["XDG_CACHE_HOME"] = str(work / "user-cache")
     with start_cluster(work / "cluster") as (master, _):
         Step("Python: submit", True, size, [master]).run(python, "-c", SUBMIT)
+    shutil.rmtree(work / "user-cache", ignore_errors=True)  # the command must hash the data, too
     shutil.copy(__file__, "rank.py")
     Path("job.yaml").write_text(f"name: bench\ncommand: [{python}, -u, rank.py, --rank, '{size}', '{count}']\n"
                                 "files: [rank.py, data]\noutputs: [result]\nrestart: {attempts: 0}\n")
