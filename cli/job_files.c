@@ -173,9 +173,7 @@ static void add_entry (search_t *self, const FTSENT *entry, bundle_kind_t kind)
                           .kind = (int)kind};
     if (kind == BUNDLE_LINK && !(file.text = bundle_read_link (AT_FDCWD, entry->fts_path, file.path,
                                                                self->root, &self->files->arena)))
-        add_problem (self, entry->fts_path,
-                     "a symbolic link that leads out of the job's files (to send its target, name "
-                     "the link with --files)");
+        add_problem (self, entry->fts_path, "a symbolic link that leads out of the job's files");
     else if (*file.path)
         *array_add (&self->files->files) =
             (job_file_t){file, arena_strdup (&self->files->arena, entry->fts_path), status->st_dev,
@@ -409,7 +407,7 @@ static int report_problems (search_t *self, nexus_error_t *error)
         buffer_printf (&self->problems, "; and %zu more", self->problem_count - PROBLEMS_SHOWN);
     nexus_error_set (error, NEXUS_INVALID,
                      "these files cannot travel with the job: %.*s. To leave files out, name them "
-                     "in " IGNORE_FILE,
+                     "in " IGNORE_FILE "; to send the target of a link, add --files LINK",
                      (int)self->problems.size, (const char *)self->problems.data);
     buffer_free (&self->problems);
     return -1;

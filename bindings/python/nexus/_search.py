@@ -133,8 +133,7 @@ class _Search:
         if link_is_inside(str(place), target):
             self.add(place, Other(source, target))
         else:
-            self.problems.append(f"{source}: a symbolic link that leads out of the job's files "
-                                 "(to send its target, name the link in files)")
+            self.problems.append(f"{source}: a symbolic link that leads out of the job's files")
 
     def visit(self, source: Path, real: Path, place: PurePosixPath, rules: list[Rule],
               git: list[Rule] | None) -> bool:
@@ -220,6 +219,7 @@ def find(*wanted: tuple[Path, Iterable[str | os.PathLike[str]]]) -> Found:
         search.visit(source, real, place, rules, git)
     if search.problems:
         raise Invalid(f"these files cannot travel with the job: {'; '.join(search.problems[:3])}. "
-                      f"To leave files out, name them in {IGNORE}")
+                      f"To leave files out, name them in {IGNORE}; to send the target of a link, name the "
+                      "link in files")
     search.note_targets()
     return search.found
