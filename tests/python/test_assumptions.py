@@ -18,6 +18,7 @@ from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Su
 import nexus
 import nexus.torch
 from nexus.torch.share import agree
+from nexus.torch.snapshots import Snapshots
 
 RANK = int(os.environ.get("NEXUS_RANK", "0"))
 RESTART = {"attempts": 3, "delay": "100ms"}
@@ -202,21 +203,23 @@ def test_a_rank_that_moves_gets_the_history_of_another(cluster):
     assert len(finals(cluster.run(textbook, "move", "diloco", restart=RESTART))) == 1
 
 
-def count_steps(method):
+def count_steps(method, slow_disk=False):
     model, optimizer, loader = make()
     net = connect(method, model, optimizer, loader)
     numbers = itertools.count(1)  # Nexus cannot save it
     for _ in range(3):
         for batch in loader:
             number = next(numbers)
+            if slow_disk and number == 20 and RANK == 1 and os.environ["NEXUS_ATTEMPT"] == "0":
+                Snapshots.write = lambda *_: None  # the rank dies before the state of the next exchange is on disk
             die(number == 26)
             optimizer.param_groups[0]["lr"] = 0.01 / number
             step(net, optimizer, batch)
 
 
-@pytest.mark.parametrize("method", ["diloco", "ddp"])
-def test_a_rate_that_a_restart_has_changed_fails_the_job(cluster, method):
-    printed = failure(cluster, count_steps, method, restart={"attempts": 1, "delay": "100ms"})
+@pytest.mark.parametrize(("method", "slow_disk"), [("diloco", False), ("diloco", True), ("ddp", False)])
+def test_a_rate_that_a_restart_has_changed_fails_the_job(cluster, method, slow_disk):
+    printed = failure(cluster, count_steps, method, slow_disk, restart={"attempts": 1, "delay": "100ms"})
     assert "learning rate" in printed and "name an object with state_dict in also" in printed
 
 

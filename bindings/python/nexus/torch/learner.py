@@ -79,6 +79,7 @@ class Learner(Run):
         self._stepped = False  # in the present batch
         self._same_rates = False  # the ranks had equal learning rates in the last exchange
         self._expects_rates = False  # and this rank was restarted since then
+        self._sent_rates = 0  # their checksum in this rank's last note
         self._warned = False
         self._divided = self._finished = False
         self._sealed: list[str] | None = None
@@ -287,7 +288,8 @@ class Learner(Run):
             raise error
 
     def _note(self, finished: bool = False) -> Note:
-        signs = Signs(finished, self.holders.rates % 64, self._watch.mark)
+        self._sent_rates = self.holders.rates % 64
+        signs = Signs(finished, self._sent_rates, self._watch.mark)
         return Note(self._version + 1, self._seed, self._pace.step_seconds, self._pace.exchange_seconds, signs=signs)
 
     def _begin(self) -> None:
@@ -347,7 +349,9 @@ class Learner(Run):
                           "weights on all ranks, or set them before that call: then all ranks get those of rank 0")
         self._same_rates = len({one.rates for one in signs.values()}) == 1
         expected, self._expects_rates = self._expects_rates, False
-        if expected and not self._same_rates and not self.holders.follow_metrics:
+        # If this rank repeats an exchange, the result has the note of its earlier attempt, not the one just sent.
+        differs = any(one.rates != self._sent_rates for one in signs.values())
+        if expected and differs and not self.holders.follow_metrics:
             raise ending.disagree(self.group, f"rank {self.rank} was restarted, and now has another learning rate "
                                               f"than the others. {_COUNTS}")
 
