@@ -15,7 +15,7 @@
     of this boot, so it does not count after a power failure. A minute later, when the kernel has
     written most of it, the worker flushes the disk and renames the manifest.
 
-    Whoever uses an entry or downloads/ holds a shared flock on that folder. The kernel releases it
+    A process holds a shared flock on each entry or downloads/ that it uses. The kernel releases it
     however a process ends. The folder's time of change is that of its last use.
 */
 #pragma once
