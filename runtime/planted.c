@@ -3,9 +3,16 @@
 
 #include <string.h>
 
-#define PLANTED_BUG(id, name, doc, where) {name, doc, where},
-static const planted_bug_t bugs[PLANTED_COUNT] = {
-    {0}, PLANTED_BUGS (PLANTED_BUG) PLANTED_AGGREGATION_BUGS (PLANTED_BUG)};
+#define PLANTED_BUG(id, name, doc, where) [PLANTED_##id] = {name, doc, where},
+/* clang-format off */
+static const planted_bug_t bugs[PLANTED_COUNT + 1] = {
+    PLANTED_BUGS (PLANTED_BUG)
+    PLANTED_AGGREGATION_BUGS (PLANTED_BUG)
+    PLANTED_COMMUNICATOR_BUGS (PLANTED_BUG)
+    PLANTED_FLOWS_BUGS (PLANTED_BUG)
+    PLANTED_P2P_BUGS (PLANTED_BUG)
+};
+/* clang-format on */
 
 #ifdef NEXUS_PLANTED_BUGS
 planted_t planted_now;
@@ -38,7 +45,7 @@ int planted_plant (const char *name, nexus_error_t *error)
                             "-DNEXUS_PLANTED_BUGS=ON",
                             name);
 #endif
-    while (bug < PLANTED_COUNT && strcmp (bugs[bug].name, name) != 0)
+    while (bug < PLANTED_COUNT && (!bugs[bug].name || strcmp (bugs[bug].name, name) != 0))
         bug++;
     if (bug == PLANTED_COUNT)
         return nexus_error_set (error, NEXUS_NOT_FOUND,

@@ -7,12 +7,16 @@
 
     In normal builds PLANTED is the constant false, and the compiler removes the wrong variant. With
     -DNEXUS_PLANTED_BUGS=ON (preset "planted"), `nexus simulate --plant commit-older-term` or the
-    environment variable NEXUS_PLANT enables one bug at a time. tests/simulation/planted_test and
-    aggregation_test check that the simulator finds each of them.
+    environment variable NEXUS_PLANT enables one bug at a time. tests/simulation/planted_test checks
+    that the simulator finds those of this file. Each list in runtime/planted/ has a test of its own.
 */
 #pragma once
 
 #include "runtime/error.h"
+#include "runtime/planted/aggregation.h"
+#include "runtime/planted/communicator.h"
+#include "runtime/planted/flows.h"
+#include "runtime/planted/p2p.h"
 
 #include <stdbool.h>
 
@@ -53,24 +57,20 @@
     B (NEWEST_HELLO_WINS,     "newest-hello-wins",     "a copied node is let in while the original lives", "runtime/claim.c, claim_judge") \
     B (COPY_TAKES_PART,       "copy-takes-part",       "a copied node takes part before the others have let it in", "runtime/claim.c, claim_may_serve") \
     B (SUPERSEDED_RETURNS,    "superseded-returns",    "a node whose copy took its place takes part again", "runtime/claim.c, claim_is_superseded")
-
-/*  Those that tests/simulation/aggregation_test finds. */
-#define PLANTED_AGGREGATION_BUGS(B) \
-    B (ROUND_TOO_EARLY,       "round-too-early",       "a round ends before all ranks have contributed",   "actors/aggregator/shard/shard_rounds.c, is_complete") \
-    B (ANSWER_BEFORE_COPY,    "answer-before-copy",    "ranks get new parameters before the second copy",  "actors/aggregator/shard/shard_rounds.c, close_round") \
-    B (OPTIMIZER_FORGOTTEN,   "optimizer-forgotten",   "a new copy gets no state of the optimizer",        "actors/aggregator/shard/shard_copy.c, load_state") \
-    B (ANSWER_NOT_REPEATED,   "answer-not-repeated",   "a result that was lost is not sent again",         "actors/aggregator/shard/shard_rounds.c, answer_result") \
-    B (COMBINED_AND_ALONE,    "combined-and-alone",    "a rank is added to a sum that contains it already", "actors/aggregator/shard/shard_combined.c, combined_check_push") \
-    B (SHARE_BEFORE_SUM,      "share-before-sum",      "a rank confirms a sum that it may still abort",    "actors/aggregator/contributor/contributor_sum.c, add_segment")
 /* clang-format on */
 
+/*  Each list follows an entry that names it, and that is no bug. */
 #define PLANTED_ID(id, name, doc, where) PLANTED_##id,
+/* clang-format off */
 typedef enum {
-    PLANTED_NONE,
-    PLANTED_BUGS (PLANTED_ID) PLANTED_AGGREGATION,
-    PLANTED_BEFORE_AGGREGATION = PLANTED_AGGREGATION - 1, /* the next one is PLANTED_AGGREGATION */
-    PLANTED_AGGREGATION_BUGS (PLANTED_ID) PLANTED_COUNT
+    PLANTED_NONE,         PLANTED_BUGS (PLANTED_ID)
+    PLANTED_AGGREGATION,  PLANTED_AGGREGATION_BUGS (PLANTED_ID)
+    PLANTED_COMMUNICATOR, PLANTED_COMMUNICATOR_BUGS (PLANTED_ID)
+    PLANTED_FLOWS,        PLANTED_FLOWS_BUGS (PLANTED_ID)
+    PLANTED_P2P,          PLANTED_P2P_BUGS (PLANTED_ID)
+    PLANTED_COUNT
 } planted_t;
+/* clang-format on */
 
 #ifdef NEXUS_PLANTED_BUGS
 extern planted_t planted_now;
@@ -83,7 +83,7 @@ typedef struct {
     const char *name, *doc, *where;
 } planted_bug_t;
 
-/*  Returns the description of a bug; for PLANTED_NONE, all members are NULL. */
+/*  Returns the description of a bug; for an entry that is no bug, all members are NULL. */
 const planted_bug_t *planted_bug (planted_t bug);
 /*  Enables one bug and disables the others; "" or NULL disables all. Returns -1 if the bug does not
     exist or this build has none. Call it before any thread or process starts. */

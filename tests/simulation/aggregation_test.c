@@ -11,6 +11,7 @@
 #include "actors/aggregator/shard/shard.h"
 #include "runtime/planted.h"
 #include "runtime/simulator/simulator.h"
+#include "find_planted.h"
 #include "simulated_gpus.h"
 
 #include <math.h>
@@ -1002,41 +1003,7 @@ static int run_all (void)
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
 
-/*  Returns whether the tests fail with this bug. They run in a child process, because they can also
-    crash. */
-static bool is_found (planted_t bug)
-{
-    int status = 0;
-    fflush (NULL);
-    pid_t child = fork ();
-    if (!child) {
-        bool ready = freopen ("/dev/null", "w", stdout) && freopen ("/dev/null", "w", stderr) &&
-                     !planted_plant (planted_bug (bug)->name, NULL);
-        _exit (ready && run_all () ? 1 : 0);
-    }
-    return child > 0 && waitpid (child, &status, 0) == child && status != 0;
-}
-
-/*  In a build without planted bugs, there is nothing to find. */
-static int find_planted (void)
-{
-    int missed = 0;
-    if (planted_plant (planted_bug (PLANTED_AGGREGATION)->name, NULL))
-        return 0;
-    planted_plant (NULL, NULL);
-    if (is_found (PLANTED_NONE)) {
-        puts ("the tests fail without a planted bug");
-        return 1;
-    }
-    for (planted_t bug = PLANTED_AGGREGATION; bug < PLANTED_COUNT; bug++) {
-        bool found = is_found (bug);
-        printf ("%s: %s\n", planted_bug (bug)->name, found ? "found" : "NOT FOUND");
-        missed += !found;
-    }
-    return missed;
-}
-
 int main (void)
 {
-    return run_all () || find_planted ();
+    return run_all () || find_planted (PLANTED_AGGREGATION, run_all);
 }

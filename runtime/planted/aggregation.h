@@ -1,0 +1,12 @@
+/*  The planted bugs that tests/simulation/aggregation_test finds: see runtime/planted.h */
+#pragma once
+
+/* clang-format off */
+#define PLANTED_AGGREGATION_BUGS(B) \
+    B (ROUND_TOO_EARLY,       "round-too-early",       "a round ends before all ranks have contributed",   "actors/aggregator/shard/shard_rounds.c, is_complete") \
+    B (ANSWER_BEFORE_COPY,    "answer-before-copy",    "ranks get new parameters before the second copy",  "actors/aggregator/shard/shard_rounds.c, close_round") \
+    B (OPTIMIZER_FORGOTTEN,   "optimizer-forgotten",   "a new copy gets no state of the optimizer",        "actors/aggregator/shard/shard_copy.c, load_state") \
+    B (ANSWER_NOT_REPEATED,   "answer-not-repeated",   "a result that was lost is not sent again",         "actors/aggregator/shard/shard_rounds.c, answer_result") \
+    B (COMBINED_AND_ALONE,    "combined-and-alone",    "a rank is added to a sum that contains it already", "actors/aggregator/shard/shard_combined.c, combined_check_push") \
+    B (SHARE_BEFORE_SUM,      "share-before-sum",      "a rank confirms a sum that it may still abort",    "actors/aggregator/contributor/contributor_sum.c, add_segment")
+/* clang-format on */
