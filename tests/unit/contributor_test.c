@@ -4,6 +4,7 @@
 
     With "gpu", the tensors are on a GPU: the test double of CUDA (tests/doubles/cuda). */
 #include "actors/aggregator/kernels/codec.h"
+#include "actors/protocol/profile.h"
 #include "actors/aggregator/contributor/contributor_private.h"
 #include "actors/protocol/profile.h"
 #include "runtime/simulator/harness.h"
@@ -483,6 +484,51 @@ static void test_default_deadline_stands_still (void **state)
     log_destroy (&f.args.notices);
 }
 
+static void test_views_reach_the_communicator (void **state)
+{
+    (void)state;
+    fixture_t f;
+    set_up (&f);
+    f.args.communicator = "communicator";
+    give_view (&f);
+    assert_non_null (harness_find (f.h, group_view));
+    address_t communicator = address_local ("communicator", 0);
+    assert_true (address_equal (&harness_message (f.h)->to, &communicator));
+    give_cause (&f, "");
+    assert_int_equal (harness_count (f.h, &group_view_record), 0);
+    give_cause (&f, "WorkerLost: w2");
+    assert_string_equal (harness_find (f.h, group_view)->waits_for, "WorkerLost: w2");
+    tear_down (&f);
+}
+
+static void test_communicator_is_in_the_profile (void **state)
+{
+    (void)state;
+    fixture_t f;
+    unsigned lines[2] = {0};
+    set_up (&f);
+    f.args.notices = log_new_sink (LOG_LEVEL_WARNING, count_line, lines);
+    give_view (&f);
+    exchange_progress_t progress = {.calls = 3, .sent_between = 700, .waits_for = "rank 2"};
+    harness_deliver (f.h, NULL, &exchange_progress_record, &progress);
+    harness_advance (f.h, 4500);
+    assert_true (harness_find (f.h, exchange_profile)->stalled_ms >= 3000);
+    give_cause (&f, "WorkerLost: w2");
+    harness_advance (f.h, 12000);
+    assert_int_equal (lines[0], 1);
+    harness_clear (f.h);
+    harness_deliver (f.h, NULL, &exchange_progress_record, &(exchange_progress_t){.calls = 1});
+    harness_advance (f.h, 1100);
+    assert_int_equal (lines[1], 1);
+    const exchange_profile_t *profile = harness_find (f.h, exchange_profile);
+    assert_int_equal (profile->stalled_ms, 0);
+    assert_int_equal (profile->rounds, 3);
+    assert_int_equal (profile->traffic.items[0].hop, HOP_BETWEEN_WORKERS);
+    assert_int_equal (profile->traffic.items[0].sent, 700);
+    tear_down (&f);
+    log_destroy (&f.args.notices);
+}
+
 static void test_explicit_deadline_counts (void **state)
 {
     (void)state;
@@ -827,6 +873,8 @@ int main (int argc, char **argv)
         cmocka_unit_test (test_wrong_answers),
         cmocka_unit_test (test_deadline),
         cmocka_unit_test (test_default_deadline_stands_still),
+        cmocka_unit_test (test_views_reach_the_communicator),
+        cmocka_unit_test (test_communicator_is_in_the_profile),
         cmocka_unit_test (test_explicit_deadline_counts),
         cmocka_unit_test (test_explicit_deadline_begins_anew_after_preparation),
         cmocka_unit_test (test_joining_waits_for_a_lost_worker),

@@ -19,6 +19,9 @@ RECORD_DEFINE (contributor_leave, 0, 0, "Leave the group.", CONTRIBUTOR_LEAVE)
 #define RECORD_SELF contributor_report_t
 RECORD_DEFINE (contributor_report, 0, 0, "A metric value.", CONTRIBUTOR_REPORT)
 #undef RECORD_SELF
+#define RECORD_SELF exchange_progress_t
+RECORD_DEFINE (exchange_progress, 0, 0, "What the communicator has done.", EXCHANGE_PROGRESS)
+#undef RECORD_SELF
 #define RECORD_SELF gpus_done_t
 RECORD_DEFINE (gpus_done, 0, 0, "GPUs have done work.", GPUS_DONE)
 #undef RECORD_SELF
@@ -95,9 +98,10 @@ static void check_join (contributor_t *self, context_t *ctx)
         record_key_equal (&self->view.members.items[self->args->rank].key, context_node (ctx))) {
         context_reply (ctx, self->join, &done_record, &(done_t){0});
         message_release (&self->join);
-    } else if (deadlines_is_over (self, context_now (ctx), self->join_since_ns, self->join_ms)) {
+    } else if (deadlines_is_over (&self->deadlines, context_now (ctx), self->join_since_ns,
+                                  self->join_ms)) {
         char text[300], limit[DEADLINES_TEXT_MAX];
-        deadlines_explain (self, "NEXUS_JOIN_TIMEOUT", limit);
+        deadlines_explain (&self->deadlines, "NEXUS_JOIN_TIMEOUT", limit);
         contributor_waits_for (self, NULL, text);
         context_reply_failure (ctx, self->join, NEXUS_DEADLINE,
                                "the group of job %s did not come together in time: waited for %s%s",
@@ -127,14 +131,29 @@ static void use_view (contributor_t *self, context_t *ctx)
     level_destroy (&level);
 }
 
+static void pass_view_on (const contributor_t *self, context_t *ctx)
+{
+    if (!self->args->communicator || !self->has_view)
+        return;
+    group_view_t view = self->view;
+    view.waits_for = self->deadlines.cause;
+    address_t communicator = address_local (self->args->communicator, 0);
+    context_send (ctx, &communicator, &group_view_record, &view);
+}
+
 static void receive_view (contributor_t *self, context_t *ctx, const group_view_t *view)
 {
     arena_t arena;
     group_view_t copy;
     /*  The worker changes the cause within a version. */
-    deadlines_set_cause (self, context_now (ctx), view->waits_for);
-    if (!is_usable (self, view))
+    bool has_new_cause =
+        strcmp (self->deadlines.cause, view->waits_for ? view->waits_for : "") != 0;
+    deadlines_set_cause (&self->deadlines, context_now (ctx), view->waits_for);
+    if (!is_usable (self, view)) {
+        if (has_new_cause)
+            pass_view_on (self, ctx);
         return;
+    }
     arena_init (&arena, 0, NULL, 0);
     if (record_clone (&group_view_record, view, &arena, &copy) < 0) {
         arena_reset (&arena);
@@ -152,6 +171,7 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     for (size_t i = 0; new_epoch && i < self->open.count; i++)
         self->open.items[i]->progress_ns = context_now (ctx);
     use_view (self, ctx);
+    pass_view_on (self, ctx);
     if (copy.members.items[self->args->rank].attempt > self->args->attempt && !self->replaced) {
         self->replaced = true;
         contributor_fail_calls (self, ctx, NEXUS_CANCELLED,
@@ -198,6 +218,35 @@ void contributor_waits_for (const contributor_t *self, const open_t *open, char 
             (size_t)snprintf (text, 300, "GPU %d (it is busy with other work)", open->call->gpu);
     if (!length)
         snprintf (text, 300, open ? "the aggregators (no answer)" : "the group");
+}
+
+log_t *contributor_notices (const contributor_t *self, const context_t *ctx)
+{
+    return self->args->notices ? self->args->notices : context_log (ctx);
+}
+
+/*  Names the cause of a long wait in the rank's output. */
+static void report_wait (contributor_t *self, context_t *ctx)
+{
+    const open_t *latest = NULL;
+    int64_t since_ns = self->join ? self->join_since_ns : -1;
+    for (size_t i = 0; i < self->open.count; i++) {
+        const open_t *open = self->open.items[i];
+        if (open->call != &self->leaving && open->progress_ns > since_ns) {
+            since_ns = open->progress_ns;
+            latest = open;
+        }
+    }
+    const communicator_state_t *communicator = &self->communicator;
+    bool is_communicator = communicator->waits_for[0] && communicator->progress_ns > since_ns;
+    if (is_communicator)
+        since_ns = communicator->progress_ns;
+    if (since_ns < 0 || !deadlines_is_line_due (&self->deadlines, context_now (ctx), since_ns))
+        return;
+    char whom[300];
+    contributor_waits_for (self, latest, whom);
+    deadlines_log_wait (&self->deadlines, contributor_notices (self, ctx), context_now (ctx),
+                        since_ns, is_communicator ? communicator->waits_for : whom);
 }
 
 /*  ---- leaving -------------------------------------------------------------------------------- */
@@ -252,6 +301,7 @@ static void receive_local (contributor_t *self, context_t *ctx, const message_t 
     const contributor_join_t *join = message_body (message, contributor_join);
     const contributor_leave_t *leave = message_body (message, contributor_leave);
     const contributor_report_t *report = message_body (message, contributor_report);
+    const exchange_progress_t *progress = message_body (message, exchange_progress);
     const peer_event_t *event = message_body (message, peer_event);
     const link_load_t *load = message_body (message, link_load);
     if (event && event->up) {
@@ -269,6 +319,8 @@ static void receive_local (contributor_t *self, context_t *ctx, const message_t 
         receive_leave (self, ctx, message, leave);
     } else if (report) {
         metrics_report (self, ctx, report);
+    } else if (progress) {
+        metrics_take_progress (self, ctx, progress);
     } else if (message_body (message, gpus_done)) {
         gpus_take_done (self, ctx);
         sums_take_done (self, ctx);
@@ -311,7 +363,7 @@ static void contributor_timer (void *state, context_t *ctx, uint64_t timer, uint
     bool whole = self->has_view && self->view.complete;
     if (now - self->asked_at >= MS_TO_NS (whole ? 10000 : 1000))
         contributor_ask_view (self, ctx);
-    deadlines_tick (self, ctx);
+    report_wait (self, ctx);
     check_join (self, ctx);
     gpus_take_done (self, ctx);
     sums_tick (self, ctx);

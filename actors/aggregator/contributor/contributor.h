@@ -33,7 +33,7 @@
 /*  What other threads may read at any time. */
 typedef struct {
     _Atomic uint64_t epoch;
-    _Atomic uint64_t pushed; /* bytes */
+    _Atomic uint64_t pushed; /* bytes; the communicator adds its own to these two */
     _Atomic uint64_t pulled;
     _Atomic int stopping;
     _Atomic int quorum; /* aggregation.quorum of the job */
@@ -56,6 +56,9 @@ typedef struct {
     memory_client_t *memory;      /* shared with the worker; outlives the actor; NULL: none */
     uint64_t segment_bytes; /* that GPUs add at once (contributor_sum.c); 0: 4 MiB for each GPU */
     log_t *notices;         /* for lines that say why the rank waits; NULL: the actor's log */
+    /*  A local actor that gets each accepted group_view before the reply to contributor_join, and the same view again
+        when only its waits_for changes. NULL: none. */
+    const char *communicator;
 } contributor_args_t;
 
 extern const behaviour_t contributor_behaviour;
@@ -108,6 +111,18 @@ RECORD_DECLARE (contributor_leave, CONTRIBUTOR_LEAVE)
     F (UINT, step, _, .doc = "Step.") \
     F (REAL, value, _, .doc = "Value.")
 RECORD_DECLARE (contributor_report, CONTRIBUTOR_REPORT)
+
+/*  From the communicator, about every 100 ms while it has news or open calls, and once after them; no reply. It
+    goes into the rank's profile, its stalls, and its lines about long waits. Counts are since the last one. */
+#define EXCHANGE_PROGRESS(F) \
+    F (STRING, waits_for, _, .max = 299, .doc = "What the open calls wait for; empty: none is open.") \
+    F (UINT, idle_ms, _, .unit = "ms", .doc = "Since then, no open call has made progress.") \
+    F (UINT, calls, _, .doc = "Calls that have succeeded.") \
+    F (UINT, sent_within, _, .unit = "bytes", .doc = "To ranks of this worker.") \
+    F (UINT, received_within, _, .unit = "bytes", .doc = "From them.") \
+    F (UINT, sent_between, _, .unit = "bytes", .doc = "To other workers.") \
+    F (UINT, received_between, _, .unit = "bytes", .doc = "From them.")
+RECORD_DECLARE (exchange_progress, EXCHANGE_PROGRESS)
 
 /*  From a thread of CUDA; no reply: GPUs have done work for this actor. */
 #define GPUS_DONE(F) F (BOOL, some, _, .doc = "True.")

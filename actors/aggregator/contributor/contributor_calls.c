@@ -87,6 +87,9 @@ static void end_call (contributor_t *self, context_t *ctx, open_t *open)
         self->open_ns += context_now (ctx) - self->open_since_ns;
     self->failed = call->error.code != NEXUS_OK;
     self->succeeded += !self->failed;
+    if (!self->failed)
+        deadlines_log_success (&self->deadlines, contributor_notices (self, ctx),
+                               context_now (ctx));
     open->series->open--;
     if (call->terms.operation == OPERATION_UPDATE)
         open->series->is_mixed = self->failed || open->oldest < open->newest;
@@ -162,7 +165,7 @@ static int check_call (const contributor_t *self, const contributor_call_t *call
 
 /*  Returns how long the program has waited for calls: as it says, or, if it never blocks, while
     calls were open. */
-static int64_t blocked_ns (const contributor_t *self)
+int64_t contributor_blocked_ns (const contributor_t *self)
 {
     const contributor_shared_t *shared = self->args->shared;
     return atomic_load (&shared->waits) ? atomic_load (&shared->waited_ns) : self->open_ns;
@@ -210,7 +213,7 @@ void contributor_start_call (contributor_t *self, context_t *ctx, contributor_ca
     series->open++;
     if (!call->reads && call != &self->leaving)
         profiler_begin_round (&self->profiler, &series->rounds, context_now (ctx),
-                              blocked_ns (self));
+                              contributor_blocked_ns (self));
     if (!self->open.count)
         self->open_since_ns = context_now (ctx);
     add_open (self, open);
@@ -363,10 +366,10 @@ void contributor_check_calls (contributor_t *self, context_t *ctx)
             limit_ms = self->args->leave_ms ? self->args->leave_ms : LEAVE_MS;
         if (open->call == &self->leaving
                 ? now - open->progress_ns < MS_TO_NS (limit_ms)
-                : !deadlines_is_over (self, now, open->progress_ns, limit_ms))
+                : !deadlines_is_over (&self->deadlines, now, open->progress_ns, limit_ms))
             continue;
         char text[300], limit[DEADLINES_TEXT_MAX];
-        deadlines_explain (self, "NEXUS_TIMEOUT", limit);
+        deadlines_explain (&self->deadlines, "NEXUS_TIMEOUT", limit);
         contributor_waits_for (self, open, text);
         nexus_error_set (
             &open->call->error, NEXUS_DEADLINE,

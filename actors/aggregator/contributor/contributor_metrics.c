@@ -84,14 +84,33 @@ void metrics_answer (contributor_t *self, const message_t *message)
     self->points_sent = 0;
 }
 
+void metrics_take_progress (contributor_t *self, context_t *ctx, const exchange_progress_t *report)
+{
+    communicator_state_t *state = &self->communicator;
+    int64_t now = context_now (ctx);
+    snprintf (state->waits_for, sizeof (state->waits_for), "%s",
+              report->waits_for ? report->waits_for : "");
+    state->progress_ns = now - MS_TO_NS (report->idle_ms);
+    for (uint64_t i = 0; i < report->calls; i++)
+        profiler_begin_round (&self->profiler, &state->rounds, now, contributor_blocked_ns (self));
+    profiler_add_traffic (&self->profiler, false, CODEC_NONE, report->sent_within,
+                          report->received_within);
+    profiler_add_traffic (&self->profiler, true, CODEC_NONE, report->sent_between,
+                          report->received_between);
+    if (report->calls)
+        deadlines_log_success (&self->deadlines, contributor_notices (self, ctx), now);
+}
+
 /*  Returns for how long no call has made progress; 0: not for long. */
 static int64_t find_stall (const contributor_t *self, context_t *ctx)
 {
-    int64_t last_ns = 0;
+    bool communicates = self->communicator.waits_for[0];
+    int64_t last_ns = communicates ? self->communicator.progress_ns : 0;
     for (size_t i = 0; i < self->open.count; i++)
         if (self->open.items[i]->progress_ns > last_ns)
             last_ns = self->open.items[i]->progress_ns;
-    int64_t stall_ms = self->open.count ? NS_TO_MS (context_now (ctx) - last_ns) : 0;
+    int64_t stall_ms =
+        self->open.count || communicates ? NS_TO_MS (context_now (ctx) - last_ns) : 0;
     return stall_ms >= STALL_MS ? stall_ms : 0;
 }
 

@@ -2,7 +2,6 @@
 
     contributor.c            its life: the view, joining, leaving
     contributor_calls.c      open calls: chunks on their way, results
-    contributor_deadlines.c  how long a rank waits, and what it says meanwhile
     contributor_payloads.c   the form in which data travels: shared memory, encoded, or as it is
     contributor_gpu.c        tensors on GPUs: copied, encoded and decoded there in the background
     contributor_sum.c        the GPUs of a worker add their contributions first
@@ -13,6 +12,7 @@
 
 #include "actors/aggregator/codec_auto.h"
 #include "actors/aggregator/contributor/contributor.h"
+#include "actors/aggregator/contributor/deadlines.h"
 #include "actors/aggregator/level.h"
 #include "actors/aggregator/profiler.h"
 #include "actors/aggregator/uplink.h"
@@ -109,16 +109,12 @@ typedef struct {
     int64_t reported_at;
 } point_t;
 
-/*  A wait for a lost worker, a path or a master. */
+/*  What the communicator has reported last. */
 typedef struct {
-    char cause[601];   /* as the view says; "": there is none now */
-    int64_t caused_ns; /* when there was one last */
-    int64_t prepared_ns; /* when another rank was preparing last */
-    int64_t changed_ns; /* when it became one of another kind */
-    char said[64];     /* the beginning of the cause in the last line; "": the rank has continued */
-    int64_t said_ns, since_ns;
-    uint64_t succeeded; /* calls until that line */
-} contributor_waits_t;
+    char waits_for[300]; /* "": it has no open call */
+    int64_t progress_ns;
+    tensor_rounds_t rounds;
+} communicator_state_t;
 
 typedef struct gpus gpus_t;
 typedef struct sums sums_t;
@@ -135,7 +131,8 @@ typedef struct {
 
     message_t *join;
     int64_t join_since_ns, join_ms;
-    contributor_waits_t waits;
+    deadlines_t deadlines;
+    communicator_state_t communicator;
     int64_t asked_at; /* when the view was asked for last */
     message_t *leave;
     contributor_call_t leaving; /* the barrier */
@@ -175,6 +172,10 @@ void contributor_waits_for (const contributor_t *self, const open_t *open, char 
 /*  ---- contributor_calls.c -------------------------------------------------------------------- */
 
 void contributor_start_call (contributor_t *self, context_t *ctx, contributor_call_t *call);
+/*  Returns how long the program has waited for calls since its start. */
+int64_t contributor_blocked_ns (const contributor_t *self);
+/*  Returns the log for lines that say why the rank waits. */
+log_t *contributor_notices (const contributor_t *self, const context_t *ctx);
 /*  Sends what may be sent. */
 void contributor_pump_calls (contributor_t *self, context_t *ctx);
 /*  Ends calls that have waited too long. */
@@ -202,21 +203,6 @@ void contributor_cancel_flight (contributor_t *self, transfer_t *transfer);
 void contributor_complete_result (contributor_t *self, context_t *ctx, flight_t *flight,
                                   const chunk_result_t *result, payload_t *payload, int rc);
 extern const uplink_events_t contributor_events;
-
-/*  ---- contributor_deadlines.c ---------------------------------------------------------------- */
-
-enum { DEADLINES_TEXT_MAX = 700 };
-/*  Takes group_view.waits_for. */
-void deadlines_set_cause (contributor_t *self, int64_t now_ns, const char *cause);
-/*  Returns whether a wait has reached its limit. limit_ms 0 is the default. */
-bool deadlines_is_over (const contributor_t *self, int64_t now_ns, int64_t since_ns,
-                        int64_t limit_ms);
-long long deadlines_limit_s (int64_t limit_ms);
-/*  Writes the end of the error: the variable that sets the limit, and the cause of the wait. */
-void deadlines_explain (const contributor_t *self, const char *setting,
-                        char text[DEADLINES_TEXT_MAX]);
-/*  Stops the default limits while there is a cause, and names it in the rank's output. */
-void deadlines_tick (contributor_t *self, context_t *ctx);
 
 /*  ---- contributor_payloads.c ----------------------------------------------------------------- */
 
@@ -305,6 +291,7 @@ void series_free_all (contributor_t *self);
 /*  ---- contributor_metrics.c ------------------------------------------------------------------ */
 
 void metrics_report (contributor_t *self, context_t *ctx, const contributor_report_t *report);
+void metrics_take_progress (contributor_t *self, context_t *ctx, const exchange_progress_t *report);
 void metrics_flush (contributor_t *self, context_t *ctx);
 void metrics_answer (contributor_t *self, const message_t *message);
 bool metrics_delivered (const contributor_t *self);
