@@ -511,7 +511,9 @@ static void test_communicator_is_in_the_profile (void **state)
     give_view (&f);
     exchange_progress_t progress = {.calls = 3, .sent_between = 700, .waits_for = "rank 2"};
     harness_deliver (f.h, NULL, &exchange_progress_record, &progress);
-    harness_advance (f.h, 4500);
+    harness_advance (f.h, 3000);
+    harness_clear (f.h);
+    harness_advance (f.h, 1100);
     assert_true (harness_find (f.h, exchange_profile)->stalled_ms >= 3000);
     give_cause (&f, "WorkerLost: w2");
     harness_advance (f.h, 12000);
