@@ -30,7 +30,7 @@ RECORD_ENUM (worker_state, WORKER_STATES)
 RECORD_DECLARE (gpu, GPU)
 
 /*  Bits of worker.features. A worker without one would ignore that part of a job. */
-enum { WORKER_FEATURE_SETUP = 1, WORKER_FEATURE_SECRETS = 2 };
+enum { WORKER_FEATURE_SETUP = 1, WORKER_FEATURE_SECRETS = 2, WORKER_FEATURE_PARCELS = 4 };
 
 #define WORKER(F) \
     F (KEY, key, _, .doc = "Its CURVE public key: its identity.") \
@@ -49,7 +49,7 @@ enum { WORKER_FEATURE_SETUP = 1, WORKER_FEATURE_SECRETS = 2 };
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
-    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets.")
+    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks.")
 RECORD_DECLARE (worker, WORKER)
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
@@ -357,7 +357,8 @@ RECORD_DECLARE (group_shard, GROUP_SHARD)
     F (STRING, endpoint, _, .max = 200, .doc = "Its data lane; empty: it hosts no aggregators.") \
     F (STRING, name, _, .since = 2, .max = 63, .doc = "Its name.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
-    F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.")
+    F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
+    F (UINT, features, _, .since = 2, .doc = "As of a worker.")
 RECORD_DECLARE (group_host, GROUP_HOST)
 #define GROUP_VIEW(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

@@ -62,7 +62,8 @@ static void add_group (const cluster_state_t *cluster, const cluster_job_t *job,
                                                                 .endpoint = worker->lane,
                                                                 .name = worker->name,
                                                                 .addresses = worker->addresses,
-                                                                .door = worker->door};
+                                                                .door = worker->door,
+                                                                .features = worker->features};
     }
 }
 

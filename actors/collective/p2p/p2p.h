@@ -44,6 +44,7 @@ typedef struct {
     uint64_t rank, attempt;
     record_key_t agent; /* the key of this rank's worker */
     memory_client_t *memory;
+    uint64_t session; /* how often this process has joined before; only equal sessions talk */
 } p2p_args_t;
 
 p2p_t *p2p_new (context_t *ctx, const p2p_args_t *args, const p2p_events_t *events, void *owner);
@@ -54,7 +55,8 @@ void p2p_destroy (p2p_t **self_p, context_t *ctx);
 void p2p_set_view (p2p_t *self, context_t *ctx, const group_view_t *view);
 /*  Call it with each message. Returns false if the message is not for p2p. */
 bool p2p_receive (p2p_t *self, context_t *ctx, const message_t *message);
-/*  Call it at the end of each turn, after the last p2p_send. */
+/*  Call it at the end of each turn, after the last p2p_send. Any event may come from it, and
+    what the owner sends there leaves in the same turn. */
 void p2p_end_turn (p2p_t *self, context_t *ctx);
 /*  Call it every P2P_TICK_MS. */
 void p2p_tick (p2p_t *self, context_t *ctx);
@@ -64,6 +66,9 @@ void p2p_tick (p2p_t *self, context_t *ctx);
     run yet waits for it. */
 void p2p_send (p2p_t *self, context_t *ctx, const size_t *ranks, size_t count,
                const record_bytes_t *head, const void *data, size_t size, void *context);
+/*  Copies what has not left of the parcels with this context, so that their sent () comes in the next
+    p2p_end_turn. They are still delivered. */
+void p2p_detach (p2p_t *self, context_t *ctx, void *context);
 /*  Returns true if all parcels are acknowledged, or their receivers lost: the rank may leave. */
 bool p2p_is_delivered (const p2p_t *self);
 

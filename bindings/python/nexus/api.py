@@ -996,7 +996,8 @@ class Worker(Record):
     door: int = 0
     """Port at which it hosts tunnels, on the same hosts; 0: none."""
     features: int = 0
-    """What its version can do, as a sum. 1: requirements and setup. 2: secrets."""
+    """What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels
+    between ranks."""
 
     _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json)
 
