@@ -9,6 +9,7 @@
 #include <time.h>
 
 #define RESERVE_SIZE ((size_t)32 << 20)
+#define KEPT_SIZE    ((size_t)32 << 20)
 #define RETRY_NS     10000000
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -61,6 +62,20 @@ void *memory_try (void *memory, size_t size)
 {
     void *grown = realloc (memory, size);
     return grown || size > MEMORY_SMALL ? grown : memory_grow (memory, size);
+}
+
+/*  glibc maps each block above a threshold, and gives free memory above twice that back to the
+    kernel. When such a block is freed, its size becomes the threshold: see mallopt(3). */
+static void raise_thresholds (void)
+{
+    void *volatile block = malloc (KEPT_SIZE / 2);
+    free (block);
+}
+
+void memory_keep_freed (void)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once (&once, raise_thresholds);
 }
 
 char *memory_copy_text (const char *text)

@@ -47,6 +47,11 @@ void *memory_try (void *memory, size_t size);
     allocations that the functions above can't make. */
 void memory_refused (size_t size);
 
+/*  Lets malloc keep up to 32 MiB of freed memory in each arena. Otherwise each large frame gets new
+    pages from the kernel, which takes as long as its encryption. This only frees one large block,
+    as the program might: it sets no option, and thresholds that the program has set stay. */
+void memory_keep_freed (void);
+
 /*  ---- for shells, which run actors --------------------------------------- */
 
 /*  Fills the reserve, for a node that starts. Returns -1 with an error if there is no room for
