@@ -1,5 +1,7 @@
 #include "transport/link_socket.h"
 
+#include "runtime/memory.h"
+
 #include <assert.h>
 #include <errno.h>
 #include <stdatomic.h>
@@ -18,13 +20,31 @@ static bool set_int (void *socket, int option, int value)
     return zmq_setsockopt (socket, option, &value, sizeof value) == 0;
 }
 
-static bool set_common (void *socket, const link_profile_t *profile)
+unsigned link_socket_threads (const link_profile_t *profile)
 {
+    return profile->affinity ? (unsigned)__builtin_popcountll (profile->affinity) : 1;
+}
+
+/*  Left to itself, libzmq gives all connections that are opened at once to one thread. The key
+    keeps the first flows to different peers apart. */
+static uint64_t thread_of_flow (const link_profile_t *profile, const record_key_t *server)
+{
+    uint64_t threads = profile->affinity;
+    for (unsigned i = (server->bytes[0] + profile->flow) % link_socket_threads (profile); i; i--)
+        threads &= threads - 1;
+    return threads & -threads;
+}
+
+static bool set_common (void *socket, const link_profile_t *profile, uint64_t affinity)
+{
+    /*  For each frame, CURVE allocates twice its size to send it, and once to receive it. */
+    if (profile->data)
+        memory_keep_freed ();
     return zmq_setsockopt (socket, ZMQ_CURVE_SECRETKEY, profile->key->secret_key.bytes, 32) == 0 &&
            zmq_setsockopt (socket, ZMQ_CURVE_PUBLICKEY, profile->key->public_key.bytes, 32) == 0 &&
            /*  Before any handshake a header of 9 bytes could claim 4 GiB. */
            zmq_setsockopt (socket, ZMQ_MAXMSGSIZE, &profile->frame_max, sizeof (int64_t)) == 0 &&
-           zmq_setsockopt (socket, ZMQ_AFFINITY, &profile->affinity, sizeof (uint64_t)) == 0 &&
+           zmq_setsockopt (socket, ZMQ_AFFINITY, &affinity, sizeof affinity) == 0 &&
            set_int (socket, ZMQ_SNDHWM, profile->high_water) &&
            set_int (socket, ZMQ_LINGER, 1000) && set_int (socket, ZMQ_IPV6, 1) &&
            /*  A handshake takes four round trips, and full home uplinks reach 5 s for each. */
@@ -82,7 +102,7 @@ static int open_monitor (link_socket_t *self, void *zmq, int type)
                  ZMQ_EVENT_DISCONNECTED | ZMQ_EVENT_CONNECT_RETRIED |
                  ZMQ_EVENT_HANDSHAKE_FAILED_NO_DETAIL | ZMQ_EVENT_HANDSHAKE_FAILED_PROTOCOL |
                  ZMQ_EVENT_HANDSHAKE_FAILED_AUTH |
-                 (type == ZMQ_DEALER ? ZMQ_EVENT_HANDSHAKE_SUCCEEDED : 0);
+                 (type == ZMQ_DEALER ? ZMQ_EVENT_HANDSHAKE_SUCCEEDED : ZMQ_EVENT_LISTENING);
     if (zmq_socket_monitor (self->socket, endpoint, events) == -1)
         return -1;
     self->monitor = zmq_socket (zmq, ZMQ_PAIR);
@@ -121,9 +141,11 @@ int link_socket_server (link_socket_t *self, void *zmq, const link_profile_t *pr
     assert (*profile->domain);
     if (open_socket (self, zmq, ZMQ_ROUTER, error) == -1)
         return -1;
-    if (!set_common (self->socket, profile) || !set_heartbeat (self->socket, profile) ||
-        !set_server (self->socket, profile))
+    if (!set_common (self->socket, profile, profile->affinity) ||
+        !set_heartbeat (self->socket, profile) || !set_server (self->socket, profile))
         return refused (self, error);
+    if (link_socket_threads (profile) > 1)
+        self->order = event_order_new ();
     return 0;
 }
 
@@ -132,8 +154,8 @@ int link_socket_client (link_socket_t *self, void *zmq, const link_profile_t *pr
 {
     if (open_socket (self, zmq, ZMQ_DEALER, error) == -1)
         return -1;
-    if (!set_common (self->socket, profile) || !set_heartbeat (self->socket, profile) ||
-        !set_client (self->socket, server))
+    if (!set_common (self->socket, profile, thread_of_flow (profile, server)) ||
+        !set_heartbeat (self->socket, profile) || !set_client (self->socket, server))
         return refused (self, error);
     return 0;
 }
@@ -148,6 +170,7 @@ void link_socket_close (link_socket_t *self)
         zmq_close (self->monitor);
     if (self->socket)
         zmq_close (self->socket);
+    event_order_destroy (&self->order);
     *self = (link_socket_t){.fd = -1};
 }
 
@@ -177,7 +200,7 @@ static link_event_t translate (unsigned event)
 
 /*  A monitor's message: event (16 bits) and value (32 bits) in host order, then
     the endpoint in a second frame. */
-bool link_socket_event (link_socket_t *self, link_event_t *ret_event, int *ret_value)
+static bool read_event (link_socket_t *self, uint16_t *ret_event, int32_t *ret_value)
 {
     bool found = false, more = true;
     while (more) {
@@ -188,16 +211,51 @@ bool link_socket_event (link_socket_t *self, link_event_t *ret_event, int *ret_v
             return found;
         }
         if (!found && zmq_msg_size (&part) == 6) {
-            uint16_t event;
-            int32_t value;
-            memcpy (&event, zmq_msg_data (&part), sizeof event);
-            memcpy (&value, (const char *)zmq_msg_data (&part) + 2, sizeof value);
-            *ret_event = translate (event);
-            *ret_value = value;
+            memcpy (ret_event, zmq_msg_data (&part), sizeof *ret_event);
+            memcpy (ret_value, (const char *)zmq_msg_data (&part) + 2, sizeof *ret_value);
             found = true;
         }
         more = zmq_msg_more (&part);
         zmq_msg_close (&part);
     }
     return found;
+}
+
+/*  Returns whether the owner of the socket gets the event. */
+static bool passes (event_order_t *order, uint16_t event, int fd)
+{
+    if (!order)
+        return event != ZMQ_EVENT_LISTENING;
+    switch (event) {
+    case ZMQ_EVENT_LISTENING:
+        event_order_listening (order, fd);
+        return false;
+    case ZMQ_EVENT_ACCEPTED:
+        return event_order_accepted (order, fd);
+    case ZMQ_EVENT_DISCONNECTED:
+        return event_order_ended (order, fd);
+    default:
+        return true;
+    }
+}
+
+bool link_socket_event (link_socket_t *self, link_event_t *ret_event, int *ret_value)
+{
+    uint16_t event;
+    int32_t value;
+    while (read_event (self, &event, &value))
+        if (passes (self->order, event, value)) {
+            *ret_event = translate (event);
+            *ret_value = value;
+            return true;
+        }
+    return false;
+}
+
+bool link_socket_await_accepted (link_socket_t *self, int fd)
+{
+    if (!self->order || !event_order_is_due (self->order, fd))
+        return false;
+    zmq_poll (&(zmq_pollitem_t){self->monitor, 0, ZMQ_POLLIN, 0}, 1, 1);
+    return true;
 }

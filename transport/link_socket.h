@@ -6,6 +6,7 @@
 */
 #pragma once
 
+#include "transport/event_order.h"
 #include "transport/identity.h"
 
 typedef struct {
@@ -15,20 +16,28 @@ typedef struct {
     int64_t frame_max;  /* bytes; ZMQ_MAXMSGSIZE */
     int high_water;     /* frames that may wait to be sent; for data also to be read */
     uint64_t affinity;  /* a bit for each of libzmq's I/O threads that may serve it; 0: all */
+    unsigned flow;      /* of a client: its number among the connections to that peer, from 0 */
 } link_profile_t;
+
+/*  Returns how many I/O threads encrypt for sockets with this profile: at least 1. */
+unsigned link_socket_threads (const link_profile_t *profile);
 
 typedef struct {
     void *socket;
-    void *monitor;   /* PAIR: events of the socket's connections */
-    uint64_t rounds; /* how often it was read until nothing was left */
-    int fd;          /* a client's: of its connection; -1: none yet */
+    void *monitor;        /* PAIR: events of the socket's connections */
+    uint64_t rounds;      /* how often it was read until nothing was left */
+    int fd;               /* a client's: of its connection; -1: none yet */
+    event_order_t *order; /* of a server with several I/O threads; else NULL */
 } link_socket_t;
 
-/*  A ROUTER that takes only CURVE connections that ZAP lets in. */
+/*  A ROUTER that takes only CURVE connections that ZAP lets in. libzmq gives each to the I/O thread
+    with the fewest connections, but counts one only when its thread has run. So connections spread
+    evenly only if they come one after another. */
 int link_socket_server (link_socket_t *self, void *zmq, const link_profile_t *profile,
                         nexus_error_t *error);
 /*  A DEALER for one connection to the node of that key; it never reconnects: its
-    owner opens another one, to an address that was looked up again. */
+    owner opens another one, to an address that was looked up again. Consecutive flows to a node
+    get consecutive I/O threads. */
 int link_socket_client (link_socket_t *self, void *zmq, const link_profile_t *profile,
                         const record_key_t *server, nexus_error_t *error);
 void link_socket_close (link_socket_t *self);
@@ -44,5 +53,9 @@ typedef enum {
     LINK_EVENT_HANDSHAKE_FAILED /* wrong key, wrong protocol, silence */
 } link_event_t;
 
-/*  The next event; false if none is waiting. */
+/*  The next event; false if none is waiting. The end of a connection never comes before its
+    start. */
 bool link_socket_event (link_socket_t *self, link_event_t *ret_event, int *ret_value);
+/*  For a server that has a message from the connection fd: if LINK_EVENT_ACCEPTED has not come for
+    it yet, waits for a moment and returns true. Then read the events, and ask again. */
+bool link_socket_await_accepted (link_socket_t *self, int fd);

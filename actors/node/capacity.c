@@ -152,3 +152,8 @@ capacity_t capacity_find (const char *root)
     fclose (groups);
     return self;
 }
+
+int capacity_io_threads (capacity_t capacity, int data_max)
+{
+    return 1 + (int)fmin (ceil (capacity.cores), data_max);
+}

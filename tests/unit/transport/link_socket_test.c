@@ -1,8 +1,11 @@
-/*  link_socket_test - sockets whose owner does not read for some time */
+/*  link_socket_test - sockets whose owner does not read for some time, and their I/O threads */
 #include "transport/link_socket.h"
 
+#include <glob.h>
 #include <setjmp.h>
 #include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <zmq.h>
 #include <cmocka.h>
@@ -107,6 +110,110 @@ static void a_stalled_server_survives_the_end_of_a_client (void **state)
     send_and_end (&pair.client, &pair.server);
 }
 
+/*  ---- I/O threads ---------------------------------------------------------------------------- */
+
+enum { FLOWS = 4, FLOW_FRAMES = 64, FLOW_FRAME = 256 << 10, SERVER = 1, CLIENT = 2 };
+
+/*  Its threads are named SIDE/ZMQbg/IO/NUMBER. */
+static void *context_of (int side)
+{
+    void *zmq = zmq_ctx_new ();
+    zmq_ctx_set (zmq, ZMQ_IO_THREADS, 1 + FLOWS);
+    zmq_ctx_set (zmq, ZMQ_THREAD_NAME_PREFIX, side);
+    return zmq;
+}
+
+static void read_line (const char *task, const char *name, char line[64])
+{
+    char path[64];
+    snprintf (path, sizeof path, "%s/%s", task, name);
+    FILE *file = fopen (path, "re");
+    assert_non_null (file);
+    assert_non_null (fgets (line, 64, file));
+    fclose (file);
+}
+
+static double processor_ns (int side, int thread)
+{
+    char wanted[64], line[64];
+    double ns = 0;
+    glob_t tasks;
+    snprintf (wanted, sizeof wanted, "%d/ZMQbg/IO/%d\n", side, thread);
+    assert_int_equal (glob ("/proc/self/task/*", 0, NULL, &tasks), 0);
+    for (size_t i = 0; i < tasks.gl_pathc; i++) {
+        read_line (tasks.gl_pathv[i], "comm", line);
+        if (strcmp (line, wanted) == 0) {
+            read_line (tasks.gl_pathv[i], "schedstat", line);
+            ns = strtod (line, NULL);
+        }
+    }
+    globfree (&tasks);
+    return ns;
+}
+
+/*  An even share is a quarter. A thread without a flow has far less than a hundredth. */
+static void assert_spread (int side)
+{
+    double all = 0;
+    for (int thread = 0; thread <= FLOWS; thread++)
+        all += processor_ns (side, thread);
+    assert_true (processor_ns (side, 0) < all / 25);
+    for (int thread = 1; thread <= FLOWS; thread++)
+        assert_true (processor_ns (side, thread) > all / 25);
+}
+
+static void receive_frame (link_socket_t *server)
+{
+    char byte;
+    wait_for (server->socket, ZMQ_POLLIN);
+    assert_int_equal (zmq_recv (server->socket, &byte, 1, 0), 5);
+    assert_int_equal (zmq_recv (server->socket, &byte, 1, 0), FLOW_FRAME);
+}
+
+static void flows_use_all_data_threads_on_both_sides (void **state)
+{
+    (void)state;
+    static const char frame[FLOW_FRAME];
+    keypair_t key;
+    keypair_generate (&key);
+    link_profile_t profile = {.key = &key,
+                              .domain = "lane",
+                              .data = true,
+                              .frame_max = (int64_t)2 * FLOW_FRAME,
+                              .high_water = 256,
+                              .affinity = ((1 << FLOWS) - 1) << 1};
+    assert_int_equal (link_socket_threads (&profile), FLOWS);
+    void *accepting = context_of (SERVER), *dialling = context_of (CLIENT);
+    void *zap = zmq_socket (accepting, ZMQ_REP);
+    link_socket_t server, clients[FLOWS];
+    char endpoint[64];
+    assert_int_equal (zmq_bind (zap, "inproc://zeromq.zap.01"), 0);
+    assert_int_equal (link_socket_server (&server, accepting, &profile, NULL), 0);
+    assert_int_equal (zmq_bind (server.socket, "tcp://127.0.0.1:*"), 0);
+    zmq_getsockopt (server.socket, ZMQ_LAST_ENDPOINT, endpoint, &(size_t){sizeof endpoint});
+
+    for (; profile.flow < FLOWS; profile.flow++) {
+        link_socket_t *client = &clients[profile.flow];
+        assert_int_equal (link_socket_client (client, dialling, &profile, &key.public_key, NULL),
+                          0);
+        assert_int_equal (zmq_connect (client->socket, endpoint), 0);
+        admit_one (zap);
+    }
+    for (int i = 0; i < FLOWS * FLOW_FRAMES; i++) {
+        assert_int_equal (zmq_send (clients[i % FLOWS].socket, frame, sizeof frame, 0), FLOW_FRAME);
+        receive_frame (&server);
+    }
+    assert_spread (SERVER);
+    assert_spread (CLIENT);
+
+    for (int i = 0; i < FLOWS; i++)
+        link_socket_close (&clients[i]);
+    link_socket_close (&server);
+    zmq_close (zap);
+    zmq_ctx_term (dialling);
+    zmq_ctx_term (accepting);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -114,6 +221,7 @@ int main (void)
                                          connect_pair, close_pair),
         cmocka_unit_test_setup_teardown (a_stalled_server_survives_the_end_of_a_client,
                                          connect_pair, close_pair),
+        cmocka_unit_test (flows_use_all_data_threads_on_both_sides),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
