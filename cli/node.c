@@ -36,13 +36,12 @@ static int open_signals (void)
     return signalfd (-1, &set, SFD_CLOEXEC);
 }
 
-/*  A shell usually permits 1,024 files, which is too few for a door and its tunnels. A worker keeps
-    its limit, because tasks inherit it. */
-static void raise_file_limit (void)
+/*  A shell usually permits 1,024 files, which is too few for a door, tunnels and flows. */
+static void raise_file_limit (rlim_t wanted)
 {
     struct rlimit files;
-    if (getrlimit (RLIMIT_NOFILE, &files) == 0) {
-        files.rlim_cur = files.rlim_max;
+    if (getrlimit (RLIMIT_NOFILE, &files) == 0 && files.rlim_cur < wanted) {
+        files.rlim_cur = files.rlim_max < wanted ? files.rlim_max : wanted;
         (void)setrlimit (RLIMIT_NOFILE, &files);
     }
 }
@@ -114,8 +113,8 @@ static int run_node (const char *config, zactor_fn *actor, master_welcome_t *wel
     int signals = open_signals ();
     zsys_init ();
     zsys_handler_set (NULL);
-    if (actor == nexus_master)
-        raise_file_limit ();
+    /*  Tasks inherit the limit of a worker, and some programs loop over all possible descriptors. */
+    raise_file_limit (actor == nexus_master ? RLIM_INFINITY : 65536);
     nexus_node_t args = {.config = config, .alone = 1};
     zactor_t *node = zactor_new (actor, &args);
     if (check_started (node, &error)) {

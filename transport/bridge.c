@@ -15,7 +15,7 @@
 #include <sys/timerfd.h>
 #include <unistd.h>
 
-enum { PIECE_BYTES = 64 << 10, EVENTS_MAX = 64, DEAD_S = 25 };
+enum { PIECE_BYTES = 64 << 10, TURN_BYTES = 8 << 10, EVENTS_MAX = 64, DEAD_S = 25 };
 
 /*  A socket, and the bytes that have come from it. */
 typedef struct {
@@ -108,12 +108,18 @@ static void send_held (side_t *from)
         drop_held (from);
 }
 
+/*  Hundreds of flows may share a scarce allowance. Short turns keep each from looking stalled. */
+static int64_t size_of_turn (int64_t allowance)
+{
+    return allowance <= TURN_BYTES ? allowance : TURN_BYTES + (allowance - TURN_BYTES) / 8;
+}
+
 /*  Passes one piece on. Returns false if the socket has ended. */
 static bool pass_on (side_t *from)
 {
     bridge_t *self = from->bridge;
     const int *ends = self->set->pipe;
-    int64_t wanted = self->allowance ? *self->allowance : PIECE_BYTES;
+    int64_t wanted = self->allowance ? size_of_turn (*self->allowance) : PIECE_BYTES;
     self->paused = wanted <= 0;
     if (self->paused)
         return true;

@@ -45,7 +45,7 @@ static const struct {
     {"500", "malformed request", "status=\"500\""},
 };
 
-/*  One token bucket for each address. The table is a cache: if two addresses have the same slot,
+/*  One token bucket for each address, or key. The table is a cache: if two addresses have the same slot,
     the newer one replaces the older one and starts with a full bucket. */
 #define BUCKETS 4096
 typedef struct {
@@ -70,14 +70,18 @@ static uint64_t hash (const uint8_t *data, size_t size)
     return h ? h : 1;
 }
 
-static bool take_token (zap_t *self, const frame_t *address, int64_t now)
+static uint64_t hash_address (const frame_t *address)
+{
+    origin_t origin;
+    return origin_of_host ((const char *)address->data, &origin)
+               ? hash (origin.address, sizeof origin.address)
+               : hash (address->data, address->size);
+}
+
+static bool take_token (zap_t *self, uint64_t h, int64_t now)
 {
     double rate = self->config->rate_per_s > 0 ? self->config->rate_per_s : 100;
     double burst = self->config->burst > 0 ? self->config->burst : 1000;
-    origin_t origin;
-    uint64_t h = origin_of_host ((const char *)address->data, &origin)
-                     ? hash (origin.address, sizeof origin.address)
-                     : hash (address->data, address->size);
     bucket_t *bucket = &self->buckets[h % BUCKETS];
     if (bucket->address != h)
         *bucket = (bucket_t){h, burst, now};
@@ -129,16 +133,17 @@ static status_t judge (zap_t *self, context_t *ctx, size_t count, keyring_entry_
     if (count != FRAMES || !frame_is (&f[VERSION], "1.0") || f[DOMAIN].size >= KEYRING_DOMAIN_MAX ||
         strlen ((const char *)f[DOMAIN].data) != f[DOMAIN].size || f[ADDRESS].size > TEXT_MAX)
         return MALFORMED;
-    if (!take_token (self, &f[ADDRESS], context_now (ctx)))
-        return THROTTLED;
-    if (!frame_is (&f[MECHANISM], "CURVE") || f[CREDENTIALS].size != 32)
-        return REFUSED;
     record_key_t key;
     memcpy (key.bytes, f[CREDENTIALS].data, sizeof key.bytes);
-    return keyring_find (self->config->keyring, (const char *)f[DOMAIN].data, &key,
-                         NS_TO_MS (context_now (ctx)), ret_entry)
-               ? GRANTED
-               : REFUSED;
+    bool known = frame_is (&f[MECHANISM], "CURVE") && f[CREDENTIALS].size == sizeof key.bytes &&
+                 keyring_find (self->config->keyring, (const char *)f[DOMAIN].data, &key,
+                               NS_TO_MS (context_now (ctx)), ret_entry);
+    /*  All ranks of a site may have one address. The flows of some must not keep the others out. */
+    uint64_t sender = known && frame_is (&f[DOMAIN], "lane") ? hash (key.bytes, sizeof key.bytes)
+                                                             : hash_address (&f[ADDRESS]);
+    if (!take_token (self, sender, context_now (ctx)))
+        return THROTTLED;
+    return known ? GRANTED : REFUSED;
 }
 
 static int reply_part (zap_t *self, const void *data, size_t size, bool more)

@@ -4,7 +4,8 @@
     context and answers libzmq's request for each handshake from the keyring. A known key gets
     status 200, with the key's hex digits as User-Id, which libzmq then attaches to every message
     of that connection. An unknown or expired key, or a mechanism other than CURVE, gets 400. An
-    address that sends too many requests gets 300 (try again later).
+    address that sends too many requests gets 300 (try again later). In the domain "lane", a known
+    key is counted by itself instead.
 
     Start it before any socket binds. If it ends, all new connections are rejected, because the
     links set ZMQ_ZAP_ENFORCE_DOMAIN. Replies always have the RFC's six frames. A malformed

@@ -23,11 +23,16 @@ typedef struct {
     record_key_t callee_ticket;
 } pending_t;
 
+/*  The states of rate_limit for a worker. */
+typedef struct {
+    int64_t first_ns, flows_ns;
+} rates_t;
+
 typedef struct {
     const broker_args_t *args;
     bool leading;
     ARRAY (broker_host_t) hosts;
-    key_table_t rates; /* int64_t, the state of rate_limit, for each worker that has asked lately */
+    key_table_t rates; /* rates_t, for each worker that has asked lately */
     ARRAY (pending_t) pending;
     tunnel_lease_list_t leases; /* of the tunnels that this master hosts */
     uint64_t timer;
@@ -58,7 +63,8 @@ static void send_grant (context_t *ctx, const message_t *request, const tunnel_g
                   &(tunnel_order_t){.id = ask->id,
                                     .caller = request->from.node,
                                     .doors = grant->doors,
-                                    .ticket = *callee_ticket});
+                                    .ticket = *callee_ticket,
+                                    .flow = ask->flow});
     context_reply (ctx, request, &tunnel_grant_record, grant);
 }
 
@@ -79,6 +85,7 @@ static int grant_dialling_back (call_t *call, const broker_pair_t *pair, nexus_e
 /*  Asks the host first: it has limits of its own. */
 static void ask_host (broker_t *self, call_t *call, const broker_pair_t *pair, tunnel_grant_t grant)
 {
+    const tunnel_ask_t *ask = call->message->body;
     bool is_own = record_key_equal (&grant.host, context_node (call->ctx));
     address_t paths = address_remote (&grant.host, "paths", 0);
     address_t tunnels =
@@ -93,8 +100,10 @@ static void ask_host (broker_t *self, call_t *call, const broker_pair_t *pair, t
             context_send (call->ctx, &paths, &tunnel_lease_record, &lease);
     }
     /*  Not context_random: tickets must be secret. */
-    tunnel_expect_t expect = {
-        .job_id = pair->job_id, .caller = pair->caller.key, .callee = pair->callee.key};
+    tunnel_expect_t expect = {.job_id = pair->job_id,
+                              .caller = pair->caller.key,
+                              .callee = pair->callee.key,
+                              .flow = ask->flow};
     randombytes_buf (&expect.caller_ticket, sizeof expect.caller_ticket);
     randombytes_buf (&expect.callee_ticket, sizeof expect.callee_ticket);
     grant.ticket = expect.caller_ticket;
@@ -120,7 +129,7 @@ static int take_ask (broker_t *self, call_t *call, nexus_error_t *error)
         return grant_dialling_back (call, &pair, error);
     if (ask->kind != PATH_WORKER && ask->kind != PATH_MASTER)
         return nexus_error_set (error, NEXUS_INVALID, "this kind of path is not a tunnel");
-    if (self->pending.count >= GRANTS_MAX)
+    if (self->pending.count >= (ask->flow ? GRANTS_MAX / 2 : GRANTS_MAX))
         return nexus_error_set (error, NEXUS_EXHAUSTED, "%s is opening too many tunnels",
                                 self->args->name);
     tunnel_grant_t grant = {
@@ -193,13 +202,17 @@ static const int64_t request_ns = MS_TO_NS (1000) / BROKER_REQUESTS_PER_S;
 
 static bool is_within_rate (broker_t *self, context_t *ctx, const message_t *message)
 {
-    int64_t *next_ns = key_table_find (&self->rates, &message->from.node);
-    if (!next_ns) {
-        next_ns = memory_new (sizeof *next_ns);
-        *next_ns = INT64_MIN;
-        key_table_add (&self->rates, &message->from.node, next_ns);
+    rates_t *rates = key_table_find (&self->rates, &message->from.node);
+    if (!rates) {
+        rates = memory_new (sizeof *rates);
+        *rates = (rates_t){INT64_MIN, INT64_MIN};
+        key_table_add (&self->rates, &message->from.node, rates);
         tidy_soon (self, ctx);
     }
+    const tunnel_ask_t *ask = message_body (message, tunnel_ask);
+    const tunnel_failed_t *failed = message_body (message, tunnel_failed);
+    bool flow = (ask && ask->flow) || (failed && failed->flow);
+    int64_t *next_ns = flow ? &rates->flows_ns : &rates->first_ns;
     const tunnel_leases_t *leases = message_body (message, tunnel_leases);
     int64_t cost = 1 + (leases ? (int64_t)leases->leases.count / 128 : 0);
     return rate_limit_take (next_ns, context_now (ctx), cost * request_ns,
@@ -298,7 +311,9 @@ static void broker_timer (void *state, context_t *ctx, uint64_t timer, uint64_t 
     follow_ledger (self, ctx);
     for (size_t i = self->rates.count; i-- > 0;) {
         const key_table_entry_t entry = self->rates.items[i];
-        if (*(int64_t *)entry.value < context_now (ctx) - BROKER_BURST * request_ns)
+        const rates_t *rates = entry.value;
+        int64_t before_ns = context_now (ctx) - BROKER_BURST * request_ns;
+        if (rates->first_ns < before_ns && rates->flows_ns < before_ns)
             free (key_table_remove (&self->rates, &entry.key));
     }
     if (self->rates.count)

@@ -4,7 +4,7 @@
     host, draws the tickets, and tells the host and the callee. It needs no leader, and a tunnel does
     not need its broker afterwards.
 
-    A worker may send 100 requests a second, or 1,000 at once.
+    A worker may send 100 requests a second, or 1,000 at once; and as many about further flows.
 
     Sends: tunnel_expect to "tunnels" of the host; tunnel_order, tunnel_failed, tunnel_lease to "paths"
            on workers; tunnel_end to the local "tunnels".

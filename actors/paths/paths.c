@@ -118,6 +118,16 @@ static bool lane_exists (const void *state, const record_key_t *node)
     return record_key_is_zero (node) || find_task (state, node);
 }
 
+/*  The worker's lane and each of its ranks may dial each peer. All get the same part of the budget, so
+    that those who come first do not slow down the others. */
+static uint64_t share_flows (const paths_t *self)
+{
+    const task_states_t *tasks = self->tasks ? self->tasks->body : NULL;
+    size_t links = (1 + (tasks ? tasks->tasks.count : 0)) * self->directory.peers.count;
+    size_t flows = 1 + detours_flow_budget (self->detours) / links;
+    return flows < PATH_FLOWS_MAX ? flows : PATH_FLOWS_MAX;
+}
+
 static void answer_find (paths_t *self, context_t *ctx, const message_t *request)
 {
     const record_key_t *node = &((const path_find_t *)request->body)->node;
@@ -131,8 +141,11 @@ static void answer_find (paths_t *self, context_t *ctx, const message_t *request
     else if (is_own)
         context_reply (ctx, request, &path_found_record,
                        &(path_found_t){.endpoints = {(const char *[]){loopback}, 1}, .detour = ""});
-    else
-        directory_answer (peer, ctx, request, detours_listen (self->detours, node));
+    else {
+        path_found_t found = detours_listen (self->detours, node);
+        found.flows_max = share_flows (self);
+        directory_answer (peer, ctx, request, found);
+    }
 }
 
 static void take_report (paths_t *self, context_t *ctx, const message_t *message)

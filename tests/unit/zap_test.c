@@ -229,6 +229,22 @@ static void an_address_that_asks_too_often_waits (void **state)
     assert_int_equal (ask (requester, parts, 8, NULL), 400);
 }
 
+static void flows_of_one_rank_do_not_keep_its_neighbours_out (void **state)
+{
+    requester_t *requester = *state;
+    keyring_entry_t entries[] = {entry_of (1, ROLE_TASK, 0), entry_of (2, ROLE_TASK, 0)};
+    keyring_replace (requester->node.keyring, "lane", entries, 2, NULL);
+    part_t parts[] = {TEXT (""),         TEXT ("1.0"), TEXT ("1"),     TEXT ("lane"),
+                      TEXT ("10.0.0.3"), TEXT (""),    TEXT ("CURVE"), {entries[0].key.bytes, 32}};
+    int granted = 0;
+    while (granted < 100000 && ask (requester, parts, 8, NULL) == 200)
+        granted++;
+    assert_in_range (granted, 1000, 99999);
+    parts[7].data = entries[1].key.bytes;
+    for (int i = 0; i < 1000; i++)
+        assert_int_equal (ask (requester, parts, 8, NULL), 200);
+}
+
 static void bridged_peers_share_the_limit_of_their_address (void **state)
 {
     requester_t *requester = *state;
@@ -268,6 +284,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (malformed_questions_do_no_harm, open_asker, close_asker),
         cmocka_unit_test_setup_teardown (an_address_that_asks_too_often_waits, open_asker,
                                          close_asker),
+        cmocka_unit_test_setup_teardown (flows_of_one_rank_do_not_keep_its_neighbours_out,
+                                         open_asker, close_asker),
         cmocka_unit_test_setup_teardown (bridged_peers_share_the_limit_of_their_address, open_asker,
                                          close_asker),
         cmocka_unit_test_setup_teardown (a_node_has_one, open_asker, close_asker),

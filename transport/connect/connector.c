@@ -108,9 +108,10 @@ static void connector_receive (void *state, context_t *ctx, const message_t *mes
         context_reply_failure (ctx, message, NEXUS_INVALID, "this is no valid host and port");
         return;
     }
-    if (self->attempts.count == CONNECTOR_ATTEMPTS_MAX) {
+    if (self->attempts.count >=
+        (open->flow ? CONNECTOR_ATTEMPTS_MAX / 2 : CONNECTOR_ATTEMPTS_MAX)) {
         context_reply_failure (ctx, message, NEXUS_EXHAUSTED,
-                               "%d other connections are being opened", CONNECTOR_ATTEMPTS_MAX);
+                               "%zu other connections are being opened", self->attempts.count);
         return;
     }
     server.port = (uint16_t)open->port;

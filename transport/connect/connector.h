@@ -7,7 +7,7 @@
 
 #include "runtime/behaviour.h"
 
-enum { CONNECTOR_ATTEMPTS_MAX = 512 }; /* at a time; more are refused */
+enum { CONNECTOR_ATTEMPTS_MAX = 512 }; /* at a time; more are refused, flows from half of it on */
 
 /*  Takes no arguments. A node may have several, with any names. */
 extern const behaviour_t connector_behaviour;
@@ -27,7 +27,8 @@ RECORD_ENUM (connect_way, CONNECT_WAYS)
     F (UINT, port, _, .max = 65535, .doc = "Port.") \
     F (ENUM, way, connect_way, .doc = "How the bytes travel.") \
     F (BOOL, small_segments, _, .doc = "Send and receive no segment of more than 1,200 bytes.") \
-    F (BOOL, direct, _, .doc = "Use no proxy, even if one applies (proxy.h).")
+    F (BOOL, direct, _, .doc = "Use no proxy, even if one applies (proxy.h).") \
+    F (BOOL, flow, _, .since = 2, .doc = "It is a further flow, which must leave room for first connections.")
 RECORD_DECLARE (connect_open, CONNECT_OPEN)
 
 /* clang-format on */

@@ -367,7 +367,7 @@ static int door_start (void *state, context_t *ctx, const void *args, nexus_erro
         return -1;
     }
     /*  A bridged peer has three descriptors: two here, and one in libzmq. */
-    self->bridge_max = door_descriptors_max (BRIDGES_MAX, 4);
+    self->bridge_max = descriptors_share (BRIDGES_MAX, 4);
     door_waiting_init (&self->waiting, self->epoll_fd,
                        metrics_counter (metrics, "nexus_door_connections_cut_total",
                                         "Connections that the door has closed: too slow, too many, "

@@ -2,22 +2,13 @@
 #include "transport/door/door_waiting.h"
 
 #include <sys/epoll.h>
-#include <sys/resource.h>
 #include <sys/socket.h>
 #include <unistd.h>
-
-size_t door_descriptors_max (size_t max, unsigned part)
-{
-    struct rlimit files = {.rlim_cur = 1024};
-    (void)getrlimit (RLIMIT_NOFILE, &files);
-    rlim_t share = files.rlim_cur < part ? 1 : files.rlim_cur / part;
-    return share < max ? (size_t)share : max;
-}
 
 void door_waiting_init (door_waiting_t *self, int epoll_fd, metric_t *cut)
 {
     *self = (door_waiting_t){
-        .max = door_descriptors_max (DOOR_WAITING_MAX, 16), .epoll_fd = epoll_fd, .cut = cut};
+        .max = descriptors_share (DOOR_WAITING_MAX, 16), .epoll_fd = epoll_fd, .cut = cut};
 }
 
 void door_waiting_free (door_waiting_t *self)

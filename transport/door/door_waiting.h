@@ -11,6 +11,7 @@
 #include "runtime/array.h"
 #include "runtime/metrics.h"
 #include "runtime/record/record.h"
+#include "transport/descriptors.h"
 #include "transport/origin.h"
 
 enum { DOOR_WAITING_MAX = 512, DOOR_WAITING_PER_ADDRESS_MAX = 64, DOOR_WAITING_MS = 15000 };
@@ -30,10 +31,6 @@ typedef struct {
     int epoll_fd;  /* reports each arrival of bytes once, with the descriptor; -1: not wanted */
     metric_t *cut; /* counts those that were closed because of a limit */
 } door_waiting_t;
-
-/*  Returns max, or less if so many would be more than 1/part of the files that the process may
-    open. */
-size_t door_descriptors_max (size_t max, unsigned part);
 
 /*  epoll_fd is borrowed. */
 void door_waiting_init (door_waiting_t *self, int epoll_fd, metric_t *cut);

@@ -47,6 +47,7 @@ typedef struct {
 typedef struct {
     char job_id[64];
     end_t ends[2];
+    bool flow;
     int64_t expires_ns;    /* unless it is joined by then */
     bridge_t *bridge;      /* NULL: not joined yet */
     tunnel_share_t *share; /* of a joined one */
@@ -57,7 +58,6 @@ typedef struct {
     const tunnel_host_args_t *args;
     context_t *ctx;
     ARRAY (tunnel_t *) tunnels;
-    size_t max;
     door_waiting_t early; /* ends whose tickets are not known */
     bridges_t *bridges;
     tunnel_shares_t shares;
@@ -207,21 +207,27 @@ static bool has_end (const tunnel_t *tunnel, const record_key_t *node)
 static int check_limits (const tunnel_host_t *self, const tunnel_expect_t *expect,
                          nexus_error_t *error)
 {
-    size_t of_caller = 0, of_callee = 0;
-    if (self->tunnels.count >= self->max)
-        return nexus_error_set (
-            error, NEXUS_EXHAUSTED, "the host has %zu tunnels, which is its limit; %s", self->max,
-            self->max < TUNNELS_MAX ? "raise its limit for open files (ulimit -n)"
-                                    : "add a worker that others can reach");
+    size_t wanted = expect->flow ? TUNNEL_FLOWS_MAX : TUNNELS_MAX;
+    size_t node_max = expect->flow ? TUNNEL_FLOWS_PER_NODE_MAX : TUNNELS_PER_NODE_MAX;
+    size_t max = descriptors_share (wanted, 8), all = 0, of_caller = 0, of_callee = 0;
     for (size_t i = 0; i < self->tunnels.count; i++) {
-        of_caller += has_end (self->tunnels.items[i], &expect->caller);
-        of_callee += has_end (self->tunnels.items[i], &expect->callee);
+        const tunnel_t *tunnel = self->tunnels.items[i];
+        if (tunnel->flow != expect->flow)
+            continue;
+        all++;
+        of_caller += has_end (tunnel, &expect->caller);
+        of_callee += has_end (tunnel, &expect->callee);
     }
-    if (of_caller >= TUNNELS_PER_NODE_MAX || of_callee >= TUNNELS_PER_NODE_MAX)
+    if (all >= max || (expect->flow && !descriptors_have_spare ()))
         return nexus_error_set (error, NEXUS_EXHAUSTED,
-                                "one of the workers has %d tunnels on this host, which is the "
+                                "the host has %zu tunnels, which is its limit; %s", all,
+                                all < wanted ? "raise its limit for open files (ulimit -n)"
+                                             : "add a worker that others can reach");
+    if (of_caller >= node_max || of_callee >= node_max)
+        return nexus_error_set (error, NEXUS_EXHAUSTED,
+                                "one of the workers has %zu tunnels on this host, which is the "
                                 "limit; open the port of its lane",
-                                TUNNELS_PER_NODE_MAX);
+                                node_max);
     return 0;
 }
 
@@ -250,6 +256,7 @@ static int expect_tunnel (tunnel_host_t *self, const tunnel_expect_t *expect, ne
     tunnel_t *tunnel = memory_new (sizeof *tunnel);
     *tunnel = (tunnel_t){.ends = {{expect->caller, expect->caller_ticket, -1},
                                   {expect->callee, expect->callee_ticket, -1}},
+                         .flow = expect->flow,
                          .expires_ns = context_now (self->ctx) + MS_TO_NS (valid_ms)};
     snprintf (tunnel->job_id, sizeof tunnel->job_id, "%s", expect->job_id ? expect->job_id : "");
     *array_add (&self->tunnels) = tunnel;
@@ -367,7 +374,6 @@ static int tunnel_host_start (void *state, context_t *ctx, const void *args, nex
     self->bridges = bridges_new (bridge_ended, self, error);
     if (!self->bridges)
         return -1;
-    self->max = door_descriptors_max (TUNNELS_MAX, 8);
     self->shares =
         (tunnel_shares_t){.bytes_per_s = self->args->bytes_per_s, .measured_ns = context_now (ctx)};
     door_waiting_init (&self->early, -1,

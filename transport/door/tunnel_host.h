@@ -20,9 +20,12 @@ enum {
     TUNNEL_JOINED = 1,
     TUNNEL_TICKET_MS = 30000,
     TUNNEL_EARLY_MS = 2000,
-    /*  Tunnels count from their tunnel_expect. */
+    /*  Tunnels count from their tunnel_expect. Further flows count apart from first connections. Each
+        kind gets at most a quarter of the files that the process may open. */
     TUNNELS_PER_NODE_MAX = 256,
-    TUNNELS_MAX = 4096 /* and at most a quarter of the files that the process may open */
+    TUNNELS_MAX = 4096,
+    TUNNEL_FLOWS_PER_NODE_MAX = 1024,
+    TUNNEL_FLOWS_MAX = 4096
 };
 
 typedef struct {
@@ -41,7 +44,8 @@ extern const behaviour_t tunnel_host_behaviour;
     F (KEY, caller, _, .doc = "One worker.") \
     F (KEY, caller_ticket, _, .flags = RECORD_SECRET, .doc = "Its ticket.") \
     F (KEY, callee, _, .doc = "The other worker.") \
-    F (KEY, callee_ticket, _, .flags = RECORD_SECRET, .doc = "Its ticket.")
+    F (KEY, callee_ticket, _, .flags = RECORD_SECRET, .doc = "Its ticket.") \
+    F (BOOL, flow, _, .since = 2, .doc = "It is for a further flow of a link.")
 RECORD_DECLARE (tunnel_expect, TUNNEL_EXPECT)
 
 /*  Brings "tunnels" one end (handover.h), whose ticket was read. Only from local actors. */

@@ -33,7 +33,8 @@ static void remove_peer (detours_t *self, detour_peer_t *peer)
 {
     searches_cancel (self, &peer->key);
     key_table_remove (&self->peers, &peer->key);
-    leg_poll_close (&self->poll, &peer->listener);
+    for (int i = 0; i < DETOUR_PORTS; i++)
+        leg_poll_close (&self->poll, &peer->ports[i].fd);
     origin_remove (peer->alias);
     free (peer);
 }
@@ -80,26 +81,40 @@ static origin_t guess_origin (const directory_peer_t *entry)
     return origin;
 }
 
-const char *detours_listen (detours_t *self, const record_key_t *key)
+static void watch_ports (detours_t *self, const detour_peer_t *peer)
 {
-    detour_peer_t *peer = key_table_find (&self->peers, key);
-    const directory_peer_t *entry = directory_find (self->directory, key);
-    if (peer || !entry)
-        return peer ? peer->endpoint : "";
+    for (int i = 0; i < DETOUR_PORTS; i++)
+        leg_poll_watch (&self->poll, peer->ports[i].fd, EPOLLIN);
+}
+
+/*  Returns NULL if a port cannot be opened. */
+static detour_peer_t *add_peer (detours_t *self, const directory_peer_t *entry)
+{
     origin_t origin = guess_origin (entry);
-    peer = memory_new (sizeof *peer);
-    peer->key = *key;
+    detour_peer_t *peer = memory_new (sizeof *peer);
+    peer->key = entry->key;
     peer->alias = origin_add (&origin);
-    peer->listener = origin_listen (peer->alias, peer->endpoint);
-    key_table_add (&self->peers, key, peer);
-    if (peer->listener == -1) {
+    for (int i = 0; i < DETOUR_PORTS; i++)
+        peer->ports[i].fd = origin_listen (peer->alias, peer->ports[i].endpoint);
+    key_table_add (&self->peers, &peer->key, peer);
+    if (peer->ports[DETOUR_FIRST].fd == -1 || peer->ports[DETOUR_FLOWS].fd == -1) {
         log_warning (context_log (self->ctx), "cannot open a port for the detour to a peer",
                      LOG_TEXT ("peer", entry->name), LOG_TEXT ("error", strerror (errno)));
         remove_peer (self, peer);
-        return "";
+        return NULL;
     }
-    leg_poll_watch (&self->poll, peer->listener, EPOLLIN);
-    return peer->endpoint;
+    watch_ports (self, peer);
+    return peer;
+}
+
+path_found_t detours_listen (detours_t *self, const record_key_t *key)
+{
+    const detour_peer_t *peer = key_table_find (&self->peers, key);
+    const directory_peer_t *entry = directory_find (self->directory, key);
+    if (!peer && entry)
+        peer = add_peer (self, entry);
+    return (path_found_t){.detour = peer ? peer->ports[DETOUR_FIRST].endpoint : "",
+                          .flow_detour = peer ? peer->ports[DETOUR_FLOWS].endpoint : ""};
 }
 
 void detours_review (detours_t *self, const record_key_t *key)
@@ -122,20 +137,25 @@ void detours_prune (detours_t *self)
             route_close (self, i);
 }
 
-static void accept_links (detours_t *self, detour_peer_t *peer)
+static void accept_links (detours_t *self, detour_peer_t *peer, int port)
 {
-    int fd = accept4 (peer->listener, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
-    if (fd != -1)
-        search_start (self, peer, fd);
-    else if (errno == EMFILE || errno == ENFILE) /* until the next check, so as not to spin */
-        leg_poll_forget (&self->poll, peer->listener);
+    int listener = peer->ports[port].fd;
+    for (int i = 0; i < PATH_FLOWS_MAX && leg_poll_is_ready (&self->poll, listener); i++) {
+        int fd = accept4 (listener, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
+        if (fd == -1) {
+            if (errno == EMFILE || errno == ENFILE) /* until the next check, so as not to spin */
+                leg_poll_forget (&self->poll, listener);
+            return;
+        }
+        (port == DETOUR_FIRST ? search_start : search_follow) (self, peer, fd);
+    }
 }
 
 static void check_peer (detours_t *self, detour_peer_t *peer)
 {
     int64_t now = context_now (self->ctx);
     const detour_route_t *worst = route_find_worst (self, &peer->key);
-    leg_poll_watch (&self->poll, peer->listener, EPOLLIN);
+    watch_ports (self, peer);
     if (!worst) {
         peer->review_ns = 0;
         if (now - peer->proven_ns > MS_TO_NS (PROVEN_FOR_MS))
@@ -209,11 +229,9 @@ int64_t detours_step (detours_t *self)
             check_peer (self, self->peers.items[i].value);
     }
     leg_poll_update (&self->poll);
-    for (size_t i = 0; self->poll.ready_count && i < self->peers.count; i++) {
-        detour_peer_t *peer = self->peers.items[i].value;
-        if (leg_poll_is_ready (&self->poll, peer->listener))
-            accept_links (self, peer);
-    }
+    for (size_t i = 0; self->poll.ready_count && i < self->peers.count; i++)
+        for (int port = 0; port < DETOUR_PORTS; port++)
+            accept_links (self, self->peers.items[i].value, port);
     searches_step (self);
     answers_step (self);
     return self->searches.count || self->answers.count ? OPENING_STEP_MS
@@ -224,8 +242,9 @@ directory_detour_t detours_describe (detours_t *self, const record_key_t *key)
 {
     const detour_peer_t *peer = key_table_find (&self->peers, key);
     const detour_route_t *worst = route_find_worst (self, key);
-    directory_detour_t detour = {
-        .endpoint = peer ? peer->endpoint : "", .via = "", .failures = self->failures};
+    directory_detour_t detour = {.endpoint = peer ? peer->ports[DETOUR_FIRST].endpoint : "",
+                                 .via = "",
+                                 .failures = self->failures};
     if (worst) {
         detour.kind = worst->way.kind;
         detour.via = worst->way.via;

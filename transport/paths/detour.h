@@ -6,6 +6,9 @@
     When a better way works later, the connection is closed, and its link dials again. The link also
     finds out if a connection stalls (stall.h); then its host comes last for ten minutes.
 
+    A second port takes the further flows of a link. They go the way of the first connections without
+    a race, have limits of their own, and their failure says nothing about that way.
+
     It also opens this worker's end of the tunnels that peers ask for.
 
     It belongs to an I/O actor, which polls the two descriptors, passes messages on, and calls
@@ -41,8 +44,10 @@ void detours_set_masters (detours_t *self, const detour_master_t *masters, size_
 /*  Returns a master with a connection, each time the next one; or NULL. */
 const record_key_t *detours_next_master (detours_t *self);
 
-/*  Returns the detour for a path_found; empty if no port can be opened. */
-const char *detours_listen (detours_t *self, const record_key_t *key);
+/*  Returns the two detours of a path_found; empty if no port can be opened. */
+path_found_t detours_listen (detours_t *self, const record_key_t *key);
+/*  Returns how many further flows this worker and its ranks may open in all. It accepts as many. */
+size_t detours_flow_budget (const detours_t *self);
 /*  Tries better paths to a peer now, because its addresses have changed. */
 void detours_review (detours_t *self, const record_key_t *key);
 /*  Ends all connections with peers that the directory no longer has. */

@@ -18,23 +18,34 @@ static void refuse (detours_t *self, const message_t *message, const char *reaso
     const tunnel_order_t *order = message->body;
     address_t broker = address_remote (&message->from.node, "broker", 0);
     context_send (self->ctx, &broker, &tunnel_failed_record,
-                  &(tunnel_failed_t){.id = order->id, .peer = order->caller, .text = reason});
+                  &(tunnel_failed_t){
+                      .id = order->id, .peer = order->caller, .text = reason, .flow = order->flow});
+}
+
+static bool has_room (const detours_t *self, bool flow)
+{
+    return flow ? routes_have_room_for_flow (self, false)
+                : self->answers.count - self->flow_answers < DETOUR_OPENING_MAX &&
+                      routes_have_room (self, true);
 }
 
 void answer_start (detours_t *self, const message_t *order)
 {
-    const record_key_t *ticket = &((const tunnel_order_t *)order->body)->ticket;
+    const tunnel_order_t *body = order->body;
+    const record_key_t *ticket = &body->ticket;
     if (!self->lane_port)
         refuse (self, order, "it has no lane");
     else if (record_key_is_zero (ticket))
         refuse (self, order, "it got no ticket");
-    else if (self->answers.count >= DETOUR_OPENING_MAX || !routes_have_room (self, true))
+    else if (!has_room (self, body->flow))
         refuse (self, order, "it has too many tunnels");
     else {
         detour_answer_t *answer = memory_new (sizeof *answer);
         *answer = (detour_answer_t){.order = message_retain ((message_t *)order),
                                     .start_ns = context_now (self->ctx),
                                     .leg = leg_make (ticket)};
+        answer->leg.flow = body->flow;
+        self->flow_answers += body->flow;
         *array_add (&self->answers) = answer;
     }
 }
@@ -42,11 +53,11 @@ void answer_start (detours_t *self, const message_t *order)
 static void begin (detours_t *self, detour_answer_t *answer)
 {
     const tunnel_order_t *order = answer->order->body;
+    const detour_route_t *leading = route_find_leading (self, &order->caller, false);
     answer->has_begun = true;
-    if (order->doors.count)
-        leg_connect_all (&answer->leg, &self->poll, &order->doors);
-    else
-        detour_connect_master (self, &answer->leg, &answer->order->from.node);
+    if (order->flow && leading)
+        answer->leg.door = leading->door;
+    detour_connect_host (self, &answer->leg, &order->doors, &answer->order->from.node);
 }
 
 bool answers_take_reply (detours_t *self, const message_t *reply)
@@ -82,7 +93,7 @@ static bool step_answer (detours_t *self, detour_answer_t *answer)
     if (byte < 0)
         return byte == LEG_NOTHING;
     nexus_error_t error;
-    detour_route_t route = {.peer = *caller};
+    detour_route_t route = {.peer = *caller, .flow = answer->leg.flow};
     if (route_open (self, &route, &answer->leg, -1, &error))
         refuse (self, answer->order, error.text);
     return false;
@@ -90,6 +101,7 @@ static bool step_answer (detours_t *self, detour_answer_t *answer)
 
 static void remove_answer (detours_t *self, size_t i)
 {
+    self->flow_answers -= self->answers.items[i]->leg.flow;
     leg_close (&self->answers.items[i]->leg, &self->poll);
     message_release (&self->answers.items[i]->order);
     free (self->answers.items[i]);

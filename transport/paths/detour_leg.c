@@ -107,10 +107,16 @@ bool leg_parse (const char *endpoint, host_port_t *ret_server)
 void leg_connect (leg_t *self, leg_poll_t *poll, const connect_open_t *open)
 {
     address_t connector = address_local (LEG_CONNECTOR, 0);
+    leg_door_t door = {.direct = open->direct};
+    host_port_text (open->host, (uint16_t)open->port, door.address);
+    if (*self->door.address &&
+        (door.direct != self->door.direct || strcmp (door.address, self->door.address) != 0))
+        return;
+    connect_open_t request = *open;
+    request.flow = self->flow;
     leg_socket_t *socket = array_add (&self->sockets);
-    socket->fd = -1;
-    host_port_text (open->host, (uint16_t)open->port, socket->address);
-    socket->request = context_request (poll->ctx, &connector, &connect_open_record, open,
+    *socket = (leg_socket_t){.door = door, .fd = -1};
+    socket->request = context_request (poll->ctx, &connector, &connect_open_record, &request,
                                        open->way == CONNECT_TCP ? CONNECT_MS : 2 * CONNECT_MS);
 }
 
@@ -130,7 +136,7 @@ void leg_connect_all (leg_t *self, leg_poll_t *poll, const record_strings_t *end
 
 static void note_failure (leg_t *self, const leg_socket_t *socket, const char *reason)
 {
-    directory_add_failure (self->failures, sizeof self->failures, "%s: %s", socket->address,
+    directory_add_failure (self->failures, sizeof self->failures, "%s: %s", socket->door.address,
                            reason);
 }
 
@@ -191,6 +197,7 @@ detour_outcome_t leg_step (leg_t *self, leg_poll_t *poll)
             continue;
         self->fd = socket->fd;
         self->origin = socket->origin;
+        self->door = socket->door;
         socket->fd = -1;
         close_sockets (self, poll);
     }

@@ -35,6 +35,11 @@ bool leg_poll_is_ready (const leg_poll_t *self, int fd);
 
 typedef struct {
     char address[HOST_PORT_TEXT_SIZE];
+    bool direct; /* without a proxy */
+} leg_door_t;
+
+typedef struct {
+    leg_door_t door;
     uint64_t request; /* to the connector; 0: it has replied */
     int fd;
     origin_t origin;
@@ -43,6 +48,8 @@ typedef struct {
 
 typedef struct {
     record_key_t ticket; /* zero: the other end is a lane */
+    bool flow;           /* it is for a further flow */
+    leg_door_t door;     /* the one that works. If it is set before, no other one is tried. */
     ARRAY (leg_socket_t) sockets;
     int64_t next_ns; /* when the ticket is shown at one more address */
     int fd;          /* the socket that works; else -1 */

@@ -1,5 +1,7 @@
 #include "transport/paths/detour_private.h"
 
+#include "transport/connect/proxy.h"
+#include "transport/descriptors.h"
 #include "transport/pace/pacer.h"
 
 #include <errno.h>
@@ -9,6 +11,8 @@
 enum {
     AVOID_MS = 600000,
     ROUTES_MAX = 4096,
+    FLOWS_MAX = TUNNEL_FLOWS_PER_NODE_MAX / 2,
+    PROXY_FLOWS_MAX = 32,   /* small proxies serve 100 connections, and a WebSocket needs TLS */
     GREETING_BYTES = 64,    /* all that a lane with another key sends */
     HANDSHAKE_BYTES = 1024, /* a connection that has carried more has worked */
     SILENT_MS = 7000 /* links send something more often, and dial again after 10 s without it */
@@ -34,7 +38,7 @@ const record_key_t *detours_next_master (detours_t *self)
     return NULL;
 }
 
-void detour_connect_master (detours_t *self, leg_t *leg, const record_key_t *key)
+static void connect_master (detours_t *self, leg_t *leg, const record_key_t *key)
 {
     const detour_master_t *master = detour_find_master (self, key);
     for (size_t i = 0; master && i < master->door_count; i++)
@@ -44,9 +48,37 @@ void detour_connect_master (detours_t *self, leg_t *leg, const record_key_t *key
                                        .way = master->websocket ? CONNECT_WEBSOCKET : CONNECT_TCP,
                                        .small_segments = true,
                                        .direct = master->direct});
-    if (!leg->sockets.count)
+}
+
+void detour_connect_host (detours_t *self, leg_t *leg, const record_strings_t *doors,
+                          const record_key_t *master)
+{
+    for (int pass = 0; pass < 2 && !leg->sockets.count; pass++) {
+        if (doors->count)
+            leg_connect_all (leg, &self->poll, doors);
+        else
+            connect_master (self, leg, master);
+        *leg->door.address = 0;
+    }
+    if (!leg->sockets.count && !doors->count)
         snprintf (leg->failures, sizeof leg->failures,
                   "the address of its API is not known: set api in the list of masters");
+}
+
+static bool is_behind_proxy (const detour_master_t *master)
+{
+    return master->up && master->door_count &&
+           (master->websocket ||
+            (!master->direct && proxy_applies (master->doors[0].host, master->doors[0].port)));
+}
+
+size_t detours_flow_budget (const detours_t *self)
+{
+    size_t max = FLOWS_MAX;
+    for (size_t i = 0; i < self->masters.count; i++)
+        if (is_behind_proxy (&self->masters.items[i]))
+            max = PROXY_FLOWS_MAX;
+    return descriptors_share (max, 16); /* one in each direction take up to nine descriptors */
 }
 
 /*  ---- routes ------------------------------------------------------------------- */
@@ -58,16 +90,27 @@ static bool is_tunnel (const detour_route_t *route)
 
 bool routes_have_room (const detours_t *self, bool tunnel)
 {
-    size_t tunnels = 0;
+    size_t routes = 0, tunnels = 0;
+    for (size_t i = 0; i < self->routes.count; i++) {
+        const detour_route_t *route = self->routes.items[i];
+        routes += !route->flow;
+        tunnels += !route->flow && is_tunnel (route);
+    }
+    return routes < ROUTES_MAX && (!tunnel || tunnels < TUNNELS_PER_NODE_MAX);
+}
+
+bool routes_have_room_for_flow (const detours_t *self, bool caller)
+{
+    size_t flows = caller ? self->flow_searches : self->flow_answers;
     for (size_t i = 0; i < self->routes.count; i++)
-        tunnels += is_tunnel (self->routes.items[i]);
-    return self->routes.count < ROUTES_MAX && (!tunnel || tunnels < TUNNELS_PER_NODE_MAX);
+        flows += self->routes.items[i]->flow && self->routes.items[i]->caller == caller;
+    return flows < detours_flow_budget (self) && descriptors_have_spare ();
 }
 
 int route_open (detours_t *self, const detour_route_t *model, leg_t *leg, int link_fd,
                 nexus_error_t *error)
 {
-    if (!routes_have_room (self, is_tunnel (model))) {
+    if (!model->flow && !routes_have_room (self, is_tunnel (model))) {
         leg_close (leg, &self->poll);
         leg_poll_close (&self->poll, &link_fd);
         return nexus_error_set (error, NEXUS_EXHAUSTED,
@@ -81,6 +124,7 @@ int route_open (detours_t *self, const detour_route_t *model, leg_t *leg, int li
         leg_poll_forget (&self->poll, link_fd);
     detour_route_t *route = memory_new (sizeof *route);
     *route = *model;
+    route->door = leg->door;
     route->heard_ns = context_now (self->ctx);
     route->bridge = link_fd == -1
                         ? bridge_inward (self->bridges, fd, &leg->origin, self->lane_port, route)
@@ -134,7 +178,7 @@ void route_ended (void *owner, bridge_t *bridge)
     detour_route_t *route = bridge_data (bridge);
     detour_peer_t *peer = key_table_find (&self->peers, &route->peer);
     uint64_t received = bridge_bytes (bridge, 0);
-    bool failed = route->caller && peer && has_ended (bridge_socket (bridge, 0));
+    bool failed = route->caller && !route->flow && peer && has_ended (bridge_socket (bridge, 0));
     if (failed && route->way.kind < PATH_BACK && received <= GREETING_BYTES) {
         /*  Only the link knows the keys. Homes share private ranges, so this is common. */
         peer->wrong_ns[route->way.kind == PATH_PROXY][route->way.endpoint] =
@@ -154,6 +198,8 @@ void routes_check (detours_t *self)
     for (size_t i = 0; i < self->routes.count; i++) {
         detour_route_t *route = self->routes.items[i];
         uint64_t received = bridge_bytes (route->bridge, 0);
+        if (route->flow)
+            continue;
         if (received != route->received)
             route->heard_ns = now;
         route->received = received;
@@ -169,9 +215,22 @@ const detour_route_t *route_find_worst (const detours_t *self, const record_key_
     const detour_route_t *worst = NULL;
     for (size_t i = 0; i < self->routes.count; i++) {
         const detour_route_t *route = self->routes.items[i];
-        if (route->caller && record_key_equal (&route->peer, peer) &&
+        if (route->caller && !route->flow && record_key_equal (&route->peer, peer) &&
             (!worst || route->way.kind > worst->way.kind))
             worst = route;
     }
     return worst;
+}
+
+const detour_route_t *route_find_leading (const detours_t *self, const record_key_t *peer,
+                                          bool caller)
+{
+    const detour_route_t *leading = NULL;
+    for (size_t i = 0; i < self->routes.count; i++) {
+        const detour_route_t *route = self->routes.items[i];
+        if (route->caller == caller && !route->flow && record_key_equal (&route->peer, peer) &&
+            (!leading || route->heard_ns > leading->heard_ns))
+            leading = route;
+    }
+    return leading;
 }

@@ -1,9 +1,10 @@
-/*  A search tries ways to one peer, and has one of two purposes:
+/*  A search tries ways to one peer, and has one of three purposes:
 
     - It has the socket of a link: the winner is bridged to it. Better kinds that are still pending go on
       as a review, so a way that was only quicker does not stay.
     - A review tries the kinds that are better than the one in use. If one works, the worse connections
       are closed. Their links dial again, and the proven way is tried first.
+    - It has the socket of a further flow: it tries only the way of a first connection, without a probe.
 */
 #include "transport/paths/detour_private.h"
 
@@ -40,6 +41,8 @@ typedef struct {
 struct detour_search {
     detour_peer_t *peer;
     int link_fd;
+    bool flow;
+    detour_route_t leading; /* with a flow: a copy of the first connection, without its bridge */
     path_kind_t next, end; /* the kinds that are still to start */
     int64_t next_ns, deadline_ns;
     bool failed[PATH_MASTER + 1]; /* by kind */
@@ -90,6 +93,7 @@ static try_t *add_try (detour_search_t *search, path_kind_t kind, try_state_t st
         return NULL;
     try_t *try = memory_new (sizeof *try);
     *try = (try_t){.state = state, .way.kind = kind, .leg = leg_make (NULL)};
+    try->leg.flow = search->flow;
     search->options[search->count] = (detour_option_t){.kind = kind};
     return search->tries[search->count++] = try;
 }
@@ -109,6 +113,7 @@ static void dial_endpoints (detours_t *self, detour_search_t *search, path_kind_
     for (size_t i = 0; i < entry->endpoint_count; i++) {
         host_port_t server;
         if (!leg_parse (entry->endpoints[i], &server) ||
+            (search->flow && i != search->leading.way.endpoint) ||
             (kind == PATH_PROXY && !proxy_applies (server.host, server.port)) ||
             is_wrong (self, search, search->peer->wrong_ns[kind == PATH_PROXY][i]))
             continue;
@@ -141,6 +146,7 @@ static void ask_master (detours_t *self, detour_search_t *search, const record_k
     }
     ask.id = context_random (self->ctx);
     ask.callee = search->peer->key;
+    ask.flow = search->flow;
     if (is_avoided (self, search->peer, &search->peer->avoided))
         ask.avoid = search->peer->avoided;
     if (ask.kind == PATH_BACK)
@@ -208,15 +214,14 @@ static void take_grant (detours_t *self, detour_search_t *search, size_t i,
         return;
     }
     try->state = TRY_OPENS;
-    try->leg = leg_make (&grant->ticket);
+    try->leg.ticket = grant->ticket;
+    if (search->flow && record_key_equal (&grant->host, &search->leading.way.host))
+        try->leg.door = search->leading.door;
     try->way.host = grant->host;
     snprintf (try->way.via, sizeof try->way.via, "%s", grant->name);
     search->options[i].leader = grant->leader;
     search->options[i].avoided = is_avoided (self, search->peer, &grant->host);
-    if (try->way.kind == PATH_MASTER)
-        detour_connect_master (self, &try->leg, &try->master);
-    else
-        leg_connect_all (&try->leg, &self->poll, &grant->doors);
+    detour_connect_host (self, &try->leg, &grant->doors, &try->master);
 }
 
 static void take_refusal (detours_t *self, detour_search_t *search, size_t i,
@@ -268,7 +273,7 @@ static void step_try (detours_t *self, detour_search_t *search, size_t i)
         detour_outcome_t outcome = leg_step (&try->leg, &self->poll);
         if (outcome == DETOUR_FAILED)
             fail_try (self, search, i, "", try->leg.failures);
-        else if (outcome == DETOUR_WORKS && try->way.kind < PATH_BACK)
+        else if (outcome == DETOUR_WORKS && (search->flow || try->way.kind < PATH_BACK))
             note_works (self, search, i);
         else if (outcome == DETOUR_WORKS)
             send_probe (self, try);
@@ -302,13 +307,19 @@ static void remove_search (detours_t *self, size_t r)
         free (search->tries[i]);
     }
     leg_poll_close (&self->poll, &search->link_fd);
+    self->flow_searches -= search->flow;
     free (search);
     array_remove_unordered (&self->searches, r);
 }
 
+static bool has_room (const detours_t *self)
+{
+    return self->searches.count - self->flow_searches < DETOUR_OPENING_MAX;
+}
+
 void search_start (detours_t *self, detour_peer_t *peer, int link_fd)
 {
-    if (self->searches.count >= DETOUR_OPENING_MAX) {
+    if (!has_room (self)) {
         leg_poll_close (&self->poll, &link_fd);
         return;
     }
@@ -320,9 +331,26 @@ void search_start (detours_t *self, detour_peer_t *peer, int link_fd)
     search->next_ns = context_now (self->ctx) + MS_TO_NS (PROVEN_MS);
 }
 
+void search_follow (detours_t *self, detour_peer_t *peer, int link_fd)
+{
+    const detour_route_t *leading = route_find_leading (self, &peer->key, true);
+    if (!leading || !routes_have_room_for_flow (self, true)) {
+        leg_poll_close (&self->poll, &link_fd);
+        return;
+    }
+    detour_search_t *search = add_search (self, peer, link_fd);
+    search->flow = true;
+    search->leading = *leading;
+    search->leading.bridge = NULL;
+    search->next = search->end;
+    self->flow_searches++;
+    leg_poll_watch (&self->poll, link_fd, EPOLLRDHUP);
+    start_kind (self, search, leading->way.kind, &leading->way.host);
+}
+
 void search_review (detours_t *self, detour_peer_t *peer, path_kind_t kind)
 {
-    if (self->searches.count < DETOUR_OPENING_MAX)
+    if (has_room (self))
         add_search (self, peer, -1)->end = kind;
 }
 
@@ -343,13 +371,14 @@ static void close_worse_routes (detours_t *self, const record_key_t *peer, path_
 static void bridge_winner (detours_t *self, detour_search_t *search, size_t i)
 {
     try_t *try = search->tries[i];
-    detour_route_t route = {.peer = search->peer->key, .caller = true, .way = try->way};
+    detour_route_t route = {
+        .peer = search->peer->key, .caller = true, .flow = search->flow, .way = try->way};
     nexus_error_t error;
     int link_fd = search->link_fd;
     search->link_fd = -1;
     if (route_open (self, &route, &try->leg, link_fd, &error))
         fail_try (self, search, i, "", error.text);
-    else if (!is_same_way (&search->peer->proven, &try->way))
+    else if (!search->flow && !is_same_way (&search->peer->proven, &try->way))
         log_info (context_log (self->ctx), "reached a peer by a detour",
                   LOG_TEXT ("peer", directory_find (self->directory, &route.peer)->name),
                   LOG_TEXT ("kind", record_choice_name (&path_kind_choices, (int)try->way.kind)),
@@ -392,6 +421,10 @@ static bool step_search (detours_t *self, detour_search_t *search)
         else if (search->options[i].outcome == DETOUR_PENDING)
             fail_try (self, search, i, "", "the other end did not come in time");
     int winner = detour_choose (search->options, search->count, NS_TO_MS (now));
+    if (winner >= 0 && search->flow) {
+        bridge_winner (self, search, (size_t)winner);
+        return false;
+    }
     if (winner >= 0)
         take_winner (self, search, (size_t)winner);
     if (has_outcome (search, DETOUR_WORKS))
@@ -458,7 +491,10 @@ bool searches_take_attach (detours_t *self, const message_t *attach)
             origin_host (&try->leg.origin, try->way.via);
             leg_poll_watch (&self->poll, try->leg.fd, EPOLLIN);
             leg_write (try->leg.fd, &(uint8_t){TUNNEL_JOINED}, 1);
-            send_probe (self, try);
+            if (self->searches.items[r]->flow)
+                note_works (self, self->searches.items[r], i);
+            else
+                send_probe (self, try);
             return true;
         }
     return false;

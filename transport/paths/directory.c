@@ -182,15 +182,16 @@ static void end_user (directory_peer_t *peer, size_t i, int64_t now_ns)
 }
 
 void directory_answer (directory_peer_t *peer, context_t *ctx, const message_t *request,
-                       const char *detour)
+                       path_found_t found)
 {
-    if (*detour && ((const path_find_t *)request->body)->small_segments && !peer->small_segments) {
+    const path_find_t *find = request->body;
+    if (*found.detour && find->small_segments && !peer->small_segments) {
         peer->small_segments = true;
         announce (peer, ctx);
     }
     upsert_user (peer, ctx, &request->from);
-    context_reply (ctx, request, &path_found_record,
-                   &(path_found_t){.endpoints = list_direct (peer), .detour = detour});
+    found.endpoints = list_direct (peer);
+    context_reply (ctx, request, &path_found_record, &found);
 }
 
 void directory_take_report (directory_peer_t *peer, const context_t *ctx, const message_t *message)
@@ -289,8 +290,9 @@ bool directory_describe (const directory_peer_t *peer, const directory_detour_t 
             worst = path;
         if (path.kind == PATH_NONE)
             continue;
-        flows++;
-        bytes_per_s += ((const path_report_t *)user->report->body)->bytes_per_s;
+        const path_report_t *report = user->report->body;
+        flows += report->flows ? report->flows : 1;
+        bytes_per_s += report->bytes_per_s;
     }
     char failures[FAILURES_SIZE] = "";
     add_direct_failures (failures, worst.failures, false);

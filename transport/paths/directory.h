@@ -67,9 +67,9 @@ void directory_prune (directory_t *self);
 /*  Returns the peer with this key, or NULL. */
 directory_peer_t *directory_find (const directory_t *self, const record_key_t *key);
 
-/*  Answers a path_find for this peer. */
+/*  Answers a path_find for this peer. found has all but the endpoints. */
 void directory_answer (directory_peer_t *peer, context_t *ctx, const message_t *request,
-                       const char *detour);
+                       path_found_t found);
 /*  Takes a path_report about this peer. */
 void directory_take_report (directory_peer_t *peer, const context_t *ctx, const message_t *message);
 

@@ -7,7 +7,10 @@
 
 #include "runtime/message.h"
 
-enum { PATH_ADDRESSES_MAX = 8 }; /* that a worker reports */
+enum {
+    PATH_ADDRESSES_MAX = 8, /* that a worker reports */
+    PATH_FLOWS_MAX = 64     /* connections of a link to one peer */
+};
 
 /* clang-format off */
 
@@ -21,7 +24,9 @@ RECORD_DECLARE (path_find, PATH_FIND)
 
 #define PATH_FOUND(F) \
     F (STRINGS, endpoints, _, .max = 16, .doc = "tcp://HOST:PORT of the peer itself, in the order in which to try them.") \
-    F (STRING, detour, _, .max = 63, .doc = "An endpoint on this machine that leads to the peer in another way; empty: there is none.")
+    F (STRING, detour, _, .max = 63, .doc = "An endpoint on this machine that leads to the peer in another way; empty: there is none.") \
+    F (STRING, flow_detour, _, .since = 2, .max = 63, .doc = "Where further flows connect if the first connection takes the detour; empty: they cannot.") \
+    F (UINT, flows_max, _, .since = 2, .doc = "How many connections the link may have to the peer, on any way; 0: not said.")
 RECORD_DECLARE (path_found, PATH_FOUND)
 
 /*  Tells the links that have asked for a peer that its addresses have changed. */
@@ -37,7 +42,8 @@ RECORD_DECLARE (path_changed, PATH_CHANGED)
     F (STRING, endpoint, _, .max = 255, .doc = "The endpoint of its connection; empty: it has none.") \
     F (UINT, round_trip_us, _, .unit = "us", .doc = "To the peer and back; 0: unknown.") \
     F (UINT, bytes_per_s, _, .unit = "bytes", .doc = "What the connection has carried lately, each second, in both directions.") \
-    F (STRING, failures, _, .max = 500, .doc = "Why the endpoints before it have failed: HOST:PORT: REASON, separated by semicolons.")
+    F (STRING, failures, _, .max = 500, .doc = "Why the endpoints before it have failed: HOST:PORT: REASON, separated by semicolons.") \
+    F (UINT, flows, _, .since = 2, .max = 65535, .doc = "Its open connections; 0: one, if it has an endpoint.")
 RECORD_DECLARE (path_report, PATH_REPORT)
 
 /*  ---- from the directory to its worker and the masters -------------------------- */

@@ -6,8 +6,8 @@
     When the host has joined both ends, the caller sends TUNNEL_PROBE and the callee returns it. That
     tests the tunnel and measures its round trip. The callee passes all later bytes to its lane.
 
-    A request is for one tunnel. A request for several flows needs only further fields: a broker that
-    does not know them grants the first tunnel.
+    A request is for one tunnel. Those for further flows are sent together, need no probe, and are
+    counted apart everywhere, so that they never take the place of a first connection.
 */
 #pragma once
 
@@ -30,7 +30,8 @@ enum {
     F (UINT, choice, _, .max = 15, .doc = "With via_worker: 0 for the best host, 1 for the second best, and so on.") \
     F (KEY, prefer, _, .doc = "With via_worker: this host comes first.") \
     F (KEY, avoid, _, .doc = "With via_worker: this host comes last.") \
-    F (KEY, ticket, _, .flags = RECORD_SECRET, .doc = "With dialled_back: what the caller expects at its door.")
+    F (KEY, ticket, _, .flags = RECORD_SECRET, .doc = "With dialled_back: what the caller expects at its door.") \
+    F (BOOL, flow, _, .since = 2, .doc = "It is for a further flow of a link.")
 RECORD_DECLARE (tunnel_ask, TUNNEL_ASK)
 
 #define TUNNEL_GRANT(F) \
@@ -46,7 +47,8 @@ RECORD_DECLARE (tunnel_grant, TUNNEL_GRANT)
     F (UINT, id, _, .doc = "The caller's number for this tunnel.") \
     F (KEY, caller, _, .doc = "The worker that has asked.") \
     F (STRINGS, doors, _, .max = TUNNEL_DOORS_MAX, .doc = "Each tcp://HOST:PORT at which the door of the host may answer; none: the sender is the host.") \
-    F (KEY, ticket, _, .flags = RECORD_SECRET, .doc = "What the callee sends there.")
+    F (KEY, ticket, _, .flags = RECORD_SECRET, .doc = "What the callee sends there.") \
+    F (BOOL, flow, _, .since = 2, .doc = "As in the tunnel_ask.")
 RECORD_DECLARE (tunnel_order, TUNNEL_ORDER)
 
 /*  Reports that the callee cannot open its end. The callee sends it to the broker, which passes it on
@@ -54,7 +56,8 @@ RECORD_DECLARE (tunnel_order, TUNNEL_ORDER)
 #define TUNNEL_FAILED(F) \
     F (UINT, id, _, .doc = "The caller's number for this tunnel.") \
     F (KEY, peer, _, .doc = "To the broker: the caller. From the broker: the callee.") \
-    F (STRING, text, _, .max = 300, .doc = "Why.")
+    F (STRING, text, _, .max = 300, .doc = "Why.") \
+    F (BOOL, flow, _, .since = 2, .doc = "As in the tunnel_ask.")
 RECORD_DECLARE (tunnel_failed, TUNNEL_FAILED)
 
 /*  Tells "paths" on the ends of a master's tunnels that there may be a better path now. */

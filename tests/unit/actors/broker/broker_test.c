@@ -287,6 +287,19 @@ static void test_each_worker_has_its_own_rate (void **state)
     expect_refusal (ask (STRANGER, CALLER, PATH_BACK), NEXUS_DENIED, "share no job");
 }
 
+static void test_flows_do_not_use_up_the_rate (void **state)
+{
+    (void)state;
+    tunnel_ask_t flow = {.callee = key_of (CALLEE), .kind = PATH_BACK, .flow = true};
+    for (int i = 0; i < BROKER_BURST; i++) {
+        request (CALLER, &tunnel_ask_record, &flow);
+        assert_true (((const tunnel_order_t *)harness_expect (harness, tunnel_order))->flow);
+        harness_clear (harness);
+    }
+    expect_refusal (request (CALLER, &tunnel_ask_record, &flow), NEXUS_EXHAUSTED, "a second");
+    assert_non_null (harness_expect_reply (harness, ask (CALLER, CALLEE, PATH_BACK), tunnel_grant));
+}
+
 static const tunnel_ends_t *check_lease (unsigned node, uint64_t index)
 {
     tunnel_lease_t lease = {.job_id = job, .node = key_of (node), .index = index};
@@ -344,6 +357,7 @@ int main (void)
         TEST (test_the_choice_of_a_worker),
         TEST (test_a_failure_reaches_only_a_peer),
         TEST (test_each_worker_has_its_own_rate),
+        TEST (test_flows_do_not_use_up_the_rate),
         TEST (test_tunnels_end_with_the_job),
         TEST (test_tunnels_end_with_a_removed_worker),
     };

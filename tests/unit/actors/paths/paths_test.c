@@ -397,6 +397,68 @@ static void test_a_master_that_was_only_quicker_does_not_stay (void **state)
     assert_int_equal (get (link), -1);
 }
 
+static void test_flows_follow_the_first_connection (void **state)
+{
+    (void)state;
+    const path_found_t *found = find (RANK, PEER);
+    assert_int_equal (get (dial (found->flow_detour)), -1);
+    int link = dial (found->detour);
+    reply (await_ask (PATH_BACK), &failure_record, &(failure_t){NEXUS_NOT_FOUND, "closed"});
+    expect_carries (link, grant_master ());
+    connect_master (M2);
+
+    int flows[2] = {dial (found->flow_detour), dial (found->flow_detour)};
+    const message_t *asked[2] = {await_sent (&tunnel_ask_record), await_sent (&tunnel_ask_record)};
+    for (int i = 0; i < 2; i++) {
+        const tunnel_ask_t *ask = asked[i]->body;
+        assert_true (ask->flow && ask->kind == PATH_MASTER && asked[i]->to.node.bytes[0] == M1);
+    }
+    reply (asked[0], &tunnel_grant_record, &(tunnel_grant_t){.host = KEY (M1), .ticket = KEY (51)});
+    int end = join_end (51);
+    struct pollfd greeted[] = {{flows[0], POLLIN, 0}, {flows[1], POLLIN, 0}};
+    put (end, 0xff);
+    assert_int_equal (poll (greeted, 2, PATIENCE_MS), 1);
+    int granted = greeted[0].revents ? flows[0] : flows[1];
+    assert_int_equal (get (granted), 0xff);
+    expect_carries (granted, end);
+
+    /*  A flow that is refused tries no other way, and the first connection stays. */
+    reply (asked[1], &failure_record, &(failure_t){NEXUS_EXHAUSTED, "too many"});
+    assert_int_equal (get (granted == flows[0] ? flows[1] : flows[0]), -1);
+    assert_null (find_sent (&tunnel_ask_record));
+    tell (RANK, &path_report_record,
+          &(path_report_t){
+              .node = KEY (PEER), .wanted = true, .endpoint = found->detour, .flows = 2});
+    const path_t *path = list_paths ("")->paths.items;
+    assert_int_equal (path->kind, PATH_MASTER);
+    assert_int_equal (path->flows, 2);
+}
+
+static void test_ranks_share_the_flows (void **state)
+{
+    (void)state;
+    task_state_t tasks[15] = {{.job_id = "a", .key = KEY (RANK)}};
+    uint64_t alone = find (RANK, PEER)->flows_max;
+    tell (0, &task_states_record, &(task_states_t){.tasks = {tasks, 15}});
+    uint64_t shared = find (RANK, PEER)->flows_max;
+    assert_true (shared > 1 && shared < alone && alone <= PATH_FLOWS_MAX);
+    assert_true ((shared - 1) * 16 * 2 <= TUNNEL_FLOWS_PER_NODE_MAX / 2);
+}
+
+static void test_the_callee_keeps_room_for_first_connections (void **state)
+{
+    (void)state;
+    /*  These wait for their job, so they are still there when the last one comes. */
+    for (int i = 0; i <= TUNNEL_FLOWS_PER_NODE_MAX / 2; i++)
+        tell (M1, &tunnel_order_record,
+              &(tunnel_order_t){.caller = KEY (9), .ticket = KEY (3), .flow = true});
+    const tunnel_failed_t *failed = await_sent (&tunnel_failed_record)->body;
+    assert_true (failed->flow);
+    assert_string_equal (failed->text, "it has too many tunnels");
+    tell (M1, &tunnel_order_record, &(tunnel_order_t){.caller = KEY (PEER), .ticket = KEY (4)});
+    join_end (4);
+}
+
 static void test_a_new_host_is_tried_soon (void **state)
 {
     (void)state;
@@ -513,6 +575,9 @@ int main (void)
         TEST (test_a_rank_learns_only_about_its_job),
         TEST (test_the_table),
         TEST (test_a_master_that_was_only_quicker_does_not_stay),
+        TEST (test_flows_follow_the_first_connection),
+        TEST (test_ranks_share_the_flows),
+        TEST (test_the_callee_keeps_room_for_first_connections),
         TEST (test_a_new_host_is_tried_soon),
         TEST (test_a_silent_master_is_passed_over),
         TEST (test_it_says_why_no_way_works),

@@ -222,7 +222,7 @@ static void test_the_share_of_an_address (void **state)
 {
     door_node_t *self = *state;
     enum { MORE = 10 };
-    size_t share = door_descriptors_max (DOOR_WAITING_PER_ADDRESS_MAX, 32);
+    size_t share = descriptors_share (DOOR_WAITING_PER_ADDRESS_MAX, 32);
     int other = knock (self, "127.0.0.3", "N", 1), fds[DOOR_WAITING_PER_ADDRESS_MAX + MORE];
     for (size_t i = 0; i < share + MORE; i++)
         fds[i] = knock (self, "127.0.0.2", "N", 1);
@@ -241,7 +241,7 @@ static void test_the_link_counts_the_real_address (void **state)
     door_node_t *self = *state;
     struct pollfd fds[ANONYMOUS_ADDRESS_MAX + 1];
     const size_t count = sizeof fds / sizeof fds[0];
-    if (door_descriptors_max (count, 5) < count)
+    if (descriptors_share (count, 5) < count)
         skip ();
     for (size_t i = 0; i < count; i++)
         fds[i] = (struct pollfd){.fd = knock (self, "127.0.0.2", "\xff", 1), .events = POLLRDHUP};

@@ -20,8 +20,8 @@ static message_t *call (door_node_t *self, const record_t *kind, const void *bod
     return runtime_call (self->node.runtime, &to, kind, body, PATIENCE_MS, error);
 }
 
-/*  Announces a tunnel between two workers, with the tickets `ticket` and `ticket + 1`. Returns the
-    code of the error. */
+/*  Announces a tunnel between two workers, with the tickets `ticket` and `ticket + 1`. Those of the
+    job "flows" are further flows. Returns the code of the error. */
 static nexus_code_t announce (door_node_t *self, const char *job, unsigned caller, unsigned callee,
                               unsigned ticket)
 {
@@ -30,7 +30,8 @@ static nexus_code_t announce (door_node_t *self, const char *job, unsigned calle
                               .caller = numbered (caller),
                               .caller_ticket = numbered (ticket),
                               .callee = numbered (callee),
-                              .callee_ticket = numbered (ticket + 1)};
+                              .callee_ticket = numbered (ticket + 1),
+                              .flow = strcmp (job, "flows") == 0};
     message_t *reply = call (self, &tunnel_expect_record, &expect, &error);
     if (reply)
         message_release (&reply);
@@ -174,7 +175,12 @@ static void test_tunnels_end_with_a_job_or_a_key (void **state)
 static void test_limits_of_a_host_and_a_node (void **state)
 {
     door_node_t *self = *state;
-    unsigned max = (unsigned)door_descriptors_max (TUNNELS_MAX, 8);
+    unsigned max = (unsigned)descriptors_share (TUNNELS_MAX, 8);
+    /*  Flows take nothing from the limits of first connections. */
+    unsigned flows = 0;
+    while (announce (self, "flows", 1, 2, 4 * TUNNELS_MAX + 2 * flows) == 0)
+        flows++;
+    assert_int_equal (flows, descriptors_share (TUNNEL_FLOWS_PER_NODE_MAX, 8));
     for (unsigned i = 0; i < max; i++)
         assert_int_equal (announce (self, "many", 2 * i, 2 * i + 1, 2 * i), 0);
     assert_int_equal (announce (self, "job", 1, 2, 2 * max), NEXUS_EXHAUSTED);
