@@ -1,19 +1,21 @@
-/*  tcp_rank - two ranks that only exchange their tensors over one TCP connection: the bare link
+/*  tcp_rank - two ranks that only exchange their tensors over plain TCP flows: the bare link
 
-        tcp_rank FILE BYTES ROUNDS REPEATS TOLERANCE RANK RANKS ADDRESS
+        tcp_rank FILE BYTES ROUNDS REPEATS TOLERANCE RANK RANKS ADDRESS FLOWS
 
-    As many bytes cross the link as in an all-reduce. Nothing is encrypted or summed. Rank 0 listens
-    at ADDRESS. */
+    As many bytes cross the link as in an all-reduce. Nothing is encrypted, summed or put in order: a
+    flow that has little left to send takes the next piece. Rank 0 listens at ADDRESS. */
 #include "tests/bench/aggregation/rounds.h"
 
 #include <arpa/inet.h>
 #include <errno.h>
+#include <fcntl.h>
+#include <netinet/tcp.h>
 #include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
-enum { PORT = 7600 };
+enum { PORT = 7600, FLOWS_MAX = 64, UNSENT_BYTES = 256 << 10 };
 
 static void need (bool done, const char *what)
 {
@@ -21,24 +23,35 @@ static void need (bool done, const char *what)
         rounds_fail (what, strerror (errno));
 }
 
-static int connect_ranks (rounds_t *rounds, unsigned rank, const char *host)
+static int open_socket (void)
+{
+    int fd = socket (AF_INET, SOCK_STREAM, 0);
+    need (fd != -1, "socket");
+    return fd;
+}
+
+static void connect_ranks (rounds_t *rounds, unsigned rank, const char *host, struct pollfd *flows,
+                           size_t count)
 {
     struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons (PORT)};
-    int fd = socket (AF_INET, SOCK_STREAM, 0);
-    need (fd != -1 && inet_pton (AF_INET, host, &address.sin_addr) == 1, "socket");
+    struct sockaddr *any = (struct sockaddr *)&address;
+    int listener = open_socket (), unsent = UNSENT_BYTES / (int)count;
+    need (inet_pton (AF_INET, host, &address.sin_addr) == 1, "address");
     if (rank == 0)
-        need (!setsockopt (fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof (int)) &&
-                  !bind (fd, (struct sockaddr *)&address, sizeof address) && !listen (fd, 1),
+        need (!setsockopt (listener, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof (int)) &&
+                  !bind (listener, any, sizeof address) && !listen (listener, FLOWS_MAX),
               "listen");
     rounds_meet (rounds);
-    if (rank != 0) {
-        need (!connect (fd, (struct sockaddr *)&address, sizeof address), "connect");
-        return fd;
+    for (size_t i = 0; i < count; i++) {
+        int fd = rank == 0 ? accept (listener, NULL, NULL) : open_socket ();
+        need (fd != -1 && !fcntl (fd, F_SETFL, O_NONBLOCK) &&
+                  (rank == 0 || !connect (fd, any, sizeof address) || errno == EINPROGRESS),
+              "connect");
+        setsockopt (fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof (int));
+        setsockopt (fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent, sizeof unsent);
+        flows[i].fd = fd;
     }
-    int accepted = accept (fd, NULL, NULL);
-    need (accepted != -1, "accept");
-    close (fd);
-    return accepted;
+    close (listener);
 }
 
 static size_t moved (ssize_t result, const char *what)
@@ -47,33 +60,39 @@ static size_t moved (ssize_t result, const char *what)
     return result > 0 ? (size_t)result : 0;
 }
 
-static void exchange (int fd, const char *out, char *in, size_t bytes)
+static void exchange (struct pollfd *flows, size_t count, const char *out, char *in, size_t bytes)
 {
-    size_t sent = 0, received = 0;
+    size_t sent = 0, received = 0, piece = UNSENT_BYTES / count;
     while (sent < bytes || received < bytes) {
-        struct pollfd ready = {
-            fd, (short)((sent < bytes ? POLLOUT : 0) | (received < bytes ? POLLIN : 0))};
-        need (poll (&ready, 1, -1) == 1, "poll");
-        if (sent < bytes)
-            sent += moved (send (fd, out + sent, bytes - sent, MSG_DONTWAIT), "send");
-        if (received < bytes)
-            received += moved (recv (fd, in + received, bytes - received, MSG_DONTWAIT), "recv");
+        for (size_t i = 0; i < count; i++)
+            flows[i].events =
+                (short)((sent < bytes ? POLLOUT : 0) | (received < bytes ? POLLIN : 0));
+        need (poll (flows, count, -1) > 0, "poll");
+        for (const struct pollfd *flow = flows; flow < flows + count; flow++) {
+            size_t size = bytes - sent < piece ? bytes - sent : piece;
+            if (size && flow->revents & ~POLLIN)
+                sent += moved (send (flow->fd, out + sent, size, 0), "send");
+            if (received < bytes && flow->revents & ~POLLOUT)
+                received += moved (recv (flow->fd, in + received, bytes - received, 0), "recv");
+        }
     }
 }
 
 int main (int argc, char **argv)
 {
-    if (argc != ROUNDS_ARGUMENTS + 3 || strcmp (argv[ROUNDS_ARGUMENTS + 1], "2") != 0)
-        rounds_fail ("usage", "tcp_rank FILE BYTES ROUNDS REPEATS TOLERANCE RANK 2 ADDRESS");
+    size_t count = argc == ROUNDS_ARGUMENTS + 4 ? strtoul (argv[argc - 1], NULL, 10) : 0;
+    if (!count || count > FLOWS_MAX || strcmp (argv[ROUNDS_ARGUMENTS + 1], "2") != 0)
+        rounds_fail ("usage", "tcp_rank FILE BYTES ROUNDS REPEATS TOLERANCE RANK 2 ADDRESS FLOWS");
     unsigned rank = strcmp (argv[ROUNDS_ARGUMENTS], "0") != 0;
     rounds_t *rounds = rounds_new (argc, argv, rank, 2);
     size_t bytes = rounds_bytes (rounds);
     float *out = malloc (bytes);
     char *in = malloc (bytes);
     need (out && in, "malloc");
-    int fd = connect_ranks (rounds, rank, argv[ROUNDS_ARGUMENTS + 2]);
+    struct pollfd flows[FLOWS_MAX];
+    connect_ranks (rounds, rank, argv[ROUNDS_ARGUMENTS + 2], flows, count);
     while (rounds_begin (rounds, out)) {
-        exchange (fd, (const char *)out, in, bytes);
+        exchange (flows, count, (const char *)out, in, bytes);
         rounds_end (rounds, NULL, 1);
     }
     free (out);
