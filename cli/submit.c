@@ -1,6 +1,7 @@
 /*  submit - nexus job submit: sends a job and its files */
 #include "cli/client.h"
 #include "cli/command.h"
+#include "cli/job_backend.h"
 #include "cli/job_source.h"
 #include "cli/printable.h"
 #include "cli/upload.h"
@@ -111,6 +112,7 @@ static int submit (const options_t *options, arena_t *arena)
         rc = command_fail (&error);
     if (rc == 0) {
         source.spec.files = source.named_files;
+        job_backend_label (&source.spec, source.folder, arena);
         rc = send_job (client, options, &source.spec, arena);
     }
     client_destroy (&client);

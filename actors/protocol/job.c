@@ -143,6 +143,20 @@ bool job_restarts_together (const job_t *job)
     return job->spec.launch == LAUNCH_TORCHRUN;
 }
 
+const char *job_find_backend (const job_spec_t *spec)
+{
+    for (size_t i = 0; i < spec->labels.count; i++)
+        if (!strcmp (spec->labels.items[i].key, JOB_BACKEND_LABEL))
+            return spec->labels.items[i].value;
+    return NULL;
+}
+
+bool job_needs_one_site (const job_t *job)
+{
+    const char *backend = job_find_backend (&job->spec);
+    return job_restarts_together (job) && !(backend && !strcmp (backend, JOB_BACKEND_NEXUS));
+}
+
 bool task_is_restarting (const job_t *job, const task_t *task)
 {
     return job_restarts_together (job) && task_is_placed (task) && task->attempt < job->restarts;

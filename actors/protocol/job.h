@@ -98,11 +98,11 @@ RECORD_ENUM (launch_style, LAUNCH_STYLES)
     F (UINT, max_runtime_ms, _, .name = "max_runtime", .unit = "ms", .former = "max_runtime_ms", .doc = "The job is stopped after running this long; 0: never.") \
     F (RECORD, aggregation, aggregation, .doc = "Sharded gradient aggregation.") \
     F (RECORD, checkpoint, checkpoint_policy, .doc = "Checkpoints.") \
-    F (MAP, labels, _, .max = 64, .doc = "Free text for users and programs.") \
+    F (MAP, labels, _, .max = 64, .doc = "Free text for users and programs. See also launch.") \
     F (STRINGS, files, _, .max = 256, .since = 1, .doc = "Files and folders that travel with the job, relative to the job file. Each rank finds them in its working directory.") \
     F (KEY, bundle, _, .since = 1, .doc = "The name of the stored files. `nexus job submit` sets it after it has sent the files. Viewers do not see it, because it is enough to read the files.") \
     F (STRINGS, outputs, _, .max = 256, .since = 1, .doc = "Files, folders or shell patterns, relative to the working directory. They are stored on the masters when a rank ends. Not with workdir.") \
-    F (ENUM, launch, launch_style, .def = "plain", .since = 1, .doc = "torchrun: the ranks get the variables of PyTorch's torchrun, run at one site, and restart together.") \
+    F (ENUM, launch, launch_style, .def = "plain", .since = 1, .doc = "torchrun: the ranks get the variables of PyTorch's torchrun, and restart together. They run at one site, unless the label backend is nexus.") \
     F (STRING, requirements, _, .since = 2, .max = 1024, .doc = "A requirements.txt or pyproject.toml among the files. Each worker builds a virtual environment from it, in which the ranks run.") \
     F (STRINGS, setup, _, .flags = RECORD_COMMAND, .since = 2, .max = 256, .doc = "A command that each worker runs once before the ranks, for example a download. Written as command is.") \
     F (STRINGS, secrets, _, .since = 2, .max = 64, .doc = "Names of secrets of the job's owner. Each becomes an environment variable.")
@@ -259,6 +259,12 @@ const checkpoint_copy_t *job_find_checkpoint (const job_t *job, const task_t *ta
 /*  Returns true if the ranks of the job can only run together (launch: torchrun): if one of them
     ends too early, all stop and start again. */
 bool job_restarts_together (const job_t *job);
+#define JOB_BACKEND_LABEL "backend"
+#define JOB_BACKEND_NEXUS "nexus"
+/*  Returns the backend of torch.distributed that the job's label names, or NULL. */
+const char *job_find_backend (const job_spec_t *spec);
+/*  Returns true if the ranks connect by themselves, without tunnels or encryption. */
+bool job_needs_one_site (const job_t *job);
 /*  Returns true if the ranks of such a job wait for each other: it has aggregators, or launch:
     torchrun. */
 bool job_ranks_are_coupled (const job_spec_t *spec);

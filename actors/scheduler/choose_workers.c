@@ -246,10 +246,9 @@ const char *choose_workers_need (const cluster_job_t *job, size_t ranks, arena_t
 {
     const resources_t *need = &job->job.spec.resources;
     const char *each = resources_text (need, need, arena);
-    return ranks == 1
-               ? arena_printf (arena, "1 rank with %s", each)
-               : arena_printf (arena, "%zu ranks at the same time%s, each with %s", ranks,
-                               job_restarts_together (&job->job) ? " at one site" : "", each);
+    return ranks == 1 ? arena_printf (arena, "1 rank with %s", each)
+                      : arena_printf (arena, "%zu ranks at the same time%s, each with %s", ranks,
+                                      job->one_site ? " at one site" : "", each);
 }
 
 /*  Names the sites that the job wants, and those that have active workers. */

@@ -158,7 +158,9 @@ static size_t count_at_site (const cluster_state_t *self, const cluster_job_t *j
 void cluster_choose_site (const cluster_state_t *self, cluster_job_t *job)
 {
     size_t most = 0, most_now = 0;
-    if (!job_restarts_together (&job->job) || job->one_site)
+    bool must = job_needs_one_site (&job->job);
+    if (!job_restarts_together (&job->job) || job->one_site ||
+        (!must && job->needed < job->task_count))
         return;
     job->site = 0;
     for (size_t site = 0; site < self->site_count; site++) {
@@ -170,6 +172,8 @@ void cluster_choose_site (const cluster_state_t *self, cluster_job_t *job)
             most_now = now;
         }
     }
+    if (most < job->needed && !must)
+        return;
     if (most < job->needed && job->rejected) {
         /*  No site is large enough without the workers that could not start it: they try again. */
         job->rejected = NULL;
@@ -360,7 +364,7 @@ static int take_resources (cluster_state_t *self, size_t index, nexus_error_t *e
 static void note_site (const cluster_state_t *self, cluster_job_t *job)
 {
     job->one_site = false;
-    for (size_t i = 0; i < job->task_count && job_restarts_together (&job->job) && !job->one_site;
+    for (size_t i = 0; i < job->task_count && job_needs_one_site (&job->job) && !job->one_site;
          i++) {
         const cluster_worker_t *worker = cluster_worker_of_task (self, &job->tasks[i]);
         job->one_site = worker && !job->tasks[i].lost;

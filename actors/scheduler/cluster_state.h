@@ -78,7 +78,8 @@ bool cluster_shard_waits (const cluster_job_t *job, size_t index, bool lost);
 size_t cluster_ranks_needed (const cluster_job_t *job, bool lost);
 
 /*  Ranks that restart together need direct connections, so they run at one site: where some of them
-    run already, or else where most fit. Call it before you place such a job; it does nothing for
+    run already, or else where most fit. With the backend "nexus" they only begin at one site, if one
+    is large enough. Call it before you place such a job; it does nothing for
     others. */
 void cluster_choose_site (const cluster_state_t *self, cluster_job_t *job);
 

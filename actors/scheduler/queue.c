@@ -200,6 +200,13 @@ static void explain_resources (const planning_t *self, const cluster_job_t *job,
             "%s. It would not fit even if no other job ran: add workers, or ask for less",
             decision->message);
     decision->message = add_rejected (self, job, decision->message);
+    /*  A job's message has 500 bytes at most. */
+    if (!possible && job->one_site && self->cluster->site_count > 1 && decision->message &&
+        strlen (decision->message) < 400)
+        decision->message = arena_printf (self->arena,
+                                          "%s. Only init_process_group(\"nexus\") works across "
+                                          "sites: then add labels: {backend: nexus}",
+                                          decision->message);
 }
 
 static void explain_order (const planning_t *self, const cluster_job_t *job,

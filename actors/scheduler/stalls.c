@@ -118,7 +118,7 @@ static signs_t find_signs (const stalls_t *self, const cluster_job_t *job, int64
 
 static const char TORCHRUN_REMEDY[] =
     "With launch: torchrun the ranks connect by themselves, without tunnels: let the workers reach "
-    "all ports of each other, give each network a site of its own, or use nexus.torch";
+    "all ports of each other, give each network a site of its own, or use the backend \"nexus\"";
 
 static void explain_silence (const signs_t *signs, char text[MESSAGE_MAX])
 {

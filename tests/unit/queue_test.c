@@ -38,13 +38,13 @@ static int teardown (void **state)
 
 /*  ---- helpers --------------------------------------------------------------------------- */
 
-static void add_workers (unsigned first, unsigned count, double cpu)
+static void add_site (const char *site, unsigned first, unsigned count, double cpu)
 {
     for (unsigned n = first; n < first + count; n++) {
         char name[16];
         snprintf (name, sizeof (name), "w%u", n);
         worker_t worker = {
-            .key = key_of (n), .name = name, .session = 1, .resources = {.cpu = cpu}};
+            .key = key_of (n), .name = name, .site = site, .session = 1, .resources = {.cpu = cpu}};
         assert_int_equal (COMMAND (&fixture, add_worker, .worker = worker, .token = key_of (60000)),
                           NEXUS_OK);
         assert_int_equal (COMMAND (&fixture, set_worker, .worker = worker, .heard = true),
@@ -52,7 +52,12 @@ static void add_workers (unsigned first, unsigned count, double cpu)
     }
 }
 
-static const char *submit (uint64_t ranks, double cpu, int64_t priority, uint64_t max_runtime_ms)
+static void add_workers (unsigned first, unsigned count, double cpu)
+{
+    add_site ("", first, count, cpu);
+}
+
+static job_spec_t make_spec (uint64_t ranks, double cpu)
 {
     static const char *command[] = {"train"};
     job_spec_t spec;
@@ -61,11 +66,22 @@ static const char *submit (uint64_t ranks, double cpu, int64_t priority, uint64_
     spec.command = (record_strings_t){command, 1};
     spec.gang.min = ranks;
     spec.resources.cpu = cpu;
-    spec.priority = priority;
-    spec.max_runtime_ms = max_runtime_ms;
     spec.stop.grace_ms = 0;
+    return spec;
+}
+
+static const char *submit_spec (job_spec_t spec)
+{
     assert_int_equal (COMMAND (&fixture, submit_job, .spec = spec), NEXUS_OK);
     return arena_strdup (&fixture.arena, fixture.value);
+}
+
+static const char *submit (uint64_t ranks, double cpu, int64_t priority, uint64_t max_runtime_ms)
+{
+    job_spec_t spec = make_spec (ranks, cpu);
+    spec.priority = priority;
+    spec.max_runtime_ms = max_runtime_ms;
+    return submit_spec (spec);
 }
 
 static void look (void)
@@ -313,6 +329,35 @@ static void test_ten_thousand_waiting_jobs_are_planned_in_milliseconds (void **s
     assert_true (planned - begin < 1000); /* less than 10 in an optimized build */
 }
 
+/*  ---- launch: torchrun ------------------------------------------------------------------ */
+
+static const char *submit_torchrun (uint64_t ranks, const char *backend)
+{
+    job_spec_t spec = make_spec (ranks, 1);
+    spec.launch = LAUNCH_TORCHRUN;
+    spec.labels = (record_map_t){&(record_pair_t){"backend", backend}, 1};
+    const char *job = submit_spec (spec);
+    plan ();
+    return job;
+}
+
+static void test_only_the_backend_nexus_runs_across_sites (void **state)
+{
+    (void)state;
+    add_site ("east", 1, 1, 2);
+    add_site ("west", 2, 1, 2);
+    const char *gloo = submit_torchrun (3, "gloo");
+    assert_false (runs (gloo));
+    assert_non_null (strstr (ledger_fixture_job (&fixture, gloo).message, "{backend: nexus}"));
+    const char *large = submit_torchrun (4, "nexus");
+    assert_true (runs (large));
+    finish (large);
+    const char *small = submit_torchrun (2, "nexus"); /* it fits into one site */
+    task_t ranks[] = {ledger_fixture_task (&fixture, small, 0),
+                      ledger_fixture_task (&fixture, small, 1)};
+    assert_true (runs (small) && record_key_equal (&ranks[0].worker, &ranks[1].worker));
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -326,6 +371,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_reservation_moves_away_from_a_job_that_never_ends,
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_waiting_job_gains_priority, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_only_the_backend_nexus_runs_across_sites, setup,
+                                         teardown),
         cmocka_unit_test_setup_teardown (test_ten_thousand_waiting_jobs_are_planned_in_milliseconds,
                                          setup, teardown),
     };

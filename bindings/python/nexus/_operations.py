@@ -135,15 +135,15 @@ class Operations:
         max_runtime: The job is stopped after running this long; 0: never. (ms)
         aggregation: Sharded gradient aggregation.
         checkpoint: Checkpoints.
-        labels: Free text for users and programs.
+        labels: Free text for users and programs. See also launch.
         files: Files and folders that travel with the job, relative to the job file. Each rank finds
             them in its working directory.
         bundle: The name of the stored files. `nexus job submit` sets it after it has sent the
             files. Viewers do not see it, because it is enough to read the files.
         outputs: Files, folders or shell patterns, relative to the working directory. They are
             stored on the masters when a rank ends. Not with workdir.
-        launch: torchrun: the ranks get the variables of PyTorch's torchrun, run at one site, and
-            restart together.
+        launch: torchrun: the ranks get the variables of PyTorch's torchrun, and restart together.
+            They run at one site, unless the label backend is nexus.
         requirements: A requirements.txt or pyproject.toml among the files. Each worker builds a
             virtual environment from it, in which the ranks run.
         setup: A command that each worker runs once before the ranks, for example a download.
@@ -722,15 +722,15 @@ class AsyncOperations:
         max_runtime: The job is stopped after running this long; 0: never. (ms)
         aggregation: Sharded gradient aggregation.
         checkpoint: Checkpoints.
-        labels: Free text for users and programs.
+        labels: Free text for users and programs. See also launch.
         files: Files and folders that travel with the job, relative to the job file. Each rank finds
             them in its working directory.
         bundle: The name of the stored files. `nexus job submit` sets it after it has sent the
             files. Viewers do not see it, because it is enough to read the files.
         outputs: Files, folders or shell patterns, relative to the working directory. They are
             stored on the masters when a rank ends. Not with workdir.
-        launch: torchrun: the ranks get the variables of PyTorch's torchrun, run at one site, and
-            restart together.
+        launch: torchrun: the ranks get the variables of PyTorch's torchrun, and restart together.
+            They run at one site, unless the label backend is nexus.
         requirements: A requirements.txt or pyproject.toml among the files. Each worker builds a
             virtual environment from it, in which the ranks run.
         setup: A command that each worker runs once before the ranks, for example a download.

@@ -517,7 +517,7 @@ class JobSpec(Record):
     checkpoint: CheckpointPolicy = field(default_factory=CheckpointPolicy)
     """Checkpoints."""
     labels: dict[str, str] = field(default_factory=dict)
-    """Free text for users and programs."""
+    """Free text for users and programs. See also launch."""
     files: list[str] = field(default_factory=list)
     """Files and folders that travel with the job, relative to the job file. Each rank finds them
     in its working directory."""
@@ -528,8 +528,8 @@ class JobSpec(Record):
     """Files, folders or shell patterns, relative to the working directory. They are stored on
     the masters when a rank ends. Not with workdir."""
     launch: JobSpecLaunch = "plain"
-    """torchrun: the ranks get the variables of PyTorch's torchrun, run at one site, and restart
-    together."""
+    """torchrun: the ranks get the variables of PyTorch's torchrun, and restart together. They
+    run at one site, unless the label backend is nexus."""
     requirements: str = ""
     """A requirements.txt or pyproject.toml among the files. Each worker builds a virtual
     environment from it, in which the ranks run."""
