@@ -381,7 +381,9 @@ static void accept_hello (link_t *self, peer_t *peer, connection_t *connection,
                           const link_hello_t *hello)
 {
     /*  The descriptor may have belonged to a connection whose end was not read yet. */
-    accept_read_events (self);
+    do
+        accept_read_events (self);
+    while (link_socket_await_accepted (&self->server, connection->fd));
     if (!accepts (self, peer, connection, hello))
         return;
     connection_t *in = &peer->in;

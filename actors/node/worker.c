@@ -281,11 +281,13 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                .names = gpu_names_new ()};
     char interface[IF_NAMESIZE];
     bool found = own_address_interface (self->agent.addresses.address, interface);
+    /*  Second copies and relays idle much, and 16 parts have up to 48 actors on a worker. */
+    unsigned threads = 48 + 4 * (unsigned)ceil (capacity.cores);
     self->aggregator = (aggregator_args_t){.keyring = self->keyring,
                                            .domain = LANE_DOMAIN,
                                            .memory = self->memory,
                                            .store = self->states,
-                                           .threads_max = (unsigned)ceil (capacity.cores)};
+                                           .threads_max = threads};
     self->process.launch =
         (launch_config_t){.dir = config->dir,
                           .path = program_dir_for_path (program_dir, &self->arena),
@@ -375,8 +377,12 @@ static int start (worker_node_t *self, log_t *log, nexus_error_t *error)
     former_checkpoints_move (config->dir, log);
     know_masters (self, log);
     self->keyring = keyring_new ();
-    self->runtime = runtime_new (
-        &(runtime_config_t){.name = config->name, .key = self->key.public_key, .log = log}, error);
+    runtime_config_t runtime = {
+        .name = config->name,
+        .key = self->key.public_key,
+        .log = log,
+        .io_threads = capacity_io_threads (capacity_find (""), CAPACITY_WORKER_THREADS)};
+    self->runtime = runtime_new (&runtime, error);
     if (!self->runtime)
         return -1;
     runtime_route (self->runtime, false, "link");

@@ -6,6 +6,7 @@
 */
 #include "group_private.h"
 
+#include "actors/node/capacity.h"
 #include "actors/protocol/metric_name.h"
 #include "nexus_version.h"
 #include "runtime/memory.h"
@@ -269,7 +270,11 @@ static int start_group (nexus_group_t *self, nexus_error_t *error)
         itself. */
     self->log = log_new (STDERR_FILENO, false, LOG_LEVEL_ERROR, self->name);
     self->args.notices = log_new (STDERR_FILENO, false, LOG_LEVEL_WARNING, self->name);
-    runtime_config_t config = {.name = self->name, .key = self->key.public_key, .log = self->log};
+    runtime_config_t config = {.name = self->name,
+                               .key = self->key.public_key,
+                               .log = self->log,
+                               .io_threads =
+                                   capacity_io_threads (capacity_find (""), CAPACITY_RANK_THREADS)};
     self->runtime = self->keyring && self->log ? runtime_new (&config, error) : NULL;
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     pthread_once (&once, watch_process); /* after CZMQ has registered its exit handler */
