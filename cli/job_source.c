@@ -11,6 +11,7 @@
 
 #include <ctype.h>
 #include <errno.h>
+#include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -18,7 +19,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
-enum { JOB_FILE_MAX = 1 << 20, NAME_MAX_SIZE = 40, SHARDS_MAX = 4 };
+enum { JOB_FILE_MAX = 1 << 20, NAME_MAX_SIZE = 40, SHARDS_MAX = 16 };
 
 /*  The field that each option sets. Lists and maps: what the option adds to, or replaces. */
 static const struct {
@@ -110,9 +111,11 @@ static json_t *describe_program (reader_t *self, nexus_error_t *error)
     return job;
 }
 
+/*  Each aggregator is one thread. */
 static void add_aggregators (job_spec_t *spec)
 {
-    spec->aggregation.shards = spec->gang.min < SHARDS_MAX ? spec->gang.min : SHARDS_MAX;
+    double of_rank = fmax (1, fmax (floor (spec->resources.cpu), (double)spec->resources.gpus));
+    spec->aggregation.shards = (uint64_t)fmin ((double)spec->gang.min * of_rank, SHARDS_MAX);
 }
 
 /*  Sets what the options have left open. With the word "nexus", the program imports the package or

@@ -63,7 +63,9 @@ def test_a_program_is_a_job(folder: Path) -> None:
     assert job.fields["command"] == ["python3", "My_Train 2.py", "--epochs", "3"]
     assert job.fields["files"] == ["My_Train 2.py", "data"]
     assert job.fields["name"] == "my-train-2"
-    assert job.fields["aggregation"] == {"shards": 4}
+    assert job.fields["aggregation"] == {"shards": 8}
+    assert Job.program("My_Train 2.py", ranks=3, cpu="4.5").fields["aggregation"] == {"shards": 12}
+    assert Job.program("My_Train 2.py", ranks=3, gpus=8).fields["aggregation"] == {"shards": 16}
     assert Job.program(folder / "run.sh").fields["command"] == ["sh", "run.sh"]
     with pytest.raises(nexus.NotFound, match="no such file"):
         Job.program("missing.py")

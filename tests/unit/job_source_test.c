@@ -101,7 +101,11 @@ static void test_a_program_that_uses_nexus_gets_aggregators (void **state)
     assert_int_equal (PARSE ("train.py", "--ranks", "3"), 0);
     assert_int_equal (source.spec.aggregation.shards, 3);
     assert_int_equal (PARSE ("train.py", "--ranks", "300"), 0);
-    assert_int_equal (source.spec.aggregation.shards, 4);
+    assert_int_equal (source.spec.aggregation.shards, 16);
+    assert_int_equal (PARSE ("train.py", "--ranks", "2", "--cpu", "4.5"), 0);
+    assert_int_equal (source.spec.aggregation.shards, 8);
+    assert_int_equal (PARSE ("train.py", "--ranks", "3", "--gpus", "2"), 0);
+    assert_int_equal (source.spec.aggregation.shards, 6);
     assert_int_equal (PARSE ("train.py", "--ranks", "3", "--shards", "0"), 0);
     assert_int_equal (source.spec.aggregation.shards, 0);
 }

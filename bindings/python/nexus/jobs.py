@@ -112,7 +112,7 @@ class Job:
         file without such a line with sh, and a binary as it is.
 
         arguments: What the program gets.
-        shards: None: one aggregator for each rank, at most 4, if the program contains the word
+        shards: None: one aggregator for each core or GPU, at most 16, if the program contains the word
             "nexus", or one of its files imports nexus. If the program contains "init_process_group"
             and not "nexus", ``launch`` is "torchrun" by default.
         The other arguments are those of :class:`Job`.
@@ -135,7 +135,9 @@ class Job:
                   ranks=ranks, shards=shards or 0, **fields)
         job._program = file
         if shards is None and "shards" not in fields.get("aggregation", {}):
-            job._wanted_shards = min(int(job.fields["gang"]["min"]), 4)
+            wholes = (str(job.fields["resources"][name]).partition(".")[0] for name in ("cpu", "gpus"))
+            of_rank = max([1, *(int(whole) for whole in wholes if whole.isdecimal())])
+            job._wanted_shards = min(int(job.fields["gang"]["min"]) * of_rank, 16)
             if b"nexus" in text:
                 job.fields["aggregation"]["shards"] = job._wanted_shards
         return job
