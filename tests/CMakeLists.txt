@@ -167,6 +167,11 @@ function (nexus_bench_rank source)
     set_target_properties (${name} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
     add_dependencies (aggregation_bench ${name})
 endfunction ()
+add_library (rounds MODULE EXCLUDE_FROM_ALL bench/aggregation/rounds.c) # for torch_rank.py
+target_include_directories (rounds PRIVATE ${PROJECT_SOURCE_DIR})
+set_target_properties (rounds PROPERTIES C_VISIBILITY_PRESET default
+                       LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
+add_dependencies (aggregation_bench rounds)
 nexus_bench_rank (nexus_rank.c nexus_shared)
 nexus_bench_rank (memory_rank.c nexus_static)
 nexus_bench_rank (tcp_rank.c)
