@@ -11,6 +11,7 @@ enum {
     WAIT_MS = 200,        /* tensors still count as waiting */
     WITNESS_STEPS = 3,    /* with data in the last second, before a path tells of a queue ... */
     WITNESS_RATE = 64000, /* ... and its rate, unless the uplink carries little more */
+    FLOWS_MIN = 4,        /* that share the lowest limit */
     START_STEPS = 5       /* after these, the rate of a full socket shows what it can use */
 };
 #define BULK_PART 0.2
@@ -21,10 +22,11 @@ typedef struct {
     int64_t noted_ms;
     double rate;         /* smoothed */
     unsigned full_steps; /* in a row */
+    bool expected;       /* it was full lately, so it will be in the next round */
+    int64_t full_ms;
     double demand;       /* what it would send without the limit of the uplink */
     double path_limit;   /* its part of the limit of its path */
     double limit;        /* in force */
-    pace_speed_t speed;
 } paced_socket_t;
 
 typedef struct {
@@ -37,6 +39,7 @@ typedef struct {
     bool tensors;    /* they wait */
     double peak;     /* the highest rate ... */
     int64_t peak_ms; /* ... at this time */
+    pace_speed_t speed;
 } paced_path_t;
 
 typedef ARRAY (paced_socket_t *) sockets_t;
@@ -100,8 +103,10 @@ static void forget (pace_t *self, int64_t now_ms)
                 array_remove_unordered (&path->sockets, k);
                 self->socket_count--;
             } else if (now_ms - socket->noted_ms > SAMPLE_MS)
-                *sample = (pace_sample_t){
-                    .id = sample->id, .kind = sample->kind, .base_us = sample->base_us};
+                *sample = (pace_sample_t){.id = sample->id,
+                                          .kind = sample->kind,
+                                          .base_us = sample->base_us,
+                                          .address = sample->address};
         }
         if (now_ms - path->used_ms > PATH_MS)
             remove_path (self, i);
@@ -117,27 +122,38 @@ void pace_free (pace_t *self)
 
 /*  ---- what one path shows ------------------------------------------------------------------- */
 
-/*  Returns the shortest queue that a socket has seen in this step, or -1. A connection that was
-    opened behind a queue takes it for the distance. The control connection is older. */
-static int64_t shortest_queue (const paced_path_t *path)
+/*  A connection that was opened behind a queue takes it for the distance, and further flows always
+    are. So the shortest round trip of all sockets to an address counts. A tunnel has the address of
+    its host. */
+static uint64_t find_base (const paced_path_t *path, uint64_t address)
 {
-    uint64_t control_us = UINT64_MAX;
-    int64_t shortest_us = -1;
+    uint64_t base_us = 0;
     for (size_t i = 0; i < path->sockets.count; i++) {
         const pace_sample_t *sample = &path->sockets.items[i].sample;
-        if (sample->kind == PACE_CONTROL && sample->base_us)
-            control_us = sample->base_us;
+        if ((sample->address == address || sample->kind == PACE_CONTROL) && sample->base_us &&
+            (!base_us || sample->base_us < base_us))
+            base_us = sample->base_us;
     }
+    return base_us;
+}
+
+/*  Returns the queue that the bytes of this step have seen, or -1. A quiet flow reports an old round
+    trip, so it has little weight. */
+static int64_t mean_queue (const paced_path_t *path)
+{
+    double sum = 0, weights = 0;
+    uint64_t address = 0, base_us = 0;
     for (size_t i = 0; i < path->sockets.count; i++) {
         const pace_sample_t *sample = &path->sockets.items[i].sample;
-        uint64_t base_us = sample->base_us < control_us ? sample->base_us : control_us;
-        int64_t queue_us =
-            sample->round_trip_us > base_us ? (int64_t)(sample->round_trip_us - base_us) : 0;
-        if (sample->kind != PACE_CONTROL && sample->round_trip_us &&
-            (shortest_us < 0 || queue_us < shortest_us))
-            shortest_us = queue_us;
+        if (sample->kind == PACE_CONTROL || !sample->round_trip_us)
+            continue;
+        if (weights == 0 || sample->address != address)
+            base_us = find_base (path, address = sample->address);
+        double weight = (double)sample->bytes_per_s + 1;
+        sum += weight * fmax ((double)sample->round_trip_us - (double)base_us, 0);
+        weights += weight;
     }
-    return shortest_us;
+    return weights > 0 ? (int64_t)(sum / weights) : -1;
 }
 
 static pace_queue_t recent_queue (const paced_path_t *path)
@@ -164,8 +180,9 @@ static void observe (paced_path_t *path, int64_t now_ms)
 {
     pace_step_t *step = &path->step;
     memmove (path->queues_us + 1, path->queues_us, (PACE_STEPS - 1) * sizeof (int64_t));
-    path->queues_us[0] = shortest_queue (path);
+    path->queues_us[0] = mean_queue (path);
     *step = (pace_step_t){.queue = recent_queue (path)};
+    double tensor_bytes = 0; /* on their way; each of many flows has only few */
     path->tensors = false;
     for (size_t i = 0; i < path->sockets.count; i++) {
         paced_socket_t *socket = &path->sockets.items[i];
@@ -174,12 +191,18 @@ static void observe (paced_path_t *path, int64_t now_ms)
             continue;
         socket->rate += ((double)sample->bytes_per_s - socket->rate) / 3;
         socket->full_steps = sample->full ? socket->full_steps + 1 : 0;
+        socket->full_ms = sample->full ? now_ms : socket->full_ms;
+        socket->expected = socket->full_ms && now_ms - socket->full_ms < PEAK_MS;
+        if (!is_bulk (socket))
+            tensor_bytes += (double)sample->bytes_per_s * (double)sample->round_trip_us / 1e6;
         step->rate += (double)sample->bytes_per_s;
         step->busy |= sample->busy;
         step->pressing |= is_pressing (socket) && socket->path_limit <= socket->limit;
         path->far |= sample->base_us >= PACE_FAR_US;
         path->tensors |= sample->busy && !is_bulk (socket);
     }
+    path->tensors |= tensor_bytes >= PACE_BUSY_BYTES;
+    step->busy |= path->tensors;
     path->far |= step->busy && step->queue.known && step->queue.now_us > 2 * PACE_QUEUE_US;
     double rate = pace_limit_rate (&path->limit);
     if (step->busy && (rate > path->peak || now_ms - path->peak_ms > PEAK_MS)) {
@@ -259,16 +282,17 @@ static double sum_up_to (const sockets_t *sockets, double level)
 /*  Returns the limit for each socket at which all together send the total (max-min fairness). */
 static double share (const sockets_t *sockets, double total)
 {
-    double low = 0, high = total, largest = 0, full = 0;
+    double low = 0, high = total, largest = 0, full = 0, expected = 0;
     if (isinf (total))
         return total;
     for (size_t i = 0; i < sockets->count; i++) {
         largest = fmax (largest, sockets->items[i]->demand);
         full += sockets->items[i]->sample.full;
+        expected += sockets->items[i]->expected;
     }
     double spare = total - sum_up_to (sockets, INFINITY);
     if (spare >= 0)
-        return largest + spare / fmax (full, 1);
+        return largest + spare / fmax (full > 0 ? full : expected, 1);
     while (high - low > total / 65536) {
         double middle = (low + high) / 2;
         *(sum_up_to (sockets, middle) > total ? &high : &low) = middle;
@@ -339,14 +363,16 @@ static void count_load (pace_t *self)
 {
     for (size_t i = 0; i < self->paths.count; i++) {
         paced_path_t *path = self->paths.items[i].value;
+        pace_sample_t tensors = {0};
         for (size_t k = 0; k < path->sockets.count; k++) {
-            paced_socket_t *socket = &path->sockets.items[k];
+            const paced_socket_t *socket = &path->sockets.items[k];
             const pace_sample_t *sample = &socket->sample;
             if (is_bulk (socket))
                 self->sent[sample->kind] += (double)sample->bytes_per_s / PACE_STEPS;
             else if (sample->kind != PACE_CONTROL)
-                pace_load_add (&self->load, &socket->speed, sample);
+                pace_load_merge (&tensors, sample);
         }
+        pace_load_add (&self->load, &path->speed, &tensors);
     }
     self->sent[PACE_TENSORS] += pace_load_step (&self->load);
 }
@@ -354,10 +380,7 @@ static void count_load (pace_t *self)
 bool pace_is_slow (const pace_t *self, const record_key_t *peer)
 {
     const paced_path_t *path = key_table_find (&self->paths, peer);
-    for (size_t i = 0; path && i < path->sockets.count; i++)
-        if (path->sockets.items[i].speed.slow)
-            return true;
-    return false;
+    return path && path->speed.slow;
 }
 
 /*  ---- a step -------------------------------------------------------------------------------- */
@@ -386,7 +409,10 @@ void pace_decide (pace_t *self, int64_t now_ms)
 
 uint64_t pace_limit_of (const pace_t *self, const record_key_t *owner, const pace_sample_t *sample)
 {
-    const paced_socket_t *socket =
-        find_socket (key_table_find (&self->paths, &sample->peer), owner, sample->id);
-    return !socket || isinf (socket->limit) ? 0 : (uint64_t)fmax (socket->limit, PACE_SLOWEST);
+    const paced_path_t *path = key_table_find (&self->paths, &sample->peer);
+    const paced_socket_t *socket = find_socket (path, owner, sample->id);
+    if (!socket || isinf (socket->limit))
+        return 0;
+    double flows = is_bulk (socket) ? 1 : fmin ((double)path->sockets.count, FLOWS_MIN);
+    return (uint64_t)fmax (socket->limit, PACE_SLOWEST / flows);
 }

@@ -41,6 +41,19 @@ static void judge (pace_speed_t *speed, const pace_sample_t *sample)
     speed->slow = speed->proven || ((speed->slow || sample->limited) && speed->peak <= SLOW_MAX);
 }
 
+/*  Each flow measures its delivery rate over a burst, so their sum would be far too high. */
+void pace_load_merge (pace_sample_t *sum, const pace_sample_t *flow)
+{
+    sum->bytes_per_s += flow->bytes_per_s;
+    sum->limited |= flow->limited;
+    if (flow->sending_percent > sum->sending_percent)
+        sum->sending_percent = flow->sending_percent;
+    if (flow->delivery_rate > sum->delivery_rate && (flow->bytes_per_s || flow->limited))
+        sum->delivery_rate = flow->delivery_rate;
+    if (sum->bytes_per_s > sum->delivery_rate)
+        sum->delivery_rate = sum->bytes_per_s;
+}
+
 /*  Slow connections share an uplink, and mostly send at the same time. */
 void pace_load_add (pace_load_t *self, pace_speed_t *speed, const pace_sample_t *sample)
 {

@@ -1,5 +1,7 @@
 /*  pace_load - finds out which connections are slow, and what they can carry together
 
+    All flows to a peer count as one connection here.
+
     A connection is slow if it has waited for the network, unless TCP has seen it deliver more than
     1 Gbit/s. But a router may let a burst pass at any speed. So it is also slow if it has waited
     without a pause for some steps.
@@ -8,7 +10,7 @@
     way, over at least half a second of waiting. It also rises if large amounts pass more quickly,
     many times and without waiting.
 
-        pace_load_add (&load, &speed, &sample);     for each socket with tensors
+        pace_load_add (&load, &speed, &sample);     for each connection with tensors
         pace_load_step (&load);                     every PACE_STEP_MS
 
     Pure: no I/O, no clock. Rates are in bytes a second.
@@ -17,7 +19,7 @@
 
 #include "transport/pace/pacer.h"
 
-/*  Of one socket. All zero at the start. */
+/*  Of one connection. All zero at the start. */
 typedef struct {
     bool slow;
     bool proven;    /* it has waited without a pause, and has not been fast since */
@@ -40,6 +42,8 @@ typedef struct {
     pace_span_t passing; /* other steps with much data, since the last such step */
 } pace_load_t;
 
+/*  Adds the sample of a flow to that of its connection, which begins as zero. */
+void pace_load_merge (pace_sample_t *sum, const pace_sample_t *flow);
 void pace_load_add (pace_load_t *self, pace_speed_t *speed, const pace_sample_t *sample);
 /*  Ends a step. Returns the bytes that slow connections have carried in it. */
 double pace_load_step (pace_load_t *self);

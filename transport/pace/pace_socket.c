@@ -1,14 +1,15 @@
 /*  pace_socket - measures a TCP socket that belongs to someone else, and limits its rate */
 #include "transport/pace/pace_socket.h"
 
+#include "transport/origin.h"
+
 #include <linux/tcp.h> /* the C library's struct tcp_info lacks the minimum of round trips */
 #include <netinet/in.h>
 #include <sys/socket.h>
 
 enum {
-    BREAK_MS = 1000,      /* no measurement counts for so long after a break */
-    TURN_MS = 3000,       /* the host of a tunnel reads again within this time */
-    BUSY_BYTES = 32 << 10 /* on their way: more than small messages */
+    BREAK_MS = 1000, /* no measurement counts for so long after a break */
+    TURN_MS = 3000   /* the host of a tunnel reads again within this time */
 };
 
 uint64_t pace_socket_id (int fd)
@@ -57,6 +58,9 @@ pace_socket_t pace_socket_make (const pace_watch_t *watch, int64_t now_ms)
                                      .kind = watch->kind,
                                      .loopback = is_loopback ((int)watch->fd)},
                           .broken_ms = now_ms - BREAK_MS};
+    origin_t origin;
+    if (origin_of (self.fd, &origin))
+        self.sample.address = origin_hash (&origin);
     pace_socket_measure (&self, now_ms); /* where the counters begin */
     return self;
 }
@@ -89,8 +93,11 @@ bool pace_socket_measure (pace_socket_t *self, int64_t now_ms)
     socklen_t size = sizeof info;
     if (pace_socket_id (self->fd) != sample->id)
         return false;
-    *sample = (pace_sample_t){
-        .id = sample->id, .peer = sample->peer, .kind = sample->kind, .loopback = sample->loopback};
+    *sample = (pace_sample_t){.id = sample->id,
+                              .peer = sample->peer,
+                              .kind = sample->kind,
+                              .loopback = sample->loopback,
+                              .address = sample->address};
     if (sample->loopback || getsockopt (self->fd, IPPROTO_TCP, TCP_INFO, &info, &size) == -1 ||
         info.tcpi_min_rtt == UINT32_MAX)
         return true;
@@ -109,7 +116,8 @@ bool pace_socket_measure (pace_socket_t *self, int64_t now_ms)
     sample->round_trip_us = sample->bytes_per_s ? info.tcpi_rtt : 0;
     /*  A receiver that reads nothing leaves data in the socket, but needs no bandwidth. */
     sample->full = info.tcpi_notsent_bytes && (info.tcpi_unacked || sample->bytes_per_s);
-    sample->busy = sample->full || (uint64_t)info.tcpi_unacked * info.tcpi_snd_mss >= BUSY_BYTES;
+    sample->busy =
+        sample->full || (uint64_t)info.tcpi_unacked * info.tcpi_snd_mss >= PACE_BUSY_BYTES;
     /*  The receiver of a tunnel is its host, which reads as fast as the rest of the path allows.
         Its window opens in large portions, so the time between them counts, too. */
     bool behind_host = held && sample->kind == PACE_TUNNEL;

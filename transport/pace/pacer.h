@@ -24,7 +24,10 @@ typedef struct {
 
 extern const behaviour_t pacer_behaviour; /* "pacer" */
 
-enum { PACE_FAR_US = 2000 }; /* no round trip within a site takes that long */
+enum {
+    PACE_FAR_US = 2000,        /* no round trip within a site takes that long */
+    PACE_BUSY_BYTES = 32 << 10 /* on their way: more than small messages */
+};
 
 /*  What a connection carries. */
 #define PACE_KINDS(E)                                                              \
@@ -63,7 +66,8 @@ RECORD_DECLARE (pace_watch, PACE_WATCH)
     F (BOOL, busy, _, .doc = "Much data waits, or is on its way.") \
     F (BOOL, full, _, .doc = "Data waits in the socket.") \
     F (BOOL, limited, _, .doc = "It waits for the network, not for the receiver.") \
-    F (UINT, sending_percent, _, .max = 100, .doc = "The part of the time in which data waited or was on its way.")
+    F (UINT, sending_percent, _, .max = 100, .doc = "The part of the time in which data waited or was on its way.") \
+    F (UINT, address, _, .since = 2, .doc = "A hash of the address at its other end; 0: not known.")
 RECORD_DECLARE (pace_sample, PACE_SAMPLE)
 
 /*  From the pacer of a rank to that of its worker: in each step while data moves, else every 2 s. */

@@ -11,11 +11,12 @@
 #include <stddef.h>
 #include <cmocka.h>
 
-enum { SENDERS_MAX = 6, PEERS = 4, TICK_MS = 5, LATE_TICKS = 2048, SEEDS = 10, MBIT = 125000 };
+enum { SENDERS_MAX = 64, PEERS = 4, TICK_MS = 5, LATE_TICKS = 2048, SEEDS = 10, MBIT = 125000 };
 
 typedef struct {
     double rate; /* 0: unlimited */
     double size; /* of the queue, in bytes */
+    size_t count; /* of senders; the others come after them */
     double waiting[SENDERS_MAX + 1];
 } queue_t;
 
@@ -26,6 +27,7 @@ typedef struct {
     double round;     /* bytes that it sends before a pause; 0: it never pauses */
     int64_t pause_ms; /* after all of them have arrived */
     double window_max;
+    double opened_ms; /* the queue when it was opened: it takes that for distance */
 
     double unsent, flying, window, threshold, limit, smooth_us, in_step, total;
     double acknowledged[LATE_TICKS], trip_us[LATE_TICKS]; /* by the tick of their arrival */
@@ -40,6 +42,7 @@ typedef struct {
     double others;   /* the rate of other senders on the uplink */
     double back_ms;  /* the queue on the way back */
     double stall_ms; /* a busy machine delays a fifth of all steps by up to this time */
+    double loss;     /* the part of all packets that is lost on the way */
     double burst;    /* the delivery rate that TCP sees in a fifth of all steps; 0: the true one */
     uint64_t seed;
     pace_t pace;
@@ -58,7 +61,7 @@ static double draw (network_t *self)
 static double length_of (const queue_t *queue)
 {
     double sum = 0;
-    for (size_t i = 0; i <= SENDERS_MAX; i++)
+    for (size_t i = 0; i <= queue->count; i++)
         sum += queue->waiting[i];
     return sum;
 }
@@ -74,12 +77,12 @@ static void pass (network_t *self, queue_t *queue, double bytes[SENDERS_MAX + 1]
     double offered = 1e-9, served = queue->rate * TICK_MS / 1000;
     if (queue->rate <= 0)
         return;
-    for (size_t i = 0; i <= SENDERS_MAX; i++)
+    for (size_t i = 0; i <= queue->count; i++)
         offered += bytes[i];
     double taken = fmax (fmin ((queue->size + served - length_of (queue)) / offered, 1), 0);
-    for (size_t i = 0; i <= SENDERS_MAX; i++) {
+    for (size_t i = 0; i <= queue->count; i++) {
         queue->waiting[i] += bytes[i] * taken;
-        if (i == SENDERS_MAX || taken == 1 || bytes[i] <= 0)
+        if (i == queue->count || taken == 1 || bytes[i] <= 0)
             continue;
         sender_t *sender = &self->senders[i];
         sender->flying -= bytes[i] * (1 - taken);
@@ -90,7 +93,7 @@ static void pass (network_t *self, queue_t *queue, double bytes[SENDERS_MAX + 1]
         }
     }
     double part = fmin (served / (length_of (queue) + 1e-9), 1);
-    for (size_t i = 0; i <= SENDERS_MAX; i++)
+    for (size_t i = 0; i <= queue->count; i++)
         queue->waiting[i] -= bytes[i] = queue->waiting[i] * part;
 }
 
@@ -108,6 +111,8 @@ static double transmit (network_t *self, sender_t *sender)
     if (sender->flying + 2 * arrived >= sender->window / 2)
         sender->window +=
             sender->window < sender->threshold ? arrived : arrived * sqrt (1500 / sender->window);
+    if (self->loss > 0 && draw (self) < arrived / 1500 * self->loss)
+        sender->threshold = sender->window = fmax (0.7 * sender->window, 3000);
     if (sender->window_max > 0)
         sender->window = fmin (sender->window, sender->window_max);
     if (sender->off)
@@ -130,7 +135,8 @@ static double transmit (network_t *self, sender_t *sender)
 
 static void tick (network_t *self)
 {
-    double sent[SENDERS_MAX + 1] = {[SENDERS_MAX] = self->others * TICK_MS / 1000};
+    double sent[SENDERS_MAX + 1] = {0};
+    sent[self->count] = self->others * TICK_MS / 1000;
     for (size_t i = 0; i < self->count; i++)
         sent[i] = transmit (self, &self->senders[i]);
     pass (self, &self->uplink, sent);
@@ -141,11 +147,11 @@ static void tick (network_t *self)
         pass (self, &self->peers[peer], bytes);
         double back_ms = (double)self->base_ms[peer] + self->back_ms;
         size_t slot = (size_t)((self->now_ms + (int64_t)back_ms) / TICK_MS + 1) % LATE_TICKS;
+        double trip_ms = back_ms + delay_ms (&self->uplink) + delay_ms (&self->peers[peer]);
         for (size_t i = 0; i < self->count; i++)
             if (bytes[i] > 0) {
                 self->senders[i].acknowledged[slot] += bytes[i];
-                self->senders[i].trip_us[slot] =
-                    1000 * (back_ms + delay_ms (&self->uplink) + delay_ms (&self->peers[peer]));
+                self->senders[i].trip_us[slot] = 1000 * trip_ms;
             }
     }
 }
@@ -154,18 +160,18 @@ static pace_sample_t measure (const network_t *self, size_t i, double stall_ms)
 {
     const sender_t *sender = &self->senders[i];
     uint64_t rate = (uint64_t)(sender->in_step * PACE_STEPS);
-    return (pace_sample_t){.id = i + 1,
-                           .peer = {{(uint8_t)(sender->peer + 1)}},
-                           .kind = (int)sender->kind,
-                           .round_trip_us =
-                               rate ? (uint64_t)(sender->smooth_us + 1000 * stall_ms) + 1 : 0,
-                           .base_us = (uint64_t)self->base_ms[sender->peer] * 1000,
-                           .bytes_per_s = rate,
-                           .delivery_rate = rate,
-                           .busy = sender->unsent > 1 || sender->flying > 32768,
-                           .full = sender->unsent > 1,
-                           .limited = sender->unsent > 1,
-                           .sending_percent = (uint64_t)sender->sending_ms * 100 / PACE_STEP_MS};
+    return (pace_sample_t){
+        .id = i + 1,
+        .peer = {{(uint8_t)(sender->peer + 1)}},
+        .kind = (int)sender->kind,
+        .round_trip_us = rate ? (uint64_t)(sender->smooth_us + 1000 * stall_ms) + 1 : 0,
+        .base_us = (uint64_t)((double)self->base_ms[sender->peer] + sender->opened_ms) * 1000,
+        .bytes_per_s = rate,
+        .delivery_rate = rate,
+        .busy = sender->unsent > 1 || sender->flying > 32768,
+        .full = sender->unsent > 1,
+        .limited = sender->unsent > 1,
+        .sending_percent = (uint64_t)sender->sending_ms * 100 / PACE_STEP_MS};
 }
 
 static void control (network_t *self)
@@ -209,6 +215,9 @@ static sender_t *add_sender (network_t *self, pace_kind_t kind, uint8_t peer)
 {
     sender_t *sender = &self->senders[self->count++];
     *sender = (sender_t){.kind = kind, .peer = peer, .window = 15000, .threshold = INFINITY};
+    self->uplink.count = self->count;
+    for (size_t i = 0; i < PEERS; i++)
+        self->peers[i].count = self->count;
     return sender;
 }
 
@@ -346,7 +355,7 @@ static void slow_peers (network_t *self)
 {
     sender_t *fast = add_sender (self, PACE_TENSORS, 0), *slow = add_sender (self, PACE_TENSORS, 1);
     add_sender (self, PACE_TENSORS, 2)->window_max = 5000; /* it reads slowly */
-    self->peers[1] = (queue_t){.rate = 2 * MBIT, .size = 2 * MBIT};
+    self->peers[1].rate = self->peers[1].size = 2 * MBIT;
     run (self, 15);
     assert_full_and_short (self, 40);
     assert_between (100 * slow->total / self->peers[1].rate, 85, 105);
@@ -448,6 +457,47 @@ static void a_burst_is_not_the_rate_of_the_link (void **state)
     tell (bursts, 20, 20);
 }
 
+/*  The first connection carries little once further flows are open. */
+static void add_flows (network_t *self, size_t count)
+{
+    add_sender (self, PACE_TENSORS, 0)->window_max = 1500;
+    while (self->count < count)
+        add_sender (self, PACE_TENSORS, 0)->opened_ms = 400;
+}
+
+static void many_flows (network_t *self)
+{
+    add_flows (self, 64);
+    run (self, 15);
+    assert_full_and_short (self, 20);
+    assert_true (pace_is_slow (&self->pace, &(record_key_t){{1}}));
+    assert_between (100 * self->pace.load.carries / self->uplink.rate, 85, 110);
+}
+
+static void many_flows_with_loss (network_t *self)
+{
+    self->loss = 0.01;
+    many_flows (self);
+}
+
+/*  No single flow is fast. */
+static void many_flows_on_a_fast_link (network_t *self)
+{
+    add_flows (self, 64);
+    self->uplink.size /= 50;
+    run (self, 3);
+    assert_false (pace_is_slow (&self->pace, &(record_key_t){{1}}));
+}
+
+static void many_flows_count_as_one_connection (void **state)
+{
+    (void)state;
+    tell (many_flows, 3, 20);
+    tell (many_flows, 100, 100);
+    tell (many_flows_with_loss, 50, 100);
+    tell (many_flows_on_a_fast_link, 4000, 10);
+}
+
 /*  Returns the rate after so many equal steps. */
 static double carry (pace_load_t *load, pace_speed_t *speed, int steps, pace_sample_t sample)
 {
@@ -492,6 +542,7 @@ int main (void)
         cmocka_unit_test (files_get_a_fifth_while_tensors_wait),
         cmocka_unit_test (only_slow_links_have_a_limit_and_keep_it),
         cmocka_unit_test (a_burst_is_not_the_rate_of_the_link),
+        cmocka_unit_test (many_flows_count_as_one_connection),
         cmocka_unit_test (the_rate_counts_only_the_time_of_sending),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
