@@ -237,3 +237,30 @@ const void *memory_client_result (const memory_client_t *self, uint64_t place, s
                ? self->results + place
                : NULL;
 }
+
+payload_t *memory_client_results (const memory_client_t *self)
+{
+    return payload_new (self->results, self->results_size, NULL, NULL);
+}
+
+typedef struct {
+    memory_client_t *client;
+    void *data;
+} allocation_t;
+
+static void free_allocation (void *context)
+{
+    allocation_t *allocation = context;
+    memory_client_free (allocation->client, allocation->data);
+    free (allocation);
+}
+
+payload_t *memory_client_new_payload (memory_client_t *self, size_t size)
+{
+    void *data = memory_client_alloc (self, size);
+    if (!data)
+        return NULL;
+    allocation_t *allocation = memory_new (sizeof (*allocation));
+    *allocation = (allocation_t){self, data};
+    return payload_new (data, size, free_allocation, allocation);
+}

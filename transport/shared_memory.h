@@ -100,3 +100,7 @@ void memory_client_free (memory_client_t *self, void *data);
 uint64_t memory_client_place (const memory_client_t *self, const void *data, size_t size);
 /*  Returns the result at a place, or NULL if it is not in the job's segment. */
 const void *memory_client_result (const memory_client_t *self, uint64_t place, size_t size);
+/*  Returns the whole segment of results; places are offsets in it. Release it before the client. */
+payload_t *memory_client_results (const memory_client_t *self);
+/*  As memory_client_alloc; releasing the payload frees the memory. */
+payload_t *memory_client_new_payload (memory_client_t *self, size_t size);

@@ -275,6 +275,16 @@ static void permit_members (const aggregator_t *self, context_t *ctx)
     array_free (&entries);
 }
 
+/*  The forwarder must know a rank before the rank can connect. */
+static void tell_forwarder (const aggregator_t *self, context_t *ctx)
+{
+    if (!self->args->forwarder)
+        return;
+    address_t forwarder = address_local (self->args->forwarder, 0);
+    context_send (ctx, &forwarder, &shard_orders_record, orders_of (self));
+    context_flush (ctx);
+}
+
 /*  ---- the behaviour -------------------------------------------------------------------------- */
 
 static hosted_t *find_hosted (aggregator_t *self, uint64_t instance)
@@ -317,6 +327,7 @@ static void aggregator_receive (void *state, context_t *ctx, const message_t *me
     } else if (message_body (message, shard_orders)) {
         message_release (&self->orders);
         self->orders = message_retain ((message_t *)message);
+        tell_forwarder (self, ctx);
         permit_members (self, ctx);
         update (self, ctx);
         report (self, ctx);

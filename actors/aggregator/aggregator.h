@@ -12,7 +12,7 @@
     Up to threads_max shards run in threads of their own; the others share the aggregator's.
 
     Takes: shard_orders from the local "agent", shard_ready_note from "shard".
-    Sends: shard_states to "agent", group_view to "shard".
+    Sends: shard_states to "agent", group_view to "shard", shard_orders to the forwarder.
 */
 #pragma once
 
@@ -25,6 +25,7 @@
 typedef struct {
     keyring_t *keyring;       /* of the data lane; borrowed; NULL: none */
     const char *domain;       /* a domain of it that belongs to the aggregator alone */
+    const char *forwarder;    /* an actor that gets the orders first; NULL: none */
     unsigned threads_max;     /* 0: as many as there are processors */
     uint64_t shard_bytes_max; /* 0: see shard.h */
     state_store_t *store;     /* where shards save their state; borrowed; NULL: nowhere */

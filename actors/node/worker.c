@@ -7,6 +7,7 @@
 #include "actors/auditor/auditor.h"
 #include "actors/aggregator/aggregator.h"
 #include "actors/chunks/task_files.h"
+#include "actors/collective/p2p/forwarder.h"
 #include "actors/executor/executor.h"
 #include "actors/executor/logs.h"
 #include "actors/executor/process.h"
@@ -63,7 +64,8 @@ struct worker_node {
     zap_config_t zap;
     link_config_t link, lane;
     lane_plan_t lane_plan;
-    child_t link_children[3];
+    forwarder_args_t forwarder;
+    child_t link_children[4];
     node_args_t link_node;
 
     paths_args_t paths;
@@ -144,14 +146,17 @@ static void compose_links (worker_node_t *self)
                                  .catalog = &protocol_catalog,
                                  .data = true,
                                  .directory = address_local ("paths", 0)};
+    self->forwarder = (forwarder_args_t){.memory = self->memory};
     const child_t children[] = {
         {.behaviour = &zap_behaviour, .name = "zap", .args = &self->zap, .thread = true},
         {.behaviour = &link_behaviour, .name = "link", .args = &self->link, .thread = true},
-        {.behaviour = &link_behaviour, .name = "lane", .args = &self->lane, .thread = true},
+        /*  These two share the thread of their parent, so a parcel wakes one thread less. */
+        {.behaviour = &link_behaviour, .name = "lane", .args = &self->lane},
+        {.behaviour = &forwarder_behaviour, .name = FORWARDER_ACTOR, .args = &self->forwarder},
     };
     memcpy (self->link_children, children, sizeof (children));
     self->link_node = (node_args_t){.children = self->link_children,
-                                    .count = 3,
+                                    .count = sizeof (children) / sizeof (children[0]),
                                     .dials = self->peers.dials,
                                     .dial_count = self->peers.dial_count};
 }
@@ -248,7 +253,6 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     if (find_addresses (self, error) ||
         bound_endpoint (self, "link", 0, &self->agent_endpoint, error))
         return -1;
-    self->memory = shared_memory_new ();
     self->states = state_store_new (path_in (self, "aggregators"), log, error);
     if (!self->states)
         return -1;
@@ -285,6 +289,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     unsigned threads = 48 + 4 * (unsigned)ceil (capacity.cores);
     self->aggregator = (aggregator_args_t){.keyring = self->keyring,
                                            .domain = LANE_DOMAIN,
+                                           .forwarder = FORWARDER_ACTOR,
                                            .memory = self->memory,
                                            .store = self->states,
                                            .threads_max = threads};
@@ -377,6 +382,7 @@ static int start (worker_node_t *self, log_t *log, nexus_error_t *error)
     former_checkpoints_move (config->dir, log);
     know_masters (self, log);
     self->keyring = keyring_new ();
+    self->memory = shared_memory_new ();
     runtime_config_t runtime = {
         .name = config->name,
         .key = self->key.public_key,
