@@ -35,6 +35,25 @@ size_t codec_encode (data_codec_t codec, const float *x, float *residual, size_t
     return found->encode[version_in_use ()](x, residual, count, seed, out);
 }
 
+double codec_residual_factor (const round_terms_t *terms, double before, double weight)
+{
+    bool is_mean = terms->operation == OPERATION_UPDATE || terms->reduction == REDUCTION_MEAN;
+    return is_mean && before > 0 ? weight / before : 1;
+}
+
+void codec_scale_residual (float *residual, size_t count, double factor)
+{
+    if (factor == 1)
+        return;
+    for (size_t i = 0; i < count; i++)
+        residual[i] *= (float)factor;
+}
+
+data_codec_t codec_for_weight (data_codec_t codec, double weight)
+{
+    return codec == CODEC_FLOAT16 && weight != 1 ? CODEC_BFLOAT16 : codec;
+}
+
 int codec_decode (data_codec_t codec, const void *in, size_t size, size_t count, float *out)
 {
     const codec_t *found = find_codec (codec);

@@ -40,6 +40,15 @@ size_t codec_bound (data_codec_t codec, size_t count);
 size_t codec_encode (data_codec_t codec, const float *x, float *residual, size_t count,
                      uint64_t seed, void *out);
 
+/*  For a sender that encodes weight * x. Returns the factor for a residual that was left at the weight before (0:
+    there is none). A mean divides by the weights of its own round, so without the factor a heavy round's error would
+    swamp a light round. */
+double codec_residual_factor (const round_terms_t *terms, double before, double weight);
+/*  Multiplies a residual by such a factor. */
+void codec_scale_residual (float *residual, size_t count, double factor);
+/*  Returns the codec for weight * x, if the round says codec. float16 has no range for a weight. */
+data_codec_t codec_for_weight (data_codec_t codec, double weight);
+
 /*  Decodes exactly count elements. Returns 0, or -1 if the bytes are not valid: then out is
     undefined. */
 int codec_decode (data_codec_t codec, const void *in, size_t size, size_t count, float *out);
