@@ -269,6 +269,28 @@ static void test_sum (void **state)
     tear_down (&f);
 }
 
+/*  No rank knows the sum of the weights, which the residual of an encoded sum would need. */
+static void test_encoded_sums_need_a_steady_weight (void **state)
+{
+    (void)state;
+    fixture_t f;
+    set_up (&f);
+    join (&f);
+    f.call.terms.codec = CODEC_INT8;
+    f.call.terms.reduction = REDUCTION_MEAN;
+    f.call.weight = 2;
+    start (&f, 5);
+    expect_alone (&f, 10);
+    finish (&f, 9);
+    harness_clear (f.h);
+    start_combined (&f, 5);
+    answer (&f, 0, CHUNK_ALONE, 0);
+    harness_advance (f.h, 100);
+    expect_alone (&f, 10);
+    finish (&f, 9);
+    tear_down (&f);
+}
+
 /*  Rank 1 contributes alone, so the relay does not accept sums. */
 static void test_alone (void **state)
 {
@@ -500,6 +522,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_sum),
+        cmocka_unit_test (test_encoded_sums_need_a_steady_weight),
         cmocka_unit_test (test_alone),
         cmocka_unit_test (test_replaced_rank),
         cmocka_unit_test (test_step_that_is_done),

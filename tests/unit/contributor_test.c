@@ -5,7 +5,7 @@
     With "gpu", the tensors are on a GPU: the test double of CUDA (tests/doubles/cuda). */
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/protocol/profile.h"
-#include "actors/aggregator/contributor/contributor_private.h"
+#include "actors/aggregator/contributor/exchange.h"
 #include "actors/protocol/profile.h"
 #include "runtime/simulator/harness.h"
 #include "transport/link.h"
@@ -140,7 +140,7 @@ static void copy (void *to, const void *from)
 
 static bool is_at_work (const fixture_t *f)
 {
-    const contributor_t *self = harness_state (f->h);
+    const exchange_t *self = harness_state (f->h); /* its first member */
     for (size_t i = 0; i < self->open.count; i++)
         if (self->open.items[i]->on_gpu)
             return true;
@@ -662,6 +662,67 @@ static void test_replaced_shard (void **state)
     tear_down (&f);
 }
 
+/*  Replaces shard 1. Returns the offer of its chunk, or NULL. */
+static const chunk_push_t *replace_shard (fixture_t *f)
+{
+    harness_clear (f->h);
+    f->shards[1].generation++;
+    f->view.epoch++;
+    give_view (f);
+    return harness_count (f->h, &chunk_push_record) ? harness_find (f->h, chunk_push) : NULL;
+}
+
+static void test_result_stays_in_a_lent_tensor (void **state)
+{
+    (void)state;
+    fixture_t f;
+    if (cuda)
+        skip ();
+    set_up (&f);
+    give_view (&f);
+    contributor_loan_t loan = {.data = (uintptr_t)f.output};
+    harness_deliver (f.h, NULL, &contributor_loan_record, &loan);
+    start (&f);
+    take_pushes (&f, PUSH_CONTRIBUTE);
+    for (uint64_t chunk = 0; chunk < CHUNKS; chunk++)
+        give (&f, chunk, 3);
+    f.output[CHUNK_FLOATS] = 4; /* shows that there is no copy */
+    f.pushes[1].ticket = replace_shard (&f)->ticket;
+    chunk_result_t wanted = result_of (&f, 1, CHUNK_WANTED);
+    answer (&f, &wanted, NULL);
+    assert_int_equal (harness_find (f.h, chunk_push)->mode, PUSH_RESULT);
+    const payload_t *payload = harness_message (f.h)->payload;
+    assert_int_equal (payload->size, CHUNK_FLOATS * sizeof (float));
+    assert_memory_equal (payload->data, f.output + CHUNK_FLOATS, payload->size);
+    loan.ends = true;
+    uint64_t request = harness_ask (f.h, NULL, &contributor_loan_record, &loan);
+    assert_non_null (harness_expect_reply (f.h, request, done));
+    assert_null (replace_shard (&f));
+    tear_down (&f);
+}
+
+static void test_group_changes_its_size (void **state)
+{
+    (void)state;
+    fixture_t f;
+    set_up (&f);
+    f.view.members.count = 2;
+    give_view (&f);
+    f.call.terms.root = 2;
+    start (&f);
+    expect_failure (&f, NEXUS_INVALID, "root 2 of 2 ranks");
+    f.view.members.count = 3;
+    give_view (&f);
+    start (&f);
+    take_pushes (&f, PUSH_CONTRIBUTE);
+    f.view.members.count = 1;
+    give_view (&f);
+    settle (&f);
+    expect_failure (&f, NEXUS_CANCELLED, "the job has fewer ranks now");
+    harness_advance (f.h, 1000);
+    tear_down (&f);
+}
+
 /*  ---- encoded data --------------------------------------------------------------------------- */
 
 /*  What encoding loses is sent later: the sum of many contributions is right. */
@@ -695,6 +756,46 @@ static void test_error_feedback (void **state)
         expect_success (&f, STEPS);
         double expected = STEPS * (16 + 1008 * 0.01);
         assert_true (fabs (sum - expected) < expected * 0.01);
+        tear_down (&f);
+    }
+}
+
+/*  Returns the greatest error in chunk 1 of the last contribution, without its weight. */
+static float find_error (const fixture_t *f)
+{
+    float x[CHUNK_FLOATS], worst = 0;
+    assert_int_equal (codec_decode ((data_codec_t)f->pushes[1].codec, f->payloads[1]->data,
+                                    f->payloads[1]->size, CHUNK_FLOATS, x),
+                      0);
+    for (size_t i = 0; i < CHUNK_FLOATS; i++)
+        worst =
+            fmaxf (worst, fabsf (x[i] / (float)f->pushes[1].weight - f->input[CHUNK_FLOATS + i]));
+    return worst;
+}
+
+/*  What a heavy contribution has lost must not swamp a light one, and a weight must not overflow. */
+static void test_changing_weights (void **state)
+{
+    (void)state;
+    static const data_codec_t codecs[] = {CODEC_INT8, CODEC_BFLOAT16, CODEC_FLOAT16};
+    static const double weights[] = {1000, 1, 1e6, 1e-9, 3};
+    for (size_t c = 0; c < sizeof (codecs) / sizeof (*codecs); c++) {
+        fixture_t f;
+        set_up (&f);
+        give_view (&f);
+        f.call.terms.codec = (int)codecs[c];
+        f.call.terms.reduction = REDUCTION_MEAN;
+        for (size_t i = 0; i < FLOATS; i++)
+            f.input[i] = sinf ((float)i);
+        for (size_t i = 0; i < sizeof (weights) / sizeof (*weights); i++, f.call.terms.step++) {
+            f.call.weight = weights[i];
+            start (&f);
+            take_pushes (&f, PUSH_CONTRIBUTE);
+            assert_true (find_error (&f) < 0.02f);
+            for (uint64_t chunk = 0; chunk < CHUNKS; chunk++)
+                give (&f, chunk, 3);
+            harness_clear (f.h);
+        }
         tear_down (&f);
     }
 }
@@ -883,6 +984,9 @@ int main (int argc, char **argv)
         cmocka_unit_test (test_replaced_rank),
         cmocka_unit_test (test_replaced_shard),
         cmocka_unit_test (test_error_feedback),
+        cmocka_unit_test (test_changing_weights),
+        cmocka_unit_test (test_result_stays_in_a_lent_tensor),
+        cmocka_unit_test (test_group_changes_its_size),
         cmocka_unit_test (test_changes),
         cmocka_unit_test (test_mixed_versions),
         cmocka_unit_test (test_small_tensors),

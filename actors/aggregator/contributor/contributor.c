@@ -1,6 +1,10 @@
 /*  contributor - its life: the view, joining, leaving */
-#include "actors/aggregator/contributor/contributor_private.h"
+#include "actors/aggregator/contributor/contributor.h"
 
+#include "actors/aggregator/contributor/contributor_calls.h"
+#include "actors/aggregator/contributor/contributor_gpu.h"
+#include "actors/aggregator/contributor/contributor_metrics.h"
+#include "actors/aggregator/contributor/contributor_sum.h"
 #include "actors/aggregator/level.h"
 #include "transport/link.h"
 
@@ -22,25 +26,42 @@ RECORD_DEFINE (contributor_report, 0, 0, "A metric value.", CONTRIBUTOR_REPORT)
 #define RECORD_SELF exchange_progress_t
 RECORD_DEFINE (exchange_progress, 0, 0, "What the communicator has done.", EXCHANGE_PROGRESS)
 #undef RECORD_SELF
+#define RECORD_SELF contributor_loan_t
+RECORD_DEFINE (contributor_loan, 0, 0, "Lend a tensor, or take it back.", CONTRIBUTOR_LOAN)
+#undef RECORD_SELF
 #define RECORD_SELF gpus_done_t
 RECORD_DEFINE (gpus_done, 0, 0, "GPUs have done work.", GPUS_DONE)
 #undef RECORD_SELF
 /* clang-format on */
 
+typedef struct {
+    exchange_t exchange;
+    rank_metrics_t metrics;
+    arena_t arena;         /* of the view */
+    record_key_t *dialled; /* by part */
+
+    message_t *join;
+    int64_t join_since_ns, join_ms;
+    message_t *leave;
+    contributor_call_t leaving; /* the barrier */
+    bool leave_flushes;
+    int64_t leave_until;
+} contributor_t;
+
 /*  ---- connections ---------------------------------------------------------------------------- */
 
 static const char *find_endpoint (const contributor_t *self, const record_key_t *node)
 {
-    for (size_t i = 0; i < self->view.hosts.count; i++)
-        if (record_key_equal (&self->view.hosts.items[i].node, node))
-            return self->view.hosts.items[i].endpoint;
+    for (size_t i = 0; i < self->exchange.view.hosts.count; i++)
+        if (record_key_equal (&self->exchange.view.hosts.items[i].node, node))
+            return self->exchange.view.hosts.items[i].endpoint;
     return NULL;
 }
 
 static bool is_used (const contributor_t *self, const record_key_t *node)
 {
-    for (size_t i = 0; i < self->view.aggregation.shards; i++)
-        if (record_key_equal (&self->up.peers.items[i].address.node, node))
+    for (size_t i = 0; i < self->exchange.view.aggregation.shards; i++)
+        if (record_key_equal (&self->exchange.up.peers.items[i].address.node, node))
             return true;
     return false;
 }
@@ -49,7 +70,8 @@ static bool is_used (const contributor_t *self, const record_key_t *node)
     there. */
 static void dial (contributor_t *self, context_t *ctx, size_t part)
 {
-    record_key_t before = self->dialled[part], node = self->up.peers.items[part].address.node;
+    record_key_t before = self->dialled[part],
+                 node = self->exchange.up.peers.items[part].address.node;
     address_t lane = address_local ("lane", 0);
     const char *endpoints[1] = {find_endpoint (self, &node)};
     link_dial_t with = {.node = node, .endpoints = {endpoints, 1}, .role = ROLE_WORKER};
@@ -66,46 +88,57 @@ static void dial (contributor_t *self, context_t *ctx, size_t part)
 
 /*  ---- the view ------------------------------------------------------------------------------- */
 
-void contributor_ask_view (contributor_t *self, context_t *ctx)
-{
-    int64_t now = context_now (ctx);
-    if (self->asked_at && now - self->asked_at < MS_TO_NS (300))
-        return;
-    task_join_t join = {
-        .job_id = self->args->job_id, .rank = self->args->rank, .attempt = self->args->attempt};
-    self->asked_at = now;
-    context_send (ctx, &self->agent, &task_join_record, &join);
-}
-
 static bool is_usable (const contributor_t *self, const group_view_t *view)
 {
-    if (strcmp (view->job_id ? view->job_id : "", self->args->job_id) != 0 ||
-        view->members.count != self->args->world || self->args->rank >= self->args->world ||
+    if (strcmp (view->job_id ? view->job_id : "", self->exchange.args->job_id) != 0 ||
+        (!self->exchange.has_view && self->exchange.args->rank >= view->members.count) ||
         view->shards.count < view->aggregation.shards ||
         (view->aggregation.shards && view->aggregation.chunk_bytes < sizeof (float)))
         return false;
-    return !self->has_view ||
-           (view->aggregation.shards == self->view.aggregation.shards &&
-            (view->epoch > self->view.epoch ||
-             (view->epoch == self->view.epoch && view->version > self->view.version)));
+    return !self->exchange.has_view ||
+           (view->aggregation.shards == self->exchange.view.aggregation.shards &&
+            (view->epoch > self->exchange.view.epoch ||
+             (view->epoch == self->exchange.view.epoch &&
+              view->version > self->exchange.view.version)));
+}
+
+static bool is_in_view (const contributor_t *self)
+{
+    return self->exchange.args->rank < self->exchange.view.members.count;
+}
+
+/*  Ends all calls if the view has no place for this process. */
+static void check_membership (contributor_t *self, context_t *ctx)
+{
+    exchange_t *exchange = &self->exchange;
+    if (exchange->dismissal)
+        return;
+    if (!is_in_view (self))
+        exchange->dismissal =
+            "the job has fewer ranks now, and this one is not among them: this process must end";
+    else if (exchange->view.members.items[exchange->args->rank].attempt > exchange->args->attempt)
+        exchange->dismissal = "another attempt of this rank runs: this process must end";
+    if (exchange->dismissal)
+        calls_fail_all (exchange, ctx, NEXUS_CANCELLED, exchange->dismissal);
 }
 
 static void check_join (contributor_t *self, context_t *ctx)
 {
     if (!self->join)
         return;
-    if (self->has_view && self->view.complete &&
-        record_key_equal (&self->view.members.items[self->args->rank].key, context_node (ctx))) {
+    if (self->exchange.has_view && self->exchange.view.complete && is_in_view (self) &&
+        record_key_equal (&self->exchange.view.members.items[self->exchange.args->rank].key,
+                          context_node (ctx))) {
         context_reply (ctx, self->join, &done_record, &(done_t){0});
         message_release (&self->join);
-    } else if (deadlines_is_over (&self->deadlines, context_now (ctx), self->join_since_ns,
+    } else if (deadlines_is_over (&self->exchange.deadlines, context_now (ctx), self->join_since_ns,
                                   self->join_ms)) {
         char text[300], limit[DEADLINES_TEXT_MAX];
-        deadlines_explain (&self->deadlines, "NEXUS_JOIN_TIMEOUT", limit);
-        contributor_waits_for (self, NULL, text);
+        deadlines_explain (&self->exchange.deadlines, "NEXUS_JOIN_TIMEOUT", limit);
+        exchange_describe_wait (&self->exchange, NULL, text);
         context_reply_failure (ctx, self->join, NEXUS_DEADLINE,
                                "the group of job %s did not come together in time: waited for %s%s",
-                               self->args->job_id, text, limit);
+                               self->exchange.args->job_id, text, limit);
         message_release (&self->join);
     }
 }
@@ -113,31 +146,31 @@ static void check_join (contributor_t *self, context_t *ctx)
 /*  A rank contributes as this process until the view names another one. */
 static void use_view (contributor_t *self, context_t *ctx)
 {
-    level_t *level = level_new (&self->view);
-    member_t *members = memory_new (self->args->world * sizeof (*members));
-    self->up.epoch = self->view.epoch;
-    for (size_t part = 0; part < self->view.aggregation.shards; part++) {
-        relay_t above = level_above_rank (level, part, self->args->rank);
-        shard_address_t address = uplink_find_address (&self->view, part, &above);
+    level_t *level = level_new (&self->exchange.view);
+    member_t *members = memory_new (self->exchange.view.members.count * sizeof (*members));
+    self->exchange.up.epoch = self->exchange.view.epoch;
+    for (size_t part = 0; part < self->exchange.view.aggregation.shards; part++) {
+        relay_t above = level_above_rank (level, part, self->exchange.args->rank);
+        shard_address_t address = uplink_find_address (&self->exchange.view, part, &above);
         level_list_members (level, part, &above, members);
-        uplink_set_identity (&self->up, ctx, self->args->rank,
-                             members[self->args->rank].incarnation);
-        uplink_set_peer (&self->up, ctx, part, &address);
+        uplink_set_identity (&self->exchange.up, ctx, self->exchange.args->rank,
+                             members[self->exchange.args->rank].incarnation);
+        uplink_set_peer (&self->exchange.up, ctx, part, &address);
     }
-    for (size_t part = 0; part < self->view.aggregation.shards; part++)
+    for (size_t part = 0; part < self->exchange.view.aggregation.shards; part++)
         dial (self, ctx, part);
-    sums_set_view (self, ctx, level);
+    sums_set_view (&self->exchange, ctx, level);
     free (members);
     level_destroy (&level);
 }
 
 static void pass_view_on (const contributor_t *self, context_t *ctx)
 {
-    if (!self->args->communicator || !self->has_view)
+    if (!self->exchange.args->communicator || !self->exchange.has_view)
         return;
-    group_view_t view = self->view;
-    view.waits_for = self->deadlines.cause;
-    address_t communicator = address_local (self->args->communicator, 0);
+    group_view_t view = self->exchange.view;
+    view.waits_for = self->exchange.deadlines.cause;
+    address_t communicator = address_local (self->exchange.args->communicator, 0);
     context_send (ctx, &communicator, &group_view_record, &view);
 }
 
@@ -147,8 +180,8 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     group_view_t copy;
     /*  The worker changes the cause within a version. */
     bool has_new_cause =
-        strcmp (self->deadlines.cause, view->waits_for ? view->waits_for : "") != 0;
-    deadlines_set_cause (&self->deadlines, context_now (ctx), view->waits_for);
+        strcmp (self->exchange.deadlines.cause, view->waits_for ? view->waits_for : "") != 0;
+    deadlines_set_cause (&self->exchange.deadlines, context_now (ctx), view->waits_for);
     if (!is_usable (self, view)) {
         if (has_new_cause)
             pass_view_on (self, ctx);
@@ -159,94 +192,51 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
         arena_reset (&arena);
         return;
     }
-    bool new_epoch = self->has_view && view->epoch > self->view.epoch;
+    bool new_epoch = self->exchange.has_view && view->epoch > self->exchange.view.epoch;
     arena_reset (&self->arena);
     self->arena = arena;
-    self->view = copy;
-    if (!self->has_view)
+    self->exchange.view = copy;
+    if (!self->exchange.has_view)
         self->dialled = memory_new ((copy.aggregation.shards + 1) * sizeof (*self->dialled));
-    self->has_view = true;
-    atomic_store (&self->args->shared->epoch, copy.epoch);
-    atomic_store (&self->args->shared->quorum, (int)copy.aggregation.quorum);
-    for (size_t i = 0; new_epoch && i < self->open.count; i++)
-        self->open.items[i]->progress_ns = context_now (ctx);
-    use_view (self, ctx);
+    self->exchange.has_view = true;
+    atomic_store (&self->exchange.args->shared->epoch, copy.epoch);
+    atomic_store (&self->exchange.args->shared->quorum, (int)copy.aggregation.quorum);
+    for (size_t i = 0; new_epoch && i < self->exchange.open.count; i++)
+        self->exchange.open.items[i]->progress_ns = context_now (ctx);
+    if (is_in_view (self))
+        use_view (self, ctx);
     pass_view_on (self, ctx);
-    if (copy.members.items[self->args->rank].attempt > self->args->attempt && !self->replaced) {
-        self->replaced = true;
-        contributor_fail_calls (self, ctx, NEXUS_CANCELLED,
-                                "another attempt of this rank runs: this process must end");
-    }
-    contributor_pump_calls (self, ctx);
+    check_membership (self, ctx);
+    calls_pump (&self->exchange, ctx);
     check_join (self, ctx);
 }
 
 /*  ---- what the group waits for --------------------------------------------------------------- */
-
-static size_t append (char text[300], size_t length, const char *format, size_t number,
-                      const char *why)
-{
-    if (length < 250)
-        length +=
-            (size_t)snprintf (text + length, 300 - length, format, length ? ", " : "", number, why);
-    return length;
-}
-
-void contributor_waits_for (const contributor_t *self, const open_t *open, char text[300])
-{
-    size_t length = 0;
-    text[0] = '\0';
-    if (!self->has_view) {
-        snprintf (text, 300, "the worker's agent");
-        return;
-    }
-    for (size_t rank = 0; rank < self->view.members.count; rank++) {
-        const group_member_t *member = &self->view.members.items[rank];
-        if (!member->done && record_key_is_zero (&member->key))
-            length = append (text, length, "%srank %zu (%s)", rank, "not running");
-    }
-    for (size_t part = 0; part < self->view.aggregation.shards; part++)
-        if (!self->view.shards.items[level_copy_in_use (&self->view, part)].ready)
-            length = append (text, length, "%saggregator %zu (%s)", part, "not serving");
-    if (!length && open && open->awaits_input)
-        length = (size_t)snprintf (text, 300, "the program's own work on the GPU");
-    for (size_t part = 0; !length && open && part < self->up.peers.count; part++)
-        if (self->up.peers.items[part].waiting[0])
-            length = (size_t)snprintf (text, 300, "%s", self->up.peers.items[part].waiting);
-    if (!length && open && open->on_gpu)
-        length =
-            (size_t)snprintf (text, 300, "GPU %d (it is busy with other work)", open->call->gpu);
-    if (!length)
-        snprintf (text, 300, open ? "the aggregators (no answer)" : "the group");
-}
-
-log_t *contributor_notices (const contributor_t *self, const context_t *ctx)
-{
-    return self->args->notices ? self->args->notices : context_log (ctx);
-}
 
 /*  Names the cause of a long wait in the rank's output. */
 static void report_wait (contributor_t *self, context_t *ctx)
 {
     const open_t *latest = NULL;
     int64_t since_ns = self->join ? self->join_since_ns : -1;
-    for (size_t i = 0; i < self->open.count; i++) {
-        const open_t *open = self->open.items[i];
-        if (open->call != &self->leaving && open->progress_ns > since_ns) {
+    for (size_t i = 0; i < self->exchange.open.count; i++) {
+        const open_t *open = self->exchange.open.items[i];
+        if (!exchange_is_leaving (open->call) && open->progress_ns > since_ns) {
             since_ns = open->progress_ns;
             latest = open;
         }
     }
-    const communicator_state_t *communicator = &self->communicator;
+    const communicator_state_t *communicator = &self->metrics.communicator;
     bool is_communicator = communicator->waits_for[0] && communicator->progress_ns > since_ns;
     if (is_communicator)
         since_ns = communicator->progress_ns;
-    if (since_ns < 0 || !deadlines_is_line_due (&self->deadlines, context_now (ctx), since_ns))
+    if (since_ns < 0 ||
+        !deadlines_is_line_due (&self->exchange.deadlines, context_now (ctx), since_ns))
         return;
     char whom[300];
-    contributor_waits_for (self, latest, whom);
-    deadlines_log_wait (&self->deadlines, contributor_notices (self, ctx), context_now (ctx),
-                        since_ns, is_communicator ? communicator->waits_for : whom);
+    exchange_describe_wait (&self->exchange, latest, whom);
+    deadlines_log_wait (&self->exchange.deadlines, exchange_notices (&self->exchange, ctx),
+                        context_now (ctx), since_ns,
+                        is_communicator ? communicator->waits_for : whom);
 }
 
 /*  ---- leaving -------------------------------------------------------------------------------- */
@@ -255,8 +245,8 @@ static void check_leave (contributor_t *self, context_t *ctx)
 {
     if (!self->leave || !self->leave_flushes)
         return;
-    if (!metrics_delivered (self) && context_now (ctx) < self->leave_until) {
-        metrics_flush (self, ctx);
+    if (!rank_metrics_delivered (&self->metrics) && context_now (ctx) < self->leave_until) {
+        rank_metrics_flush (&self->metrics, ctx);
         return;
     }
     context_reply (ctx, self->leave, &done_record, &(done_t){0});
@@ -276,7 +266,7 @@ static void flush (contributor_call_t *call, context_t *ctx)
 static void receive_leave (contributor_t *self, context_t *ctx, const message_t *message,
                            const contributor_leave_t *with)
 {
-    if (self->leave || self->open.count) {
+    if (self->leave || self->exchange.open.count) {
         context_reply_failure (ctx, message, NEXUS_INVALID, "a call is open: wait for it first");
         return;
     }
@@ -285,11 +275,11 @@ static void receive_leave (contributor_t *self, context_t *ctx, const message_t 
         .terms = {.operation = OPERATION_BARRIER, .tensor = "", .step = LEAVE_STEP},
         .ended = flush,
         .context = self};
-    if (with->at_once || self->failed || !self->succeeded || self->replaced ||
-        !self->view.aggregation.shards)
+    if (with->at_once || self->exchange.failed || !self->exchange.succeeded ||
+        self->exchange.dismissal || !self->exchange.view.aggregation.shards)
         flush (&self->leaving, ctx);
     else
-        contributor_start_call (self, ctx, &self->leaving);
+        calls_start (&self->exchange, ctx, &self->leaving);
     check_leave (self, ctx);
 }
 
@@ -302,14 +292,15 @@ static void receive_local (contributor_t *self, context_t *ctx, const message_t 
     const contributor_leave_t *leave = message_body (message, contributor_leave);
     const contributor_report_t *report = message_body (message, contributor_report);
     const exchange_progress_t *progress = message_body (message, exchange_progress);
+    const contributor_loan_t *loan = message_body (message, contributor_loan);
     const peer_event_t *event = message_body (message, peer_event);
     const link_load_t *load = message_body (message, link_load);
     if (event && event->up) {
-        uplink_reconnected (&self->up, ctx, &event->node);
+        uplink_reconnected (&self->exchange.up, ctx, &event->node);
     } else if (load) {
-        codec_auto_report (&self->encoding, load);
+        codec_auto_report (&self->exchange.encoding, load);
     } else if (start) {
-        contributor_start_call (self, ctx, (contributor_call_t *)(uintptr_t)start->call);
+        calls_start (&self->exchange, ctx, (contributor_call_t *)(uintptr_t)start->call);
     } else if (join && !self->join) {
         self->join = message_retain ((message_t *)message);
         self->join_since_ns = context_now (ctx);
@@ -318,12 +309,16 @@ static void receive_local (contributor_t *self, context_t *ctx, const message_t 
     } else if (leave) {
         receive_leave (self, ctx, message, leave);
     } else if (report) {
-        metrics_report (self, ctx, report);
+        rank_metrics_report (&self->metrics, ctx, report);
+    } else if (loan && loan->ends) {
+        exchange_reclaim (&self->exchange, (const void *)(uintptr_t)loan->data);
+        context_reply (ctx, message, &done_record, &(done_t){0});
+    } else if (loan) {
+        series_lend (&self->exchange.series, (const void *)(uintptr_t)loan->data);
     } else if (progress) {
-        metrics_take_progress (self, ctx, progress);
+        rank_metrics_take_progress (&self->metrics, ctx, progress);
     } else if (message_body (message, gpus_done)) {
-        gpus_take_done (self, ctx);
-        sums_take_done (self, ctx);
+        calls_take_gpu_work (&self->exchange, ctx);
     }
 }
 
@@ -333,21 +328,22 @@ static void contributor_receive (void *state, context_t *ctx, const message_t *m
     const chunk_result_t *result = message_body (message, chunk_result);
     const group_view_t *view = message_body (message, group_view);
     const sum_order_t *order = message_body (message, sum_order);
-    bool agent =
-        message->role == ROLE_WORKER && record_key_equal (&message->from.node, &self->args->agent);
+    bool agent = message->role == ROLE_WORKER &&
+                 record_key_equal (&message->from.node, &self->exchange.args->agent);
     if (result && message->role == ROLE_WORKER) {
         if (message->payload)
-            atomic_fetch_add (&self->args->shared->pulled, message->payload->size);
-        if (!uplink_receive (&self->up, ctx, message, result) && result->ticket)
-            contributor_ask_view (self, ctx);
+            atomic_fetch_add (&self->exchange.args->shared->pulled, message->payload->size);
+        if (!uplink_receive (&self->exchange.up, ctx, message, result) && result->ticket)
+            exchange_ask_view (&self->exchange, ctx);
     } else if (view && agent) {
         receive_view (self, ctx, view);
     } else if (order && agent) {
-        sums_take_order (self, ctx, order);
+        sums_take_order (&self->exchange, ctx, order);
+        calls_pump (&self->exchange, ctx);
     } else if (message_body (message, task_stop) && agent) {
-        atomic_store (&self->args->shared->stopping, 1);
+        atomic_store (&self->exchange.args->shared->stopping, 1);
     } else if (message->flags & MESSAGE_REPLY) {
-        metrics_answer (self, message);
+        rank_metrics_answer (&self->metrics, message);
     } else if (message->role == ROLE_LOCAL) {
         receive_local (self, ctx, message);
     }
@@ -360,19 +356,19 @@ static void contributor_timer (void *state, context_t *ctx, uint64_t timer, uint
     (void)data;
     contributor_t *self = state;
     int64_t now = context_now (ctx);
-    bool whole = self->has_view && self->view.complete;
-    if (now - self->asked_at >= MS_TO_NS (whole ? 10000 : 1000))
-        contributor_ask_view (self, ctx);
+    bool whole = self->exchange.has_view && self->exchange.view.complete;
+    if (now - self->exchange.asked_at >= MS_TO_NS (whole ? 10000 : 1000))
+        exchange_ask_view (&self->exchange, ctx);
     report_wait (self, ctx);
     check_join (self, ctx);
-    gpus_take_done (self, ctx);
-    sums_tick (self, ctx);
-    uplink_tick (&self->up, ctx);
-    contributor_check_calls (self, ctx);
-    if (now - self->metrics_at >= MS_TO_NS (1000))
-        metrics_flush (self, ctx);
-    if (now - self->profile_at >= MS_TO_NS (1000))
-        metrics_send_profile (self, ctx);
+    sums_tick (&self->exchange, ctx);
+    calls_take_gpu_work (&self->exchange, ctx);
+    uplink_tick (&self->exchange.up, ctx);
+    calls_check (&self->exchange, ctx);
+    if (now - self->metrics.metrics_at >= MS_TO_NS (1000))
+        rank_metrics_flush (&self->metrics, ctx);
+    if (now - self->metrics.profile_at >= MS_TO_NS (1000))
+        rank_metrics_send_profile (&self->metrics, ctx);
     check_leave (self, ctx);
     context_after (ctx, MS_TO_NS (UPLINK_TICK_MS), 0);
 }
@@ -381,17 +377,19 @@ static int contributor_start (void *state, context_t *ctx, const void *args, nex
 {
     (void)error;
     contributor_t *self = state;
-    self->args = args;
-    self->agent = address_remote (&self->args->agent, "agent", 0);
-    self->up.events = &contributor_events;
-    self->up.owner = self;
-    self->up.job_id = self->args->job_id;
-    profiler_init (&self->profiler, ctx);
-    sums_start (self, ctx);
+    self->exchange.args = args;
+    self->exchange.agent = address_remote (&self->exchange.args->agent, "agent", 0);
+    self->exchange.up.events = &calls_events;
+    self->exchange.up.owner = &self->exchange;
+    self->metrics.exchange = &self->exchange;
+    series_table_init (&self->exchange.series);
+    self->exchange.up.job_id = self->exchange.args->job_id;
+    profiler_init (&self->exchange.profiler, ctx);
+    sums_start (&self->exchange, ctx);
     address_t lane = address_local ("lane", 0);
     context_send (ctx, &lane, &link_subscribe_record, &(link_subscribe_t){0});
     arena_init (&self->arena, 0, NULL, 0);
-    contributor_ask_view (self, ctx);
+    exchange_ask_view (&self->exchange, ctx);
     context_after (ctx, MS_TO_NS (UPLINK_TICK_MS), 0);
     return 0;
 }
@@ -399,14 +397,15 @@ static int contributor_start (void *state, context_t *ctx, const void *args, nex
 static void contributor_stop (void *state, context_t *ctx)
 {
     contributor_t *self = state;
-    contributor_fail_calls (self, ctx, NEXUS_CANCELLED, "this process leaves the group");
-    sums_stop (self, ctx);
-    gpus_stop (self, ctx);
-    uplink_free (&self->up);
-    series_free_all (self);
-    array_free (&self->open);
-    array_free (&self->ended);
-    profiler_free (&self->profiler);
+    calls_fail_all (&self->exchange, ctx, NEXUS_CANCELLED, "this process leaves the group");
+    sums_stop (&self->exchange, ctx);
+    gpus_stop (&self->exchange, ctx);
+    uplink_free (&self->exchange.up);
+    series_table_free (&self->exchange.series);
+    window_reset (&self->exchange.window);
+    array_free (&self->exchange.open);
+    array_free (&self->exchange.ended);
+    profiler_free (&self->exchange.profiler);
     free (self->dialled);
     message_release (&self->join);
     message_release (&self->leave);

@@ -47,7 +47,7 @@ typedef struct {
 typedef struct {
     const char *job_id;
     uint64_t rank;
-    uint64_t world;
+    uint64_t world; /* when the rank starts; afterwards the view says how many ranks there are */
     uint64_t attempt;
     record_key_t agent;           /* the worker */
     int64_t timeout_ms;           /* 0: the default, 300,000 */
@@ -111,6 +111,12 @@ RECORD_DECLARE (contributor_leave, CONTRIBUTOR_LEAVE)
     F (UINT, step, _, .doc = "Step.") \
     F (REAL, value, _, .doc = "Value.")
 RECORD_DECLARE (contributor_report, CONTRIBUTOR_REPORT)
+
+/*  As nexus_lend, without a reply; or as nexus_reclaim, a request whose reply is a done. */
+#define CONTRIBUTOR_LOAN(F) \
+    F (UINT, data, _, .doc = "Address of the tensor's first element.") \
+    F (BOOL, ends, _, .doc = "The program takes it back.")
+RECORD_DECLARE (contributor_loan, CONTRIBUTOR_LOAN)
 
 /*  From the communicator, about every 100 ms while it has news or open calls, and once after them; no reply. It
     goes into the rank's profile, its stalls, and its lines about long waits. Counts are since the last one. */

@@ -1,12 +1,15 @@
 /*  contributor_gpu - tensors on GPUs: copied, encoded and decoded there in the background
 
     Contributions come in blocks of pinned memory (pinned.h). */
-#include "actors/aggregator/kernels/codec.h"
-#include "actors/aggregator/contributor/contributor_private.h"
-#include "actors/aggregator/contributor/gpu_reports.h"
-#include "actors/aggregator/kernels/kernel.h"
-#include "actors/aggregator/contributor/pinned.h"
+#include "actors/aggregator/contributor/contributor_gpu.h"
 
+#include "actors/aggregator/contributor/contributor_payloads.h"
+#include "actors/aggregator/contributor/gpu_reports.h"
+#include "actors/aggregator/contributor/pinned.h"
+#include "actors/aggregator/kernels/codec.h"
+#include "actors/aggregator/kernels/kernel.h"
+
+#include <assert.h>
 #include <stdio.h>
 
 /*  ---- work of GPUs --------------------------------------------------------------------------- */
@@ -24,7 +27,7 @@ typedef struct {
     chunk_push_t push;
     size_t bytes;
     pinned_t *block, *verified; /* or NULL */
-    uint64_t *size;             /* in the block */
+    uint64_t *size;             /* in the block; a spare one follows it */
     size_t verified_size;
     /*  Of a result: */
     chunk_result_t result;
@@ -41,9 +44,10 @@ struct gpus {
     const cuda_module_t *cuda;
     pinned_pool_t *pool;
     ARRAY (gpu_streams_t) gpus;
-    ARRAY (gpu_work_t *) works; /* not done */
-    size_t fetching;            /* bytes */
-    gpu_reports_t reports;      /* of works */
+    ARRAY (gpu_work_t *) works;     /* not done */
+    ARRAY (gpu_work_t *) abandoned; /* the contributor has not continued with them yet */
+    gpu_report_t *reported;         /* the same for works that are done */
+    gpu_reports_t reports;          /* of works */
 };
 
 /*  Runs on a thread of CUDA, or on the contributor's if the work could not be started. */
@@ -53,7 +57,7 @@ static void end_work (void *context)
     gpu_reports_add (&work->gpus->reports, &work->report);
 }
 
-static gpus_t *get_gpus (contributor_t *self, context_t *ctx, const cuda_module_t *cuda)
+static gpus_t *get_gpus (exchange_t *self, context_t *ctx, const cuda_module_t *cuda)
 {
     if (self->gpus)
         return self->gpus;
@@ -81,7 +85,7 @@ static gpu_streams_t *find_gpu (gpus_t *self, int number, nexus_error_t *error)
     return &self->gpus.items[self->gpus.count - 1];
 }
 
-static gpu_work_t *begin_work (contributor_t *self, context_t *ctx, open_t *open, flight_t *flight)
+static gpu_work_t *begin_work (exchange_t *self, context_t *ctx, open_t *open, flight_t *flight)
 {
     gpu_work_t *work = memory_new (sizeof (*work));
     work->gpus = get_gpus (self, ctx, open->call->cuda);
@@ -110,14 +114,15 @@ static int wait_for_program (const gpus_t *self, cuda_stream_t *stream, void **m
 
 /*  ---- contributions -------------------------------------------------------------------------- */
 
-/*  Returns the place on the GPU for what encoding a chunk loses; NULL with an error. */
-static float *find_residual (const contributor_call_t *call, series_t *series, uint64_t first,
-                             nexus_error_t *error)
+/*  Returns the place on the GPU for what encoding loses; NULL with an error. */
+static residual_t *find_residual (const open_t *open, nexus_error_t *error)
 {
-    gpu_residual_t *residual = &series->on_gpu;
-    if (residual->data && residual->gpu == call->gpu && residual->count == call->terms.count)
-        return residual->data + first;
-    gpus_free_residual (residual);
+    const contributor_call_t *call = open->call;
+    residual_t *residual = &open->series->on_gpu;
+    if (residual->data && residual->gpu == call->gpu && residual->count == call->terms.count &&
+        residual->chunks == open->chunks)
+        return residual;
+    residual_free (residual);
     float *data = call->cuda->alloc (call->gpu, call->terms.count * sizeof (float));
     if (!data) {
         nexus_error_set (error, NEXUS_EXHAUSTED,
@@ -127,25 +132,40 @@ static float *find_residual (const contributor_call_t *call, series_t *series, u
                          (unsigned long long)(call->terms.count * sizeof (float)));
         return NULL;
     }
-    *residual = (gpu_residual_t){call->cuda, call->gpu, data, call->terms.count};
-    return data + first;
+    *residual = (residual_t){.data = data,
+                             .count = call->terms.count,
+                             .chunks = open->chunks,
+                             .weights = memory_new (open->chunks * sizeof (double)),
+                             .cuda = call->cuda,
+                             .gpu = call->gpu};
+    return residual;
 }
 
-void gpus_free_residual (gpu_residual_t *residual)
+/*  Gives a chunk that is to be encoded its residual, at its weight. */
+static int add_residual (const exchange_t *self, gpu_work_t *work, cuda_stream_t *stream,
+                         cuda_encode_t *with)
 {
-    if (residual->data)
-        residual->cuda->free (residual->data);
-    *residual = (gpu_residual_t){0};
+    const contributor_call_t *call = work->open->call;
+    residual_t *residual = find_residual (work->open, &work->error);
+    if (!residual)
+        return -1;
+    with->residual = residual->data + exchange_first_element (self, work->flight);
+    cuda_encode_t scaling = {
+        .codec = CODEC_NONE,
+        .type = TYPE_FLOAT32,
+        .x = with->residual,
+        .count = with->count,
+        .weight = residual_reweigh (residual, &call->terms, work->flight->chunk, with->weight),
+        .out = with->residual,
+        .ret_size = &work->size[1]};
+    return scaling.weight == 1 ? 0 : call->cuda->encode (stream, &scaling, &work->error);
 }
 
 /*  Returns how the chunk is encoded on its way. */
-static data_codec_t choose_codec (contributor_t *self, const flight_t *flight)
+static data_codec_t choose_codec (exchange_t *self, const flight_t *flight)
 {
-    const contributor_call_t *call = flight->open->call;
-    size_t part = (size_t)(flight->chunk % self->view.aggregation.shards);
-    bool remote = !record_key_equal (&self->up.peers.items[part].address.node, &self->args->agent);
-    data_codec_t codec = remote ? codec_auto_for (&self->encoding, &call->terms) : CODEC_NONE;
-    return codec == CODEC_NONE ? payloads_own_codec (call) : codec;
+    data_codec_t codec = payloads_choose_codec (self, flight);
+    return codec == CODEC_NONE ? payloads_own_codec (flight->open->call) : codec;
 }
 
 /*  Returns whether the bytes travel as they are in the tensor. */
@@ -167,19 +187,19 @@ typedef struct {
     bool is_copied; /* as it is */
 } source_t;
 
-static int fetch_data (contributor_t *self, gpu_work_t *work, cuda_stream_t *stream,
+static int fetch_data (exchange_t *self, gpu_work_t *work, cuda_stream_t *stream,
                        const source_t *source)
 {
     flight_t *flight = work->flight;
     const contributor_call_t *call = flight->open->call;
     const cuda_module_t *cuda = call->cuda;
     data_codec_t codec = source->codec;
-    size_t count = payloads_count (self, flight);
+    size_t count = exchange_count (self, flight);
     size_t size = source->is_copied     ? count * kernel_size (source->type)
                   : codec == CODEC_NONE ? count * kernel_size (kernel_accumulator (source->type))
                                         : codec_bound (codec, count);
     size_t end = (size + sizeof (uint64_t) - 1) / sizeof (uint64_t) * sizeof (uint64_t);
-    work->block = pinned_take (work->gpus->pool, end + sizeof (uint64_t));
+    work->block = pinned_take (work->gpus->pool, end + 2 * sizeof (uint64_t));
     work->size = (uint64_t *)(void *)(work->block->data + end);
     *work->size = size;
     flight->codec = (uint8_t)codec;
@@ -193,33 +213,29 @@ static int fetch_data (contributor_t *self, gpu_work_t *work, cuda_stream_t *str
                           .seed = payloads_seed (self, flight),
                           .out = work->block->data,
                           .ret_size = work->size};
-    if (codec != CODEC_NONE) {
-        with.residual = find_residual (call, flight->series, payloads_first_element (self, flight),
-                                       &work->error);
-        if (!with.residual)
-            return -1;
-    }
+    if (codec != CODEC_NONE && add_residual (self, work, stream, &with) < 0)
+        return -1;
     return cuda->encode (stream, &with, &work->error);
 }
 
 /*  Describes the own contribution. */
-static source_t describe_data (contributor_t *self, const flight_t *flight, const void *data)
+static source_t describe_data (exchange_t *self, const flight_t *flight, const void *data)
 {
     const contributor_call_t *call = flight->open->call;
     source_t source = {.data = data,
                        .type = (data_type_t)call->terms.type,
                        .codec = choose_codec (self, flight),
-                       .weight = call->weight > 0 ? call->weight : 1};
+                       .weight = payloads_weight (call)};
     source.is_copied = is_copied (call, source.codec, source.weight);
     return source;
 }
 
 /*  Fetches parameters, to compute their hash. */
-static int fetch_verified (contributor_t *self, gpu_work_t *work, cuda_stream_t *stream,
+static int fetch_verified (exchange_t *self, gpu_work_t *work, cuda_stream_t *stream,
                            const float *verified)
 {
     const contributor_call_t *call = work->open->call;
-    work->verified_size = payloads_count (self, work->flight) * sizeof (float);
+    work->verified_size = exchange_count (self, work->flight) * sizeof (float);
     work->verified = pinned_take (work->gpus->pool, work->verified_size);
     if (call->output_on_gpu)
         return call->cuda->copy (stream, work->verified->data, verified, work->verified_size,
@@ -228,7 +244,7 @@ static int fetch_verified (contributor_t *self, gpu_work_t *work, cuda_stream_t 
     return 0;
 }
 
-bool gpus_fetch (contributor_t *self, context_t *ctx, flight_t *flight, const chunk_push_t *push,
+bool gpus_fetch (exchange_t *self, context_t *ctx, flight_t *flight, const chunk_push_t *push,
                  const float *verified)
 {
     open_t *open = flight->open;
@@ -238,8 +254,8 @@ bool gpus_fetch (contributor_t *self, context_t *ctx, flight_t *flight, const ch
         return false;
     gpu_work_t *work = begin_work (self, ctx, open, flight);
     work->push = *push;
-    work->bytes = payloads_count (self, flight) * sizeof (float);
-    work->gpus->fetching += work->bytes;
+    work->bytes = exchange_count (self, flight) * sizeof (float);
+    self->fetching += work->bytes;
     gpu_streams_t *gpu = find_gpu (work->gpus, call->gpu, &work->error);
     /*  A call that reads may have to contribute what was just written. */
     cuda_stream_t *stream = !gpu ? NULL : call->reads ? gpu->in : gpu->out;
@@ -254,15 +270,14 @@ bool gpus_fetch (contributor_t *self, context_t *ctx, flight_t *flight, const ch
     return true;
 }
 
-void gpus_fetch_sum (contributor_t *self, context_t *ctx, flight_t *flight,
-                     const chunk_push_t *push, cuda_stream_t *stream, const void *sum,
-                     data_codec_t codec)
+void gpus_fetch_sum (exchange_t *self, context_t *ctx, flight_t *flight, const chunk_push_t *push,
+                     cuda_stream_t *stream, const void *sum, data_codec_t codec)
 {
     contributor_call_t *call = flight->open->call;
     gpu_work_t *work = begin_work (self, ctx, flight->open, flight);
     work->push = *push;
-    work->bytes = payloads_count (self, flight) * sizeof (float);
-    work->gpus->fetching += work->bytes;
+    work->bytes = exchange_count (self, flight) * sizeof (float);
+    self->fetching += work->bytes;
     source_t source = {.data = sum,
                        .type = kernel_accumulator ((data_type_t)call->terms.type),
                        .codec = codec,
@@ -271,20 +286,15 @@ void gpus_fetch_sum (contributor_t *self, context_t *ctx, flight_t *flight,
     await_work (work, stream, fetch_data (self, work, stream, &source));
 }
 
-size_t gpus_fetching (const contributor_t *self)
-{
-    return self->gpus ? self->gpus->fetching : 0;
-}
-
 /*  ---- results -------------------------------------------------------------------------------- */
 
-static int store (contributor_t *self, gpu_work_t *work, cuda_stream_t *stream)
+static int store (exchange_t *self, gpu_work_t *work, cuda_stream_t *stream)
 {
     const contributor_call_t *call = work->open->call;
     const chunk_result_t *result = &work->result;
     size_t width = kernel_size ((data_type_t)call->terms.type);
-    size_t count = payloads_count (self, work->flight), size = count * width;
-    uint8_t *output = (uint8_t *)call->output + payloads_first_element (self, work->flight) * width;
+    size_t count = exchange_count (self, work->flight), size = count * width;
+    uint8_t *output = (uint8_t *)call->output + exchange_first_element (self, work->flight) * width;
     data_codec_t codec = (data_codec_t)result->codec;
     const void *in = work->payload ? work->payload->data : NULL;
     size_t in_size = work->payload ? work->payload->size : 0;
@@ -310,12 +320,12 @@ static int store (contributor_t *self, gpu_work_t *work, cuda_stream_t *stream)
     return call->cuda->decode (stream, &with, &work->error);
 }
 
-bool gpus_store (contributor_t *self, context_t *ctx, flight_t *flight,
-                 const chunk_result_t *result, payload_t *payload)
+bool gpus_store (exchange_t *self, context_t *ctx, flight_t *flight, const chunk_result_t *result,
+                 payload_t *payload)
 {
     open_t *open = flight->open;
     contributor_call_t *call = open->call;
-    if (!call->output_on_gpu || !payloads_count (self, flight))
+    if (!call->output_on_gpu || !exchange_count (self, flight))
         return false;
     gpu_work_t *work = begin_work (self, ctx, open, flight);
     work->stores = true;
@@ -328,7 +338,7 @@ bool gpus_store (contributor_t *self, context_t *ctx, flight_t *flight,
     return true;
 }
 
-void gpus_copy (contributor_t *self, context_t *ctx, open_t *open, void *to, const void *from)
+void gpus_copy (exchange_t *self, context_t *ctx, open_t *open, void *to, const void *from)
 {
     const contributor_call_t *call = open->call;
     gpu_work_t *work = begin_work (self, ctx, open, NULL);
@@ -341,7 +351,7 @@ void gpus_copy (contributor_t *self, context_t *ctx, open_t *open, void *to, con
 /*  ---- continuing ----------------------------------------------------------------------------- */
 
 /*  The flight has its data now. */
-static void send_fetched (contributor_t *self, context_t *ctx, gpu_work_t *work)
+static void send_fetched (exchange_t *self, context_t *ctx, gpu_work_t *work)
 {
     if (work->block) {
         work->flight->payload =
@@ -350,83 +360,98 @@ static void send_fetched (contributor_t *self, context_t *ctx, gpu_work_t *work)
     }
     if (work->verified)
         work->push.hash = chunk_hash (work->verified->data, work->verified_size);
-    contributor_send_fetched (self, ctx, work->flight, &work->push);
+    exchange_send (self, ctx, work->flight, &work->push);
 }
 
-/*  Continues the call if it is open, or ends it if the GPU has failed. */
-static void continue_call (contributor_t *self, context_t *ctx, gpu_work_t *work)
+/*  Continues the call if it is open. Returns whether there is an outcome for it. */
+static bool continue_call (exchange_t *self, context_t *ctx, gpu_work_t *work,
+                           gpu_outcome_t *ret_outcome)
 {
     flight_t *flight = work->flight;
-    bool is_open = contributor_end_work (self, ctx, work->open);
-    bool sends = is_open && flight && !work->stores && work->error.code == NEXUS_OK;
-    if (sends)
-        send_fetched (self, ctx, work);
-    else if (is_open && work->error.code != NEXUS_OK)
-        contributor_fail_call (self, ctx, work->open, work->error.code, work->error.text);
-    else if (is_open && flight)
-        contributor_complete_result (self, ctx, flight, &work->result, work->payload, 0);
-    if (flight && !sends)
-        payloads_free_flight (self, flight);
+    if (!exchange_end_work (self, ctx, work->open)) {
+        if (flight)
+            exchange_free_flight (self, flight);
+        return false;
+    }
+    if (work->error.code == NEXUS_OK && !work->stores) {
+        if (flight)
+            send_fetched (self, ctx, work);
+        return false;
+    }
+    *ret_outcome = (gpu_outcome_t){work->open, flight, work->result, work->payload, work->error};
+    work->payload = NULL;
+    return true;
 }
 
-static void take_work (contributor_t *self, context_t *ctx, gpu_work_t *work)
+static bool take_work (exchange_t *self, context_t *ctx, gpu_work_t *work,
+                       gpu_outcome_t *ret_outcome)
 {
     gpus_t *gpus = self->gpus;
     for (size_t i = 0; i < gpus->works.count; i++)
         if (gpus->works.items[i] == work)
             array_remove (&gpus->works, i);
-    gpus->fetching -= work->bytes;
+    self->fetching -= work->bytes;
     work->is_done = true;
-    continue_call (self, ctx, work);
+    bool has_outcome = continue_call (self, ctx, work, ret_outcome);
     if (work->block)
         pinned_return (work->block);
     if (work->verified)
         pinned_return (work->verified);
     payload_release (&work->payload);
+    return has_outcome;
 }
 
-/*  Fails all works. They are not freed, because the GPU may still report them. */
-void gpus_abandon (contributor_t *self, context_t *ctx, const nexus_error_t *error)
-{
-    while (self->gpus && self->gpus->works.count) {
-        gpu_work_t *work = self->gpus->works.items[self->gpus->works.count - 1];
-        work->error = *error;
-        take_work (self, ctx, work);
-    }
-}
-
-/*  A GPU that has failed may never say that its work is done. */
-static void check_gpus (contributor_t *self, context_t *ctx)
-{
-    nexus_error_t error;
-    gpus_t *gpus = self->gpus;
-    for (size_t i = 0; i < gpus->gpus.count; i++)
-        if (gpus->cuda->check (gpus->gpus.items[i].out, &error) < 0 ||
-            gpus->cuda->check (gpus->gpus.items[i].in, &error) < 0)
-            gpus_abandon (self, ctx, &error);
-}
-
-void gpus_take_done (contributor_t *self, context_t *ctx)
+/*  The works are not freed, because the GPU may still report them. */
+void gpus_abandon (exchange_t *self, const nexus_error_t *error)
 {
     gpus_t *gpus = self->gpus;
     if (!gpus)
         return;
-    gpu_work_t *work = (gpu_work_t *)gpu_reports_take (&gpus->reports);
-    bool any = work;
-    while (work) {
-        gpu_work_t *next = (gpu_work_t *)work->report.next;
-        if (!work->is_done)
-            take_work (self, ctx, work);
-        free (work);
-        work = next;
+    for (size_t i = 0; i < gpus->works.count; i++) {
+        gpus->works.items[i]->error = *error;
+        *array_add (&gpus->abandoned) = gpus->works.items[i];
     }
-    if (gpus->works.count)
-        check_gpus (self, ctx);
-    if (any)
-        contributor_pump_calls (self, ctx);
+    gpus->works.count = 0;
 }
 
-void gpus_stop (contributor_t *self, context_t *ctx)
+void gpus_check (exchange_t *self)
+{
+    nexus_error_t error;
+    gpus_t *gpus = self->gpus;
+    for (size_t i = 0; gpus && gpus->works.count && i < gpus->gpus.count; i++)
+        if (gpus->cuda->check (gpus->gpus.items[i].out, &error) < 0 ||
+            gpus->cuda->check (gpus->gpus.items[i].in, &error) < 0)
+            gpus_abandon (self, &error);
+}
+
+bool gpus_next_outcome (exchange_t *self, context_t *ctx, gpu_outcome_t *ret_outcome)
+{
+    gpus_t *gpus = self->gpus;
+    if (!gpus)
+        return false;
+    while (gpus->abandoned.count)
+        if (take_work (self, ctx, gpus->abandoned.items[--gpus->abandoned.count], ret_outcome))
+            return true;
+    while (gpus->reported || (gpus->reported = gpu_reports_take (&gpus->reports))) {
+        gpu_work_t *work = (gpu_work_t *)gpus->reported;
+        gpus->reported = work->report.next;
+        bool has_outcome = !work->is_done && take_work (self, ctx, work, ret_outcome);
+        free (work);
+        if (has_outcome)
+            return true;
+    }
+    return false;
+}
+
+/*  Takes all work that is done, after all calls have ended. */
+static void drain (exchange_t *self, context_t *ctx)
+{
+    gpu_outcome_t outcome;
+    bool is_open = gpus_next_outcome (self, ctx, &outcome);
+    assert (!is_open);
+}
+
+void gpus_stop (exchange_t *self, context_t *ctx)
 {
     gpus_t *gpus = self->gpus;
     if (!gpus)
@@ -436,12 +461,13 @@ void gpus_stop (contributor_t *self, context_t *ctx)
         gpus->cuda->stream_destroy (&gpus->gpus.items[i].in);
     }
     gpus->gpus.count = 0;
-    gpus_take_done (self, ctx);
+    drain (self, ctx);
     if (gpus->works.count) {
-        nexus_error_t error = {NEXUS_DEADLINE, "a GPU has not answered for 10 s"};
-        gpus_abandon (self, ctx, &error);
+        gpus_abandon (self, &(nexus_error_t){NEXUS_DEADLINE, "a GPU has not answered for 10 s"});
+        drain (self, ctx);
         return; /* it may answer later, so the memory stays */
     }
+    array_free (&gpus->abandoned);
     array_free (&gpus->gpus);
     array_free (&gpus->works);
     gpu_reports_free (&gpus->reports);

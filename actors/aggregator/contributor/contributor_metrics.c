@@ -3,7 +3,7 @@
     Values wait until the agent has them. Of a name that is reported more often
     than once a second only the newest value of each second goes.
 */
-#include "actors/aggregator/contributor/contributor_private.h"
+#include "actors/aggregator/contributor/contributor_metrics.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -11,7 +11,7 @@
 enum { STALL_MS = 3000 };
 
 /*  The last waiting value of that name that is not on its way. */
-static point_t *newest_of (contributor_t *self, const char *name)
+static point_t *newest_of (rank_metrics_t *self, const char *name)
 {
     for (size_t i = self->point_count; i > self->points_sent; i--)
         if (strcmp (self->points[i - 1].name, name) == 0)
@@ -19,7 +19,7 @@ static point_t *newest_of (contributor_t *self, const char *name)
     return NULL;
 }
 
-void metrics_report (contributor_t *self, context_t *ctx, const contributor_report_t *report)
+void rank_metrics_report (rank_metrics_t *self, context_t *ctx, const contributor_report_t *report)
 {
     int64_t now = context_now (ctx);
     point_t *point = newest_of (self, report->name);
@@ -41,24 +41,25 @@ void metrics_report (contributor_t *self, context_t *ctx, const contributor_repo
     point->time_ms = context_wall_ms (ctx);
 }
 
-static uint64_t traffic (const contributor_t *self)
+static uint64_t traffic (const rank_metrics_t *self)
 {
-    return atomic_load (&self->args->shared->pushed) + atomic_load (&self->args->shared->pulled);
+    return atomic_load (&self->exchange->args->shared->pushed) +
+           atomic_load (&self->exchange->args->shared->pulled);
 }
 
-bool metrics_delivered (const contributor_t *self)
+bool rank_metrics_delivered (const rank_metrics_t *self)
 {
     return self->point_count == 0 && !self->metrics_request && self->traffic_told == traffic (self);
 }
 
-void metrics_flush (contributor_t *self, context_t *ctx)
+void rank_metrics_flush (rank_metrics_t *self, context_t *ctx)
 {
-    if (self->metrics_request || metrics_delivered (self))
+    if (self->metrics_request || rank_metrics_delivered (self))
         return;
     metric_point_t points[POINTS_MAX];
     task_metrics_t metrics = {.points = {points, self->point_count},
-                              .bytes_pushed = atomic_load (&self->args->shared->pushed),
-                              .bytes_pulled = atomic_load (&self->args->shared->pulled)};
+                              .bytes_pushed = atomic_load (&self->exchange->args->shared->pushed),
+                              .bytes_pulled = atomic_load (&self->exchange->args->shared->pulled)};
     for (size_t i = 0; i < self->point_count; i++)
         points[i] = (metric_point_t){self->points[i].name, self->points[i].step,
                                      self->points[i].value, self->points[i].time_ms};
@@ -66,10 +67,10 @@ void metrics_flush (contributor_t *self, context_t *ctx)
     self->traffic_told = metrics.bytes_pushed + metrics.bytes_pulled;
     self->metrics_at = context_now (ctx);
     self->metrics_request =
-        context_request (ctx, &self->agent, &task_metrics_record, &metrics, 2000);
+        context_request (ctx, &self->exchange->agent, &task_metrics_record, &metrics, 2000);
 }
 
-void metrics_answer (contributor_t *self, const message_t *message)
+void rank_metrics_answer (rank_metrics_t *self, const message_t *message)
 {
     if (!self->metrics_request || message->correlation != self->metrics_request)
         return;
@@ -84,7 +85,8 @@ void metrics_answer (contributor_t *self, const message_t *message)
     self->points_sent = 0;
 }
 
-void metrics_take_progress (contributor_t *self, context_t *ctx, const exchange_progress_t *report)
+void rank_metrics_take_progress (rank_metrics_t *self, context_t *ctx,
+                                 const exchange_progress_t *report)
 {
     communicator_state_t *state = &self->communicator;
     int64_t now = context_now (ctx);
@@ -92,39 +94,42 @@ void metrics_take_progress (contributor_t *self, context_t *ctx, const exchange_
               report->waits_for ? report->waits_for : "");
     state->progress_ns = now - MS_TO_NS (report->idle_ms);
     for (uint64_t i = 0; i < report->calls; i++)
-        profiler_begin_round (&self->profiler, &state->rounds, now, contributor_blocked_ns (self));
-    profiler_add_traffic (&self->profiler, false, CODEC_NONE, report->sent_within,
+        profiler_begin_round (&self->exchange->profiler, &state->rounds, now,
+                              exchange_blocked_ns (self->exchange));
+    profiler_add_traffic (&self->exchange->profiler, false, CODEC_NONE, report->sent_within,
                           report->received_within);
-    profiler_add_traffic (&self->profiler, true, CODEC_NONE, report->sent_between,
+    profiler_add_traffic (&self->exchange->profiler, true, CODEC_NONE, report->sent_between,
                           report->received_between);
     if (report->calls)
-        deadlines_log_success (&self->deadlines, contributor_notices (self, ctx), now);
+        deadlines_log_success (&self->exchange->deadlines, exchange_notices (self->exchange, ctx),
+                               now);
 }
 
 /*  Returns for how long no call has made progress; 0: not for long. */
-static int64_t find_stall (const contributor_t *self, context_t *ctx)
+static int64_t find_stall (const rank_metrics_t *self, context_t *ctx)
 {
     bool communicates = self->communicator.waits_for[0];
     int64_t last_ns = communicates ? self->communicator.progress_ns : 0;
-    for (size_t i = 0; i < self->open.count; i++)
-        if (self->open.items[i]->progress_ns > last_ns)
-            last_ns = self->open.items[i]->progress_ns;
+    for (size_t i = 0; i < self->exchange->open.count; i++)
+        if (self->exchange->open.items[i]->progress_ns > last_ns)
+            last_ns = self->exchange->open.items[i]->progress_ns;
     int64_t stall_ms =
-        self->open.count || communicates ? NS_TO_MS (context_now (ctx) - last_ns) : 0;
+        self->exchange->open.count || communicates ? NS_TO_MS (context_now (ctx) - last_ns) : 0;
     return stall_ms >= STALL_MS ? stall_ms : 0;
 }
 
-void metrics_send_profile (contributor_t *self, context_t *ctx)
+void rank_metrics_send_profile (rank_metrics_t *self, context_t *ctx)
 {
-    exchange_profile_t profile = self->profiler.result;
+    exchange_profile_t profile = self->exchange->profiler.result;
     self->profile_at = context_now (ctx);
     int64_t stall_ms = find_stall (self, ctx);
-    if (!stall_ms && !self->stall_told && self->profile_told == self->profiler.measurement)
+    if (!stall_ms && !self->stall_told &&
+        self->profile_told == self->exchange->profiler.measurement)
         return;
-    profile.rank = self->args->rank;
+    profile.rank = self->exchange->args->rank;
     profile.stalled_ms = (uint64_t)stall_ms;
-    codec_auto_describe (&self->encoding, &profile);
+    codec_auto_describe (&self->exchange->encoding, &profile);
     self->stall_told = stall_ms != 0;
-    self->profile_told = self->profiler.measurement;
-    context_send (ctx, &self->agent, &exchange_profile_record, &profile);
+    self->profile_told = self->exchange->profiler.measurement;
+    context_send (ctx, &self->exchange->agent, &exchange_profile_record, &profile);
 }

@@ -1,20 +1,10 @@
 /*  contributor_payloads - the form in which data travels: shared memory, encoded, or as it is */
+#include "actors/aggregator/contributor/contributor_payloads.h"
+
 #include "actors/aggregator/kernels/codec.h"
-#include "actors/aggregator/contributor/contributor_private.h"
 #include "actors/aggregator/kernels/kernel.h"
 
 enum { SHARED_BYTES_MIN = 16384 }; /* less is faster in a message */
-
-uint64_t payloads_first_element (const contributor_t *self, const flight_t *flight)
-{
-    return flight->chunk * chunk_elements (self->view.aggregation.chunk_bytes);
-}
-
-size_t payloads_count (const contributor_t *self, const flight_t *flight)
-{
-    return chunk_count (flight->open->call->terms.count, self->view.aggregation.chunk_bytes,
-                        flight->chunk);
-}
 
 /*  ---- contributions -------------------------------------------------------------------------- */
 
@@ -30,7 +20,7 @@ static bool adds (const round_terms_t *terms)
            terms->reduction == REDUCTION_MEAN;
 }
 
-const uint8_t *payloads_find_data (const contributor_t *self, const flight_t *flight)
+const uint8_t *payloads_find_data (const exchange_t *self, const flight_t *flight)
 {
     const contributor_call_t *call = flight->open->call;
     const round_terms_t *terms = &call->terms;
@@ -41,12 +31,26 @@ const uint8_t *payloads_find_data (const contributor_t *self, const flight_t *fl
     if (!gives || !call->input || !terms->count)
         return NULL;
     return (const uint8_t *)call->input +
-           payloads_first_element (self, flight) * kernel_size ((data_type_t)terms->type);
+           exchange_first_element (self, flight) * kernel_size ((data_type_t)terms->type);
+}
+
+double payloads_weight (const contributor_call_t *call)
+{
+    return call->weight > 0 ? call->weight : 1;
 }
 
 static bool has_weight (const contributor_call_t *call)
 {
-    return call->weight > 0 && call->weight != 1;
+    return payloads_weight (call) != 1;
+}
+
+data_codec_t payloads_choose_codec (exchange_t *self, const flight_t *flight)
+{
+    const contributor_call_t *call = flight->open->call;
+    if (!exchange_is_remote (self, flight->chunk))
+        return CODEC_NONE;
+    return codec_for_weight (codec_auto_for (&self->encoding, &call->terms),
+                             payloads_weight (call));
 }
 
 data_codec_t payloads_own_codec (const contributor_call_t *call)
@@ -87,35 +91,41 @@ static void write_plain (const flight_t *flight, const uint8_t *data, size_t cou
         scale (wide, out, call->weight, count);
 }
 
-uint64_t payloads_seed (const contributor_t *self, const flight_t *flight)
+uint64_t payloads_seed (const exchange_t *self, const flight_t *flight)
 {
     return flight->open->call->terms.step << 24 ^ flight->chunk ^ (self->args->rank + 1) << 48;
 }
 
 /*  Encodes the contribution once, and updates what encoding has lost. */
-static void encode (const contributor_t *self, flight_t *flight, const uint8_t *data, size_t count,
+static void encode (const exchange_t *self, flight_t *flight, const uint8_t *data, size_t count,
                     data_codec_t codec)
 {
     uint8_t *out;
-    series_t *series = flight->series;
+    residual_t *residual = &flight->series->residual;
     const contributor_call_t *call = flight->open->call;
-    if (series->count != call->terms.count) {
-        free (series->residual);
-        series->residual = memory_new (call->terms.count * sizeof (float));
-        series->count = call->terms.count;
+    if (residual->count != call->terms.count || residual->chunks != flight->open->chunks) {
+        residual_free (residual);
+        *residual = (residual_t){.data = memory_new (call->terms.count * sizeof (float)),
+                                 .count = call->terms.count,
+                                 .chunks = flight->open->chunks,
+                                 .weights = memory_new (flight->open->chunks * sizeof (double))};
     }
-    float *plain = memory_new (count * sizeof (float) + 1);
-    write_plain (flight, data, count, plain);
+    float *lost = residual->data + exchange_first_element (self, flight);
+    codec_scale_residual (
+        lost, count,
+        residual_reweigh (residual, &call->terms, flight->chunk, payloads_weight (call)));
+    float *weighted = has_weight (call) ? memory_grow (NULL, count * sizeof (float)) : NULL;
+    if (weighted)
+        write_plain (flight, data, count, weighted);
     flight->payload = payload_alloc (codec_bound (codec, count), &out);
-    flight->payload->size =
-        codec_encode (codec, plain, series->residual + payloads_first_element (self, flight), count,
-                      payloads_seed (self, flight), out);
+    flight->payload->size = codec_encode (codec, weighted ? weighted : (const void *)data, lost,
+                                          count, payloads_seed (self, flight), out);
     flight->codec = (uint8_t)codec;
-    free (plain);
+    free (weighted);
 }
 
 /*  Puts the contribution into shared memory, if it is not there. Returns its place, or 0. */
-static uint64_t share (contributor_t *self, flight_t *flight, const uint8_t *data, size_t count,
+static uint64_t share (exchange_t *self, flight_t *flight, const uint8_t *data, size_t count,
                        size_t *ret_size)
 {
     const contributor_call_t *call = flight->open->call;
@@ -146,8 +156,7 @@ static uint64_t share (contributor_t *self, flight_t *flight, const uint8_t *dat
 }
 
 /*  A contribution from a GPU is in memory that the worker may share. */
-static payload_t *load_fetched (contributor_t *self, flight_t *flight, bool remote,
-                                chunk_push_t *push)
+static payload_t *load_fetched (exchange_t *self, flight_t *flight, bool remote, chunk_push_t *push)
 {
     payload_t *payload = flight->payload;
     if (!payload) /* another rank sends the sum */
@@ -161,15 +170,13 @@ static payload_t *load_fetched (contributor_t *self, flight_t *flight, bool remo
     return push->place ? NULL : payload_retain (payload);
 }
 
-payload_t *payloads_load (contributor_t *self, const transfer_t *transfer, flight_t *flight,
-                          chunk_push_t *push)
+payload_t *payloads_load (exchange_t *self, flight_t *flight, chunk_push_t *push)
 {
     const contributor_call_t *call = flight->open->call;
-    const shard_address_t *shard = &self->up.peers.items[transfer->peer].address;
-    bool remote = !record_key_equal (&shard->node, &self->args->agent);
+    bool remote = exchange_is_remote (self, flight->chunk);
     const uint8_t *data = payloads_find_data (self, flight);
-    size_t count = payloads_count (self, flight), size = 0;
-    push->weight = call->weight > 0 ? call->weight : 1;
+    size_t count = exchange_count (self, flight), size = 0;
+    push->weight = payloads_weight (call);
     if (!data || !count)
         return NULL;
     if (call->input_on_gpu)
@@ -182,7 +189,7 @@ payload_t *payloads_load (contributor_t *self, const transfer_t *transfer, fligh
             return NULL;
         push->size = 0;
     }
-    data_codec_t codec = remote ? codec_auto_for (&self->encoding, &call->terms) : CODEC_NONE;
+    data_codec_t codec = payloads_choose_codec (self, flight);
     if (!flight->payload && codec != CODEC_NONE) {
         encode (self, flight, data, count, codec);
     } else if (!flight->payload) {
@@ -198,14 +205,6 @@ payload_t *payloads_load (contributor_t *self, const transfer_t *transfer, fligh
     return payload_retain (flight->payload);
 }
 
-void payloads_free_flight (contributor_t *self, flight_t *flight)
-{
-    if (flight->staged)
-        memory_client_free (self->args->memory, flight->staged);
-    payload_release (&flight->payload);
-    free (flight);
-}
-
 /*  ---- results -------------------------------------------------------------------------------- */
 
 /*  Decodes a result that is a change, and adds it to the parameters in the output. */
@@ -219,15 +218,15 @@ static int add_change (data_codec_t codec, const payload_t *payload, size_t coun
     return rc;
 }
 
-int payloads_store (contributor_t *self, const flight_t *flight, const chunk_result_t *result,
+int payloads_store (exchange_t *self, const flight_t *flight, const chunk_result_t *result,
                     const payload_t *payload)
 {
     const contributor_call_t *call = flight->open->call;
     size_t width = kernel_size ((data_type_t)call->terms.type);
-    size_t count = payloads_count (self, flight), size = count * width;
+    size_t count = exchange_count (self, flight), size = count * width;
     if (!count || !call->output || call->terms.operation == OPERATION_BARRIER)
         return 0;
-    void *output = (uint8_t *)call->output + payloads_first_element (self, flight) * width;
+    void *output = (uint8_t *)call->output + exchange_first_element (self, flight) * width;
     if (result->place) {
         const void *data = self->args->memory
                                ? memory_client_result (self->args->memory, result->place, size)
@@ -253,7 +252,7 @@ int payloads_store (contributor_t *self, const flight_t *flight, const chunk_res
                                              payload->size, count, output);
 }
 
-payload_t *payloads_copy_result (const contributor_t *self, const chunk_result_t *result)
+payload_t *payloads_copy_result (const exchange_t *self, const chunk_result_t *result)
 {
     uint8_t *data;
     payload_t *copy = payload_alloc (result->size, &data);

@@ -1,26 +1,32 @@
-/*  contributor_series - what is remembered about a tensor between its calls
+/*  contributor_series - what is remembered about a tensor between its calls */
+#include "actors/aggregator/contributor/contributor_series.h"
 
-    Other ranks may still need a result that this rank has, if a shard is lost before all ranks have
-    got it. The results of the last two steps are kept as the payloads in which they arrived, so
-    that costs no copy. Parameters are kept only if the job has a single copy of each shard. */
-#include "actors/aggregator/contributor/contributor_private.h"
+#include "actors/aggregator/kernels/codec.h"
 
+#include <search.h>
 #include <stdio.h>
 
-series_t *series_find_or_add (contributor_t *self, const round_terms_t *terms)
+/*  ---- residuals ------------------------------------------------------------------------------ */
+
+double residual_reweigh (residual_t *self, const round_terms_t *terms, uint64_t chunk,
+                         double weight)
 {
-    const char *tensor = terms->tensor ? terms->tensor : "";
-    for (size_t i = 0; i < self->series.count; i++) {
-        series_t *series = self->series.items[i];
-        if (series->operation == terms->operation && strcmp (series->tensor, tensor) == 0)
-            return series;
-    }
-    series_t *series = memory_new (sizeof (*series));
-    series->operation = terms->operation;
-    snprintf (series->tensor, sizeof (series->tensor), "%s", tensor);
-    *array_add (&self->series) = series;
-    return series;
+    double before = self->weights[chunk];
+    self->weights[chunk] = weight;
+    return codec_residual_factor (terms, before, weight);
 }
+
+void residual_free (residual_t *self)
+{
+    if (self->cuda)
+        self->cuda->free (self->data);
+    else
+        free (self->data);
+    free (self->weights);
+    *self = (residual_t){0};
+}
+
+/*  ---- the table ------------------------------------------------------------------------------ */
 
 static void free_kept (kept_t *kept)
 {
@@ -30,16 +36,109 @@ static void free_kept (kept_t *kept)
     *kept = (kept_t){0};
 }
 
-void series_free_all (contributor_t *self)
+static void free_data (series_t *series)
 {
-    for (size_t i = 0; i < self->series.count; i++) {
-        for (size_t k = 0; k < KEPT_MAX; k++)
-            free_kept (&self->series.items[i]->kept[k]);
-        free (self->series.items[i]->residual);
-        gpus_free_residual (&self->series.items[i]->on_gpu);
-        free (self->series.items[i]);
+    for (size_t k = 0; k < KEPT_MAX; k++)
+        free_kept (&series->kept[k]);
+    residual_free (&series->residual);
+    residual_free (&series->on_gpu);
+}
+
+static void free_series (void *series)
+{
+    free_data (series);
+    free (series);
+}
+
+static int compare (const void *a, const void *b)
+{
+    const series_t *x = a, *y = b;
+    return x->operation != y->operation ? x->operation - y->operation
+                                        : strcmp (x->tensor, y->tensor);
+}
+
+void series_table_init (series_table_t *self)
+{
+    *self = (series_table_t){.budget = SERIES_BUDGET_BYTES};
+    TAILQ_INIT (&self->recent);
+    TAILQ_INIT (&self->stripped);
+    TAILQ_INIT (&self->parameters);
+}
+
+void series_table_free (series_table_t *self)
+{
+    tdestroy (self->tree, free_series);
+    array_free (&self->loans);
+    series_table_init (self);
+}
+
+static void leave_list (series_table_t *self, series_t *series)
+{
+    TAILQ_REMOVE (series->list, series, link);
+    self->count -= series->list != &self->parameters;
+    self->bytes -= series->list == &self->recent ? series->bytes : 0;
+}
+
+static void enter_list (series_table_t *self, series_t *series, struct series_list *list)
+{
+    series->list = list;
+    TAILQ_INSERT_TAIL (list, series, link);
+    self->count += list != &self->parameters;
+    self->bytes += list == &self->recent ? series->bytes : 0;
+}
+
+static void raise_budget (series_table_t *self, uint64_t bytes)
+{
+    if (self->budget < bytes)
+        self->budget = bytes;
+}
+
+/*  Keeps the table within its limits, without the series that is in no list now. */
+static void make_room (series_table_t *self)
+{
+    uint64_t in_use = 0;
+    series_t *next = TAILQ_FIRST (&self->recent);
+    while (next && (self->bytes > self->budget ||
+                    (self->count >= SERIES_MAX && TAILQ_EMPTY (&self->stripped)))) {
+        series_t *series = next;
+        next = TAILQ_NEXT (series, link);
+        if (series->users) {
+            in_use += series->bytes;
+            raise_budget (self, 2 * in_use);
+            continue;
+        }
+        leave_list (self, series);
+        free_data (series);
+        enter_list (self, series, &self->stripped);
     }
-    array_free (&self->series);
+    series_t *oldest = TAILQ_FIRST (&self->stripped);
+    if (oldest && self->count >= SERIES_MAX) {
+        leave_list (self, oldest);
+        tdelete (oldest, &self->tree, compare);
+        free_series (oldest);
+    }
+}
+
+series_t *series_use (series_table_t *self, const round_terms_t *terms)
+{
+    series_t key = {.operation = terms->operation};
+    snprintf (key.tensor, sizeof (key.tensor), "%s", terms->tensor ? terms->tensor : "");
+    series_t **found = tfind (&key, &self->tree, compare);
+    series_t *series = found ? *found : memory_new (sizeof (*series));
+    if (found) {
+        self->budget += series->list == &self->stripped ? series->bytes : 0;
+        leave_list (self, series);
+    } else {
+        *series = key;
+        while (!tsearch (series, &self->tree, compare))
+            memory_refused (sizeof (*series));
+    }
+    make_room (self);
+    series->bytes = terms->count * sizeof (float);
+    raise_budget (self, 4 * series->bytes);
+    enter_list (self, series,
+                terms->operation == OPERATION_UPDATE ? &self->parameters : &self->recent);
+    return series;
 }
 
 /*  ---- kept results --------------------------------------------------------------------------- */
@@ -67,23 +166,15 @@ static kept_t *place_of (series_t *series, const round_terms_t *terms, uint64_t 
 }
 
 void series_keep (series_t *series, const round_terms_t *terms, uint64_t chunk, uint64_t chunks,
-                  const chunk_result_t *result, payload_t *payload)
+                  const kept_chunk_t *result)
 {
     kept_t *kept = place_of (series, terms, chunks);
     if (chunk >= kept->count || kept->chunks[chunk].there)
         return;
+    kept->chunks[chunk] = *result;
     kept->chunks[chunk].there = true;
-    kept->chunks[chunk].codec = (uint8_t)result->codec;
-    kept->chunks[chunk].payload = payload ? payload_retain (payload) : NULL;
-}
-
-static void offer (contributor_t *self, context_t *ctx, series_t *series, open_t *open,
-                   const round_terms_t *terms, uint64_t chunk)
-{
-    flight_t *flight = memory_new (sizeof (*flight));
-    *flight = (flight_t){.open = open, .series = series, .chunk = chunk};
-    chunk_push_t push = {.terms = *terms, .chunk = chunk, .mode = PUSH_HOLD};
-    uplink_send (&self->up, ctx, (size_t)(chunk % self->view.aggregation.shards), &push, flight, 0);
+    if (result->payload)
+        payload_retain (result->payload);
 }
 
 /*  Of parameters only the newest version matters. */
@@ -96,29 +187,85 @@ static bool is_superseded (const series_t *series, const kept_t *kept, uint64_t 
     return false;
 }
 
-void series_offer (contributor_t *self, context_t *ctx, size_t part)
+void series_list_kept (const series_table_t *self, size_t part, size_t parts,
+                       series_offer_fn *offer, void *owner)
 {
-    uint64_t parts = self->view.aggregation.shards;
-    for (size_t i = 0; i < self->series.count; i++)
-        for (size_t k = 0; k < KEPT_MAX; k++) {
-            const kept_t *kept = &self->series.items[i]->kept[k];
-            for (uint64_t chunk = part; chunk < kept->count; chunk += parts)
-                if (kept->chunks[chunk].there &&
-                    !is_superseded (self->series.items[i], kept, chunk))
-                    offer (self, ctx, self->series.items[i], NULL, &kept->terms, chunk);
-        }
+    const struct series_list *lists[] = {&self->parameters, &self->recent};
+    for (size_t i = 0; i < sizeof (lists) / sizeof (lists[0]); i++)
+        for (series_t *series = TAILQ_FIRST (lists[i]); series; series = TAILQ_NEXT (series, link))
+            for (const kept_t *kept = series->kept; kept < series->kept + KEPT_MAX; kept++)
+                for (uint64_t chunk = part; chunk < kept->count; chunk += parts)
+                    if (kept->chunks[chunk].there && !is_superseded (series, kept, chunk))
+                        offer (owner, series, &kept->terms, chunk);
 }
 
-payload_t *series_load_kept (const series_t *series, const transfer_t *transfer, chunk_push_t *push)
+payload_t *series_load_kept (const series_t *series, chunk_push_t *push)
 {
     for (size_t k = 0; k < KEPT_MAX; k++) {
         const kept_t *kept = &series->kept[k];
-        if (kept->count <= transfer->push.chunk || kept->terms.step != transfer->push.terms.step ||
-            !kept->chunks[transfer->push.chunk].there)
+        if (kept->count <= push->chunk || kept->terms.step != push->terms.step ||
+            !kept->chunks[push->chunk].there)
             continue;
-        push->codec = kept->chunks[transfer->push.chunk].codec;
-        payload_t *payload = kept->chunks[transfer->push.chunk].payload;
-        return payload ? payload_retain (payload) : NULL;
+        const kept_chunk_t *chunk = &kept->chunks[push->chunk];
+        push->codec = chunk->codec;
+        if (!chunk->loan)
+            return chunk->payload ? payload_retain (chunk->payload) : NULL;
+        uint8_t *data;
+        payload_t *copy = payload_alloc (chunk->size, &data);
+        memcpy (data, (const uint8_t *)chunk->loan + chunk->offset, chunk->size);
+        return copy;
     }
     return NULL;
+}
+
+/*  ---- loans ---------------------------------------------------------------------------------- */
+
+static loan_t *find_loan (const series_table_t *self, const void *data)
+{
+    for (size_t i = 0; i < self->loans.count; i++)
+        if (self->loans.items[i].data == data)
+            return &self->loans.items[i];
+    return NULL;
+}
+
+/*  Forgets the results that are in a lent tensor. */
+static void clear_loan (loan_t *loan)
+{
+    if (!loan->series)
+        return;
+    for (kept_t *kept = loan->series->kept; kept < loan->series->kept + KEPT_MAX; kept++)
+        for (size_t i = 0; i < kept->count; i++)
+            if (kept->chunks[i].loan == loan->data)
+                kept->chunks[i] = (kept_chunk_t){0};
+    loan->series->users--;
+    loan->series = NULL;
+}
+
+void series_lend (series_table_t *self, const void *data)
+{
+    if (data && !find_loan (self, data))
+        array_add (&self->loans)->data = data;
+}
+
+void series_reclaim (series_table_t *self, const void *data)
+{
+    loan_t *loan = find_loan (self, data);
+    if (!loan)
+        return;
+    clear_loan (loan);
+    size_t i = (size_t)(loan - self->loans.items);
+    array_remove_unordered (&self->loans, i);
+}
+
+bool series_use_loan (series_table_t *self, series_t *series, const void *data)
+{
+    loan_t *loan = find_loan (self, data);
+    if (!loan)
+        return false;
+    clear_loan (loan);
+    if (series->operation == OPERATION_UPDATE)
+        return false;
+    loan->series = series;
+    series->users++;
+    return true;
 }

@@ -14,8 +14,12 @@
 
     All this is faster, and never necessary. If a rank is replaced, if NCCL fails, or if it takes too
     long, all calls continue without it: each rank contributes alone. */
-#include "actors/aggregator/contributor/contributor_private.h"
+#include "actors/aggregator/contributor/contributor_sum.h"
+
+#include "actors/aggregator/contributor/contributor_gpu.h"
+#include "actors/aggregator/contributor/contributor_payloads.h"
 #include "actors/aggregator/contributor/gpu_reports.h"
+#include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
 #include "runtime/buffer.h"
 #include "runtime/planted.h"
@@ -113,23 +117,10 @@ static event_t *new_event (sums_t *sums, open_t *open, int buffer)
 
 /*  ---- contributing alone --------------------------------------------------------------------- */
 
-/*  Ends the transfers of a call: all, or only its announcement. */
-static void cancel_flights (contributor_t *self, open_t *open, bool all)
-{
-    for (size_t i = 0; i < self->up.transfers.count; i++) {
-        transfer_t *transfer = self->up.transfers.items[i];
-        flight_t *flight = transfer ? transfer->context : NULL;
-        if (!flight || flight->open != open || !(all || transfer->push.announces))
-            continue;
-        open->flights--;
-        contributor_cancel_flight (self, transfer);
-    }
-}
-
-/*  Forgets what encoding has lost. It contains parts of sums that are not used and may be wrong. */
+/*  Forgets what encoding has lost. */
 static void drop_residual (const sums_t *sums, const open_t *open)
 {
-    const gpu_residual_t *residual = &open->series->on_gpu;
+    const residual_t *residual = &open->series->on_gpu;
     if (residual->data && residual->gpu == sums->gpu)
         (void)sums->cuda->zero (sums->stream, residual->data, residual->count * sizeof (float),
                                 NULL); /* if the GPU has failed, the call notices it */
@@ -137,11 +128,12 @@ static void drop_residual (const sums_t *sums, const open_t *open)
 
 /*  The call continues as if there were no NCCL. The relay may have ordered its segments already. This
     rank must not add anything else instead: see add_segment. */
-static void contribute_alone (contributor_t *self, open_t *open)
+static void contribute_alone (exchange_t *self, open_t *open)
 {
     sums_t *sums = self->sums;
     if (open->has_sent_sums && open->done < open->chunks)
-        drop_residual (sums, open);
+        drop_residual (sums, open); /* it has parts of sums that are not used and may be wrong */
+    open->series->has_sums = false;
     open->combined = 0;
     open->next = 0; /* chunks with a result are skipped */
     for (size_t i = sums->offers.count; i > 0; i--)
@@ -152,11 +144,11 @@ static void contribute_alone (contributor_t *self, open_t *open)
     for (size_t i = 0; i < sums->order.count; i++)
         if (sums->order.items[i].open == open)
             sums->order.items[i].open = NULL;
-    cancel_flights (self, open, true);
+    exchange_cancel_flights (self, open, true);
 }
 
 /*  Ends the connection. What GPUs add now is not used. */
-static void disconnect (contributor_t *self, context_t *ctx)
+static void disconnect (exchange_t *self, context_t *ctx)
 {
     sums_t *sums = self->sums;
     if (sums->comm)
@@ -173,7 +165,7 @@ static void disconnect (contributor_t *self, context_t *ctx)
 }
 
 /*  Until other ranks belong to the relay, all contribute alone. The worker logs the reason. */
-static void turn_off (contributor_t *self, context_t *ctx)
+static void turn_off (exchange_t *self, context_t *ctx)
 {
     if (self->sums->is_off)
         return;
@@ -183,7 +175,7 @@ static void turn_off (contributor_t *self, context_t *ctx)
 
 /*  ---- offers --------------------------------------------------------------------------------- */
 
-static void send_offer (contributor_t *self, context_t *ctx)
+static void send_offer (exchange_t *self, context_t *ctx)
 {
     sums_t *sums = self->sums;
     int64_t hashes[SUMS_MAX];
@@ -208,7 +200,7 @@ static void send_offer (contributor_t *self, context_t *ctx)
 }
 
 /*  Tells all ranks that this one cannot add. */
-static void fail (contributor_t *self, context_t *ctx, const char *why)
+static void fail (exchange_t *self, context_t *ctx, const char *why)
 {
     sums_t *sums = self->sums;
     if (sums->fault[0] || sums->is_off)
@@ -248,7 +240,7 @@ static int prepare (sums_t *sums, nexus_error_t *error)
 }
 
 /*  Chunks that are added together. */
-static uint64_t segment_chunks (const contributor_t *self)
+static uint64_t segment_chunks (const exchange_t *self)
 {
     uint64_t count = (uint64_t)self->sums->count;
     uint64_t bytes = self->args->segment_bytes ? self->args->segment_bytes : count * SHARE_BYTES;
@@ -257,7 +249,7 @@ static uint64_t segment_chunks (const contributor_t *self)
 }
 
 /*  Begins to connect with the other ranks. */
-static void join (contributor_t *self, context_t *ctx)
+static void join (exchange_t *self, context_t *ctx)
 {
     nexus_error_t error;
     sums_t *sums = self->sums;
@@ -273,7 +265,7 @@ static void join (contributor_t *self, context_t *ctx)
 
 /*  Returns whether the ranks of this worker can add this call. The answer is the same on all of
     them. */
-static bool can_add (const contributor_t *self, const open_t *open)
+static bool can_add (const exchange_t *self, const open_t *open)
 {
     const contributor_call_t *call = open->call;
     const round_terms_t *terms = &call->terms;
@@ -285,8 +277,49 @@ static bool can_add (const contributor_t *self, const open_t *open)
            open->chunks >= 2 * (uint64_t)self->sums->count;
 }
 
+/*  Returns how a sum is encoded on the GPU. */
+static data_codec_t choose_codec (exchange_t *self, const round_terms_t *terms, uint64_t part)
+{
+    round_terms_t with = *terms;
+    if (!self->sums->leaves[part])
+        return CODEC_NONE;
+    if (terms->codec == CODEC_AUTO &&
+        (terms->operation == OPERATION_UPDATE || terms->reduction == REDUCTION_MEAN))
+        with.codec = self->sums->codec;
+    return codec_auto_for (&self->encoding, &with);
+}
+
+/*  Returns whether the sums of a call are encoded. */
+static bool is_encoded (exchange_t *self, const open_t *open)
+{
+    for (uint64_t part = 0; part < self->view.aggregation.shards; part++)
+        if (choose_codec (self, &open->call->terms, part) != CODEC_NONE)
+            return true;
+    return false;
+}
+
+/*  Returns whether the weight of a call allows to encode its sums here. No rank knows the sum of the weights, so none
+    can adjust its residual to a new one, or choose a codec with enough range. The relay can. So a rank with such a weight
+    contributes alone, and with it all others. */
+static bool fits_weight (const contributor_call_t *call, double before)
+{
+    double weight = payloads_weight (call);
+    data_codec_t codec = (data_codec_t)call->terms.codec;
+    return codec_residual_factor (&call->terms, before, weight) == 1 &&
+           codec_for_weight (codec, weight) == codec;
+}
+
+/*  Tells the relay that this rank waits for the other ranks of its worker, to add the call with them. */
+static void announce (exchange_t *self, context_t *ctx, open_t *open)
+{
+    chunk_push_t push;
+    flight_t *flight = exchange_new_flight (self, ctx, open, 0, PUSH_ASK, &push);
+    push.announces = true;
+    exchange_send_empty (self, ctx, flight, &push);
+}
+
 /*  Waits until the program's stream has written the input. */
-static void await_input (contributor_t *self, context_t *ctx, open_t *open)
+static void await_input (exchange_t *self, context_t *ctx, open_t *open)
 {
     nexus_error_t error;
     sums_t *sums = self->sums;
@@ -302,11 +335,16 @@ static void await_input (contributor_t *self, context_t *ctx, open_t *open)
 }
 
 /*  Decides whether the GPUs add a call. Half of the offers are kept for one segment of each call. */
-static void begin (contributor_t *self, context_t *ctx, open_t *open)
+static void begin (exchange_t *self, context_t *ctx, open_t *open)
 {
     contributor_call_t *call = open->call;
     sums_t *sums = self->sums;
     size_t calls = 0;
+    series_t *series = open->series;
+    double before = series->weight;
+    bool had_sums = series->has_sums;
+    series->weight = payloads_weight (call);
+    series->has_sums = false;
     open->begun = true;
     if (!sums->incarnation || sums->is_off || !can_add (self, open))
         return;
@@ -319,15 +357,21 @@ static void begin (contributor_t *self, context_t *ctx, open_t *open)
         calls += self->open.items[i]->combined != 0;
     if (!sums->is_connected || sums->gpu != call->gpu || calls >= SUMS_MAX / 2)
         return;
+    bool encodes = is_encoded (self, open);
+    if (encodes && !fits_weight (call, before))
+        return;
+    if (encodes && !had_sums)
+        drop_residual (sums, open); /* the weights may have changed since it was used */
+    series->has_sums = encodes;
     open->combined = sums->incarnation;
     open->settled = memory_new (open->chunks * sizeof (*open->settled));
-    contributor_announce (self, ctx, open);
+    announce (self, ctx, open);
     await_input (self, ctx, open);
 }
 
 /*  Each call may always have a segment on its way. Otherwise the window could be full of chunks that
     wait for another worker, whose window is full of another call. */
-static bool may_offer (const contributor_t *self, const open_t *open)
+static bool may_offer (const exchange_t *self, const open_t *open)
 {
     const sums_t *sums = self->sums;
     if (!open->segments && open->flights < FLIGHTS_MIN)
@@ -335,11 +379,10 @@ static bool may_offer (const contributor_t *self, const open_t *open)
     uint64_t share =
         segment_chunks (self) / (uint64_t)sums->count * self->view.aggregation.chunk_bytes;
     uint64_t segments = sums->offers.count + sums->order.count + (uint64_t)sums->busy;
-    return sums->offers.count < SUMS_MAX / 2 &&
-           self->up.bytes + gpus_fetching (self) + segments * share < WINDOW_BYTES;
+    return sums->offers.count < SUMS_MAX / 2 && exchange_has_room (self, segments * share);
 }
 
-static void offer_segments (contributor_t *self, context_t *ctx, open_t *open)
+static void offer_segments (exchange_t *self, context_t *ctx, open_t *open)
 {
     uint64_t before = open->next, size = segment_chunks (self);
     while (open->next < open->chunks && may_offer (self, open)) {
@@ -353,7 +396,7 @@ static void offer_segments (contributor_t *self, context_t *ctx, open_t *open)
         send_offer (self, ctx);
 }
 
-bool sums_pump (contributor_t *self, context_t *ctx, open_t *open)
+bool sums_pump (exchange_t *self, context_t *ctx, open_t *open)
 {
     if (!open->begun && open->call->input_on_gpu)
         begin (self, ctx, open);
@@ -362,14 +405,16 @@ bool sums_pump (contributor_t *self, context_t *ctx, open_t *open)
     return open->combined || open->awaits_input;
 }
 
-void sums_forget (contributor_t *self, open_t *open)
+void sums_forget (exchange_t *self, open_t *open)
 {
-    if (open->combined)
-        contribute_alone (self, open);
+    bool has_sums = open->series->has_sums && open->done == open->chunks;
+    if (!open->combined)
+        return;
+    contribute_alone (self, open);
+    open->series->has_sums = has_sums;
 }
 
-bool sums_take_answer (contributor_t *self, const transfer_t *transfer,
-                       const chunk_result_t *result)
+bool sums_take_answer (exchange_t *self, const transfer_t *transfer, const chunk_result_t *result)
 {
     flight_t *flight = transfer->context;
     open_t *open = flight->open;
@@ -400,7 +445,7 @@ static uint64_t share_chunks (const sums_t *sums, uint64_t first, uint64_t end)
 }
 
 /*  Copies the input of a segment into a buffer, as a shard wants it. */
-static int load (contributor_t *self, const sum_t *sum, void *buffer, nexus_error_t *error)
+static int load (exchange_t *self, const sum_t *sum, void *buffer, nexus_error_t *error)
 {
     sums_t *sums = self->sums;
     const contributor_call_t *call = sum->open->call;
@@ -409,7 +454,7 @@ static int load (contributor_t *self, const sum_t *sum, void *buffer, nexus_erro
     uint64_t first = sum->first * elements, last = sum->end * elements;
     size_t count = (size_t)((last < call->terms.count ? last : call->terms.count) - first);
     const uint8_t *input = (const uint8_t *)call->input + first * kernel_size (type);
-    double weight = call->weight > 0 ? call->weight : 1;
+    double weight = payloads_weight (call);
     if (type == sum_type (sum->open) && weight == 1)
         return sums->cuda->copy (sums->stream, buffer, input, count * kernel_size (type), error);
     cuda_encode_t with = {.codec = CODEC_NONE,
@@ -444,14 +489,18 @@ static int find_sender (const sums_t *sums, const event_t *event, uint64_t chunk
 }
 
 /*  Says that this rank is in the sums that other ranks send. */
-static void send_shares (contributor_t *self, context_t *ctx, open_t *open, const event_t *event)
+static void send_shares (exchange_t *self, context_t *ctx, open_t *open, const event_t *event)
 {
-    for (uint64_t chunk = event->first; chunk < event->end; chunk++)
-        if (find_sender (self->sums, event, chunk) != self->sums->number)
-            contributor_send_share (self, ctx, open, chunk);
+    for (uint64_t chunk = event->first; chunk < event->end; chunk++) {
+        if (find_sender (self->sums, event, chunk) == self->sums->number)
+            continue;
+        chunk_push_t push;
+        flight_t *flight = exchange_new_flight (self, ctx, open, chunk, PUSH_CONTRIBUTE, &push);
+        exchange_send_empty (self, ctx, flight, &push);
+    }
 }
 
-static void add_segment (contributor_t *self, context_t *ctx, const sum_t *sum)
+static void add_segment (exchange_t *self, context_t *ctx, const sum_t *sum)
 {
     nexus_error_t error;
     sums_t *sums = self->sums;
@@ -487,7 +536,7 @@ static void add_segment (contributor_t *self, context_t *ctx, const sum_t *sum)
 }
 
 /*  Starts as many sums as there are buffers. */
-static void run (contributor_t *self, context_t *ctx)
+static void run (exchange_t *self, context_t *ctx)
 {
     sums_t *sums = self->sums;
     while (sums->busy < BUFFERS && sums->order.count) {
@@ -497,34 +546,26 @@ static void run (contributor_t *self, context_t *ctx)
     }
 }
 
-/*  Returns how a sum is encoded on the GPU. */
-static data_codec_t choose_codec (contributor_t *self, const round_terms_t *terms, uint64_t part)
-{
-    round_terms_t with = *terms;
-    if (!self->sums->leaves[part])
-        return CODEC_NONE;
-    if (terms->codec == CODEC_AUTO &&
-        (terms->operation == OPERATION_UPDATE || terms->reduction == REDUCTION_MEAN))
-        with.codec = self->sums->codec;
-    return codec_auto_for (&self->encoding, &with);
-}
-
 /*  Sends the sums for which this rank is responsible. */
-static void send_sums (contributor_t *self, context_t *ctx, open_t *open, const event_t *event)
+static void send_sums (exchange_t *self, context_t *ctx, open_t *open, const event_t *event)
 {
     const sums_t *sums = self->sums;
     size_t bytes =
         (size_t)chunk_elements (self->view.aggregation.chunk_bytes) * kernel_size (sum_type (open));
     const uint8_t *buffer = sums->buffers[event->buffer].data;
     open->has_sent_sums = true;
-    for (uint64_t chunk = event->first; chunk < event->end; chunk++)
-        if (find_sender (sums, event, chunk) == sums->number)
-            contributor_send_sum (
-                self, ctx, open, chunk, sums->stream, buffer + (chunk - event->first) * bytes,
-                choose_codec (self, &open->call->terms, chunk % self->view.aggregation.shards));
+    for (uint64_t chunk = event->first; chunk < event->end; chunk++) {
+        if (find_sender (sums, event, chunk) != sums->number)
+            continue;
+        chunk_push_t push;
+        flight_t *flight = exchange_new_flight (self, ctx, open, chunk, PUSH_CONTRIBUTE, &push);
+        gpus_fetch_sum (
+            self, ctx, flight, &push, sums->stream, buffer + (chunk - event->first) * bytes,
+            choose_codec (self, &open->call->terms, chunk % self->view.aggregation.shards));
+    }
 }
 
-static void take_event (contributor_t *self, context_t *ctx, event_t *event)
+static void take_event (exchange_t *self, context_t *ctx, event_t *event)
 {
     nexus_error_t error;
     sums_t *sums = self->sums;
@@ -544,7 +585,7 @@ static void take_event (contributor_t *self, context_t *ctx, event_t *event)
     }
     if (!open)
         return;
-    if (!contributor_end_work (self, ctx, open))
+    if (!exchange_end_work (self, ctx, open))
         return;
     if (event->buffer < 0)
         open->awaits_input = false;
@@ -566,35 +607,33 @@ static event_t *find_aborted (const sums_t *sums)
 }
 
 /*  Gives up what was aborted. It may still end, so its memory stays. */
-static void abandon_aborted (contributor_t *self, context_t *ctx)
+static void abandon_aborted (exchange_t *self, context_t *ctx)
 {
     event_t *event;
     while ((event = find_aborted (self->sums)))
         take_event (self, ctx, event);
 }
 
-void sums_take_done (contributor_t *self, context_t *ctx)
+void sums_take_done (exchange_t *self, context_t *ctx)
 {
     sums_t *sums = self->sums;
     if (!sums->cuda)
         return;
     event_t *event = (event_t *)gpu_reports_take (&sums->reports);
-    bool any = event;
+    if (!event)
+        return;
     while (event) {
         event_t *next = (event_t *)event->report.next;
         take_event (self, ctx, event);
         free (event);
         event = next;
     }
-    if (!any)
-        return;
     run (self, ctx);
-    contributor_pump_calls (self, ctx);
 }
 
 /*  ---- the relay's decisions ------------------------------------------------------------------ */
 
-static void connect_gpus (contributor_t *self, context_t *ctx, const uint8_t *id)
+static void connect_gpus (exchange_t *self, context_t *ctx, const uint8_t *id)
 {
     nexus_error_t error = {0};
     sums_t *sums = self->sums;
@@ -604,13 +643,13 @@ static void connect_gpus (contributor_t *self, context_t *ctx, const uint8_t *id
         fail (self, ctx, error.text);
 }
 
-static void take_sum (contributor_t *self, context_t *ctx, int64_t hash)
+static void take_sum (exchange_t *self, context_t *ctx, int64_t hash)
 {
     sums_t *sums = self->sums;
     for (size_t i = 0; i < sums->offers.count; i++)
         if (sums->offers.items[i].hash == hash) {
             if (!sums->offers.items[i].first) /* all ranks have offered the call */
-                cancel_flights (self, sums->offers.items[i].open, false);
+                exchange_cancel_flights (self, sums->offers.items[i].open, false);
             *array_add (&sums->order) = sums->offers.items[i];
             array_remove (&sums->offers, i);
             return;
@@ -618,7 +657,7 @@ static void take_sum (contributor_t *self, context_t *ctx, int64_t hash)
     fail (self, ctx, "it has no data any more for a sum that it has offered");
 }
 
-void sums_take_order (contributor_t *self, context_t *ctx, const sum_order_t *order)
+void sums_take_order (exchange_t *self, context_t *ctx, const sum_order_t *order)
 {
     nexus_error_t error;
     sums_t *sums = self->sums;
@@ -627,7 +666,6 @@ void sums_take_order (contributor_t *self, context_t *ctx, const sum_order_t *or
     if (order->fault && *order->fault) {
         sums->fault[0] = '\0'; /* the relay knows it */
         turn_off (self, ctx);
-        contributor_pump_calls (self, ctx);
         return;
     }
     if (order->start != sums->start) {
@@ -637,7 +675,6 @@ void sums_take_order (contributor_t *self, context_t *ctx, const sum_order_t *or
             fail (self, ctx, error.text);
         sums->has_own_id = sums->number == 0 && !sums->is_off;
         send_offer (self, ctx);
-        contributor_pump_calls (self, ctx);
         return;
     }
     if (order->id.size == CUDA_COMM_ID_SIZE && !sums->comm && !sums->is_off)
@@ -649,7 +686,6 @@ void sums_take_order (contributor_t *self, context_t *ctx, const sum_order_t *or
             take_sum (self, ctx, order->sums.items[i]);
         }
     run (self, ctx);
-    contributor_pump_calls (self, ctx);
 }
 
 /*  ---- time ----------------------------------------------------------------------------------- */
@@ -659,7 +695,7 @@ static bool lasts (context_t *ctx, int64_t since_ns, int64_t ms)
     return context_now (ctx) - since_ns >= MS_TO_NS (ms);
 }
 
-static void check_connection (contributor_t *self, context_t *ctx)
+static void check_connection (exchange_t *self, context_t *ctx)
 {
     nexus_error_t error = {0};
     sums_t *sums = self->sums;
@@ -673,7 +709,7 @@ static void check_connection (contributor_t *self, context_t *ctx)
         fail (self, ctx, "NCCL has not added anything for 30 s");
 }
 
-void sums_tick (contributor_t *self, context_t *ctx)
+void sums_tick (exchange_t *self, context_t *ctx)
 {
     sums_t *sums = self->sums;
     sums_take_done (self, ctx);
@@ -684,7 +720,7 @@ void sums_tick (contributor_t *self, context_t *ctx)
         sums->is_broken = true;
         fail (self, ctx, error.text);
         abandon_aborted (self, ctx);
-        gpus_abandon (self, ctx, &error);
+        gpus_abandon (self, &error);
     }
     if (!sums->incarnation)
         return;
@@ -693,23 +729,22 @@ void sums_tick (contributor_t *self, context_t *ctx)
         check_connection (self, ctx);
     if ((sums->fault[0] || (!sums->is_off && waits)) && lasts (ctx, sums->offered_ns, REPEAT_MS))
         send_offer (self, ctx);
-    contributor_pump_calls (self, ctx);
 }
 
 /*  ---- the ranks of this worker --------------------------------------------------------------- */
 
 /*  Finds out to which relay this rank belongs. */
-static void find_relay (contributor_t *self, const level_t *level, uint64_t *ret_incarnation)
+static void find_relay (exchange_t *self, const level_t *level, uint64_t *ret_incarnation)
 {
     sums_t *sums = self->sums;
     size_t rank = self->args->rank, parts = self->view.aggregation.shards;
-    member_t *members = memory_new (self->args->world * sizeof (*members));
+    member_t *members = memory_new (self->view.members.count * sizeof (*members));
     relay_t relay = parts ? level_above_rank (level, 0, rank) : (relay_t){0};
     sums->number = sums->count = 0;
     *ret_incarnation = 0;
     if (relay.kind == RELAY_OF_WORKER) {
         level_list_members (level, 0, &relay, members);
-        for (size_t i = 0; i < self->args->world; i++) {
+        for (size_t i = 0; i < self->view.members.count; i++) {
             sums->number += members[i].exists && i < rank;
             sums->count += members[i].exists;
         }
@@ -727,7 +762,7 @@ static void find_relay (contributor_t *self, const level_t *level, uint64_t *ret
     free (members);
 }
 
-void sums_set_view (contributor_t *self, context_t *ctx, const level_t *level)
+void sums_set_view (exchange_t *self, context_t *ctx, const level_t *level)
 {
     uint64_t incarnation;
     sums_t *sums = self->sums;
@@ -744,13 +779,13 @@ void sums_set_view (contributor_t *self, context_t *ctx, const level_t *level)
         join (self, ctx);
 }
 
-void sums_start (contributor_t *self, context_t *ctx)
+void sums_start (exchange_t *self, context_t *ctx)
 {
     sums_t *sums = self->sums = memory_new (sizeof (*sums));
     gpu_reports_init (&sums->reports, ctx);
 }
 
-void sums_stop (contributor_t *self, context_t *ctx)
+void sums_stop (exchange_t *self, context_t *ctx)
 {
     sums_t *sums = self->sums;
     if (sums->comm)

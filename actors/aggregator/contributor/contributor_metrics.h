@@ -1,0 +1,44 @@
+/*  contributor_metrics - metric values and measurements on their way to the agent */
+#pragma once
+
+#include "actors/aggregator/contributor/exchange.h"
+
+enum { POINTS_MAX = 1024 };
+
+typedef struct {
+    char name[64];
+    uint64_t step;
+    double value;
+    int64_t time_ms;
+    int64_t reported_at;
+} point_t;
+
+/*  What the communicator has reported last. */
+typedef struct {
+    char waits_for[300]; /* "": it has no open call */
+    int64_t progress_ns;
+    tensor_rounds_t rounds;
+} communicator_state_t;
+
+typedef struct {
+    exchange_t *exchange; /* what is measured */
+    communicator_state_t communicator;
+    point_t points[POINTS_MAX];
+    size_t point_count;
+    size_t points_sent;
+    uint64_t metrics_request; /* 0: none */
+    int64_t metrics_at;
+    uint64_t traffic_told;
+    uint64_t profile_told; /* the last measurement that the agent has */
+    bool stall_told;
+    int64_t profile_at;
+} rank_metrics_t;
+
+void rank_metrics_report (rank_metrics_t *self, context_t *ctx, const contributor_report_t *report);
+void rank_metrics_take_progress (rank_metrics_t *self, context_t *ctx,
+                                 const exchange_progress_t *report);
+void rank_metrics_flush (rank_metrics_t *self, context_t *ctx);
+void rank_metrics_answer (rank_metrics_t *self, const message_t *message);
+bool rank_metrics_delivered (const rank_metrics_t *self);
+/*  Sends the agent the last measurement, if it is new, and whether the calls make progress. */
+void rank_metrics_send_profile (rank_metrics_t *self, context_t *ctx);
