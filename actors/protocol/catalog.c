@@ -8,6 +8,7 @@
 #include "actors/protocol/consensus.h"
 #include "actors/protocol/data.h"
 #include "actors/protocol/kept.h"
+#include "actors/protocol/parcel.h"
 #include "actors/protocol/plugin.h"
 #include "actors/protocol/profile.h"
 #include "actors/protocol/api.h"
@@ -113,6 +114,10 @@ static const catalog_entry_t entries[] = {
     {&probe_answer_record, WORKER},
     {&kept_chunk_get_record, MASTER},
     {&kept_chunk_record, WORKER, CHANNEL_FILES},
+    {&parcel_record, TASK | WORKER},
+    {&parcel_receipt_record, TASK | WORKER},
+    {&parcel_attach_record, TASK},
+    {&parcel_neighbours_record, WORKER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};
