@@ -67,7 +67,8 @@ static void take_assignment (paths_t *self, context_t *ctx, const message_t *mes
         const group_host_t *own = find_host (view, context_node (ctx));
         for (size_t k = 0; k < view->hosts.count; k++) {
             const group_host_t *host = &view->hosts.items[k];
-            directory_host_t entry = {host->node, host->name, host->endpoint, host->addresses};
+            directory_host_t entry = {host->node, host->name, host->endpoint, host->addresses,
+                                      host->site};
             if (host != own && directory_upsert (&self->directory, ctx, &entry,
                                                  own ? &own->addresses : &(record_strings_t){0}))
                 detours_review (self->detours, &host->node);
@@ -144,16 +145,19 @@ static void answer_find (paths_t *self, context_t *ctx, const message_t *request
     else {
         path_found_t found = detours_listen (self->detours, node);
         found.flows_max = share_flows (self);
+        found.flows = directory_recall_flows (&self->directory, peer, context_now (ctx));
         directory_answer (peer, ctx, request, found);
     }
 }
 
 static void take_report (paths_t *self, context_t *ctx, const message_t *message)
 {
-    const record_key_t *node = &((const path_report_t *)message->body)->node;
-    directory_peer_t *peer = directory_find (&self->directory, node);
-    if (peer && may_know (self, message, node))
-        directory_take_report (peer, ctx, message);
+    const path_report_t *report = message->body;
+    directory_peer_t *peer = directory_find (&self->directory, &report->node);
+    if (!peer || !may_know (self, message, &report->node))
+        return;
+    directory_take_report (peer, ctx, message);
+    directory_note_flows (&self->directory, peer, report->flows, context_now (ctx));
 }
 
 static void answer_paths (paths_t *self, context_t *ctx, const message_t *request)

@@ -7,7 +7,7 @@
 #include <stdio.h>
 
 enum { VIA_SIZE = 256, FAILURES_SIZE = 1001 }; /* as in a path */
-enum { LONG_DOWN_MS = 5000 };
+enum { LONG_DOWN_MS = 5000, FLOWS_MS = 3600000 };
 
 void directory_add_failure (char *list, size_t size, const char *format, ...)
 {
@@ -90,6 +90,7 @@ bool directory_upsert (directory_t *self, context_t *ctx, const directory_host_t
         key_table_add (&self->peers, &host->key, peer);
     }
     peer->listed = true;
+    snprintf (peer->site, sizeof peer->site, "%s", host->site ? host->site : "");
     const uint8_t *key = host->key.bytes;
     if (host->name && *host->name)
         snprintf (peer->name, sizeof peer->name, "%s", host->name);
@@ -143,6 +144,38 @@ void directory_clear (directory_t *self)
     while (self->peers.count)
         directory_prune (self);
     key_table_free (&self->peers);
+    array_free (&self->sites);
+}
+
+/*  ---- flows ------------------------------------------------------------------ */
+
+static bool is_recent (const directory_site_t *site, int64_t now_ns)
+{
+    return now_ns - site->seen_ns < MS_TO_NS (FLOWS_MS);
+}
+
+uint64_t directory_recall_flows (const directory_t *self, const directory_peer_t *peer,
+                                 int64_t now_ns)
+{
+    for (size_t i = 0; i < self->sites.count; i++)
+        if (strcmp (self->sites.items[i].name, peer->site) == 0)
+            return is_recent (&self->sites.items[i], now_ns) ? self->sites.items[i].flows : 0;
+    return 0;
+}
+
+void directory_note_flows (directory_t *self, const directory_peer_t *peer, uint64_t flows,
+                           int64_t now_ns)
+{
+    flows = flows < PATH_FLOWS_MAX ? flows : PATH_FLOWS_MAX;
+    if (flows < 2 || flows <= directory_recall_flows (self, peer, now_ns))
+        return;
+    for (size_t i = self->sites.count; i-- > 0;)
+        if (strcmp (self->sites.items[i].name, peer->site) == 0 ||
+            !is_recent (&self->sites.items[i], now_ns))
+            array_remove_unordered (&self->sites, i);
+    directory_site_t *site = array_add (&self->sites);
+    *site = (directory_site_t){.flows = flows, .seen_ns = now_ns};
+    memcpy (site->name, peer->site, sizeof site->name);
 }
 
 /*  ---- links ------------------------------------------------------------------ */

@@ -24,7 +24,7 @@ typedef struct {
 
 typedef struct {
     record_key_t key;
-    char name[64];
+    char name[64], site[64];
     arena_t arena;
     const char *endpoints[DIRECTORY_ENDPOINTS_MAX]; /* in the order in which to try them */
     size_t endpoint_count;
@@ -34,9 +34,17 @@ typedef struct {
     ARRAY (directory_user_t) users;
 } directory_peer_t;
 
+/*  The most flows that a link had to a site. It outlasts the job, so the next one begins at full speed. */
+typedef struct {
+    char name[64];
+    uint64_t flows;
+    int64_t seen_ns;
+} directory_site_t;
+
 /*  All zero is an empty directory. */
 typedef struct {
     key_table_t peers; /* directory_peer_t */
+    ARRAY (directory_site_t) sites;
 } directory_t;
 
 /*  What the views say about a worker. */
@@ -45,6 +53,7 @@ typedef struct {
     const char *name;     /* may be empty */
     const char *endpoint; /* the one that older releases use; may be empty */
     record_strings_t addresses;
+    const char *site; /* may be NULL */
 } directory_host_t;
 
 /*  How the detour leads to a peer (detour.h). */
@@ -72,6 +81,13 @@ void directory_answer (directory_peer_t *peer, context_t *ctx, const message_t *
                        path_found_t found);
 /*  Takes a path_report about this peer. */
 void directory_take_report (directory_peer_t *peer, const context_t *ctx, const message_t *message);
+
+/*  Notes that a link has so many flows to this peer. */
+void directory_note_flows (directory_t *self, const directory_peer_t *peer, uint64_t flows,
+                           int64_t now_ns);
+/*  Returns the most that were noted for the site of this peer in the last hour, or 0. */
+uint64_t directory_recall_flows (const directory_t *self, const directory_peer_t *peer,
+                                 int64_t now_ns);
 
 /*  Forgets the links that are silent, and those on nodes for which `exists` returns false. */
 void directory_expire (directory_t *self, const context_t *ctx,

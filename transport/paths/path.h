@@ -26,7 +26,8 @@ RECORD_DECLARE (path_find, PATH_FIND)
     F (STRINGS, endpoints, _, .max = 16, .doc = "tcp://HOST:PORT of the peer itself, in the order in which to try them.") \
     F (STRING, detour, _, .max = 63, .doc = "An endpoint on this machine that leads to the peer in another way; empty: there is none.") \
     F (STRING, flow_detour, _, .since = 2, .max = 63, .doc = "Where further flows connect if the first connection takes the detour; empty: they cannot.") \
-    F (UINT, flows_max, _, .since = 2, .doc = "How many connections the link may have to the peer, on any way; 0: not said.")
+    F (UINT, flows_max, _, .since = 2, .doc = "How many connections the link may have to the peer, on any way; 0: not said.") \
+    F (UINT, flows, _, .since = 2, .max = PATH_FLOWS_MAX, .doc = "How many links of this worker had to that site lately, at most; 0: not known.")
 RECORD_DECLARE (path_found, PATH_FOUND)
 
 /*  Tells the links that have asked for a peer that its addresses have changed. */

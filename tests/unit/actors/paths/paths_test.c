@@ -445,6 +445,18 @@ static void test_ranks_share_the_flows (void **state)
     assert_true ((shared - 1) * 16 * 2 <= TUNNEL_FLOWS_PER_NODE_MAX / 2);
 }
 
+static void test_the_next_job_begins_with_as_many_flows (void **state)
+{
+    (void)state;
+    assert_int_equal (find (RANK, PEER)->flows, 0);
+    for (uint64_t flows = 32; flows; flows /= 2)
+        tell (RANK, &path_report_record,
+              &(path_report_t){.node = KEY (PEER), .wanted = true, .flows = flows});
+    assign (NULL);
+    assign ("tcp://192.0.2.2:7500");
+    assert_int_equal (find (RANK, PEER)->flows, 32);
+}
+
 static void test_the_callee_keeps_room_for_first_connections (void **state)
 {
     (void)state;
@@ -577,6 +589,7 @@ int main (void)
         TEST (test_a_master_that_was_only_quicker_does_not_stay),
         TEST (test_flows_follow_the_first_connection),
         TEST (test_ranks_share_the_flows),
+        TEST (test_the_next_job_begins_with_as_many_flows),
         TEST (test_the_callee_keeps_room_for_first_connections),
         TEST (test_a_new_host_is_tried_soon),
         TEST (test_a_silent_master_is_passed_over),
