@@ -241,8 +241,8 @@ static bool passes (event_order_t *order, uint16_t event, int fd)
 
 bool link_socket_event (link_socket_t *self, link_event_t *ret_event, int *ret_value)
 {
-    uint16_t event;
-    int32_t value;
+    uint16_t event = 0;
+    int32_t value = 0;
     while (read_event (self, &event, &value))
         if (passes (self->order, event, value)) {
             *ret_event = translate (event);
