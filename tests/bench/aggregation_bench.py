@@ -1,330 +1,255 @@
 """aggregation_bench - sums tensors with Nexus, gloo, Open MPI and the bare limits, in one run
 
-Each rank is a process. bench/aggregation/ has a rank program for each system; rounds.h says how a round is
-measured. The systems take turns; the tables show the medians of all rounds.
+Each rank is a process. aggregation/ has a rank program for each system; rounds.h says how a round is measured. The
+systems take turns; the tables show the medians of all rounds.
 """
 
 from __future__ import annotations
 
 import argparse
-import contextlib
+import collections
+import itertools
 import json
 import os
-import socket
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import Iterator, NamedTuple
 
-BUILD = Path(os.environ["NEXUS_BUILD"]).absolute()
-SITES = {"hq": "10.80.1.1", "home": "10.80.2.1"}  # of aggregation/wan
-TIMEOUT_S = 600
+from aggregation.observer import Usage, adopt_orphans
+from aggregation.systems import BUILD, Case, Link, Round, System, cluster, set_link
 
-
-class Nexus(NamedTuple):
-    how: str  # as nexus_rank takes it
-    shared_memory: bool = True
-    codec: str = "auto"
-    tolerance: float = 0
-    tunnel: bool = False
-
-
-SYSTEMS: dict[str, Nexus | str] = {
-    "Nexus": Nexus("ordinary"),
-    "Nexus, registered": Nexus("registered"),
-    "Nexus, update": Nexus("update"),
-    "gloo": "gloo_rank",
-    "Open MPI": "mpi_rank",
-    "memory": "memory_rank copied",
-    "memory, registered": "memory_rank registered",
-    "Nexus, sockets": Nexus("ordinary", shared_memory=False),
-    "Nexus, sockets, registered": Nexus("registered", shared_memory=False),
-    "Nexus, sockets, update": Nexus("update", shared_memory=False),
-    "libzmq with CURVE": "zmq_rank",
-    "Nexus, none": Nexus("ordinary", codec="none"),
-    "Nexus, bfloat16": Nexus("ordinary", codec="bfloat16", tolerance=0.01),
-    "Nexus, int8": Nexus("ordinary", codec="int8", tolerance=0.03),
-    "Nexus, int4": Nexus("ordinary", codec="int4", tolerance=0.3),
-    "Nexus, tunnel": Nexus("ordinary", codec="none", tunnel=True),
-    "bare TCP": f"tcp_rank {SITES['hq']}",
+HERE = Path(__file__).parent
+SYSTEMS = {
+    "torch": System("Nexus, PyTorch", "torch_rank nexus"),
+    "communicator": System("Nexus, communicator", "nexus_rank communicator"),
+    "aggregators": System("Nexus, aggregators", "nexus_rank ordinary"),
+    "registered": System("Nexus, registered", "nexus_rank registered"),
+    "update": System("Nexus, update", "nexus_rank update"),
+    "zmq": System("bare CurveZMQ", "zmq_rank"),
+    "torch-gloo": System("gloo, PyTorch", "torch_rank gloo"),
+    "gloo": System("gloo", "gloo_rank"),
+    "mpi": System("Open MPI", "mpi_rank"),
+    "copies": System("memory", "memory_rank copied"),
+    "in-place": System("memory, registered", "memory_rank registered"),
+    "none": System("`none`", "nexus_rank ordinary", "none"),
+    "bfloat16": System("`bfloat16`", "nexus_rank ordinary", "bfloat16", 0.01),
+    "int8": System("`int8`", "nexus_rank ordinary", "int8", 0.03),
+    "int4": System("`int4`", "nexus_rank ordinary", "int4", 0.3),
 }
-ON_A_MACHINE = ["Nexus", "Nexus, registered", "Nexus, update", "gloo", "Open MPI", "memory", "memory, registered"]
-OVER_SOCKETS = ["Nexus, sockets", "Nexus, sockets, registered", "Nexus, sockets, update", "libzmq with CURVE"]
-OVER_LINKS = ["gloo", "Nexus, none", "Nexus, bfloat16", "Nexus, int8", "Nexus, int4"]
-OVER_PATHS = ["bare TCP", "gloo", "Nexus, none", "Nexus, tunnel"]
+SMALL = 100_000  # bytes; smaller tensors measure the delay, not the rate
+MB, GB = 10**6, 10**9
 
-
-class Link(NamedTuple):
-    mbit: int
-    delay_ms: int  # one way
-
-    def __str__(self) -> str:
-        return f"{self.mbit} Mbit/s, {self.delay_ms} ms"
-
-
-class Case(NamedTuple):
-    """A row of a table."""
-
-    ranks: int
-    size: int  # of the tensor, in bytes
-    repeats: int = 1
-    link: Link | None = None
-
-    def __str__(self) -> str:
-        size = f"{self.size / 1e6:g} MB" if self.size >= 1e6 else f"{self.size} bytes"
-        return f"{self.link or f'{self.ranks} ranks'} | {size}"
-
-
-class Round(NamedTuple):
-    seconds: float
-    received: int  # by the link
+Cell = Callable[[str, Case], str]
 
 
 class Bench:
     def __init__(self, options: argparse.Namespace, folder: Path) -> None:
         self.options = options
-        self.folder = folder
-        self.nexus = os.environ.get("BENCH_NEXUS", str(BUILD / "nexus"))
-        self.rounds: dict[tuple[str, Case], list[Round]] = {}
-        self.failed: set[str] = set()
-        self.turn = 0
+        self.folders = (folder / str(i) for i in itertools.count())
+        self.rounds: dict[tuple[str, Case], list[Round]] = collections.defaultdict(list)
+        self.failed = False
 
-    # ---- one turn of a system
-
-    def take_turn(self, name: str, case: Case) -> None:
-        system = SYSTEMS[name]
-        self.turn += 1
-        folder = self.folder / str(self.turn)
-        folder.mkdir()
-        tolerance = system.tolerance if isinstance(system, Nexus) else 0
-        # Memory is allocated in the first rounds: they take longer, and do not count.
-        warm_up = 1 if case.link else 4
-        rounds = warm_up + self.options.rounds
-        arguments = [str(x) for x in (folder / "round", case.size, rounds, case.repeats, tolerance)]
-        if isinstance(system, Nexus):
-            with sites_apart() if system.tunnel else contextlib.nullcontext():
-                self.run_job(system, case, arguments)
-        else:
-            run_ranks(system, case, arguments)
-        for line in (folder / "round.out").read_text().splitlines()[warm_up:]:
-            seconds, received = line.split()
-            self.rounds.setdefault((name, case), []).append(Round(float(seconds), int(received)))
-
-    def run_job(self, system: Nexus, case: Case, arguments: list[str]) -> None:
-        job = {
-            "name": "bench",
-            "gang": {"min": case.ranks},
-            "restart": {"attempts": 0},
-            "max_runtime": f"{TIMEOUT_S}s",
-            "aggregation": {"shards": case.ranks, "codec": system.codec},
-            "command": [str(BUILD / "tests/nexus_rank"), *arguments, system.how],
-            "env": {} if system.shared_memory else {"NEXUS_SHARED_MEMORY": "0"},
-        }
-        if case.link:  # each site gets half of the ranks: its worker has 2 cores
-            job["resources"] = {"cpu": 4 / case.ranks}
-        submitted = subprocess.run([self.nexus, "job", "submit", "-", "--wait"], input=json.dumps(job), text=True,
-                                   capture_output=True)
-        if submitted.returncode:
-            raise RuntimeError((submitted.stdout + submitted.stderr).strip().rpartition("\n")[2].strip())
+    def choose_cases(self, sizes: dict[int, list[int]], cores: int) -> list[Case]:
+        """sizes are the default, by ranks. The ranks claim all cores of the cluster, so they spread evenly."""
+        options = self.options
+        cases = []
+        for ranks in options.ranks or sizes:
+            for size in options.sizes or sizes.get(ranks, sizes[8]):
+                if options.quick and not (options.ranks or options.sizes) and is_heavy(ranks, size):
+                    continue
+                warm_up, rounds = (1, 2) if size >= GB else (2, 4) if size > 10 * MB or size < SMALL else (4, 15)
+                cases.append(Case(ranks, size, warm_up, options.rounds or rounds, 200 if size < SMALL else 1,
+                                  cores // ranks))
+        return cases
 
     def measure(self, names: list[str], cases: list[Case]) -> None:
-        for case in cases:
-            print(str(case).replace(" | ", ", "), file=sys.stderr)
-            if case.link:
-                set_link(case.link)
-            for turn in range(self.options.turns):
-                # The first system of a turn is the last one of the next.
-                for name in names[turn % len(names):] + names[:turn % len(names)]:
-                    if name in self.failed:
-                        continue
-                    try:
-                        self.take_turn(name, case)
-                    except (OSError, RuntimeError) as error:
-                        self.failed.add(name)
-                        print(f"{name} is left out from now on: {error}", file=sys.stderr)
+        names = [name for name in names if name in (self.options.only or names)]
+        for _, group in itertools.groupby(cases, lambda case: (case.ranks, case.link)):
+            alike = list(group)
+            if alike[0].link:
+                set_link(alike[0].link)
+            for turn in range(self.options.turns or (1 if self.options.quick else 2)):
+                due = [case for case in alike if not turn or self.options.turns or not is_heavy(case.ranks, case.size)]
+                for name in names[::-1 if turn % 2 else 1] if due else []:
+                    self.take_turn(name, due)
 
-    # ---- results
+    def take_turn(self, name: str, cases: list[Case]) -> None:
+        began = time.monotonic()
+        try:
+            for case, rounds in SYSTEMS[name].measure(cases, next(self.folders)).items():
+                self.rounds[name, case] += rounds
+            outcome = f"{time.monotonic() - began:.0f} s"
+        except (OSError, RuntimeError) as error:
+            self.failed = True
+            outcome = f"failed: {error}"
+        print(f"{SYSTEMS[name].title}, {cases[0].link or f'{cases[0].ranks} ranks'}: {outcome}", file=sys.stderr)
 
-    def seconds(self, name: str, case: Case) -> float | None:
-        rounds = self.rounds.get((name, case))
-        return statistics.median(r.seconds for r in rounds) if rounds else None
+    # ---- figures
 
-    def link_bytes(self, name: str, case: Case) -> float | None:
-        """Returns how many bytes a round has sent over the link, in the direction with more."""
-        rounds = self.rounds.get((name, case))
-        return statistics.median(r.received for r in rounds) if rounds and case.link else None
+    def median(self, name: str, case: Case, figure: Callable[[Round], float]) -> float:
+        return statistics.median(map(figure, self.rounds[name, case]))
+
+    def seconds(self, name: str, case: Case) -> float:
+        return self.median(name, case, lambda r: r.seconds)
+
+    def processor_seconds(self, name: str, case: Case) -> float:
+        return self.median(name, case, lambda r: sum(thread.seconds for thread in r.threads))
+
+    def busiest_share(self, name: str, case: Case) -> float:
+        return self.median(name, case, lambda r: max(t.seconds for t in r.threads) / sum(t.seconds for t in r.threads))
 
     def link_used(self, name: str, case: Case) -> float | None:
-        """Returns the share of the link's rate that the median round has used."""
-        rounds = self.rounds.get((name, case))
-        if not rounds or not case.link:
-            return None
-        return statistics.median(r.received * 8 / r.seconds for r in rounds) / (case.link.mbit * 1e6)
+        return self.median(name, case, lambda r: r.received * 8 / r.seconds) / case.link.mbit / MB if case.link else None
 
-    def print_table(self, title: str, names: list[str], cases: list[Case], peer: str, unit: str) -> None:
-        """Each cell has the figure, and in parentheses how many times faster than the peer that is."""
-        print(f"\n{title}\n\n| | | {' | '.join(names)} |\n| --- | --- {'| --- ' * len(names)}|")
-        for case in cases:
-            cells = []
-            for name in names:
-                seconds, of_peer = self.seconds(name, case), self.seconds(peer, case)
-                if seconds is None:
-                    cells.append("-")
-                    continue
-                figure = {"GB/s": case.size / seconds / 1e9, "us": seconds * 1e6, "s": seconds}[unit]
-                text = f"{figure:.0f}" if unit == "us" else f"{figure:.2f}"
-                cells.append(text if name == peer or not of_peer else f"{text} ({of_peer / seconds:.2f})")
-            print(f"| {case} | {' | '.join(cells)} |")
+    def beside(self, peer: str, unit: str) -> Cell:
+        """The figure, and in parentheses how many times as fast as the peer that is."""
+        def cell(name: str, case: Case) -> str:
+            seconds = self.seconds(name, case)
+            text = {"GB/s": f"{case.size / seconds / GB:.2f}", "us": f"{seconds * 1e6:.0f}", "s": f"{seconds:.2f}"}[unit]
+            compared = name != peer and self.rounds[peer, case]
+            return f"{text} ({self.seconds(peer, case) / seconds:.2f})" if compared else text
+        return cell
 
-    def print_links(self, names: list[str], cases: list[Case]) -> None:
-        print("\nShare of the link's rate that a round uses (MB in the busier direction)\n")
-        print(f"| | | {' | '.join(names)} |")
-        print(f"| --- | --- {'| --- ' * len(names)}|")
+    def cost(self, name: str, case: Case) -> str:
+        return f"{self.processor_seconds(name, case) / case.size * GB:.2f} ({self.busiest_share(name, case) * 100:.0f} %)"
+
+    # ---- output
+
+    def print_table(self, title: str, names: list[str], cases: list[Case], cell: Cell) -> None:
+        names = [name for name in names if any(self.rounds[name, case] for case in cases)]
+        if self.options.json or not names:
+            return
+        head = ["link, delay one way" if cases[0].link else "ranks", "tensor", *(SYSTEMS[name].title for name in names)]
+        print(f"\n{title}:\n\n| {' | '.join(head)} |\n{'| --- ' * len(head)}|")
         for case in cases:
-            figures = [(self.link_used(name, case), self.link_bytes(name, case)) for name in names]
-            cells = ["-" if used is None or size is None else f"{used:.0%} ({size / 1e6:.1f})" for used, size in figures]
-            print(f"| {case} | {' | '.join(cells)} |")
+            print(f"| {case} | {' | '.join(cell(name, case) if self.rounds[name, case] else '-' for name in names)} |")
+
+    def print_tables(self, place: str, names: list[str], cases: list[Case], limit: str, peer: str) -> None:
+        large, small = [c for c in cases if c.size >= SMALL], [c for c in cases if c.size < SMALL]
+        self.print_table(f"{place}, GB/s; in parentheses, times as fast as {SYSTEMS[limit].title}", names, large,
+                         self.beside(limit, "GB/s"))
+        self.print_table(f"{place}, microseconds; in parentheses, times as fast as gloo", names, small,
+                         self.beside(peer, "us"))
+        self.print_table(f"{place}, processor seconds for each GB; in parentheses, the busiest thread's share", names,
+                         large, self.cost)
+
+    def print_threads(self) -> None:
+        for (name, case), rounds in self.rounds.items():
+            kinds: dict[str, list[Usage]] = collections.defaultdict(list)
+            for thread in (thread for r in rounds for thread in r.threads):
+                kinds[thread.name].append(thread.divided(len(rounds)))
+            rows = sorted(((sum(t.seconds for t in alike), sum(t.switches for t in alike), sum(t.faults for t in alike), kind)
+                           for kind, alike in kinds.items()), reverse=True)
+            if rows:
+                print(f"\n{SYSTEMS[name].title}, {str(case).replace(' |', ' ranks,')}, for each sum:\n\n"
+                      "| threads | processor time, us | context switches | page faults |\n| --- | --- | --- | --- |")
+            for seconds, switches, faults, kind in rows:
+                if seconds > rows[0][0] / 50:
+                    print(f"| {kind} | {seconds * 1e6:.0f} | {switches:.1f} | {faults:.0f} |")
 
     def print_json(self) -> None:
         print(json.dumps([
-            {"system": name, "ranks": case.ranks, "bytes": case.size, "link": case.link and case.link._asdict(),
-             "seconds": self.seconds(name, case), "link_used": self.link_used(name, case),
-             "link_bytes": self.link_bytes(name, case),
-             "rounds": [r.seconds for r in rounds]}
-            for (name, case), rounds in self.rounds.items()], indent=1))
+            {"system": SYSTEMS[name].title, "ranks": case.ranks, "bytes": case.size,
+             "link": case.link and case.link._asdict(), "seconds": self.seconds(name, case),
+             "processor_seconds": self.processor_seconds(name, case), "busiest_share": self.busiest_share(name, case),
+             "link_used": self.link_used(name, case), "rounds": [r.seconds for r in rounds]}
+            for (name, case), rounds in self.rounds.items() if rounds], indent=1))
 
 
-def run_ranks(system: str, case: Case, arguments: list[str]) -> None:
-    """Runs the processes of a peer to their end."""
-    program, *how = system.split()
-    program = str(BUILD / "tests" / program)
-    if not os.path.exists(program):
-        raise RuntimeError("its packages were missing when this was built: cmake/packages bench installs them")
-    if program.endswith("mpi_rank"):
-        commands = [["mpirun", "--allow-run-as-root", "--oversubscribe", "-n", str(case.ranks), program, *arguments]]
-    else:
-        commands = []
-        port = free_port()
-        for rank in range(case.ranks):
-            site = list(SITES)[rank * len(SITES) // case.ranks]
-            inside = ["nsenter", f"--net=/run/netns/{site}", "--"] if case.link else []
-            last = how or [SITES[site] if case.link else "127.0.0.1" if "gloo" in program else str(port)]
-            commands.append([*inside, program, *arguments, str(rank), str(case.ranks), *last])
-    processes = [subprocess.Popen(command, stdin=subprocess.DEVNULL) for command in commands]
-    try:
-        end = time.monotonic() + TIMEOUT_S
-        while any(process.poll() is None for process in processes):
-            if any(process.returncode for process in processes) or time.monotonic() > end:
-                break
-            time.sleep(0.01)
-        if any(process.returncode != 0 for process in processes):
-            raise RuntimeError("a rank has failed, or a round has taken too long")
-    finally:
-        for process in processes:
-            if process.poll() is None:
-                process.terminate()
-            process.wait()
+def is_heavy(ranks: int, size: int) -> bool:
+    return ranks > 2 or size >= GB
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return int(probe.getsockname()[1])
+# ---- sections
 
-
-def set_link(link: Link) -> None:
-    """Both directions of home's link get these rules. The queue has room for a round trip, as a good router's."""
-    queue_kib = max(64, link.mbit * 1000 * 2 * link.delay_ms // 8 // 1024)
-    rules = f"rate_kbit={link.mbit * 1000} delay_ms={link.delay_ms} queue_kib={queue_kib}"
-    path = Path(os.environ["BENCH_RULES"])
-    path.with_suffix(".new").write_text(f"home up {rules}\nhome down {rules}\n")
-    path.with_suffix(".new").rename(path)
-    time.sleep(0.1)
-
-
-@contextlib.contextmanager
-def sites_apart() -> Iterator[None]:
-    """Lets hq and home reach only the master, so that their workers need a tunnel."""
-    def route(verb: str) -> None:
-        for site, other in zip(SITES, reversed(SITES.values())):
-            subprocess.run(["ip", "-n", site, "route", verb, "prohibit", other], check=True)
-
-    route("add")
-    try:
-        yield
-    finally:
-        route("del")
+def measure_workers(bench: Bench) -> None:
+    names = ["torch", "communicator", "aggregators", "zmq", "torch-gloo"]
+    cases = bench.choose_cases({2: [4, 100 * MB, GB], 8: [4, 100 * MB]}, 64)
+    with cluster(next(bench.folders), workers=2, cpu=32):
+        bench.measure(names, cases)
+    bench.print_tables("Two workers", names, cases, "zmq", "torch-gloo")
 
 
 def measure_machine(bench: Bench) -> None:
-    options = bench.options
-    ranks = [2, 4]
-    big = [Case(n, int(size * 1e6)) for n in ranks for size in options.megabytes]
-    small = [Case(n, size, 20 if options.quick else 200) for n in ranks for size in (4, 65536)]
-    os.environ["NEXUS_DIR"] = str(bench.folder / "cluster")
-    subprocess.run([bench.nexus, "up", "--detach", "--port", "0", "--masters", "1", "--workers", "1",
-                    "--cpu", str(max(ranks))], check=True, stdout=subprocess.DEVNULL)
-    try:
-        bench.measure(ON_A_MACHINE + OVER_SOCKETS, big)
-        bench.measure(ON_A_MACHINE, small)
-    finally:
-        subprocess.run([bench.nexus, "down"], stdout=subprocess.DEVNULL)
-    if not options.json:
-        bench.print_table("One machine: GB/s (times gloo)", ON_A_MACHINE, big, "gloo", "GB/s")
-        bench.print_table("One machine, small tensors: us (times as fast as gloo)", ON_A_MACHINE, small, "gloo", "us")
-        bench.print_table("One machine without shared memory: GB/s (share of libzmq's)", OVER_SOCKETS, big,
-                          "libzmq with CURVE", "GB/s")
+    names = ["communicator", "aggregators", "registered", "update", "mpi", "gloo", "copies", "in-place"]
+    cases = bench.choose_cases({2: [4, MB, 10 * MB, 100 * MB, GB], 8: [4, MB, 10 * MB, 100 * MB]}, 64)
+    with cluster(next(bench.folders), workers=1, cpu=64):
+        bench.measure(names, cases)
+    bench.print_tables("One worker", names, cases, "mpi", "gloo")
 
 
-def measure_links(bench: Bench) -> None:
+def measure_codecs(bench: Bench) -> None:
     options = bench.options
+    names = ["gloo", "none", "bfloat16", "int8", "int4"]
     links = [Link(100, 10), Link(20, 50)] if options.quick else [Link(m, d) for m in (100, 20) for d in (10, 50)]
-    cases = [Case(4, int(size * 1e6), link=link) for link in links for size in options.megabytes]
-    bench.measure(OVER_LINKS, cases)
-    if not options.json:
-        bench.print_table("Two sites with two ranks each: seconds a round (times as fast as gloo)", OVER_LINKS, cases,
-                          "gloo", "s")
-        bench.print_links(OVER_LINKS, cases)
+    cases = [Case(4, size, 1, options.rounds or (1 if options.quick else 2), link=link)
+             for link in links for size in options.sizes or [MB, 10 * MB]]
+    bench.measure(names, cases)
+    bench.print_table("Two sites with two ranks each, seconds a round; in parentheses, times as fast as gloo", names,
+                      cases, bench.beside("gloo", "s"))
+    bench.print_table("The share of the link's rate that a round uses", names, cases,
+                      lambda name, case: f"{bench.link_used(name, case):.0%}")
 
 
-def measure_paths(bench: Bench) -> None:
-    cases = [Case(2, int(size * 1e6), link=Link(100, delay)) for delay in (50, 10) for size in bench.options.megabytes]
-    bench.measure(OVER_PATHS, cases)
-    if not bench.options.json:
-        bench.print_table("Two sites with a rank each: seconds a round (share of the speed of bare TCP)", OVER_PATHS,
-                          cases, "bare TCP", "s")
-        bench.print_table("A tunnel: seconds a round (share of the speed of the direct path)", OVER_PATHS[2:], cases,
-                          "Nexus, none", "s")
-        bench.print_links(OVER_PATHS, cases)
+SECTIONS = {"workers": measure_workers, "machine": measure_machine, "codecs": measure_codecs}
+PROGRAMS = {"links": "links_bench.py", "memory": "ddp_memory_bench.py"}  # sections that are programs of their own
+
+
+def run_section(section: str, options: argparse.Namespace) -> bool:
+    """Returns whether all its systems have worked."""
+    if section in PROGRAMS:
+        print(flush=True)
+        return subprocess.run([sys.executable, HERE / PROGRAMS[section]], check=False).returncode == 0
+    if section == "codecs" and "BENCH_RULES" not in os.environ:
+        flags = [word for word in sys.argv[1:] if word not in {*SECTIONS, *PROGRAMS}]
+        return subprocess.run([HERE / "aggregation/wan", BUILD, section, *flags],
+                              check=False).returncode == 0
+    with tempfile.TemporaryDirectory(prefix="nexus-bench-") as folder:
+        bench = Bench(options, Path(folder))
+        SECTIONS[section](bench)
+        if options.json:
+            bench.print_json()
+        elif options.threads:
+            bench.print_threads()
+    sys.stdout.flush()
+    return not bench.failed
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="tests/bench/run aggregation", description="""Sums tensors of float32 over
+        ranks with Nexus, gloo and Open MPI, and measures the limits of this machine. TORCH_PYTHON names the Python
+        with PyTorch; default: /usr/bin/python3.""")
+    parser.add_argument("sections", nargs="*", metavar="SECTION", help="""workers: between two workers; machine: on one
+        worker; links: over long links with loss; memory: of DDP; codecs: between two sites. Default: all but codecs""")
+    parser.add_argument("--quick", action="store_true", help="one turn, and neither 8 ranks nor 1 GB")
+    parser.add_argument("--json", action="store_true", help="a JSON document for each section, except links and memory")
+    parser.add_argument("--threads", action="store_true", help="also the processor time of each kind of thread")
+    parser.add_argument("--only", metavar="SYSTEMS", type=lambda text: text.split(","), help=", ".join(SYSTEMS))
+    parser.add_argument("--ranks", metavar="COUNTS", type=lambda text: [int(x) for x in text.split(",")],
+                        help="even numbers up to 64; default: 2,8")
+    parser.add_argument("--megabytes", dest="sizes", metavar="SIZES", help="of the tensors; 0 means 4 bytes",
+                        type=lambda text: [max(4, int(float(x) * MB) // 4 * 4) for x in text.split(",")])
+    parser.add_argument("--turns", type=int, metavar="N", help="of each system; default: 2, with 8 ranks or 1 GB 1")
+    parser.add_argument("--rounds", type=int, metavar="N", help="of a turn; default: 2 to 15, by the size")
+    options = parser.parse_args()
+    for word, known in itertools.chain(((s, [*SECTIONS, *PROGRAMS]) for s in options.sections),
+                                       ((s, list(SYSTEMS)) for s in options.only or [])):
+        if word not in known:
+            parser.error(f"{word} is not one of {', '.join(known)}")
+    if any(ranks % 2 or not 2 <= ranks <= 64 for ranks in options.ranks or []):
+        parser.error("--ranks takes even numbers from 2 to 64")
+    return options
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="tests/bench/run aggregation", description="""Sums tensors of float32 over
-        ranks with Nexus, gloo and Open MPI, and measures the limits of this machine.""")
-    parser.add_argument("--wan", action="store_true", help="between two sites with slow links, instead of one machine")
-    parser.add_argument("--paths", action="store_true", help="like --wan: a direct path and a tunnel beside bare TCP")
-    parser.add_argument("--quick", action="store_true", help="about a minute: one turn, fewer rounds")
-    parser.add_argument("--json", action="store_true", help="one JSON document instead of tables")
-    parser.add_argument("--megabytes", metavar="SIZES", type=lambda text: [float(x) for x in text.split(",")],
-                        help="sizes of the tensors; default: 1,10,100; with --wan 1,10; with --paths 40")
-    parser.add_argument("--turns", type=int, metavar="N", help="turns of each system; default: 3; with --wan 2")
-    parser.add_argument("--rounds", type=int, metavar="N", help="rounds of a turn; default: 5; with --wan 2")
-    options = parser.parse_args()
-    options.wan |= options.paths
-    if options.wan and "BENCH_RULES" not in os.environ:
-        script = Path(__file__).parent / "aggregation/wan"
-        os.execv(script, [str(script), str(BUILD), *sys.argv[1:]])
-    options.megabytes = options.megabytes or ([40] if options.paths else [1, 10] if options.wan else [1, 10, 100])
-    options.turns = options.turns or (1 if options.quick else 2 if options.wan else 3)
-    options.rounds = options.rounds or (1 if options.quick and options.wan else 2 if options.wan or options.quick else 5)
-    with tempfile.TemporaryDirectory(prefix="nexus-bench-") as folder:
-        bench = Bench(options, Path(folder))
-        (measure_paths if options.paths else measure_links if options.wan else measure_machine)(bench)
-        if options.json:
-            bench.print_json()
-    return 1 if bench.failed else 0
+    options = parse_options()
+    adopt_orphans()
+    worked = [run_section(section, options) for section in options.sections or ["workers", "machine", *PROGRAMS]]
+    return 0 if all(worked) else 1
 
 
 if __name__ == "__main__":

@@ -5,6 +5,7 @@
 #include <fcntl.h>
 #include <linux/futex.h>
 #include <math.h>
+#include <net/if.h>
 #include <stdatomic.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -31,14 +32,23 @@ struct rounds {
     double tolerance;
     uint64_t round, repeat; /* the present ones */
     uint64_t received;      /* by the link before this round */
+    bool has_link;
     shared_t *shared;
-    FILE *out; /* of rank 0 */
+    FILE *out;   /* of rank 0 */
+    int ask, go; /* pipes to and from the observer; -1: there is none */
 };
 
 void rounds_fail (const char *what, const char *why)
 {
     fprintf (stderr, "%s: %s\n", what, why);
     exit (1);
+}
+
+static int open_pipe (const char *file, const char *ending)
+{
+    char path[4096];
+    snprintf (path, sizeof path, "%s.%s", file, ending);
+    return open (path, O_RDWR | O_CLOEXEC);
 }
 
 rounds_t *rounds_new (int argc, char **argv, unsigned rank, unsigned ranks)
@@ -54,7 +64,10 @@ rounds_t *rounds_new (int argc, char **argv, unsigned rank, unsigned ranks)
                        .count = strtoull (argv[2], NULL, 10) / sizeof (float),
                        .rounds = strtoull (argv[3], NULL, 10),
                        .repeats = strtoull (argv[4], NULL, 10),
-                       .tolerance = strtod (argv[5], NULL)};
+                       .tolerance = strtod (argv[5], NULL),
+                       .has_link = if_nametoindex ("wan") != 0,
+                       .ask = open_pipe (argv[1], "ask"),
+                       .go = open_pipe (argv[1], "go")};
     self->shared = mmap (NULL, sizeof (shared_t), PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     if (self->shared == MAP_FAILED)
         rounds_fail (argv[1], strerror (errno));
@@ -86,6 +99,17 @@ void rounds_meet (rounds_t *self)
     }
     while (atomic_load (&shared->meetings) == meeting)
         syscall (SYS_futex, &shared->meetings, FUTEX_WAIT, meeting, NULL, NULL, 0);
+}
+
+/*  Meets, and lets the observer take a reading while no rank works. */
+static void meet_observed (rounds_t *self, char moment)
+{
+    rounds_meet (self);
+    if (self->ask < 0)
+        return;
+    if (self->rank == 0 && (write (self->ask, &moment, 1) != 1 || read (self->go, &moment, 1) != 1))
+        rounds_fail ("observer", strerror (errno));
+    rounds_meet (self);
 }
 
 static int64_t now_ns (void)
@@ -124,8 +148,8 @@ bool rounds_begin (rounds_t *self, float *data)
         memcpy (data + done, data,
                 (done < self->count - done ? done : self->count - done) * sizeof (float));
     if (self->repeat == 0) {
-        rounds_meet (self);
-        self->received = link_received ();
+        meet_observed (self, 'b');
+        self->received = self->has_link ? link_received () : 0;
         self->shared->began_ns[self->rank] = now_ns ();
     }
     return true;
@@ -174,8 +198,8 @@ void rounds_end (rounds_t *self, const float *result, float factor)
     if (++self->repeat < self->repeats)
         return;
     self->shared->ended_ns[self->rank] = now_ns ();
-    self->shared->received[self->rank] = link_received () - self->received;
-    rounds_meet (self);
+    self->shared->received[self->rank] = self->has_link ? link_received () - self->received : 0;
+    meet_observed (self, 'e');
     if (self->rank == 0)
         record (self);
     if (result)

@@ -15,7 +15,8 @@
         PROGRAM FILE BYTES ROUNDS REPEATS TOLERANCE
 
     FILE        empty, in a directory of its own; FILE.out gets a line for each round:
-                seconds, bytes that the link received
+                seconds, bytes that the link received. If the pipes FILE.ask and FILE.go exist,
+                observer.py reads processor times before and after each round.
     BYTES       of the tensor
     ROUNDS      how many
     REPEATS     sums in a round, for small tensors

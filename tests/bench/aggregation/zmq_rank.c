@@ -1,15 +1,17 @@
-/*  zmq_rank - a rank that only moves the bytes, with libzmq and CURVE: the limit for encrypted
-    sockets
+/*  zmq_rank - a rank that only moves the bytes, with libzmq and CURVE: the limit between two workers
 
-        zmq_rank FILE BYTES ROUNDS REPEATS TOLERANCE RANK RANKS PORT
+        zmq_rank FILE BYTES ROUNDS REPEATS TOLERANCE RANK RANKS PORT PORT
 
-    Each rank sends its tensor over loopback to a process that returns it. So the same bytes travel
-    as from ranks to aggregators and back. Nothing is summed or copied. Rank 0 starts that
-    process. */
+    An all-reduce must move the tensor once from each worker to the other. Here each half of the
+    ranks does that: a rank sends its share to a process that stands for the other worker, and that
+    confirms it. Nothing is summed or copied. Ranks 0 and 1 start these processes. Each process has
+    an I/O thread for each core, and a rank has a connection for each thread. */
 #include "tests/bench/aggregation/rounds.h"
 
 #include <malloc.h>
+#include <sched.h>
 #include <signal.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -18,8 +20,10 @@
 #include <zmq.h>
 
 enum {
-    FRAME = 1 << 20,
-    FLIGHT = 4 /* frames of a rank on their way */
+    FRAME = 256 << 10,
+    BATCH =
+        8, /* frames that are confirmed together; two batches of a connection are on their way */
+    FLOWS_MAX = 16
 };
 
 /*  From the manual of libzmq: it protects nothing here. All processes have the same key. */
@@ -32,82 +36,116 @@ static void need (bool done, const char *what)
         rounds_fail (what, zmq_strerror (zmq_errno ()));
 }
 
-static void *socket_new (int type, const char *port, bool server)
+static size_t count_flows (void)
+{
+    cpu_set_t cores;
+    need (!sched_getaffinity (0, sizeof cores, &cores), "sched_getaffinity");
+    return CPU_COUNT (&cores) < FLOWS_MAX ? (size_t)CPU_COUNT (&cores) : FLOWS_MAX;
+}
+
+static void *context_new (void)
+{
+    void *context = zmq_ctx_new ();
+    zmq_ctx_set (context, ZMQ_IO_THREADS, (int)count_flows ());
+    return context;
+}
+
+/*  affinity 0 makes a server. */
+static void *socket_new (void *context, const char *port, uint64_t affinity)
 {
     char endpoint[64];
     int one = 1;
-    need (!zmq_curve_public (public_key, secret_key), "zmq_curve_public");
-    void *context = zmq_ctx_new ();
-    if (server)
-        zmq_ctx_set (context, ZMQ_IO_THREADS, (int)sysconf (_SC_NPROCESSORS_ONLN));
-    void *socket = zmq_socket (context, type);
+    void *socket = zmq_socket (context, affinity ? ZMQ_DEALER : ZMQ_ROUTER);
     snprintf (endpoint, sizeof endpoint, "tcp://127.0.0.1:%s", port);
     need (socket, "zmq_socket");
-    if (server)
-        need (!zmq_setsockopt (socket, ZMQ_CURVE_SERVER, &one, sizeof one), "CURVE");
-    else
+    need (!zmq_setsockopt (socket, ZMQ_AFFINITY, &affinity, sizeof affinity), "ZMQ_AFFINITY");
+    if (affinity)
         need (!zmq_setsockopt (socket, ZMQ_CURVE_SERVERKEY, public_key, strlen (public_key)) &&
                   !zmq_setsockopt (socket, ZMQ_CURVE_PUBLICKEY, public_key, strlen (public_key)),
               "CURVE");
+    else
+        need (!zmq_setsockopt (socket, ZMQ_CURVE_SERVER, &one, sizeof one), "CURVE");
     need (!zmq_setsockopt (socket, ZMQ_CURVE_SECRETKEY, secret_key, strlen (secret_key)), "CURVE");
-    need (!(server ? zmq_bind (socket, endpoint) : zmq_connect (socket, endpoint)), endpoint);
+    need (!(affinity ? zmq_connect (socket, endpoint) : zmq_bind (socket, endpoint)), endpoint);
     return socket;
 }
 
-/*  Returns each message to its sender, until rank 0 ends. */
+/*  Confirms each frame that is not full, until its parent ends. */
 static void serve (const char *port)
 {
-    void *socket = socket_new (ZMQ_ROUTER, port, true);
-    for (zmq_msg_t message;;) {
-        zmq_msg_init (&message);
-        need (zmq_msg_recv (&message, socket, 0) >= 0, "zmq_msg_recv");
-        int more = zmq_msg_more (&message) ? ZMQ_SNDMORE : 0;
-        need (zmq_msg_send (&message, socket, more) >= 0, "zmq_msg_send");
+    void *socket = socket_new (context_new (), port, 0);
+    for (char route[8];;) {
+        int size = zmq_recv (socket, route, sizeof route, 0);
+        int received = zmq_recv (socket, route, 0, 0);
+        need (size > 0 && received >= 0, "zmq_recv");
+        if (received < FRAME)
+            need (zmq_send (socket, route, (size_t)size, ZMQ_SNDMORE) >= 0 &&
+                      zmq_send (socket, "", 0, 0) >= 0,
+                  "zmq_send");
     }
 }
 
-static void exchange (void *socket, float *data, size_t bytes)
+static void await_confirmation (void *socket)
 {
-    size_t sent = 0, received = 0;
-    while (received < bytes) {
+    char none;
+    need (zmq_recv (socket, &none, 0, 0) >= 0, "zmq_recv");
+}
+
+/*  Sends at most BATCH frames, of which the last one is not full. Returns their bytes. */
+static size_t send_batch (void *socket, char *data, size_t left)
+{
+    size_t sent = 0, size = FRAME;
+    for (int i = 1; size == FRAME; i++, sent += size) {
         zmq_msg_t message;
-        while (sent < bytes && sent - received < (size_t)FLIGHT * FRAME) {
-            size_t size = bytes - sent < FRAME ? bytes - sent : FRAME;
-            zmq_msg_init_data (&message, (char *)data + sent, size, NULL, NULL);
-            need (zmq_msg_send (&message, socket, 0) >= 0, "zmq_msg_send");
-            sent += size;
-        }
-        zmq_msg_init (&message);
-        need (zmq_msg_recv (&message, socket, 0) >= 0, "zmq_msg_recv");
-        received += zmq_msg_size (&message);
-        zmq_msg_close (&message);
+        size = i < BATCH ? FRAME : FRAME - 1;
+        size = left - sent < size ? left - sent : size;
+        zmq_msg_init_data (&message, data + sent, size, NULL, NULL);
+        need (zmq_msg_send (&message, socket, 0) >= 0, "zmq_msg_send");
     }
+    return sent;
+}
+
+static void transfer (void **sockets, size_t flows, char *data, size_t bytes)
+{
+    size_t batches = 0, confirmed = 0;
+    for (size_t sent = 0; sent < bytes; batches++) {
+        if (batches - confirmed == 2 * flows)
+            await_confirmation (sockets[confirmed++ % flows]);
+        sent += send_batch (sockets[batches % flows], data + sent, bytes - sent);
+    }
+    while (confirmed < batches)
+        await_confirmation (sockets[confirmed++ % flows]);
 }
 
 int main (int argc, char **argv)
 {
-    if (argc != ROUNDS_ARGUMENTS + 3)
+    if (argc != ROUNDS_ARGUMENTS + 4)
         rounds_fail (argv[0], "wrong number of arguments");
-    /* By default, malloc gives the memory of large frames back to the kernel each time: that takes longer
-       than the encryption. */
+    /* By default, malloc gives the memory of large frames back to the kernel each time: that takes
+       longer than the encryption. */
     mallopt (M_MMAP_THRESHOLD, 32 << 20);
     mallopt (M_TRIM_THRESHOLD, 1 << 30);
     mallopt (M_TOP_PAD, 16 << 20);
+    need (!zmq_curve_public (public_key, secret_key), "zmq_curve_public");
     unsigned rank = (unsigned)atoi (argv[ROUNDS_ARGUMENTS]);
-    const char *port = argv[ROUNDS_ARGUMENTS + 2];
-    pid_t server = rank == 0 ? fork () : -1;
-    if (server == 0) {
+    unsigned ranks = (unsigned)atoi (argv[ROUNDS_ARGUMENTS + 1]);
+    char **ports = argv + ROUNDS_ARGUMENTS + 2;
+    if (rank < 2 && fork () == 0) {
         prctl (PR_SET_PDEATHSIG, SIGKILL);
-        serve (port);
+        serve (ports[rank]);
     }
-    rounds_t *rounds = rounds_new (argc, argv, rank, (unsigned)atoi (argv[ROUNDS_ARGUMENTS + 1]));
-    size_t bytes = rounds_bytes (rounds);
+    rounds_t *rounds = rounds_new (argc, argv, rank, ranks);
+    size_t bytes = rounds_bytes (rounds), share = bytes / (ranks / 2), flows = count_flows ();
     float *data = malloc (bytes);
     if (!data)
         rounds_fail (argv[0], "out of memory");
-    void *socket = socket_new (ZMQ_DEALER, port, false);
+    void *context = context_new (), *sockets[FLOWS_MAX];
+    for (size_t i = 0; i < flows; i++) { /* one after another, so that the server spreads them */
+        sockets[i] = socket_new (context, ports[1 - rank % 2], UINT64_C (1) << i);
+        transfer (&sockets[i], 1, public_key, 1);
+    }
     while (rounds_begin (rounds, data)) {
-        exchange (socket, data, bytes);
+        transfer (sockets, flows, (char *)data + rank / 2 * share, share);
         rounds_end (rounds, NULL, 1);
     }
     _exit (0); /* libzmq would wait for its threads */
