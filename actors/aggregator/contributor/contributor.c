@@ -119,7 +119,7 @@ static void check_membership (contributor_t *self, context_t *ctx)
     else if (exchange->view.members.items[exchange->args->rank].attempt > exchange->args->attempt)
         exchange->dismissal = "another attempt of this rank runs: this process must end";
     if (exchange->dismissal)
-        calls_fail_all (exchange, ctx, NEXUS_CANCELLED, exchange->dismissal);
+        open_calls_fail_all (exchange, ctx, NEXUS_CANCELLED, exchange->dismissal);
 }
 
 static void check_join (contributor_t *self, context_t *ctx)
@@ -207,7 +207,7 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
         use_view (self, ctx);
     pass_view_on (self, ctx);
     check_membership (self, ctx);
-    calls_pump (&self->exchange, ctx);
+    open_calls_pump (&self->exchange, ctx);
     check_join (self, ctx);
 }
 
@@ -279,7 +279,7 @@ static void receive_leave (contributor_t *self, context_t *ctx, const message_t 
         self->exchange.dismissal || !self->exchange.view.aggregation.shards)
         flush (&self->leaving, ctx);
     else
-        calls_start (&self->exchange, ctx, &self->leaving);
+        open_calls_start (&self->exchange, ctx, &self->leaving);
     check_leave (self, ctx);
 }
 
@@ -300,7 +300,7 @@ static void receive_local (contributor_t *self, context_t *ctx, const message_t 
     } else if (load) {
         codec_auto_report (&self->exchange.encoding, load);
     } else if (start) {
-        calls_start (&self->exchange, ctx, (contributor_call_t *)(uintptr_t)start->call);
+        open_calls_start (&self->exchange, ctx, (contributor_call_t *)(uintptr_t)start->call);
     } else if (join && !self->join) {
         self->join = message_retain ((message_t *)message);
         self->join_since_ns = context_now (ctx);
@@ -318,7 +318,7 @@ static void receive_local (contributor_t *self, context_t *ctx, const message_t 
     } else if (progress) {
         rank_metrics_take_progress (&self->metrics, ctx, progress);
     } else if (message_body (message, gpus_done)) {
-        calls_take_gpu_work (&self->exchange, ctx);
+        open_calls_take_gpu_work (&self->exchange, ctx);
     }
 }
 
@@ -339,7 +339,7 @@ static void contributor_receive (void *state, context_t *ctx, const message_t *m
         receive_view (self, ctx, view);
     } else if (order && agent) {
         sums_take_order (&self->exchange, ctx, order);
-        calls_pump (&self->exchange, ctx);
+        open_calls_pump (&self->exchange, ctx);
     } else if (message_body (message, task_stop) && agent) {
         atomic_store (&self->exchange.args->shared->stopping, 1);
     } else if (message->flags & MESSAGE_REPLY) {
@@ -362,9 +362,9 @@ static void contributor_timer (void *state, context_t *ctx, uint64_t timer, uint
     report_wait (self, ctx);
     check_join (self, ctx);
     sums_tick (&self->exchange, ctx);
-    calls_take_gpu_work (&self->exchange, ctx);
+    open_calls_take_gpu_work (&self->exchange, ctx);
     uplink_tick (&self->exchange.up, ctx);
-    calls_check (&self->exchange, ctx);
+    open_calls_check (&self->exchange, ctx);
     if (now - self->metrics.metrics_at >= MS_TO_NS (1000))
         rank_metrics_flush (&self->metrics, ctx);
     if (now - self->metrics.profile_at >= MS_TO_NS (1000))
@@ -379,7 +379,7 @@ static int contributor_start (void *state, context_t *ctx, const void *args, nex
     contributor_t *self = state;
     self->exchange.args = args;
     self->exchange.agent = address_remote (&self->exchange.args->agent, "agent", 0);
-    self->exchange.up.events = &calls_events;
+    self->exchange.up.events = &open_calls_events;
     self->exchange.up.owner = &self->exchange;
     self->metrics.exchange = &self->exchange;
     series_table_init (&self->exchange.series);
@@ -397,7 +397,7 @@ static int contributor_start (void *state, context_t *ctx, const void *args, nex
 static void contributor_stop (void *state, context_t *ctx)
 {
     contributor_t *self = state;
-    calls_fail_all (&self->exchange, ctx, NEXUS_CANCELLED, "this process leaves the group");
+    open_calls_fail_all (&self->exchange, ctx, NEXUS_CANCELLED, "this process leaves the group");
     sums_stop (&self->exchange, ctx);
     gpus_stop (&self->exchange, ctx);
     uplink_free (&self->exchange.up);

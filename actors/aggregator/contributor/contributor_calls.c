@@ -35,7 +35,7 @@ static void fail_call (exchange_t *self, context_t *ctx, open_t *open, nexus_cod
     end_call (self, ctx, open);
 }
 
-void calls_fail_all (exchange_t *self, context_t *ctx, nexus_code_t code, const char *text)
+void open_calls_fail_all (exchange_t *self, context_t *ctx, nexus_code_t code, const char *text)
 {
     while (self->open.count)
         fail_call (self, ctx, self->open.items[0], code, text);
@@ -91,7 +91,7 @@ static int check_call (const exchange_t *self, const contributor_call_t *call,
                             data_tensor_name (terms));
 }
 
-void calls_start (exchange_t *self, context_t *ctx, contributor_call_t *call)
+void open_calls_start (exchange_t *self, context_t *ctx, contributor_call_t *call)
 {
     call->error = (nexus_error_t){0};
     call->late = false;
@@ -124,7 +124,7 @@ void calls_start (exchange_t *self, context_t *ctx, contributor_call_t *call)
     }
     open->has_loan = !call->output_on_gpu && series_use_loan (&self->series, series, call->output);
     exchange_add_call (self, ctx, open);
-    calls_pump (self, ctx);
+    open_calls_pump (self, ctx);
 }
 
 /*  ---- sending -------------------------------------------------------------------------------- */
@@ -164,7 +164,7 @@ static bool may_start (const exchange_t *self, const open_t *open)
     return before < KEPT_MAX;
 }
 
-void calls_pump (exchange_t *self, context_t *ctx)
+void open_calls_pump (exchange_t *self, context_t *ctx)
 {
     for (size_t i = 0; i < self->open.count; i++) {
         open_t *open = self->open.items[i];
@@ -204,7 +204,7 @@ static void read_missing (exchange_t *self, context_t *ctx, open_t *open)
             send_chunk (self, ctx, open, i, mode);
 }
 
-void calls_check (exchange_t *self, context_t *ctx)
+void open_calls_check (exchange_t *self, context_t *ctx)
 {
     int64_t now = context_now (ctx);
     exchange_check_ended (self, ctx);
@@ -350,7 +350,7 @@ static void advance (exchange_t *self, context_t *ctx, open_t *open)
     if (open->missing) {
         if (is_restored (open))
             start_again (self, ctx, open);
-        else if (is_first (open)) /* otherwise calls_check asks again */
+        else if (is_first (open)) /* otherwise open_calls_check asks again */
             read_missing (self, ctx, open);
         return;
     }
@@ -443,7 +443,7 @@ static void take_refusal (exchange_t *self, context_t *ctx, const flight_t *flig
                result->text);
 }
 
-void calls_take_gpu_work (exchange_t *self, context_t *ctx)
+void open_calls_take_gpu_work (exchange_t *self, context_t *ctx)
 {
     gpu_outcome_t outcome;
     gpus_check (self);
@@ -457,7 +457,7 @@ void calls_take_gpu_work (exchange_t *self, context_t *ctx)
         payload_release (&outcome.payload);
     }
     sums_take_done (self, ctx);
-    calls_pump (self, ctx);
+    open_calls_pump (self, ctx);
 }
 
 static void measure (exchange_t *self, context_t *ctx, const transfer_t *transfer,
@@ -502,7 +502,7 @@ static void ended (void *owner, context_t *ctx, transfer_t *transfer, const chun
     }
     if (is_done)
         exchange_free_flight (self, flight);
-    calls_pump (self, ctx);
+    open_calls_pump (self, ctx);
 }
 
 static payload_t *load (void *owner, context_t *ctx, transfer_t *transfer, chunk_push_t *push)
@@ -555,5 +555,5 @@ static void outdated (void *owner, context_t *ctx)
     exchange_ask_view (owner, ctx);
 }
 
-const uplink_events_t calls_events = {
+const uplink_events_t open_calls_events = {
     .load = load, .ended = ended, .dropped = dropped, .replaced = replaced, .outdated = outdated};

@@ -3,14 +3,14 @@
 
 #include "actors/aggregator/contributor/exchange.h"
 
-void calls_start (exchange_t *self, context_t *ctx, contributor_call_t *call);
+void open_calls_start (exchange_t *self, context_t *ctx, contributor_call_t *call);
 /*  Sends what may be sent. */
-void calls_pump (exchange_t *self, context_t *ctx);
+void open_calls_pump (exchange_t *self, context_t *ctx);
 /*  Continues with what GPUs have done. */
-void calls_take_gpu_work (exchange_t *self, context_t *ctx);
+void open_calls_take_gpu_work (exchange_t *self, context_t *ctx);
 /*  Ends calls that have waited too long. */
-void calls_check (exchange_t *self, context_t *ctx);
-void calls_fail_all (exchange_t *self, context_t *ctx, nexus_code_t code, const char *text);
+void open_calls_check (exchange_t *self, context_t *ctx);
+void open_calls_fail_all (exchange_t *self, context_t *ctx, nexus_code_t code, const char *text);
 
 /*  For the uplink. Their owner is the exchange_t. */
-extern const uplink_events_t calls_events;
+extern const uplink_events_t open_calls_events;
