@@ -233,7 +233,21 @@ void shared_memory_forget (shared_memory_t *self, const record_key_t *key)
         shared_segment_release (task->results);
     }
     pthread_mutex_unlock (&self->lock);
+    if (!task)
+        return;
+    for (size_t i = 0; i < task->kept.count; i++)
+        payload_release (&task->kept.items[i]); /* takes the lock */
+    array_free (&task->kept);
     free (task);
+}
+
+void shared_memory_keep (shared_memory_t *self, const record_key_t *key, payload_t *payload)
+{
+    pthread_mutex_lock (&self->lock);
+    shared_task_t *task = key_table_find (&self->tasks, key);
+    if (task)
+        *array_add (&task->kept) = payload_retain (payload);
+    pthread_mutex_unlock (&self->lock);
 }
 
 /*  ---- payloads ---------------------------------------------------------------------------- */

@@ -77,6 +77,8 @@ payload_t *shared_memory_alloc (shared_memory_t *self, const char *job_id, size_
     not share memory. */
 uint64_t shared_memory_place (shared_memory_t *self, const record_key_t *task,
                               const payload_t *payload);
+/*  Keeps such a payload until the task ends, for an owner that stops before the task has read it. */
+void shared_memory_keep (shared_memory_t *self, const record_key_t *task, payload_t *payload);
 
 /*  ---- the task's side: thread-safe ------------------------------------------------------------
     */

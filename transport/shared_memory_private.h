@@ -26,6 +26,7 @@ typedef struct {
     shared_segment_t *own; /* what the task writes; NULL: nothing yet */
     shared_segment_t *results;
     unsigned offers;
+    ARRAY (payload_t *) kept; /* results that stay until the task ends */
 } shared_task_t;
 
 typedef struct {
