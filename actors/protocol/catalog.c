@@ -11,6 +11,7 @@
 #include "actors/protocol/parcel.h"
 #include "actors/protocol/plugin.h"
 #include "actors/protocol/profile.h"
+#include "actors/protocol/replica.h"
 #include "actors/protocol/api.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/snapshot.h"
@@ -118,6 +119,12 @@ static const catalog_entry_t entries[] = {
     {&parcel_receipt_record, TASK | WORKER},
     {&parcel_attach_record, TASK},
     {&parcel_neighbours_record, WORKER},
+    {&replica_update_record, WORKER},
+    {&replica_state_record, WORKER},
+    {&replica_probe_record, WORKER},
+    {&replica_complete_record, WORKER},
+    {&replica_result_record, WORKER},
+    {&replica_claim_record, WORKER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};

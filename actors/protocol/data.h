@@ -17,6 +17,9 @@
     of the ranks of a worker or of a site (actors/aggregator/level.h). A member is named by its
     lowest rank.
 
+    The terms of a step name its group, and all ranks must use the same terms. So a job changes its
+    members at the first step for which its ranks name another group.
+
     Ranks of one worker may add their contributions among themselves, with NCCL. Then one of them
     pushes the sum, and the others push without a payload: chunk_push.combined.
 
@@ -74,7 +77,8 @@ RECORD_DECLARE (update_terms, UPDATE_TERMS)
     F (ENUM, reduction, data_reduction, .doc = "Of an all_reduce.") \
     F (UINT, root, _, .max = 6143, .doc = "Of a broadcast.") \
     F (ENUM, codec, data_codec, .doc = "How contributions and results may be encoded between workers.") \
-    F (RECORD, update, update_terms, .doc = "Of an update.")
+    F (RECORD, update, update_terms, .doc = "Of an update.") \
+    F (UINT, group, _, .since = 2, .max = 4096, .doc = "Who takes part. Group n has the ranks below n; 0: the ranks of the view in which the step begins.")
 RECORD_DECLARE (round_terms, ROUND_TERMS)
 
 #define PUSH_MODES(E) \
@@ -83,11 +87,9 @@ RECORD_DECLARE (round_terms, ROUND_TERMS)
     E (PUSH_READ, "read")     /* asks for a result without contributing. Of an update, step is 0 for the newest version, or a version + 1 */ \
     E (PUSH_HOLD, "hold")     /* says that this member has the result, which the shard may have lost */ \
     E (PUSH_RESULT, "result") /* the payload is that result, because the shard wants it */ \
-    E (PUSH_MIRROR, "mirror") /* from the other copy: the payload is the mean gradient of the round */ \
-    E (PUSH_STATE, "state")   /* from the other copy: the parameters after that step, then the optimizer's state */ \
-    E (PUSH_COPIED, "copied") /* from the other copy: asks whether the receiver has the version of that step */ \
-    E (PUSH_COMPLETE, "complete") /* from the other copy: the receiver has the whole state now */ \
-    E (PUSH_CLAIM, "claim")   /* from the other copy, after a restart: step says how far its saved state is. Asks whether it is further than the receiver */
+    /* Only to and from a copy on a worker of release 7317fe0, instead of the messages of replica.h: */ \
+    E (PUSH_MIRROR, "mirror") E (PUSH_STATE, "state") E (PUSH_COPIED, "copied") \
+    E (PUSH_COMPLETE, "complete") E (PUSH_CLAIM, "claim")
 RECORD_ENUM (push_mode, PUSH_MODES)
 
 #define CHUNK_STATUSES(E) \
@@ -117,9 +119,9 @@ RECORD_ENUM (chunk_status, CHUNK_STATUSES)
     F (UINT, place, _, .doc = "Where the payload is in shared memory; 0: in this message.") \
     F (UINT, size, _, .max = 16777216, .unit = "bytes", .doc = "Its size there.") \
     F (BOOL, has_base, _, .doc = "The sender has the version before: the answer may be the change to it.") \
-    F (BOOL, restored, _, .doc = "From the other copy: the state was read from disk, and no update has followed.") \
+    F (BOOL, restored, _, .doc = "From a copy of release 7317fe0: the state was read from disk, and no update has followed.") \
     F (BOOL, lost, _, .doc = "Of a question: the result was lost if it was sent already.") \
-    F (ENUM, result_codec, data_codec, .doc = "From the other copy: how it has encoded the result.") \
+    F (ENUM, result_codec, data_codec, .doc = "From a copy of release 7317fe0: how it has encoded the result.") \
     F (STRING, fault, _, .max = 300, .doc = "From a relay, instead of data: how the calls of its ranks differ.") \
     F (UINT, hash, _, .since = 1, .doc = "chunk_hash of the parameters that the rank has, if the job verifies them now; 0: it does not.") \
     F (UINT, combined, _, .since = 1, .doc = "0: this member contributes alone. Else the incarnation of the relay that it is for: the members of the relay have added their contributions. One of them sends the sum, the others send no payload.") \
