@@ -38,6 +38,8 @@ for actor in actors/*/; do
     # protocol is what all share; node puts the others together.
     case $name in node | protocol) continue ;; esac
     others=$(ls actors | grep -vE "^($name|protocol)$" | paste -sd'|')
+    # The communicator runs beside the contributor in a rank, and shares its kernels and deadlines.
+    [ "$name" != collective ] || others="${others/aggregator|/}|aggregator/shard"
     check "$actor" "actors/($others)/"
 done
 check actors/protocol 'actors/(agent|aggregator|election|executor|gateway|ledger|node|registry|scheduler|snapshots)/'
