@@ -74,6 +74,12 @@ nexus_tensor_t *nexus_tensor_new (nexus_group_t *group, const char *name, nexus_
     size_t length = name ? strlen (name) : 0;
     if (group_check (group, error) < 0)
         return NULL;
+    if (type >= NEXUS_INT8 && type <= NEXUS_BOOL) {
+        nexus_error_set (error, NEXUS_INVALID,
+                         "tensor \"%.110s\": only communicators (nexus_comm.h) have the type %s",
+                         name ? name : "", record_choice_name (&comm_type_choices, (int)type));
+        return NULL;
+    }
     if (length < 1 || length > TENSOR_NAME_MAX || !size_of (type)) {
         nexus_error_set (error, NEXUS_INVALID, "tensor \"%.110s\": expected %s", name ? name : "",
                          size_of (type) ? "a name of 1 to 100 characters" : "one of the types");
@@ -164,12 +170,10 @@ static void free_marks (contributor_call_t *call)
     }
 }
 
-/*  Runs on the contributor's thread. */
-static void end_call (contributor_call_t *call, context_t *ctx)
+void call_end (nexus_call_t *self, const nexus_error_t *error)
 {
-    (void)ctx;
-    nexus_call_t *self = call->context;
-    free_marks (call);
+    if (error && error->code != NEXUS_OK)
+        self->call.error = *error;
     uint64_t one = 1;
     int fd = self->group->ended_fd; /* the program can free the call as soon as it has ended */
     pthread_mutex_lock (&self->lock);
@@ -179,6 +183,14 @@ static void end_call (contributor_call_t *call, context_t *ctx)
     if (write (fd, &one, sizeof (one)) < 0) {
         /* the counter is full, so the descriptor is readable */
     }
+}
+
+/*  Runs on the contributor's thread. */
+static void end_call (contributor_call_t *call, context_t *ctx)
+{
+    (void)ctx;
+    free_marks (call);
+    call_end (call->context, NULL);
 }
 
 int nexus_call_ended (const nexus_call_t *call)
@@ -255,9 +267,7 @@ int nexus_wait (nexus_call_t **call_p, int64_t timeout_ms, nexus_outcome_t *ret_
 
 /*  ---- starting a call ------------------------------------------------------------------------ */
 
-/*  Returns a call that contributes input and writes to output. Complete it, then start it. */
-static nexus_call_t *make_call (const nexus_tensor_t *tensor, data_operation_t operation,
-                                uint64_t step, const void *input, void *output)
+nexus_call_t *call_new (nexus_group_t *group)
 {
     nexus_call_t *self = memory_new (sizeof (*self));
     pthread_condattr_t monotonic;
@@ -266,7 +276,15 @@ static nexus_call_t *make_call (const nexus_tensor_t *tensor, data_operation_t o
     pthread_mutex_init (&self->lock, NULL);
     pthread_cond_init (&self->changed, &monotonic);
     pthread_condattr_destroy (&monotonic);
-    self->group = tensor->group;
+    self->group = group;
+    return self;
+}
+
+/*  Returns a call that contributes input and writes to output. Complete it, then start it. */
+static nexus_call_t *make_call (const nexus_tensor_t *tensor, data_operation_t operation,
+                                uint64_t step, const void *input, void *output)
+{
+    nexus_call_t *self = call_new (tensor->group);
     self->tensor = *tensor;
     self->call = (contributor_call_t){
         .terms = {.operation = (int)operation,
@@ -309,10 +327,8 @@ static int use_gpu (nexus_call_t *self, const nexus_tensor_t *input, const nexus
 
 static nexus_call_t *start (nexus_call_t *self)
 {
-    address_t to = address_local ("contributor", 0), from = address_local ("program", 0);
     call_start_t start = {.call = (uint64_t)(uintptr_t)&self->call};
-    message_t *message = message_new (&call_start_record, &start, NULL, &to, &from);
-    runtime_send (self->group->runtime, &message);
+    group_tell (self->group, "contributor", &call_start_record, &start);
     return self;
 }
 
@@ -321,6 +337,12 @@ static int set_options (nexus_call_t *self, const nexus_options_t *options, nexu
     self->call.terms.reduction = REDUCTION_MEAN;
     if (!options)
         return 0;
+    if (options->reduction >= NEXUS_PRODUCT && options->reduction <= NEXUS_XOR)
+        return nexus_error_set (
+            error, NEXUS_INVALID,
+            "tensor \"%s\": only communicators (nexus_comm.h) have the reduction \"%s\"",
+            self->tensor.name,
+            record_choice_name (&comm_reduction_choices, (int)options->reduction));
     if ((unsigned)options->reduction > NEXUS_MIN || (unsigned)options->codec > NEXUS_AS_TOP_K ||
         !(options->weight >= 0 && isfinite (options->weight)))
         return nexus_error_set (error, NEXUS_INVALID,

@@ -2,12 +2,14 @@
     calls
 
     A group is a small node: a runtime with the task's own key, a link to the worker's agent, a lane
-    to the aggregators, and the contributor, each in a thread of its own.
+    to other workers, the communicator and the contributor. The communicator runs on the lane's
+    thread, which saves a wake-up for each parcel; the others have a thread of their own.
 */
 #include "group_private.h"
 
 #include "actors/node/capacity.h"
 #include "actors/protocol/metric_name.h"
+#include "actors/protocol/parcel.h"
 #include "nexus_version.h"
 #include "runtime/memory.h"
 #include "storage/checkpoint.h"
@@ -28,23 +30,34 @@
 
 enum {
     TASK_FILE_BYTES_MAX = 65536,
+    MAILBOX_BYTES_MAX = 512 << 20,
     TIMEOUT_S_MAX = 43200,
     CALL_MS = 86400000, /* the contributor has shorter time limits */
     SHARE_MS = 2000,
+    EXIT_MS = 10000, /* for the data of communicators, if the program does not call nexus_leave */
 };
 
 /*  Messages that a task accepts. */
 static const catalog_entry_t kinds[] = {
-    {&chunk_result_record, ROLE_BIT (ROLE_WORKER)}, {&sum_order_record, ROLE_BIT (ROLE_WORKER)},
-    {&group_view_record, ROLE_BIT (ROLE_WORKER)},   {&task_stop_record, ROLE_BIT (ROLE_WORKER)},
-    {&memory_offer_record, ROLE_BIT (ROLE_WORKER)}, {&pace_rates_record, ROLE_BIT (ROLE_WORKER)},
-    {&path_found_record, ROLE_BIT (ROLE_WORKER)},   {&path_changed_record, ROLE_BIT (ROLE_WORKER)},
+    {&chunk_result_record, ROLE_BIT (ROLE_WORKER)},
+    {&sum_order_record, ROLE_BIT (ROLE_WORKER)},
+    {&group_view_record, ROLE_BIT (ROLE_WORKER)},
+    {&task_stop_record, ROLE_BIT (ROLE_WORKER)},
+    {&memory_offer_record, ROLE_BIT (ROLE_WORKER)},
+    {&pace_rates_record, ROLE_BIT (ROLE_WORKER)},
+    {&path_found_record, ROLE_BIT (ROLE_WORKER)},
+    {&path_changed_record, ROLE_BIT (ROLE_WORKER)},
+    {&parcel_record, ROLE_BIT (ROLE_WORKER)},
+    {&parcel_receipt_record, ROLE_BIT (ROLE_WORKER)},
+    {&parcel_neighbours_record, ROLE_BIT (ROLE_WORKER)},
 };
 static const catalog_t catalog = {kinds, sizeof (kinds) / sizeof (kinds[0])};
 
 static atomic_bool joined;                /* this process has a group */
 static _Atomic (nexus_group_t *) current; /* that group, for leave_at_exit */
 static atomic_bool forked;                /* this is a forked child of such a process */
+static uint64_t sessions;                 /* groups that this process has joined */
+static pthread_rwlock_t current_lock = PTHREAD_RWLOCK_INITIALIZER; /* readers keep current alive */
 
 const char *nexus_version_text (void)
 {
@@ -138,7 +151,7 @@ static void destroy_group (nexus_group_t **self_p)
     nexus_group_t *self = *self_p;
     *self_p = NULL;
     zactor_destroy (&self->contributor);
-    zactor_destroy (&self->lane);
+    zactor_destroy (&self->data);
     zactor_destroy (&self->link);
     runtime_destroy (&self->runtime);
     memory_client_destroy (&self->memory);
@@ -151,14 +164,33 @@ static void destroy_group (nexus_group_t **self_p)
     free (self);
 }
 
+static nexus_group_t *take_current (void)
+{
+    pthread_rwlock_wrlock (&current_lock);
+    nexus_group_t *group = atomic_exchange (&current, NULL);
+    pthread_rwlock_unlock (&current_lock);
+    return group;
+}
+
+static void leave_actor (const nexus_group_t *self, const char *actor, const record_t *kind,
+                         const void *body)
+{
+    nexus_error_t error;
+    if (group_ask (self, actor, kind, body, NULL, &error) < 0)
+        log_warning (self->log, "left the group before all data was delivered",
+                     LOG_TEXT ("error", error.text));
+}
+
 /*  If a program exits without nexus_leave, the threads must end before CZMQ's exit handler runs.
-    This handler runs first, because it is registered later. Data that is not delivered yet is
-    lost. */
+    This handler runs first, because it is registered later. Other ranks may still need the data of
+    a communicator's last call. Other data that is not delivered yet is lost. */
 static void leave_at_exit (void)
 {
-    nexus_group_t *group = atomic_load (&forked) ? NULL : atomic_exchange (&current, NULL);
-    if (group)
-        destroy_group (&group);
+    nexus_group_t *group = atomic_load (&forked) ? NULL : take_current ();
+    if (!group)
+        return;
+    leave_actor (group, P2P_ACTOR, &communicator_leave_record, &(communicator_leave_t){EXIT_MS});
+    destroy_group (&group);
 }
 
 /*  A forked child has a copy of the group's memory, but not its threads: a call would wait for
@@ -189,6 +221,23 @@ int group_check (const nexus_group_t *group, nexus_error_t *error)
     return atomic_load (&forked) ? refuse_child (error) : 0;
 }
 
+int group_enter (uint64_t session, nexus_error_t *error)
+{
+    if (atomic_load (&forked))
+        return refuse_child (error);
+    pthread_rwlock_rdlock (&current_lock);
+    const nexus_group_t *group = atomic_load (&current);
+    if (group && group->communicator_args.p2p.session == session)
+        return 0;
+    group_exit ();
+    return nexus_error_set (error, NEXUS_INVALID, "this process has left the group");
+}
+
+void group_exit (void)
+{
+    pthread_rwlock_unlock (&current_lock);
+}
+
 /*  ---- joining --------------------------------------------------------------------------- */
 
 static zactor_t *start_actor (nexus_group_t *self, const behaviour_t *behaviour, const char *name,
@@ -198,13 +247,35 @@ static zactor_t *start_actor (nexus_group_t *self, const behaviour_t *behaviour,
                      .name = name,
                      .args = args,
                      .thread = true,
-                     .mailbox_bytes_max = (size_t)512 << 20};
+                     .mailbox_bytes_max = MAILBOX_BYTES_MAX};
     return host_new (self->runtime, &child, error);
 }
 
-/*  Sends a request to a local actor and waits. ret_reply may be NULL. */
-static int ask (const nexus_group_t *self, const char *actor, const record_t *kind,
-                const void *body, message_t **ret_reply, nexus_error_t *error)
+static zactor_t *start_data_actors (nexus_group_t *self, nexus_error_t *error)
+{
+    child_t child = {.restart = RESTART_TEMPORARY, .mailbox_bytes_max = MAILBOX_BYTES_MAX};
+    child.behaviour = &link_behaviour;
+    child.name = "lane";
+    child.args = &self->lane_config;
+    self->data_actors[0] = child;
+    child.behaviour = &communicator_behaviour;
+    child.name = P2P_ACTOR;
+    child.args = &self->communicator_args;
+    self->data_actors[1] = child;
+    self->data_spec = (supervisor_spec_t){.children = self->data_actors, .count = 2};
+    return start_actor (self, &supervisor_behaviour, "data", &self->data_spec, error);
+}
+
+void group_tell (const nexus_group_t *self, const char *actor, const record_t *kind,
+                 const void *body)
+{
+    address_t to = address_local (actor, 0), from = address_local ("program", 0);
+    message_t *message = message_new (kind, body, NULL, &to, &from);
+    runtime_send (self->runtime, &message);
+}
+
+int group_ask (const nexus_group_t *self, const char *actor, const record_t *kind, const void *body,
+               message_t **ret_reply, nexus_error_t *error)
 {
     address_t to = address_local (actor, 0);
     message_t *reply = runtime_call (self->runtime, &to, kind, body, CALL_MS, error);
@@ -236,10 +307,10 @@ static int start_actors (nexus_group_t *self, nexus_error_t *error)
     runtime_route (self->runtime, false, "link");
     runtime_route (self->runtime, true, "lane");
     self->link = start_actor (self, &link_behaviour, "link", &self->link_config, error);
-    if (!self->link || ask (self, "link", &link_dial_record, &dial, NULL, error) < 0)
+    if (!self->link || group_ask (self, "link", &link_dial_record, &dial, NULL, error) < 0)
         return -1;
-    self->lane = start_actor (self, &link_behaviour, "lane", &self->lane_config, error);
-    if (!self->lane)
+    self->data = start_data_actors (self, error);
+    if (!self->data)
         return -1;
     self->contributor =
         start_actor (self, &contributor_behaviour, "contributor", &self->args, error);
@@ -264,7 +335,16 @@ static int start_group (nexus_group_t *self, nexus_error_t *error)
                                       .attempt = self->task.attempt,
                                       .agent = self->task.agent,
                                       .timeout_ms = timeout_ms,
-                                      .shared = &self->shared};
+                                      .shared = &self->shared,
+                                      .communicator = P2P_ACTOR};
+    self->communicator_args = (communicator_args_t){.p2p = {.job_id = self->task.job_id,
+                                                            .rank = self->task.rank,
+                                                            .attempt = self->task.attempt,
+                                                            .session = sessions,
+                                                            .agent = self->task.agent},
+                                                    .world = self->task.world,
+                                                    .timeout_ms = timeout_ms,
+                                                    .shared = &self->shared};
     self->keyring = keyring_new ();
     /*  Stderr belongs to the program, so only errors are logged, not what Nexus repairs by
         itself. */
@@ -298,6 +378,8 @@ static void share_memory (nexus_group_t *self)
     const memory_offer_t *offer = reply ? message_body (reply, memory_offer) : NULL;
     self->memory = offer ? memory_client_new (offer, &error) : NULL;
     self->args.memory = self->memory;
+    group_tell (self, P2P_ACTOR, &communicator_memory_record,
+                &(communicator_memory_t){(uintptr_t)self->memory});
     message_release (&reply);
     if (!self->memory)
         log_info (self->log, "no memory is shared with the worker; using sockets",
@@ -318,13 +400,14 @@ nexus_group_t *nexus_join (nexus_error_t *error)
     nexus_group_t *self = memory_new (sizeof (*self));
     self->ended_fd = eventfd (0, EFD_CLOEXEC | EFD_NONBLOCK);
     if (start_group (self, error) < 0 ||
-        ask (self, "contributor", &contributor_join_record,
-             &(contributor_join_t){.timeout_ms = self->join_ms}, NULL, error) < 0) {
+        group_ask (self, "contributor", &contributor_join_record,
+                   &(contributor_join_t){.timeout_ms = self->join_ms}, NULL, error) < 0) {
         destroy_group (&self);
         atomic_store (&joined, false);
         return NULL;
     }
     share_memory (self);
+    sessions++;
     atomic_store (&current, self);
     return self;
 }
@@ -337,12 +420,9 @@ void nexus_leave (nexus_group_t **group_p)
         *group_p = NULL; /* it belongs to the parent */
         return;
     }
-    atomic_store (&current, NULL);
-    nexus_error_t error;
-    if (ask (*group_p, "contributor", &contributor_leave_record, &(contributor_leave_t){0}, NULL,
-             &error) < 0)
-        log_warning ((*group_p)->log, "left the group before all data was delivered",
-                     LOG_TEXT ("error", error.text));
+    take_current ();
+    leave_actor (*group_p, P2P_ACTOR, &communicator_leave_record, &(communicator_leave_t){0});
+    leave_actor (*group_p, "contributor", &contributor_leave_record, &(contributor_leave_t){0});
     destroy_group (group_p);
     atomic_store (&joined, false);
 }
@@ -407,11 +487,8 @@ int nexus_report (nexus_group_t *group, const char *name, uint64_t step, double 
     if (!isfinite (value))
         return nexus_error_set (error, NEXUS_INVALID,
                                 "metric %s: expected a finite value, found %g", name, value);
-    address_t to = address_local ("contributor", 0);
-    address_t from = address_local ("program", 0);
     contributor_report_t report = {.name = name, .step = step, .value = value};
-    message_t *message = message_new (&contributor_report_record, &report, NULL, &to, &from);
-    runtime_send (group->runtime, &message);
+    group_tell (group, "contributor", &contributor_report_record, &report);
     return 0;
 }
 

@@ -1,10 +1,12 @@
-/*  group_private - what group.c and call.c share */
+/*  group_private - what group.c, call.c and comm.c share */
 #pragma once
 
 #include "nexus.h"
 
 #include "actors/aggregator/contributor/contributor.h"
+#include "actors/collective/communicator.h"
 #include "runtime/host.h"
+#include "runtime/supervisor.h"
 #include "transport/link.h"
 
 struct nexus_group {
@@ -15,10 +17,13 @@ struct nexus_group {
     log_t *log;
     runtime_t *runtime;
     zactor_t *link;
-    zactor_t *lane;
+    zactor_t *data; /* a supervisor with the lane and the communicator */
     zactor_t *contributor;
     link_config_t link_config;
     link_config_t lane_config;
+    child_t data_actors[2];
+    supervisor_spec_t data_spec;
+    communicator_args_t communicator_args;
     contributor_args_t args;
     contributor_shared_t shared;
     memory_client_t *memory; /* shared with the worker; or NULL */
@@ -29,3 +34,19 @@ struct nexus_group {
 
 /*  Returns -1 with an error if this process can't use the group. */
 int group_check (const nexus_group_t *group, nexus_error_t *error);
+/*  Keeps the group of that session alive until group_exit. Returns -1 with an error if the process has
+    left it, or can't use it. For objects that may outlive their group. */
+int group_enter (uint64_t session, nexus_error_t *error);
+void group_exit (void);
+
+/*  Sends a message to a local actor. */
+void group_tell (const nexus_group_t *self, const char *actor, const record_t *kind,
+                 const void *body);
+/*  Sends a request to a local actor and waits. ret_reply may be NULL. */
+int group_ask (const nexus_group_t *self, const char *actor, const record_t *kind, const void *body,
+               message_t **ret_reply, nexus_error_t *error);
+
+/*  Returns a call for nexus_wait. */
+nexus_call_t *call_new (nexus_group_t *group);
+/*  Ends it, on any thread. error may be NULL. */
+void call_end (nexus_call_t *self, const nexus_error_t *error);

@@ -9,7 +9,8 @@
     A Nexus job starts one process for each rank. The process joins the job's group and exchanges
     arrays with the other ranks: push_pull (gradients against parameters), all_reduce, broadcast,
     barrier. The arrays go through aggregators, which hold the parameters. A rank can also report
-    metrics and save checkpoints.
+    metrics and save checkpoints. nexus_comm.h has the collectives of MPI and messages, between any
+    subset of the ranks.
 
     There are two ways to exchange arrays. Functions such as nexus_push_pull take arrays of float32,
     and return when the exchange is complete. Functions such as nexus_start_update take tensors of
@@ -156,12 +157,25 @@ typedef enum {
     NEXUS_FLOAT16,
     NEXUS_BFLOAT16,
     NEXUS_INT32,
-    NEXUS_INT64
+    NEXUS_INT64,
+    NEXUS_INT8, /* this one and the following: only for communicators */
+    NEXUS_UINT8,
+    NEXUS_INT16,
+    NEXUS_BOOL /* one byte, 0 or 1 */
 } nexus_type_t;
 
 /*  NEXUS_OR joins the bits, so data of any type can be gathered: each rank fills its own part of
     the buffer and leaves zeros in the others. */
-typedef enum { NEXUS_SUM, NEXUS_MEAN, NEXUS_MAX, NEXUS_OR, NEXUS_MIN } nexus_reduction_t;
+typedef enum {
+    NEXUS_SUM,
+    NEXUS_MEAN,
+    NEXUS_MAX,
+    NEXUS_OR,
+    NEXUS_MIN,
+    NEXUS_PRODUCT, /* this one and the following: only for communicators */
+    NEXUS_AND,
+    NEXUS_XOR
+} nexus_reduction_t;
 
 /*  How values are encoded on a connection to another worker. All but NEXUS_RAW lose precision. What
     a rank's values lose is added to its next ones (error feedback). */
@@ -357,8 +371,8 @@ NEXUS_EXPORT int nexus_checkpoint_load (nexus_group_t *group, uint64_t *ret_step
     returns 0. */
 NEXUS_EXPORT int nexus_stopping (const nexus_group_t *group);
 
-/*  Counts the bytes sent to and received from the aggregators since nexus_join. Both outputs may be
-    NULL. */
+/*  Counts the bytes sent to and received from aggregators and other ranks since nexus_join. Both
+    outputs may be NULL. */
 NEXUS_EXPORT void nexus_traffic (const nexus_group_t *group, uint64_t *ret_pushed,
                                  uint64_t *ret_pulled);
 
@@ -454,5 +468,7 @@ NEXUS_EXPORT void nexus_worker (struct _zsock_t *pipe, void *args);
 #ifdef __cplusplus
 }
 #endif
+
+#include "nexus_comm.h"
 
 #endif
