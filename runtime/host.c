@@ -235,10 +235,10 @@ static void loop (host_t *self)
 
 static int open_host (host_t *self, nexus_error_t *error)
 {
+    poller_init (&self->poller);
     self->inbox = inbox_new (error);
     if (!self->inbox)
         return -1;
-    self->poller.changed = true;
     random_seed (&self->random, random_entropy ());
     self->timers = timers_new ();
     self->pending = pending_new (random_next (&self->random));
@@ -262,8 +262,7 @@ static void close_host (host_t *self)
     }
     timers_destroy (&self->timers);
     pending_destroy (&self->pending);
-    array_free (&self->poller.watches);
-    free (self->poller.fds);
+    poller_free (&self->poller);
 }
 
 /*  Ends the thread. Do not use self after this. */

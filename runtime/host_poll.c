@@ -4,8 +4,59 @@
 
 #include <assert.h>
 #include <errno.h>
+#include <sys/epoll.h>
+#include <unistd.h>
 
 #define POLL_INTERVAL_NS 200000
+
+/*  Each ppoll costs time for every descriptor, and a lane has two for each flow. So libzmq's
+    sockets after the first few are in an epoll set. Other descriptors are not: they may be files,
+    and change their events often. */
+#define POLLED_MAX   16
+#define EPOLL_EVENTS 256
+
+enum { FD_INBOX, FD_PIPE, FD_EPOLL, FD_WATCHES };
+
+void poller_init (poller_t *self)
+{
+    *self = (poller_t){.changed = true, .epoll_fd = -1};
+}
+
+static void close_epoll (poller_t *self)
+{
+    if (self->epoll_fd != -1)
+        close (self->epoll_fd);
+    self->epoll_fd = -1;
+    for (size_t i = 0; i < self->watches.count; i++)
+        self->watches.items[i].in_epoll = false;
+}
+
+void poller_free (poller_t *self)
+{
+    close_epoll (self);
+    array_free (&self->watches);
+    array_free (&self->fds);
+    array_free (&self->by_fd);
+}
+
+/*  Returns false if the kernel refuses: then ppoll takes the descriptor. */
+static bool add_to_epoll (poller_t *self, int fd)
+{
+    if (self->epoll_fd == -1)
+        self->epoll_fd = epoll_create1 (EPOLL_CLOEXEC);
+    struct epoll_event event = {.events = EPOLLIN, .data.fd = fd};
+    return epoll_ctl (self->epoll_fd, EPOLL_CTL_ADD, fd, &event) == 0;
+}
+
+static void remove_watch (poller_t *self, watch_t *watch)
+{
+    /*  A closed descriptor stays in the set while a forked process has a copy: make a new set. */
+    if (watch->in_epoll && epoll_ctl (self->epoll_fd, EPOLL_CTL_DEL, watch->fd, NULL) == -1)
+        close_epoll (self);
+    watch->actor->polls--;
+    *watch = (watch_t){.fd = -1};
+    self->changed = true;
+}
 
 static watch_t *find_watch (host_t *self, const actor_t *actor, const void *socket, int fd)
 {
@@ -27,39 +78,30 @@ void host_watch (actor_t *actor, void *socket, int fd, short events, poll_fn *re
         assert (rc == 0);
     }
     watch_t *watch = find_watch (self, actor, socket, fd);
-    self->poller.changed = true;
     if (!events) {
-        if (watch) {
-            watch->events = 0;
-            watch->actor = NULL;
-            actor->polls--;
-        }
+        if (watch)
+            remove_watch (&self->poller, watch);
         return;
     }
     assert (ready);
     if (!watch) {
         watch = array_add (&self->poller.watches);
+        *watch = (watch_t){.socket = socket, .fd = fd, .actor = actor};
         actor->polls++;
     }
-    *watch = (watch_t){.socket = socket,
-                       .fd = fd,
-                       .events = events,
-                       .ready = ready,
-                       .actor = actor,
-                       .stale = socket != NULL};
+    watch->events = events;
+    watch->ready = ready;
+    watch->stale = socket != NULL;
+    watch->found = false;
+    self->poller.changed = true;
 }
 
 void host_unwatch (actor_t *actor)
 {
     host_t *self = actor->host;
-    for (size_t i = 0; i < self->poller.watches.count && actor->polls; i++) {
-        if (self->poller.watches.items[i].actor == actor) {
-            self->poller.watches.items[i].events = 0;
-            self->poller.watches.items[i].actor = NULL;
-            self->poller.changed = true;
-            actor->polls--;
-        }
-    }
+    for (size_t i = 0; i < self->poller.watches.count && actor->polls; i++)
+        if (self->poller.watches.items[i].actor == actor)
+            remove_watch (&self->poller, &self->poller.watches.items[i]);
 }
 
 /*  Returns the events of a libzmq socket. Its descriptor only signals that something has
@@ -115,32 +157,52 @@ static void compact_watches (host_t *self)
 }
 
 /*  Fills the list for ppoll if a watch has changed. */
-static nfds_t fill_fds (host_t *self)
+static void fill_fds (host_t *self)
 {
-    if (!self->poller.changed)
-        return (nfds_t)(2 + self->poller.watches.count);
-    self->poller.changed = false;
+    poller_t *poller = &self->poller;
+    if (!poller->changed)
+        return;
+    poller->changed = false;
     compact_watches (self);
-    size_t count = 2 + self->poller.watches.count;
-    if (count > self->poller.fd_capacity) {
-        self->poller.fds = memory_grow (self->poller.fds, count * 2 * sizeof *self->poller.fds);
-        self->poller.fd_capacity = count * 2;
+    poller->fds.count = 0;
+    array_extend (&poller->fds, FD_WATCHES);
+    for (size_t i = 0; i < poller->watches.count; i++) {
+        watch_t *watch = &poller->watches.items[i];
+        if (watch->socket && !watch->in_epoll && i >= POLLED_MAX)
+            watch->in_epoll = add_to_epoll (poller, watch->fd);
+        if (watch->in_epoll) {
+            array_extend (&poller->by_fd, (size_t)watch->fd + 1);
+            poller->by_fd.items[watch->fd] = i;
+        } else
+            *array_add (&poller->fds) =
+                (struct pollfd){watch->fd, watch->socket ? POLLIN : watch->events, 0};
     }
-    self->poller.fds[0] = (struct pollfd){inbox_fd (self->inbox), POLLIN, 0};
-    self->poller.fds[1] = (struct pollfd){zsock_fd (self->pipe), POLLIN, 0};
-    for (size_t i = 0; i < self->poller.watches.count; i++) {
-        const watch_t *watch = &self->poller.watches.items[i];
-        self->poller.fds[2 + i] =
-            (struct pollfd){watch->fd, watch->socket ? POLLIN : watch->events, 0};
-    }
-    return (nfds_t)count;
+    poller->fds.items[FD_INBOX] = (struct pollfd){inbox_fd (self->inbox), POLLIN, 0};
+    poller->fds.items[FD_PIPE] = (struct pollfd){zsock_fd (self->pipe), POLLIN, 0};
+    poller->fds.items[FD_EPOLL] = (struct pollfd){poller->epoll_fd, POLLIN, 0};
+}
+
+/*  Gives the watches what ppoll has found. */
+static void note_events (poller_t *self)
+{
+    const struct pollfd *next = &self->fds.items[FD_WATCHES];
+    for (size_t i = 0; i < self->watches.count; i++)
+        if (!self->watches.items[i].in_epoll)
+            self->watches.items[i].polled = next++->revents;
+    if (!self->fds.items[FD_EPOLL].revents)
+        return;
+    struct epoll_event events[EPOLL_EVENTS];
+    for (int i = epoll_wait (self->epoll_fd, events, EPOLL_EVENTS, 0); i > 0; i--)
+        self->watches.items[self->by_fd.items[events[i - 1].data.fd]].polled = POLLIN;
 }
 
 /*  Returns the events for which the watch must be called. */
-static short events_of (watch_t *watch, short polled)
+static short events_of (watch_t *watch)
 {
     bool found = watch->found;
+    short polled = watch->polled;
     watch->found = false;
+    watch->polled = 0;
     if (!watch->socket)
         return polled & (watch->events | POLLERR | POLLHUP | POLLNVAL);
     if (found || (polled && watch->events & POLL_DRAINS))
@@ -148,14 +210,14 @@ static short events_of (watch_t *watch, short polled)
     return polled ? socket_events (watch->socket) & watch->events : 0;
 }
 
-static void dispatch (host_t *self, nfds_t count)
+static void dispatch (host_t *self)
 {
     /* A callback may add watches after the last one, and remove any (actor is NULL). */
-    for (size_t i = 0; i + 2 < count; i++) {
+    for (size_t i = 0, count = self->poller.watches.count; i < count; i++) {
         watch_t watch = self->poller.watches.items[i];
-        if (!watch.actor || watch.actor->ending)
+        if (!(watch.polled || watch.found) || !watch.actor || watch.actor->ending)
             continue;
-        short events = events_of (&self->poller.watches.items[i], self->poller.fds[2 + i].revents);
+        short events = events_of (&self->poller.watches.items[i]);
         if (!events)
             continue;
         if (watch.socket && !(watch.events & POLL_DRAINS))
@@ -186,18 +248,19 @@ void host_poll (host_t *self)
 {
     int64_t left = time_to_sleep (self);
     struct timespec ts = {left / 1000000000, left % 1000000000};
-    nfds_t count = fill_fds (self);
-    int rc = -1;
+    fill_fds (self);
+    struct pollfd *fds = self->poller.fds.items;
+    int rc = 0;
     if (left > 0 || host_poll_is_due (self)) {
-        rc = ppoll (self->poller.fds, count, left == INT64_MAX ? NULL : &ts, NULL);
+        rc = ppoll (fds, self->poller.fds.count, left == INT64_MAX ? NULL : &ts, NULL);
         assert (rc != -1 || errno == EINTR || errno == ENOMEM);
         self->poller.polled_ns = clock_now_ns ();
     }
-    for (nfds_t i = 0; rc == -1 && i < count; i++)
-        self->poller.fds[i].revents = 0;
-    inbox_wake (self->inbox, self->poller.fds[0].revents);
-    if (self->poller.fds[1].revents)
+    if (rc > 0)
+        note_events (&self->poller);
+    inbox_wake (self->inbox, rc > 0 && fds[FD_INBOX].revents);
+    if (rc > 0 && fds[FD_PIPE].revents)
         host_read_pipe (self);
     if (self->root)
-        dispatch (self, count);
+        dispatch (self);
 }

@@ -58,15 +58,18 @@ typedef struct {
     actor_t *actor; /* NULL: removed */
     bool stale;     /* the libzmq socket was used, so its descriptor may miss events */
     bool found;     /* libzmq reported an event when it was asked */
+    bool in_epoll;
+    short polled; /* events of its descriptor in the last poll */
 } watch_t;
 
 /*  For host_poll.c. */
 typedef struct {
     ARRAY (watch_t) watches;
-    bool changed;       /* fds must be filled again */
-    struct pollfd *fds; /* inbox, pipe, watches */
-    size_t fd_capacity;
-    int64_t polled_ns; /* the last call of ppoll */
+    bool changed;              /* fds must be filled again */
+    ARRAY (struct pollfd) fds; /* inbox, pipe, epoll_fd, and the watches that are not in it */
+    int epoll_fd;              /* -1: none */
+    ARRAY (size_t) by_fd;      /* the indexes of the watches in epoll_fd */
+    int64_t polled_ns;         /* the last call of ppoll */
 } poller_t;
 
 struct host {
@@ -136,6 +139,8 @@ void actor_report_depth (actor_t *actor, double depth);
 
 /*  ---- host_poll.c ---------------------------------------------------------- */
 
+void poller_init (poller_t *self);
+void poller_free (poller_t *self);
 /*  Implement context_poll and context_used. */
 void host_watch (actor_t *actor, void *socket, int fd, short events, poll_fn *ready);
 void host_used (actor_t *actor, void *socket);

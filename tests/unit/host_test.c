@@ -864,6 +864,75 @@ static void test_poll (void **state)
     runtime_destroy (&runtime);
 }
 
+/*  More than ppoll takes: the others are in an epoll set. */
+enum { MANY = 40 };
+static void *many_sockets[MANY];
+
+/*  A socket gets its own number. With MANY added, that is its last message. */
+static void one_of_many_ready (void *state, context_t *ctx, void *socket, int fd, short events)
+{
+    (void)fd, (void)events;
+    script_t *self = *(script_t **)state;
+    for (uint8_t number; zmq_recv (socket, &number, 1, ZMQ_DONTWAIT) == 1;) {
+        assert_ptr_equal (socket, many_sockets[number % MANY]);
+        if (number >= MANY)
+            context_poll (ctx, socket, -1, 0, NULL);
+        atomic_fetch_add (&self->flag, 1);
+    }
+}
+
+static void *one_of_many (runtime_t *runtime, int type, int number)
+{
+    char endpoint[32];
+    snprintf (endpoint, sizeof endpoint, "inproc://%d", number);
+    void *socket = zmq_socket (runtime_zmq (runtime), type);
+    assert_int_equal ((type == ZMQ_PULL ? zmq_bind : zmq_connect) (socket, endpoint), 0);
+    return socket;
+}
+
+static int many_start (script_t *self, context_t *ctx, nexus_error_t *error)
+{
+    (void)self, (void)error;
+    for (int i = 0; i < MANY; i++) {
+        many_sockets[i] = one_of_many (context_runtime (ctx), ZMQ_PULL, i);
+        context_poll (ctx, many_sockets[i], -1, POLLIN | POLL_DRAINS, one_of_many_ready);
+    }
+    return 0;
+}
+
+static void many_stop (script_t *self, context_t *ctx)
+{
+    (void)self, (void)ctx;
+    for (int i = 0; i < MANY; i++)
+        zmq_close (many_sockets[i]);
+}
+
+static void test_poll_many_sockets (void **state)
+{
+    (void)state;
+    runtime_t *runtime = make_runtime ();
+    script_t script = {.start = many_start, .stop = many_stop};
+    zactor_t *host = make_host (runtime, &script, "edge");
+    void *senders[MANY];
+    for (int i = 0; i < MANY; i++)
+        senders[i] = one_of_many (runtime, ZMQ_PUSH, i);
+    /* The even ones leave, so the odd ones get other places in the host's list. */
+    for (int i = 0; i < MANY; i++) {
+        zmq_send (senders[i], &(uint8_t){(uint8_t)(i % 2 ? i : MANY + i)}, 1, 0);
+        wait_flag (&script, i + 1);
+    }
+    for (int i = 0; i < MANY; i++)
+        zmq_send (senders[i], &(uint8_t){(uint8_t)i}, 1, 0);
+    wait_flag (&script, MANY + MANY / 2);
+    for (int i = 0; i < MANY; i++) {
+        zmq_setsockopt (senders[i], ZMQ_LINGER, &(int){0}, sizeof (int));
+        zmq_close (senders[i]);
+    }
+    end_host (runtime, &host);
+    assert_int_equal (atomic_load (&script.flag), MANY + MANY / 2);
+    runtime_destroy (&runtime);
+}
+
 /*  ---- under load --------------------------------------------------------------------------- */
 
 typedef struct {
@@ -997,6 +1066,7 @@ int main (void)
         cmocka_unit_test (test_watch),
         cmocka_unit_test (test_thread_that_does_not_stop),
         cmocka_unit_test (test_poll),
+        cmocka_unit_test (test_poll_many_sockets),
         cmocka_unit_test (test_destruction_under_load),
         cmocka_unit_test (test_order_between_two_actors),
         cmocka_unit_test (test_two_runtimes),
