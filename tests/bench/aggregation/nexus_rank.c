@@ -1,7 +1,8 @@
 /*  nexus_rank - a rank of a Nexus job, which uses the public API
 
-        nexus_rank FILE BYTES ROUNDS REPEATS TOLERANCE ordinary|registered|update
+        nexus_rank FILE BYTES ROUNDS REPEATS TOLERANCE communicator|ordinary|registered|update
 
+    communicator nexus_comm_all_reduce in place: no aggregator takes part
     ordinary     nexus_all_reduce on the program's own buffer
     registered   an all-reduce of a tensor whose buffer Nexus has allocated
     update       nexus_push_pull: the aggregators update the parameters */
@@ -37,6 +38,22 @@ static void all_reduce (nexus_group_t *group, rounds_t *rounds)
               "nexus_all_reduce");
         rounds_end (rounds, data, 1);
     }
+    free (data);
+}
+
+static void all_reduce_among_ranks (nexus_group_t *group, rounds_t *rounds)
+{
+    float *data = buffer_new (rounds);
+    size_t count = rounds_bytes (rounds) / sizeof (float);
+    nexus_comm_t *comm = nexus_comm_new (group, "bench", NULL, 0, &error);
+    need (comm, "nexus_comm_new");
+    while (rounds_begin (rounds, data)) {
+        nexus_call_t *call =
+            nexus_comm_all_reduce (comm, data, data, count, NEXUS_FLOAT32, NEXUS_SUM, &error);
+        need (call && !nexus_wait (&call, -1, NULL, &error), "nexus_comm_all_reduce");
+        rounds_end (rounds, data, 1);
+    }
+    nexus_comm_destroy (&comm);
     free (data);
 }
 
@@ -81,7 +98,9 @@ int main (int argc, char **argv)
     need (group, "nexus_join");
     rounds_t *rounds =
         rounds_new (argc, argv, (unsigned)nexus_rank (group), (unsigned)nexus_world_size (group));
-    if (strcmp (how, "registered") == 0)
+    if (strcmp (how, "communicator") == 0)
+        all_reduce_among_ranks (group, rounds);
+    else if (strcmp (how, "registered") == 0)
         all_reduce_registered (group, rounds);
     else if (strcmp (how, "update") == 0)
         update (group, rounds);
