@@ -246,6 +246,15 @@ NEXUS_EXPORT nexus_call_t *nexus_start_all_reduce (nexus_tensor_t *tensor, uint6
 NEXUS_EXPORT nexus_call_t *nexus_start_broadcast (nexus_tensor_t *tensor, uint64_t step, int root,
                                                   nexus_error_t *error);
 
+/*  Saves memory. If an aggregator is lost, a rank may have to hand a result to the others. So Nexus
+    keeps copies of the last two results of each name. After nexus_lend, it keeps the result of an
+    all-reduce or a broadcast in the tensor instead, if that is in main memory and begins at data.
+
+    Do not change or free the tensor until nexus_reclaim has returned. Call that when all ranks have
+    the result: after another call that each rank starts only when it has waited for this one. */
+NEXUS_EXPORT int nexus_lend (nexus_group_t *group, const void *data, nexus_error_t *error);
+NEXUS_EXPORT int nexus_reclaim (nexus_group_t *group, const void *data, nexus_error_t *error);
+
 typedef enum {
     NEXUS_SGD,      /* with momentum; as torch.optim.SGD */
     NEXUS_NESTEROV, /* the same with Nesterov momentum: the outer step of DiLoCo */

@@ -97,6 +97,8 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_gpu_copy", c.c_int, c.c_void_p, c.c_void_p, _count, c.c_void_p),
     ("nexus_start_all_reduce", c.c_void_p, _tensor, _step, c.POINTER(Options)),
     ("nexus_start_broadcast", c.c_void_p, _tensor, _step, c.c_int),
+    ("nexus_lend", c.c_int, _group, c.c_void_p),
+    ("nexus_reclaim", c.c_int, _group, c.c_void_p),
     ("nexus_start_parameters", c.c_void_p, _tensor),
     ("nexus_start_update", c.c_void_p, _tensor, _tensor, c.POINTER(Update), c.POINTER(Options)),
     ("nexus_wait", c.c_int, c.POINTER(c.c_void_p), c.c_int64, c.POINTER(Outcome)),

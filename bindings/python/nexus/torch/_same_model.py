@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import zlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import torch
@@ -70,19 +70,30 @@ def _bytes(tensor: torch.Tensor) -> torch.Tensor:
     return tensor.detach().cpu().contiguous().reshape(-1).view(torch.uint8)
 
 
-def copy(group: Group, tensors: list[torch.Tensor], root: int = 0) -> None:
-    """Copies the tensors of rank ``root`` to all ranks, in one exchange."""
-    data: Any = torch.cat([_bytes(tensor) for tensor in tensors])
+def copy(group: Group, tensors: list[torch.Tensor], root: int = 0,
+         lend: Callable[[torch.Tensor], None] = lambda data: None) -> None:
+    """Copies the tensors of rank ``root`` to all ranks, in one exchange. lend: gets the array that travels."""
+    sizes = [tensor.numel() * tensor.element_size() for tensor in tensors]
+    padding = torch.zeros(-sum(sizes) % 4, dtype=torch.uint8)  # whole words travel without a copy
+    data: Any = torch.cat([*(_bytes(tensor) for tensor in tensors), padding])
+    lend(data)
     group.broadcast(data, root)
-    for tensor, part in zip(tensors, data.split([_bytes(tensor).numel() for tensor in tensors])):
+    for tensor, part in zip(tensors, data.split([*sizes, len(padding)])):
         tensor.data.copy_(part.clone().view(tensor.dtype).view(tensor.shape))
+
+
+def _sums(tensor: torch.Tensor) -> list[float]:
+    """Returns the sum of the values, and that of their amounts. A whole tensor in float64 could be large."""
+    pieces = tensor.reshape(-1).split(1 << 20)
+    return [float(sum(piece.sum(dtype=torch.float64) for piece in pieces)),
+            float(sum(piece.abs().sum(dtype=torch.float64) for piece in pieces))]
 
 
 def find_difference(group: Group, parameters: Mapping[str, torch.Tensor], exempt: bool, step: int | None) -> str:
     """Compares the values of the ranks' parameters, and describes the first difference. Different processors round
     differently, so the last bits don't count. exempt: the script of this rank has loaded other weights on purpose."""
     tensors = [tensor.detach() for tensor in parameters.values()]
-    sums = [[float(tensor.sum(dtype=torch.float64)), float(tensor.abs().sum(dtype=torch.float64))] for tensor in tensors]
+    sums = [_sums(tensor) for tensor in tensors]
     flags = [[tensor.element_size() < 4, not exempt] for tensor in tensors]  # zeros from a rank that has ended
     table = group.all_gather(torch.cat([sample(tensors), torch.tensor(sums), torch.tensor(flags).float()], 1),
                              name="models at the end", step=step)

@@ -7,6 +7,8 @@ import types
 from collections.abc import Callable
 from typing import Any
 
+from nexus.torch.compiling import uncompiled
+
 
 def call_after_step(optimizer: Any, function: Callable[[], None], before: Callable[[], None] = lambda: None) -> None:
     """Calls a function after each step of an optimizer, and another one before it. Schedulers may be made before and
@@ -15,7 +17,7 @@ def call_after_step(optimizer: Any, function: Callable[[], None], before: Callab
     The method of the instance is replaced. The hooks of torch 2 run twice where a user's optimizer calls
     the step of its parent, and torch 1 has none.
     """
-    old = optimizer.step
+    old, function, before = optimizer.step, uncompiled(function), uncompiled(before)
     accumulation = getattr(optimizer, "gradient_state", None)  # Accelerate's optimizer ignores some calls
 
     @functools.wraps(old)  # copies the marks of schedulers too
