@@ -345,22 +345,20 @@ static void put_messages (page_t *self)
         ALL = ROLE_BIT (ROLE_MASTER) | ROLE_BIT (ROLE_WORKER) | ROLE_BIT (ROLE_TASK) |
               ROLE_BIT (ROLE_JOINER)
     };
-    static const record_t *const own[] = {&link_hello_record, &link_credit_record,
-                                          &link_refusal_record, &link_piece_record};
     buffer_printf (&self->text,
                    "## Messages\n\nAll messages between nodes; [the protocol](internals/links.md) "
                    "explains them. A "
                    "message is dropped if its sender does not have one of the roles in From. Any "
                    "request can be answered with failure or done.\n\n"
                    "| Id | Kind | From | Lane | Meaning |\n| --- | --- | --- | --- | --- |\n");
-    for (size_t i = 0; i < sizeof (own) / sizeof (own[0]); i++)
-        put_kind (self, own[i], ALL);
+    for (size_t i = 0; i < link_own_record_count; i++)
+        put_kind (self, link_own_records[i], ALL);
     for (size_t i = 0; i < protocol_catalog.count; i++)
         put_kind (self, protocol_catalog.entries[i].kind, protocol_catalog.entries[i].senders);
     buffer_printf (&self->text, "\n");
     put_ranges (self);
-    for (size_t i = 0; i < sizeof (own) / sizeof (own[0]); i++)
-        put_record (self, own[i]);
+    for (size_t i = 0; i < link_own_record_count; i++)
+        put_record (self, link_own_records[i]);
     for (size_t i = 0; i < protocol_catalog.count; i++)
         put_record (self, protocol_catalog.entries[i].kind);
     buffer_printf (&self->text, "## Memberships\n\nWhat the cluster's root signs.\n\n");

@@ -1,4 +1,4 @@
-#include "transport/link_private.h"
+#include "transport/link_flows.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -42,13 +42,18 @@ RECORD_DEFINE (link_piece, 305, 0, "A part of a frame on a channel.", LINK_PIECE
 RECORD_DEFINE (link_status, 22, 0, "The status of a link.", LINK_STATUS)
 #undef RECORD_SELF
 
+const record_t *const link_own_records[] = {
+    &link_hello_record, &link_credit_record, &link_refusal_record, &link_piece_record,
+    &flow_open_record,  &flow_piece_record,  &flow_ack_record};
+const size_t link_own_record_count = sizeof link_own_records / sizeof link_own_records[0];
+
 #define TICK_MS     100
-#define BUDGET_MS   20
+#define STEP_MS     FLOWS_STEP_MS
 #define WATCH_TICKS (STALL_STEP_MS / TICK_MS)
 
 /*  The data of a timer: a peer_t *, or one of these. */
-#define TIMER_TICK   0
-#define TIMER_BUDGET 1
+#define TIMER_TICK 0
+#define TIMER_STEP 1
 
 /*  Disconnects a peer whose key is not permitted any more. */
 static void cut_off (link_t *self, peer_t *peer)
@@ -56,6 +61,7 @@ static void cut_off (link_t *self, peer_t *peer)
     accept_read_events (self);
     connection_shut (peer->in.fd, peer->in.address);
     dial_stop (self, peer);
+    connection_end_bundle (&peer->in);
     peer->in.open = false;
     peer_update (self, peer);
     send_drop_all (self, peer, DROP_REVOKED);
@@ -117,6 +123,7 @@ static void on_dial (link_t *self, const message_t *message, const link_dial_t *
 static void hang_up (link_t *self, peer_t *peer)
 {
     send_flush (self, peer);
+    bundle_finish (&peer->out);
     dial_stop (self, peer);
     if (!peer->route)
         send_drop_all (self, peer, DROP_HANGUP);
@@ -245,6 +252,7 @@ static void link_end_turn (void *state, context_t *ctx)
         next = peer->waiting_next;
         send_flush (self, peer);
     }
+    bundles_end_turn (self);
 }
 
 static void tick (link_t *self)
@@ -277,13 +285,21 @@ static void tick (link_t *self)
     }
 }
 
+static void step (link_t *self)
+{
+    receive_check_budgets (self);
+    bundles_step (self);
+    for (peer_t *peer = self->dialled; peer && self->config->data; peer = peer->dial->next)
+        flows_dial_step (self, peer->dial);
+}
+
 static void link_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
 {
     link_t *self = state;
     peer_t *peer = (peer_t *)(uintptr_t)data;
-    if (data == TIMER_BUDGET) {
-        receive_check_budgets (self);
-        context_after (ctx, MS_TO_NS (BUDGET_MS), TIMER_BUDGET);
+    if (data == TIMER_STEP) {
+        step (self);
+        context_after (ctx, MS_TO_NS (STEP_MS), TIMER_STEP);
     } else if (data == TIMER_TICK) {
         tick (self);
         context_after (ctx, MS_TO_NS (TICK_MS), TIMER_TICK);
@@ -330,6 +346,9 @@ static void start_metrics (link_t *self)
     self->metrics.refused = counter (self, failures, failures_help, "reason", "refused");
     self->metrics.failed = counter (self, failures, failures_help, "reason", "handshake");
     self->metrics.exceeded = counter (self, exceeded, exceeded_help, NULL, NULL);
+    self->metrics.repeated =
+        counter (self, "nexus_link_repeated_bytes_total",
+                 "Bytes that were sent again, because their flow was slow or lost.", NULL, NULL);
     for (int i = 0; i < DROPS; i++)
         self->metrics.dropped[i] =
             counter (self, "nexus_link_dropped_total", "Messages that were dropped, by reason.",
@@ -339,6 +358,9 @@ static void start_metrics (link_t *self)
     self->metrics.connections =
         metrics_gauge (context_metrics (self->ctx), "nexus_link_connections",
                        "Connections that peers have opened, with and without a hello.", label);
+    self->metrics.flows =
+        metrics_gauge (context_metrics (self->ctx), "nexus_link_flows",
+                       "Open flows, besides the first connection to each peer.", label);
     self->metrics.peers =
         metrics_gauge (context_metrics (self->ctx), "nexus_link_peers", "Connected peers.", label);
 }
@@ -396,7 +418,7 @@ static int link_start (void *state, context_t *ctx, const void *args, nexus_erro
         return -1;
     }
     context_after (ctx, MS_TO_NS (TICK_MS), TIMER_TICK);
-    context_after (ctx, MS_TO_NS (BUDGET_MS), TIMER_BUDGET);
+    context_after (ctx, MS_TO_NS (STEP_MS), TIMER_STEP);
     return 0;
 }
 
@@ -406,12 +428,17 @@ static void link_stop (void *state, context_t *ctx)
     link_end_turn (self, ctx);
     while (self->peers) {
         peer_t *peer = self->peers;
+        bundle_finish (&peer->out);
+        bundle_finish (&peer->in);
         dial_stop (self, peer);
         peer->in.open = false;
         peer_update (self, peer);
         send_drop_all (self, peer, DROP_DEADLINE);
         peer_forget (self, peer);
     }
+    bundles_end_turn (self);
+    array_free (&self->bundles);
+    array_free (&self->due_bundles);
     array_free (&self->subscribers);
     accept_stop (self);
     buffer_free (&self->frame);

@@ -17,6 +17,10 @@
     copied. So a heartbeat never waits for a tensor. With at least two io_threads in the runtime,
     the first one serves only the control link.
 
+    Flows. When a lane has much to send, its connection gets further flows: to fill a long path, and
+    to encrypt on several cores (flows/flows.h). Actors notice nothing of them, except that the link
+    keeps a payload until it has arrived.
+
     Files and logs. A worker sends the kinds that the catalog marks on channels: further connections
     to a master, which its pacer slows down while tensors wait (pacer.h). They may overtake other
     kinds. An older master gets them on the control connection.
@@ -34,14 +38,15 @@
 
     Delivery. Messages between two actors arrive in order while a connection lasts, and at most
     once. While there is no connection, or the peer is slow, messages wait: up to queue_count_max
-    messages and queue_bytes_max bytes for each peer, and up to queue_ms. Then they are dropped, and
-    the sender of a request gets a failure record. Dropped messages are counted in
-    nexus_link_dropped_total{reason}.
+    messages and queue_bytes_max bytes for each peer, and up to queue_ms; on a lane that time does not
+    run while the connection works. Then they are dropped, and the sender of a request gets a failure
+    record. Dropped messages are counted in nexus_link_dropped_total{reason}.
 
     Limits for peers. A peer may have a limited number of bytes in flight to this node: its credit,
-    one frame and 1 MiB; or 8 KiB before its hello. The link ends a connection that exceeds this,
-    and counts it in nexus_link_exceeded_total. The bytes that the kernel has received are compared
-    with the messages that have arrived (link_budget.h), so a message that never ends is found, too.
+    one frame and 1 MiB; or 8 KiB before its hello. That covers all flows of a connection. The link
+    ends a connection that exceeds this, and counts it in nexus_link_exceeded_total. The bytes that
+    the kernel has received are compared with the messages that have arrived (link_budget.h), so a
+    message that never ends is found, too.
 
     Caveats. A request from another node can't be forwarded to a third one. The data of a received
     payload is aligned to 8 bytes only.
@@ -154,7 +159,10 @@ RECORD_DECLARE (link_status, LINK_STATUS)
     F (UINT,   last_service, _, .doc = "The service number of the process that used the sender's directory last.") \
     F (UINT,   last_incarnation, _, .doc = "The incarnation of that process.") \
     F (BOOL,   channels,    _, .since = 2, .doc = "The sender accepts channels.")                      \
-    F (UINT,   channel,     _, .since = 2, .max = 2, .doc = "This connection is a channel: 1 for files, 2 for logs.")
+    F (UINT,   channel,     _, .since = 2, .max = 2, .doc = "This connection is a channel: 1 for files, 2 for logs.") \
+    F (UINT,   flows,       _, .since = 2, .doc = "From the caller of a lane: a number by which further flows name this connection. The answer repeats it. 0: no flows.") \
+    F (BOOL,   far,         _, .since = 2, .doc = "The caller has found that the connection crosses a distance.") \
+    F (UINT,   threads,     _, .since = 2, .max = 65535, .doc = "How many threads of the sender encrypt for this link.")
 RECORD_DECLARE (link_hello, LINK_HELLO)
 
 #define LINK_REFUSAL(F)                                                                                \
@@ -179,3 +187,7 @@ RECORD_DECLARE (link_credit, LINK_CREDIT)
 RECORD_DECLARE (link_piece, LINK_PIECE)
 
 /* clang-format on */
+
+/*  The records that links send each other, without an actor. They are in no catalog. */
+extern const record_t *const link_own_records[];
+extern const size_t link_own_record_count;

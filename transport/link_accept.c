@@ -1,4 +1,4 @@
-#include "transport/link_private.h"
+#include "transport/link_flows.h"
 
 #include <errno.h>
 #include <poll.h>
@@ -33,7 +33,8 @@ static void closed (link_t *self, int fd)
     link_anonymous_remove (self->anonymous, fd);
     if (self->connections)
         self->connections--;
-    link_budget_forget (self->budget, fd);
+    link_budget_forget_socket (self->budget, fd, &self->server.rounds);
+    bundles_note_end (self, fd);
     for (peer_t *peer = self->peers; peer; peer = peer->next)
         if (peer->in.open && peer->in.fd == fd)
             peer_close_connection (self, peer, &peer->in);
@@ -54,6 +55,13 @@ void accept_read_events (link_t *self)
             closed (self, value);
     }
     metric_set (self->metrics.connections, (double)self->connections);
+}
+
+void accept_catch_up (link_t *self, int fd)
+{
+    do
+        accept_read_events (self);
+    while (link_socket_await_accepted (&self->server, fd));
 }
 
 /*  ---- start and stop ------------------------------------------------------------- */

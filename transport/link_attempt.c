@@ -80,7 +80,9 @@ const address_t *attempt_resolver (link_t *self)
 static attempt_t open_socket (link_t *self, const dial_t *dial, way_t *way, const char *address)
 {
     void *zmq = runtime_zmq (context_runtime (self->ctx));
-    if (link_socket_client (&way->socket, zmq, &self->profile, &dial->peer->key, NULL) == -1 ||
+    link_profile_t profile = self->profile;
+    profile.flow = way->flow;
+    if (link_socket_client (&way->socket, zmq, &profile, &dial->peer->key, NULL) == -1 ||
         zmq_connect (way->socket.socket, address) == -1) {
         const char *reason = zmq_strerror (errno);
         link_socket_close (&way->socket);

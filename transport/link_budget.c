@@ -21,6 +21,10 @@ typedef struct {
     uint64_t received;      /* by the kernel, as it was at the last check */
     uint64_t taken;
     bool caught_up; /* a message was taken that had not come yet at the last check */
+    bool shares;    /* it counts for first, and has no budget of its own */
+    bool has_flows; /* others count for it */
+    int first;
+    uint64_t flows_excess; /* of these others, during a check */
 } entry_t;
 
 struct link_budget {
@@ -65,6 +69,7 @@ bool link_budget_watch (link_budget_t *self, int fd, const uint64_t *rounds, uin
     if (fd < 0)
         return false;
     array_extend (&self->by_fd, (size_t)fd + 1);
+    link_budget_forget (self, fd);
     self->by_fd.items[fd] = (entry_t){.bytes_max = bytes_max, .rounds = rounds, .round = *rounds};
     return true;
 }
@@ -76,11 +81,31 @@ void link_budget_allow (link_budget_t *self, int fd, uint64_t bytes_max)
         entry->bytes_max = bytes_max;
 }
 
+void link_budget_share (link_budget_t *self, int fd, int first)
+{
+    entry_t *entry = find (self, fd), *owner = find (self, first);
+    if (!entry || !owner || entry->has_flows || owner->shares || entry == owner)
+        return;
+    entry->shares = owner->has_flows = true;
+    entry->first = first;
+    entry->bytes_max = owner->bytes_max; /* for the time between the end of first and its own */
+}
+
 void link_budget_forget (link_budget_t *self, int fd)
 {
     entry_t *entry = find (self, fd);
-    if (entry)
-        *entry = (entry_t){0};
+    if (!entry)
+        return;
+    for (size_t i = 0; entry->has_flows && i < self->by_fd.count; i++)
+        self->by_fd.items[i].shares &= self->by_fd.items[i].first != fd;
+    *entry = (entry_t){0};
+}
+
+void link_budget_forget_socket (link_budget_t *self, int fd, const uint64_t *rounds)
+{
+    const entry_t *entry = find (self, fd);
+    if (entry && entry->rounds == rounds)
+        link_budget_forget (self, fd);
 }
 
 /*  A part is a MESSAGE command of CurveZMQ: its name (8 bytes), a nonce (8), the box's
@@ -133,10 +158,18 @@ bool link_budget_check (link_budget_t *self,
     bool half = false;
     for (int fd = 0; (size_t)fd < self->by_fd.count; fd++) {
         entry_t *entry = find (self, fd);
-        uint64_t bytes = entry ? excess (entry, fd) : 0;
-        half |= entry && bytes > entry->bytes_max / 2;
-        if (entry && bytes > entry->bytes_max) {
-            *entry = (entry_t){0}; /* once is enough */
+        if (entry && entry->shares)
+            self->by_fd.items[entry->first].flows_excess += excess (entry, fd);
+    }
+    for (int fd = 0; (size_t)fd < self->by_fd.count; fd++) {
+        entry_t *entry = find (self, fd);
+        if (!entry || entry->shares)
+            continue;
+        uint64_t bytes = excess (entry, fd) + entry->flows_excess;
+        entry->flows_excess = 0;
+        half |= bytes > entry->bytes_max / 2;
+        if (bytes > entry->bytes_max) {
+            link_budget_forget (self, fd); /* once is enough */
             exceeded (context, fd, bytes);
         }
     }

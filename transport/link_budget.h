@@ -30,7 +30,11 @@ void link_budget_destroy (link_budget_t **self_p);
 bool link_budget_watch (link_budget_t *self, int fd, const uint64_t *rounds, uint64_t bytes_max);
 /*  Changes what it may have on its way. */
 void link_budget_allow (link_budget_t *self, int fd, uint64_t bytes_max);
+/*  Lets a flow count for the connection first, as long as that is watched. */
+void link_budget_share (link_budget_t *self, int fd, int first);
 void link_budget_forget (link_budget_t *self, int fd);
+/*  The same, unless the descriptor belongs to a connection of another socket by now. */
+void link_budget_forget_socket (link_budget_t *self, int fd, const uint64_t *rounds);
 
 /*  Bytes that a part of that size takes on the wire. */
 size_t link_budget_wire_size (size_t part);

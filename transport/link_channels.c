@@ -13,14 +13,14 @@ enum {
     IDLE_MS = 600000
 };
 
-void channel_watch (link_t *self, const peer_t *peer, const connection_t *connection)
+void channel_watch (link_t *self, const peer_t *peer, int fd)
 {
     static const pace_kind_t kinds[CHANNELS] = {
         [CHANNEL_CONTROL] = PACE_CONTROL, [CHANNEL_FILES] = PACE_FILES, [CHANNEL_LOGS] = PACE_LOGS};
     origin_t origin;
     bool paced = self->config->data || (self->config->channels && peer->entry.role == ROLE_MASTER);
-    if (paced && origin_of (connection->fd, &origin))
-        pacer_watch (self->ctx, origin.bridged && origin.wire != -1 ? origin.wire : connection->fd,
+    if (paced && origin_of (fd, &origin))
+        pacer_watch (self->ctx, origin.bridged && origin.wire != -1 ? origin.wire : fd,
                      &peer->key, self->config->data ? PACE_TENSORS : kinds[peer->channel]);
 }
 

@@ -58,18 +58,14 @@ static void release_payload (void *data, void *hint)
     payload_release (&payload);
 }
 
-static int send_parts (link_t *self, void *socket, payload_t *payload)
+static int send_second_part (void *socket, const second_part_t *part)
 {
-    int flags = ZMQ_DONTWAIT | (payload ? ZMQ_SNDMORE : 0);
-    context_used (self->ctx, socket);
-    if (zmq_send (socket, self->frame.data, self->frame.size, flags) == -1)
-        return -1;
-    if (!payload)
-        return 0;
+    if (!part->owner)
+        return zmq_send (socket, part->bytes.data, part->bytes.size, ZMQ_DONTWAIT) == -1 ? -1 : 0;
     zmq_msg_t bulk;
-    payload_t *held = payload_retain (payload);
-    if (zmq_msg_init_data (&bulk, (void *)(uintptr_t)payload->data, payload->size, release_payload,
-                           held) == -1) {
+    payload_t *held = payload_retain (part->owner);
+    if (zmq_msg_init_data (&bulk, (void *)(uintptr_t)part->bytes.data, part->bytes.size,
+                           release_payload, held) == -1) {
         payload_release (&held);
         return -1;
     }
@@ -80,26 +76,41 @@ static int send_parts (link_t *self, void *socket, payload_t *payload)
     return 0;
 }
 
+int connection_send_parts (link_t *self, void *socket, const uint8_t *route,
+                           const second_part_t *second)
+{
+    int flags = ZMQ_DONTWAIT | (second ? ZMQ_SNDMORE : 0);
+    context_used (self->ctx, socket);
+    /*  If the ROUTER accepts the routing id, it also accepts the rest of the message. */
+    if ((route && zmq_send (socket, route, ROUTE_SIZE, ZMQ_DONTWAIT | ZMQ_SNDMORE) == -1) ||
+        zmq_send (socket, self->frame.data, self->frame.size, flags) == -1)
+        return -1;
+    return second ? send_second_part (socket, second) : 0;
+}
+
 int connection_send_frame (link_t *self, peer_t *peer, connection_t *connection, payload_t *payload)
 {
-    if (connection == &peer->out)
-        return send_parts (self, peer->dial->socket.socket, payload);
-    /*  If the ROUTER accepts the routing id, it also accepts the rest of the message. */
-    void *server = self->server.socket;
-    context_used (self->ctx, server);
-    if (zmq_send (server, connection->route, ROUTE_SIZE, ZMQ_DONTWAIT | ZMQ_SNDMORE) == -1)
-        return -1;
-    return send_parts (self, server, payload);
+    second_part_t part = {.owner = payload};
+    bool dialled = connection == &peer->out;
+    if (payload)
+        part.bytes = (record_bytes_t){payload->data, payload->size};
+    return connection_send_parts (self, dialled ? peer->dial->socket.socket : self->server.socket,
+                                  dialled ? NULL : connection->route, payload ? &part : NULL);
 }
 
 /*  ---- the link's own records ------------------------------------------------------ */
 
-int connection_send_record (link_t *self, peer_t *peer, connection_t *connection,
-                            const record_t *kind, const void *body)
+void connection_pack_record (link_t *self, const record_t *kind, const void *body)
 {
     link_envelope_t envelope = {.kind = kind->id};
     buffer_clear (&self->frame);
     link_frame_append (&self->frame, &envelope, kind, body);
+}
+
+int connection_send_record (link_t *self, peer_t *peer, connection_t *connection,
+                            const record_t *kind, const void *body)
+{
+    connection_pack_record (self, kind, body);
     return connection_send_frame (self, peer, connection, NULL);
 }
 
@@ -120,6 +131,9 @@ void connection_send_hello (link_t *self, peer_t *peer, connection_t *connection
         .last_incarnation = self->claim.before.incarnation,
         .channels = self->config->processes != NULL,
         .channel = peer->channel,
+        .flows = connection->flows.id,
+        .far = connection->flows.far,
+        .threads = link_socket_threads (&self->profile),
     };
     int rc = connection_send_record (self, peer, connection, &link_hello_record, &hello);
     connection->service_sent = rc == 0 && hello.service;

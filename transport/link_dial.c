@@ -2,6 +2,8 @@
     sent, because the newest connection counts on the other side. */
 #include "transport/link_dial.h"
 
+#include "transport/link_flows.h"
+
 #include <stdio.h>
 
 enum {
@@ -18,7 +20,7 @@ enum {
 static void close_socket (link_t *self, dial_t *dial)
 {
     if (dial->socket.socket) {
-        link_budget_forget (self->budget, dial->socket.fd);
+        link_budget_forget_socket (self->budget, dial->socket.fd, &dial->socket.rounds);
         context_poll (self->ctx, dial->socket.socket, -1, 0, NULL);
         context_poll (self->ctx, dial->socket.monitor, -1, 0, NULL);
         link_socket_close (&dial->socket);
@@ -48,6 +50,7 @@ static void use_winner (link_t *self, dial_t *dial, const way_t *winner)
     link_budget_watch (self->budget, socket->fd, &socket->rounds, connection_bytes_max (self));
     context_poll (self->ctx, socket->socket, -1, POLLIN | POLL_DRAINS, receive_client);
     context_poll (self->ctx, socket->monitor, -1, POLLIN | POLL_DRAINS, receive_client_events);
+    flows_dial_offer (self, dial);
     connection_send_hello (self, dial->peer, connection, HELLO_FIRST);
 }
 
@@ -224,7 +227,8 @@ void dial_timer (link_t *self, peer_t *peer, uint64_t timer)
 void dial_reply (link_t *self, const message_t *reply)
 {
     for (peer_t *peer = self->dialled; peer; peer = peer->dial->next)
-        if (race_take_reply (self, peer->dial, reply))
+        if (flows_dial_take_reply (self, peer->dial, reply) ||
+            race_take_reply (self, peer->dial, reply))
             return;
 }
 

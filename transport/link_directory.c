@@ -1,6 +1,7 @@
 /*  The link's side of path.h. */
 #include "transport/paths/directory.h"
 #include "transport/link_dial.h"
+#include "transport/link_flows.h"
 #include "transport/origin.h"
 
 #include <stdio.h>
@@ -17,21 +18,26 @@ bool directory_ask (link_t *self, dial_t *dial)
     return true;
 }
 
+static void take_detour (char detour[64], const char *found)
+{
+    char host[256], port[16];
+    snprintf (detour, 64, "%s", found && resolve_split (found, host, port) == 0 ? found : "");
+}
+
 bool directory_take_reply (dial_t *dial, const message_t *reply)
 {
     const path_found_t *found = message_body (reply, path_found);
-    char host[256], port[16];
     if (dial->directory.query != reply->correlation)
         return false;
     dial->directory.query = 0;
     if (!found)
         return true;
-    bool has_detour = found->detour && resolve_split (found->detour, host, port) == 0;
     dial->directory.knows = true;
     endpoints_set (&dial->directory.endpoints, &found->endpoints);
     failures_keep (dial, &dial->directory.endpoints);
-    snprintf (dial->directory.detour, sizeof dial->directory.detour, "%s",
-              has_detour ? found->detour : "");
+    take_detour (dial->directory.detour, found->detour);
+    take_detour (dial->directory.flow_detour, found->flow_detour);
+    dial->directory.flows_max = (size_t)found->flows_max;
     return true;
 }
 
@@ -83,10 +89,12 @@ void directory_report (link_t *self, dial_t *dial, bool wanted)
         report.endpoint = dial->way.endpoint;
         report.round_trip_us = (uint64_t)(measured_us ? measured_us : dial->hello_us);
         report.bytes_per_s = rate;
+        report.flows = bundle_count (dial->connection);
     } else if (wanted && is_called_directly (dial->peer, &origin)) {
         report.endpoint = origin_text (&origin, address);
         report.round_trip_us = (uint64_t)dial->peer->in.watch.stall.last.round_trip_us;
         report.bytes_per_s = rate;
+        report.flows = bundle_count (&dial->peer->in);
     }
     context_send (self->ctx, &self->config->directory, &path_report_record, &report);
 }

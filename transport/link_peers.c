@@ -1,4 +1,4 @@
-#include "transport/link_private.h"
+#include "transport/link_flows.h"
 
 #include <assert.h>
 #include <stdlib.h>
@@ -156,6 +156,7 @@ void peer_update (link_t *self, peer_t *peer)
 void peer_close_connection (link_t *self, peer_t *peer, connection_t *connection)
 {
     peer->interrupted |= connection->open;
+    connection_end_bundle (connection);
     connection->open = false;
     connection->fd = -1;
     if (peer->route == connection)

@@ -1,7 +1,8 @@
 /*  link_private - what the files of the link share
 
     A file calls only files that come before it in this list. (Callbacks for sockets are the
-    exception: link_accept.c and the files of link_dial.h use those of link_receive.c.)
+    exception: link_accept.c and the files of link_dial.h use those of link_receive.c. And
+    link_send.c and link_dial.c tell link_flows.h about frames and connections.)
 
     - link_peers.c: the table of peers, and which of them are connected
     - link_connection.c: frames and the link's own records on one connection
@@ -9,6 +10,7 @@
     - link_send.c: messages that wait for a peer, and how they become frames
     - the files of link_dial.h: connections that this node opens
     - link_channels.c: the connections for files and logs
+    - the files of link_flows.h: further flows of a connection
     - link_accept.c: connections that peers open
     - link_duplicates.c: rejects the second process with one key
     - link_receive.c: how frames become messages
@@ -49,6 +51,7 @@
 
 typedef struct link_state link_t;
 typedef struct link_peer peer_t;
+typedef struct link_bundle bundle_t;
 
 /*  Why messages are dropped: link_drop_reasons. */
 typedef enum {
@@ -81,6 +84,13 @@ typedef struct {
     bool small_segments;
 } connection_watch_t;
 
+/*  What the hellos have said about further flows. */
+typedef struct {
+    uint64_t id; /* 0: there can be none */
+    bool far;
+    size_t threads; /* of the peer */
+} flows_offer_t;
+
 /*  A connection, opened by this node or by the peer. */
 typedef struct {
     bool open;                 /* the peer's hello was accepted */
@@ -92,6 +102,8 @@ typedef struct {
     uint64_t sent, acknowledged; /* cost of frames to the peer */
     uint64_t received, credited; /* cost of frames from the peer, and what it knows of that */
     connection_watch_t watch;
+    flows_offer_t flows;
+    bundle_t *bundle; /* link_flows.h; NULL: it has needed none */
 } connection_t;
 
 typedef struct {
@@ -106,6 +118,13 @@ typedef struct {
     bool explained; /* the resolver was asked why it cannot connect */
     uint64_t query; /* that request; 0: none */
 } way_failure_t;
+
+/*  For link_flows_dial.c: how much a near connection has carried at the last sample. */
+typedef struct {
+    uint64_t cost, bytes;
+    bool moves;       /* more than at the sample before */
+    int64_t until_ms; /* it needs further flows until then */
+} dial_load_t;
 
 /*  Keeps one connection open: see link_dial.h. */
 typedef struct {
@@ -149,7 +168,8 @@ typedef struct {
     struct {
         bool knows; /* it has answered */
         endpoints_t endpoints;
-        char detour[64];
+        char detour[64], flow_detour[64];
+        size_t flows_max; /* 0: not said */
         uint64_t query;
         uint64_t bytes; /* of the connection, at the last report */
         int64_t reported_ms;
@@ -160,6 +180,8 @@ typedef struct {
     int64_t failing_ns;  /* since when the peer can't be reached; 0: it can */
     int64_t rejected_ns; /* since when it rejects this node; 0: it does not */
     log_repeat_t unreachable, rejected;
+
+    dial_load_t load;
 } dial_t;
 
 struct link_peer {
@@ -187,6 +209,9 @@ struct link_peer {
     peer_t *waiting_next, *waiting_previous; /* in the list of peers with a queue */
     bool waiting;
     link_queue_t queue;
+
+    /* link_flows.c */
+    size_t flows_learned; /* by earlier connections; 0: nothing */
 
     /* link_service.c */
     bool accepts_us; /* this peer has accepted this process */
@@ -233,6 +258,7 @@ struct link_state {
     struct {
         metric_t *messages_in, *messages_out, *bytes_in, *bytes_out, *frames_in, *frames_out;
         metric_t *peers, *connections, *refused, *failed, *exceeded, *dropped[DROPS];
+        metric_t *flows, *repeated;
     } metrics;
 
     /* link_peers.c */
@@ -260,6 +286,9 @@ struct link_state {
     /* link_dial.c */
     peer_t *dialled;
     address_t resolver, bridge; /* children; without a name while they do not run */
+
+    /* link_flows.c */
+    ARRAY (bundle_t *) bundles, due_bundles;
 
     /* link_accept.c */
     link_socket_t server;
@@ -316,6 +345,17 @@ void connection_shut (int fd, const char *address);
 /*  Ends a connection whose peer sent more than it may. peer may be NULL: unknown. */
 void connection_end_excess (link_t *self, peer_t *peer, int fd, uint64_t bytes);
 
+/*  The second part of a ZeroMQ message. */
+typedef struct {
+    record_bytes_t bytes;
+    payload_t *owner; /* libzmq retains it; NULL: the bytes are copied */
+} second_part_t;
+/*  Sends self->frame and the second part, which may be NULL. route is NULL, except for the server's
+    socket. Returns -1 with errno on failure. */
+int connection_send_parts (link_t *self, void *socket, const uint8_t *route,
+                           const second_part_t *second);
+/*  Makes self->frame of one of the link's own records. */
+void connection_pack_record (link_t *self, const record_t *kind, const void *body);
 /*  Sends self->frame and the payload, which may be NULL. Returns -1 with errno on failure. */
 int connection_send_frame (link_t *self, peer_t *peer, connection_t *connection,
                            payload_t *payload);
@@ -396,7 +436,7 @@ void watch_peer (link_t *self, peer_t *peer);
 /*  ---- link_channels.c ------------------------------------------------------ */
 
 /*  Tells the pacer about a connection that has opened, if it needs to know. */
-void channel_watch (link_t *self, const peer_t *peer, const connection_t *connection);
+void channel_watch (link_t *self, const peer_t *peer, int fd);
 /*  Returns in whose queue a message waits: in that of a channel, or in the peer's. */
 peer_t *channel_choose (link_t *self, peer_t *peer, const message_t *message);
 /*  Gives the channels of a peer its new endpoints. */
@@ -415,6 +455,9 @@ int accept_start (link_t *self, nexus_error_t *error);
 void accept_stop (link_t *self);
 /*  Reads which connections peers have opened and closed. */
 void accept_read_events (link_t *self);
+/*  The same, up to the start of this connection. Its descriptor may have belonged to one whose end was
+    not read yet. */
+void accept_catch_up (link_t *self, int fd);
 /*  Counts a connection as one of an unknown peer. If there are too many, one of them ends. */
 void accept_count_anonymous (link_t *self, int fd);
 
@@ -434,5 +477,6 @@ void duplicate_hello_repeated (link_t *self, peer_t *peer, connection_t *connect
 
 poll_fn receive_server, receive_server_events; /* for link_accept.c */
 poll_fn receive_client, receive_client_events; /* for link_dial.c */
+poll_fn receive_flow;                          /* for link_flows_dial.c */
 /*  Ends connections with too many bytes in flight. */
 void receive_check_budgets (link_t *self);

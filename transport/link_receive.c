@@ -1,6 +1,6 @@
 /*  Each frame is checked in this order: its key, its connection, its format, the permission of the
     sender. No memory is allocated for a message before that. */
-#include "transport/link_private.h"
+#include "transport/link_flows.h"
 #include "transport/origin.h"
 
 #include <errno.h>
@@ -123,7 +123,7 @@ static bool floods (link_t *self, peer_t *peer)
     return peer->flood_bytes > FLOOD_BYTES;
 }
 
-static void deliver (link_t *self, peer_t *peer, const link_envelope_t *envelope, zmq_msg_t *bulk)
+static void deliver (link_t *self, peer_t *peer, const link_envelope_t *envelope, payload_t *bulk)
 {
     const record_t *kind = permitted (self, peer, envelope);
     if (!kind)
@@ -150,7 +150,7 @@ static void deliver (link_t *self, peer_t *peer, const link_envelope_t *envelope
         message->deadline_ns = context_now (self->ctx) + MS_TO_NS (ms);
     }
     if (bulk) {
-        message->payload = take_payload (bulk);
+        message->payload = payload_retain (bulk);
         message->size += message->payload->size;
     }
     peer->flood_bytes += message->size;
@@ -171,12 +171,10 @@ static bool exceeds_credit (link_t *self, peer_t *peer, const connection_t *conn
     return true;
 }
 
-static void deliver_all (link_t *self, peer_t *peer, connection_t *connection, zmq_msg_t *head,
-                         zmq_msg_t *bulk)
+static void deliver_all (link_t *self, peer_t *peer, connection_t *connection, const uint8_t *data,
+                         size_t size, payload_t *bulk)
 {
-    const uint8_t *data = zmq_msg_data (head);
-    size_t size = zmq_msg_size (head);
-    size_t bytes = size + (bulk ? zmq_msg_size (bulk) : 0);
+    size_t bytes = size + (bulk ? bulk->size : 0);
     metric_add (self->metrics.frames_in, 1);
     metric_add (self->metrics.bytes_in, (double)bytes);
     connection->received += connection_cost (self, bytes);
@@ -200,6 +198,26 @@ static void deliver_all (link_t *self, peer_t *peer, connection_t *connection, z
         connection_send_credit (self, peer, connection);
 }
 
+/*  Delivers the frames that flows have brought, as far as it is their turn. */
+static void deliver_joined (link_t *self, peer_t *peer, connection_t *connection)
+{
+    whole_frame_t frame;
+    while (connection->bundle &&
+           flows_take (connection->bundle->flows, connection->received, &frame)) {
+        deliver_all (self, peer, connection, frame.head, frame.head_size, frame.payload);
+        whole_frame_free (&frame);
+    }
+}
+
+static void deliver_plain (link_t *self, peer_t *peer, connection_t *connection, zmq_msg_t *head,
+                           zmq_msg_t *bulk)
+{
+    payload_t *payload = bulk ? take_payload (bulk) : NULL;
+    deliver_all (self, peer, connection, zmq_msg_data (head), zmq_msg_size (head), payload);
+    payload_release (&payload);
+    deliver_joined (self, peer, connection);
+}
+
 /*  ---- the link's own records ------------------------------------------------------ */
 
 static link_frame_t frame_of (zmq_msg_t *head)
@@ -208,12 +226,20 @@ static link_frame_t frame_of (zmq_msg_t *head)
     return (link_frame_t){data, data + zmq_msg_size (head)};
 }
 
-/*  Returns whether a frame contains one of the link's own records: it has no receiver. */
-static bool is_internal (zmq_msg_t *head, link_envelope_t *ret_envelope)
+typedef enum {
+    FRAME_MESSAGES,
+    FRAME_INTERNAL, /* one of the link's own records, which have no receiver */
+    FRAME_PIECE     /* of a flow */
+} frame_kind_t;
+
+static frame_kind_t classify (zmq_msg_t *head, const zmq_msg_t *bulk, link_envelope_t *ret_envelope)
 {
     link_frame_t frame = frame_of (head);
-    return link_frame_next (&frame, ret_envelope) == 1 && !*ret_envelope->to_actor &&
-           frame.at == frame.end;
+    if (link_frame_next (&frame, ret_envelope) != 1 || *ret_envelope->to_actor)
+        return FRAME_MESSAGES;
+    if (ret_envelope->kind == flow_piece_record.id)
+        return FRAME_PIECE;
+    return frame.at == frame.end && !bulk ? FRAME_INTERNAL : FRAME_MESSAGES;
 }
 
 static int decode_internal (const record_t *kind, const link_envelope_t *envelope, arena_t *arena,
@@ -295,7 +321,6 @@ static void read_piece (link_t *self, peer_t *peer, const link_envelope_t *envel
 {
     link_piece_t piece = {0};
     arena_t arena;
-    zmq_msg_t head;
     arena_init (&arena, 2 * (size_t)PIECE_SIZE, NULL, 0);
     bool decoded = decode_internal (&link_piece_record, envelope, &arena, &piece) == 0;
     if (decoded && !piece.offset)
@@ -309,12 +334,65 @@ static void read_piece (link_t *self, peer_t *peer, const link_envelope_t *envel
         link_drop (self, peer, DROP_MALFORMED, "invalid piece");
     else if (!piece.last)
         return;
-    else if (peer->pieces.size &&
-             zmq_msg_init_data (&head, peer->pieces.data, peer->pieces.size, NULL, NULL) == 0) {
-        deliver_all (self, peer, &peer->in, &head, NULL);
-        zmq_msg_close (&head);
-    }
+    else if (peer->pieces.size)
+        deliver_all (self, peer, &peer->in, peer->pieces.data, peer->pieces.size, NULL);
     buffer_free (&peer->pieces);
+}
+
+/*  ---- flows -------------------------------------------------------------------------- */
+
+/*  Pieces that are missing would hold up all later frames, so the connection cannot go on. */
+static void end_broken_flows (link_t *self, peer_t *peer, connection_t *connection)
+{
+    link_drop (self, peer, DROP_MALFORMED, "invalid piece or acknowledgement of a flow");
+    shutdown (connection->fd, SHUT_RDWR); /* libzmq then reports the end of the connection */
+    peer_close_connection (self, peer, connection);
+}
+
+static void read_flow_piece (link_t *self, peer_t *peer, connection_t *connection, size_t slot,
+                             zmq_msg_t *head, zmq_msg_t *bulk)
+{
+    bundle_t *bundle = bundle_upsert (self, peer, connection);
+    payload_t *payload = bulk ? take_payload (bulk) : NULL;
+    piece_t piece;
+    if (!bundle || piece_read (zmq_msg_data (head), zmq_msg_size (head), payload, &piece) == -1 ||
+        flows_receive (bundle->flows, slot, &piece, connection->received, link_now_us (self)) == -1)
+        end_broken_flows (self, peer, connection);
+    else {
+        bundle->bytes += slot ? zmq_msg_size (head) + piece.payload.size : 0;
+        bundle_touch (bundle);
+        deliver_joined (self, peer, connection);
+    }
+    payload_release (&payload);
+}
+
+static void read_flow_ack (link_t *self, peer_t *peer, connection_t *connection,
+                           const link_envelope_t *envelope)
+{
+    bundle_t *bundle = bundle_upsert (self, peer, connection);
+    flow_ack_t ack;
+    char memory[2 * FLOWS_MAX * sizeof (flow_progress_t)];
+    arena_t arena;
+    arena_init (&arena, sizeof memory, memory, sizeof memory);
+    if (!bundle || decode_internal (&flow_ack_record, envelope, &arena, &ack) == -1 ||
+        flows_receive_ack (bundle->flows, &ack, link_now_us (self)) == -1)
+        end_broken_flows (self, peer, connection);
+    else
+        bundle_touch (bundle);
+    arena_reset (&arena);
+}
+
+/*  Returns false if the frame is malformed. */
+static bool read_flow_open (zmq_msg_t *head, flow_open_t *ret_open)
+{
+    link_envelope_t envelope;
+    char memory[64];
+    arena_t arena;
+    arena_init (&arena, sizeof memory, memory, sizeof memory);
+    bool valid = classify (head, NULL, &envelope) == FRAME_INTERNAL &&
+                 decode_internal (&flow_open_record, &envelope, &arena, ret_open) == 0;
+    arena_reset (&arena);
+    return valid;
 }
 
 /*  ---- hello -------------------------------------------------------------------------- */
@@ -339,7 +417,10 @@ static void open_connection (link_t *self, peer_t *peer, connection_t *connectio
     service_note_known (self, peer, hello->known);
     snprintf (peer->name, sizeof peer->name, "%s", hello->name ? hello->name : "");
     peer->offers_channels = hello->channels && peer->entry.role == ROLE_MASTER;
-    channel_watch (self, peer, connection);
+    channel_watch (self, peer, connection->fd);
+    connection->flows.threads = (size_t)hello->threads;
+    if (hello->flows != connection->flows.id)
+        connection->flows.id = 0;
     connection->open = true;
     connection->window = hello->window < self->window ? hello->window : self->window;
     connection->sent = connection->acknowledged = 0;
@@ -380,16 +461,16 @@ static connection_t connection_of (zmq_msg_t *route, zmq_msg_t *head)
 static void accept_hello (link_t *self, peer_t *peer, connection_t *connection,
                           const link_hello_t *hello)
 {
-    /*  The descriptor may have belonged to a connection whose end was not read yet. */
-    do
-        accept_read_events (self);
-    while (link_socket_await_accepted (&self->server, connection->fd));
+    accept_catch_up (self, connection->fd);
     if (!accepts (self, peer, connection, hello))
         return;
     connection_t *in = &peer->in;
     if (in->open && peer->entry.role != ROLE_JOINER)
         accept_count_anonymous (self, in->fd);
+    connection_end_bundle (in);
     *in = *connection;
+    if (self->config->data && peer->entry.role != ROLE_JOINER)
+        in->flows = (flows_offer_t){.id = hello->flows, .far = hello->far};
     if (peer->entry.role != ROLE_JOINER) {
         link_budget_allow (self->budget, in->fd, connection_bytes_max (self));
         link_anonymous_remove (self->anonymous, in->fd);
@@ -411,6 +492,17 @@ static void accept_channel (link_t *self, peer_t *peer, connection_t *connection
         connection_send_record (self, peer, connection, &link_refusal_record, &(link_refusal_t){0});
 }
 
+static void accept_flow (link_t *self, peer_t *peer, parts_t *parts)
+{
+    connection_t from = connection_of (&parts->parts[0], &parts->parts[1]);
+    flow_open_t open;
+    accept_catch_up (self, from.fd);
+    if (read_flow_open (&parts->parts[1], &open))
+        bundle_accept (self, peer, &from, &open);
+    else
+        link_drop (self, peer, DROP_MALFORMED, "invalid start of a flow");
+}
+
 static void server_hello (link_t *self, peer_t *peer, parts_t *parts, bool current,
                           const link_envelope_t *envelope, arena_t *arena)
 {
@@ -427,20 +519,22 @@ static void server_hello (link_t *self, peer_t *peer, parts_t *parts, bool curre
         accept_channel (self, peer, &connection, &hello);
 }
 
-static void server_internal (link_t *self, peer_t *peer, parts_t *parts,
+static void server_internal (link_t *self, peer_t *peer, parts_t *parts, bool current,
                              const link_envelope_t *envelope)
 {
     char memory[1024];
     arena_t arena;
     arena_init (&arena, sizeof memory, memory, sizeof memory);
-    bool current =
-        peer->in.open && memcmp (peer->in.route, zmq_msg_data (&parts->parts[0]), ROUTE_SIZE) == 0;
     if (envelope->kind == link_hello_record.id)
         server_hello (self, peer, parts, current, envelope, &arena);
     else if (current && envelope->kind == link_refusal_record.id)
         read_refusal (self, peer, &peer->in, envelope, &arena);
     else if (current && envelope->kind == link_piece_record.id)
         read_piece (self, peer, envelope);
+    else if (current && envelope->kind == flow_ack_record.id)
+        read_flow_ack (self, peer, &peer->in, envelope);
+    else if (!current && envelope->kind == flow_open_record.id)
+        accept_flow (self, peer, parts);
     else if (current)
         read_credit (self, peer, &peer->in, envelope);
     arena_reset (&arena);
@@ -454,10 +548,33 @@ static void reject_route (link_t *self, peer_t *peer, const uint8_t route[ROUTE_
     connection_send_record (self, peer, &connection, &link_refusal_record, &(link_refusal_t){0});
 }
 
+static void server_frame (link_t *self, peer_t *peer, parts_t *parts)
+{
+    const uint8_t *route = zmq_msg_data (&parts->parts[0]);
+    zmq_msg_t *head = &parts->parts[1], *bulk = parts->count == 3 ? &parts->parts[2] : NULL;
+    bool current = peer->in.open && memcmp (peer->in.route, route, ROUTE_SIZE) == 0;
+    link_envelope_t envelope;
+    frame_kind_t kind = classify (head, bulk, &envelope);
+    if (kind == FRAME_INTERNAL)
+        server_internal (self, peer, parts, current, &envelope);
+    else if (kind == FRAME_PIECE) {
+        size_t slot = current ? 0 : bundle_find_route (peer->in.bundle, route);
+        if (current || slot) /* else its flow has ended, and the peer sends the piece again */
+            read_flow_piece (self, peer, &peer->in, slot, head, bulk);
+    } else if (peer->entry.role == ROLE_JOINER) {
+        send_note_joiner (self, peer, frame_of (head), route);
+        deliver_plain (self, peer, &peer->in, head, bulk);
+    } else if (current)
+        deliver_plain (self, peer, &peer->in, head, bulk);
+    else {
+        link_drop (self, peer, DROP_NO_HELLO, "");
+        reject_route (self, peer, route);
+    }
+}
+
 static void server_message (link_t *self, parts_t *parts)
 {
     record_key_t key;
-    link_envelope_t envelope;
     zmq_msg_t *route = &parts->parts[0], *head = &parts->parts[1];
     if (parts->count >= 2)
         link_budget_taken (self->budget, descriptor_of (head), parts->wire_size);
@@ -480,19 +597,7 @@ static void server_message (link_t *self, parts_t *parts)
         link_drop (self, peer, DROP_ROUTE, "");
         return;
     }
-    peer = channel_of_route (peer, id);
-    if (parts->count == 2 && is_internal (head, &envelope)) {
-        server_internal (self, peer, parts, &envelope);
-        return;
-    }
-    if (peer->entry.role == ROLE_JOINER)
-        send_note_joiner (self, peer, frame_of (head), id);
-    else if (!peer->in.open || memcmp (peer->in.route, id, ROUTE_SIZE) != 0) {
-        link_drop (self, peer, DROP_NO_HELLO, "");
-        reject_route (self, peer, id);
-        return;
-    }
-    deliver_all (self, peer, &peer->in, head, parts->count == 3 ? &parts->parts[2] : NULL);
+    server_frame (self, channel_of_route (peer, id), parts);
 }
 
 static size_t bytes_of (parts_t *parts)
@@ -548,6 +653,8 @@ static void client_internal (link_t *self, peer_t *peer, const link_envelope_t *
     arena_init (&arena, sizeof memory, memory, sizeof memory);
     if (envelope->kind == link_refusal_record.id)
         read_refusal (self, peer, &peer->out, envelope, &arena);
+    else if (envelope->kind == flow_ack_record.id)
+        read_flow_ack (self, peer, &peer->out, envelope);
     else if (envelope->kind != link_hello_record.id)
         read_credit (self, peer, &peer->out, envelope);
     else if (read_hello (self, peer, peer->out.address, envelope, &arena, &hello))
@@ -558,17 +665,20 @@ static void client_internal (link_t *self, peer_t *peer, const link_envelope_t *
 static void client_message (link_t *self, peer_t *peer, parts_t *parts)
 {
     link_envelope_t envelope;
-    zmq_msg_t *head = &parts->parts[0];
+    zmq_msg_t *head = &parts->parts[0], *bulk = parts->count == 2 ? &parts->parts[1] : NULL;
+    frame_kind_t kind = classify (head, bulk, &envelope);
     if (!peer_is_permitted (self, peer))
         link_drop (self, peer, DROP_REVOKED, "");
     else if (parts->excess)
         link_drop (self, peer, DROP_MALFORMED, "wrong number of frames");
-    else if (parts->count == 1 && is_internal (head, &envelope))
+    else if (kind == FRAME_INTERNAL)
         client_internal (self, peer, &envelope);
     else if (!peer->out.open)
         link_drop (self, peer, DROP_NO_HELLO, "no hello yet");
+    else if (kind == FRAME_PIECE)
+        read_flow_piece (self, peer, &peer->out, 0, head, bulk);
     else
-        deliver_all (self, peer, &peer->out, head, parts->count == 2 ? &parts->parts[1] : NULL);
+        deliver_plain (self, peer, &peer->out, head, bulk);
 }
 
 /*  Reads at most that many frames and bytes. */
@@ -620,6 +730,41 @@ void receive_client_events (void *state, context_t *ctx, void *socket, int fd, s
             read_client_events (self, peer);
             return;
         }
+}
+
+static void flow_message (link_t *self, bundle_t *bundle, size_t slot, parts_t *parts)
+{
+    const link_flow_t *flow = &bundle->slots[slot];
+    zmq_msg_t *head = &parts->parts[0], *bulk = parts->count == 2 ? &parts->parts[1] : NULL;
+    flow_open_t open;
+    if (!peer_is_permitted (self, bundle->peer))
+        link_drop (self, bundle->peer, DROP_REVOKED, "");
+    else if (flow->open && !parts->excess)
+        read_flow_piece (self, bundle->peer, bundle->connection, slot, head, bulk);
+    else if (!flow->open && read_flow_open (head, &open) && open.flow == flow->number)
+        bundle_open_flow (bundle, slot, flow->way->socket.fd);
+    else
+        end_broken_flows (self, bundle->peer, bundle->connection);
+}
+
+void receive_flow (void *state, context_t *ctx, void *socket, int fd, short events)
+{
+    (void)fd, (void)events;
+    link_t *self = state;
+    size_t slot, bytes = 0;
+    bundle_t *bundle = flows_dial_find (self, socket, &slot);
+    for (int i = 0; i < BATCH_FRAMES && bytes < BATCH_BYTES; i++) {
+        parts_t parts;
+        /*  A message may end the connection. */
+        if (!bundle || !bundle->connection ||
+            !read_parts (&parts, &bundle->slots[slot].way->socket, false))
+            return;
+        bytes += bytes_of (&parts);
+        link_budget_taken (self->budget, bundle->slots[slot].way->socket.fd, parts.wire_size);
+        flow_message (self, bundle, slot, &parts);
+        close_parts (&parts);
+    }
+    context_used (ctx, socket); /* more may be waiting */
 }
 
 /*  ---- budgets ------------------------------------------------------------------------- */

@@ -1,4 +1,4 @@
-#include "transport/link_private.h"
+#include "transport/link_flows.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -61,8 +61,23 @@ static void expired (void *context, message_t *message)
     drop_message (expiry->self, expiry->peer, message, DROP_DEADLINE);
 }
 
+static int64_t expiry_of (const link_t *self, const message_t *message)
+{
+    int64_t queue_ms = self->config->queue_ms ? self->config->queue_ms : 10000;
+    int64_t expires_ns = context_now (self->ctx) + MS_TO_NS (queue_ms);
+    return message->deadline_ns && message->deadline_ns < expires_ns ? message->deadline_ns
+                                                                     : expires_ns;
+}
+
 void send_expire (link_t *self, peer_t *peer)
 {
+    /*  Data may wait long for a slow path. Dropping it would only make its sender repeat it. */
+    if (self->config->data && peer->route &&
+        !stall_is_stalled (&peer->route->watch.stall, STALL_PATIENCE_MS))
+        for (size_t i = 0; i < peer->queue.count; i++) {
+            link_item_t *item = link_queue_at (&peer->queue, i);
+            item->expires_ns = expiry_of (self, item->message);
+        }
     link_queue_expire (&peer->queue, context_now (self->ctx), expired, &(expiry_t){self, peer});
     remove_waiting (self, peer);
 }
@@ -169,6 +184,16 @@ static int send_pieces (link_t *self, peer_t *peer, connection_t *connection)
     return rc;
 }
 
+/*  Sends self->frame and the payload. Returns -1 with errno on failure. */
+static int send_frame (link_t *self, peer_t *peer, connection_t *connection, payload_t *payload)
+{
+    if (peer->channel && self->frame.size > PIECE_SIZE)
+        return send_pieces (self, peer, connection);
+    if (bundle_send (self, peer, connection, payload))
+        return 0;
+    return connection_send_frame (self, peer, connection, payload);
+}
+
 void send_flush (link_t *self, peer_t *peer)
 {
     if (!peer_is_permitted (self, peer)) {
@@ -187,10 +212,7 @@ void send_flush (link_t *self, peer_t *peer)
         if (count == 0)
             continue;
         size_t bytes = self->frame.size + (payload ? payload->size : 0);
-        int rc = peer->channel && bytes > PIECE_SIZE
-                     ? send_pieces (self, peer, connection)
-                     : connection_send_frame (self, peer, connection, payload);
-        if (rc == 0)
+        if (send_frame (self, peer, connection, payload) == 0)
             sent (self, peer, connection, count, bytes);
         else if (errno == EAGAIN)
             break; /* until the next tick; credit should prevent this */
@@ -261,9 +283,7 @@ void send_message (link_t *self, peer_t *peer, message_t *message)
     const link_config_t *config = self->config;
     size_t count_max = config->queue_count_max ? config->queue_count_max : 16384;
     int64_t now = context_now (self->ctx);
-    int64_t expires = now + MS_TO_NS (config->queue_ms ? config->queue_ms : 10000);
-    if (message->deadline_ns && message->deadline_ns < expires)
-        expires = message->deadline_ns;
+    int64_t expires = expiry_of (self, message);
     if (!peer)
         drop_message (self, NULL, message, DROP_UNKNOWN_PEER);
     else if (!record_key_is_zero (&message->from.node) &&

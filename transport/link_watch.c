@@ -2,6 +2,7 @@
     this node has opened is replaced when it stalls. A silent control connection is also ended, on
     both sides: its peer may be dead, and another process may wait to use its key. */
 #include "transport/link_dial.h"
+#include "transport/link_flows.h"
 #include "transport/origin.h"
 #include "transport/tcp_state.h"
 
@@ -56,7 +57,7 @@ static int take_sample (connection_t *connection, const dial_t *dial)
             direct || wire.round_trip_us > dial->hello_us ? wire.round_trip_us : dial->hello_us};
     stall_step (&watch->stall, &sample);
     watch->received = own.received;
-    watch->bytes = own.received + own.acknowledged;
+    watch->bytes = own.received + own.acknowledged + (connection->bundle ? connection->bundle->bytes : 0);
     adjust_user_timeout (connection, origin.bridged || origin_is_local (&origin),
                          wire.round_trip_us);
     return wire_fd;

@@ -18,7 +18,8 @@ bool tcp_state_read (int fd, tcp_state_t *ret_state)
     *ret_state = (tcp_state_t){.received = info.tcpi_bytes_received,
                                .acknowledged = info.tcpi_bytes_acked,
                                .segments = info.tcpi_segs_in,
-                               .round_trip_us = info.tcpi_rtt};
+                               .round_trip_us = info.tcpi_rtt,
+                               .base_us = info.tcpi_min_rtt};
     return true;
 }
 

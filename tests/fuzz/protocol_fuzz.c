@@ -47,10 +47,8 @@ int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
     for (size_t c = 0; c < 2; c++)
         for (size_t i = 0; i < catalogs[c]->count; i++)
             decode_as (catalogs[c]->entries[i].kind, data, size);
-    decode_as (&link_hello_record, data, size);
-    decode_as (&link_credit_record, data, size);
-    decode_as (&link_refusal_record, data, size);
-    decode_as (&link_piece_record, data, size);
+    for (size_t i = 0; i < link_own_record_count; i++)
+        decode_as (link_own_records[i], data, size);
     decode_as (&membership_record, data, size);
     return 0;
 }

@@ -247,10 +247,8 @@ static void add_trust (void)
 static void add_all (void)
 {
     line_count = 0;
-    add_record (&link_hello_record);
-    add_record (&link_credit_record);
-    add_record (&link_refusal_record);
-    add_record (&link_piece_record);
+    for (size_t i = 0; i < link_own_record_count; i++)
+        add_record (link_own_records[i]);
     for (size_t i = 0; i < protocol_catalog.count; i++)
         add_record (protocol_catalog.entries[i].kind);
     for (size_t i = 0; i < command_catalog.count; i++)

@@ -84,6 +84,7 @@ typedef struct {
     link_config_t link_config, lane_config;
     const char *endpoint, *lane_endpoint; /* to bind, or NULL */
     char bound[256], lane_bound[256];
+    int io_threads; /* 0: 2 */
     seen_t seen;
 } node_t;
 
@@ -206,8 +207,10 @@ static inline void node_start (node_t *self)
     nexus_error_t error;
     const char *level = getenv ("LINK_LOG");
     self->log = log_new (2, false, level ? LOG_LEVEL_DEBUG : LOG_LEVEL_ERROR, self->name);
-    runtime_config_t config = {
-        .name = self->name, .key = self->pair.public_key, .log = self->log, .io_threads = 2};
+    runtime_config_t config = {.name = self->name,
+                               .key = self->pair.public_key,
+                               .log = self->log,
+                               .io_threads = self->io_threads ? self->io_threads : 2};
     self->runtime = runtime_new (&config, &error);
     assert (self->runtime);
     self->zap_config = (zap_config_t){.keyring = self->keyring};

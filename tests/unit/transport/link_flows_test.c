@@ -1,0 +1,338 @@
+/*  link_flows_test - two lanes with several flows, over real sockets on loopback
+
+    A detour counts as a distance. So the caller's directory names a relay of the test as its detour,
+    and that relay can stall or end single connections.
+*/
+#include "tests/unit/link_node.h"
+#include "transport/bridge.h"
+#include "transport/paths/path.h"
+
+#include <arpa/inet.h>
+#include <pthread.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <sys/socket.h>
+#include <cmocka.h>
+
+enum { WAIT_MS = 60000, RELAYED_MAX = 256, CHUNK_MAX = 600 << 10, BURST = 24 };
+
+static node_t caller, peer;
+static uint8_t noise[2 * CHUNK_MAX];
+
+/*  ---- the relay ---------------------------------------------------------------- */
+
+typedef enum { RELAYED_PASSES, RELAYED_STALLS, RELAYED_ENDS } relayed_t;
+
+static struct {
+    char endpoint[64];
+    int listener;
+    pthread_t thread;
+    atomic_bool stop;
+    _Atomic int accepted, limit;
+    _Atomic relayed_t states[RELAYED_MAX];
+} relay;
+
+static struct sockaddr_in loopback (unsigned long port)
+{
+    return (struct sockaddr_in){.sin_family = AF_INET,
+                                .sin_addr = {htonl (INADDR_LOOPBACK)},
+                                .sin_port = htons ((uint16_t)port)};
+}
+
+static bridges_t *join_to_peer (int accepted)
+{
+    struct sockaddr_in address = loopback (strtoul (strrchr (peer.lane_bound, ':') + 1, NULL, 10));
+    bridges_t *bridges = bridges_new (NULL, NULL, NULL);
+    int fd = socket (AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    int rc = connect (fd, (struct sockaddr *)&address, sizeof address);
+    assert (rc == 0);
+    bridge_join (bridges, accepted, fd, NULL);
+    return bridges;
+}
+
+static void *run_relay (void *unused)
+{
+    bridges_t *bridges[RELAYED_MAX] = {NULL};
+    while (!relay.stop) {
+        struct pollfd ready[RELAYED_MAX + 1] = {{relay.listener, POLLIN, 0}};
+        int count = relay.accepted;
+        for (int i = 0; i < count; i++) {
+            if (relay.states[i] == RELAYED_ENDS)
+                bridges_destroy (&bridges[i]);
+            bool passes = bridges[i] && relay.states[i] == RELAYED_PASSES;
+            ready[i + 1] = (struct pollfd){passes ? bridges_fd (bridges[i]) : -1, POLLIN, 0};
+        }
+        poll (ready, (nfds_t)count + 1, 10);
+        for (int i = 0; i < count; i++)
+            if (ready[i + 1].revents)
+                bridges_serve (bridges[i]);
+        int fd = ready[0].revents ? accept (relay.listener, NULL, NULL) : -1;
+        if (fd != -1 && count >= relay.limit)
+            close (fd);
+        else if (fd != -1)
+            bridges[relay.accepted++] = join_to_peer (fd);
+    }
+    for (int i = 0; i < RELAYED_MAX; i++)
+        bridges_destroy (&bridges[i]);
+    return unused;
+}
+
+static void start_relay (void)
+{
+    struct sockaddr_in address = loopback (0);
+    socklen_t size = sizeof address;
+    memset (&relay, 0, sizeof relay);
+    relay.limit = RELAYED_MAX;
+    relay.listener = socket (AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    assert_int_equal (bind (relay.listener, (struct sockaddr *)&address, size), 0);
+    assert_int_equal (listen (relay.listener, 64), 0);
+    getsockname (relay.listener, (struct sockaddr *)&address, &size);
+    snprintf (relay.endpoint, sizeof relay.endpoint, "tcp://127.0.0.1:%u",
+              ntohs (address.sin_port));
+    pthread_create (&relay.thread, NULL, run_relay, NULL);
+}
+
+/*  ---- the actors ---------------------------------------------------------------- */
+
+static _Atomic uint64_t reported_flows;
+
+static void directory_receive (void *state, context_t *ctx, const message_t *message)
+{
+    (void)state;
+    const path_report_t *report = message_body (message, path_report);
+    path_found_t found = {.detour = relay.endpoint, .flow_detour = relay.endpoint, .flows_max = 4};
+    if (message_body (message, path_find))
+        context_reply (ctx, message, &path_found_record, &found);
+    if (report)
+        reported_flows = report->flows;
+}
+
+static const behaviour_t directory_behaviour = {.name = "paths", .receive = directory_receive};
+
+/*  What one node has sent to the other one, and what has arrived there. */
+typedef struct {
+    uint64_t sent;
+    _Atomic uint64_t arrived, wrong, events;
+} stream_t;
+
+static stream_t to_peer, to_caller;
+
+static size_t size_of_chunk (uint64_t number)
+{
+    return number % 3 == 2 ? number % 50 : CHUNK_MAX - number * 7919 % (CHUNK_MAX / 2);
+}
+
+static const uint8_t *bytes_of_chunk (uint64_t number)
+{
+    return noise + number * 104729 % CHUNK_MAX;
+}
+
+static void sink_receive (void *state, context_t *ctx, const message_t *message)
+{
+    (void)state;
+    bool is_peer = record_key_equal (context_node (ctx), &peer.pair.public_key);
+    stream_t *stream = is_peer ? &to_peer : &to_caller;
+    const chunk_t *chunk = message_body (message, chunk);
+    const payload_t *payload = message->payload;
+    if (message_body (message, peer_event))
+        stream->events++;
+    if (!chunk)
+        return;
+    if (chunk->number != stream->arrived || !payload ||
+        payload->size != size_of_chunk (chunk->number) ||
+        memcmp (payload->data, bytes_of_chunk (chunk->number), payload->size) != 0)
+        stream->wrong++;
+    stream->arrived++;
+}
+
+static const behaviour_t sink_behaviour = {.name = "sink", .receive = sink_receive};
+
+/*  ---- the nodes ----------------------------------------------------------------- */
+
+static zactor_t *hosts[3];
+
+static zactor_t *start_sink (node_t *node)
+{
+    address_t lane = address_local ("lane", 0), sink = address_local ("sink", 0);
+    zactor_t *host = node_host (node, &sink_behaviour, "sink", NULL);
+    message_t *subscribe =
+        message_new (&link_subscribe_record, &(link_subscribe_t){0}, NULL, &lane, &sink);
+    runtime_send (node->runtime, &subscribe);
+    return host;
+}
+
+static void connect_nodes (bool far, int io_threads)
+{
+    memset (&to_peer, 0, sizeof to_peer);
+    memset (&to_caller, 0, sizeof to_caller);
+    reported_flows = 0;
+    node_init (&caller, "caller", NULL);
+    node_init (&peer, "peer", NULL);
+    peer.lane_endpoint = "tcp://127.0.0.1:*";
+    caller.io_threads = peer.io_threads = io_threads;
+    if (far)
+        caller.link_config.directory = address_local ("paths", 0);
+    node_trust (&peer, &caller, ROLE_TASK);
+    node_start (&peer);
+    node_start (&caller);
+    start_relay ();
+    hosts[0] = node_host (&caller, &directory_behaviour, "paths", NULL);
+    hosts[1] = start_sink (&caller);
+    hosts[2] = start_sink (&peer);
+    node_dial_at (&caller, "lane", &peer, relay.endpoint);
+    assert_true (WAIT_FOR (to_peer.events == 1 && to_caller.events == 1, WAIT_MS));
+}
+
+static int stop_nodes (void **state)
+{
+    (void)state;
+    for (size_t i = 0; i < sizeof hosts / sizeof hosts[0]; i++)
+        zactor_destroy (&hosts[i]);
+    node_free (&caller);
+    relay.stop = true;
+    pthread_join (relay.thread, NULL);
+    close (relay.listener);
+    node_free (&peer);
+    return 0;
+}
+
+static void send_chunks (stream_t *stream, int count)
+{
+    node_t *from = stream == &to_peer ? &caller : &peer, *to = stream == &to_peer ? &peer : &caller;
+    address_t sink = address_remote (&to->pair.public_key, "sink", 0);
+    address_t app = address_local ("app", 0);
+    for (int i = 0; i < count; i++) {
+        uint64_t number = stream->sent++;
+        payload_t *payload =
+            payload_new (bytes_of_chunk (number), size_of_chunk (number), NULL, NULL);
+        message_t *message = message_new (&chunk_record, &(chunk_t){number}, &payload, &sink, &app);
+        runtime_send (from->runtime, &message);
+    }
+}
+
+static void expect_all_arrived (void)
+{
+    assert_true (
+        WAIT_FOR (to_peer.arrived >= to_peer.sent && to_caller.arrived >= to_caller.sent, WAIT_MS));
+    assert_int_equal (to_peer.wrong + to_caller.wrong, 0);
+}
+
+static void exchange (void)
+{
+    send_chunks (&to_peer, BURST);
+    send_chunks (&to_caller, BURST);
+    expect_all_arrived ();
+}
+
+static void expect_undisturbed (void)
+{
+    assert_int_equal (to_peer.events, 1);
+    assert_int_equal (to_caller.events, 1);
+}
+
+static int flows_of (node_t *node)
+{
+    return 1 + (int)metric_value (metrics_gauge (runtime_metrics (node->runtime),
+                                                 "nexus_link_flows", "", "link=\"lane\""));
+}
+
+static double repeated_by (node_t *node)
+{
+    return metric_value (metrics_counter (runtime_metrics (node->runtime),
+                                          "nexus_link_repeated_bytes_total", "", "link=\"lane\""));
+}
+
+static void expect_flows (int count)
+{
+    assert_true (WAIT_FOR (flows_of (&caller) == count && flows_of (&peer) == count, WAIT_MS));
+}
+
+/*  ---- tests --------------------------------------------------------------------- */
+
+static void the_side_that_was_called_gets_flows_when_it_has_much_to_send (void **state)
+{
+    (void)state;
+    connect_nodes (true, 2);
+    assert_int_equal (flows_of (&caller), 1);
+    send_chunks (&to_caller, BURST);
+    expect_flows (4);
+    exchange ();
+    assert_true (WAIT_FOR (reported_flows == 4, WAIT_MS));
+    expect_undisturbed ();
+}
+
+static void flows_that_stall_or_end_lose_nothing (void **state)
+{
+    (void)state;
+    connect_nodes (true, 2);
+    exchange ();
+    expect_flows (4);
+    relay.states[1] = relay.states[2] = RELAYED_STALLS;
+    send_chunks (&to_peer, BURST);
+    send_chunks (&to_caller, BURST);
+    relay.states[2] = relay.states[3] = RELAYED_ENDS;
+    expect_all_arrived ();
+    assert_true (WAIT_FOR (relay.accepted >= 6, WAIT_MS));
+    expect_flows (4);
+    exchange ();
+    assert_true (WAIT_FOR (repeated_by (&caller) > 0 && repeated_by (&peer) > 0, WAIT_MS));
+    expect_undisturbed ();
+}
+
+static void a_lane_works_with_the_flows_that_open (void **state)
+{
+    (void)state;
+    connect_nodes (true, 2);
+    relay.limit = 2;
+    exchange ();
+    expect_flows (2);
+    exchange ();
+    relay.states[1] = RELAYED_ENDS;
+    exchange ();
+    expect_flows (1);
+    expect_undisturbed ();
+}
+
+static void flows_end_with_their_connection_and_return_with_the_next (void **state)
+{
+    (void)state;
+    connect_nodes (true, 2);
+    exchange ();
+    expect_flows (4);
+    relay.states[0] = RELAYED_ENDS;
+    assert_true (WAIT_FOR (to_peer.events >= 2 && to_caller.events >= 3, WAIT_MS));
+    expect_flows (1);
+    exchange ();
+    expect_flows (4);
+}
+
+static void a_near_peer_gets_a_flow_for_each_thread_under_load (void **state)
+{
+    (void)state;
+    connect_nodes (false, 3);
+    int64_t until_ms = test_now_ms () + WAIT_MS;
+    while (flows_of (&caller) == 1 && test_now_ms () < until_ms)
+        exchange ();
+    assert_true (WAIT_FOR (flows_of (&caller) > 1, WAIT_MS));
+    send_chunks (&to_peer, BURST);
+    send_chunks (&to_caller, BURST);
+    relay.states[1] = RELAYED_ENDS;
+    expect_all_arrived ();
+    expect_undisturbed ();
+}
+
+int main (void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_teardown (the_side_that_was_called_gets_flows_when_it_has_much_to_send,
+                                   stop_nodes),
+        cmocka_unit_test_teardown (flows_that_stall_or_end_lose_nothing, stop_nodes),
+        cmocka_unit_test_teardown (a_lane_works_with_the_flows_that_open, stop_nodes),
+        cmocka_unit_test_teardown (flows_end_with_their_connection_and_return_with_the_next,
+                                   stop_nodes),
+        cmocka_unit_test_teardown (a_near_peer_gets_a_flow_for_each_thread_under_load, stop_nodes),
+    };
+    for (size_t i = 0; i < sizeof noise; i++)
+        noise[i] = (uint8_t)(i * 2654435761U >> 13);
+    return cmocka_run_group_tests (tests, NULL, NULL);
+}
