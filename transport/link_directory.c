@@ -38,6 +38,8 @@ bool directory_take_reply (dial_t *dial, const message_t *reply)
     take_detour (dial->directory.detour, found->detour);
     take_detour (dial->directory.flow_detour, found->flow_detour);
     dial->directory.flows_max = (size_t)found->flows_max;
+    if (!dial->peer->flows_learned)
+        dial->peer->flows_learned = (size_t)found->flows;
     return true;
 }
 

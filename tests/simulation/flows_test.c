@@ -535,7 +535,7 @@ static void a_slow_link_keeps_few_flows_and_repeats_little (void **state)
     finish ();
 }
 
-static void the_remembered_number_opens_at_once (void **state)
+static void the_number_that_gained_last_time_opens_at_once (void **state)
 {
     (void)state;
     network_t network = long_path (1e6);
@@ -543,8 +543,8 @@ static void the_remembered_number_opens_at_once (void **state)
     begin (&network, 1);
     burst (DIALLER, MIB);
     pause_for (SECOND);
-    assert_int_equal (open_flows (), 32);
-    burst (DIALLER, 32 * (size_t)MIB);
+    assert_int_equal (open_flows (), 16);
+    burst (DIALLER, 64 * (size_t)MIB);
     assert_int_equal (flows_learned (world.ends[DIALLER].flows), 32);
     finish ();
 }
@@ -553,7 +553,8 @@ static void the_remembered_number_opens_at_once (void **state)
 static wire_t *begin_with_eight_flows (void)
 {
     network_t network = long_path (1e6);
-    network.flows_max = network.remembered = 8;
+    network.flows_max = 8;
+    network.remembered = 16;
     begin (&network, 1);
     burst (DIALLER, 8 * (size_t)MIB);
     return world.ends[DIALLER].wires[3];
@@ -645,7 +646,7 @@ static int run_all (void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (a_receiver_holds_no_more_than_the_window),
         cmocka_unit_test (a_slow_link_keeps_few_flows_and_repeats_little),
-        cmocka_unit_test (the_remembered_number_opens_at_once),
+        cmocka_unit_test (the_number_that_gained_last_time_opens_at_once),
         cmocka_unit_test (a_slow_flow_does_not_hold_up_a_burst),
         cmocka_unit_test (a_stalled_flow_is_bypassed_and_then_replaced),
         cmocka_unit_test (an_idle_connection_sends_small_frames_plainly_and_closes_its_flows),

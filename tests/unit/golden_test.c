@@ -21,7 +21,7 @@
 
 #include <cmocka.h>
 
-#define KINDS_MAX 128
+#define KINDS_MAX 256
 
 static char folder[512]; /* the directory of this file */
 static arena_t arena;

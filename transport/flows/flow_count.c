@@ -14,9 +14,13 @@ enum {
 
 static const double GROWTH = 1.15;
 
+/*  Below the limit, the last doubling of that connection gained nothing. It is tried again. */
 flow_count_t flow_count_make (size_t remembered)
 {
-    return (flow_count_t){.wanted = remembered ? remembered : FLOWS_FIRST, .last_open = remembered};
+    flow_count_t self = {.wanted = remembered >= FLOWS_MAX ? FLOWS_MAX : FLOWS_FIRST};
+    while (4 * self.wanted <= remembered && self.wanted < FLOWS_MAX)
+        self.wanted *= 2;
+    return self;
 }
 
 static bool asks_for_more (flow_count_t *self, double rate)

@@ -32,6 +32,6 @@ typedef struct {
     int64_t round_trip_us, base_us; /* now; the shortest */
 } flow_sample_t;
 
-/*  remembered is what an earlier connection to the peer wanted, or 0. */
+/*  remembered is how many flows an earlier connection to the peer or its site had, or 0. */
 flow_count_t flow_count_make (size_t remembered);
 void flow_count_step (flow_count_t *self, const flow_sample_t *sample);
