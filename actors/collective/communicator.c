@@ -160,6 +160,8 @@ static void open_comm (communicator_t *self, context_t *ctx, const message_t *re
         context_reply_failure (ctx, request, error.code, "%s", error.text);
         return;
     }
+    if (open->ranks.count > 1)
+        p2p_start (self->post.p2p, ctx);
     const comm_id_t id = make_id (self, name, &open->ranks);
     comm_t *comm = comm_new (&self->post, view, name, &open->ranks, &id);
     *array_add (&self->comms) = comm;

@@ -25,7 +25,7 @@ RECORD_DECLARE (parcel_label, PARCEL_LABEL)
 #define PARCEL(F) \
     F (STRING, job_id, _, .since = 2, .max = 63, .doc = "Job.") \
     F (UINT, rank, _, .since = 2, .max = 4095, .doc = "The sender.") \
-    F (UINT, session, _, .since = 2, .doc = "How often its process has joined before.") \
+    F (UINT, session, _, .since = 2, .doc = "As the sender's parcel_neighbours says. Only equal sessions talk.") \
     F (RECORDS, labels, parcel_label, .since = 2, .max = 4096, .doc = "One for each receiver.") \
     F (BYTES, head, _, .since = 2, .max = PARCEL_HEAD_MAX, .doc = "For the communicator.") \
     F (BOOL, urgent, _, .since = 2, .doc = "The sender wants a receipt at once.") \
@@ -46,7 +46,7 @@ RECORD_DECLARE (parcel_receipt, PARCEL_RECEIPT)
 #define PARCEL_ATTACH(F) \
     F (STRING, job_id, _, .since = 2, .max = 63, .doc = "Job.") \
     F (UINT, rank, _, .since = 2, .max = 4095, .doc = "Rank.") \
-    F (UINT, session, _, .since = 2, .doc = "How often its process has joined before.") \
+    F (INT, joined_ns, _, .since = 2, .doc = "On the monotonic clock. A later time begins a new session.") \
     F (UINT, place, _, .since = 2, .doc = "Of its side of a ring, in its shared memory; 0: it wants messages.") \
     F (KEY, bell, _, .since = 2, .doc = "The name of the socket that wakes it.") \
     F (KEY, ticket, _, .since = 2, .flags = RECORD_SECRET, .doc = "What other ranks must send to that socket with their memory.")
@@ -61,7 +61,8 @@ RECORD_DECLARE (parcel_neighbour, PARCEL_NEIGHBOUR)
 
 /*  From "forwarder" to an attached rank; again when another rank of the worker attaches. */
 #define PARCEL_NEIGHBOURS(F) \
-    F (UINT, session, _, .since = 2, .doc = "As in the parcel_attach.") \
+    F (INT, joined_ns, _, .since = 2, .doc = "As in the parcel_attach.") \
+    F (UINT, session, _, .since = 2, .doc = "How many earlier joins of this attempt have attached.") \
     F (UINT, place, _, .since = 2, .doc = "As in the parcel_attach.") \
     F (UINT, ring, _, .since = 2, .doc = "The place of the worker's side of the ring, which has all later parcels; 0: they are messages.") \
     F (RECORDS, neighbours, parcel_neighbour, .since = 2, .max = 4096, .doc = "The other ranks of this job, session and worker that share memory.")

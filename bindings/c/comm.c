@@ -76,7 +76,7 @@ nexus_comm_t *nexus_comm_new (nexus_group_t *group, const char *name, const int 
     } else {
         self = memory_new (sizeof (*self));
         self->group = group;
-        self->session = group->communicator_args.p2p.session;
+        self->session = group->session;
         self->handle = ((const done_t *)reply->body)->value;
         self->size = (int)open.ranks.count;
         while (open.ranks.items[self->rank] != nexus_rank (group))

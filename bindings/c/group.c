@@ -227,7 +227,7 @@ int group_enter (uint64_t session, nexus_error_t *error)
         return refuse_child (error);
     pthread_rwlock_rdlock (&current_lock);
     const nexus_group_t *group = atomic_load (&current);
-    if (group && group->communicator_args.p2p.session == session)
+    if (group && group->session == session)
         return 0;
     group_exit ();
     return nexus_error_set (error, NEXUS_INVALID, "this process has left the group");
@@ -340,7 +340,6 @@ static int start_group (nexus_group_t *self, nexus_error_t *error)
     self->communicator_args = (communicator_args_t){.p2p = {.job_id = self->task.job_id,
                                                             .rank = self->task.rank,
                                                             .attempt = self->task.attempt,
-                                                            .session = sessions,
                                                             .agent = self->task.agent},
                                                     .world = self->task.world,
                                                     .timeout_ms = timeout_ms,
@@ -407,7 +406,7 @@ nexus_group_t *nexus_join (nexus_error_t *error)
         return NULL;
     }
     share_memory (self);
-    sessions++;
+    self->session = sessions++;
     atomic_store (&current, self);
     return self;
 }

@@ -24,6 +24,7 @@ struct nexus_group {
     child_t data_actors[2];
     supervisor_spec_t data_spec;
     communicator_args_t communicator_args;
+    uint64_t session; /* how many groups this process has joined before */
     contributor_args_t args;
     contributor_shared_t shared;
     memory_client_t *memory; /* shared with the worker; or NULL */

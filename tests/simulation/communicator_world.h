@@ -108,6 +108,9 @@ static void count_bytes (simulator_t *sim, void *context, unsigned node, bool re
     world->entered[to] += message->payload->size;
 }
 
+static uint64_t open_comm (world_t *world, size_t rank, const char *name, const int64_t *ranks,
+                           size_t count);
+
 /*  placement has a digit for each rank: its worker. */
 static world_t *world_new (uint64_t seed, const char *placement)
 {
@@ -148,6 +151,9 @@ static world_t *world_new (uint64_t seed, const char *placement)
     record_init (&aggregation_record, &world->view.aggregation);
     simulator_watch (world->sim, count_bytes, world);
     publish_view (world);
+    /*  A rank receives parcels once it has a communicator. */
+    for (size_t rank = 0; world->ranks > 1 && rank < world->ranks; rank++)
+        open_comm (world, rank, "first", (int64_t[]){(int64_t)rank, rank ? 0 : 1}, 2);
     run_for (world, 10);
     return world;
 }

@@ -38,6 +38,7 @@ typedef struct {
     record_key_t key;
     p2p_args_t args;
     p2p_t *p2p;
+    uint64_t session;
     message_t *view;
     unsigned quota; /* parcels that it still sends in this session */
     uint64_t serial;
@@ -103,7 +104,7 @@ static void on_received (void *owner, context_t *ctx, size_t rank, const record_
     process_t *sender = &self->world->processes[head.process];
     stream_t *stream = &sender->to[head.session][self->id];
     expect (self, sender == find_known (self, rank), "a parcel of another process");
-    expect (self, head.session == self->args.session, "a parcel of another session");
+    expect (self, head.session == self->session, "a parcel of another session");
     expect (self, !self->to[head.session][sender->id].lost, "a parcel of a lost rank");
     expect (self,
             stream->received < stream->serials.count &&
@@ -132,9 +133,9 @@ static void on_lost (void *owner, context_t *ctx, size_t rank, const char *why)
 {
     (void)ctx, (void)why;
     process_t *self = owner, *other = find_known (self, rank);
-    expect (self, other->replaced || other->left || other->args.session > self->args.session,
+    expect (self, other->replaced || other->left || other->session > self->session,
             "a healthy rank is lost");
-    self->to[self->args.session][other->id].lost = true;
+    self->to[self->session][other->id].lost = true;
 }
 
 static const p2p_events_t events = {on_received, on_sent, on_lost};
@@ -143,7 +144,7 @@ static void send_parcel (process_t *self, context_t *ctx)
 {
     world_t *world = self->world;
     size_t ranks[RANKS], count = 0;
-    head_t head = {self->id, self->args.session, self->serial++,
+    head_t head = {self->id, self->session, self->serial++,
                    draw (world, 4) ? draw (world, BYTES_MAX) : 0};
     self->quota--;
     for (size_t rank = 0; rank < RANKS; rank++) {
@@ -165,15 +166,15 @@ static void send_parcel (process_t *self, context_t *ctx)
 static void leave (process_t *self, context_t *ctx)
 {
     for (size_t i = 0; i < self->world->count; i++) {
-        const stream_t *stream = &self->to[self->args.session][i];
+        const stream_t *stream = &self->to[self->session][i];
         expect (self, stream->lost || stream->received == stream->serials.count,
                 "it leaves before a parcel has arrived");
     }
     p2p_destroy (&self->p2p, ctx);
-    self->left = self->args.session + 1 == self->world->sessions;
+    self->left = self->session + 1 == self->world->sessions;
     if (self->left)
         return;
-    self->args.session++;
+    self->session++;
     self->quota = self->world->quota;
     self->p2p = p2p_new (ctx, &self->args, &events, self);
     p2p_set_view (self->p2p, ctx, self->view->body);
@@ -187,6 +188,7 @@ static void rank_timer (void *state, context_t *ctx, uint64_t timer, uint64_t da
     if (self->left)
         return;
     context_after (ctx, MS_TO_NS (P2P_TICK_MS), 0);
+    p2p_start (self->p2p, ctx);
     p2p_tick (self->p2p, ctx);
     while (self->view && self->quota && draw (world, 100) < world->send_percent)
         send_parcel (self, ctx);

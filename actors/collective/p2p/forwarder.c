@@ -34,6 +34,7 @@ typedef struct {
     char job_id[64];
     uint64_t rank, attempt;
     bool attached;
+    uint64_t session;
     parcel_attach_t attach; /* without its text */
     memory_ring_t *ring;    /* NULL: it gets messages */
     payload_t *side;        /* of the ring */
@@ -50,7 +51,7 @@ typedef struct {
     bool retries, tidies; /* that timer runs */
 } forwarder_t;
 
-/*  ---- who is who ----------------------------------------------------------------------------- */
+/*  ---- receivers ------------------------------------------------------------------------------ */
 
 /*  Returns the view of the job if it has this key as the process of that rank. */
 static const group_view_t *find_view (const forwarder_t *self, const char *job_id, uint64_t rank,
@@ -88,12 +89,47 @@ static parcel_label_t name_sender (parcel_label_t label, const group_view_t *vie
     return label;
 }
 
+static size_t cost_of (const item_t *item)
+{
+    return item->message->size + ITEM_BYTES;
+}
+
+static void remove_first (receiver_t *receiver)
+{
+    item_t *item = receiver->first;
+    receiver->first = item->next;
+    receiver->bytes -= cost_of (item);
+    message_release (&item->message);
+    payload_release (&item->copy);
+    free (item);
+}
+
+static void remove_ring (receiver_t *receiver)
+{
+    memory_ring_destroy (&receiver->ring);
+    payload_release (&receiver->side);
+    if (receiver->bell >= 0)
+        close (receiver->bell);
+    receiver->bell = -1;
+}
+
+static void remove_receiver (forwarder_t *self, receiver_t *receiver)
+{
+    while (receiver->first)
+        remove_first (receiver);
+    remove_ring (receiver);
+    key_table_remove (&self->receivers, &receiver->address.node);
+    free (receiver);
+}
+
 static receiver_t *upsert_receiver (forwarder_t *self, const group_view_t *view,
                                     const group_member_t *member)
 {
     receiver_t *receiver = key_table_find (&self->receivers, &member->key);
-    if (receiver)
+    if (receiver && receiver->attempt == member->attempt)
         return strcmp (receiver->job_id, view->job_id) == 0 ? receiver : NULL;
+    if (receiver)
+        remove_receiver (self, receiver);
     receiver = memory_new (sizeof (*receiver));
     *receiver = (receiver_t){.address = address_remote (&member->key, P2P_ACTOR, 0),
                              .rank = (uint64_t)(member - view->members.items),
@@ -167,21 +203,6 @@ static void pass_on (const forwarder_t *self, context_t *ctx, const receiver_t *
     context_send_payload (ctx, &receiver->address, &parcel_record, &parcel, &data);
 }
 
-static size_t cost_of (const item_t *item)
-{
-    return item->message->size + ITEM_BYTES;
-}
-
-static void remove_first (receiver_t *receiver)
-{
-    item_t *item = receiver->first;
-    receiver->first = item->next;
-    receiver->bytes -= cost_of (item);
-    message_release (&item->message);
-    payload_release (&item->copy);
-    free (item);
-}
-
 static void flush (forwarder_t *self, context_t *ctx, receiver_t *receiver)
 {
     while (receiver->first && has_room (receiver)) {
@@ -249,15 +270,6 @@ static void receive_receipt (const forwarder_t *self, context_t *ctx, const mess
 
 /*  ---- attaching ------------------------------------------------------------------------------ */
 
-static void remove_ring (receiver_t *receiver)
-{
-    memory_ring_destroy (&receiver->ring);
-    payload_release (&receiver->side);
-    if (receiver->bell >= 0)
-        close (receiver->bell);
-    receiver->bell = -1;
-}
-
 static void add_ring (const forwarder_t *self, receiver_t *receiver)
 {
     uint8_t *bytes;
@@ -278,7 +290,7 @@ static void add_ring (const forwarder_t *self, receiver_t *receiver)
 
 static bool are_neighbours (const forwarder_t *self, const receiver_t *a, const receiver_t *b)
 {
-    return a != b && a->ring && b->ring && a->attach.session == b->attach.session &&
+    return a != b && a->ring && b->ring && a->session == b->session &&
            strcmp (a->job_id, b->job_id) == 0 && is_current (self, b);
 }
 
@@ -292,7 +304,8 @@ static void send_neighbours (const forwarder_t *self, context_t *ctx, const rece
                                                       other->attach.bell, other->attach.ticket};
     }
     parcel_neighbours_t answer = {
-        .session = receiver->attach.session,
+        .joined_ns = receiver->attach.joined_ns,
+        .session = receiver->session,
         .place = receiver->attach.place,
         .ring = receiver->ring ? find_place (self, receiver, receiver->side) : 0,
         .neighbours = {list.items, list.count}};
@@ -307,13 +320,14 @@ static void receive_attach (forwarder_t *self, context_t *ctx, const message_t *
     const group_member_t *member = view ? &view->members.items[attach->rank] : NULL;
     receiver_t *receiver =
         member && is_local (ctx, member) ? upsert_receiver (self, view, member) : NULL;
-    if (!receiver)
+    if (!receiver || (receiver->attached && attach->joined_ns < receiver->attach.joined_ns))
         return;
-    bool is_new = !receiver->attached || attach->session != receiver->attach.session ||
-                  attach->place != receiver->attach.place;
+    bool has_rejoined = receiver->attached && attach->joined_ns > receiver->attach.joined_ns;
+    bool is_new = !receiver->attached || has_rejoined || (attach->place && !receiver->attach.place);
     if (is_new) {
         remove_ring (receiver);
         receiver->attached = true;
+        receiver->session += has_rejoined;
         receiver->attach = *attach;
         receiver->attach.job_id = NULL;
         if (attach->place && self->args->memory)
@@ -331,15 +345,6 @@ static void receive_attach (forwarder_t *self, context_t *ctx, const message_t *
 }
 
 /*  ---- the behaviour -------------------------------------------------------------------------- */
-
-static void remove_receiver (forwarder_t *self, receiver_t *receiver)
-{
-    while (receiver->first)
-        remove_first (receiver);
-    remove_ring (receiver);
-    key_table_remove (&self->receivers, &receiver->address.node);
-    free (receiver);
-}
 
 /*  Frees what ranks no longer use. A process that the view has dropped may still read its loans, so
     they stay until the worker has seen it end. Returns true if a ring is left. */

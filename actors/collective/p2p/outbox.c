@@ -63,6 +63,8 @@ struct outbox {
     const p2p_args_t *args;
     const group_view_t *view;
     neighbours_t *neighbours;
+    bool has_session;
+    uint64_t session;
     p2p_peer_t *peers;
     stream_t *streams;
     size_t count;
@@ -248,6 +250,12 @@ void outbox_set_view (outbox_t *self, context_t *ctx, const group_view_t *view)
     }
 }
 
+void outbox_set_session (outbox_t *self, uint64_t session)
+{
+    self->has_session = true;
+    self->session = session;
+}
+
 void outbox_set_neighbours (outbox_t *self, neighbours_t *neighbours)
 {
     self->neighbours = neighbours;
@@ -274,7 +282,7 @@ static void post (const outbox_t *self, context_t *ctx, const outgoing_t *parcel
     payload_t *data = parcel && parcel->copy ? payload_retain (parcel->copy) : NULL;
     parcel_t body = {.job_id = self->args->job_id,
                      .rank = self->args->rank,
-                     .session = self->args->session,
+                     .session = self->session,
                      .labels = {labels, count},
                      .head = parcel ? parcel->head : (record_bytes_t){0},
                      .urgent = urgent,
@@ -364,8 +372,8 @@ static bool leave_through_ring (outbox_t *self, context_t *ctx, leg_t *leg, memo
     label.rank = self->args->rank;
     label.attempt = self->args->attempt;
     parcel_note_t note;
-    size_t size = parcel_write_note (
-        &(parcel_t){.session = self->args->session, .head = parcel->head}, &label, &note);
+    size_t size = parcel_write_note (&(parcel_t){.session = self->session, .head = parcel->head},
+                                     &label, &note);
     if (is_long)
         memory_ring_lend (ring, &note, size, parcel->shared, parcel->place);
     else
@@ -382,7 +390,7 @@ static bool leave (outbox_t *self, context_t *ctx, size_t rank)
         outbox_reset (self, rank);
         return true;
     }
-    if (!self->peers[rank].runs)
+    if (!self->peers[rank].runs || !self->has_session)
         return false;
     memory_ring_t *ring = find_ring (self, rank);
     return ring ? leave_through_ring (self, ctx, stream->waiting.first, ring)

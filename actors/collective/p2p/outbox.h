@@ -35,6 +35,8 @@ void outbox_destroy (outbox_t **self_p);
 
 /*  Borrows the view, and hangs up on workers that it no longer needs. */
 void outbox_set_view (outbox_t *self, context_t *ctx, const group_view_t *view);
+/*  No parcel leaves before this call. */
+void outbox_set_session (outbox_t *self, uint64_t session);
 /*  Borrows them. */
 void outbox_set_neighbours (outbox_t *self, neighbours_t *neighbours);
 /*  Keeps a connection to that worker. Returns false if it has no lane. */

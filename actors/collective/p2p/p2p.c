@@ -42,7 +42,9 @@ struct p2p {
     ARRAY (size_t) urgent;
     outbox_t *outbox;
     neighbours_t *neighbours; /* NULL: all parcels are messages */
-    bool may_attach, has_memory, is_attached, is_woken;
+    int64_t joined_ns;
+    uint64_t session;
+    bool is_started, may_attach, has_memory, has_session, is_attached, is_woken;
 };
 
 /*  ---- receipts ------------------------------------------------------------------------------- */
@@ -58,7 +60,7 @@ static parcel_receipt_t make_receipt (const p2p_t *self, size_t rank)
 {
     return (parcel_receipt_t){.job_id = self->args->job_id,
                               .rank = self->args->rank,
-                              .session = self->args->session,
+                              .session = self->session,
                               .label = {.rank = rank,
                                         .attempt = self->peers[rank].attempt,
                                         .received = self->peers[rank].received,
@@ -150,10 +152,10 @@ static void take_forwarded (p2p_t *self, context_t *ctx, const parcel_note_t *no
                             payload_t *data)
 {
     const parcel_label_t *label = &note->label;
-    p2p_peer_t *peer = find_peer (self, label);
-    if (peer && note->session < self->args->session)
+    p2p_peer_t *peer = self->has_session ? find_peer (self, label) : NULL;
+    if (peer && note->session < self->session)
         refuse_session (self, ctx, note);
-    if (!peer || (note->session != self->args->session && !PLANTED (ANY_SESSION)))
+    if (!peer || (note->session != self->session && !PLANTED (ANY_SESSION)))
         return;
     source_t *source = &self->sources[label->rank];
     if (label->number > peer->received)
@@ -227,7 +229,7 @@ static bool read_rings (p2p_t *self, context_t *ctx)
 static parcel_attach_t make_attach (const p2p_t *self)
 {
     parcel_attach_t attach = {
-        .job_id = self->args->job_id, .rank = self->args->rank, .session = self->args->session};
+        .job_id = self->args->job_id, .rank = self->args->rank, .joined_ns = self->joined_ns};
     if (self->neighbours)
         neighbours_describe (self->neighbours, &attach);
     return attach;
@@ -235,28 +237,27 @@ static parcel_attach_t make_attach (const p2p_t *self)
 
 static void attach (p2p_t *self, context_t *ctx)
 {
-    parcel_attach_t body = make_attach (self);
     self->is_attached = false;
-    if (self->may_attach)
-        send_to_forwarder (self, ctx, &parcel_attach_record, &body);
-}
-
-static void use_memory (p2p_t *self, context_t *ctx)
-{
-    memory_client_t *memory = __atomic_load_n (&self->args->memory, __ATOMIC_ACQUIRE);
-    if (!memory || self->has_memory || !self->may_attach)
+    if (!self->is_started || !self->may_attach ||
+        !outbox_dial (self->outbox, ctx, &self->args->agent))
         return;
-    self->has_memory = true;
-    self->neighbours = neighbours_new (ctx, self->args, memory);
-    outbox_set_neighbours (self->outbox, self->neighbours);
-    attach (self, ctx);
+    if (self->args->memory && !self->has_memory) {
+        self->has_memory = true;
+        self->neighbours = neighbours_new (ctx, self->args, self->args->memory);
+        outbox_set_neighbours (self->outbox, self->neighbours);
+    }
+    parcel_attach_t body = make_attach (self);
+    send_to_forwarder (self, ctx, &parcel_attach_record, &body);
 }
 
 static void receive_neighbours (p2p_t *self, const parcel_neighbours_t *answer)
 {
-    if (answer->session != self->args->session || answer->place != make_attach (self).place)
+    if (!self->is_started || answer->joined_ns != self->joined_ns ||
+        answer->place != make_attach (self).place)
         return;
-    self->is_attached = true;
+    self->is_attached = self->has_session = true;
+    self->session = answer->session;
+    outbox_set_session (self->outbox, answer->session);
     if (self->neighbours)
         neighbours_update (self->neighbours, answer);
 }
@@ -277,7 +278,7 @@ static void receive_receipt (p2p_t *self, context_t *ctx, const message_t *messa
     const parcel_receipt_t *receipt = message->body;
     const parcel_label_t *label = &receipt->label;
     const p2p_peer_t *peer = find_peer (self, label);
-    if (!peer || receipt->session != self->args->session ||
+    if (!peer || !self->has_session || receipt->session != self->session ||
         !record_key_equal (&peer->node, &message->from.node))
         return;
     outbox_acknowledge (self->outbox, ctx, label->rank, label->received);
@@ -354,8 +355,7 @@ void p2p_set_view (p2p_t *self, context_t *ctx, const group_view_t *view)
     self->may_attach =
         self->count > 1 &&
         record_key_equal (&view->members.items[self->args->rank].key, context_node (ctx)) &&
-        p2p_check (view, self->args->rank, &error) == 0 &&
-        outbox_dial (self->outbox, ctx, &self->args->agent);
+        p2p_check (view, self->args->rank, &error) == 0;
     if (self->may_attach && !could_attach)
         attach (self, ctx);
     for (size_t rank = 0; rank < self->count; rank++)
@@ -387,10 +387,18 @@ int p2p_check (const group_view_t *view, size_t rank, nexus_error_t *error)
 p2p_t *p2p_new (context_t *ctx, const p2p_args_t *args, const p2p_events_t *events, void *owner)
 {
     p2p_t *self = memory_new (sizeof (*self));
-    *self = (p2p_t){.args = args, .events = events, .owner = owner};
+    *self = (p2p_t){.args = args, .events = events, .owner = owner, .joined_ns = context_now (ctx)};
     address_t lane = address_local ("lane", 0);
     context_send (ctx, &lane, &link_subscribe_record, &(link_subscribe_t){0});
     return self;
+}
+
+void p2p_start (p2p_t *self, context_t *ctx)
+{
+    if (self->is_started)
+        return;
+    self->is_started = true;
+    attach (self, ctx);
 }
 
 void p2p_destroy (p2p_t **self_p, context_t *ctx)
@@ -417,7 +425,7 @@ void p2p_send (p2p_t *self, context_t *ctx, const size_t *ranks, size_t count,
                const record_bytes_t *head, const void *data, size_t size, void *context)
 {
     assert (self->outbox);
-    use_memory (self, ctx);
+    p2p_start (self, ctx);
     outbox_add (self->outbox, ranks, count, head, data, size, context);
     outbox_pump (self->outbox, ctx);
 }
@@ -454,7 +462,6 @@ void p2p_end_turn (p2p_t *self, context_t *ctx)
 {
     if (!self->outbox)
         return;
-    use_memory (self, ctx);
     work (self, ctx, false);
     if (work (self, ctx, true) && !self->is_woken) {
         self->is_woken = true;
@@ -469,7 +476,7 @@ void p2p_tick (p2p_t *self, context_t *ctx)
 {
     if (!self->outbox)
         return;
-    if (!self->is_attached)
+    if (!self->is_attached || (self->args->memory && !self->has_memory))
         attach (self, ctx);
     if (self->neighbours)
         neighbours_tick (self->neighbours);

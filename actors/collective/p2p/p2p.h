@@ -38,16 +38,19 @@ typedef struct {
     void (*lost) (void *owner, context_t *ctx, size_t rank, const char *why);
 } p2p_events_t;
 
-/*  p2p keeps the pointer to it. memory may be set later, or stay NULL. */
+/*  p2p keeps the pointer to it. memory may be set later on the actor's thread, or stay NULL. */
 typedef struct {
     const char *job_id;
     uint64_t rank, attempt;
     record_key_t agent; /* the key of this rank's worker */
     memory_client_t *memory;
-    uint64_t session; /* how often this process has joined before; only equal sessions talk */
 } p2p_args_t;
 
 p2p_t *p2p_new (context_t *ctx, const p2p_args_t *args, const p2p_events_t *events, void *owner);
+/*  Begins to receive; p2p_send does that, too. Until then, parcels for this rank wait at its worker. A
+    rank may join several times, also in several programs: its n-th p2p that starts talks to the n-th
+    of the other ranks. */
+void p2p_start (p2p_t *self, context_t *ctx);
 /*  Drops what was not delivered, without events. Accepts NULL. */
 void p2p_destroy (p2p_t **self_p, context_t *ctx);
 
