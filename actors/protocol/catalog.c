@@ -115,16 +115,16 @@ static const catalog_entry_t entries[] = {
     {&probe_answer_record, WORKER},
     {&kept_chunk_get_record, MASTER},
     {&kept_chunk_record, WORKER, CHANNEL_FILES},
-    {&parcel_record, TASK | WORKER},
-    {&parcel_receipt_record, TASK | WORKER},
-    {&parcel_attach_record, TASK},
-    {&parcel_neighbours_record, WORKER},
     {&replica_update_record, WORKER},
     {&replica_state_record, WORKER},
     {&replica_probe_record, WORKER},
     {&replica_complete_record, WORKER},
     {&replica_result_record, WORKER},
     {&replica_claim_record, WORKER},
+    {&parcel_record, TASK | WORKER},
+    {&parcel_receipt_record, TASK | WORKER},
+    {&parcel_attach_record, TASK},
+    {&parcel_neighbours_record, WORKER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};
