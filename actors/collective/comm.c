@@ -227,6 +227,8 @@ void comm_tick (comm_t *self, context_t *ctx, const deadlines_t *deadlines, int6
             give_up (self, ctx, exchange, deadlines, limit_ms);
             continue;
         }
+        if (exchange->call->listens)
+            continue;
         if (!exchange->probed && !exchange->agreed && now - since_ns >= MS_TO_NS (PROBE_MS))
             probe (exchange, ctx);
         if (!wait->exchange || since_ns > wait->since_ns)

@@ -13,6 +13,9 @@ RECORD_DEFINE (communicator_memory, 0, 0, "Use shared memory.", COMMUNICATOR_MEM
 #define RECORD_SELF communicator_open_t
 RECORD_DEFINE (communicator_open, 0, 0, "Make a communicator.", COMMUNICATOR_OPEN)
 #undef RECORD_SELF
+#define RECORD_SELF communicator_opened_t
+RECORD_DEFINE (communicator_opened, 0, 0, "A new communicator.", COMMUNICATOR_OPENED)
+#undef RECORD_SELF
 #define RECORD_SELF communicator_call_t
 RECORD_DEFINE (communicator_call, 0, 0, "Start a call.", COMMUNICATOR_CALL)
 #undef RECORD_SELF
@@ -179,7 +182,9 @@ static void open_comm (communicator_t *self, context_t *ctx, const message_t *re
     for (size_t rank = 0; rank < self->post.world; rank++)
         if (self->post.peers[rank].lost)
             comm_lose (comm, ctx, rank, self->post.peers[rank].lost);
-    context_reply (ctx, request, &done_record, &(done_t){.value = (uintptr_t)comm});
+    context_reply (
+        ctx, request, &communicator_opened_record,
+        &(communicator_opened_t){(uintptr_t)comm, layout_count_sites (&comm->scope.layout, view)});
 }
 
 static void close_all (communicator_t *self, context_t *ctx)

@@ -37,11 +37,16 @@ extern const behaviour_t communicator_behaviour;
 #define COMMUNICATOR_MEMORY(F) F (UINT, memory, _, .doc = "Pointer to a memory_client_t that outlives the actor.")
 RECORD_DECLARE (communicator_memory, COMMUNICATOR_MEMORY)
 
-/*  As a request: make a communicator. The reply is a done whose value is its handle. */
+/*  As a request: make a communicator. The reply is a communicator_opened. */
 #define COMMUNICATOR_OPEN(F) \
     F (STRING, name, _, .doc = "Its name.") \
     F (INTS, ranks, _, .doc = "Its members: different ranks of the job, with this one.")
 RECORD_DECLARE (communicator_open, COMMUNICATOR_OPEN)
+
+#define COMMUNICATOR_OPENED(F) \
+    F (UINT, handle, _, .doc = "Names the communicator in the records below.") \
+    F (UINT, sites, _, .doc = "At how many sites its members run.")
+RECORD_DECLARE (communicator_opened, COMMUNICATOR_OPENED)
 
 #define COMMUNICATOR_CALL(F) \
     F (UINT, handle, _, .doc = "Of the communicator.") \

@@ -17,6 +17,7 @@ typedef struct comm_call comm_call_t;
 struct comm_call {
     comm_arguments_t arguments; /* checked; a receive that succeeds sets peer */
     int64_t timeout_ms;         /* without progress; 0: that of the actor */
+    bool listens;               /* the program does not wait for it, so it is no stall */
     void (*ended) (comm_call_t *self, context_t *ctx); /* on the actor's thread */
     void *context;                                     /* for ended */
     nexus_error_t error;                               /* code NEXUS_OK: success */

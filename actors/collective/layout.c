@@ -72,6 +72,30 @@ void layout_free (layout_t *self)
     free (self->firsts);
 }
 
+static const char *find_site (const group_view_t *view, const record_key_t *node)
+{
+    for (size_t i = 0; i < view->hosts.count; i++)
+        if (record_key_equal (&view->hosts.items[i].node, node) && view->hosts.items[i].site)
+            return view->hosts.items[i].site;
+    return "";
+}
+
+size_t layout_count_sites (const layout_t *self, const group_view_t *view)
+{
+    const char **sites = memory_new ((self->host_count + 1) * sizeof (*sites));
+    size_t count = 0;
+    for (size_t host = 0; host < self->host_count; host++) {
+        const size_t rank = self->ranks[layout_member_on (self, host, 0)];
+        const char *site = sites[count] = find_site (view, &view->members.items[rank].node);
+        size_t first = 0;
+        while (first < count && strcmp (sites[first], site) != 0)
+            first++;
+        count += first == count;
+    }
+    free (sites);
+    return count;
+}
+
 size_t layout_count_on (const layout_t *self, size_t host)
 {
     return self->firsts[host + 1] - self->firsts[host];

@@ -28,6 +28,8 @@ void layout_init (layout_t *self, const group_view_t *view, const int64_t *ranks
                   size_t self_rank);
 void layout_free (layout_t *self);
 
+/*  Returns at how many sites the members run. */
+size_t layout_count_sites (const layout_t *self, const group_view_t *view);
 /*  Returns the number of members on a host. */
 size_t layout_count_on (const layout_t *self, size_t host);
 /*  Returns the member of a host with this index, modulo their number. */

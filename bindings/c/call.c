@@ -36,6 +36,7 @@ struct nexus_call {
     pthread_mutex_t lock;
     pthread_cond_t changed;
     bool ended;
+    bool listens;
     nexus_tensor_t tensor; /* of a blocking function */
 };
 
@@ -247,9 +248,11 @@ int nexus_wait (nexus_call_t **call_p, int64_t timeout_ms, nexus_outcome_t *ret_
         return nexus_error_set (error, NEXUS_INVALID, "there is no call to wait for");
     if (group_check (self->group, error) < 0)
         return -1;
-    begin_wait (&self->group->shared);
+    if (!self->listens)
+        begin_wait (&self->group->shared);
     bool ended = wait_for_end (self, timeout_ms);
-    end_wait (&self->group->shared);
+    if (!self->listens)
+        end_wait (&self->group->shared);
     if (!ended)
         return nexus_error_set (error, NEXUS_DEADLINE, "the call has not ended within %lld ms",
                                 (long long)timeout_ms);
@@ -267,7 +270,7 @@ int nexus_wait (nexus_call_t **call_p, int64_t timeout_ms, nexus_outcome_t *ret_
 
 /*  ---- starting a call ------------------------------------------------------------------------ */
 
-nexus_call_t *call_new (nexus_group_t *group)
+nexus_call_t *call_new (nexus_group_t *group, bool listens)
 {
     nexus_call_t *self = memory_new (sizeof (*self));
     pthread_condattr_t monotonic;
@@ -277,6 +280,7 @@ nexus_call_t *call_new (nexus_group_t *group)
     pthread_cond_init (&self->changed, &monotonic);
     pthread_condattr_destroy (&monotonic);
     self->group = group;
+    self->listens = listens;
     return self;
 }
 
@@ -284,7 +288,7 @@ nexus_call_t *call_new (nexus_group_t *group)
 static nexus_call_t *make_call (const nexus_tensor_t *tensor, data_operation_t operation,
                                 uint64_t step, const void *input, void *output)
 {
-    nexus_call_t *self = call_new (tensor->group);
+    nexus_call_t *self = call_new (tensor->group, false);
     self->tensor = *tensor;
     self->call = (contributor_call_t){
         .terms = {.operation = (int)operation,

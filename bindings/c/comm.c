@@ -5,7 +5,7 @@
 
 #include <stdatomic.h>
 
-enum { NAME_BYTES_MAX = 1000 };
+enum { NAME_BYTES_MAX = 1000, LISTEN_MS = 86400000 };
 #define COUNT_MAX (UINT64_C (1) << 44)
 
 _Static_assert((int)NEXUS_BOOL == (int)COMM_BOOL && (int)NEXUS_XOR == (int)COMM_XOR,
@@ -15,7 +15,7 @@ struct nexus_comm {
     nexus_group_t *group;
     uint64_t session; /* of the group */
     uint64_t handle;
-    int rank, size;
+    int rank, size, sites;
     _Atomic int64_t timeout_ms;
 };
 
@@ -77,7 +77,9 @@ nexus_comm_t *nexus_comm_new (nexus_group_t *group, const char *name, const int 
         self = memory_new (sizeof (*self));
         self->group = group;
         self->session = group->session;
-        self->handle = ((const done_t *)reply->body)->value;
+        const communicator_opened_t *opened = reply->body;
+        self->handle = opened->handle;
+        self->sites = (int)opened->sites;
         self->size = (int)open.ranks.count;
         while (open.ranks.items[self->rank] != nexus_rank (group))
             self->rank++;
@@ -109,6 +111,11 @@ int nexus_comm_rank (const nexus_comm_t *comm)
 int nexus_comm_size (const nexus_comm_t *comm)
 {
     return comm->size;
+}
+
+int nexus_comm_sites (const nexus_comm_t *comm)
+{
+    return comm->sites;
 }
 
 void nexus_comm_set_timeout (nexus_comm_t *comm, int64_t timeout_ms)
@@ -339,9 +346,10 @@ static nexus_call_t *start (nexus_comm_t *comm, const given_t *given, nexus_erro
         free (request);
         return NULL;
     }
-    nexus_call_t *waited = request->waited = call_new (comm->group);
-    request->ret_peer = given->ret_peer;
     request->call.timeout_ms = atomic_load (&comm->timeout_ms);
+    request->call.listens = given->peer == NEXUS_ANY_RANK && request->call.timeout_ms > LISTEN_MS;
+    nexus_call_t *waited = request->waited = call_new (comm->group, request->call.listens);
+    request->ret_peer = given->ret_peer;
     request->call.ended = end_request;
     request->call.context = request;
     group_tell (comm->group, P2P_ACTOR, &communicator_call_record,

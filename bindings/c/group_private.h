@@ -47,7 +47,7 @@ void group_tell (const nexus_group_t *self, const char *actor, const record_t *k
 int group_ask (const nexus_group_t *self, const char *actor, const record_t *kind, const void *body,
                message_t **ret_reply, nexus_error_t *error);
 
-/*  Returns a call for nexus_wait. */
-nexus_call_t *call_new (nexus_group_t *group);
+/*  Returns a call for nexus_wait. The time in which a call listens is not counted as waiting. */
+nexus_call_t *call_new (nexus_group_t *group, bool listens);
 /*  Ends it, on any thread. error may be NULL. */
 void call_end (nexus_call_t *self, const nexus_error_t *error);

@@ -69,7 +69,11 @@ NEXUS_EXPORT void nexus_comm_destroy (nexus_comm_t **comm_p);
 /*  Return the member that this process is, and the number of members. */
 NEXUS_EXPORT int nexus_comm_rank (const nexus_comm_t *comm);
 NEXUS_EXPORT int nexus_comm_size (const nexus_comm_t *comm);
-/*  Sets how long later calls wait without progress. 0: as NEXUS_TIMEOUT and its default. */
+/*  Returns at how many sites the members run. */
+NEXUS_EXPORT int nexus_comm_sites (const nexus_comm_t *comm);
+/*  Sets how long later calls wait without progress. 0: as NEXUS_TIMEOUT and its default. With more than
+    a day, a receive from NEXUS_ANY_RANK is taken for that of a server: the job does not report it as a
+    wait. */
 NEXUS_EXPORT void nexus_comm_set_timeout (nexus_comm_t *comm, int64_t timeout_ms);
 
 /*  ---- collectives ----------------------------------------------------------------------- */

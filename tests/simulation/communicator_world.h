@@ -45,11 +45,11 @@ static void bystander_receive (void *state, context_t *ctx, const message_t *mes
 {
     (void)ctx;
     bystander_t *self = state;
-    const done_t *done = message_body (message, done);
+    const communicator_opened_t *opened = message_body (message, communicator_opened);
     const exchange_progress_t *progress = message_body (message, exchange_progress);
     self->answered |= message->flags & MESSAGE_REPLY;
-    if (done)
-        self->handle = done->value;
+    if (opened)
+        self->handle = opened->handle;
     if (progress)
         snprintf (self->waits_for, sizeof (self->waits_for), "%s", progress->waits_for);
 }

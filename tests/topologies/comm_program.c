@@ -145,6 +145,7 @@ int main (int argc, char **argv)
     rank = nexus_rank (group);
     nexus_comm_t *all = nexus_comm_new (group, "all", NULL, 0, &error);
     CHECK (all && succeeds (nexus_comm_barrier (all, &error)));
+    CHECK (nexus_comm_sites (all) == 2);
     if (argc > 1) {
         CHECK (rank == 1 || fails (nexus_comm_barrier (all, &error), NEXUS_REMOVED, "rank 1"));
         nexus_leave (&group);

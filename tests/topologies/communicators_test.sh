@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Four ranks on two workers use each function of nexus_comm.h, without an aggregator (comm_program.c).
 . "$(dirname "$0")/lib.sh"
-start_cluster --masters 1 --workers 2 --sites 1 >/dev/null
+start_cluster --masters 1 --workers 2 --sites 2 >/dev/null
 
 run() { # NAME SHARED_MEMORY COMMAND
     cat >"$work/job.yaml" <<YAML
