@@ -111,6 +111,56 @@ def test_results_are_those_of_gloo(cluster: Cluster, tmp_path: Path) -> None:
     assert all("done" in text for text in cluster.run(compare_with_gloo, str(tmp_path / "store")))
 
 
+def reduce_in_place(store: str) -> None:
+    """A model of several parts, which are lent. Only the part with two types needs an array of its own."""
+    rank = nexus.join().rank
+    dist.init_process_group("gloo", init_method=f"file://{store}", rank=rank, world_size=2)
+    nexus.torch.loans.BYTES_MIN = 0
+
+    def gradients(wrap: Wrap, **options: Any) -> tuple[Any, list[torch.Tensor]]:
+        torch.manual_seed(0)
+        net = nn.Sequential(*(nn.Linear(512, 512) for _ in range(3)))
+        net[0].half_one = nn.Parameter(torch.ones(4, dtype=torch.float16))
+        net[0].register_forward_hook(lambda layer, _, y: y * layer.half_one.float().mean())
+        model = wrap(net, **options)
+        torch.manual_seed(rank)
+        with model.join():  # type: ignore[operator]
+            for _ in range(3 + rank):  # torch makes its buckets again after the first step
+                model.zero_grad()
+                model(torch.randn(2, 512)).square().mean().backward()
+        return model, [parameter.grad for parameter in net.parameters() if parameter.dtype == torch.float32]
+
+    _, expected = gradients(nn.parallel.DistributedDataParallel)
+    for options in ({}, {"find_unused_parameters": True}, {"gradient_as_bucket_view": True}):
+        model, found = gradients(nexus.torch.DistributedDataParallel, **options)
+        assert not rank or all(map(torch.equal, found, expected)), options
+        assert list(model._gradients._arrays) == [2] and model._loans.enabled, options
+    print("done")
+
+
+def test_buckets_are_reduced_in_place(cluster: Cluster, tmp_path: Path) -> None:
+    assert all("done" in text for text in cluster.run(reduce_in_place, str(tmp_path / "store")))
+
+
+def test_a_bucket_is_filled_again_as_torch_fills_it() -> None:
+    net = nn.Sequential(nn.Conv2d(3, 4, 2), nn.Conv2d(4, 2, 2)).to(memory_format=torch.channels_last)
+    net.unused = nn.Parameter(torch.ones(3))
+    model = nexus.torch.DistributedDataParallel(net, find_unused_parameters=True)
+    seen = []
+
+    def hook(_: Any, bucket: Any) -> Any:
+        again = torch.full_like(bucket.buffer(), 7)
+        nexus.torch.buckets.refill(again, bucket.parameters())
+        seen.append(torch.equal(again, bucket.buffer()))
+        future: Any = torch.futures.Future()
+        future.set_result(bucket.buffer())
+        return future
+
+    model.register_comm_hook(None, lambda state, bucket: hook(state, bucket))
+    model(torch.randn(2, 3, 5, 5)).sum().backward()
+    assert seen and all(seen)
+
+
 def compare_with_sum(device: str) -> None:
     """The gradients are the sum over the ranks in their order, divided by their number."""
     rank, world = nexus.join().rank, nexus.join().world_size

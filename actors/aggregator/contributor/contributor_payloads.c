@@ -4,7 +4,10 @@
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
 
+#include <sys/mman.h>
+
 enum { SHARED_BYTES_MIN = 16384 }; /* less is faster in a message */
+enum { MAPPED_BYTES = 65536 };     /* that Linux maps at a page fault */
 
 /*  ---- contributions -------------------------------------------------------------------------- */
 
@@ -218,6 +221,18 @@ static int add_change (data_codec_t codec, const payload_t *payload, size_t coun
     return rc;
 }
 
+/*  Takes a result that was read out of this process. Otherwise all results that the worker keeps would count as its
+    memory too. The kernel maps pages in blocks, so the neighbours go with it. */
+static void unmap_result (const memory_client_t *memory, const uint8_t *data, uint64_t place,
+                          size_t size)
+{
+    size_t before = (uintptr_t)data % MAPPED_BYTES;
+    before = before < place ? before : (size_t)place;
+    if (memory_client_result (memory, place, size + 2 * (size_t)MAPPED_BYTES))
+        (void)madvise ((void *)(uintptr_t)(data - before), before + size + MAPPED_BYTES,
+                       MADV_DONTNEED);
+}
+
 int payloads_store (exchange_t *self, const flight_t *flight, const chunk_result_t *result,
                     const payload_t *payload)
 {
@@ -234,6 +249,8 @@ int payloads_store (exchange_t *self, const flight_t *flight, const chunk_result
         if (!data || result->size != size)
             return -1;
         memcpy (output, data, size);
+        if (flight->open->has_loan)
+            unmap_result (self->args->memory, data, result->place, size);
         atomic_fetch_add (&self->args->shared->pulled, size);
         return 0;
     }

@@ -17,7 +17,9 @@ from torch.utils.data import DataLoader
 
 from nexus.errors import Invalid, NotFound
 from nexus.group import CODECS, Group, choose, in_job, join
-from nexus.torch import _same_model, ending
+from nexus.torch import _same_model, ending, loans
+from nexus.torch.buckets import Buckets, part_floats
+from nexus.torch.compiling import uncompiled
 from nexus.torch.gradients import Gradients
 from nexus.torch.messages import show_log
 from nexus.torch.progress import Progress
@@ -36,16 +38,22 @@ _DTYPES = (torch.float32, torch.float16, torch.bfloat16)
 class _Alone(dist.ProcessGroup):  # type: ignore[misc]
     """A process group of this rank alone, for the collectives of torch's own DDP.
 
-    They compare and copy the model, which has happened before, and agree on buckets, which may
-    differ here. So a rank that restarts does not need other ranks for them.
+    They compare and copy the model, which has happened before, and agree on buckets, which follow
+    from the model here. So a rank that restarts does not need other ranks for them.
     """
 
     def __init__(self) -> None:
         super().__init__(0, 1)
         self.gradients: Gradients | None = None
+        self.buckets = Buckets()
+        for name in ("allreduce", "broadcast", "allgather", "barrier"):
+            setattr(self, name, uncompiled(getattr(self, name)))
 
     def getBackendName(self) -> str:
         return "nexus"
+
+    def getGroupName(self) -> str:
+        return "nexus alone"
 
     def _answer(self, result: Any, future: Any = None) -> Any:
         if future is None:
@@ -59,6 +67,8 @@ class _Alone(dist.ProcessGroup):  # type: ignore[misc]
         return self._answer(tensors)
 
     def broadcast(self, tensors: list[torch.Tensor], opts: Any = None) -> Any:
+        if self.gradients:  # the constructor is over
+            self.buckets.answer(tensors[0])
         return self._answer(tensors)
 
     def allgather(self, outputs: list[list[torch.Tensor]], inputs: list[torch.Tensor],
@@ -84,7 +94,7 @@ def _check(model: torch.nn.Module) -> None:
 
 
 def _make_rounds(group: Group, model: torch.nn.Module, optimizer: Any,
-                 loader: DataLoader[Any] | None, also: Sequence[Any]) -> Rounds | None:
+                 loader: DataLoader[Any] | None, also: Sequence[Any], lent: loans.Loans) -> Rounds | None:
     """Returns what a rank needs to restart, or None if that is not possible."""
     if optimizer is None or loader is None:
         if group.attempt and "TORCHELASTIC_RUN_ID" not in os.environ:
@@ -103,7 +113,7 @@ def _make_rounds(group: Group, model: torch.nn.Module, optimizer: Any,
             raise Invalid(f"{name} is not in the model, so its gradient is not averaged: make it a parameter of the "
                           "model")
     folder = Path(os.environ["NEXUS_TASK_FILE"]).parent
-    return Rounds(group, Progress(group, model, optimizers, loader, also, folder))
+    return Rounds(group, Progress(group, model, optimizers, loader, also, folder), lent)
 
 
 def _finish() -> None:
@@ -128,7 +138,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
     codec: how gradients are encoded on the way to other workers, for example ``"int8"``. What that loses is added to
         the next gradient. ``"auto"``: as the job file says; by default, only slow links are encoded.
     broadcast_buffers: averages the buffers of floating-point numbers, for example those of BatchNorm.
-    options: those of torch's class.
+    options: those of torch's class. The buckets follow from the model, not from ``bucket_cap_mb``.
 
     Raises :class:`nexus.Invalid` on all ranks if their models differ; the text names the first tensor that
     differs. At the end of the script the ranks compare their models again, and fail if these differ.
@@ -143,7 +153,9 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             raise Invalid("expected an optimizer and a loader, or none of them, found only one")
         choose("codec", CODECS, codec)
         alone = _Alone()
-        options = {"bucket_cap_mb": 4, **options}  # with smaller buckets, gradients travel earlier
+        trained = [parameter for parameter in module.parameters() if parameter.requires_grad]
+        # torch.compile splits backward at this size, so that gradients travel while it runs.
+        options = {"bucket_cap_mb": max(4, 4 * part_floats(trained) >> 20), **options}
         options.update(process_group=alone, broadcast_buffers=False, static_graph=static_graph,
                        find_unused_parameters=find_unused_parameters)
         group = join() if in_job() else None
@@ -152,17 +164,23 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             self._group = None
             return
         show_log()
-        rounds = _make_rounds(group, module, optimizer, loader, also)
+        self._loans = loans.Loans(group, 4 * sum(parameter.numel() for parameter in trained) >= loans.BYTES_MIN)
+        rounds = _make_rounds(group, module, optimizer, loader, also, self._loans)
         if not rounds or not rounds.ended:
             _same_model.compare(group, module)
-            _same_model.copy(group, list(_same_model.tensors_of(module).values()))
-        self._init_torch(module, options)
+            _same_model.copy(group, list(_same_model.tensors_of(module).values()), lend=self._loans.lend)
+        with alone.buckets.assigning(self._find_parameters):
+            self._init_torch(module, options)
+        if getattr(self, "_use_python_reducer", False):
+            raise Invalid('torch._dynamo.config.optimize_ddp is "python_reducer", which bypasses the buckets in which '
+                          "gradients are averaged: remove that setting")
         self._group = group
         self._gradients = self._prepare(group, broadcast_buffers, rounds, codec)
         alone.gradients = self._gradients
         # torch refuses a hook with type hints that are strings.
         register: Any = self.register_comm_hook
-        register(None, lambda state, bucket: self._gradients.add(bucket))
+        add = uncompiled(self._gradients.add)
+        register(None, lambda state, bucket: add(bucket))
         if rounds:
             rounds.progress.restored = self._gradients.read_buffers
             rounds.progress.begin(self._ask(rounds) if rounds.ended else b"")
@@ -177,6 +195,12 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             warnings.filterwarnings("ignore", "`broadcast_buffers` is deprecated")
             super().__init__(module, **options)
 
+    def _find_parameters(self) -> list[torch.Tensor]:
+        """Returns the parameters whose gradients are averaged."""
+        ignored: Any = self.parameters_to_ignore
+        return [parameter for name, parameter in self.module.named_parameters()
+                if parameter.requires_grad and name not in ignored]
+
     def _prepare(self, group: Group, broadcast_buffers: bool, rounds: Rounds | None,
                  codec: str) -> Gradients:
         module: torch.nn.Module = self.module
@@ -186,10 +210,10 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             return [buffer for name, buffer in module.named_buffers()
                     if broadcast_buffers and buffer.is_floating_point() and name not in ignored]
 
-        parameters = [parameter for name, parameter in module.named_parameters()
-                      if parameter.requires_grad and name not in ignored]
         some_unused = bool(self.find_unused_parameters or self.static_graph)
-        gradients = Gradients(group, parameters, buffers, some_unused, rounds, codec)
+        # An exchange is repeated for a restarted rank. That needs the gradients beside the buckets.
+        in_place = not (rounds and self.gradient_as_bucket_view)
+        gradients = Gradients(group, self._find_parameters(), buffers, some_unused, rounds, codec, self._loans, in_place)
         gradients.waits_for_usage = some_unused and not self.static_graph
         return gradients
 
@@ -249,6 +273,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         while gradients.follow():
             pass
         steps = group.all_gather(torch.tensor([gradients.steps - before])).flatten()
-        _same_model.copy(group, list(_same_model.tensors_of(self.module).values()), int(steps.argmax()))
+        _same_model.copy(group, list(_same_model.tensors_of(self.module).values()), int(steps.argmax()),
+                         self._loans.lend)
         gradients.read_buffers()
         gradients.mean_of_active = gradients.needs_all = False

@@ -1,8 +1,7 @@
 """Averages the gradients of all ranks while ``backward`` runs.
 
-Every gradient has a fixed place in one of a few arrays, the *parts*. A part travels as soon as its gradients are
-there. So torch may deliver the gradients in different buckets on each rank, as it does after a rank has
-restarted.
+Every gradient has a fixed place in one of a few float32 arrays, the *parts*. A part travels as soon as its gradients
+are there. If a bucket of torch is exactly a part, it is reduced in place. Otherwise the part is an array of its own.
 
 The *notes* travel beside them, never encoded:
 
@@ -26,14 +25,17 @@ import torch
 from nexus._call import Call
 from nexus.errors import Cancelled, Invalid
 from nexus.group import Group
+from nexus.torch import buckets
 from nexus.torch.ending import disagree
+from nexus.torch.loans import Loans
 from nexus.torch.rounds import Rounds
 
 HEADER = 3
-PARTS_MAX = 16
-PART_FLOATS_MIN = 1 << 18
 #: After so many equal checksums in a row, the ranks train on the same data.
 EQUAL_MAX = 5
+#: A rank that will confirm results adds this to the 1 in its header; those of release 0.1 don't. It shows in the mean of
+#: up to so many ranks.
+CONFIRMS, CONFIRMS_WORLD_MAX = 2**-12, 512
 
 _numbers = itertools.count()  # of the models: all ranks make them in the same order
 
@@ -48,23 +50,25 @@ class Gradients:
     """The gradients of one model.
 
     parameters: those that get a gradient. buffers: returns the buffers to average. some_unused: whether
-    a step may leave parameters unused. rounds: let ranks restart, or None.
+    a step may leave parameters unused. rounds: let ranks restart, or None. in_place: whether buckets may be
+    overwritten before an exchange counts.
     """
 
     def __init__(self, group: Group, parameters: Sequence[torch.Tensor],
                  buffers: Callable[[], Sequence[torch.Tensor]], some_unused: bool,
-                 rounds: Rounds | None, codec: str):
+                 rounds: Rounds | None, codec: str, loans: Loans, in_place: bool):
         self._group, self._buffers = group, buffers
-        self._rounds, self._codec = rounds, codec
+        self._rounds, self._codec, self._loans = rounds, codec, loans
         self._name = f"gradients {next(_numbers)}"
         self._known = [buffer.detach().clone() for buffer in buffers()]
+        self._members = buckets.divide(parameters)  # the parameters of each part
         self._places: dict[int, tuple[int, slice]] = {}  # the part of a parameter, and its elements
-        sizes = self._arrange(parameters)
+        self._sizes = self._arrange()
         device, *others = {parameter.device for parameter in parameters}
-        if device.type == "cuda" and not others and group.uses_in_place(parameters[0].new_zeros(1)):
-            self._parts = [torch.zeros(size, device=device) for size in sizes]
-        else:
-            self._parts = [group.zeros(size, torch.float32) for size in sizes]
+        on_gpu = device.type == "cuda" and not others and group.uses_in_place(parameters[0].new_zeros(1))
+        self._device = device if on_gpu else torch.device("cpu")  # of the parts
+        self._may_use_buckets = in_place
+        self._arrays: dict[int, torch.Tensor] = {}  # of the parts that are no buckets
         usage = HEADER + len(parameters) * some_unused
         self._usage = slice(HEADER, usage)
         self._changes = slice(usage, usage + sum(known.numel() for known in self._known))
@@ -73,6 +77,9 @@ class Gradients:
         self._sample = torch.empty(0)  # the first gradients of the step
         self._equal = 0
         self._failed = False
+        confirms = loans.enabled and not rounds and group.world_size <= CONFIRMS_WORLD_MAX
+        self._mark = CONFIRMS * confirms  # until the first exchange has ended
+        loans.enabled &= bool(rounds or confirms)
         self._begin()
         self.exchanged: Callable[[], None] = lambda: None
         """Is called after each exchange."""
@@ -87,25 +94,20 @@ class Gradients:
         self.waits_for_usage = False
         """Whether torch reports the usage in each step, after the last bucket."""
 
-    def _arrange(self, parameters: Sequence[torch.Tensor]) -> list[int]:
-        """Divides the parameters into parts: the last one first, because backward reaches it first. Returns the
-        sizes of the parts."""
-        wanted = max(sum(parameter.numel() for parameter in parameters) // PARTS_MAX + 1,
-                     PART_FLOATS_MIN)
-        sizes = [0]
-        for parameter in reversed(parameters):
-            if sizes[-1] >= wanted:
-                sizes.append(0)
-            end = sizes[-1] + parameter.numel()
-            self._places[id(parameter)] = (len(sizes) - 1, slice(sizes[-1], end))
-            sizes[-1] = end
+    def _arrange(self) -> list[int]:
+        """Gives each parameter its place. Returns the sizes of the parts."""
+        sizes = [0] * len(self._members)
+        for part, members in enumerate(self._members):
+            for parameter in members:
+                self._places[id(parameter)] = (part, slice(sizes[part], sizes[part] + parameter.numel()))
+                sizes[part] += parameter.numel()
         return sizes
 
     def _begin(self) -> None:
         """Prepares for the gradients of the next step."""
-        self._missing = [0] * len(self._parts)
-        for part, _ in self._places.values():
-            self._missing[part] += 1
+        self._missing = [len(members) for members in self._members]
+        self._parts: dict[int, torch.Tensor] = {}  # those that have gradients
+        self._in_place: list[int] = []  # parts that are buckets
         self._calls: list[Call[Any]] = []  # one for each part that travels
         self._delivered: list[tuple[torch.Tensor, torch.Tensor]] = []  # gradients, and their places
         self._buckets: list[tuple[Any, torch.Tensor]] = []
@@ -122,16 +124,35 @@ class Gradients:
             future.set_result(buffer)  # these steps will be undone
             return future
         self._buckets.append((future, buffer))
-        for parameter, gradient in zip(bucket.parameters(), bucket.gradients()):
-            part, elements = self._places[id(parameter)]
-            place = self._parts[part][elements].view(gradient.shape)
-            place.copy_(gradient)
-            self._delivered.append((gradient, place))
-            self._missing[part] -= 1
-        while len(self._calls) < len(self._parts) and not self._missing[len(self._calls)]:
+        if not self._use_bucket(buffer, bucket.parameters()):
+            for parameter, gradient in zip(bucket.parameters(), bucket.gradients()):
+                self._copy_gradient(parameter, gradient)
+        while len(self._calls) < len(self._sizes) and not self._missing[len(self._calls)]:
             self._send(len(self._calls))
         self._complete()
         return future
+
+    def _use_bucket(self, buffer: torch.Tensor, parameters: Sequence[torch.Tensor]) -> bool:
+        """Makes a bucket the array of a part, if it is exactly that."""
+        part, _ = self._places[id(parameters[0])]
+        if not (self._may_use_buckets and buffer.dtype == torch.float32 and buffer.device == self._device
+                and buffer.numel() == self._sizes[part] and [*map(id, parameters)] == [*map(id, self._members[part])]):
+            return False
+        self._parts[part], self._missing[part] = buffer, 0
+        self._in_place.append(part)
+        return True
+
+    def _copy_gradient(self, parameter: torch.Tensor, gradient: torch.Tensor) -> None:
+        part, elements = self._places[id(parameter)]
+        if part not in self._arrays:
+            size = self._sizes[part]
+            on_gpu = self._device.type == "cuda"
+            self._arrays[part] = torch.zeros(size, device=self._device) if on_gpu else self._group.zeros(size, torch.float32)
+        self._parts[part] = self._arrays[part]
+        place = self._parts[part][elements].view(gradient.shape)
+        place.copy_(gradient)
+        self._delivered.append((gradient, place))
+        self._missing[part] -= 1
 
     def report_usage(self, used: torch.Tensor) -> Any:
         """Takes 1 for each parameter that this rank has used, otherwise 0. Returns a future, at
@@ -149,7 +170,7 @@ class Gradients:
         """If all gradients are there, exchanges them and gives torch the results."""
         if any(self._missing) or self.waits_for_usage and not self._reported:
             return
-        buckets, reported = self._buckets, self._reported
+        waiting, reported = self._buckets, self._reported
         try:
             if self._failed:
                 raise Cancelled("an exchange of gradients was interrupted, so this rank has missed a "
@@ -158,9 +179,10 @@ class Gradients:
             self._exchange()
             self._failed = False
         except BaseException as error:
+            self._loans.end()
             self._raise_later(error)
         self._begin()
-        for future, buffer in buckets:
+        for future, buffer in waiting:
             future.set_result(buffer)
         if reported:
             reported[1].set_result([reported[0]])
@@ -183,33 +205,47 @@ class Gradients:
     def _send(self, part: int) -> None:
         if not part:
             self._sample = self._parts[0][:1024].clone()
+        self._loans.lend(self._parts[part])
         self._calls.append(self._reduce(str(part), self._parts[part], self._codec))
 
     def _exchange(self) -> None:
         """Sends the notes, waits for the results, and writes them into the buckets."""
         while True:
             checksum = 1 + self._checksum() % 64  # small: sums are exact
-            self._notes[:HEADER] = torch.tensor([1, checksum, checksum**2])
+            self._notes[:HEADER] = torch.tensor([1 + self._mark, checksum, checksum**2])
             self._write_end()
             for call in [self._reduce("notes", self._notes, "none"), *self._calls]:
                 call.wait()
-            if not self._rounds or self._rounds.end():
+            if self._rounds.end() if self._rounds else self._confirm():
                 break
             self._calls = []
+            for part in self._in_place:
+                buckets.refill(self._parts[part], self._members[part])
             for gradient, place in self._delivered:
                 place.copy_(gradient)
-            for part in range(len(self._parts)):
+            for part in range(len(self._sizes)):
                 self._send(part)
         self._read_header()
         self.exchanged()
         scale = self._group.world_size / self.active
         for gradient, place in self._delivered:
             gradient.copy_(place)
-            if self.mean_of_active and scale != 1:
-                gradient.mul_(scale)
+        if self.mean_of_active and scale != 1:
+            for _, buffer in self._buckets:
+                buffer.mul_(scale)
         self._read_end(scale)
         if self._rounds:
             self._rounds.progress.count()
+
+    def _confirm(self) -> bool:
+        """Ends an exchange without a vote. If the parts are lent, waits until all ranks have the results."""
+        if self._mark:  # all ranks have the same notes, so they decide alike
+            world = self._group.world_size
+            self._loans.enabled, self._mark = round((float(self._notes[0]) - 1) / CONFIRMS * world) == world, 0
+        if self._loans.enabled:
+            self._reduce("received", torch.zeros(1), "none").wait()
+        self._loans.end()
+        return True
 
     def _checksum(self) -> int:
         if self._rounds and self._rounds.progress.steps >= EQUAL_MAX:
@@ -276,11 +312,11 @@ class Gradients:
         if ending and self._notes[1]:
             raise Invalid(f"the script of rank {self._group.rank} has ended, but other ranks train on. All ranks must "
                           "train on the same number of batches, or their loop must be in \"with model.join():\"")
-        for part in self._parts:
-            part.zero_()
         self._calls = []
-        for number in range(len(self._parts)):
-            self._send(number)
+        for part, size in enumerate(self._sizes):
+            own = self._arrays.get(part)
+            self._parts[part] = torch.zeros(size, dtype=torch.float32, device=self._device) if own is None else own.zero_()
+            self._send(part)
         for call in self._calls:
             call.wait()
         self._begin()
@@ -290,6 +326,8 @@ class Gradients:
         """Takes part in an exchange without data. Returns False when no rank has data."""
         if not self.send_zeros(False, ending):
             return False
+        if not self._rounds:
+            self._confirm()
         self._count_active()
         if self._rounds:
             self._rounds.vote()

@@ -22,6 +22,7 @@ from typing import Any
 import torch
 
 from nexus.group import Group
+from nexus.torch.loans import Loans
 from nexus.torch.progress import Progress
 
 
@@ -29,10 +30,11 @@ _LOST = "lost ranks"
 
 
 class Rounds:
-    """The rounds of a job's ranks. progress: what the others need to know of this rank."""
+    """The rounds of a job's ranks. progress: what the others need to know of this rank. loans: they end
+    with each vote."""
 
-    def __init__(self, group: Group, progress: Progress):
-        self._group, self.progress = group, progress
+    def __init__(self, group: Group, progress: Progress, loans: Loans):
+        self._group, self.progress, self._loans = group, progress, loans
         self._lost = torch.zeros(group.world_size)  # 1 for each rank that has lost its state
         self.ended: int = group.parameters(self._lost, name=_LOST)
         """How many rounds have ended."""
@@ -60,10 +62,11 @@ class Rounds:
         change[rank] = (self._lost[rank] - int(lost)) * world
         self._group.push_pull(change, self._lost, name=_LOST, learning_rate=1.0, codec="none")
         self.ended += 1
+        self._loans.end()  # each rank votes after it has all results
 
     def _share(self) -> bytes:
-        """Sends the state of the first rank that has one to all. Returns it, or nothing if that rank
-        has failed meanwhile."""
+        """Sends the state of the first rank that has one to all. Returns it if this rank is asking, unless
+        that rank has failed meanwhile."""
         lost = self._lost.bool().tolist()
         root = 0 if all(lost) else lost.index(False)
         has_state = root == self._group.rank and (not self.asking or all(lost))
@@ -71,11 +74,13 @@ class Rounds:
         note = torch.tensor([len(state), zlib.crc32(state)])
         self._group.broadcast(note, root, name="state note", step=self.ended)
         size, checksum = note.tolist()
-        data: Any = torch.frombuffer(bytearray(state.ljust(size, b"\0")[:size] or b"\0"),
-                                     dtype=torch.uint8)
+        data: Any = torch.zeros((max(size, 1) + 3) // 4 * 4, dtype=torch.uint8)  # whole words travel without a copy
+        own = memoryview(state)[:size]
+        memoryview(data.numpy())[:len(own)] = own
+        self._loans.lend(data)
         self._group.broadcast(data, root, name="state", step=self.ended)
-        received: bytes = data.numpy().tobytes()[:size]
-        return received if zlib.crc32(received) == checksum else b""
+        received = data.numpy()[:size]
+        return received.tobytes() if self.asking and zlib.crc32(received) == checksum else b""
 
     def ask(self, send_zeros: Callable[[], Any]) -> bytes:
         """Returns the state of the other ranks, for this one, which has restarted."""
