@@ -51,7 +51,7 @@ class Bench:
         self.options = options
         self.folders = (folder / str(i) for i in itertools.count())
         self.rounds: dict[tuple[str, Case], list[Round]] = collections.defaultdict(list)
-        self.failed = False
+        self.failed: set[str] = set()
 
     def choose_cases(self, sizes: dict[int, list[int]], cores: int) -> list[Case]:
         """sizes are the default, by ranks. The ranks claim all cores of the cluster, so they spread evenly."""
@@ -75,7 +75,8 @@ class Bench:
             for turn in range(self.options.turns or (1 if self.options.quick else 2)):
                 due = [case for case in alike if not turn or self.options.turns or not is_heavy(case.ranks, case.size)]
                 for name in names[::-1 if turn % 2 else 1] if due else []:
-                    self.take_turn(name, due)
+                    if name not in self.failed:
+                        self.take_turn(name, due)
 
     def take_turn(self, name: str, cases: list[Case]) -> None:
         began = time.monotonic()
@@ -84,8 +85,8 @@ class Bench:
                 self.rounds[name, case] += rounds
             outcome = f"{time.monotonic() - began:.0f} s"
         except (OSError, RuntimeError) as error:
-            self.failed = True
-            outcome = f"failed: {error}"
+            self.failed.add(name)
+            outcome = f"failed, and is left out from now on: {error}"
         print(f"{SYSTEMS[name].title}, {cases[0].link or f'{cases[0].ranks} ranks'}: {outcome}", file=sys.stderr)
 
     # ---- figures

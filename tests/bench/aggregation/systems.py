@@ -18,7 +18,6 @@ BUILD = Path(os.environ["NEXUS_BUILD"]).absolute()
 NEXUS = os.environ.get("BENCH_NEXUS", str(BUILD / "nexus"))
 TORCH_PYTHON = os.environ.get("TORCH_PYTHON", "/usr/bin/python3")
 SITES = {"hq": "10.80.1.1", "home": "10.80.2.1"}  # of aggregation/wan
-TIMEOUT_S = 120
 
 
 class Link(NamedTuple):
@@ -39,6 +38,11 @@ class Case(NamedTuple):
     repeats: int = 1  # sums in a round
     cpu: float = 1  # that a rank claims: it decides how the ranks are placed
     link: Link | None = None
+
+    def patience_s(self) -> int:
+        """Returns the time after which a system has failed: far more than the slowest one needs."""
+        rate = self.link.mbit * 1e6 / 80 if self.link else 1e8 / self.ranks
+        return int(10 + 5 * self.ranks + (self.warm_up + self.rounds) * self.repeats * (self.size / rate + 0.005))
 
     def __str__(self) -> str:
         size = (f"{self.size / 1e9:g} GB" if self.size >= 1e9 else
@@ -78,7 +82,7 @@ class System(NamedTuple):
         if program == "torch_rank":
             script, library = Path(__file__).with_name("torch_rank.py"), BUILD / "tests/librounds.so"
             command = [TORCH_PYTHON, str(script), str(library), *how, *map(json.dumps, arguments)]
-            run_job(cases[0], command, launch="torchrun")
+            run_job(cases, command, launch="torchrun")
             return
         path = BUILD / "tests" / program
         if not path.exists():
@@ -86,9 +90,9 @@ class System(NamedTuple):
         for case, words in zip(cases, arguments, strict=True):
             if program == "nexus_rank":
                 shards = 0 if how == ["communicator"] else case.ranks
-                run_job(case, [str(path), *words, *how], aggregation={"shards": shards, "codec": self.codec})
+                run_job([case], [str(path), *words, *how], aggregation={"shards": shards, "codec": self.codec})
             else:
-                run_processes(commands_of_peer(program, [str(path), *words], how, case))
+                run_processes(commands_of_peer(program, [str(path), *words], how, case), case.patience_s())
 
 
 def read_rounds(case: Case, file: Path, observer: Observer) -> list[Round]:
@@ -97,9 +101,10 @@ def read_rounds(case: Case, file: Path, observer: Observer) -> list[Round]:
             for (seconds, received), threads in zip(lines, observer.rounds, strict=True)][case.warm_up:]
 
 
-def run_job(case: Case, command: list[str], **fields: object) -> None:
+def run_job(cases: list[Case], command: list[str], **fields: object) -> None:
+    case = cases[-1]
     job = {"name": "bench", "gang": {"min": case.ranks}, "resources": {"cpu": case.cpu}, "restart": {"attempts": 0},
-           "max_runtime": f"{TIMEOUT_S}s", "command": command, **fields,
+           "max_runtime": f"{sum(map(Case.patience_s, cases))}s", "command": command, **fields,
            "env": {"PYTHONPATH": str(BUILD / "python"), "PYTHONDONTWRITEBYTECODE": "1", "OMP_NUM_THREADS": "1"}}
     submitted = subprocess.run([NEXUS, "job", "submit", "-", "--wait"], input=json.dumps(job), text=True,
                                capture_output=True, check=False)
@@ -125,10 +130,10 @@ def free_ports() -> list[str]:
         return [str(probe.getsockname()[1]) for probe in (one, other)]
 
 
-def run_processes(commands: list[list[str]]) -> None:
+def run_processes(commands: list[list[str]], patience_s: int) -> None:
     processes = [subprocess.Popen(command, stdin=subprocess.DEVNULL) for command in commands]
     try:
-        end = time.monotonic() + TIMEOUT_S
+        end = time.monotonic() + patience_s
         while any(process.poll() is None for process in processes):
             if any(process.returncode for process in processes) or time.monotonic() > end:
                 break
