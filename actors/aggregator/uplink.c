@@ -1,6 +1,7 @@
 /*  uplink - transfers, questions, replaced shards */
 #include "actors/aggregator/uplink.h"
 
+#include <assert.h>
 #include <stdio.h>
 
 enum {
@@ -37,6 +38,20 @@ void uplink_cancel (uplink_t *self, transfer_t *transfer)
     free (transfer);
 }
 
+void uplink_reserve (uplink_t *self, uint64_t ticket)
+{
+    size_t i = self->free.count;
+    while (i && self->free.items[i - 1] != (ticket & UINT32_MAX))
+        i--;
+    assert (i);
+    array_remove (&self->free, i - 1);
+}
+
+void uplink_unreserve (uplink_t *self, uint64_t ticket)
+{
+    *array_add (&self->free) = (size_t)(ticket & UINT32_MAX);
+}
+
 void uplink_free (uplink_t *self)
 {
     for (size_t i = 0; i < self->transfers.count; i++)
@@ -56,8 +71,8 @@ static address_t address_of (context_t *ctx, const shard_address_t *shard)
     return address_remote (&shard->node, "shard", shard->instance);
 }
 
-/*  Sends the push of a transfer, in this mode. */
-static void push (uplink_t *self, context_t *ctx, transfer_t *transfer, push_mode_t mode)
+static void send_push (uplink_t *self, context_t *ctx, const address_t *to, transfer_t *transfer,
+                       push_mode_t mode)
 {
     const uplink_peer_t *peer = &self->peers.items[transfer->peer];
     chunk_push_t push = transfer->push;
@@ -71,10 +86,19 @@ static void push (uplink_t *self, context_t *ctx, transfer_t *transfer, push_mod
     push.codec = CODEC_NONE;
     push.lost = transfer->lost;
     payload_t *payload = NULL;
-    if (mode != PUSH_ASK && mode != PUSH_READ && mode != PUSH_HOLD && mode != PUSH_COPIED)
+    if (mode != PUSH_ASK && mode != PUSH_READ && mode != PUSH_HOLD)
         payload = self->events->load (self->owner, ctx, transfer, &push);
-    address_t to = address_of (ctx, &peer->address);
-    context_send_payload (ctx, &to, &chunk_push_record, &push, &payload);
+    context_send_payload (ctx, to, &chunk_push_record, &push, &payload);
+}
+
+/*  Sends the push of a transfer, in this mode. */
+static void push (uplink_t *self, context_t *ctx, transfer_t *transfer, push_mode_t mode)
+{
+    address_t to = address_of (ctx, &self->peers.items[transfer->peer].address);
+    if (self->send)
+        self->send (self->owner, ctx, &to, transfer, mode);
+    else
+        send_push (self, ctx, &to, transfer, mode);
     transfer->sent = true;
     transfer->answered = false;
     transfer->lost = false;
@@ -85,10 +109,8 @@ static push_mode_t question_mode (const transfer_t *transfer)
 {
     switch (transfer->push.mode) {
     case PUSH_CONTRIBUTE:
+    case PUSH_RESULT:
         return PUSH_ASK;
-    case PUSH_MIRROR:
-    case PUSH_STATE:
-        return PUSH_COPIED;
     default: /* it is a question itself */
         return (push_mode_t)transfer->push.mode;
     }
@@ -112,23 +134,29 @@ static void send_transfer (uplink_t *self, context_t *ctx, transfer_t *transfer)
     transfer->due_ns = context_now (ctx) + MS_TO_NS (wait);
 }
 
-transfer_t *uplink_send (uplink_t *self, context_t *ctx, size_t peer, const chunk_push_t *push,
-                         void *context, size_t bytes)
+transfer_t *uplink_start (uplink_t *self, context_t *ctx, const transfer_t *with)
 {
     size_t slot = self->free.count ? self->free.items[--self->free.count] : self->transfers.count;
     array_extend (&self->transfers, slot + 1);
     transfer_t *transfer = memory_new (sizeof (*transfer));
     if (!self->tickets) /* late answers to an earlier uplink of this actor must not fit */
         self->tickets = context_random (ctx) & UINT32_MAX;
-    *transfer = (transfer_t){.push = *push, .context = context, .bytes = bytes, .peer = peer};
+    *transfer = *with;
     transfer->push.ticket = ++self->tickets << 32 | slot;
     transfer->due_ns = context_now (ctx);
     self->transfers.items[slot] = transfer;
     self->count++;
-    self->bytes += bytes;
-    if (peer < self->peers.count && self->peers.items[peer].address.ready)
+    self->bytes += with->bytes;
+    if (with->peer < self->peers.count && self->peers.items[with->peer].address.ready)
         send_transfer (self, ctx, transfer);
     return transfer;
+}
+
+transfer_t *uplink_send (uplink_t *self, context_t *ctx, size_t peer, const chunk_push_t *push,
+                         void *context, size_t bytes)
+{
+    return uplink_start (
+        self, ctx, &(transfer_t){.push = *push, .context = context, .bytes = bytes, .peer = peer});
 }
 
 /*  While results arrive from a shard, the one that is missing may be among them. */
@@ -302,7 +330,8 @@ static void handle (uplink_t *self, context_t *ctx, transfer_t *transfer,
     case CHUNK_STALE:
         transfer->sent = false;
         transfer->due_ns = context_now (ctx) + MS_TO_NS (STALE_MS);
-        self->events->outdated (self->owner, ctx);
+        if (self->events->outdated)
+            self->events->outdated (self->owner, ctx);
         break;
     }
 }

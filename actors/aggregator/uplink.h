@@ -8,6 +8,10 @@
     has: data travels again only if it was lost. If a shard is replaced or restarted, its transfers
     start again, and the owner is told, because the new shard may need results that the owner still
     has.
+
+    The lower half of a ticket is the *slot* of its transfer. A shard keeps a result in shared memory
+    until a push has the same slot again. So the owner must read such a result in `ended`, before it
+    starts another transfer, or call uplink_reserve.
 */
 #pragma once
 
@@ -27,6 +31,7 @@ typedef struct {
     /*  The round, chunk and mode are the owner's, and their texts must live as long as the
         transfer. The uplink sets the other fields. */
     chunk_push_t push;
+    int kind;      /* the owner's, if it sends messages of its own */
     void *context; /* the owner's */
     size_t bytes;  /* what it adds to uplink_t.bytes */
     size_t peer;
@@ -52,7 +57,7 @@ typedef struct {
     void (*dropped) (void *owner, transfer_t *transfer);
     /*  This shard is another one, or was restarted, and may have lost what it had. */
     void (*replaced) (void *owner, context_t *ctx, size_t peer);
-    /*  A shard knows another view of the group: ask for the newest one. */
+    /*  A shard knows another view of the group: ask for the newest one. May be NULL. */
     void (*outdated) (void *owner, context_t *ctx);
 } uplink_events_t;
 
@@ -67,6 +72,10 @@ typedef struct {
 
 typedef struct {
     const uplink_events_t *events;
+    /*  Sends a message of the owner instead of a push in that mode; then load is not used. NULL: the
+        uplink sends chunk_push. */
+    void (*send) (void *owner, context_t *ctx, const address_t *to, const transfer_t *transfer,
+                  push_mode_t mode);
     void *owner;
     const char *job_id;
     uint64_t member, incarnation; /* of the owner */
@@ -99,5 +108,12 @@ void uplink_free (uplink_t *self);
 /*  Starts a transfer to peer number i. It is sent as soon as that shard is ready. */
 transfer_t *uplink_send (uplink_t *self, context_t *ctx, size_t peer, const chunk_push_t *push,
                          void *context, size_t bytes);
+/*  Does the same with the owner's fields of a transfer. If its mode is PUSH_RESULT, it delivers data as
+    a contribution does, but ends if the answer is "missing". */
+transfer_t *uplink_start (uplink_t *self, context_t *ctx, const transfer_t *with);
+/*  Keeps the slot of the transfer that has just ended, and so its result in shared memory, until
+    uplink_unreserve. Call it in `ended`, before another transfer starts. */
+void uplink_reserve (uplink_t *self, uint64_t ticket);
+void uplink_unreserve (uplink_t *self, uint64_t ticket);
 /*  Ends a transfer without a result. */
 void uplink_cancel (uplink_t *self, transfer_t *transfer);

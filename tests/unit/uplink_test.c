@@ -207,13 +207,13 @@ static void test_greeting (void **state)
     (void)state;
     fixture_t f;
     set_up (&f);
-    send (&f, PUSH_STATE);
-    expect (&f, PUSH_STATE);
+    send (&f, PUSH_RESULT);
+    expect (&f, PUSH_RESULT);
     f.ticket = 0;
     answer (&f, CHUNK_SENT);
-    expect (&f, PUSH_COPIED);
+    expect (&f, PUSH_ASK);
     answer (&f, CHUNK_WANTED);
-    expect (&f, PUSH_STATE);
+    expect (&f, PUSH_RESULT);
     f.ticket = 0;
     answer (&f, CHUNK_SENT); /* it greets several times */
     assert_true (harness_quiet (f.h));

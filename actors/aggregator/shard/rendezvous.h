@@ -12,7 +12,7 @@
     A rank can withdraw an offer. If that comes too late, it has no valid data for a sum that the
     others begin. Then it says that it cannot take part.
 
-    If a rank cannot take part, all contribute alone (shard_combined.c) until other ranks belong to
+    If a rank cannot take part, all contribute alone (round.c) until other ranks belong to
     the relay. Numbers and ids are valid for one incarnation and one start of the relay.
 
     Ranks repeat their offers, so a lost message does no harm. Each rank has at most SUMS_MAX offers.

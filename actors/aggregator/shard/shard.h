@@ -4,7 +4,7 @@
     to chunks (actors/protocol/data.h). When all of them have contributed to a chunk, the shard
     reduces the contributions in the order of ranks and sends every member the result.
 
-    The same behaviour has three tasks:
+    The same behaviour has three roles:
 
     - A *shard* that is in use computes the results. Of an update it keeps the parameters and the optimizer's
       state.
@@ -22,14 +22,32 @@
     state begins at zero.
 
     A shard saves its state when it stops, and the next one continues from there if the whole
-    cluster was restarted (shard_saved.c).
+    cluster was restarted (recovery.h).
 
     Memory is limited (bytes_max). What exceeds it or is malformed is refused, and counted in
     nexus_aggregator_refused_total{reason}.
 
-    Sends: chunk_result to "contributor" or "shard"; sum_order to "contributor"; chunk_push to "shard";
-           shard_ready to "aggregator"; exchange_profile to "agent".
-    Takes: chunk_push, chunk_result; sum_offer; group_view from the local "aggregator"; peer_event from "lane".
+    Sends: chunk_result to "contributor" or "shard"; sum_order to "contributor"; chunk_push and
+           replica_* to "shard"; shard_ready to "aggregator"; exchange_profile to "agent".
+    Takes: chunk_push, chunk_result, replica_*; sum_offer; group_view from the local "aggregator";
+           peer_event from "lane".
+
+    A file uses only files in the lines below its own, as shard_layers_test checks:
+
+        shard                              the actor
+        invariants
+        copy  relay                        the roles
+        role
+        primary                            the copy in use
+        recovery                           how a copy becomes ready
+        saved                              its state on disk
+        standby  intake  replication       the second copy; pushes of members; messages to the other copy
+        admission
+        answers  compute  legacy
+        part                               what all roles have
+        store  leases  rendezvous          rounds by name; results that ranks have yet to read; NCCL
+        round                              pure: decides what happens to one chunk of one step
+        roster                             pure: the members of a group
 */
 #pragma once
 

@@ -1,25 +1,13 @@
-/*  shard_compute - the result of a round */
+/*  compute - the result of a round */
+#include "actors/aggregator/shard/compute.h"
+
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
 #include "actors/aggregator/kernels/optimizer.h"
-#include "actors/aggregator/shard/shard_private.h"
 
 #include <assert.h>
 
 /*  ---- sizes and checks ----------------------------------------------------------------------- */
-
-size_t shard_count (const shard_actor_t *self, const place_t *place)
-{
-    uint64_t chunk = place->local * self->parts + self->part;
-    return chunk_count (place->step->terms.count, self->view.aggregation.chunk_bytes, chunk);
-}
-
-/*  Returns whether one rank sends the data that all get. */
-static bool is_copied (const round_terms_t *terms)
-{
-    return terms->operation == OPERATION_BROADCAST || terms->operation == OPERATION_BARRIER ||
-           (terms->operation == OPERATION_UPDATE && !terms->step);
-}
 
 static bool is_float (const round_terms_t *terms)
 {
@@ -37,21 +25,21 @@ static bool is_damaged (data_codec_t codec, const payload_t *payload, size_t cou
     return rc < 0;
 }
 
-data_type_t shard_contribution_type (const round_terms_t *terms)
+data_type_t compute_contribution_type (const round_terms_t *terms)
 {
     data_type_t type = (data_type_t)terms->type;
-    return is_copied (terms) ? type : kernel_accumulator (type);
+    return round_is_broadcast (terms) ? type : kernel_accumulator (type);
 }
 
-const char *shard_check_payload (const round_terms_t *terms, size_t count, data_codec_t codec,
-                                 const payload_t *payload, bool is_result)
+const char *compute_check_payload (const round_terms_t *terms, size_t count, data_codec_t codec,
+                                   const payload_t *payload, bool is_result)
 {
     data_type_t type = (data_type_t)terms->type;
-    bool copied = is_copied (terms);
+    bool copied = round_is_broadcast (terms);
     if (!payload)
         return !count || (copied && !is_result) ? NULL : "there is no payload";
     if (codec == CODEC_NONE) {
-        size_t size = kernel_size (is_result ? type : shard_contribution_type (terms));
+        size_t size = kernel_size (is_result ? type : compute_contribution_type (terms));
         return payload->size == count * size ? NULL : "the payload has another size than the chunk";
     }
     bool adds = terms->reduction == REDUCTION_SUM || terms->reduction == REDUCTION_MEAN;
@@ -60,7 +48,7 @@ const char *shard_check_payload (const round_terms_t *terms, size_t count, data_
     return is_damaged (codec, payload, count) ? "the payload is damaged" : NULL;
 }
 
-payload_t *shard_allocate (shard_actor_t *self, size_t size, uint8_t **ret_data)
+payload_t *compute_allocate (part_t *self, size_t size, uint8_t **ret_data)
 {
     payload_t *payload = NULL;
     if (self->args->memory)
@@ -68,154 +56,142 @@ payload_t *shard_allocate (shard_actor_t *self, size_t size, uint8_t **ret_data)
     return payload ? payload : payload_alloc (size, ret_data);
 }
 
-payload_t *shard_find_data (const shard_actor_t *self, const place_t *place)
+payload_t *compute_find_data (const place_t *place)
 {
+    const round_t *round = place->round;
     const round_terms_t *terms = &place->step->terms;
     size_t rank = terms->operation == OPERATION_BROADCAST ? (size_t)terms->root : 0;
-    size_t member = self->members[rank].included_by;
-    return member == LEVEL_NONE ? NULL : place->round->members[member].payload;
+    size_t member =
+        rank < round_size (round) ? round->roster->members[rank].included_by : LEVEL_NONE;
+    return member == LEVEL_NONE ? NULL : round->members[member].own.payload;
 }
 
 /*  ---- sums ----------------------------------------------------------------------------------- */
 
-/*  The payloads of a round, in the order of their members. */
+/*  What has a payload in a round, in the order of the members. */
 typedef struct {
-    const payload_t **payloads;
-    uint8_t *codecs;
+    const summand_t **items;
     size_t count;
     bool encoded; /* at least one of them */
     bool lent;    /* at least one of them can change, because it is in the memory of a rank */
-} parts_t;
+} summands_t;
 
-static void add_part (parts_t *parts, const payload_t *payload, uint8_t codec)
+static void add_summand (summands_t *list, const summand_t *summand)
 {
-    if (!payload)
+    if (!summand->payload)
         return;
-    parts->payloads[parts->count] = payload;
-    parts->codecs[parts->count++] = codec;
-    parts->encoded |= codec != CODEC_NONE;
+    list->items[list->count++] = summand;
+    list->encoded |= summand->codec != CODEC_NONE;
+    list->lent |= summand->is_lent;
 }
 
-static parts_t list_parts (const shard_actor_t *self, round_t *round)
+/*  Also sets the weight of the round. */
+static summands_t list_summands (part_t *self, round_t *round)
 {
-    parts_t parts = {.payloads = memory_new (2 * self->world * sizeof (payload_t *)),
-                     .codecs = memory_new (2 * self->world)};
+    /* NOLINTNEXTLINE(bugprone-sizeof-expression): the items are pointers */
+    array_extend (&self->summands, 2 * round_size (round));
+    summands_t list = {.items = self->summands.items};
     round->weight = 0;
-    for (size_t i = 0; i < self->world; i++) {
+    for (size_t i = 0; i < round_size (round); i++) {
         const contribution_t *from = &round->members[i];
-        add_part (&parts, from->payload, from->codec);
-        add_part (&parts, from->late, from->late_codec);
-        round->weight += from->weight + from->late_weight;
-        parts.lent |= from->is_lent;
+        add_summand (&list, &from->own);
+        add_summand (&list, &from->late);
+        round->weight += from->own.weight + from->late.weight;
     }
-    return parts;
+    return list;
 }
 
 /*  Adds one after the other, because some have to be decoded. A rank can damage a payload in shared
     memory after the check. Then it counts as zeros. */
-static void add_encoded (const parts_t *parts, size_t count, float *sum)
+static void add_encoded (const summands_t *list, size_t count, float *sum)
 {
     memset (sum, 0, count * sizeof (*sum));
-    for (size_t i = 0; i < parts->count; i++)
-        (void)codec_add ((data_codec_t)parts->codecs[i], parts->payloads[i]->data,
-                         parts->payloads[i]->size, count, 1, sum);
+    for (size_t i = 0; i < list->count; i++)
+        (void)codec_add ((data_codec_t)list->items[i]->codec, list->items[i]->payload->data,
+                         list->items[i]->payload->size, count, 1, sum);
 }
 
-static void add_plain (const parts_t *parts, data_type_t type, data_reduction_t reduction,
-                       size_t count, void *sum)
+static void add_plain (part_t *self, const summands_t *list, data_type_t type,
+                       data_reduction_t reduction, size_t count, void *sum)
 {
-    const void **buffers = memory_new (parts->count * sizeof (*buffers));
-    for (size_t i = 0; i < parts->count; i++)
-        buffers[i] = parts->payloads[i]->data;
-    kernel_reduce (type, reduction, buffers, NULL, parts->count, count, sum);
-    free (buffers);
-}
-
-/*  Returns whether all ranks contribute here. Then also a relay can complete a mean. */
-static bool has_all_ranks (const shard_actor_t *self)
-{
-    for (size_t i = 0; i < self->world; i++)
-        if (self->members[i].included_by == LEVEL_NONE)
-            return false;
-    return true;
+    array_extend (&self->buffers, list->count);
+    for (size_t i = 0; i < list->count; i++)
+        self->buffers.items[i] = list->items[i]->payload->data;
+    kernel_reduce (type, reduction, self->buffers.items, NULL, list->count, count, sum);
 }
 
 /*  A combined sum travels on as the rank has encoded it. */
-static void forward (round_t *round, const parts_t *parts)
+static void forward (round_t *round, const summand_t *sum)
 {
     uint8_t *data;
-    const payload_t *sum = parts->payloads[0];
-    if (parts->lent) {
-        round->reduced = payload_alloc (sum->size, &data);
-        memcpy (data, sum->data, sum->size);
+    if (sum->is_lent) {
+        round->reduced = payload_alloc (sum->payload->size, &data);
+        memcpy (data, sum->payload->data, sum->payload->size);
     } else {
-        round->reduced = payload_retain ((payload_t *)(uintptr_t)sum);
+        round->reduced = payload_retain (sum->payload);
     }
-    round->reduced_codec = parts->codecs[0];
+    round->reduced_codec = sum->codec;
 }
 
-void shard_reduce (shard_actor_t *self, const place_t *place)
+void compute_reduce (part_t *self, const place_t *place)
 {
     round_t *round = place->round;
     const round_terms_t *terms = &place->step->terms;
-    bool update = terms->operation == OPERATION_UPDATE, complete = has_all_ranks (self);
+    bool update = terms->operation == OPERATION_UPDATE, complete = round->roster->has_all_ranks;
     data_type_t type = kernel_accumulator ((data_type_t)terms->type);
     data_reduction_t reduction = update ? REDUCTION_MEAN : (data_reduction_t)terms->reduction;
-    size_t count = shard_count (self, place), size = count * kernel_size (type);
-    parts_t parts = list_parts (self, round);
+    size_t count = store_elements (&self->store, place), size = count * kernel_size (type);
+    summands_t list = list_summands (self, round);
     bool divides = reduction == REDUCTION_MEAN && complete && round->weight > 0;
     int64_t begun_ns = profiler_begin_work (&self->profiler);
     uint8_t *data = NULL;
     round->reduced_codec = CODEC_NONE;
-    if (round->combined && parts.encoded && !divides) {
-        forward (round, &parts);
-    } else if (parts.count == 1 && !parts.encoded && !parts.lent &&
-               !(divides && round->weight != 1) &&
-               (update || shard_choose_codec (self, terms) == CODEC_NONE)) {
-        round->reduced = payload_retain ((payload_t *)(uintptr_t)parts.payloads[0]);
+    if (round->combined && list.encoded && !divides) {
+        forward (round, list.items[0]);
+    } else if (list.count == 1 && !list.encoded && !list.lent && !(divides && round->weight != 1) &&
+               (update || compute_choose_codec (self, terms) == CODEC_NONE)) {
+        round->reduced = payload_retain (list.items[0]->payload);
     } else {
-        round->reduced =
-            update || !complete ? payload_alloc (size, &data) : shard_allocate (self, size, &data);
-        if (parts.encoded || !parts.count)
-            add_encoded (&parts, count, (float *)(void *)data);
+        round->reduced = update || !complete ? payload_alloc (size, &data)
+                                             : compute_allocate (self, size, &data);
+        if (list.encoded || !list.count)
+            add_encoded (&list, count, (float *)(void *)data);
         else
-            add_plain (&parts, type, reduction, count, data);
+            add_plain (self, &list, type, reduction, count, data);
         if (divides)
             kernel_divide (type, data, round->weight, count);
     }
     profiler_end_work (&self->profiler, WORK_SUMMING, begun_ns);
     if (divides)
         round->weight = 1;
-    free (parts.payloads);
-    free (parts.codecs);
 }
 
 /*  ---- results -------------------------------------------------------------------------------- */
 
-data_codec_t shard_choose_codec (shard_actor_t *self, const round_terms_t *terms)
+data_codec_t compute_choose_codec (part_t *self, const round_terms_t *terms)
 {
-    size_t index = level_copy_in_use (&self->view, self->part);
+    size_t index = level_copy_in_use (&self->view, self->number);
     bool together = true;
-    for (size_t i = 0; i < self->world; i++)
+    for (size_t i = 0; together && i < self->view.members.count; i++)
         together &= record_key_equal (&self->view.members.items[i].node,
                                       &self->view.shards.items[index].node);
     return together ? CODEC_NONE : codec_auto_for (&self->encoding, terms);
 }
 
-/*  Encodes x, and stores in the residual what that loses. sender: see shard_encode_reduced; 0 for
+/*  Encodes x, and stores in the residual what that loses. sender: see compute_encode_reduced; 0 for
     results. */
-static payload_t *encode (shard_actor_t *self, const place_t *place, data_codec_t codec,
-                          const float *x, float **residual, size_t *residual_count, uint64_t sender)
+static payload_t *encode (part_t *self, const place_t *place, data_codec_t codec, const float *x,
+                          float **residual, size_t *residual_count, uint64_t sender)
 {
     uint8_t *data;
-    size_t count = shard_count (self, place);
+    size_t count = store_elements (&self->store, place);
     if (*residual_count != count) {
         free (*residual);
         *residual = memory_new (count * sizeof (float));
         *residual_count = count;
     }
     int64_t begun_ns = profiler_begin_work (&self->profiler);
-    uint64_t chunk = place->local * self->parts + self->part;
+    uint64_t chunk = store_chunk (&self->store, place);
     payload_t *encoded = payload_alloc (codec_bound (codec, count), &data);
     encoded->size = codec_encode (codec, x, *residual, count,
                                   place->step->terms.step << 24 ^ chunk ^ sender, data);
@@ -223,8 +199,8 @@ static payload_t *encode (shard_actor_t *self, const place_t *place, data_codec_
     return encoded;
 }
 
-void shard_encode_reduced (shard_actor_t *self, const place_t *place, data_codec_t codec,
-                           uint64_t sender)
+void compute_encode_reduced (part_t *self, const place_t *place, data_codec_t codec,
+                             uint64_t sender)
 {
     round_t *round = place->round;
     slot_t *slot = series_slot (place->series, place->local);
@@ -236,31 +212,31 @@ void shard_encode_reduced (shard_actor_t *self, const place_t *place, data_codec
     round->reduced_codec = (uint8_t)codec;
 }
 
-data_codec_t shard_result_codec (data_codec_t codec)
+data_codec_t compute_result_codec (data_codec_t codec)
 {
     return codec == CODEC_TOP_K ? CODEC_INT4 : codec;
 }
 
 /*  Encodes x for other workers, and replaces it by what they decode: all ranks must get the same
     bits. */
-static void encode_result (shard_actor_t *self, const place_t *place, data_codec_t codec, float *x,
+static void encode_result (part_t *self, const place_t *place, data_codec_t codec, float *x,
                            size_t count)
 {
     round_t *round = place->round;
     slot_t *slot = series_slot (place->series, place->local);
-    codec = shard_result_codec (codec);
+    codec = compute_result_codec (codec);
     round->encoded = encode (self, place, codec, x, &slot->residual, &slot->residual_count, 0);
     round->encoded_codec = (uint8_t)codec;
     if (codec_decode (codec, round->encoded->data, round->encoded->size, count, x) < 0)
         assert (!"an encoded payload can be decoded");
 }
 
-payload_t *shard_collect (shard_actor_t *self, const place_t *place)
+payload_t *compute_collect (part_t *self, const place_t *place)
 {
     round_t *round = place->round;
     const round_terms_t *terms = &place->step->terms;
-    data_codec_t codec = shard_choose_codec (self, terms);
-    size_t count = shard_count (self, place);
+    data_codec_t codec = compute_choose_codec (self, terms);
+    size_t count = store_elements (&self->store, place);
     payload_t *reduced = round->reduced;
     round->reduced = NULL;
     if (codec != CODEC_NONE)
@@ -269,7 +245,7 @@ payload_t *shard_collect (shard_actor_t *self, const place_t *place)
     if (kernel_accumulator (type) == type)
         return reduced;
     uint8_t *data;
-    payload_t *narrow = shard_allocate (self, count * kernel_size (type), &data);
+    payload_t *narrow = compute_allocate (self, count * kernel_size (type), &data);
     kernel_narrow (type, reduced->data, count, data);
     payload_release (&reduced);
     return narrow;
@@ -297,13 +273,13 @@ static float *decode_reduced (const round_t *round, size_t count)
     return gradient;
 }
 
-payload_t *shard_update (shard_actor_t *self, const place_t *place, const payload_t *parameters,
-                         data_codec_t codec)
+payload_t *compute_update (part_t *self, const place_t *place, const payload_t *parameters,
+                           data_codec_t codec)
 {
     uint8_t *data;
     round_t *round = place->round;
     const round_terms_t *terms = &place->step->terms;
-    size_t count = shard_count (self, place);
+    size_t count = store_elements (&self->store, place);
     slot_t *slot = series_slot (place->series, place->local);
     size_t floats = count * optimizer_state_count ((optimizer_t)terms->update.optimizer);
     if (slot->state_count != floats) {
@@ -314,7 +290,7 @@ payload_t *shard_update (shard_actor_t *self, const place_t *place, const payloa
     update_rule_t rule = rule_of (&terms->update);
     const float *before = (const float *)(const void *)parameters->data;
     float *gradient = decode_reduced (round, count);
-    payload_t *result = shard_allocate (self, count * sizeof (float), &data);
+    payload_t *result = compute_allocate (self, count * sizeof (float), &data);
     float *after = (float *)(void *)data;
     int64_t begun_ns = profiler_begin_work (&self->profiler);
     optimizer_step (&rule, terms->step,
@@ -334,27 +310,27 @@ payload_t *shard_update (shard_actor_t *self, const place_t *place, const payloa
 }
 
 /*  Returns whether a rank of this machine can read the payload where it is. */
-static bool is_shared (const shard_actor_t *self, const payload_t *payload)
+static bool is_shared (const part_t *self, const payload_t *payload)
 {
-    for (size_t i = 0; i < self->world; i++)
-        if (self->members[i].exists &&
-            shared_memory_place (self->args->memory, &self->members[i].key, payload))
+    for (size_t i = 0; i < self->roster->ranks; i++)
+        if (self->roster->members[i].exists &&
+            shared_memory_place (self->args->memory, &self->roster->members[i].key, payload))
             return true;
     return false;
 }
 
-static payload_t *decode (shard_actor_t *self, const place_t *place, data_codec_t codec,
+static payload_t *decode (part_t *self, const place_t *place, data_codec_t codec,
                           payload_t *payload, const payload_t *base)
 {
     uint8_t *data;
     const round_terms_t *terms = &place->step->terms;
     data_type_t type = (data_type_t)terms->type;
-    size_t count = shard_count (self, place), size = count * kernel_size (type);
+    size_t count = store_elements (&self->store, place), size = count * kernel_size (type);
     if (codec == CODEC_NONE && payload->size != size)
         return NULL;
     if (codec == CODEC_NONE && (!self->args->memory || is_shared (self, payload)))
         return payload_retain (payload);
-    payload_t *result = shard_allocate (self, size, &data);
+    payload_t *result = compute_allocate (self, size, &data);
     if (codec == CODEC_NONE) {
         memcpy (data, payload->data, size);
         return result;
@@ -370,8 +346,8 @@ static payload_t *decode (shard_actor_t *self, const place_t *place, data_codec_
     return result;
 }
 
-payload_t *shard_decode (shard_actor_t *self, const place_t *place, data_codec_t codec,
-                         payload_t *payload, const payload_t *base)
+payload_t *compute_decode (part_t *self, const place_t *place, data_codec_t codec,
+                           payload_t *payload, const payload_t *base)
 {
     int64_t begun_ns = profiler_begin_work (&self->profiler);
     payload_t *result = decode (self, place, codec, payload, base);

@@ -1,0 +1,223 @@
+/*  copy - one of the two copies of a part: it is in use or stands by, as the view says */
+#include "actors/aggregator/shard/intake.h"
+#include "actors/aggregator/shard/primary.h"
+#include "actors/aggregator/shard/replication.h"
+#include "actors/aggregator/shard/role.h"
+#include "actors/aggregator/shard/standby.h"
+
+typedef struct {
+    part_t *part;
+    recovery_t recovery;
+    primary_t primary;
+    bool in_use; /* by the last view */
+} part_copy_t;
+
+/*  ---- transfers to the other copy ------------------------------------------------------------ */
+
+static void send_transfer (void *owner, context_t *ctx, const address_t *to,
+                           const transfer_t *transfer, push_mode_t mode)
+{
+    const part_copy_t *self = owner;
+    replication_send (self->part, ctx, to, transfer, mode);
+}
+
+static void ended (void *owner, context_t *ctx, transfer_t *transfer, const chunk_result_t *result,
+                   payload_t *payload)
+{
+    (void)payload;
+    part_copy_t *self = owner;
+    self->primary.copy_is_silent = false;
+    if (transfer->kind <= REPLICATION_STATE)
+        primary_take_answer (&self->primary, ctx, transfer, (chunk_status_t)result->status);
+    else if (transfer->kind == REPLICATION_CLAIM && result->status == CHUNK_DONE)
+        recovery_become_ready (&self->recovery, ctx);
+}
+
+static void replaced (void *owner, context_t *ctx, size_t peer)
+{
+    (void)peer;
+    part_copy_t *self = owner;
+    primary_forget_copy (&self->primary);
+    recovery_renew_claim (&self->recovery);
+    if (self->in_use)
+        primary_pump (&self->primary, ctx);
+}
+
+static const uplink_events_t events = {.ended = ended, .replaced = replaced};
+
+/*  ---- messages ------------------------------------------------------------------------------- */
+
+static void continue_intake (part_copy_t *self, context_t *ctx, intake_t intake)
+{
+    if (intake.kind == INTAKE_ADOPTED)
+        intake.place = answer_finish_round (self->part, ctx, &intake.place);
+    if (self->in_use && (intake.kind == INTAKE_ADOPTED || intake.kind == INTAKE_ADDED))
+        primary_advance (&self->primary, ctx, intake.place);
+}
+
+static bool is_parameters (const part_t *part, const round_terms_t *terms, uint64_t chunk)
+{
+    return terms->operation == OPERATION_UPDATE && !part_check_round (part, terms, chunk);
+}
+
+static bool is_valid (const part_t *part, const replica_message_t *body)
+{
+    if (body->kind == &replica_update_record)
+        return is_parameters (part, &body->update.terms, body->update.chunk) &&
+               body->update.codec != CODEC_AUTO && body->update.result_codec != CODEC_AUTO;
+    if (body->kind == &replica_state_record)
+        return is_parameters (part, &body->state.terms, body->state.chunk);
+    if (body->kind == &replica_probe_record)
+        return is_parameters (part, &body->probe.terms, body->probe.chunk);
+    if (body->kind == &replica_result_record)
+        return !part_check_round (part, &body->result.terms, body->result.chunk);
+    return body->kind;
+}
+
+/*  Takes what the other copy sends because it is in use. This one may not know that yet. */
+static chunk_status_t follow (part_copy_t *self, context_t *ctx, const replica_message_t *body,
+                              payload_t *payload)
+{
+    if (body->kind == &replica_update_record)
+        return standby_take_update (self->part, ctx, &body->update, payload);
+    if (body->kind == &replica_state_record)
+        return standby_take_state (self->part, ctx, &body->state, payload);
+    if (body->kind == &replica_probe_record)
+        return standby_take_probe (self->part, &body->probe);
+    recovery_become_ready (&self->recovery, ctx);
+    return CHUNK_DONE;
+}
+
+static void receive_replica (part_copy_t *self, context_t *ctx, const message_t *message,
+                             const replica_message_t *body)
+{
+    part_t *part = self->part;
+    question_t question = {.message = message, .ticket = body->head.ticket};
+    if (!replication_is_genuine (part, message, &body->head) || !is_valid (part, body)) {
+        answer_status (part, ctx, &question, CHUNK_STALE, "not the other copy");
+        return;
+    }
+    if (body->kind == &replica_claim_record) {
+        answer_status (part, ctx, &question,
+                       recovery_take_claim (&self->recovery, ctx, body->claim.progress), NULL);
+        return;
+    }
+    if (message->payload)
+        part_count_traffic (part, part_sender (part, message),
+                            body->kind == &replica_update_record ? (data_codec_t)body->update.codec
+                                                                 : CODEC_NONE,
+                            0, message->payload->size);
+    recovery_yield (&self->recovery);
+    if (body->kind == &replica_result_record)
+        continue_intake (self, ctx,
+                         intake_from_copy (part, ctx, &question, &body->result.terms,
+                                           body->result.chunk, body->result.is_offer));
+    else
+        answer_status (part, ctx, &question, follow (self, ctx, body, message->payload), NULL);
+}
+
+static void copy_receive (void *state, context_t *ctx, const message_t *message)
+{
+    part_copy_t *self = state;
+    replica_message_t body;
+    const chunk_push_t *push = message_body (message, chunk_push);
+    if (replication_read (self->part, message, &body))
+        receive_replica (self, ctx, message, &body);
+    else if (push)
+        continue_intake (self, ctx, intake_push (self->part, ctx, message, push));
+}
+
+/*  ---- the role ------------------------------------------------------------------------------- */
+
+/*  If the other copy is in use, the members contribute there. */
+static void regroup (void *owner, context_t *ctx, const place_t *place)
+{
+    (void)ctx;
+    part_t *part = owner;
+    round_regroup (place->round, &part->store.quota, part_roster (part, place->step->ranks),
+                   !part_is_used (part));
+}
+
+static void advance (void *owner, context_t *ctx, const place_t *place)
+{
+    primary_advance (owner, ctx, *place);
+}
+
+static void copy_set_view (void *state, context_t *ctx)
+{
+    part_copy_t *self = state;
+    part_t *part = self->part;
+    size_t other = level_other_copy (&part->view, part->index);
+    const group_shard_t *copy = &part->view.shards.items[other];
+    shard_address_t address = {.node = copy->node,
+                               .instance = shard_instance (part->job_id, other),
+                               .shard = other,
+                               .generation = copy->generation,
+                               .ready = other != part->index && !record_key_is_zero (&copy->node)};
+    bool steps_down = self->in_use && !part_is_used (part);
+    self->in_use = part_is_used (part);
+    store_visit_open (&part->store, context_now (ctx), regroup, part, ctx);
+    part_set_peer (part, ctx, &address, address.ready ? copy->endpoint : NULL);
+    if (steps_down) {
+        primary_step_down (&self->primary, ctx);
+        recovery_renew_claim (&self->recovery);
+    }
+    recovery_decide (&self->recovery, ctx);
+    if (self->in_use)
+        store_visit_open (&part->store, context_now (ctx), advance, &self->primary, ctx);
+}
+
+static void copy_poll (void *state, context_t *ctx)
+{
+    part_copy_t *self = state;
+    if (self->in_use)
+        primary_poll (&self->primary, ctx);
+}
+
+static void copy_tick (void *state, context_t *ctx)
+{
+    part_copy_t *self = state;
+    recovery_tick (&self->recovery, ctx);
+    if (self->in_use)
+        primary_pump (&self->primary, ctx);
+}
+
+static const char *copy_check_round (const void *state, const place_t *place)
+{
+    const part_copy_t *self = state;
+    const round_t *round = place->round;
+    if (round->combined)
+        return "a shard has combined contributions";
+    if (round->state == ROUND_CLOSED && place->series->operation != OPERATION_UPDATE)
+        return "the result of a collective is held back";
+    for (size_t i = 0; !self->in_use && i < round_size (round); i++)
+        if (round->members[i].present && !round->roster->members[i].done)
+            return "a running member waits at the copy that is not in use";
+    return NULL;
+}
+
+static void copy_start (void *state, part_t *part)
+{
+    part_copy_t *self = state;
+    self->part = part;
+    self->primary = (primary_t){.part = part, .recovery = &self->recovery};
+    part->up.events = &events;
+    part->up.send = send_transfer;
+    part->up.owner = self;
+    recovery_start (&self->recovery, part);
+}
+
+static void stop (void *state)
+{
+    part_copy_t *self = state;
+    recovery_stop (&self->recovery);
+}
+
+const shard_role_t copy_role = {.size = sizeof (part_copy_t),
+                                .start = copy_start,
+                                .set_view = copy_set_view,
+                                .receive = copy_receive,
+                                .poll = copy_poll,
+                                .tick = copy_tick,
+                                .check_round = copy_check_round,
+                                .stop = stop};

@@ -1,0 +1,39 @@
+/*  replication - the transfers to the other copy, and the messages that they are sent as
+
+    The uplink repeats a transfer until it has an answer. Each time, its message is made from what
+    the store has then.
+*/
+#pragma once
+
+#include "actors/aggregator/shard/legacy.h"
+#include "actors/aggregator/shard/part.h"
+
+/*  The values of transfer_t.kind. */
+typedef enum {
+    REPLICATION_UPDATE,
+    REPLICATION_STATE,
+    REPLICATION_RESULT,
+    REPLICATION_COMPLETE,
+    REPLICATION_CLAIM
+} replication_kind_t;
+
+/*  Returns whether the other copy has a worker. */
+bool replication_has_peer (const part_t *self);
+/*  Starts a transfer of one of the first three kinds. */
+void replication_start_chunk (part_t *self, context_t *ctx, replication_kind_t kind,
+                              const place_t *place);
+void replication_start_complete (part_t *self, context_t *ctx);
+void replication_start_claim (part_t *self, context_t *ctx, uint64_t progress);
+/*  Finds the chunk of a transfer. Returns false if it has none, or if that is gone. */
+bool replication_find_place (part_t *self, const transfer_t *transfer, place_t *ret_place);
+/*  Returns whether the state of the optimizer belongs to a newer version than this one. */
+bool replication_is_old (const place_t *place);
+
+/*  Sends the message of a transfer: see uplink_t.send. */
+void replication_send (part_t *self, context_t *ctx, const address_t *to,
+                       const transfer_t *transfer, push_mode_t mode);
+/*  Returns whether this is a message of replica.h, or a push of the other copy, and reads it. */
+bool replication_read (const part_t *self, const message_t *message, replica_message_t *ret_body);
+/*  Returns whether that message comes from the other copy, and is for this one. */
+bool replication_is_genuine (const part_t *self, const message_t *message,
+                             const replica_head_t *head);

@@ -1,0 +1,131 @@
+/*  saved - the parameters of a part as the items of a saved state */
+#include "actors/aggregator/shard/saved.h"
+
+#include "actors/aggregator/shard/standby.h"
+
+/* clang-format off */
+
+/*  Describes the data of an item: a chunk of parameters after that step. Of the newest step, the
+    optimizer's state and the residual follow, as in a replica_state. */
+#define SAVED_CHUNK(F) \
+    F (RECORD, terms, round_terms, .doc = "The update that led to it.") \
+    F (UINT, chunk, _, .doc = "Which chunk.")
+RECORD_DECLARE (saved_chunk, SAVED_CHUNK)
+#define RECORD_SELF saved_chunk_t
+RECORD_DEFINE (saved_chunk, 0, 0, "A chunk of parameters in a saved state.", SAVED_CHUNK)
+#undef RECORD_SELF
+
+/* clang-format on */
+
+/*  Returns the chunks of parameters in a series. */
+static size_t count_chunks (const series_t *series)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < series->step_count && series->operation == OPERATION_UPDATE; i++)
+        if (series->steps[i]->count > count)
+            count = series->steps[i]->count;
+    return count;
+}
+
+/*  ---- saving --------------------------------------------------------------------------------- */
+
+static payload_t *describe (const store_t *store, const place_t *place)
+{
+    uint8_t *data;
+    buffer_t bytes = {0};
+    saved_chunk_t chunk = {.terms = place->step->terms, .chunk = store_chunk (store, place)};
+    record_encode (&saved_chunk_record, &chunk, &bytes);
+    payload_t *head = payload_alloc (bytes.size, &data);
+    if (bytes.size)
+        memcpy (data, bytes.data, bytes.size);
+    buffer_free (&bytes);
+    return head;
+}
+
+/*  Makes a payload of an array, and takes it over. */
+static payload_t *give_floats (float **floats, size_t count)
+{
+    float *data = *floats;
+    *floats = NULL;
+    return data && count ? payload_new (data, count * sizeof (float), free, data) : NULL;
+}
+
+/*  Finds the newest version of a chunk. The members may not have got it yet. */
+static bool find_newest (series_t *series, size_t local, place_t *ret_place)
+{
+    for (size_t i = series->step_count; i > 0; i--) {
+        round_t *round = step_find_round (series->steps[i - 1], local);
+        if (!round || !round->result)
+            continue;
+        *ret_place = (place_t){series, series->steps[i - 1], local, round};
+        return true;
+    }
+    return false;
+}
+
+/*  Adds a chunk in its newest version, and the version before: if the ranks were stopped within a
+    step, some chunks are one version ahead, and all ranks need the version that all chunks have.
+    Takes over the slot's arrays. */
+static void add_chunk (const store_t *store, series_t *series, size_t local, state_t *state)
+{
+    place_t newest;
+    if (!find_newest (series, local, &newest))
+        return;
+    uint64_t version = newest.step->terms.step;
+    place_t before = version ? series_place (series, version - 1, local) : (place_t){0};
+    if (before.round && before.round->result)
+        *array_add (&state->items) =
+            (state_item_t){describe (store, &before), {payload_retain (before.round->result)}};
+    slot_t *slot = series_slot (series, local);
+    *array_add (&state->items) = (state_item_t){
+        describe (store, &newest),
+        {payload_retain (newest.round->result), give_floats (&slot->state, slot->state_count),
+         give_floats (&slot->residual, slot->residual_count)}};
+}
+
+void saved_write (store_t *store, state_t *state)
+{
+    STORE_EACH_SERIES (series, store)
+        for (size_t local = 0, count = count_chunks (series); local < count; local++)
+            add_chunk (store, series, local, state);
+}
+
+/*  ---- reading -------------------------------------------------------------------------------- */
+
+static bool read_item (part_t *part, context_t *ctx, const state_item_t *item, arena_t *arena)
+{
+    saved_chunk_t chunk;
+    nexus_error_t error;
+    if (record_decode (&saved_chunk_record, item->head->data, item->head->size, arena, &chunk,
+                       &error) < 0 ||
+        chunk.terms.operation != OPERATION_UPDATE ||
+        part_check_round (part, &chunk.terms, chunk.chunk))
+        return false;
+    replica_state_t state = {.terms = chunk.terms, .chunk = chunk.chunk, .restored = true};
+    return standby_load_state (part, ctx, &state, item->parts[0]);
+}
+
+bool saved_read (part_t *part, context_t *ctx, const state_t *state)
+{
+    bool good = true;
+    for (size_t i = 0; i < state->items.count && good; i++) {
+        arena_t arena;
+        arena_init (&arena, 0, NULL, 0);
+        good = read_item (part, ctx, &state->items.items[i], &arena);
+        arena_reset (&arena);
+    }
+    if (!good)
+        store_free_updates (&part->store);
+    return good;
+}
+
+uint64_t saved_progress (const store_t *store)
+{
+    uint64_t sum = 0;
+    STORE_EACH_SERIES (series, store)
+        for (size_t local = 0, count = count_chunks (series); local < count; local++) {
+            place_t newest = series_newest (series, local);
+            sum += newest.round ? newest.step->terms.step + 1 : 0;
+        }
+    return sum;
+}
