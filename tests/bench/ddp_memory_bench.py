@@ -60,7 +60,7 @@ def measure(folder: str, system: str, width: int) -> list[list[float]]:
     job = {
         "name": "memory",
         "command": [os.environ.get("TORCH_PYTHON", sys.executable), str(Path(__file__).absolute()), "--width", str(width),
-                    "--rank-of", system, "--store", f"{folder}/store"],
+                    "--rank-of", system, "--store", f"{folder}.store"],
         "gang": {"min": 2},
         "resources": {"cpu": 1},  # a whole worker
         "aggregation": {"shards": 1},
@@ -70,7 +70,7 @@ def measure(folder: str, system: str, width: int) -> list[list[float]]:
                 "PYTHONDONTWRITEBYTECODE": "1"},
     }
     run_nexus(folder, "job", "submit", "-", "--wait", text=json.dumps(job))
-    return [json.loads(Path(f"{folder}/store.{rank}").read_text()) for rank in range(2)]
+    return [json.loads(Path(f"{folder}.store.{rank}").read_text()) for rank in range(2)]
 
 
 def main() -> None:
