@@ -27,6 +27,8 @@ RECORD_DEFINE (communicator_leave, 0, 0, "Leave the group.", COMMUNICATOR_LEAVE)
 #undef RECORD_SELF
 /* clang-format on */
 
+enum { FAILED_LEAVE_MS = 3000 };
+
 typedef struct {
     const communicator_args_t *args;
     p2p_args_t p2p_args;
@@ -206,13 +208,17 @@ static void start_call (communicator_t *self, context_t *ctx, const communicator
     call->ended (call, ctx);
 }
 
+/*  After a failure, the news of it may be for a rank that never answers. */
 static void check_leave (communicator_t *self, context_t *ctx)
 {
     const communicator_leave_t *leave = message_body (self->leave, communicator_leave);
+    const int64_t limit_ms = self->post.has_failed ? FAILED_LEAVE_MS
+                             : leave->timeout_ms   ? leave->timeout_ms
+                                                   : self->args->timeout_ms;
     if (p2p_is_delivered (self->post.p2p))
         context_reply (ctx, self->leave, &done_record, &(done_t){0});
     else if (deadlines_is_over (&self->deadlines, context_now (ctx), self->leave_since_ns,
-                                leave->timeout_ms ? leave->timeout_ms : self->args->timeout_ms))
+                                limit_ms))
         context_reply_failure (ctx, self->leave, NEXUS_DEADLINE,
                                "other ranks have not confirmed the data of its communicators");
     else

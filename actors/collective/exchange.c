@@ -29,6 +29,7 @@ struct exchange_piece {
 
 enum {
     PARTS_ON_STACK = 32,
+    UNSENT_MAX = 4,       /* pieces of a task in the queue of p2p; other calls wait behind them */
     COPY_BYTES = 1 << 20, /* within this member, without a pause */
 };
 
@@ -90,7 +91,10 @@ void exchange_end (exchange_t **self_p, context_t *ctx)
     exchange_t *self = *self_p;
     comm_call_t *call = self->call;
     *self_p = NULL;
-    self->scope->post->succeeded += !exchange_has_failed (self);
+    post_t *post = self->scope->post;
+    post->succeeded += !exchange_has_failed (self);
+    if (call->error.code != NEXUS_CANCELLED)
+        post->has_failed = exchange_has_failed (self);
     /*  Pieces are left only when the actor stops. */
     for (exchange_piece_t *piece = self->unsent, *next; piece; piece = next) {
         next = piece->next;
@@ -192,7 +196,7 @@ static bool can_advance (const exchange_t *self, size_t index)
         return !is_copy (self, task) ||
                (state->next - state->granted) * self->plan.piece * element_size (self, false) <
                    COPY_BYTES;
-    return state->unsent < self->plan.window && has_grant (self, index) &&
+    return state->unsent < UNSENT_MAX && has_grant (self, index) &&
            (self->agreed ||
             count_in_piece (self, task, state->next) * element_size (self, task->wide) <=
                 self->allowance);

@@ -448,6 +448,8 @@ void plan_make (plan_t *self, const layout_t *layout, const comm_arguments_t *ar
         piece_bytes /= 2;
     self->piece = piece_bytes / planner.size;
     self->window = share / piece_bytes < WINDOW_MIN ? WINDOW_MIN : share / piece_bytes;
+    if (layout->host_count == 1)
+        self->window = WINDOW_MIN; /* so the pieces are still in a cache when they are used */
     planners[terms->operation](&planner);
 }
 

@@ -25,6 +25,7 @@ typedef struct {
     post_peer_t *peers; /* by rank */
     post_traffic_t sent, received;
     uint64_t succeeded; /* calls */
+    bool has_failed;    /* the last call that was not cancelled */
     uint64_t *marks;    /* by host: the last parcel that has crossed to it */
     uint64_t parcels;
     bool resumes; /* that timer runs */

@@ -239,6 +239,18 @@ static bool overlap (const comm_buffer_t *a, const comm_buffer_t *b, size_t size
            second < first + a->count * size;
 }
 
+/*  Returns the bytes from the first buffer in memory to the end of the last one. */
+static comm_buffer_t find_span (const comm_buffer_t *buffers, int count, size_t size)
+{
+    uintptr_t first = UINTPTR_MAX, end = 0;
+    for (int i = 0; i < count; i++) {
+        const uintptr_t begin = (uintptr_t)buffers[i].data, bytes = buffers[i].count * size;
+        first = bytes && begin < first ? begin : first;
+        end = bytes && begin + bytes > end ? begin + bytes : end;
+    }
+    return (comm_buffer_t){(void *)first, end ? end - first : 0};
+}
+
 /*  Returns whether an output overlaps an input in another way than "in place". */
 static bool has_overlap (const nexus_comm_t *comm, const comm_arguments_t *arguments)
 {
@@ -247,8 +259,12 @@ static bool has_overlap (const nexus_comm_t *comm, const comm_arguments_t *argum
     const comm_buffer_t *outputs = arguments->outputs ? arguments->outputs : &arguments->output;
     const int own_input = arguments->inputs ? comm->rank : 0;
     const int own_output = arguments->outputs ? comm->rank : 0;
-    for (int i = 0; i < (arguments->inputs ? comm->size : 1); i++)
-        for (int k = 0; k < (arguments->outputs ? comm->size : 1); k++)
+    const int input_count = arguments->inputs ? comm->size : 1;
+    const int output_count = arguments->outputs ? comm->size : 1;
+    const comm_buffer_t read = find_span (inputs, input_count, size);
+    const comm_buffer_t written = find_span (outputs, output_count, size);
+    for (int i = 0; overlap (&read, &written, 1) && i < input_count; i++)
+        for (int k = 0; k < output_count; k++)
             if (overlap (&inputs[i], &outputs[k], size) &&
                 !(i == own_input && k == own_output && inputs[i].data == outputs[k].data))
                 return true;

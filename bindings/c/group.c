@@ -34,7 +34,7 @@ enum {
     TIMEOUT_S_MAX = 43200,
     CALL_MS = 86400000, /* the contributor has shorter time limits */
     SHARE_MS = 2000,
-    EXIT_MS = 10000, /* for the data of communicators, if the program does not call nexus_leave */
+    EXIT_MS = 30000, /* for the data of communicators, if the program does not call nexus_leave */
 };
 
 /*  Messages that a task accepts. */

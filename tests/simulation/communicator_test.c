@@ -216,7 +216,7 @@ static void a_slow_member_bounds_what_a_reduction_keeps (void **state)
 {
     (void)state;
     enum { BYTES = 4 << 20 };
-    world_t *world = world_new (1, "00000000000000000");
+    world_t *world = world_new (1, "00000000000000001");
     group_t group = list_all (world);
     operation_t *operation = make_operation (17, (comm_terms_t){COMM_REDUCE}, BYTES / 4);
     start_all (world, &group, operation);
@@ -380,6 +380,43 @@ static void a_call_that_waits_names_the_missing_rank (void **state)
     }
 }
 
+static void a_failed_call_ends_and_leaves_without_its_peer (void **state)
+{
+    (void)state;
+    world_t *world = world_new (1, "01");
+    group_t group = list_all (world);
+    operation_t *send = make_operation (2, (comm_terms_t){COMM_SEND}, 5000000);
+    send->parts[0].call.call.timeout_ms = 2000;
+    start_all (world, &group, send);
+    while (!atomic_load (&world->shared[0].pushed))
+        run_for (world, 1);
+    simulator_pause (world->sim, 1);
+    assert_fails (world, &send->parts[0], 2500, NEXUS_DEADLINE, "rank 1 (data is on its way)");
+    const int64_t since_ns = simulator_now (world->sim);
+    ask (world, 0, &communicator_leave_record, &(communicator_leave_t){0});
+    assert_in_range (simulator_now (world->sim) - since_ns, 0, MS_TO_NS (4000));
+    simulator_resume (world->sim, 1);
+    assert_fails (world, &send->receive, 5000, NEXUS_DEADLINE, "rank 0 waited for rank 1");
+    operation_destroy (&send);
+    world_destroy (&world);
+}
+
+static void a_receive_that_listens_is_no_wait (void **state)
+{
+    (void)state;
+    world_t *world = world_new (1, "01");
+    group_t group = list_all (world);
+    operation_t *send = make_operation (2, (comm_terms_t){COMM_SEND}, 5);
+    send->receive.call.call.listens = true;
+    start_part (world, &group, "all", 1, &send->receive);
+    run_for (world, 2000);
+    assert_string_equal (bystander_of (world, 1)->waits_for, "");
+    start_part (world, &group, "all", 0, &send->parts[0]);
+    operation_check (send, world);
+    operation_destroy (&send);
+    world_destroy (&world);
+}
+
 static void the_default_deadline_stands_still_without_a_path (void **state)
 {
     (void)state;
@@ -486,6 +523,8 @@ static int run_all (void)
         cmocka_unit_test (counts_that_only_a_pair_knows_are_compared),
         cmocka_unit_test (other_members_under_one_name_are_noticed),
         cmocka_unit_test (a_call_that_waits_names_the_missing_rank),
+        cmocka_unit_test (a_failed_call_ends_and_leaves_without_its_peer),
+        cmocka_unit_test (a_receive_that_listens_is_no_wait),
         cmocka_unit_test (the_default_deadline_stands_still_without_a_path),
         cmocka_unit_test (a_member_that_has_ended_fails_only_the_calls_that_need_it),
         cmocka_unit_test (a_restarted_member_takes_part_only_in_new_communicators),
