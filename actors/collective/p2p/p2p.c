@@ -355,7 +355,7 @@ void p2p_set_view (p2p_t *self, context_t *ctx, const group_view_t *view)
     self->may_attach =
         self->count > 1 &&
         record_key_equal (&view->members.items[self->args->rank].key, context_node (ctx)) &&
-        p2p_check (view, self->args->rank, &error) == 0;
+        (self->has_session || p2p_check (view, self->args->rank, &error) == 0);
     if (self->may_attach && !could_attach)
         attach (self, ctx);
     for (size_t rank = 0; rank < self->count; rank++)

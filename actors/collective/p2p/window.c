@@ -5,10 +5,11 @@
 enum {
     SIZE_MIN = 1 << 20,
     SIZE_FIRST = 4 << 20,
-    SIZE_USUAL = 16 << 20, /* it covers the pauses of a lossy link, and of a busy receiver */
-    COUNT_MAX = 4096,      /* the lane's queue holds four times as many */
+    SIZE_FAR = 16 << 20, /* it covers the pauses of a long link that loses packets */
+    COUNT_MAX = 4096,    /* the lane's queue holds four times as many */
+    NEAR_MS = 5,
     NOISE_MS = 10,
-    SLOW_MS = 1500,
+    SLOW_MS = 3000,
 };
 
 p2p_window_t p2p_window_make (void)
@@ -36,12 +37,14 @@ static void adapt (p2p_window_t *self, size_t bytes, int64_t took_ns)
 {
     if (!self->quickest_ns || took_ns < self->quickest_ns)
         self->quickest_ns = took_ns;
-    int64_t good_ns = 4 * self->quickest_ns + MS_TO_NS (NOISE_MS);
-    if (self->size <= SIZE_USUAL || good_ns > MS_TO_NS (SLOW_MS))
-        good_ns = MS_TO_NS (SLOW_MS);
-    if (took_ns > 2 * good_ns)
+    /*  On a short link, a small window keeps the copies in the processor's cache. */
+    size_t usual = self->quickest_ns < MS_TO_NS (NEAR_MS) ? SIZE_FIRST : SIZE_FAR;
+    int64_t limit_ns = 6 * self->quickest_ns + MS_TO_NS (NOISE_MS);
+    if (self->size <= usual || limit_ns > MS_TO_NS (SLOW_MS))
+        limit_ns = MS_TO_NS (SLOW_MS);
+    if (took_ns > limit_ns)
         self->size = self->size > SIZE_MIN + bytes / 2 ? self->size - bytes / 2 : SIZE_MIN;
-    else if (took_ns <= good_ns && self->bytes >= self->size / 2)
+    else if (took_ns <= limit_ns / 2 && self->bytes >= self->size / 2) /* it may double */
         self->size = self->size + bytes < P2P_WINDOW_MAX ? self->size + bytes : P2P_WINDOW_MAX;
 }
 

@@ -10,7 +10,7 @@ enum { PARCEL = 512 << 10, QUEUE = 1024, COUNT = 8000 };
 typedef struct {
     double share;     /* of the link's rate */
     double longest_s; /* until a receipt, after the first window */
-    size_t largest;   /* window */
+    size_t largest;   /* window, in the second half */
 } result_t;
 
 static result_t send_over (double bytes_per_s, double round_trip_s)
@@ -30,7 +30,7 @@ static result_t send_over (double bytes_per_s, double round_trip_s)
         p2p_window_remove (&window, PARCEL, (int64_t)(took * 1e9));
         if (done > 16 && took > result.longest_s)
             result.longest_s = took;
-        if (window.size > result.largest)
+        if (done > COUNT / 2 && window.size > result.largest)
             result.largest = window.size;
     }
     result.share = (double)COUNT * PARCEL / bytes_per_s / now;
@@ -50,7 +50,8 @@ static void it_stays_small_on_short_links (void **state)
     (void)state;
     result_t result = send_over (500e6, 0.0002);
     assert_true (result.share > 0.99);
-    assert_true (result.largest < 24 << 20);
+    assert_true (result.largest < 12 << 20);
+    assert_true (send_over (10e9, 0.001).share > 0.95);
 }
 
 static void parcels_do_not_wait_long_on_slow_links (void **state)
