@@ -34,6 +34,7 @@ typedef struct {
     int64_t used_ms;
     bool far;                      /* it leaves the site, or has shown a queue */
     int64_t queues_us[PACE_STEPS]; /* in the last steps, newest first; -1: no data arrived */
+    int64_t base_us;               /* of the sockets that have carried data last */
     pace_step_t step;
     pace_limit_t limit;
     bool tensors;    /* they wait */
@@ -139,7 +140,7 @@ static uint64_t find_base (const paced_path_t *path, uint64_t address)
 
 /*  Returns the queue that the bytes of this step have seen, or -1. A quiet flow reports an old round
     trip, so it has little weight. */
-static int64_t mean_queue (const paced_path_t *path)
+static int64_t measure_queue (paced_path_t *path)
 {
     double sum = 0, weights = 0;
     uint64_t address = 0, base_us = 0;
@@ -152,13 +153,14 @@ static int64_t mean_queue (const paced_path_t *path)
         double weight = (double)sample->bytes_per_s + 1;
         sum += weight * fmax ((double)sample->round_trip_us - (double)base_us, 0);
         weights += weight;
+        path->base_us = (int64_t)base_us;
     }
     return weights > 0 ? (int64_t)(sum / weights) : -1;
 }
 
 static pace_queue_t recent_queue (const paced_path_t *path)
 {
-    pace_queue_t queue = {0};
+    pace_queue_t queue = {.base_us = path->base_us};
     int count = 0;
     for (int i = PACE_STEPS; i-- > 0;) {
         if (path->queues_us[i] < 0)
@@ -180,7 +182,7 @@ static void observe (paced_path_t *path, int64_t now_ms)
 {
     pace_step_t *step = &path->step;
     memmove (path->queues_us + 1, path->queues_us, (PACE_STEPS - 1) * sizeof (int64_t));
-    path->queues_us[0] = mean_queue (path);
+    path->queues_us[0] = measure_queue (path);
     *step = (pace_step_t){.queue = recent_queue (path)};
     double tensor_bytes = 0; /* on their way; each of many flows has only few */
     path->tensors = false;
@@ -232,7 +234,8 @@ static bool is_witness (const pace_t *self, const paced_path_t *path)
     that is idle now has lately carried much more than all others do. */
 static pace_step_t observe_uplink (const pace_t *self, int64_t now_ms)
 {
-    pace_step_t uplink = {.queue = {.now_us = INT64_MAX, .lowest_us = INT64_MAX}};
+    pace_step_t uplink = {
+        .queue = {.now_us = INT64_MAX, .lowest_us = INT64_MAX, .base_us = INT64_MAX}};
     double idle_peak = 0;
     for (size_t i = 0; i < self->paths.count; i++) {
         const paced_path_t *path = self->paths.items[i].value;
@@ -247,7 +250,8 @@ static pace_step_t observe_uplink (const pace_t *self, int64_t now_ms)
         }
         if (is_witness (self, path))
             uplink.queue = (pace_queue_t){true, shorter (uplink.queue.now_us, queue->now_us),
-                                          shorter (uplink.queue.lowest_us, queue->lowest_us)};
+                                          shorter (uplink.queue.lowest_us, queue->lowest_us),
+                                          shorter (uplink.queue.base_us, queue->base_us)};
         else if (now_ms - path->peak_ms <= PEAK_MS)
             idle_peak = fmax (idle_peak, path->peak);
     }

@@ -50,10 +50,15 @@ static bool is_steady (const pace_limit_t *self)
 
 /*  ---- the queue ----------------------------------------------------------------------------- */
 
-/*  The queue of other senders varies with their windows, so the margin grows with it. */
-static bool is_long (const pace_limit_t *self, int64_t queue_us)
+static int64_t tolerated_us (const pace_queue_t *queue)
 {
-    return queue_us > PACE_QUEUE_US + self->foreign_us * 3 / 2;
+    return (int64_t)fmin (fmax (2 * (double)queue->base_us, PACE_QUEUE_US), PACE_QUEUE_US_MAX);
+}
+
+/*  The queue of other senders varies with their windows, so the margin grows with it. */
+static bool is_long (const pace_limit_t *self, const pace_queue_t *queue, int64_t queue_us)
+{
+    return queue_us > tolerated_us (queue) + self->foreign_us * 3 / 2;
 }
 
 static void begin_drain (pace_limit_t *self, const pace_queue_t *queue, int64_t now_ms)
@@ -83,7 +88,7 @@ static void drain (pace_limit_t *self, const pace_queue_t *queue, int64_t now_ms
 {
     if (queue->now_us > self->drain_from_us) /* round trips tell of a queue late */
         self->drain_from_us = queue->now_us;
-    if (!queue->known || queue->now_us < self->foreign_us + PACE_QUEUE_US / 2)
+    if (!queue->known || queue->now_us < self->foreign_us + tolerated_us (queue) / 2)
         end_drain (self);
     else if (now_ms < self->drain_until_ms)
         return;
@@ -100,11 +105,13 @@ static void drain (pace_limit_t *self, const pace_queue_t *queue, int64_t now_ms
 }
 
 /*  By 14 % in the first second, to three times in three seconds, and then six times each second. A
-    slump may have been the work of a busy machine, so the way back to the best rate is quicker. */
-static void rise (pace_limit_t *self)
+    slump may have been the work of a busy machine, so the way back to the best rate is quicker. So is
+    the way up on a long path without a queue: it has room for the excess. */
+static void rise (pace_limit_t *self, const pace_queue_t *queue)
 {
+    bool has_room = queue->now_us < (tolerated_us (queue) - PACE_QUEUE_US) / 4;
     self->rises += self->rises < 5 * PACE_STEPS;
-    self->limit *= 1 + fmin (0.01 + self->rises * self->rises / 10000.0, 0.2);
+    self->limit *= 1 + fmin ((has_room ? 0.05 : 0.01) + self->rises * self->rises / 10000.0, 0.2);
     self->limit = fmax (self->limit, fmin (1.3 * self->limit, 0.9 * self->best));
 }
 
@@ -123,18 +130,19 @@ void pace_limit_step (pace_limit_t *self, const pace_step_t *step, int64_t now_m
         drain (self, queue, now_ms);
     else if (!queue->known)
         return; /* the limit is kept for the next round */
-    else if (is_long (self, queue->lowest_us) && is_steady (self)) {
+    else if (is_long (self, queue, queue->lowest_us) && is_steady (self)) {
         self->capacity = pace_limit_rate (self);
         self->best = fmax (self->capacity, 0.8 * self->best);
         begin_drain (self, queue, now_ms);
-    } else if (is_long (self, queue->now_us)) {
+    } else if (is_long (self, queue, queue->now_us)) {
         /*  This may be only a delay in a busy machine, so the limit stays at what arrives. */
         self->limit = fmin (self->limit, fmax (self->capacity, pace_limit_rate (self)));
         self->rises = 0;
     } else if (step->pressing)
-        rise (self);
+        rise (self, queue);
 
-    if (self->limit > FASTEST)
+    /*  A limit that has only overshot a slower link stays. */
+    if (self->limit > 2 * FASTEST || (self->limit > FASTEST && pace_limit_rate (self) > FASTEST))
         self->limit = 0;
     else if (self->limit > 0)
         self->limit = fmax (self->limit, PACE_SLOWEST);

@@ -6,6 +6,9 @@
     arrives than the limit allows, so the limit never follows its own effect downwards. If much
     more has arrived a short time ago, the limit returns to that quickly.
 
+    TCP needs a queue of one round trip to fill a link, and we see those of both directions. So on a
+    long path, a queue is long only after two round trips.
+
     A queue that stays although we send less belongs to other senders, or is on the way back. It
     does not count for the next half minute.
 
@@ -18,9 +21,10 @@
 
 enum {
     PACE_STEP_MS = 100,
-    PACE_STEPS = 10,       /* in a second */
-    PACE_QUEUE_US = 40000, /* a longer queue is drained */
-    PACE_SLOWEST = 8 << 10 /* no limit is lower */
+    PACE_STEPS = 10,            /* in a second */
+    PACE_QUEUE_US = 40000,      /* a longer queue is drained; on a long path ... */
+    PACE_QUEUE_US_MAX = 250000, /* ... up to this */
+    PACE_SLOWEST = 8 << 10      /* no limit is lower */
 };
 
 /*  How long packets wait: the round trip minus its minimum. */
@@ -28,6 +32,7 @@ typedef struct {
     bool known;
     int64_t now_us;
     int64_t lowest_us; /* in the last second */
+    int64_t base_us;   /* that minimum */
 } pace_queue_t;
 
 /*  What happened at the bottleneck in one step. */

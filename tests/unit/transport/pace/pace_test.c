@@ -243,7 +243,7 @@ static void tell (void (*story) (network_t *), double mbit, int64_t base_ms)
 static void assert_full_and_short (network_t *self, int64_t seconds)
 {
     assert_between (100 * run (self, seconds) / self->uplink.rate, 90, 105);
-    assert_between (self->queue_ms, 0, 120);
+    assert_between (self->queue_ms, 0, 80 + 2 * self->base_ms[0]);
 }
 
 /*  ---- stories ------------------------------------------------------------------------------- */
@@ -480,6 +480,18 @@ static void many_flows_with_loss (network_t *self)
     many_flows (self);
 }
 
+/*  The queues of both directions hold a round trip each, as those of good routers do. */
+static void good_routers (network_t *self)
+{
+    add_flows (self, 16);
+    self->back_ms = 0.9 * (double)self->base_ms[0];
+    self->uplink.size = self->uplink.rate * self->back_ms / 1000;
+    for (int i = 0; i < 15; i++) {
+        run (self, 1);
+        assert_true (self->senders[1].limit == 0);
+    }
+}
+
 /*  No single flow is fast. */
 static void many_flows_on_a_fast_link (network_t *self)
 {
@@ -495,6 +507,7 @@ static void many_flows_count_as_one_connection (void **state)
     tell (many_flows, 3, 20);
     tell (many_flows, 100, 100);
     tell (many_flows_with_loss, 50, 100);
+    tell (good_routers, 100, 100);
     tell (many_flows_on_a_fast_link, 4000, 10);
 }
 
