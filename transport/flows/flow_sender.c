@@ -5,14 +5,13 @@
 #include <assert.h>
 
 enum {
-    HORIZON_ROUND_TRIPS = 3,
-    HORIZON_SLACK_US = 50000, /* for delayed acknowledgements, and busy machines */
+    HORIZON_SLACK_US = 100000, /* for delayed acknowledgements, and busy machines */
     PIECES_IN_WINDOW = 8,
     PIECE_MAX = 1 << 20,
     FLIGHTS_MAX = 120, /* below half of the socket's high-water mark */
     ENOUGH_FLOWS =
         3, /* with so many further ones, the first flow stays free for acknowledgements */
-    REPEAT_PART = 20, /* on a link that is simply full, a repetition only costs time */
+    REPEAT_PART = 20, /* of new bytes becomes allowance */
     ALLOWANCE_MAX = 1 << 20,
     LATE_US_MIN = 1000000,
     PATIENCE_US_MAX = 5000000,
@@ -22,18 +21,31 @@ enum {
     NO_SLOT = FLOWS_MAX
 };
 
+/*  A piece takes one round trip, and its loss one more. */
 static int64_t horizon_us (const flow_sender_t *self)
 {
-    return HORIZON_ROUND_TRIPS * self->round_trip_us + HORIZON_SLACK_US;
+    return 2 * self->round_trip_us + HORIZON_SLACK_US;
 }
 
 /*  ---- flows ------------------------------------------------------------------ */
+
+/*  A flow that is much faster than the others will not stay so, and what it holds then keeps all later
+    frames waiting. */
+static void limit_windows (flow_sender_t *self)
+{
+    uint64_t sum = 0;
+    for (size_t slot = 0; slot < FLOWS_MAX; slot++)
+        if (self->flows[slot].open)
+            sum += flow_load_window (&self->flows[slot], horizon_us (self));
+    self->flow_window_max = 2 * sum / self->open;
+}
 
 void flow_sender_open (flow_sender_t *self, size_t slot, int64_t now_us)
 {
     assert (!self->flows[slot].open);
     self->flows[slot] = flow_load_make (now_us, horizon_us (self));
     self->open++;
+    limit_windows (self);
 }
 
 static void distrust (flow_sender_t *self, flow_load_t *flow)
@@ -99,6 +111,8 @@ void flow_sender_step (flow_sender_t *self, int64_t now_us, int64_t elapsed_us)
             distrust (self, flow);
         }
     }
+    limit_windows (self);
+    self->reviews = true;
 }
 
 bool flow_sender_is_dead (const flow_sender_t *self, size_t slot, int64_t now_us)
@@ -113,9 +127,10 @@ bool flow_sender_is_dead (const flow_sender_t *self, size_t slot, int64_t now_us
 /*  On a near path all flows are alike, and their buffers keep the I/O threads busy. */
 static uint64_t window_of (const flow_sender_t *self, const flow_load_t *flow)
 {
-    return self->far && !PLANTED (BUFFERS_SWALLOW_QUEUE)
-               ? flow_load_window (flow, horizon_us (self))
-               : self->window / self->open;
+    if (!self->far || PLANTED (BUFFERS_SWALLOW_QUEUE))
+        return self->window / self->open;
+    uint64_t window = flow_load_window (flow, horizon_us (self));
+    return window < self->flow_window_max ? window : self->flow_window_max;
 }
 
 static size_t piece_size (const flow_sender_t *self, const flow_load_t *flow)
@@ -157,10 +172,10 @@ static uint64_t find_slow_piece (const flow_sender_t *self, const flow_load_t *f
         const flight_t *flight = &flow->flights.items[i];
         const open_piece_t *piece = backlog_find (&self->backlog, flight->piece);
         ahead += flight->size;
-        if (!piece || piece->carriers > 1 || !flight->trusted || flight->size > self->allowance)
+        if (!piece || piece->carriers > 1 || !flight->trusted)
             continue;
         int64_t here_us = flow_load_duration_us (flow, ahead) + (overdue_us > 0 ? overdue_us : 0);
-        int64_t there_us = self->round_trip_us + HORIZON_SLACK_US / 2 +
+        int64_t there_us = self->round_trip_us + HORIZON_SLACK_US / 4 +
                            flow_load_duration_us (free_flow, free_flow->bytes + flight->size);
         if (2 * here_us > 3 * there_us)
             return flight->piece;
@@ -168,10 +183,24 @@ static uint64_t find_slow_piece (const flow_sender_t *self, const flow_load_t *f
     return 0;
 }
 
+/*  On a link that is simply full, a repetition only costs time. So there is an allowance, and half of it
+    is kept for the end of a burst. If most of many flows are idle, the link is not full. */
+static bool may_repeat (const flow_sender_t *self)
+{
+    size_t busy = 0;
+    if (!self->far)
+        return false;
+    if (self->backlog.uncut)
+        return self->reviews && self->allowance > ALLOWANCE_MAX / 2;
+    for (size_t slot = 0; slot < FLOWS_MAX; slot++)
+        busy += self->flows[slot].bytes > 0;
+    return self->allowance > 0 || 4 * busy < self->open;
+}
+
 static uint64_t choose_repetition (const flow_sender_t *self, size_t free_slot, int64_t now_us)
 {
     uint64_t oldest = 0;
-    for (size_t slot = 0; self->far && slot < FLOWS_MAX; slot++) {
+    for (size_t slot = 0; slot < FLOWS_MAX; slot++) {
         uint64_t piece = slot == free_slot ? 0
                                            : find_slow_piece (self, &self->flows[slot],
                                                               &self->flows[free_slot], now_us);
@@ -202,16 +231,21 @@ static size_t send_piece (flow_sender_t *self, size_t slot, uint64_t number, int
 /*  Returns false if there is nothing that the flow should send. */
 static bool send_next (flow_sender_t *self, size_t slot, int64_t now_us)
 {
-    uint64_t number;
-    if ((number = backlog_find_orphan (&self->backlog)))
+    uint64_t number = backlog_find_orphan (&self->backlog);
+    if (number) {
         self->repeated += send_piece (self, slot, number, now_us);
-    else if ((number = backlog_cut (&self->backlog, piece_size (self, &self->flows[slot])))) {
+        return true;
+    }
+    if (may_repeat (self) && (number = choose_repetition (self, slot, now_us))) {
+        size_t size = send_piece (self, slot, number, now_us);
+        self->allowance -= size < self->allowance ? size : self->allowance;
+        self->repeated += size;
+        return true;
+    }
+    self->reviews = false;
+    if ((number = backlog_cut (&self->backlog, piece_size (self, &self->flows[slot])))) {
         self->allowance += send_piece (self, slot, number, now_us) / REPEAT_PART;
         self->allowance = self->allowance < ALLOWANCE_MAX ? self->allowance : ALLOWANCE_MAX;
-    } else if ((number = choose_repetition (self, slot, now_us))) {
-        size_t size = send_piece (self, slot, number, now_us);
-        self->allowance -= size;
-        self->repeated += size;
     }
     return number != 0;
 }

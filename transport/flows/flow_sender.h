@@ -1,8 +1,8 @@
 /*  flow_sender - decides which flow sends which piece
 
     The flow that is least full takes the next piece: first those whose flow is lost or late, then
-    new ones. When none is left, a flow repeats the oldest piece that it would deliver much sooner
-    than the flow that has it. Flows are named by their slots here. Pure.
+    the oldest one that it would deliver much sooner than the flow that has it, then a new one. So
+    idle flows shorten the end of a burst. Flows are named by their slots here. Pure.
 */
 #pragma once
 
@@ -22,7 +22,9 @@ typedef struct {
 
     backlog_t backlog;
     flow_load_t flows[FLOWS_MAX];
-    size_t open;         /* flows */
+    size_t open;              /* flows */
+    uint64_t flow_window_max; /* bytes */
+    bool reviews;        /* slow pieces are looked for before the next new one: once in each step */
     uint64_t in_flight;  /* bytes on all flows */
     uint64_t allowance;  /* bytes that may be repeated only to save time */
     uint64_t repeated;   /* bytes, for any reason, since the start */
