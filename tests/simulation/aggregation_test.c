@@ -89,6 +89,7 @@ struct cluster {
     size_t quorum;
     pace_t *paces;  /* by rank, with a quorum; else NULL */
     bool two_sites; /* the last worker is alone */
+    bool has_older; /* worker 1 is of release 7317fe0, as far as the others know */
     bool gpus;      /* the tensors are there */
     bool aborts;    /* ranks run on one worker, and end while their GPUs add */
     uint64_t segment_bytes;
@@ -151,6 +152,13 @@ static float gradient_at (size_t rank, uint64_t step, size_t i, float parameter)
     return noise (rank, step, i) + rounded (parameter);
 }
 
+static float marker_at (size_t rank, uint64_t step, size_t i, float parameter)
+{
+    (void)step;
+    (void)parameter;
+    return i == rank;
+}
+
 static float value_at (size_t rank, uint64_t step, size_t i, float parameter)
 {
     return rounded (parameter) * (float)(rank + 1) + noise (rank, step + 100, i);
@@ -204,6 +212,7 @@ typedef struct {
     at_t at;
     uint64_t version;
     uint64_t request;
+    float own; /* with a quorum: the parameter that only this rank changes, before its push */
 } program_t;
 
 static void ask (program_t *self, context_t *ctx, const record_t *kind, const void *body)
@@ -292,7 +301,8 @@ static void begin (program_t *self, context_t *ctx)
         operate (self, ctx, OPERATION_BARRIER, self->version, NULL, NULL, 0);
         break;
     case AT_PUSH:
-        fill (self, gradient_at, process->gradient);
+        fill (self, cluster->paces ? marker_at : gradient_at, process->gradient);
+        self->own = process->parameters[process->rank];
         operate (self, ctx, OPERATION_UPDATE, 0, process->gradient, process->parameters,
                  cluster->floats);
         break;
@@ -361,7 +371,8 @@ static void advance (program_t *self)
     }
 }
 
-/*  The parameters depend on which ranks were late, so they are not compared. */
+/*  The parameters depend on which ranks were late, so they are not compared. But a rank that was
+    in time must find its gradient in them. */
 static void advance_freely (program_t *self, context_t *ctx)
 {
     process_t *process = self->process;
@@ -377,6 +388,11 @@ static void advance_freely (program_t *self, context_t *ctx)
     }
     if (self->at == AT_PARAMETERS)
         pace->begun_ns = context_now (ctx);
+    if (self->at == AT_PUSH && !process->call.late && !cluster->momentum &&
+        self->own - process->parameters[process->rank] < 0.05f / (4 * RANKS_MAX))
+        fault (cluster, "rank %zu was not late, but version %llu lacks its gradient", process->rank,
+               (unsigned long long)process->call.version);
+    cluster->ranks[process->rank].pushed += self->at == AT_PUSH;
     pace->rounds += self->at == AT_PUSH;
     pace->late += process->call.late;
     self->version = process->call.version;
@@ -489,7 +505,10 @@ static void make_view (const cluster_t *cluster, view_buffer_t *out)
     for (size_t i = 0; i < WORKERS; i++)
         out->hosts[i] = (group_host_t){cluster->worker_keys[i],
                                        cluster->two_sites && i == WORKERS - 1 ? "home" : "hq",
-                                       "tcp://127.0.0.1:1"};
+                                       "tcp://127.0.0.1:1",
+                                       .features = cluster->has_older && i == 1
+                                                       ? 0
+                                                       : WORKER_FEATURE_PARCELS};
     for (size_t i = 0; i < cluster->world; i++) {
         const rank_t *rank = &cluster->ranks[i];
         out->members[i] = (group_member_t){.rank = i,
@@ -811,6 +830,7 @@ static cluster_t *new_cluster (uint64_t seed)
     cluster->copies = cluster->shards * (seed % 4 ? 2 : 1);
     cluster->momentum = seed % 3 != 0;
     cluster->two_sites = seed % 2 == 0;
+    cluster->has_older = seed % 7 < 2;
     cluster->gpus = seed % 5 > 1;
     cluster->segment_bytes = seed % 5 > 2 ? 4 * CHUNK_BYTES : 0;
     return cluster;
@@ -982,6 +1002,25 @@ static void test_quorum (void **state)
     assert_in_range (last->rounds, FREE_STEPS / 6, FREE_STEPS / 4);
 }
 
+/*  Ranks of different speeds, of which two complete a round, while workers fail. */
+static void test_quorum_and_crashes (void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= seeds (8); seed++) {
+        pace_t paces[RANKS_MAX];
+        cluster_t *cluster = new_cluster (seed);
+        cluster->world = RANKS_MAX;
+        cluster->shards = 1;
+        cluster->copies = cluster->quorum = 2;
+        cluster->floats = 10;
+        cluster->momentum = cluster->gpus = cluster->has_older = false;
+        cluster->paces = paces;
+        for (size_t rank = 0; rank < RANKS_MAX; rank++)
+            paces[rank] = (pace_t){.step_ms = 100 + 10 * (int64_t)rank};
+        run (cluster, seed, "lan", true);
+    }
+}
+
 /*  ---- planted bugs --------------------------------------------------------------------------- */
 
 /*  The simulated GPUs have added contributions in the tests above. */
@@ -995,9 +1034,13 @@ static void test_gpus_were_used (void **state)
 static int run_all (void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test (test_calm),           cmocka_unit_test (test_lossy),
-        cmocka_unit_test (test_crashes),        cmocka_unit_test (test_crashes_and_losses),
-        cmocka_unit_test (test_aborted_sums),   cmocka_unit_test (test_quorum),
+        cmocka_unit_test (test_calm),
+        cmocka_unit_test (test_lossy),
+        cmocka_unit_test (test_crashes),
+        cmocka_unit_test (test_crashes_and_losses),
+        cmocka_unit_test (test_aborted_sums),
+        cmocka_unit_test (test_quorum),
+        cmocka_unit_test (test_quorum_and_crashes),
         cmocka_unit_test (test_gpus_were_used),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);

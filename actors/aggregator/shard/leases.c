@@ -4,6 +4,9 @@
 /*  Of one rank. Both are far above what a rank has on its way. */
 enum { SLOTS_MAX = 1 << 16 };
 #define BYTES_MAX (UINT64_C (4) << 30)
+/*  A push that was delayed is at most so many transfers behind. Further behind is the first ticket of
+    a process that has joined again, which is random. */
+enum { BEHIND_MAX = 1 << 20 };
 
 static void end_lease (lessee_t *lessee, lease_t *lease)
 {
@@ -29,8 +32,8 @@ void leases_take_ticket (leases_t *self, size_t rank, uint64_t ticket)
     if (!lessee || slot >= lessee->slots.count)
         return;
     lease_t *lease = &lessee->slots.items[slot];
-    uint32_t ahead = (uint32_t)(ticket >> 32) - lease->serial; /* serials wrap around */
-    if (ahead && ahead <= INT32_MAX)
+    uint32_t behind = lease->serial - (uint32_t)(ticket >> 32); /* wraps around if it is ahead */
+    if (behind > BEHIND_MAX)
         end_lease (lessee, lease);
 }
 

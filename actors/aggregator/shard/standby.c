@@ -4,6 +4,7 @@
 #include "actors/aggregator/kernels/optimizer.h"
 #include "actors/aggregator/shard/answers.h"
 #include "actors/aggregator/shard/compute.h"
+#include "runtime/planted.h"
 
 /*  Returns the newest result of a chunk if it has at least the version of the terms; else none. */
 static place_t find_as_new (const part_t *self, const round_terms_t *terms, uint64_t chunk)
@@ -37,11 +38,12 @@ static void finish (part_t *self, context_t *ctx, const place_t *place,
                     const record_ints_t *counted)
 {
     uint64_t step = place->step->terms.step;
+    size_t known = PLANTED (COPY_COUNTS_ALL) ? 0 : counted->count;
     if (self->view.aggregation.quorum) {
         slot_t *slot = series_slot (place->series, place->local);
         slot->tallies.count = 0;
-        for (size_t i = 0; i < (counted->count ? counted->count : place->step->ranks); i++) {
-            uint64_t last = counted->count ? (uint64_t)counted->items[i] : step;
+        for (size_t i = 0; i < (known ? known : place->step->ranks); i++) {
+            uint64_t last = known ? (uint64_t)counted->items[i] : step;
             last = last < step ? last : step;
             *slot_tally (slot, i) = (tally_t){last, last};
         }
