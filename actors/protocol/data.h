@@ -105,7 +105,7 @@ RECORD_ENUM (chunk_status, CHUNK_STATUSES)
 
 #define CHUNK_PUSH(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
-    F (UINT, epoch, _, .doc = "Epoch of the sender's view. For diagnosis only.") \
+    F (UINT, epoch, _, .doc = "Epoch of the sender's view. Tells whether ranks that the shard does not know are new, or have left.") \
     F (RECORD, terms, round_terms, .doc = "The round.") \
     F (UINT, chunk, _, .doc = "Which chunk of the tensor.") \
     F (ENUM, mode, push_mode, .doc = "What this says about it.") \

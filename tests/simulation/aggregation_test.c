@@ -1006,7 +1006,7 @@ static void test_quorum (void **state)
 static void test_quorum_and_crashes (void **state)
 {
     (void)state;
-    for (uint64_t seed = 1; seed <= seeds (8); seed++) {
+    for (uint64_t seed = 1; seed <= seeds (20); seed++) {
         pace_t paces[RANKS_MAX];
         cluster_t *cluster = new_cluster (seed);
         cluster->world = RANKS_MAX;
@@ -1035,12 +1035,12 @@ static int run_all (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_calm),
+        cmocka_unit_test (test_quorum_and_crashes),
         cmocka_unit_test (test_lossy),
         cmocka_unit_test (test_crashes),
         cmocka_unit_test (test_crashes_and_losses),
         cmocka_unit_test (test_aborted_sums),
         cmocka_unit_test (test_quorum),
-        cmocka_unit_test (test_quorum_and_crashes),
         cmocka_unit_test (test_gpus_were_used),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
@@ -1048,5 +1048,8 @@ static int run_all (void)
 
 int main (void)
 {
-    return run_all () || find_planted (PLANTED_AGGREGATION, run_all);
+    if (run_all ())
+        return 1;
+    setenv ("CMOCKA_TEST_ABORT", "1", 1); /* the first failure is enough for a planted bug */
+    return find_planted (PLANTED_AGGREGATION, run_all);
 }

@@ -130,8 +130,7 @@ static bool check_numbers (summand_t *summand, int policy, data_type_t type, siz
 }
 
 const char *admission_accept (const part_t *part, const place_t *place, const chunk_push_t *push,
-                              payload_t *payload, bool must_own, summand_t *ret_summand,
-                              nexus_error_t *error)
+                              payload_t *payload, summand_t *ret_summand, nexus_error_t *error)
 {
     const round_terms_t *terms = &push->terms;
     const char *operation = record_choice_name (&data_operation_choices, terms->operation);
@@ -162,8 +161,14 @@ const char *admission_accept (const part_t *part, const place_t *place, const ch
                          (unsigned long long)push->member);
         return "non_finite";
     }
-    if (payload && must_own && summand.is_lent)
-        replace_payload (&summand, copy_numbers (&summand, type, count));
     *ret_summand = summand;
     return NULL;
+}
+
+void admission_own (const part_t *part, const place_t *place, summand_t *summand)
+{
+    if (summand->payload && summand->is_lent)
+        replace_payload (summand,
+                         copy_numbers (summand, compute_contribution_type (&place->step->terms),
+                                       store_elements (&part->store, place)));
 }

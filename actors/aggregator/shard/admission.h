@@ -11,8 +11,9 @@
 bool admission_check_terms (const place_t *place, const chunk_push_t *push, char text[300]);
 
 /*  Makes the summand of a push, with a reference to its payload: without NaN, if the job wants
-    that. With must_own, the payload is not in the memory of the rank. Returns NULL; or the reason
-    for nexus_aggregator_refused_total, with an error. */
+    that. Returns NULL; or the reason for nexus_aggregator_refused_total, with an error. */
 const char *admission_accept (const part_t *part, const place_t *place, const chunk_push_t *push,
-                              payload_t *payload, bool must_own, summand_t *ret_summand,
-                              nexus_error_t *error);
+                              payload_t *payload, summand_t *ret_summand, nexus_error_t *error);
+/*  Copies the payload of a summand if it is in the memory of a rank, which changes it after the
+    answer. */
+void admission_own (const part_t *part, const place_t *place, summand_t *summand);

@@ -74,6 +74,16 @@ static bool is_valid (const part_t *part, const replica_message_t *body)
     return body->kind;
 }
 
+/*  While the copies change their roles, both may have closed an update, with a quorum from different
+    members. Then the version of the first copy counts. */
+static bool prevails (const part_copy_t *self, const replica_state_t *state)
+{
+    place_t place;
+    return self->in_use && self->part->index == self->part->number &&
+           store_find (&self->part->store, &state->terms, state->chunk, false, &place, NULL) &&
+           place.round->state == ROUND_CLOSED;
+}
+
 /*  Takes what the other copy sends because it is in use. This one may not know that yet. */
 static chunk_status_t follow (part_copy_t *self, context_t *ctx, const replica_message_t *body,
                               payload_t *payload)
@@ -81,7 +91,9 @@ static chunk_status_t follow (part_copy_t *self, context_t *ctx, const replica_m
     if (body->kind == &replica_update_record)
         return standby_take_update (self->part, ctx, &body->update, payload);
     if (body->kind == &replica_state_record)
-        return standby_take_state (self->part, ctx, &body->state, payload);
+        return prevails (self, &body->state)
+                   ? CHUNK_STALE
+                   : standby_take_state (self->part, ctx, &body->state, payload);
     if (body->kind == &replica_probe_record)
         return standby_take_probe (self->part, &body->probe);
     recovery_become_ready (&self->recovery, ctx);

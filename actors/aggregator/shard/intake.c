@@ -143,59 +143,37 @@ intake_t intake_from_copy (part_t *self, context_t *ctx, const question_t *quest
 /*  ---- contributions -------------------------------------------------------------------------- */
 
 /*  Returns false if the push was refused. */
-static bool accept_payload (const arrival_t *in, const place_t *place, bool must_own,
-                            summand_t *ret_summand)
+static bool accept_payload (const arrival_t *in, const place_t *place, summand_t *ret_summand)
 {
     nexus_error_t error;
     const char *reason =
-        admission_accept (in->part, place, in->push, in->payload, must_own, ret_summand, &error);
+        admission_accept (in->part, place, in->push, in->payload, ret_summand, &error);
     if (reason)
         answer_refuse (in->part, in->ctx, &in->question, reason, error.code, "%s", error.text);
     return !reason;
 }
 
-static bool enrol (part_t *self, const place_t *place)
-{
-    return place->round->members ||
-           round_enrol (place->round, &self->store.quota, part_roster (self, place->step->ranks));
-}
-
-/*  A contribution to an update that was complete without it counts in the one after that step. */
-static intake_t add_late (const arrival_t *in, const place_t *place, const summand_t *summand)
-{
-    place_t next;
-    part_t *part = in->part;
-    size_t member = in->push->member;
-    round_terms_t terms = in->push->terms;
-    terms.step = place->step->terms.step + 1;
-    bool is_new = !series_place (place->series, terms.step, place->local).step;
-    if (terms.operation != OPERATION_UPDATE || !summand->payload ||
-        !store_find (&part->store, &terms, in->push->chunk, true, &next, NULL))
-        return nothing;
-    next.step->is_guessed |= is_new;
-    if (next.round->state != ROUND_OPEN || member >= next.step->ranks ||
-        next.step->terms.count != terms.count || !enrol (part, &next) ||
-        !round_add_late (next.round, &part->store.quota, member, summand))
-        return nothing;
-    slot_tally (series_slot (next.series, next.local), member)->accepted = summand->step;
-    return (intake_t){INTAKE_ADDED, next};
-}
-
-/*  Takes a contribution that misses its round, which is closed or done. */
+/*  Takes a contribution that misses its round, which is closed or done. Of an update, it counts in
+    the step after that round. */
 static intake_t take_late (const arrival_t *in, const place_t *place)
 {
     summand_t summand;
     if (in->push->mode == PUSH_ASK)
         return reply (in, CHUNK_MISSING);
-    if (!accept_payload (in, place, true, &summand)) /* the rank changes it after the answer */
+    if (!accept_payload (in, place, &summand))
         return nothing;
+    admission_own (in->part, place, &summand);
     if (place->round->state == ROUND_DONE)
         send_result (in, place);
     else
         round_await (place->round, &in->part->store.quota, in->push, true);
-    intake_t intake = add_late (in, place, &summand);
+    round_terms_t terms = in->push->terms;
+    terms.step = place->step->terms.step + 1;
+    place_t next = {0};
+    if (terms.operation == OPERATION_UPDATE)
+        next = part_add_late (in->part, &terms, in->push->chunk, in->push->member, &summand);
     payload_release (&summand.payload);
-    return intake;
+    return next.round ? (intake_t){INTAKE_ADDED, next} : nothing;
 }
 
 /*  The ranks do not mean the same: tells all that have contributed, and later all that contribute. */
@@ -213,7 +191,7 @@ static void fail_step (part_t *self, context_t *ctx, step_t *step, const char *f
 
 static intake_t announce (const arrival_t *in, const place_t *place)
 {
-    if (!enrol (in->part, place))
+    if (!part_enrol (in->part, place))
         return refuse_memory (in);
     if (round_announce (place->round, in->push))
         answer_pending (in->part, in->ctx, &in->question, place);
@@ -223,10 +201,11 @@ static intake_t announce (const arrival_t *in, const place_t *place)
 static intake_t add (const arrival_t *in, const place_t *place)
 {
     summand_t summand;
-    if (!accept_payload (in, place, false, &summand))
+    if (!accept_payload (in, place, &summand))
         return nothing;
-    bool fits = enrol (in->part, place) && round_add (place->round, &in->part->store.quota,
-                                                      in->push, &summand, context_now (in->ctx));
+    bool fits =
+        part_enrol (in->part, place) &&
+        round_add (place->round, &in->part->store.quota, in->push, &summand, context_now (in->ctx));
     payload_release (&summand.payload);
     if (!fits)
         return refuse_memory (in);

@@ -2,6 +2,7 @@
 #include "actors/aggregator/shard/standby.h"
 
 #include "actors/aggregator/kernels/optimizer.h"
+#include "actors/aggregator/shard/admission.h"
 #include "actors/aggregator/shard/answers.h"
 #include "actors/aggregator/shard/compute.h"
 #include "runtime/planted.h"
@@ -32,23 +33,58 @@ static bool make_way (part_t *self, const round_terms_t *terms, uint64_t chunk)
     return true;
 }
 
-/*  Ends the round. If it is not known which contributions are in its result, none up to this step
-    may count later, because it might count twice. */
-static void finish (part_t *self, context_t *ctx, const place_t *place,
-                    const record_ints_t *counted)
+/*  If it is not known which contributions are in a result, none up to its step may count later,
+    because it might count twice. */
+static void set_tallies (const place_t *place, const record_ints_t *counted)
 {
     uint64_t step = place->step->terms.step;
     size_t known = PLANTED (COPY_COUNTS_ALL) ? 0 : counted->count;
-    if (self->view.aggregation.quorum) {
-        slot_t *slot = series_slot (place->series, place->local);
-        slot->tallies.count = 0;
-        for (size_t i = 0; i < (known ? known : place->step->ranks); i++) {
-            uint64_t last = known ? (uint64_t)counted->items[i] : step;
-            last = last < step ? last : step;
-            *slot_tally (slot, i) = (tally_t){last, last};
-        }
+    slot_t *slot = series_slot (place->series, place->local);
+    slot->tallies.count = 0;
+    for (size_t i = 0; i < (known ? known : place->step->ranks); i++) {
+        uint64_t last = known ? (uint64_t)counted->items[i] : step;
+        last = last < step ? last : step;
+        *slot_tally (slot, i) = (tally_t){last, last};
     }
+}
+
+/*  Returns a member's newest contribution to a round if the result lacks it, with a payload of its
+    own; and notes that the member is late. */
+static summand_t take_missed (const part_t *self, const place_t *place, size_t member)
+{
+    contribution_t *from = &place->round->members[member];
+    summand_t summand = from->own.payload ? from->own : from->late;
+    uint64_t counted = slot_tally (series_slot (place->series, place->local), member)->counted;
+    from->missed |= from->present && counted < from->own.step;
+    if (!summand.payload || counted >= summand.step)
+        return (summand_t){0};
+    payload_retain (summand.payload);
+    admission_own (self, place, &summand);
+    return summand;
+}
+
+/*  Ends the round. While the copies change their roles, members may have contributed here and not to
+    the other copy. With a quorum, that counts in the next update. */
+static void finish (part_t *self, context_t *ctx, const place_t *place, round_terms_t terms,
+                    const record_ints_t *counted)
+{
+    if (!self->view.aggregation.quorum) {
+        answer_finish_round (self, ctx, place);
+        return;
+    }
+    size_t members = round_size (place->round);
+    uint64_t chunk = store_chunk (&self->store, place);
+    summand_t *missed = members ? memory_new (members * sizeof (*missed)) : NULL;
+    set_tallies (place, counted);
+    for (size_t i = 0; i < members; i++)
+        missed[i] = take_missed (self, place, i);
     answer_finish_round (self, ctx, place);
+    terms.step++;
+    for (size_t i = 0; i < members; i++) {
+        part_add_late (self, &terms, chunk, i, &missed[i]);
+        payload_release (&missed[i].payload);
+    }
+    free (missed);
 }
 
 chunk_status_t standby_take_update (part_t *self, context_t *ctx, const replica_update_t *update,
@@ -68,7 +104,7 @@ chunk_status_t standby_take_update (part_t *self, context_t *ctx, const replica_
     place.round->reduced = payload_retain (gradient);
     place.round->reduced_codec = (uint8_t)codec;
     place.round->result = compute_update (self, &place, base, (data_codec_t)update->result_codec);
-    finish (self, ctx, &place, &update->counted);
+    finish (self, ctx, &place, update->terms, &update->counted);
     return CHUNK_DONE;
 }
 
@@ -109,7 +145,7 @@ bool standby_load_state (part_t *self, context_t *ctx, const replica_state_t *st
     place.round->result = compute_allocate (self, size, &data);
     place.round->restored = state->restored;
     memcpy (data, payload->data, size);
-    finish (self, ctx, &place, &state->counted);
+    finish (self, ctx, &place, state->terms, &state->counted);
     return true;
 }
 

@@ -153,6 +153,62 @@ static void test_new_copy_knows_who_counts (void **state)
     tear_down_pair (&p);
 }
 
+/*  For a moment, both copies are in use. Returns the second one. */
+static fixture_t *split (pair_t *p)
+{
+    fixture_t *f = &p->copies[1];
+    f->shards[0].ready = false;
+    f->shards[1].ready = true;
+    give_view (f);
+    for (unsigned i = 0; i < 2; i++) {
+        harness_clear (p->copies[i].h);
+        p->copies[i].push.terms.step = 1;
+    }
+    return f;
+}
+
+/*  The result of the other copy lacks a gradient that waits here. */
+static void test_late_during_takeover (void **state)
+{
+    (void)state;
+    pair_t p;
+    set_up_pair (&p, WORKER_FEATURE_PARCELS);
+    fixture_t *f = split (&p);
+    contribute (f, 2, 7);
+    contribute (&p.copies[0], 0, 1);
+    contribute (&p.copies[0], 1, 1);
+    assert_true (carry (&p, 0, &replica_update_record));
+    assert_true (expect (f, 2, CHUNK_DONE)->late);
+    take_over (&p, 2);
+    update (&p, 1, 2, 1, 6);
+    tear_down_pair (&p);
+}
+
+/*  Each copy has a quorum of its own. All ranks get the same parameters nevertheless. */
+static void test_both_copies_close (void **state)
+{
+    (void)state;
+    pair_t p;
+    set_up_pair (&p, WORKER_FEATURE_PARCELS);
+    fixture_t *first = &p.copies[0], *second = split (&p);
+    contribute (first, 0, 1);
+    contribute (first, 1, 1);
+    contribute (second, 1, 1);
+    contribute (second, 2, 7);
+    assert_true (carry (&p, 1, &replica_state_record)); /* the version before */
+    assert_true (carry (&p, 0, &chunk_result_record));
+    assert_true (carry (&p, 0, &replica_update_record));
+    assert_true (carry (&p, 1, &chunk_result_record));
+    assert_true (carry (&p, 1, &replica_state_record)); /* the two results cross */
+    assert_true (carry (&p, 0, &replica_state_record));
+    expect_floats (second, 1, 1, 9);
+    expect_floats (second, 2, 1, 9);
+    assert_true (carry (&p, 0, &chunk_result_record));
+    assert_true (carry (&p, 1, &chunk_result_record));
+    expect_floats (first, 0, 1, 9);
+    tear_down_pair (&p);
+}
+
 /*  An older worker gets pushes. They do not say who was counted, so nothing old counts. */
 static void test_older_release (void **state)
 {
@@ -239,6 +295,8 @@ int main (void)
         cmocka_unit_test (test_late_after_takeover),
         cmocka_unit_test (test_late_before_takeover),
         cmocka_unit_test (test_new_copy_knows_who_counts),
+        cmocka_unit_test (test_late_during_takeover),
+        cmocka_unit_test (test_both_copies_close),
         cmocka_unit_test (test_older_release),
         cmocka_unit_test (test_result_is_handed_over),
         cmocka_unit_test (test_wrong_messages),
