@@ -1112,6 +1112,46 @@ static void test_relay (void **state)
     tear_down (&f);
 }
 
+/*  Two ranks contribute with this weight. Returns the worst error of the mean that leaves the relay. */
+static double relay_mean (fixture_t *f, double weight, data_codec_t expected)
+{
+    float x[ELEMENTS];
+    double worst = 0;
+    f->push.terms.step++;
+    f->push.weight = weight;
+    for (unsigned rank = 0; rank < 2; rank++) {
+        payload_t *payload = floats (ELEMENTS, 0);
+        for (size_t i = 0; i < ELEMENTS; i++)
+            x[i] = (float)(weight * sin ((double)i));
+        memcpy ((uint8_t *)(uintptr_t)payload->data, x, sizeof (x));
+        push (f, rank, PUSH_CONTRIBUTE, payload);
+    }
+    const chunk_push_t *sum = harness_expect (f->h, chunk_push);
+    const payload_t *payload = harness_message (f->h)->payload;
+    assert_int_equal (sum->codec, expected);
+    assert_int_equal (codec_decode (expected, payload->data, payload->size, ELEMENTS, x), 0);
+    for (size_t i = 0; i < ELEMENTS; i++)
+        worst = fmax (worst, fabs ((double)x[i] / sum->weight - sin ((double)i)));
+    return worst;
+}
+
+/*  What encoding has lost of a heavy round does not swamp a light one. float16 has no room for weights. */
+static void test_relay_weights (void **state)
+{
+    (void)state;
+    fixture_t f;
+    group_host_t host;
+    start_relay (&f, &host);
+    f.push.terms.reduction = REDUCTION_MEAN;
+    f.push.terms.codec = CODEC_INT8;
+    assert_true (relay_mean (&f, 1000, CODEC_INT8) < 0.02);
+    assert_true (relay_mean (&f, 1, CODEC_INT8) < 0.02);
+    f.push.terms.codec = CODEC_FLOAT16;
+    assert_true (relay_mean (&f, 1, CODEC_FLOAT16) < 0.02);
+    assert_true (relay_mean (&f, 100000, CODEC_BFLOAT16) < 0.02);
+    tear_down (&f);
+}
+
 /*  A rank of another worker, and a rank that sends the data of a broadcast whose root is another
     one. */
 static void test_relay_strangers (void **state)
@@ -1481,6 +1521,7 @@ int main (void)
         cmocka_unit_test (test_copy_without_state),
         cmocka_unit_test (test_missing_ranks),
         cmocka_unit_test (test_relay),
+        cmocka_unit_test (test_relay_weights),
         cmocka_unit_test (test_relay_strangers),
         cmocka_unit_test (test_relay_questions),
         cmocka_unit_test (test_relay_late_parameters),

@@ -220,6 +220,22 @@ static void test_greeting (void **state)
     tear_down (&f);
 }
 
+/*  A slot that is used again tells the shard that its last result was read. */
+static void test_reserved_slot (void **state)
+{
+    (void)state;
+    fixture_t f;
+    set_up (&f);
+    uint64_t ticket = send (&f, PUSH_CONTRIBUTE)->push.ticket;
+    expect (&f, PUSH_CONTRIBUTE);
+    answer (&f, CHUNK_DONE);
+    uplink_reserve (&f.owner->up, ticket);
+    assert_true ((uint32_t)send (&f, PUSH_CONTRIBUTE)->push.ticket != (uint32_t)ticket);
+    uplink_unreserve (&f.owner->up, ticket);
+    assert_true ((uint32_t)send (&f, PUSH_CONTRIBUTE)->push.ticket == (uint32_t)ticket);
+    tear_down (&f);
+}
+
 static void test_shard_is_not_ready (void **state)
 {
     (void)state;
@@ -337,7 +353,8 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_lost_messages),  cmocka_unit_test (test_new_connection),
-        cmocka_unit_test (test_greeting),       cmocka_unit_test (test_shard_is_not_ready),
+        cmocka_unit_test (test_greeting),
+        cmocka_unit_test (test_reserved_slot),       cmocka_unit_test (test_shard_is_not_ready),
         cmocka_unit_test (test_replaced_shard), cmocka_unit_test (test_stale),
         cmocka_unit_test (test_offers),         cmocka_unit_test (test_tickets),
     };

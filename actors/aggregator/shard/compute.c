@@ -204,6 +204,10 @@ void compute_encode_reduced (part_t *self, const place_t *place, data_codec_t co
 {
     round_t *round = place->round;
     slot_t *slot = series_slot (place->series, place->local);
+    codec_scale_residual (
+        slot->sum_residual, slot->sum_residual_count,
+        codec_residual_factor (&place->step->terms, slot->sum_weight, round->weight));
+    slot->sum_weight = round->weight;
     payload_t *encoded =
         encode (self, place, codec, (const float *)(const void *)round->reduced->data,
                 &slot->sum_residual, &slot->sum_residual_count, sender);

@@ -3,6 +3,7 @@
     Upward, a relay behaves as one member of the shard, or of the next relay. The results that it
     passes on to its ranks it keeps for a while, like any shard; a shard that has lost them gets
     them back. */
+#include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/intake.h"
 #include "actors/aggregator/shard/rendezvous.h"
@@ -36,13 +37,25 @@ static chunk_push_t make_push (const part_t *part, const place_t *place, push_mo
         .terms = place->step->terms, .chunk = store_chunk (&part->store, place), .mode = (int)mode};
 }
 
+/*  Returns the mean weight of the ranks in a sum; 1 if it is a mean already. */
+static double find_mean_weight (const part_t *part, const round_t *round)
+{
+    size_t ranks = 0;
+    for (size_t rank = 0; rank < round_size (round); rank++)
+        ranks += round->roster->members[rank].included_by != LEVEL_NONE &&
+                 !part->view.members.items[rank].done;
+    return round->weight == 1 || !ranks ? 1 : round->weight / (double)ranks;
+}
+
 /*  Encodes the sum for the way to another worker. */
 static void encode_sum (part_t *part, const place_t *place)
 {
     data_codec_t codec = compute_choose_codec (part, &place->step->terms);
     bool is_encoded = place->round->reduced_codec > CODEC_NONE; /* by a GPU */
     if (codec != CODEC_NONE && !is_encoded)
-        compute_encode_reduced (part, place, codec, (part->up.member + 1) << 48);
+        compute_encode_reduced (part, place,
+                                codec_for_weight (codec, find_mean_weight (part, place->round)),
+                                (part->up.member + 1) << 48);
 }
 
 static void send_sum (part_t *part, context_t *ctx, const place_t *place)

@@ -49,6 +49,7 @@ typedef struct {
     size_t residual_count;
     float *sum_residual; /* the same of round->reduced */
     size_t sum_residual_count;
+    double sum_weight;       /* of the sum that has left it */
     uint64_t copied;         /* the step that the other copy has, plus 1 */
     bool has_base;           /* it has the parameters of the version before */
     bool copying;            /* it is on its way there */
