@@ -103,8 +103,9 @@ class Bench:
     def busiest_share(self, name: str, case: Case) -> float:
         return self.median(name, case, lambda r: max(t.seconds for t in r.threads) / sum(t.seconds for t in r.threads))
 
-    def link_used(self, name: str, case: Case) -> float | None:
-        return self.median(name, case, lambda r: r.received * 8 / r.seconds) / case.link.mbit / MB if case.link else None
+    def link_used(self, name: str, case: Case) -> float:
+        assert case.link
+        return self.median(name, case, lambda r: r.received * 8 / r.seconds) / case.link.mbit / MB
 
     def beside(self, peer: str, unit: str) -> Cell:
         """The figure, and in parentheses how many times as fast as the peer that is."""
@@ -156,8 +157,10 @@ class Bench:
         print(json.dumps([
             {"system": SYSTEMS[name].title, "ranks": case.ranks, "bytes": case.size,
              "link": case.link and case.link._asdict(), "seconds": self.seconds(name, case),
-             "processor_seconds": self.processor_seconds(name, case), "busiest_share": self.busiest_share(name, case),
-             "link_used": self.link_used(name, case), "rounds": [r.seconds for r in rounds]}
+             **({"link_used": self.link_used(name, case)} if case.link else
+                {"processor_seconds": self.processor_seconds(name, case),
+                 "busiest_share": self.busiest_share(name, case)}),
+             "rounds": [r.seconds for r in rounds]}
             for (name, case), rounds in self.rounds.items() if rounds], indent=1))
 
 
