@@ -1,7 +1,7 @@
 """Nexus: one training cluster out of scattered machines.
 
-``nexus.torch`` trains PyTorch models on all ranks of a job, ``nexus.join`` gives numpy arrays and
-tensors collectives, and ``nexus.Client`` submits jobs and follows them.
+``nexus.torch`` trains PyTorch models on all ranks of a job, ``nexus.join`` and ``nexus.Communicator`` give
+numpy arrays and tensors collectives, and ``nexus.Client`` submits jobs and follows them.
 
 Each part is imported when it is first used, so that ``import nexus`` is fast.
 """
@@ -17,6 +17,7 @@ from nexus.errors import (Cancelled, Conflict, Corrupt, Deadline, Denied, Duplic
 if TYPE_CHECKING:
     from nexus._call import Call
     from nexus.client import AsyncClient, Client
+    from nexus.communicator import Communicator
     from nexus.group import Group, in_job, join
     from nexus.jobs import AsyncSubmittedJob, Job, JobFailed, SubmittedJob
     from nexus.loomos import LoomOSClient
@@ -33,12 +34,13 @@ _HOMES = {
     "JobFailed": "nexus.jobs",
     "SubmittedJob": "nexus.jobs",
     "Call": "nexus._call",
+    "Communicator": "nexus.communicator",
     "Group": "nexus.group",
     "in_job": "nexus.group",
     "join": "nexus.group",
 }
 
-__all__ = ["AsyncClient", "AsyncSubmittedJob", "Call", "Cancelled", "Client", "Conflict", "Corrupt",
+__all__ = ["AsyncClient", "AsyncSubmittedJob", "Call", "Cancelled", "Client", "Communicator", "Conflict", "Corrupt",
            "Deadline", "Denied", "Duplicate", "Error", "Exhausted", "Exists", "Group", "Invalid",
            "IoError", "Job", "JobFailed", "LoomOSClient", "NotFound", "Removed", "SubmittedJob",
            "Unavailable", "in_job", "join"]

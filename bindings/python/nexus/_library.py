@@ -42,6 +42,12 @@ class Outcome(c.Structure):
     _fields_ = [("version", c.c_uint64), ("late", c.c_int)]
 
 
+class Buffer(c.Structure):
+    """``nexus_buffer_t``: the elements for, or from, one member of a communicator."""
+
+    _fields_ = [("data", c.c_void_p), ("count", c.c_size_t)]
+
+
 class Pair(c.Structure):
     """``nexus_pair_t``: a header, or a parameter of a query."""
 
@@ -67,6 +73,8 @@ class Response(c.Structure):
 
 _group, _tensor, _count, _step = c.c_void_p, c.c_void_p, c.c_size_t, c.c_uint64
 _out_u64 = c.POINTER(c.c_uint64)
+_comm, _data, _buffers = c.c_void_p, c.c_void_p, c.POINTER(Buffer)
+_type = _reduction = _member = _tag = c.c_int
 
 #: Functions without an error: name, result, arguments.
 _PLAIN: tuple[tuple[Any, ...], ...] = (
@@ -83,6 +91,11 @@ _PLAIN: tuple[tuple[Any, ...], ...] = (
     ("nexus_tensor_data", c.c_void_p, _tensor),
     ("nexus_tensor_destroy", None, c.POINTER(c.c_void_p)),
     ("nexus_fd", c.c_int, _group),
+    ("nexus_comm_destroy", None, c.POINTER(c.c_void_p)),
+    ("nexus_comm_rank", c.c_int, _comm),
+    ("nexus_comm_size", c.c_int, _comm),
+    ("nexus_comm_sites", c.c_int, _comm),
+    ("nexus_comm_set_timeout", None, _comm, c.c_int64),
     ("nexus_plugin_name", c.c_char_p, c.c_void_p),
     ("nexus_plugin_stop", None, c.c_void_p),
     ("nexus_plugin_destroy", None, c.POINTER(c.c_void_p)),
@@ -102,6 +115,18 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_start_parameters", c.c_void_p, _tensor),
     ("nexus_start_update", c.c_void_p, _tensor, _tensor, c.POINTER(Update), c.POINTER(Options)),
     ("nexus_wait", c.c_int, c.POINTER(c.c_void_p), c.c_int64, c.POINTER(Outcome)),
+    ("nexus_comm_new", c.c_void_p, _group, c.c_char_p, c.POINTER(c.c_int), _count),
+    ("nexus_comm_all_reduce", c.c_void_p, _comm, _data, _data, _count, _type, _reduction),
+    ("nexus_comm_reduce", c.c_void_p, _comm, _data, _data, _count, _type, _reduction, _member),
+    ("nexus_comm_reduce_scatter", c.c_void_p, _comm, _buffers, _data, _type, _reduction),
+    ("nexus_comm_broadcast", c.c_void_p, _comm, _data, _count, _type, _member),
+    ("nexus_comm_all_gather", c.c_void_p, _comm, _data, _buffers, _type),
+    ("nexus_comm_gather", c.c_void_p, _comm, _data, _count, _buffers, _type, _member),
+    ("nexus_comm_scatter", c.c_void_p, _comm, _buffers, _data, _count, _type, _member),
+    ("nexus_comm_all_to_all", c.c_void_p, _comm, _buffers, _buffers, _type),
+    ("nexus_comm_barrier", c.c_void_p, _comm),
+    ("nexus_comm_send", c.c_void_p, _comm, _data, _count, _type, _member, _tag),
+    ("nexus_comm_receive", c.c_void_p, _comm, _data, _count, _type, _member, _tag, c.POINTER(c.c_int)),
     ("nexus_report", c.c_int, _group, c.c_char_p, _step, c.c_double),
     ("nexus_checkpoint_save", c.c_int, _group, _step, c.c_void_p, _count),
     ("nexus_checkpoint_load", c.c_int, _group, _out_u64, c.c_void_p, _count, c.POINTER(c.c_size_t)),

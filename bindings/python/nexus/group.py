@@ -15,12 +15,13 @@ import os
 import sys
 import threading
 import warnings
+import weakref
 from collections.abc import Callable, Sequence
 from typing import Any
 
 from nexus import _gpu, _library
 from nexus._buffer import TYPES, Memory, array_like, array_of, is_tensor, memory_of, numbers, raw_memory
-from nexus._call import Call, Started, Watcher
+from nexus._call import Call, Started, Watcher, wait_for_all
 from nexus.errors import Invalid, NotFound, Unavailable
 
 #: In the order of ``nexus.h``.
@@ -29,8 +30,6 @@ CODECS = ("auto", "none", "bfloat16", "float16", "int8", "int4", "top_k")
 OPTIMIZERS = ("sgd", "nesterov", "adam", "adamw")
 
 _INT32 = list(TYPES).index("int32")
-#: Collectives that end at once are waited for when so many are open.
-_OPEN_MAX = 64
 
 
 def choose(what: str, names: Sequence[str], name: str) -> int:
@@ -110,6 +109,7 @@ class Group:
         self._counters: dict[str, int] = {}
         self._lock = threading.Lock()
         self._pid = os.getpid()
+        self._communicators: weakref.WeakSet[Any] = weakref.WeakSet()
         self._handle: int | None = _library.call("nexus_join")
         library = _library.library
         self._watcher = Watcher(library.nexus_fd(self._handle))
@@ -169,9 +169,6 @@ class Group:
                 output.write_back()
             return finish()
 
-        if len(self._watcher.open) > _OPEN_MAX:
-            for call in list(self._watcher.open):
-                call.done()  # the program may not wait for it
         call = Call(self._watcher, [started], end)
         return call if async_op else call.wait()
 
@@ -342,15 +339,19 @@ class Group:
         """Waits for open calls, and leaves. Happens by itself at the end of the program."""
         if os.getpid() != self._pid or self._handle is None:
             return
-        for call in list(self._watcher.open):
-            try:
-                call.wait()
-            except Exception:
-                """The caller that waits for the result gets the error."""
+        for communicator in list(self._communicators):
+            communicator.flush()
+        for communicator in list(self._communicators):
+            communicator.abort()
+        wait_for_all(self._watcher.open)
         self._abandon()
 
     def _abandon(self) -> None:
         """Leaves. Calls that are open fail."""
+        for communicator in list(self._communicators):
+            communicator.abort()
+            wait_for_all(communicator._receives)  # another thread may be asking for them
+        self._watcher.stop()
         handle, self._handle = ctypes.c_void_p(self._handle), None
         _library.library.nexus_leave(ctypes.byref(handle))
 
