@@ -1,4 +1,4 @@
-"""torch.distributed with the backend "nexus", in jobs of several ranks."""
+"""torch.distributed with the backend "nexus", in jobs of several ranks. Most of it is in test_torch_distributed.py."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
 import pytest
 import torch
@@ -17,10 +18,18 @@ import nexus
 WORLD = 3
 
 
-def collectives() -> None:
-    """Each rank compares every collective with what it should be."""
+def with_an_old_worker() -> None:
+    """Each rank compares every collective with what it should be. A test double stands for the worker of an older
+    release: it gives the answer of libnexus to a new communicator."""
     import nexus.torch  # noqa: F401
+    from nexus import _library
 
+    def refuse(name: str, *arguments: Any) -> Any:
+        if name == "nexus_comm_new":
+            raise nexus.Unavailable("upgrade the worker w9")
+        return call(name, *arguments)
+
+    call, _library.call = _library.call, refuse
     dist.init_process_group("nexus")
     rank, world = dist.get_rank(), dist.get_world_size()
     assert world == WORLD and dist.get_backend() == "nexus"
@@ -76,16 +85,16 @@ def collectives() -> None:
     work = dist.all_reduce(torch.ones(2 + rank), async_op=True)
     with pytest.raises(nexus.Invalid, match=r"shape is \[[234]\] on rank ., but \[[234]\] on rank"):
         work.wait()
-    with pytest.raises(nexus.Invalid, match="always have all ranks"):
+    with pytest.raises(nexus.Unavailable, match="upgrade the worker w9"):
         dist.new_group([rank])
-    with pytest.raises(RuntimeError):
+    with pytest.raises(RuntimeError, match="upgrade the worker w9"):
         dist.send(x, (rank + 1) % WORLD)
     dist.barrier()
     print("done")
 
 
-def test_collectives(cluster: Cluster) -> None:
-    assert all("done" in printed for printed in cluster.run(collectives, ranks=WORLD))
+def test_collectives_with_an_old_worker(cluster: Cluster) -> None:
+    assert all("done" in printed for printed in cluster.run(with_an_old_worker, ranks=WORLD))
 
 
 def restart_together() -> None:

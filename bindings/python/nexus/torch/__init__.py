@@ -7,11 +7,11 @@
 
 from __future__ import annotations
 
-from nexus.torch import process_group as _process_group
+from nexus.torch import backend as _backend
 from nexus.torch.ddp import DistributedDataParallel
 from nexus.torch.entry import diloco
 from nexus.torch.run import Run
 
 __all__ = ["DistributedDataParallel", "Run", "diloco"]
 
-_process_group.register()
+_backend.register()

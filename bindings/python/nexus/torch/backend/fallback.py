@@ -1,31 +1,25 @@
-"""The backend "nexus" of torch.distributed.
+"""The group of all ranks while a worker of the job is of release 0.1.0, which has no communicators.
 
-    import nexus.torch
-    torch.distributed.init_process_group("nexus")
-
-The ranks of a Nexus job are the group. It needs no MASTER_ADDR and no open port: all data takes the
-encrypted connections to the aggregators.
+All data goes through the aggregators. The ranks on such a worker run the code of their release, so the calls to the
+aggregators must stay exactly as they are.
 """
 
 from __future__ import annotations
 
 import functools
-import inspect
-import os
-import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import timedelta
-from typing import Any
+from typing import Any, NoReturn
 
 import torch
-import torch.distributed
 
 from nexus import group as groups
 from nexus._buffer import find_type
 from nexus._call import Call
-from nexus.errors import Invalid, NotFound
+from nexus.errors import Invalid, NotFound, Unavailable
+from nexus.torch.backend.base import BaseGroup
+from nexus.torch.backend.work import Work, as_torch_error, dist
 
-dist: Any = torch.distributed  # its type hints lack much of what it has
 ReduceOp: Any = dist.ReduceOp
 
 #: What the aggregators compute. Everything else is gathered, and reduced by each rank.
@@ -46,45 +40,6 @@ def _find(table: Any, op: Any) -> Any:
     return next((entry for known, entry in table if op == known), None)
 
 
-class Work(dist.Work):  # type: ignore[misc]
-    """A collective in the background. ``wait()`` raises its error."""
-
-    #: torch's C++ code keeps only its own half of this object, and would wait for ever without the
-    #: other one.
-    _waited_for: set[Work] = set()
-
-    def __init__(self, call: Call[Any]):
-        super().__init__()
-        self._call = call
-        self._waited_for.add(self)
-
-    def wait(self, timeout: timedelta | None = None) -> bool:
-        self._waited_for.discard(self)
-        self._call.wait(timeout.total_seconds() if timeout else None)
-        return True
-
-    def get_future(self) -> Any:
-        """Returns a ``torch.futures.Future`` of the list of tensors."""
-        self._waited_for.discard(self)
-        future: Any = torch.futures.Future()
-
-        def finish(call: Call[Any]) -> None:
-            try:
-                future.set_result(call.wait())
-            except Exception as error:
-                future.set_exception(error)
-
-        self._call.add_done_callback(finish)
-        # C++ code gets an exception that Python has set only through then ().
-        return future.then(lambda ended: ended.value())
-
-    def result(self) -> Any:
-        return self._call.wait()
-
-    def is_completed(self) -> bool:
-        return self._call.done()
-
-
 def _staged(tensor: torch.Tensor) -> torch.Tensor:
     """Returns the tensor itself if its memory can be used as it is, otherwise a copy."""
     tensor = tensor.detach()
@@ -96,22 +51,29 @@ def _write(target: torch.Tensor, source: torch.Tensor) -> None:
         target.detach().copy_(source.view(target.shape))
 
 
-class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
+class ProcessGroup(BaseGroup):
     """All ranks of a job, as torch.distributed sees them.
 
     The aggregators compute sums, means, maxima and minima. Other operations and types are gathered, so they
     cost as many times more memory as there are ranks.
     """
 
-    def __init__(self, group: groups.Group):
-        super().__init__(group.rank, group.world_size)
-        self.group = group
+    def __init__(self, store: Any, group: groups.Group, reason: str):
+        """reason: names the worker to upgrade."""
+        super().__init__(store, group.rank, group.world_size)
+        self.group, self._reason = group, reason
 
-    def getBackendName(self) -> str:
-        return "nexus"
+    def _refuse(self, *_: Any, **__: Any) -> NoReturn:
+        raise as_torch_error(Unavailable(f"the backend nexus cannot run this operation yet: {self._reason}"))
+
+    send = recv = recv_anysource = alltoall = alltoall_base = all_to_all_single = monitored_barrier = _refuse
+    allgather_coalesced = allgather_into_tensor_coalesced = all_gather_single_coalesced = _refuse
+    _reduce_scatter_base = reduce_scatter_single = _refuse
+    reduce_scatter_tensor_coalesced = reduce_scatter_single_coalesced = _refuse
 
     def _start(self, calls: list[Call[Any]], finish: Callable[[list[Any]], Any]) -> Work:
-        return Work(Call.join(calls, finish))
+        result: list[Any] = []
+        return Work(Call.join(calls, lambda values: result.extend(finish(values))), result)
 
     def _reduce(self, tensor: torch.Tensor, op: Any) -> Call[torch.Tensor]:
         """Starts to reduce a tensor: in place if that is possible."""
@@ -175,9 +137,9 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
         return self._start([self._gather(tensor) for tensor in inputs], finish)
 
     def _allgather_base(self, output: torch.Tensor, source: torch.Tensor, opts: Any = None) -> Work:
-        def finish(gathered: list[torch.Tensor]) -> torch.Tensor:
+        def finish(gathered: list[torch.Tensor]) -> list[torch.Tensor]:
             _write(output, gathered[0])
-            return output
+            return [output]
 
         return self._start([self._gather(source)], finish)
 
@@ -208,10 +170,10 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
                            functools.partial(self._take_own, outputs))
 
     def barrier(self, opts: Any = None) -> Work:
-        return Work(self.group.barrier(async_op=True))
+        return Work(self.group.barrier(async_op=True), [])
 
 
-class _Store(dist.Store):  # type: ignore[misc]
+class Store(dist.Store):  # type: ignore[misc]
     """torch asks a store whether all ranks are there. When a group exists, they are."""
 
     def __init__(self, world_size: int):
@@ -227,8 +189,8 @@ class _Store(dist.Store):  # type: ignore[misc]
 
     def get(self, key: str) -> Any:
         if key not in self._values:
-            raise NotFound(f"there is no value {key!r}: with the backend nexus, values are not "
-                           "shared between ranks. Use torch.distributed.broadcast_object_list")
+            raise NotFound(f"there is no value {key!r}: values are not shared between ranks while a worker of the "
+                           "job is of an older release. Upgrade it, or use torch.distributed.broadcast_object_list")
         return self._values[key]
 
     def wait(self, keys: list[str], timeout: timedelta | None = None) -> None:
@@ -236,42 +198,3 @@ class _Store(dist.Store):  # type: ignore[misc]
 
     def set_timeout(self, timeout: timedelta) -> None:
         pass
-
-
-_kept: list[Any] = []  # C++ keeps only its own half of groups and stores
-
-
-def _new_process_group(store: Any, rank: int, size: int, timeout: timedelta) -> ProcessGroup:
-    group = groups.join()
-    if size != group.world_size:
-        raise Invalid(f"a process group of {size} of the job's {group.world_size} ranks: groups of "
-                      "the backend nexus always have all ranks")
-    if group.attempt and "TORCHELASTIC_RUN_ID" not in os.environ:
-        raise Invalid(f"rank {group.rank} has restarted alone, and torch.distributed can't continue "
-                      "with it: set launch: torchrun in the job file, then all ranks restart "
-                      "together, or use nexus.torch.DistributedDataParallel")
-    made = ProcessGroup(group)
-    _kept.append(made)
-    return made
-
-
-def _rendezvous(url: str, **_: Any) -> Iterator[tuple[Any, int, int]]:
-    group = groups.join()
-    _kept.append(_Store(group.world_size))
-    yield _kept[-1], group.rank, group.world_size
-
-
-def register() -> None:
-    """Registers the backend "nexus". In a job without MASTER_ADDR, the ranks of the job find each
-    other without further settings; otherwise pass ``init_method="nexus://"``."""
-    handlers = sys.modules["torch.distributed.rendezvous"]._rendezvous_handlers
-    from_environment = handlers["env"]
-
-    def rendezvous(url: str, **options: Any) -> Any:
-        ours = groups.in_job() and "MASTER_ADDR" not in os.environ
-        return _rendezvous(url) if ours else from_environment(url, **options)
-
-    handlers["env"] = rendezvous
-    dist.register_rendezvous_handler("nexus", _rendezvous)
-    knows_devices = "devices" in inspect.signature(dist.Backend.register_backend).parameters  # torch 2
-    dist.Backend.register_backend("nexus", _new_process_group, **{"devices": ["cpu", "cuda"]} if knows_devices else {})

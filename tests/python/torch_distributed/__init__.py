@@ -1,0 +1,1 @@
+"""The checks of test_torch_distributed.py. All four ranks of a job call each one."""
