@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
+from operator import methodcaller
 from pathlib import Path
+from typing import IO
 
 import torch
 
-from nexus.torch.snapshots import pack, unpack
+from nexus.torch.snapshots import pack_into, unpack
 
 #: Bytes on disk, and bytes that a rank sends to one that has moved.
 KEPT_MAX, SENT_MAX = 4 << 30, 256 << 20
@@ -30,18 +33,19 @@ class History:
                 for name, tensor in (*model.named_parameters(), *model.named_buffers())
                 if tensor.requires_grad or not isinstance(tensor, torch.nn.Parameter)}
 
-    def _put(self, name: str, data: bytes) -> None:
-        with suppress(OSError):  # a restarted rank says what is missing
+    def _put(self, name: str, write: Callable[[IO[bytes]], object]) -> None:
+        with suppress(OSError, RuntimeError):  # torch has its own error for a full disk. A restarted rank says what is missing
             self._folder.mkdir(exist_ok=True)
-            (self._folder / "new").write_bytes(data)
+            with open(self._folder / "new", "wb") as file:
+                write(file)
             os.replace(self._folder / "new", self._folder / name)
-            self._size += len(data)
+            self._size += (self._folder / name).stat().st_size
 
     def write(self, number: int) -> None:
         """Keeps the present model as that of a pass, if there is room."""
         tensors = {name: tensor.detach() for name, tensor in self._tensors().items()}
         if self._size + sum(tensor.numel() * tensor.element_size() for tensor in tensors.values()) <= KEPT_MAX:
-            self._put(str(number), pack(tensors))
+            self._put(str(number), partial(pack_into, tensors))
 
     def load(self, number: int) -> bool:
         """Gives the models the weights of a pass. Returns False if they were not kept."""
@@ -63,7 +67,7 @@ class History:
     def receive(self, files: dict[str, bytes]) -> None:
         for name, data in files.items():
             if not (self._folder / str(int(name))).exists():
-                self._put(str(int(name)), data)
+                self._put(str(int(name)), methodcaller("write", data))
 
     def delete(self) -> None:
         shutil.rmtree(self._folder, ignore_errors=True)

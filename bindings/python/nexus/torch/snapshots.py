@@ -10,7 +10,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from enum import Enum
 from pathlib import PurePath
-from typing import Any
+from typing import IO, Any
 
 import torch
 
@@ -79,13 +79,20 @@ class _Unpickler(pickle.Unpickler):
         raise pickle.UnpicklingError(f"the state of a rank contains {module}.{name}")
 
 
-def pack(state: dict[str, Any]) -> bytes:
-    """Encodes a state of plain values and tensors."""
-    out, tensors = io.BytesIO(), io.BytesIO()
+def pack_into(state: dict[str, Any], file: IO[bytes]) -> None:
+    """Writes a state of plain values and tensors, without a copy of the tensors."""
+    out = io.BytesIO()
     pickler = _Pickler(out)
     pickler.dump(plain(state))
-    torch.save(pickler.tensors, tensors)
-    return len(out.getvalue()).to_bytes(8, "little") + out.getvalue() + tensors.getvalue()
+    file.write(len(out.getvalue()).to_bytes(8, "little") + out.getvalue())
+    torch.save(pickler.tensors, file)
+
+
+def pack(state: dict[str, Any]) -> bytes:
+    """Encodes such a state."""
+    data = io.BytesIO()
+    pack_into(state, data)
+    return data.getvalue()
 
 
 def unpack(data: bytes) -> dict[str, Any]:
