@@ -5,6 +5,7 @@
 #include "actors/aggregator/kernels/kernel.h"
 #include "runtime/planted.h"
 
+#include <assert.h>
 #include <math.h>
 
 enum { BLOCK_BYTES = 4096 }; /* three of them stay in the first cache */
@@ -129,6 +130,7 @@ static const void *load (int type, const combine_part_t *part, size_t first, siz
 void combine (const comm_terms_t *terms, const combine_part_t *parts, size_t part_count,
               size_t count, size_t divisor, void *result, bool wide)
 {
+    assert (part_count > 0);
     if (part_count == 1 && parts[0].wide == wide && divisor == 1) {
         if (count && result != parts[0].data)
             memcpy (result, parts[0].data,
