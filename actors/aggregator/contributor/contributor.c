@@ -50,11 +50,11 @@ typedef struct {
 
 /*  ---- connections ---------------------------------------------------------------------------- */
 
-static const char *find_endpoint (const contributor_t *self, const record_key_t *node)
+static const group_host_t *find_host (const contributor_t *self, const record_key_t *node)
 {
     for (size_t i = 0; i < self->exchange.view.hosts.count; i++)
         if (record_key_equal (&self->exchange.view.hosts.items[i].node, node))
-            return self->exchange.view.hosts.items[i].endpoint;
+            return &self->exchange.view.hosts.items[i];
     return NULL;
 }
 
@@ -73,7 +73,8 @@ static void dial (contributor_t *self, context_t *ctx, size_t part)
     record_key_t before = self->dialled[part],
                  node = self->exchange.up.peers.items[part].address.node;
     address_t lane = address_local ("lane", 0);
-    const char *endpoints[1] = {find_endpoint (self, &node)};
+    const group_host_t *host = find_host (self, &node);
+    const char *endpoints[1] = {host ? host->endpoint : NULL};
     link_dial_t with = {.node = node, .endpoints = {endpoints, 1}, .role = ROLE_WORKER};
     if (record_key_equal (&before, &node))
         return;
@@ -148,6 +149,9 @@ static void use_view (contributor_t *self, context_t *ctx)
 {
     level_t *level = level_new (&self->exchange.view);
     member_t *members = memory_new (self->exchange.view.members.count * sizeof (*members));
+    const group_host_t *own = find_host (self, &self->exchange.args->agent);
+    self->exchange.has_leases =
+        own && own->features & WORKER_FEATURE_PARCELS; /* both came together */
     self->exchange.up.epoch = self->exchange.view.epoch;
     for (size_t part = 0; part < self->exchange.view.aggregation.shards; part++) {
         relay_t above = level_above_rank (level, part, self->exchange.args->rank);

@@ -13,7 +13,7 @@
 
 /*  Smaller tensors may hold exact numbers, so they are only encoded if the program asks for it. */
 enum { COPY_BYTES_MAX = 65536, ENCODED_BYTES_MIN = 65536 };
-enum { LEAVE_MS = 10000 };
+enum { LEAVE_MS = 10000, FLUSH_BYTES = 1 << 20 };
 
 static const char *name_of (const contributor_call_t *call)
 {
@@ -164,21 +164,32 @@ static bool may_start (const exchange_t *self, const open_t *open)
     return before < KEPT_MAX;
 }
 
+/*  Sends as many chunks of a call as the window allows. */
+static void pump_call (exchange_t *self, context_t *ctx, open_t *open)
+{
+    uint64_t sent = 0, flush_at = FLUSH_BYTES;
+    while (open->next < open->chunks &&
+           (exchange_has_room (self, 0) || open->flights < FLIGHTS_MIN)) {
+        uint64_t chunk = open->next++;
+        if (open->settled && open->settled[chunk])
+            continue;
+        send_chunk (self, ctx, open, chunk, open->call->reads ? PUSH_READ : PUSH_CONTRIBUTE);
+        sent += self->view.aggregation.chunk_bytes;
+        if (sent >= flush_at) { /* the first chunks travel while the others are copied */
+            context_flush (ctx);
+            flush_at *= 2;
+        }
+    }
+}
+
 void open_calls_pump (exchange_t *self, context_t *ctx)
 {
     for (size_t i = 0; i < self->open.count; i++) {
         open_t *open = self->open.items[i];
-        if (open->next == open->chunks || open->awaits_input ||
-            (open->series->open > KEPT_MAX && !may_start (self, open)) ||
-            sums_pump (self, ctx, open))
-            continue;
-        while (open->next < open->chunks &&
-               (exchange_has_room (self, 0) || open->flights < FLIGHTS_MIN))
-            if (open->settled && open->settled[open->next])
-                open->next++;
-            else
-                send_chunk (self, ctx, open, open->next++,
-                            open->call->reads ? PUSH_READ : PUSH_CONTRIBUTE);
+        if (open->next < open->chunks && !open->awaits_input &&
+            (open->series->open <= KEPT_MAX || may_start (self, open)) &&
+            !sums_pump (self, ctx, open))
+            pump_call (self, ctx, open);
     }
 }
 
@@ -360,7 +371,7 @@ static void advance (exchange_t *self, context_t *ctx, open_t *open)
 }
 
 /*  Keeps a result that a shard can lose. A large one that is in shared memory is kept by the
-    worker's relay, so it is copied only if the job has a single copy of each shard. */
+    worker's relay, so it is kept here only if the job has a single copy of each shard. */
 static void keep_result (const exchange_t *self, const flight_t *flight,
                          const chunk_result_t *result, payload_t *payload)
 {
@@ -378,8 +389,8 @@ static void keep_result (const exchange_t *self, const flight_t *flight,
                               .offset = exchange_first_element (self, flight) * width,
                               .size = exchange_count (self, flight) * width,
                               .codec = CODEC_NONE};
-    } else if (result->place) {
-        kept.payload = payloads_copy_result (self, result);
+    } else if (result->place && payload) {
+        kept = payloads_keep_result (self, result, payload);
     } else if (payload) {
         kept.payload = payload_retain (payload);
     }
@@ -417,13 +428,18 @@ static bool take_result (exchange_t *self, context_t *ctx, flight_t *flight,
 {
     if (flight->open->versions && result->restored)
         keep_first (self, ctx, flight->open);
-    if (gpus_store (self, ctx, flight, result, payload))
-        return false;
-    int64_t begun_ns = profiler_begin_work (&self->profiler);
-    int rc = payloads_store (self, flight, result, payload);
-    profiler_end_work (&self->profiler, WORK_DECODING, begun_ns);
-    complete_result (self, ctx, flight, result, payload, rc);
-    return true;
+    payload_t *leased = result->place ? payloads_lease_result (self, result) : NULL;
+    if (result->place)
+        payload = leased;
+    bool is_done = !gpus_store (self, ctx, flight, result, payload);
+    if (is_done) {
+        int64_t begun_ns = profiler_begin_work (&self->profiler);
+        int rc = payloads_store (self, flight, result, payload);
+        profiler_end_work (&self->profiler, WORK_DECODING, begun_ns);
+        complete_result (self, ctx, flight, result, payload, rc);
+    }
+    payload_release (&leased);
+    return is_done;
 }
 
 static void take_refusal (exchange_t *self, context_t *ctx, const flight_t *flight,

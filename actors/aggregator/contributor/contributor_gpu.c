@@ -298,12 +298,8 @@ static int store (exchange_t *self, gpu_work_t *work, cuda_stream_t *stream)
     data_codec_t codec = (data_codec_t)result->codec;
     const void *in = work->payload ? work->payload->data : NULL;
     size_t in_size = work->payload ? work->payload->size : 0;
-    if (result->place) {
-        in = self->args->memory ? memory_client_result (self->args->memory, result->place, size)
-                                : NULL;
-        in_size = result->size;
+    if (result->place)
         codec = CODEC_NONE;
-    }
     bool is_plain = codec == CODEC_NONE;
     if (!in || codec == CODEC_TOP_K || (!is_plain && call->terms.type != TYPE_FLOAT32) ||
         in_size != (is_plain ? size : codec_bound (codec, count)))

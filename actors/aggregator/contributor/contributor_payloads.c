@@ -7,6 +7,8 @@
 #include <sys/mman.h>
 
 enum { SHARED_BYTES_MIN = 16384 }; /* less is faster in a message */
+/*  Results that are kept in shared memory. Both limits are a quarter of what a shard grants. */
+enum { LEASES_MAX = 1 << 14, LEASED_BYTES_MAX = 1 << 30 };
 enum { MAPPED_BYTES = 65536 };     /* that Linux maps at a page fault */
 
 /*  ---- contributions -------------------------------------------------------------------------- */
@@ -243,14 +245,11 @@ int payloads_store (exchange_t *self, const flight_t *flight, const chunk_result
         return 0;
     void *output = (uint8_t *)call->output + exchange_first_element (self, flight) * width;
     if (result->place) {
-        const void *data = self->args->memory
-                               ? memory_client_result (self->args->memory, result->place, size)
-                               : NULL;
-        if (!data || result->size != size)
+        if (!payload || payload->size != size)
             return -1;
-        memcpy (output, data, size);
+        memcpy (output, payload->data, size);
         if (flight->open->has_loan)
-            unmap_result (self->args->memory, data, result->place, size);
+            unmap_result (self->args->memory, payload->data, result->place, size);
         atomic_fetch_add (&self->args->shared->pulled, size);
         return 0;
     }
@@ -269,11 +268,47 @@ int payloads_store (exchange_t *self, const flight_t *flight, const chunk_result
                                              payload->size, count, output);
 }
 
-payload_t *payloads_copy_result (const exchange_t *self, const chunk_result_t *result)
+typedef struct {
+    exchange_t *exchange;
+    uint64_t ticket;
+    size_t size;
+} lease_t;
+
+static void end_lease (void *context)
 {
+    lease_t *lease = context;
+    uplink_t *up = &lease->exchange->up;
+    if (up->transfers.count) /* else it is freed */
+        uplink_unreserve (up, lease->ticket);
+    lease->exchange->leased -= lease->size;
+    free (lease);
+}
+
+payload_t *payloads_lease_result (exchange_t *self, const chunk_result_t *result)
+{
+    const memory_client_t *memory = self->args->memory;
+    const void *data = memory ? memory_client_result (memory, result->place, result->size) : NULL;
+    if (!data)
+        return NULL;
+    lease_t *lease = memory_new (sizeof (*lease));
+    *lease = (lease_t){self, result->ticket, result->size};
+    uplink_reserve (&self->up, result->ticket);
+    self->leased += result->size;
+    return payload_new (data, result->size, end_lease, lease);
+}
+
+kept_chunk_t payloads_keep_result (const exchange_t *self, const chunk_result_t *result,
+                                   payload_t *leased)
+{
+    kept_chunk_t kept = {.codec = (uint8_t)result->codec};
+    kept.is_leased = self->has_leases && leased->size > SHARED_BYTES_MIN &&
+                     self->leased <= LEASED_BYTES_MAX && self->up.transfers.count <= LEASES_MAX;
+    if (kept.is_leased) {
+        kept.payload = payload_retain (leased);
+        return kept;
+    }
     uint8_t *data;
-    payload_t *copy = payload_alloc (result->size, &data);
-    memcpy (data, memory_client_result (self->args->memory, result->place, result->size),
-            result->size);
-    return copy;
+    kept.payload = payload_alloc (leased->size, &data);
+    memcpy (data, leased->data, leased->size);
+    return kept;
 }

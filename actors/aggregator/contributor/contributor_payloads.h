@@ -9,8 +9,12 @@ payload_t *payloads_load (exchange_t *self, flight_t *flight, chunk_push_t *push
 /*  Writes a result into the output of the call. Returns -1 if it is not valid. */
 int payloads_store (exchange_t *self, const flight_t *flight, const chunk_result_t *result,
                     const payload_t *payload);
-/*  Returns a copy of a result in shared memory. */
-payload_t *payloads_copy_result (const exchange_t *self, const chunk_result_t *result);
+/*  Returns a result in shared memory as a payload that is not a copy; NULL if its place is not valid. The shard keeps
+    the data until the payload is released, which must happen on this thread. Call it when the transfer ends. */
+payload_t *payloads_lease_result (exchange_t *self, const chunk_result_t *result);
+/*  Returns such a result for a longer time: leased if that is possible, else copied. */
+kept_chunk_t payloads_keep_result (const exchange_t *self, const chunk_result_t *result,
+                                   payload_t *leased);
 /*  Returns the data that this rank contributes, or NULL if it gives none. */
 const uint8_t *payloads_find_data (const exchange_t *self, const flight_t *flight);
 /*  Returns the codec that has the form of the tensor's own type; CODEC_NONE if the contribution must be converted or

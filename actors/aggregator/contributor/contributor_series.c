@@ -208,11 +208,14 @@ payload_t *series_load_kept (const series_t *series, chunk_push_t *push)
             continue;
         const kept_chunk_t *chunk = &kept->chunks[push->chunk];
         push->codec = chunk->codec;
-        if (!chunk->loan)
+        if (!chunk->loan && !chunk->is_leased)
             return chunk->payload ? payload_retain (chunk->payload) : NULL;
         uint8_t *data;
-        payload_t *copy = payload_alloc (chunk->size, &data);
-        memcpy (data, (const uint8_t *)chunk->loan + chunk->offset, chunk->size);
+        size_t size = chunk->loan ? chunk->size : chunk->payload->size;
+        payload_t *copy = payload_alloc (size, &data);
+        memcpy (data,
+                chunk->loan ? (const uint8_t *)chunk->loan + chunk->offset : chunk->payload->data,
+                size);
         return copy;
     }
     return NULL;

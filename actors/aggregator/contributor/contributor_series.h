@@ -30,6 +30,7 @@ typedef struct {
     size_t offset, size; /* ... at these bytes */
     uint8_t codec;
     bool there;
+    bool is_leased; /* the payload may not leave this thread */
 } kept_chunk_t;
 
 /*  Results of a step. */

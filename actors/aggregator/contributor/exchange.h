@@ -86,6 +86,9 @@ typedef struct {
     gpus_t *gpus;          /* NULL: no tensor was on a GPU */
     sums_t *sums;
 
+    bool has_leases; /* the worker keeps a result in shared memory for as long as this rank wants */
+    size_t leased;   /* bytes of such results */
+
     series_table_t series;
     ARRAY (open_t *) open;  /* by priority, then in the order of their start */
     ARRAY (open_t *) ended; /* calls that GPUs still work for */
