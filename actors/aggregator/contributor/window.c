@@ -1,11 +1,14 @@
 /*  window - how many bytes a rank may have on their way to the aggregators */
 #include "actors/aggregator/contributor/window.h"
 
+enum { FAR_NS = 10000000 };
+
 uint64_t window_bytes (const window_t *self)
 {
     uint64_t bytes = 2 * self->product;
-    if (bytes < WINDOW_BYTES_MIN)
-        return WINDOW_BYTES_MIN;
+    uint64_t least = self->far_parts ? WINDOW_BYTES_FAR : WINDOW_BYTES_NEAR;
+    if (bytes < least)
+        return least;
     return bytes < WINDOW_BYTES_MAX ? bytes : WINDOW_BYTES_MAX;
 }
 
@@ -17,8 +20,11 @@ void window_add_sample (window_t *self, const window_sample_t *sample)
     array_extend (&self->round_trip_ns, sample->part + 1);
     int64_t *shortest_ns = &self->round_trip_ns.items[sample->part];
     int64_t round_trip_ns = sample->took_ns - (int64_t)sample->waited_us * 1000;
-    if (!*shortest_ns || round_trip_ns < *shortest_ns)
+    if (!*shortest_ns || round_trip_ns < *shortest_ns) {
+        self->far_parts -= *shortest_ns >= FAR_NS;
+        self->far_parts += round_trip_ns >= FAR_NS;
         *shortest_ns = round_trip_ns;
+    }
     double rate = (double)(self->delivered - sample->delivered) / (double)sample->took_ns;
     uint64_t product = (uint64_t)(rate * (double)*shortest_ns);
     if (product > self->product)
@@ -27,6 +33,6 @@ void window_add_sample (window_t *self, const window_sample_t *sample)
 
 void window_reset (window_t *self)
 {
-    self->product = 0;
+    self->product = self->far_parts = 0;
     array_free (&self->round_trip_ns);
 }

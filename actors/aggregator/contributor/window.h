@@ -8,13 +8,16 @@
 
 #include "runtime/array.h"
 
-#define WINDOW_BYTES_MIN ((uint64_t)32 << 20)
+/*  What is on its way exists several times in memory. But far away, flows need room to get around a loss. */
+#define WINDOW_BYTES_NEAR ((uint64_t)16 << 20)
+#define WINDOW_BYTES_FAR  ((uint64_t)32 << 20)
 #define WINDOW_BYTES_MAX ((uint64_t)256 << 20) /* half of what the lane queues for a peer */
 
 /*  All zero at first. */
 typedef struct {
     uint64_t delivered;            /* bytes that have a result */
     uint64_t product;              /* the highest one, in bytes */
+    size_t far_parts;
     ARRAY (int64_t) round_trip_ns; /* by part: the shortest one; 0: not known */
 } window_t;
 

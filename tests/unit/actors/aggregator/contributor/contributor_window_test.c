@@ -54,9 +54,10 @@ static void test_stays_small_elsewhere (void **state)
 {
     (void)state;
     double used;
-    static const path_t paths[] = {{12.5e6, 100, 0}, {10e9, 1, 0}, {1.25e9, 1, 500}};
-    for (size_t i = 0; i < sizeof (paths) / sizeof (*paths); i++)
-        assert_int_equal (send_all (&paths[i], &used), WINDOW_BYTES_MIN);
+    assert_int_equal (send_all (&(path_t){12.5e6, 100, 0}, &used), WINDOW_BYTES_FAR);
+    assert_int_equal (send_all (&(path_t){1.25e9, 1, 500}, &used), WINDOW_BYTES_NEAR);
+    assert_int_equal (send_all (&(path_t){5e9, 1, 0}, &used), WINDOW_BYTES_NEAR);
+    assert_true (used > 0.99);
 }
 
 static void test_has_a_limit (void **state)
