@@ -18,7 +18,7 @@ from nexus.communicator import Communicator
 from nexus.errors import Deadline, Error, Invalid
 from nexus.torch.backend.base import BaseGroup
 from nexus.torch.backend.reductions import Reductions
-from nexus.torch.backend.work import Work, as_torch_error, dist
+from nexus.torch.backend.work import Work, as_torch_error, dist, wait
 
 Tensors = list[torch.Tensor]
 
@@ -76,6 +76,8 @@ class ProcessGroup(BaseGroup):
         self.set_timeout(timeout)
         self._reductions = Reductions(self._communicator)
         self._coalesced: list[Call[Any]] | None = None
+        self._ended = self._join([], [])
+        self._ended.wait()
 
     # ---- the group -------------------------------------------------------------------------------------
 
@@ -139,7 +141,11 @@ class ProcessGroup(BaseGroup):
 
     def allreduce(self, tensors: Tensors, opts: Any = None) -> Work:
         tensor = _one(tensors)
-        return self._work(self._reductions.start(tensor, _op(opts)), [tensor])
+        call = self._reductions.start(tensor, _op(opts))
+        if getattr(opts, "asyncOp", True) or self._coalesced is not None:
+            return self._work(call, [tensor])
+        wait(call, None, self._reductions.note)  # a new Work would slow down small calls
+        return self._ended
 
     def allreduce_coalesced(self, tensors: Tensors, opts: Any = None) -> Work:
         op = _op(opts)

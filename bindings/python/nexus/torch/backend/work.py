@@ -30,6 +30,13 @@ def as_torch_error(error: Exception, note: str = "") -> Exception:
     return _add_runtime_error(type(error))(f"{error}{note}")  # type: ignore[arg-type]
 
 
+def wait(call: Call[Any], timeout: timedelta | None, note: str) -> None:
+    try:
+        call.wait(timeout.total_seconds() if timeout else None)
+    except (Error, TimeoutError) as error:
+        raise as_torch_error(error, note) from None
+
+
 class Work(dist.Work):  # type: ignore[misc]
     """An operation in the background. ``wait()`` raises its error."""
 
@@ -48,11 +55,7 @@ class Work(dist.Work):  # type: ignore[misc]
 
     def wait(self, timeout: timedelta | None = None) -> bool:
         self._waited_for.discard(self)
-        timeout = timeout or self.timeout
-        try:
-            self.call.wait(timeout.total_seconds() if timeout else None)
-        except (Error, TimeoutError) as error:
-            raise as_torch_error(error, self._note) from None
+        wait(self.call, timeout or self.timeout, self._note)
         return True
 
     def synchronize(self) -> None:
