@@ -105,6 +105,8 @@ def exchange() -> None:
     group.broadcast(gpu, 1)
     group.broadcast(host, 1)
     assert gpu.get().tobytes() == host.tobytes()
+    gathered = nexus.Communicator().all_gather(GpuArray(numpy.zeros(WORLD)), GpuArray(numpy.full(1, group.rank + 0.5)))
+    assert gathered.get().tolist() == [rank + 0.5 for rank in range(WORLD)]
     print("done")
 
 

@@ -2,8 +2,8 @@
 
 import array
 import os
-import socket
 from datetime import timedelta
+from pathlib import Path
 from unittest import mock
 
 import numpy
@@ -20,10 +20,15 @@ def full(value, count=2, dtype=torch.float32):
     return torch.full((count,), value, dtype=dtype)
 
 
+def uses_master_port():
+    """Returns whether a socket of this process listens on it, or is connected to it."""
+    own, port = {os.path.realpath(path).rpartition("/")[2] for path in Path("/proc/self/fd").iterdir()}, os.environ["MASTER_PORT"]
+    rows = [line.split() for table in Path("/proc/self/net").glob("tcp*") for line in table.read_text().splitlines()[1:]]
+    return any(f"socket:[{row[9]}]" in own and f"{int(port):04X}" in (row[1][-4:], row[2][-4:]) for row in rows)
+
+
 def check_no_port_is_open():
-    if dist.get_rank() == 0:
-        with socket.socket() as probe:
-            probe.bind(("", int(os.environ["MASTER_PORT"])))
+    assert not uses_master_port()
 
 
 def check_communicator():
@@ -196,9 +201,11 @@ def check_timeouts():
         with pytest.raises(RuntimeError, match="all_reduce.*rank.* 3"):
             dist.all_reduce(full(0), group=impatient)
     dist.monitored_barrier(group)
-    if rank != 2:  # a slow machine may let more ranks miss it
-        with pytest.raises(RuntimeError, match=r"have not arrived within 0.05 s: (1, )?2"):
-            dist.monitored_barrier(group, SOON, wait_all_ranks=True)
+    for late in (False, True):
+        if late == (rank == 2):  # a slow machine may let more ranks miss it
+            with pytest.raises(RuntimeError, match=r"have not arrived within 0.05 s: (1, )?2"):
+                dist.monitored_barrier(group, SOON, wait_all_ranks=True)
+        dist.barrier()
 
 
 def check_mismatches():
@@ -273,9 +280,7 @@ def check_store_and_second_start():
     with pytest.raises(nexus.Invalid, match="world size is 8, but the job has 4 ranks"):
         dist.init_process_group("nexus", rank=rank, world_size=8)
     dist.init_process_group("gloo")
-    if rank == 0:
-        with pytest.raises(OSError, match="in use"):
-            check_no_port_is_open()
+    assert uses_master_port()
     x = full(1)
     dist.all_reduce(x, group=dist.new_group(backend="nexus"))
     assert x.eq(4).all()

@@ -15,7 +15,7 @@ import torch
 
 from nexus._call import Call
 from nexus.communicator import Communicator
-from nexus.errors import Deadline, Error, Invalid
+from nexus.errors import Deadline, Error, Invalid, Removed
 from nexus.torch.backend.base import BaseGroup
 from nexus.torch.backend.reductions import Reductions
 from nexus.torch.backend.work import Work, as_torch_error, dist, wait
@@ -225,7 +225,8 @@ class ProcessGroup(BaseGroup):
             with Communicator(ranks, name=f"{self._communicator.name} monitored", timeout=self._timeout) as members:
                 missing = bytearray(len(ranks))
                 if members.rank:
-                    members.send(b"", 0)
+                    with contextlib.suppress(Removed):  # this rank is late, and the answer says so
+                        members.send(b"", 0)
                     members.receive(missing, 0)
                 else:
                     _find_missing(members, seconds, missing)
