@@ -95,9 +95,19 @@ static void the_affinity_limits_the_cores (void **state)
     assert_true (capacity_find ("/nonexistent").cores == 1);
 }
 
+static void each_core_gets_an_io_thread_beside_that_for_control (void **state)
+{
+    (void)state;
+    assert_int_equal (capacity_io_threads ((capacity_t){.cores = 0.25}, 8), 2);
+    assert_int_equal (capacity_io_threads ((capacity_t){.cores = 2.5}, 8), 4);
+    assert_int_equal (capacity_io_threads ((capacity_t){.cores = 64}, 8), 9);
+}
+
 int main (void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test (control_groups_limit_the_capacity),
-                                       cmocka_unit_test (the_affinity_limits_the_cores)};
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test (control_groups_limit_the_capacity),
+        cmocka_unit_test (the_affinity_limits_the_cores),
+        cmocka_unit_test (each_core_gets_an_io_thread_beside_that_for_control)};
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
