@@ -40,6 +40,7 @@ SYSTEMS = {
     "int8": System("`int8`", "nexus_rank ordinary", "int8", 0.03),
     "int4": System("`int4`", "nexus_rank ordinary", "int4", 0.3),
 }
+VARIANTS = ["registered", "update", "in-place"]  # to save time, these get 1 GB only if --only names them
 SMALL = 100_000  # bytes; smaller tensors measure the delay, not the rate
 MB, GB = 10**6, 10**9
 
@@ -61,7 +62,7 @@ class Bench:
             for size in options.sizes or sizes.get(ranks, sizes[8]):
                 if options.quick and not (options.ranks or options.sizes) and is_heavy(ranks, size):
                     continue
-                warm_up, rounds = (1, 2) if size >= GB else (2, 4) if size > 10 * MB or size < SMALL else (4, 15)
+                warm_up, rounds = (1, 2) if size >= GB else (2, 4) if size > 10 * MB or size < SMALL else (10, 15)
                 cases.append(Case(ranks, size, warm_up, options.rounds or rounds, 200 if size < SMALL else 1,
                                   cores // ranks))
         return cases
@@ -80,6 +81,9 @@ class Bench:
 
     def take_turn(self, name: str, cases: list[Case]) -> None:
         began = time.monotonic()
+        cases = [case for case in cases if case.size < GB or name not in VARIANTS or self.options.only]
+        if not cases:
+            return
         try:
             for case, rounds in SYSTEMS[name].measure(cases, next(self.folders)).items():
                 self.rounds[name, case] += rounds
@@ -207,7 +211,8 @@ def run_section(section: str, options: argparse.Namespace) -> bool:
     """Returns whether all its systems have worked."""
     if section in PROGRAMS:
         print(flush=True)
-        return subprocess.run([sys.executable, HERE / PROGRAMS[section]], check=False).returncode == 0
+        flags = ["--quick"] if options.quick and section == "links" else []
+        return subprocess.run([sys.executable, HERE / PROGRAMS[section], *flags], check=False).returncode == 0
     if section == "codecs" and "BENCH_RULES" not in os.environ:
         flags = [word for word in sys.argv[1:] if word not in {*SECTIONS, *PROGRAMS}]
         return subprocess.run([HERE / "aggregation/wan", BUILD, section, *flags],

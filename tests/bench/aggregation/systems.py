@@ -66,16 +66,24 @@ class System(NamedTuple):
 
     def measure(self, cases: list[Case], folder: Path) -> dict[Case, list[Round]]:
         """The cases have the same ranks. Raises RuntimeError if the system fails."""
+        runs = [case._replace(warm_up=self.count_warm_up(case)) for case in cases]
         files = [folder / str(i) / "round" for i in range(len(cases))]
         arguments = [[str(x) for x in (file, case.size, case.warm_up + case.rounds, case.repeats, self.tolerance)]
-                     for file, case in zip(files, cases, strict=True)]
+                     for file, case in zip(files, runs, strict=True)]
         for file in files:
             file.parent.mkdir(parents=True)
         with contextlib.ExitStack() as stack:
             observers = [stack.enter_context(Observer(file)) for file in files]
-            self.run(cases, arguments)
-        return {case: read_rounds(case, file, observer)
-                for case, file, observer in zip(cases, files, observers, strict=True)}
+            self.run(runs, arguments)
+        return {case: read_rounds(run, file, observer)
+                for case, run, file, observer in zip(cases, runs, files, observers, strict=True)}
+
+    def uses_aggregators(self) -> bool:
+        return self.program.startswith("nexus_rank") and not self.program.endswith("communicator")
+
+    def count_warm_up(self, case: Case) -> int:
+        """Aggregators keep earlier results, so their memory grows for three large sums."""
+        return max(case.warm_up, 3) if self.uses_aggregators() and not case.link else case.warm_up
 
     def run(self, cases: list[Case], arguments: list[list[str]]) -> None:
         program, *how = self.program.split()
@@ -89,7 +97,7 @@ class System(NamedTuple):
             raise RuntimeError("its packages were missing when this was built: cmake/packages bench installs them")
         for case, words in zip(cases, arguments, strict=True):
             if program == "nexus_rank":
-                shards = 0 if how == ["communicator"] else case.ranks
+                shards = case.ranks if self.uses_aggregators() else 0
                 run_job([case], [str(path), *words, *how], aggregation={"shards": shards, "codec": self.codec})
             else:
                 run_processes(commands_of_peer(program, [str(path), *words], how, case), case.patience_s())
