@@ -13,7 +13,8 @@
     - the files of link_flows.h: further flows of a connection
     - link_accept.c: connections that peers open
     - link_duplicates.c: rejects the second process with one key
-    - link_receive.c: how frames become messages
+    - link_deliver.c: how frames become messages
+    - link_receive.c: reads the sockets, and handles the link's own records
     - link.c: the actor
 
     The comments in the structs name the file that changes a group of fields.
@@ -472,6 +473,19 @@ bool duplicate_check (link_t *self, peer_t *peer, connection_t *connection,
 /*  Handles a further hello on a connection. */
 void duplicate_hello_repeated (link_t *self, peer_t *peer, connection_t *connection,
                                const link_hello_t *hello);
+
+/*  ---- link_deliver.c ------------------------------------------------------- */
+
+/*  Makes a payload of a part of a ZeroMQ message, without copying it. */
+payload_t *deliver_take_payload (zmq_msg_t *part);
+/*  Delivers the messages of the next frame of a connection, and gives credit. bulk may be NULL. */
+void deliver_all (link_t *self, peer_t *peer, connection_t *connection, const uint8_t *data,
+                  size_t size, payload_t *bulk);
+/*  Delivers the frames that flows have brought, as far as it is their turn. */
+void deliver_joined (link_t *self, peer_t *peer, connection_t *connection);
+/*  Does both for a frame that has come without pieces. */
+void deliver_plain (link_t *self, peer_t *peer, connection_t *connection, zmq_msg_t *head,
+                    zmq_msg_t *bulk);
 
 /*  ---- link_receive.c ------------------------------------------------------- */
 

@@ -4,6 +4,7 @@
     when its last part exists. These peers never send the last part. One node listens. */
 #include "tests/unit/link_node.h"
 
+#include "transport/link_budget.h"
 #include "transport/link_frame.h"
 
 #include <setjmp.h>
@@ -273,6 +274,55 @@ static void heartbeats_do_not_add_up (void **state)
     close (raw.fd);
 }
 
+/*  ---- flows ------------------------------------------------------------------------- */
+
+/*  Returns a TCP socket on which that many bytes have arrived. */
+static int socket_with_bytes (size_t size)
+{
+    char bytes[1000] = {0};
+    struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr = {htonl (INADDR_LOOPBACK)}};
+    socklen_t length = sizeof address;
+    int listener = socket (AF_INET, SOCK_STREAM, 0), sender = socket (AF_INET, SOCK_STREAM, 0);
+    assert_int_equal (bind (listener, (struct sockaddr *)&address, length), 0);
+    assert_int_equal (listen (listener, 1), 0);
+    getsockname (listener, (struct sockaddr *)&address, &length);
+    assert_int_equal (connect (sender, (struct sockaddr *)&address, length), 0);
+    int fd = accept (listener, NULL, NULL);
+    assert_int_equal (send (sender, bytes, size, 0), size);
+    assert_int_equal (recv (fd, bytes, size, MSG_WAITALL), size);
+    close (sender);
+    close (listener);
+    return fd;
+}
+
+static void note_excess (void *context, int fd, uint64_t bytes)
+{
+    (void)bytes;
+    assert_int_equal (*(int *)context, -1);
+    *(int *)context = fd;
+}
+
+static void flows_share_the_budget_of_their_connection (void **state)
+{
+    (void)state;
+    link_budget_t *budget = link_budget_new ();
+    uint64_t rounds = 0;
+    int fds[4], exceeded = -1;
+    for (int i = 0; i < 4; i++) {
+        fds[i] = socket_with_bytes (400);
+        link_budget_watch (budget, fds[i], &rounds, 1000);
+    }
+    link_budget_share (budget, fds[0], fds[1]);
+    link_budget_share (budget, fds[2], fds[1]);
+    while (clock () < CLOCKS_PER_SEC / 100) /* it looks only after this process has worked */
+        continue;
+    link_budget_check (budget, note_excess, &exceeded);
+    assert_int_equal (exceeded, fds[1]);
+    for (int i = 0; i < 4; i++)
+        close (fds[i]);
+    link_budget_destroy (&budget);
+}
+
 #define NODE(test) cmocka_unit_test_setup_teardown (test, open_node, close_node)
 
 int main (void)
@@ -281,6 +331,7 @@ int main (void)
         NODE (a_message_without_end_ends_its_connection),
         NODE (a_stranger_is_cut_short_before_the_handshake),
         NODE (heartbeats_do_not_add_up),
+        cmocka_unit_test (flows_share_the_budget_of_their_connection),
     };
     return cmocka_run_group_tests_name ("link_budget", tests, NULL, NULL);
 }
