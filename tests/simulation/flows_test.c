@@ -79,7 +79,8 @@ typedef struct {
     int64_t delay_us;
     double flow_rate, link_rate; /* of each flow; of all together */
     size_t flows_max, remembered;
-    bool uneven; /* rates and delays differ, and sockets sometimes refuse a piece */
+    int64_t queue_us; /* more delay, after the first second */
+    bool uneven;      /* rates and delays differ, and sockets sometimes refuse a piece */
 } network_t;
 
 static struct {
@@ -132,6 +133,7 @@ static packet_t *transmit (const end_t *from, wire_t *wire, packet_kind_t kind, 
     pipe->free_us = (pipe->free_us > world.now_us ? pipe->free_us : world.now_us) +
                     (int64_t)((double)size * SECOND / rate);
     *packet = (packet_t){.kind = kind, .due_us = pipe->free_us + wire->delay_us};
+    packet->due_us += world.now_us > 2 * (int64_t)SECOND ? world.network.queue_us : 0;
     *(pipe->first ? &pipe->last->next : &pipe->first) = packet;
     pipe->last = packet;
     return packet;
@@ -535,6 +537,17 @@ static void a_slow_link_keeps_few_flows_and_repeats_little (void **state)
     finish ();
 }
 
+static void a_path_with_a_long_queue_gets_no_more_flows (void **state)
+{
+    (void)state;
+    network_t network = long_path (1e6);
+    network.queue_us = 40 * (int64_t)MS;
+    begin (&network, 1);
+    burst (DIALLER, 16 * (size_t)MIB);
+    assert_int_equal (open_flows (), 4);
+    finish ();
+}
+
 static void the_number_that_gained_last_time_opens_at_once (void **state)
 {
     (void)state;
@@ -646,6 +659,7 @@ static int run_all (void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (a_receiver_holds_no_more_than_the_window),
         cmocka_unit_test (a_slow_link_keeps_few_flows_and_repeats_little),
+        cmocka_unit_test (a_path_with_a_long_queue_gets_no_more_flows),
         cmocka_unit_test (the_number_that_gained_last_time_opens_at_once),
         cmocka_unit_test (a_slow_flow_does_not_hold_up_a_burst),
         cmocka_unit_test (a_stalled_flow_is_bypassed_and_then_replaced),

@@ -6,6 +6,7 @@ enum {
     SETTLE_ROUND_TRIPS = 3,
     MEASURE_ROUND_TRIPS = 8,
     MEASURE_US_MIN = 400000,
+    QUEUE_SLACK_US = 5000,
     /*  Bytes of a flow in one round trip. With fewer than a few segments, TCP cannot repair a loss
         without a timeout, and more flows only fill the queue of a slow link. */
     SHARE_TO_DOUBLE = 6 << 10,
@@ -39,11 +40,13 @@ static bool asks_for_more (flow_count_t *self, double rate)
 static void judge (flow_count_t *self, double rate, int64_t base_us)
 {
     double share = rate * (double)base_us / 1e6 / (double)self->open;
+    if (share < SHARE_TO_HALVE && self->wanted > FLOWS_FIRST)
+        self->wanted /= 2;
+    if (2 * self->queued_us > self->time_us)
+        return;
     if (asks_for_more (self, rate) && share >= SHARE_TO_DOUBLE)
         while (self->wanted < FLOWS_MAX && 2 * self->wanted < 3 * self->open)
             self->wanted *= 2;
-    else if (share < SHARE_TO_HALVE && self->wanted > FLOWS_FIRST)
-        self->wanted /= 2;
     self->last = rate;
     self->last_open = self->open;
 }
@@ -55,6 +58,7 @@ void flow_count_step (flow_count_t *self, const flow_sample_t *sample)
         self->open = sample->open;
         self->time_us = -SETTLE_ROUND_TRIPS * sample->round_trip_us;
         self->bytes = 0;
+        self->queued_us = 0;
     }
     /*  The first round trip of a burst is lost with any number of flows. */
     bool was_moving = self->moves;
@@ -62,7 +66,11 @@ void flow_count_step (flow_count_t *self, const flow_sample_t *sample)
         sample->backlog >= 2 * sample->open * FLOW_UNIT && (was_moving || sample->arrived);
     if (!was_moving || !self->moves || 4 * sample->open < 3 * self->wanted)
         return;
-    self->bytes += self->time_us >= 0 ? sample->arrived : 0;
+    if (self->time_us >= 0) {
+        bool queued = sample->round_trip_us > sample->base_us * 5 / 4 + QUEUE_SLACK_US;
+        self->bytes += sample->arrived;
+        self->queued_us += queued ? sample->elapsed_us : 0;
+    }
     self->time_us = self->time_us < 0 && self->time_us + sample->elapsed_us > 0
                         ? 0
                         : self->time_us + sample->elapsed_us;
@@ -71,6 +79,6 @@ void flow_count_step (flow_count_t *self, const flow_sample_t *sample)
         return;
     if (self->bytes) /* else the path is cut, which says nothing about flows */
         judge (self, (double)self->bytes * 1e6 / (double)self->time_us, sample->base_us);
-    self->time_us = 0;
+    self->time_us = self->queued_us = 0;
     self->bytes = 0;
 }

@@ -1,7 +1,8 @@
 /*  flow_count - how many flows a sender wants over a distance
 
     It begins with 4, and doubles them while that raises the rate by 15 %. It tries again when the
-    rate has fallen: new flows are fast until their first loss. Only time counts in which more flows
+    rate has fallen: new flows are fast until their first loss. While the path has a
+    long queue, it is full, and gets no more flows. Only time counts in which more flows
     would have had something to carry. Pure.
 */
 #pragma once
@@ -17,6 +18,7 @@ typedef struct {
     bool moves;         /* the backlog is large, and some of it has arrived */
     size_t open;        /* flows during this measurement */
     int64_t time_us;    /* of it; negative while new flows gain speed */
+    int64_t queued_us;  /* of that time, the path had a long queue */
     uint64_t bytes;     /* that have arrived in it */
     size_t last_open;   /* flows during the last measurement */
     double last, best;  /* bytes a second: of the last one; the highest since the last decision */

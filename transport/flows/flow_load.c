@@ -1,15 +1,15 @@
 #include "transport/flows/flow_load.h"
 
 enum {
-    WINDOW_MIN = 2 * FLOW_UNIT, /* one piece is sent while the other one is acknowledged */
+    WINDOW_MIN = 2 * FLOW_UNIT, /* one piece is sent while another one is acknowledged */
     DURATION_US_MAX = 60000000
 };
 
 flow_load_t flow_load_make (int64_t now_us, int64_t horizon_us)
 {
-    /*  A guess of little weight: the minimum in each horizon. */
+    /*  A guess of little weight: two units in each horizon. */
     return (flow_load_t){.open = true,
-                         .carried = WINDOW_MIN / 4.0,
+                         .carried = FLOW_UNIT / 2.0,
                          .busy_us = (double)horizon_us / 4,
                          .measured_us = now_us};
 }

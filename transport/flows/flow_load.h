@@ -2,7 +2,7 @@
 
     Buffers of libzmq, of the kernel and of tunnels accept megabytes at once, however slow the flow
     is. So only the peer's acknowledgements count: a flow may hold what it carries within the
-    horizon, which is a few round trips. That keeps its TCP busy, also while it repairs a loss. Pure.
+    horizon, which is about two round trips. That keeps its TCP busy, also while it repairs a loss. Pure.
 */
 #pragma once
 
@@ -13,6 +13,7 @@
 typedef struct {
     uint64_t piece; /* its serial number */
     size_t size;
+    int64_t sent_us;
     bool trusted; /* the flow has not been late since then */
 } flight_t;
 

@@ -5,7 +5,7 @@
 #include <assert.h>
 
 enum {
-    HORIZON_SLACK_US = 100000, /* for delayed acknowledgements, and busy machines */
+    HORIZON_SLACK_US = 60000, /* for delayed acknowledgements, and busy machines */
     PIECES_IN_WINDOW = 8,
     PIECE_MAX = 1 << 20,
     FLIGHTS_MAX = 120, /* below half of the socket's high-water mark */
@@ -24,7 +24,8 @@ enum {
 /*  A piece takes one round trip, and its loss one more. */
 static int64_t horizon_us (const flow_sender_t *self)
 {
-    return 2 * self->round_trip_us + HORIZON_SLACK_US;
+    return self->round_trip_us + (self->base_us ? self->base_us : self->round_trip_us) +
+           HORIZON_SLACK_US;
 }
 
 /*  ---- flows ------------------------------------------------------------------ */
@@ -172,26 +173,29 @@ static uint64_t find_slow_piece (const flow_sender_t *self, const flow_load_t *f
         const flight_t *flight = &flow->flights.items[i];
         const open_piece_t *piece = backlog_find (&self->backlog, flight->piece);
         ahead += flight->size;
+        /*  While new pieces wait, only one that many others have overtaken is worth their time. */
+        if (self->backlog.uncut && 2 * (now_us - flight->sent_us) < 3 * horizon_us (self))
+            return 0;
         if (!piece || piece->carriers > 1 || !flight->trusted)
             continue;
         int64_t here_us = flow_load_duration_us (flow, ahead) + (overdue_us > 0 ? overdue_us : 0);
-        int64_t there_us = self->round_trip_us + HORIZON_SLACK_US / 4 +
+        int64_t there_us = self->round_trip_us + HORIZON_SLACK_US / 2 +
                            flow_load_duration_us (free_flow, free_flow->bytes + flight->size);
-        if (2 * here_us > 3 * there_us)
+        if (2 * here_us > (self->backlog.uncut ? 2 : 3) * there_us)
             return flight->piece;
     }
     return 0;
 }
 
-/*  On a link that is simply full, a repetition only costs time. So there is an allowance, and half of it
-    is kept for the end of a burst. If most of many flows are idle, the link is not full. */
+/*  On a link that is simply full, a repetition only costs time. So there is an allowance, and a part
+    of it is kept for the end of a burst. If most of many flows are idle, the link is not full. */
 static bool may_repeat (const flow_sender_t *self)
 {
     size_t busy = 0;
     if (!self->far)
         return false;
     if (self->backlog.uncut)
-        return self->reviews && self->allowance > ALLOWANCE_MAX / 2;
+        return self->reviews && self->allowance > ALLOWANCE_MAX / 8;
     for (size_t slot = 0; slot < FLOWS_MAX; slot++)
         busy += self->flows[slot].bytes > 0;
     return self->allowance > 0 || 4 * busy < self->open;
@@ -217,7 +221,7 @@ static size_t send_piece (flow_sender_t *self, size_t slot, uint64_t number, int
 {
     flow_load_t *flow = &self->flows[slot];
     piece_t piece = backlog_bytes (&self->backlog, number);
-    flight_t flight = {number, piece.head.size + piece.payload.size, true};
+    flight_t flight = {number, piece.head.size + piece.payload.size, now_us, true};
     flow->blocked = !self->send (self->owner, slot, &piece);
     if (flow->blocked)
         return 0;

@@ -17,6 +17,7 @@ typedef struct {
     bool far;
     uint64_t window;       /* bytes that all flows together may hold */
     int64_t round_trip_us; /* with the queues of the network, but not those of the flows */
+    int64_t base_us;       /* the shortest one; 0: none was measured */
     piece_send_fn *send;
     void *owner;
 

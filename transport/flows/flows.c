@@ -41,7 +41,6 @@ struct flows {
         bool queued; /* it went behind pieces */
         int64_t sent_us;
     } probe;
-    int64_t base_us; /* the shortest round trip; 0: none was measured */
 };
 
 /*  ---- flows ------------------------------------------------------------------ */
@@ -199,12 +198,12 @@ void flows_step (flows_t *self, int64_t now_us)
                             .backlog = sender->backlog.bytes,
                             .open = sender->open,
                             .round_trip_us = sender->round_trip_us,
-                            .base_us = self->base_us};
+                            .base_us = self->sender.base_us};
     self->stepped_us = now_us;
     self->counted = sender->backlog.arrived;
     if (sender->in_flight || sender->backlog.bytes)
         flow_sender_step (&self->sender, now_us, sample.elapsed_us);
-    if (self->base_us)
+    if (self->sender.base_us)
         flow_count_step (&self->count, &sample);
     note_burst (self, now_us);
     flows_flush (self, now_us);
@@ -240,12 +239,12 @@ static void take_echo (flows_t *self, int64_t now_us)
     int64_t us = now_us - self->probe.sent_us;
     us = us < 1 ? 1 : us < ROUND_TRIP_US_MAX ? us : ROUND_TRIP_US_MAX;
     self->probe.open = false;
-    if (!self->base_us || us < *estimate_us)
+    if (!self->sender.base_us || us < *estimate_us)
         *estimate_us = us;
     else if (!self->probe.queued)
         *estimate_us += (us - *estimate_us) / 4;
-    if (!self->base_us || us < self->base_us)
-        self->base_us = us;
+    if (!self->sender.base_us || us < self->sender.base_us)
+        self->sender.base_us = us;
 }
 
 int flows_receive_ack (flows_t *self, const flow_ack_t *ack, int64_t now_us)
