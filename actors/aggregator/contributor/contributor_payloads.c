@@ -101,6 +101,14 @@ uint64_t payloads_seed (const exchange_t *self, const flight_t *flight)
     return flight->open->call->terms.step << 24 ^ flight->chunk ^ (self->args->rank + 1) << 48;
 }
 
+/*  As payload_alloc, without its alignment: glibc cannot reuse a freed block for an aligned one of
+    the same size, so the heap of a rank would grow. */
+static payload_t *new_payload (size_t size, uint8_t **ret_data)
+{
+    *ret_data = memory_grow (NULL, size);
+    return payload_new (*ret_data, size, free, *ret_data);
+}
+
 /*  Encodes the contribution once, and updates what encoding has lost. */
 static void encode (const exchange_t *self, flight_t *flight, const uint8_t *data, size_t count,
                     data_codec_t codec)
@@ -122,7 +130,7 @@ static void encode (const exchange_t *self, flight_t *flight, const uint8_t *dat
     float *weighted = has_weight (call) ? memory_grow (NULL, count * sizeof (float)) : NULL;
     if (weighted)
         write_plain (flight, data, count, weighted);
-    flight->payload = payload_alloc (codec_bound (codec, count), &out);
+    flight->payload = new_payload (codec_bound (codec, count), &out);
     flight->payload->size = codec_encode (codec, weighted ? weighted : (const void *)data, lost,
                                           count, payloads_seed (self, flight), out);
     flight->codec = (uint8_t)codec;
@@ -202,7 +210,7 @@ payload_t *payloads_load (exchange_t *self, flight_t *flight, chunk_push_t *push
         data_type_t type = (data_type_t)call->terms.type;
         bool copied = payloads_are_copied (&call->terms);
         size = count * kernel_size (copied ? type : kernel_accumulator (type));
-        flight->payload = payload_alloc (size, &out);
+        flight->payload = new_payload (size, &out);
         flight->codec = CODEC_NONE;
         write_plain (flight, data, count, out);
     }

@@ -36,7 +36,8 @@ static uint64_t send_all (const path_t *path, double *ret_used)
                                               .took_ns = now - chunks[done].sent_ns,
                                               .waited_us = (uint64_t)path->waited_ms * 1000});
     }
-    *ret_used = (double)chunk_ns * CHUNKS / 2 / (double)(now - chunks[CHUNKS / 2 - 1].done_ns);
+    int64_t half_ns = now - chunks[CHUNKS / 2 - 1].done_ns;
+    *ret_used = (double)chunk_ns * CHUNKS / 2 / (double)half_ns;
     uint64_t bytes = window_bytes (&window);
     window_reset (&window);
     return bytes;
