@@ -88,7 +88,6 @@ static void add_summand (summands_t *list, const summand_t *summand)
 /*  Also sets the weight of the round. */
 static summands_t list_summands (part_t *self, round_t *round)
 {
-    /* NOLINTNEXTLINE(bugprone-sizeof-expression): the items are pointers */
     array_extend (&self->summands, 2 * round_size (round));
     summands_t list = {.items = self->summands.items};
     round->weight = 0;
@@ -231,8 +230,8 @@ static void encode_result (part_t *self, const place_t *place, data_codec_t code
     codec = compute_result_codec (codec);
     round->encoded = encode (self, place, codec, x, &slot->residual, &slot->residual_count, 0);
     round->encoded_codec = (uint8_t)codec;
-    if (codec_decode (codec, round->encoded->data, round->encoded->size, count, x) < 0)
-        assert (!"an encoded payload can be decoded");
+    int rc = codec_decode (codec, round->encoded->data, round->encoded->size, count, x);
+    assert (rc == 0); /* an encoded payload can be decoded */
 }
 
 payload_t *compute_collect (part_t *self, const place_t *place)
@@ -271,9 +270,9 @@ static float *decode_reduced (const round_t *round, size_t count)
     if (round->reduced_codec <= CODEC_NONE)
         return NULL;
     float *gradient = memory_new (count * sizeof (*gradient));
-    if (codec_decode ((data_codec_t)round->reduced_codec, round->reduced->data,
-                      round->reduced->size, count, gradient) < 0)
-        assert (!"it was checked when it arrived");
+    int rc = codec_decode ((data_codec_t)round->reduced_codec, round->reduced->data,
+                           round->reduced->size, count, gradient);
+    assert (rc == 0); /* it was checked when it arrived */
     return gradient;
 }
 

@@ -236,8 +236,7 @@ static void add_to_bucket (const store_t *self, series_t *series)
 static void set_buckets (store_t *self, size_t count)
 {
     self->buckets.count = 0;
-    array_extend (&self->buckets,
-                  count); /* NOLINT(bugprone-sizeof-expression): items are pointers */
+    array_extend (&self->buckets, count);
     STORE_EACH_SERIES (series, self)
         add_to_bucket (self, series);
 }

@@ -117,9 +117,11 @@ void store_free_updates (store_t *self);
 /*  Sets the error for memory that the quota has refused. */
 void store_refuse_memory (const store_t *self, nexus_error_t *error);
 
+/* NOLINTBEGIN(bugprone-macro-parentheses): the argument is the name of a new variable */
 #define STORE_EACH_SERIES(series, store)                         \
     for (series_t *series = TAILQ_FIRST (&(store)->all); series; \
          series = TAILQ_NEXT (series, order))
+/* NOLINTEND(bugprone-macro-parentheses) */
 
 /*  ---- finding a round ------------------------------------------------------------------------ */
 

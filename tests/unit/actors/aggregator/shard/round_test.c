@@ -18,8 +18,8 @@ typedef struct {
 static void set_up (fixture_t *f)
 {
     *f = (fixture_t){.terms = {.operation = OPERATION_UPDATE, .step = 1}, .quota = {0, 10000}};
-    for (uint8_t i = 0; i < RANKS; i++)
-        f->members[i] = (group_member_t){.rank = i, .key = {{1, i}}};
+    for (unsigned i = 0; i < RANKS; i++)
+        f->members[i] = (group_member_t){.rank = i, .key = {{1, (uint8_t)i}}};
     f->view = (group_view_t){.aggregation = {.shards = 1}, .members = {f->members, RANKS}};
     const roster_t *roster = roster_new (&f->view, 0, &(relay_t){0}, RANKS);
     assert_true (round_enrol (&f->round, &f->quota, roster));
