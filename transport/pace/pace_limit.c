@@ -10,7 +10,11 @@ enum {
     FASTEST = 16 << 20,   /* a faster link has no deep queue */
     DRAIN_MS = 1200,      /* a drain may take this long, and twice the length of the queue ... */
     DRAIN_MS_MAX = 10000, /* ... but not longer */
-    FOREIGN_MS = 30000
+    FOREIGN_MS = 30000,
+    /*  Steps of a tolerated queue. A short one is a delay in a busy machine, a lasting one is not ours. */
+    EASE_FROM = 2,
+    EASE_UNTIL = 2 * PACE_STEPS,
+    EASE_AGAIN = 8 * PACE_STEPS
 };
 
 /*  ---- rates --------------------------------------------------------------------------------- */
@@ -115,6 +119,14 @@ static void rise (pace_limit_t *self, const pace_queue_t *queue)
     self->limit = fmax (self->limit, fmin (1.3 * self->limit, 0.9 * self->best));
 }
 
+/*  The best rate is a maximum of measurements, so it lies a little above the true one. */
+static void ease (pace_limit_t *self)
+{
+    double limit = self->limit > 0 ? fmin (self->limit, self->best) : self->best;
+    self->limit = fmin (limit, fmax (0.985 * limit, 0.85 * self->best));
+    self->rises = 0;
+}
+
 void pace_limit_step (pace_limit_t *self, const pace_step_t *step, int64_t now_ms)
 {
     const pace_queue_t *queue = &step->queue;
@@ -125,6 +137,9 @@ void pace_limit_step (pace_limit_t *self, const pace_step_t *step, int64_t now_m
         self->foreign_us = 0;
     if (queue->known && queue->lowest_us < self->foreign_us)
         self->foreign_us = queue->lowest_us;
+
+    bool has_queue = queue->known && queue->now_us > PACE_QUEUE_US + self->foreign_us * 3 / 2;
+    self->eased = has_queue ? (self->eased + 1) % EASE_AGAIN : 0;
 
     if (self->drain_until_ms)
         drain (self, queue, now_ms);
@@ -138,7 +153,9 @@ void pace_limit_step (pace_limit_t *self, const pace_step_t *step, int64_t now_m
         /*  This may be only a delay in a busy machine, so the limit stays at what arrives. */
         self->limit = fmin (self->limit, fmax (self->capacity, pace_limit_rate (self)));
         self->rises = 0;
-    } else if (step->pressing)
+    } else if (self->eased >= EASE_FROM && self->eased < EASE_UNTIL)
+        ease (self);
+    else if (step->pressing)
         rise (self, queue);
 
     /*  A limit that has only overshot a slower link stays. */

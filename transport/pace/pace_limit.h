@@ -7,7 +7,8 @@
     more has arrived a short time ago, the limit returns to that quickly.
 
     TCP needs a queue of one round trip to fill a link, and we see those of both directions. So on a
-    long path, a queue is long only after two round trips.
+    long path, a queue is long only after two round trips. But a shorter one still slows down the other
+    direction, whose acknowledgements wait in it. So the limit then eases a little below the best rate.
 
     A queue that stays although we send less belongs to other senders, or is on the way back. It
     does not count for the next half minute.
@@ -53,6 +54,7 @@ typedef struct {
     unsigned rises;           /* steps in which the limit rose, since the queue was last long */
     int64_t drain_until_ms;   /* 0: no queue is being drained */
     int64_t drain_from_us;    /* its greatest length */
+    unsigned eased;           /* steps since a queue that is tolerated began */
     int64_t foreign_us;       /* the part of the queue that is not ours ... */
     int64_t foreign_until_ms; /* ... until then */
 } pace_limit_t;

@@ -486,10 +486,10 @@ static void good_routers (network_t *self)
     add_flows (self, 16);
     self->back_ms = 0.9 * (double)self->base_ms[0];
     self->uplink.size = self->uplink.rate * self->back_ms / 1000;
-    for (int i = 0; i < 15; i++) {
-        run (self, 1);
-        assert_true (self->senders[1].limit == 0);
-    }
+    run (self, 5);
+    for (int i = 0; i < 15; i++)
+        assert_between (100 * run (self, 2) / self->uplink.rate, 82, 105);
+    assert_between (100 * run (self, 16) / self->uplink.rate, 93, 105);
 }
 
 /*  No single flow is fast. */
