@@ -55,7 +55,8 @@ static void list_missing (waits_t *self, int64_t now_ns)
             add_missing (self, &(missing_path_t){.node = path->node,
                                                  .name = path->name,
                                                  .down_ms = down_ms,
-                                                 .failures = path->failures});
+                                                 .failures = path->failures,
+                                                 .jobs = path->jobs});
     }
     for (size_t i = 0; faults && i < faults->paths.count; i++)
         if (faults->paths.items[i].down_ms >= CONNECT_MS)
@@ -88,8 +89,7 @@ static const missing_path_t *find_missing (const waits_t *self, const group_view
 {
     for (size_t i = 0; i < self->missing_count; i++) {
         const missing_path_t *path = &self->missing[i];
-        bool concerns =
-            path->job_id ? !strcmp (path->job_id, view->job_id) : view->aggregation.shards > 0;
+        bool concerns = missing_path_concerns (path, view->job_id, view->aggregation.shards > 0);
         for (size_t h = 0; concerns && h < view->hosts.count; h++)
             if (record_key_equal (&view->hosts.items[h].node, &path->node))
                 return path;
@@ -135,9 +135,12 @@ static bool must_wait (const waits_t *self, const assignment_t *assignment,
                        !strcmp (order->job_id, task->job_id) &&
                        job_ranks_are_coupled (&order->spec);
     }
-    for (size_t i = 0; needs_others && i < assignment->groups.count; i++)
-        if (!strcmp (assignment->groups.items[i].job_id, task->job_id))
-            return has_fault (self, &assignment->groups.items[i]);
+    for (size_t i = 0; i < assignment->groups.count; i++) {
+        const group_view_t *view = &assignment->groups.items[i];
+        if (!strcmp (view->job_id, task->job_id)) /* other jobs may have communicators */
+            return needs_others ? has_fault (self, view)
+                                : !view->aggregation.shards && find_missing (self, view);
+    }
     return false;
 }
 

@@ -50,6 +50,14 @@ static const path_t *find (const path_list_t *list, size_t *at, const record_key
                : NULL;
 }
 
+static bool has_same_jobs (const path_t *a, const path_t *b)
+{
+    bool same = a->jobs.count == b->jobs.count;
+    for (size_t i = 0; same && i < a->jobs.count; i++)
+        same = strcmp (a->jobs.items[i], b->jobs.items[i]) == 0;
+    return same;
+}
+
 void path_table_update (path_table_t *self, context_t *ctx, const directory_t *directory,
                         detours_t *detours)
 {
@@ -67,8 +75,8 @@ void path_table_update (path_table_t *self, context_t *ctx, const directory_t *d
         if (old->kind != PATH_NONE)
             continue;
         missed++;
-        changed |=
-            !same || now->down_ms < old->down_ms || strcmp (now->failures, old->failures) != 0;
+        changed |= !same || now->down_ms < old->down_ms ||
+                   strcmp (now->failures, old->failures) != 0 || !has_same_jobs (now, old);
     }
     ARRAY (path_t) missing = {0};
     for (size_t i = 0; i < next.paths.paths.count; i++) {

@@ -119,6 +119,13 @@ static bool lane_exists (const void *state, const record_key_t *node)
     return record_key_is_zero (node) || find_task (state, node);
 }
 
+static void note_job (const paths_t *self, directory_peer_t *peer, const message_t *message)
+{
+    const task_state_t *task = find_task (self, &message->from.node);
+    if (task && message->role == ROLE_TASK)
+        directory_note_job (peer, &task->key, task->job_id);
+}
+
 /*  The worker's lane and each of its ranks may dial each peer. All get the same part of the budget, so
     that those who come first do not slow down the others. */
 static uint64_t share_flows (const paths_t *self)
@@ -147,6 +154,7 @@ static void answer_find (paths_t *self, context_t *ctx, const message_t *request
         found.flows_max = share_flows (self);
         found.flows = directory_recall_flows (&self->directory, peer, context_now (ctx));
         directory_answer (peer, ctx, request, found);
+        note_job (self, peer, request);
     }
 }
 
@@ -157,6 +165,7 @@ static void take_report (paths_t *self, context_t *ctx, const message_t *message
     if (!peer || !may_know (self, message, &report->node))
         return;
     directory_take_report (peer, ctx, message);
+    note_job (self, peer, message);
     directory_note_flows (&self->directory, peer, report->flows, context_now (ctx));
 }
 

@@ -31,3 +31,13 @@ void missing_path_describe (const missing_path_t *path, const char *from, char *
         end--;
     memcpy (text + end, "...", 4);
 }
+
+bool missing_path_concerns (const missing_path_t *self, const char *job_id, bool has_aggregators)
+{
+    if (self->job_id && *self->job_id)
+        return !strcmp (self->job_id, job_id);
+    for (size_t i = 0; i < self->jobs.count; i++)
+        if (!strcmp (self->jobs.items[i], job_id))
+            return true;
+    return has_aggregators;
+}

@@ -58,7 +58,7 @@ static bool works_for (const cluster_job_t *job, const record_key_t *worker)
 
 static bool is_needed (const cluster_job_t *job, const missing_path_t *path)
 {
-    if (path->job_id && *path->job_id ? strcmp (path->job_id, job->job.id) != 0 : !job->shard_count)
+    if (!missing_path_concerns (path, job->job.id, job->shard_count > 0))
         return false;
     for (size_t i = 0; i < job->host_count; i++)
         if (record_key_equal (&job->hosts[i]->worker.key, &path->node))

@@ -8,16 +8,22 @@ add_public server 1
 add_public w1 11
 add_public w2 12
 start_master server 198.51.100.1
-start_worker w1 east
-start_worker w2 west
+start_worker w1 east --cpu 1.75
+start_worker w2 west --cpu 1.75
 await_workers w1 w2
 expect 0 "No job runs" admin worker paths
 for worker in w1 w2; do drop_new "$worker" output tcp dport != 7400; done
 
 start_training 2
+# Two jobs without aggregators: the ranks of one use a communicator, those of the other need nobody.
+submit() { printf '%s\n' "name: $1" "command: $2" "gang: {min: $3}" "resources: {cpu: 0.25}" | admin job submit -; }
+talking=$(submit talking "[$build/tests/comm_program, early]" 4)
+alone=$(submit alone "[sleep, '1000']" 2)
 cause='NoPath: w[12] cannot reach w[12] at 198\.51\.100\.1[12]:7500: .*timed out.*Allow connections from w[12]'
 sleep 15
 until_true 60 "the reason" expect 0 "recovering \($cause" admin job show "$job"
+until_true 60 "the reason without aggregators" expect 0 "recovering \($cause" admin job show "$talking"
+expect 0 "^Phase +running" admin job show "$alone"
 expect 0 "recovering.*$cause" admin events
 expect 0 "waits for the network" admin job top "$job"
 expect 0 "^w[12] +w[12] +none" admin worker paths
@@ -29,5 +35,6 @@ for worker in w1 w2; do open_firewall "$worker"; done
 advances 60
 until_true 60 "the job runs" expect 0 "running .*no longer waits" admin events
 expect 0 "^w[12] +w[12] +(direct|dialled_back) " admin worker paths --job "$job"
-[ "$(admin events | grep -c recovering)" = 1 ] || fail "more than one stall: $(admin events)"
+until_true 60 "the job without aggregators ends" expect 0 "^Phase +succeeded" admin job show "$talking"
+[ "$(admin events | grep -c recovering)" = 2 ] || fail "more than one stall of a job: $(admin events)"
 expect_same_processes

@@ -244,6 +244,15 @@ void directory_take_report (directory_peer_t *peer, const context_t *ctx, const 
         peer->left_ns = 0;
 }
 
+void directory_note_job (directory_peer_t *peer, const record_key_t *node, const char *job_id)
+{
+    for (size_t i = 0; i < peer->users.count; i++) {
+        directory_user_t *user = &peer->users.items[i];
+        if (record_key_equal (&user->link.node, node))
+            snprintf (user->job_id, sizeof user->job_id, "%s", job_id);
+    }
+}
+
 void directory_expire (directory_t *self, const context_t *ctx,
                        bool (*exists) (const void *owner, const record_key_t *node),
                        const void *owner)
@@ -309,6 +318,18 @@ static void add_direct_failures (char list[FAILURES_SIZE], const char *failures,
     }
 }
 
+static record_strings_t list_waiting_jobs (const directory_peer_t *peer, arena_t *arena)
+{
+    record_strings_t jobs = {arena_alloc (arena, PATH_JOBS_MAX * sizeof (char *)), 0};
+    for (size_t i = 0; i < peer->users.count && jobs.count < PATH_JOBS_MAX && !arena->failed; i++) {
+        const directory_user_t *user = &peer->users.items[i];
+        if (*user->job_id && !is_connected (user) &&
+            !contains (jobs.items, jobs.count, user->job_id))
+            jobs.items[jobs.count++] = arena_strdup (arena, user->job_id);
+    }
+    return jobs;
+}
+
 bool directory_describe (const directory_peer_t *peer, const directory_detour_t *detour,
                          int64_t now_ns, arena_t *arena, path_t *ret_path)
 {
@@ -336,6 +357,8 @@ bool directory_describe (const directory_peer_t *peer, const directory_detour_t 
     worst.name = arena_strdup (arena, peer->name);
     worst.via = arena_strdup (arena, worst.via);
     worst.failures = arena_strdup (arena, failures);
+    if (worst.kind == PATH_NONE)
+        worst.jobs = list_waiting_jobs (peer, arena);
     worst.flows = flows;
     worst.bytes_per_s = bytes_per_s;
     *ret_path = worst;

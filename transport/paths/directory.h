@@ -17,6 +17,7 @@ enum {
 /*  A link that dials a peer. */
 typedef struct {
     address_t link;
+    char job_id[64];         /* of its rank; empty: it is the worker's own */
     const message_t *report; /* its last path_report, retained; or NULL */
     int64_t heard_ns;
     int64_t down_ns; /* since when it has no connection, if so */
@@ -81,6 +82,9 @@ void directory_answer (directory_peer_t *peer, context_t *ctx, const message_t *
                        path_found_t found);
 /*  Takes a path_report about this peer. */
 void directory_take_report (directory_peer_t *peer, const context_t *ctx, const message_t *message);
+
+/*  Notes the job of the rank on this node, if it dials the peer. */
+void directory_note_job (directory_peer_t *peer, const record_key_t *node, const char *job_id);
 
 /*  Notes that a link has so many flows to this peer. */
 void directory_note_flows (directory_t *self, const directory_peer_t *peer, uint64_t flows,

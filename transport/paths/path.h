@@ -9,7 +9,8 @@
 
 enum {
     PATH_ADDRESSES_MAX = 8, /* that a worker reports */
-    PATH_FLOWS_MAX = 64     /* connections of a link to one peer */
+    PATH_JOBS_MAX = 16,
+    PATH_FLOWS_MAX = 64 /* connections of a link to one peer */
 };
 
 /* clang-format off */
@@ -68,7 +69,8 @@ RECORD_ENUM (path_kind, PATH_KINDS)
     F (UINT, bytes_per_s, _, .unit = "bytes", .doc = "What it has carried lately, each second.") \
     F (UINT, flows, _, .doc = "Open connections.") \
     F (UINT, down_ms, _, .unit = "ms", .doc = "With the kind none: for how long.") \
-    F (STRING, failures, _, .max = 1000, .doc = "Why better ways have failed, separated by semicolons.")
+    F (STRING, failures, _, .max = 1000, .doc = "Why better ways have failed, separated by semicolons.") \
+    F (STRINGS, jobs, _, .since = 2, .max = PATH_JOBS_MAX, .doc = "With the kind none: the jobs whose ranks wait for it.")
 RECORD_DECLARE (path, PATH)
 
 /*  A request to "paths". The reply is a path_list. */
