@@ -19,7 +19,8 @@ WORLD = 4
 CHECKS = {name.removeprefix("check_"): check for module in (like_gloo, operations, training)
           for name, check in vars(module).items() if name.startswith("check_")}
 NEED_TORCH_2 = {"coalescing", "split_group", "functional_collectives", "compile", "fsdp", "hsdp", "tensor_parallelism",
-                "pipelines", "checkpoint", "documented_script_without_a_change"}
+                "pipelines", "checkpoint", "documented_script_without_a_change",
+                "groups_in_another_order_have_their_own_rounds"}
 
 
 def can_run(name):

@@ -258,6 +258,13 @@ def check_large_tensors_use_the_aggregators():
         dist.barrier(group) if rank == 2 else dist.all_reduce(tensors[0], group=group)
 
 
+def check_groups_in_another_order_have_their_own_rounds():
+    for value, ranks in enumerate(([1, 0, 2, 3], [0, 1, 3, 2]), 1):
+        tensor = full(value, 1 << 20)
+        dist.all_reduce(tensor, group=dist.new_group(ranks, sort_ranks=False))
+        assert tensor.eq(4 * value).all()
+
+
 def check_store_and_second_start():
     rank, store = dist.get_rank(), dist.distributed_c10d._get_default_store()
     store.set(f"of {rank}", "x" * 50_000 * rank)

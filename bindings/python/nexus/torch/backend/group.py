@@ -26,8 +26,9 @@ _OPS = {int(getattr(dist.ReduceOp.RedOpType, theirs)): ours for theirs, ours in 
     ("SUM", "sum"), ("AVG", "mean"), ("PRODUCT", "product"), ("MIN", "min"), ("MAX", "max"), ("BAND", "and"),
     ("BOR", "or"), ("BXOR", "xor"))}
 
-#: How many groups of these ranks this process has made. torch's own names can differ between the members.
-_made: Counter[tuple[int, ...]] = Counter()
+#: How many groups of these ranks this process has made. torch's own names can differ between the members. The
+#: order of the ranks does not count: all groups of the whole job name their rounds at the same aggregators.
+_made: Counter[frozenset[int]] = Counter()
 
 
 # Scripts may also call the short forms of torch's class: a tensor for a list, and the operation or the root for options.
@@ -70,8 +71,8 @@ class ProcessGroup(BaseGroup):
     supports_splitting = True
 
     def __init__(self, store: Any, ranks: tuple[int, ...], timeout: timedelta):
-        _made[ranks] += 1
-        self._communicator = Communicator(ranks, name=f"torch.distributed {_made[ranks]}")
+        _made[frozenset(ranks)] += 1
+        self._communicator = Communicator(ranks, name=f"torch.distributed {_made[frozenset(ranks)]}")
         super().__init__(store, self._communicator.rank, len(ranks))
         self.set_timeout(timeout)
         self._reductions = Reductions(self._communicator)
