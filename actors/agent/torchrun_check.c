@@ -2,6 +2,7 @@
 #include "actors/agent/torchrun_check.h"
 
 #include "transport/connect/host_port.h"
+#include "transport/origin.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -47,17 +48,20 @@ static bool is_address (const char *host, const uint8_t address[16])
     return host_port_address (host, bytes) && !memcmp (bytes, address, sizeof (bytes));
 }
 
+static bool parse_address (const group_host_t *host, size_t i, host_port_t *ret_server)
+{
+    const char *text = strstr (host->addresses.items[i], "://");
+    return text && host_port_parse (text + 3, strlen (text + 3), ret_server);
+}
+
 /*  Returns true if a socket leads to this worker, and not to its lane or its door. */
 static bool leads_to (const tcp_socket_t *socket, const group_host_t *host, host_port_t *ret_server)
 {
     if (socket->remote_port < EPHEMERAL_PORT_MIN || socket->remote_port == host->door)
         return false;
-    for (size_t i = 0; i < host->addresses.count; i++) {
-        const char *text = strstr (host->addresses.items[i], "://");
-        if (text && host_port_parse (text + 3, strlen (text + 3), ret_server) &&
-            is_address (ret_server->host, socket->remote))
+    for (size_t i = 0; i < host->addresses.count; i++)
+        if (parse_address (host, i, ret_server) && is_address (ret_server->host, socket->remote))
             return ret_server->port != socket->remote_port;
-    }
     return false;
 }
 
@@ -86,8 +90,35 @@ static void find_unanswered (run_t *run, context_t *ctx, const task_order_t *ord
 
 /*  ---- rank 0 ---------------------------------------------------------------------------- */
 
-/*  Each rank connects to rank 0 at least once. Workers on one machine have one address. */
-static void count_arrivals (run_t *run, int64_t now_ns, const task_order_t *order,
+/*  Returns true if the workers of a job have public addresses, and no two have the same. Private
+    ones say nothing: two homes may have the same. */
+static bool has_several_machines (const group_view_t *view)
+{
+    size_t with_public = 0;
+    ARRAY (origin_t) seen = {0};
+    bool shared = false;
+    for (const group_host_t *host = view->hosts.items; host < view->hosts.items + view->hosts.count;
+         host++) {
+        size_t before = seen.count;
+        for (size_t i = 0; i < host->addresses.count; i++) {
+            host_port_t server;
+            origin_t origin;
+            if (!parse_address (host, i, &server) || !origin_of_host (server.host, &origin) ||
+                origin_is_private (&origin))
+                continue;
+            for (size_t k = 0; k < before; k++)
+                shared |= !memcmp (seen.items[k].address, origin.address, sizeof (origin.address));
+            *array_add (&seen) = origin;
+        }
+        with_public += seen.count > before;
+    }
+    array_free (&seen);
+    return with_public > 1 && !shared;
+}
+
+/*  Each rank connects to rank 0 at least once, with PyTorch 1.13 twice. Workers on one machine have one
+    address. */
+static void count_arrivals (run_t *run, int64_t now_ns, const task_order_t *order, bool is_spread,
                             const tcp_table_t *table)
 {
     uint64_t all = 0, foreign = 0;
@@ -102,7 +133,8 @@ static void count_arrivals (run_t *run, int64_t now_ns, const task_order_t *orde
         all++;
         foreign += memcmp (socket->local, socket->remote, sizeof (socket->local)) != 0;
     }
-    run->has_met |= all >= order->world || foreign >= order->world - order->place.local_world;
+    run->has_met |= (all >= order->world && (foreign || !is_spread)) ||
+                    foreign >= order->world - order->place.local_world;
     if (!listens || run->has_met)
         run->listens_ns = 0;
     else if (!run->listens_ns)
@@ -129,18 +161,21 @@ static void check_run (check_t *self, context_t *ctx, const task_order_t *order,
     const assignment_t *assignment = self->assignment->body;
     int64_t now_ns = context_now (ctx);
     run_t *run = find_or_add_run (self, order);
+    bool is_spread = false;
     run->is_current = true;
     if (now_ns - run->last_ns > MS_TO_NS (PAUSE_MS))
         run->first_ns = 0;
     for (size_t g = 0; g < assignment->groups.count; g++) {
         const group_view_t *view = &assignment->groups.items[g];
+        if (!order->rank && !run->has_met && !strcmp (view->job_id, run->job_id))
+            is_spread = has_several_machines (view);
         for (size_t i = 0; !strcmp (view->job_id, run->job_id) && i < table->count; i++)
             if (table->items[i].state == TCP_SYN_SENT)
                 find_unanswered (run, ctx, order, view, &table->items[i]);
     }
     if (order->rank)
         return;
-    count_arrivals (run, now_ns, order, table);
+    count_arrivals (run, now_ns, order, is_spread, table);
     if (!run->first_ns)
         (void)host_port_text (order->place.address, (uint16_t)run->port, run->target);
 }

@@ -104,6 +104,7 @@ static void test_no_rank_arrives (void **state)
     start (0);
     add_socket (TCP_LISTEN, PORT, "::", 0);
     add_socket (TCP_ESTABLISHED, PORT, hosts[0], 50000);
+    add_socket (TCP_ESTABLISHED, PORT, hosts[0], 50001); /* as PyTorch 1.13 does */
     assert_null (after (50000));
     const missing_path_t *path = after (20000);
     assert_true (record_key_is_zero (&path->node));
