@@ -188,7 +188,7 @@ void collectives_receive (collectives_t *self, context_t *ctx, size_t rank, cons
     if (head->kind == COMM_BROKEN)
         set_broken (self, ctx, head->number, head->text);
     else if (head->number >= self->next && (!self->broken || head->number < self->broken_from))
-        *array_add (&self->early) = early_keep (rank, head, data);
+        *array_add (&self->early) = early_keep (self->scope->post, rank, head, data);
     else
         for (size_t i = 0; i < self->open.count; i++)
             if (self->open.items[i]->head.number == head->number)

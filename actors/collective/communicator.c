@@ -27,7 +27,7 @@ RECORD_DEFINE (communicator_leave, 0, 0, "Leave the group.", COMMUNICATOR_LEAVE)
 #undef RECORD_SELF
 /* clang-format on */
 
-enum { FAILED_LEAVE_MS = 3000 };
+enum { FAILED_LEAVE_MS = 3000, EARLY_BYTES_MAX = 1 << 30 };
 
 typedef struct {
     const communicator_args_t *args;
@@ -91,7 +91,7 @@ static void route (communicator_t *self, context_t *ctx, size_t rank, const comm
     if (series && head->id.instance < series->instance)
         answer_closed (self, ctx, rank, head, data);
     else
-        *array_add (&self->early) = early_keep (rank, head, data);
+        *array_add (&self->early) = early_keep (&self->post, rank, head, data);
 }
 
 static void set_lost (void *owner, context_t *ctx, size_t rank, const char *why)
@@ -122,6 +122,10 @@ static void take_parcel (void *owner, context_t *ctx, size_t rank, const record_
         post_add_credit (&self->post, rank, head.count);
     else
         route (self, ctx, rank, &head, data);
+    /*  Senders limit this for each call, but not the number of communicators or of failed calls. */
+    if (self->post.peers[rank].kept >
+        (self->args->early_max ? self->args->early_max : EARLY_BYTES_MAX))
+        set_lost (self, ctx, rank, "has sent too much data for calls that others have not started");
     arena_reset (&arena);
 }
 

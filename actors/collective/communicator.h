@@ -26,6 +26,7 @@ typedef struct {
     size_t world;
     int64_t timeout_ms;           /* 0: the default of deadlines.h */
     contributor_shared_t *shared; /* counts the traffic; outlives the actor */
+    size_t early_max;             /* bytes of one rank for calls that have not started; 0: 1 GiB */
 } communicator_args_t;
 
 extern const behaviour_t communicator_behaviour;

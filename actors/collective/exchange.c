@@ -31,17 +31,27 @@ enum {
     PARTS_ON_STACK = 32,
     UNSENT_MAX = 4,       /* pieces of a task in the queue of p2p; other calls wait behind them */
     COPY_BYTES = 1 << 20, /* within this member, without a pause */
+    EARLY_BYTES = 1024,   /* what an early parcel costs without its data */
 };
 
-early_t early_keep (size_t rank, const comm_head_t *head, payload_t *data)
+static size_t cost_of (const early_t *parcel)
 {
-    early_t parcel = {rank, *head, data ? payload_retain (data) : NULL};
+    return EARLY_BYTES + (parcel->data ? parcel->data->size : 0);
+}
+
+early_t early_keep (post_t *post, size_t rank, const comm_head_t *head, payload_t *data)
+{
+    post_peer_t *peer = &post->peers[rank];
+    early_t parcel = {rank, *head, data ? payload_retain (data) : NULL, peer, peer->attempt};
+    peer->kept += cost_of (&parcel);
     parcel.head.text = head->text && *head->text ? memory_copy_text (head->text) : NULL;
     return parcel;
 }
 
 void early_free (early_t *self)
 {
+    if (self->peer->attempt == self->attempt)
+        self->peer->kept -= cost_of (self);
     free ((char *)self->head.text);
     payload_release (&self->data);
 }

@@ -39,6 +39,8 @@ typedef struct {
     size_t rank;
     comm_head_t head; /* owns its text */
     payload_t *data;
+    post_peer_t *peer; /* counts it, while it has this attempt */
+    uint64_t attempt;
 } early_t;
 
 typedef struct exchange_task exchange_task_t;
@@ -65,8 +67,8 @@ typedef struct {
     exchange_piece_t *unsent; /* a list */
 } exchange_t;
 
-/*  Keeps a copy of a parcel. Release it with early_free. */
-early_t early_keep (size_t rank, const comm_head_t *head, payload_t *data);
+/*  Keeps a copy of a parcel, and counts it for its sender. Release it with early_free. */
+early_t early_keep (post_t *post, size_t rank, const comm_head_t *head, payload_t *data);
 void early_free (early_t *self);
 
 exchange_t *exchange_new (comm_scope_t *scope, context_t *ctx, comm_call_t *call, uint64_t number);

@@ -172,7 +172,7 @@ static void take_envelope (messages_t *self, context_t *ctx, size_t rank, const 
                            payload_t *data)
 {
     const size_t index = self->envelopes.count;
-    *array_add (&self->envelopes) = early_keep (rank, head, data);
+    *array_add (&self->envelopes) = early_keep (self->scope->post, rank, head, data);
     for (size_t i = 0; i < self->open.count; i++)
         if (fits (self->open.items[i], &self->envelopes.items[index])) {
             match (self, ctx, self->open.items[i], index);

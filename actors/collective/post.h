@@ -12,6 +12,7 @@ typedef struct {
     char *lost;        /* why; NULL: it is not */
     size_t eager_sent; /* bytes of messages to it that it has not confirmed as used */
     size_t eager_used; /* bytes of its messages that are used, and not yet confirmed */
+    size_t kept;       /* bytes of its parcels that wait for their calls */
     size_t host;       /* equal for the ranks of one worker */
 } post_peer_t;
 

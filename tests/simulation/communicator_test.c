@@ -339,6 +339,42 @@ static void counts_that_only_a_pair_knows_are_compared (void **state)
     operation_destroy (&send);
 }
 
+static void the_receiver_limits_early_data (void **state)
+{
+    (void)state;
+    enum { COMMS = 8, COUNT = 50000, LIMIT = 3 * COUNT * 4 + 10000 };
+    world_t *world = world_new (1, "01");
+    group_t used = list_all (world), groups[COMMS];
+    operation_t *sums[COMMS];
+    world->args[1].early_max = LIMIT;
+    for (size_t i = 0; i < COMMS; i++) { /* data that is used no longer counts */
+        operation_t *sum = make_operation (2, (comm_terms_t){COMM_ALL_REDUCE}, COUNT);
+        for (size_t member = 0; member < 2; member++) {
+            start_part (world, &used, "used", member, &sum->parts[member]);
+            run_for (world, 100);
+        }
+        operation_check (sum, world);
+        operation_destroy (&sum);
+    }
+    const uint64_t before = count_received (world, 1);
+    for (size_t i = 0; i < COMMS; i++) {
+        groups[i] = list_all (world);
+        sums[i] = make_operation (2, (comm_terms_t){COMM_ALL_REDUCE}, COUNT);
+        start_part (world, &groups[i], "all", 0, &sums[i]->parts[0]);
+    }
+    run_for (world, 500);
+    assert_in_range (count_received (world, 1) - before, LIMIT, LIMIT + COUNT * 4);
+    for (size_t i = 0; i < COMMS; i++)
+        start_part (world, &groups[i], "all", 1, &sums[i]->parts[1]);
+    operation_check (sums[0], world);
+    for (size_t member = 0; member < 2; member++)
+        assert_fails (world, &sums[COMMS - 1]->parts[member], 100, NEXUS_REMOVED,
+                      "rank 0, which has sent too much data");
+    world_destroy (&world);
+    for (size_t i = 0; i < COMMS; i++)
+        operation_destroy (&sums[i]);
+}
+
 static void other_members_under_one_name_are_noticed (void **state)
 {
     (void)state;
@@ -521,6 +557,7 @@ static int run_all (void)
         cmocka_unit_test (early_messages_are_bounded_and_keep_their_order),
         cmocka_unit_test (calls_that_do_not_match_fail_on_all_members),
         cmocka_unit_test (counts_that_only_a_pair_knows_are_compared),
+        cmocka_unit_test (the_receiver_limits_early_data),
         cmocka_unit_test (other_members_under_one_name_are_noticed),
         cmocka_unit_test (a_call_that_waits_names_the_missing_rank),
         cmocka_unit_test (a_failed_call_ends_and_leaves_without_its_peer),
