@@ -21,6 +21,7 @@ comm_t *comm_new (post_t *post, const group_view_t *view, const char *name,
         scope->name[--size] = '\0';
     layout_init (&scope->layout, view, ranks->items, ranks->count, post->rank);
     scope->absences = memory_new (ranks->count * sizeof (*scope->absences));
+    scope->message_ns = memory_new (ranks->count * sizeof (*scope->message_ns));
     self->waiting = memory_new (ranks->count);
     self->collectives.scope = self->messages.scope = scope;
     return self;
@@ -54,6 +55,7 @@ void comm_destroy (comm_t **self_p, context_t *ctx)
         free (self->scope.absences[member]);
     layout_free (&self->scope.layout);
     free (self->scope.absences);
+    free (self->scope.message_ns);
     free (self->waiting);
     free (self);
 }
@@ -200,10 +202,17 @@ static void give_up (comm_t *self, context_t *ctx, exchange_t *exchange,
         messages_abort (&self->messages, exchange, ctx, NEXUS_DEADLINE, reason);
 }
 
-/*  A call that is agreed may stand behind other calls of its communicator. */
+/*  A call that is agreed may stand behind other calls of its communicator. One that is not may stand
+    behind other messages, if its peer makes its calls one after another. */
 static int64_t find_progress (const exchange_t *exchange)
 {
-    return exchange->agreed ? exchange->scope->progress_ns : exchange->progress_ns;
+    const comm_scope_t *scope = exchange->scope;
+    const int64_t peer = exchange->call->arguments.peer;
+    if (exchange->agreed)
+        return scope->progress_ns;
+    const bool has_peer = !terms_is_collective (&exchange->head.terms) && peer >= 0;
+    return has_peer && scope->message_ns[peer] > exchange->progress_ns ? scope->message_ns[peer]
+                                                                       : exchange->progress_ns;
 }
 
 void comm_tick (comm_t *self, context_t *ctx, const deadlines_t *deadlines, int64_t timeout_ms,

@@ -61,6 +61,8 @@ void early_free (early_t *self)
 static void note_progress (exchange_t *self, context_t *ctx)
 {
     self->progress_ns = self->scope->progress_ns = context_now (ctx);
+    if (!terms_is_collective (&self->head.terms))
+        self->scope->message_ns[self->call->arguments.peer] = self->progress_ns;
     self->scope->changed = true;
 }
 

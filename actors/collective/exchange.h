@@ -31,6 +31,7 @@ typedef struct {
     layout_t layout;
     char **absences;     /* by member: why no more parcels of it will come; or NULL */
     int64_t progress_ns; /* of any exchange */
+    int64_t *message_ns; /* by member: the same, of sends to it and receives from it */
     bool changed;        /* an exchange may be over */
 } comm_scope_t;
 

@@ -437,6 +437,35 @@ static void a_failed_call_ends_and_leaves_without_its_peer (void **state)
     world_destroy (&world);
 }
 
+static void messages_that_wait_their_turn_do_not_time_out (void **state)
+{
+    (void)state;
+    enum { MESSAGES = 5 };
+    for (size_t sender_is_slow = 0; sender_is_slow < 2; sender_is_slow++) {
+        world_t *world = world_new (1, "01");
+        group_t group = list_all (world);
+        operation_t *sends[MESSAGES];
+        for (size_t i = 0; i < MESSAGES; i++) {
+            sends[i] = make_operation (2, (comm_terms_t){COMM_SEND}, 70000 + i);
+            part_t *early = sender_is_slow ? &sends[i]->receive : &sends[i]->parts[0];
+            early->call.call.timeout_ms = 2000;
+            start_part (world, &group, "all", sender_is_slow, early);
+        }
+        for (size_t i = 0; i + 1 < MESSAGES; i++) {
+            run_for (world, 1000);
+            start_part (world, &group, "all", !sender_is_slow,
+                        sender_is_slow ? &sends[i]->parts[0] : &sends[i]->receive);
+            operation_check (sends[i], world);
+        }
+        operation_t *last = sends[MESSAGES - 1];
+        assert_fails (world, sender_is_slow ? &last->receive : &last->parts[0], 2500,
+                      NEXUS_DEADLINE, "no progress for 2 s");
+        world_destroy (&world);
+        for (size_t i = 0; i < MESSAGES; i++)
+            operation_destroy (&sends[i]);
+    }
+}
+
 static void a_receive_that_listens_is_no_wait (void **state)
 {
     (void)state;
@@ -561,6 +590,7 @@ static int run_all (void)
         cmocka_unit_test (other_members_under_one_name_are_noticed),
         cmocka_unit_test (a_call_that_waits_names_the_missing_rank),
         cmocka_unit_test (a_failed_call_ends_and_leaves_without_its_peer),
+        cmocka_unit_test (messages_that_wait_their_turn_do_not_time_out),
         cmocka_unit_test (a_receive_that_listens_is_no_wait),
         cmocka_unit_test (the_default_deadline_stands_still_without_a_path),
         cmocka_unit_test (a_member_that_has_ended_fails_only_the_calls_that_need_it),
