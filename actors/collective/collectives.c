@@ -160,7 +160,8 @@ static void deliver (collectives_t *self, context_t *ctx, exchange_t *exchange, 
     nexus_error_t error;
     if (exchange_has_failed (exchange))
         return;
-    if (head->kind == COMM_ABORT) {
+    /*  In a large group, this may be the only parcel that shows another operation. */
+    if (head->kind == COMM_ABORT && head->terms.operation == exchange->head.terms.operation) {
         exchange_fail (exchange, ctx, (nexus_code_t)head->code, head->text);
         return;
     }

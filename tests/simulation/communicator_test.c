@@ -319,6 +319,31 @@ static void calls_that_do_not_match_fail_on_all_members (void **state)
             check_mismatch (placements[k], cases[i].usual, cases[i].odd, cases[i].text);
 }
 
+static void a_call_that_is_left_out_is_noticed_after_a_timeout (void **state)
+{
+    (void)state;
+    world_t *world = world_new (1, "000001111122222333");
+    group_t group = list_all (world);
+    const size_t last = group.count - 1;
+    operation_t *barrier = make_operation (group.count, (comm_terms_t){COMM_BARRIER}, 0);
+    operation_t *first = make_operation (group.count, (comm_terms_t){COMM_BROADCAST}, 5);
+    operation_t *second = make_operation (group.count, (comm_terms_t){COMM_BROADCAST}, 5);
+    for (size_t member = 0; member < last; member++) {
+        barrier->parts[member].call.call.timeout_ms = 300;
+        start_part (world, &group, "all", member, &barrier->parts[member]);
+    }
+    assert_fails (world, &barrier->parts[0], 1000, NEXUS_DEADLINE, "no progress");
+    for (size_t member = 0; member <= last; member++)
+        start_part (world, &group, "all", member, &first->parts[member]);
+    /*  This one would get the data of the first broadcast. */
+    start_part (world, &group, "all", last, &second->parts[last]);
+    assert_fails (world, &second->parts[last], 1000, NEXUS_INVALID, "unusable since call 1");
+    world_destroy (&world);
+    operation_destroy (&barrier);
+    operation_destroy (&first);
+    operation_destroy (&second);
+}
+
 static void counts_that_only_a_pair_knows_are_compared (void **state)
 {
     (void)state;
@@ -585,6 +610,7 @@ static int run_all (void)
         cmocka_unit_test (a_slow_member_bounds_what_a_reduction_keeps),
         cmocka_unit_test (early_messages_are_bounded_and_keep_their_order),
         cmocka_unit_test (calls_that_do_not_match_fail_on_all_members),
+        cmocka_unit_test (a_call_that_is_left_out_is_noticed_after_a_timeout),
         cmocka_unit_test (counts_that_only_a_pair_knows_are_compared),
         cmocka_unit_test (the_receiver_limits_early_data),
         cmocka_unit_test (other_members_under_one_name_are_noticed),
