@@ -313,6 +313,7 @@ static void communicator_receive (void *state, context_t *ctx, const message_t *
         self->leave = message_retain ((message_t *)message);
         self->leave_since_ns = context_now (ctx) + 1;
         close_all (self, ctx);
+        p2p_tick (self->post.p2p, ctx); /* ranks that leave, too, wait for its receipts */
     }
 }
 

@@ -491,6 +491,24 @@ static void messages_that_wait_their_turn_do_not_time_out (void **state)
     }
 }
 
+static void a_rank_that_leaves_confirms_what_it_has_received (void **state)
+{
+    (void)state;
+    world_t *world = world_new (1, "01");
+    group_t group = list_all (world);
+    operation_t *send = make_operation (2, (comm_terms_t){COMM_SEND}, 5);
+    start_all (world, &group, send);
+    operation_check (send, world);
+    ask (world, 1, &communicator_leave_record, &(communicator_leave_t){0});
+    run_for (world, 10);
+    simulator_pause (world->sim, 1);
+    const int64_t since_ns = simulator_now (world->sim);
+    ask (world, 0, &communicator_leave_record, &(communicator_leave_t){0});
+    assert_in_range (simulator_now (world->sim) - since_ns, 0, MS_TO_NS (100));
+    operation_destroy (&send);
+    world_destroy (&world);
+}
+
 static void a_receive_that_listens_is_no_wait (void **state)
 {
     (void)state;
@@ -617,6 +635,7 @@ static int run_all (void)
         cmocka_unit_test (a_call_that_waits_names_the_missing_rank),
         cmocka_unit_test (a_failed_call_ends_and_leaves_without_its_peer),
         cmocka_unit_test (messages_that_wait_their_turn_do_not_time_out),
+        cmocka_unit_test (a_rank_that_leaves_confirms_what_it_has_received),
         cmocka_unit_test (a_receive_that_listens_is_no_wait),
         cmocka_unit_test (the_default_deadline_stands_still_without_a_path),
         cmocka_unit_test (a_member_that_has_ended_fails_only_the_calls_that_need_it),
