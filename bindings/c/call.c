@@ -33,6 +33,7 @@ struct nexus_tensor {
 struct nexus_call {
     contributor_call_t call;
     nexus_group_t *group;
+    uint64_t session; /* of the group, which may end before the program waits for the call */
     pthread_mutex_t lock;
     pthread_cond_t changed;
     bool ended;
@@ -223,6 +224,14 @@ static void end_wait (contributor_shared_t *shared)
         atomic_fetch_add (&shared->waited_ns, clock_now_ns () - since_ns);
 }
 
+static void measure (const nexus_call_t *self, void (*note) (contributor_shared_t *))
+{
+    if (self->listens || group_enter (self->session, NULL) < 0)
+        return;
+    note (&self->group->shared);
+    group_exit ();
+}
+
 static bool wait_for_end (nexus_call_t *self, int64_t timeout_ms)
 {
     struct timespec until;
@@ -248,11 +257,9 @@ int nexus_wait (nexus_call_t **call_p, int64_t timeout_ms, nexus_outcome_t *ret_
         return nexus_error_set (error, NEXUS_INVALID, "there is no call to wait for");
     if (group_check (self->group, error) < 0)
         return -1;
-    if (!self->listens)
-        begin_wait (&self->group->shared);
+    measure (self, begin_wait);
     bool ended = wait_for_end (self, timeout_ms);
-    if (!self->listens)
-        end_wait (&self->group->shared);
+    measure (self, end_wait);
     if (!ended)
         return nexus_error_set (error, NEXUS_DEADLINE, "the call has not ended within %lld ms",
                                 (long long)timeout_ms);
@@ -280,6 +287,7 @@ nexus_call_t *call_new (nexus_group_t *group, bool listens)
     pthread_cond_init (&self->changed, &monotonic);
     pthread_condattr_destroy (&monotonic);
     self->group = group;
+    self->session = group->session;
     self->listens = listens;
     return self;
 }

@@ -148,7 +148,9 @@ int main (int argc, char **argv)
     CHECK (nexus_comm_sites (all) == 2);
     if (argc > 1) {
         CHECK (rank == 1 || fails (nexus_comm_barrier (all, &error), NEXUS_REMOVED, "rank 1"));
+        nexus_call_t *open = nexus_comm_receive (all, data, 1, NEXUS_INT8, rank, 0, NULL, &error);
         nexus_leave (&group);
+        CHECK (fails (open, NEXUS_CANCELLED, "has left the group"));
         CHECK (fails (nexus_comm_barrier (all, &error), NEXUS_INVALID, "has left the group"));
         nexus_comm_destroy (&all);
         return 0;
