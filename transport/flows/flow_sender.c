@@ -168,6 +168,8 @@ static uint64_t find_slow_piece (const flow_sender_t *self, const flow_load_t *f
                                  const flow_load_t *free_flow, int64_t now_us)
 {
     int64_t overdue_us = flow_load_silence_us (flow, now_us) - self->round_trip_us;
+    /*  How much longer it must take here. A long queue shows that the path is full. */
+    int64_t halves = 2 * self->round_trip_us > 3 * self->base_us ? 5 : self->backlog.uncut ? 2 : 3;
     uint64_t ahead = 0;
     for (size_t i = 0; i < flow->flights.count; i++) {
         const flight_t *flight = &flow->flights.items[i];
@@ -181,7 +183,7 @@ static uint64_t find_slow_piece (const flow_sender_t *self, const flow_load_t *f
         int64_t here_us = flow_load_duration_us (flow, ahead) + (overdue_us > 0 ? overdue_us : 0);
         int64_t there_us = self->round_trip_us + HORIZON_SLACK_US / 2 +
                            flow_load_duration_us (free_flow, free_flow->bytes + flight->size);
-        if (2 * here_us > (self->backlog.uncut ? 2 : 3) * there_us)
+        if (2 * here_us > halves * there_us)
             return flight->piece;
     }
     return 0;
