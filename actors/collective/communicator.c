@@ -255,23 +255,26 @@ static void report (communicator_t *self, context_t *ctx, const comm_wait_t *wai
             text, sizeof (text), "%s in %.16s of communicator \"%s\"", whom,
             record_choice_name (&comm_operation_choices, wait->exchange->head.terms.operation),
             wait->exchange->scope->name);
+    } else if (self->leave) {
+        snprintf (text, sizeof (text), "other ranks to confirm its last data, before it leaves");
     }
+    const int64_t since_ns = wait->exchange ? wait->since_ns : self->leave_since_ns;
     const exchange_progress_t progress = {
         .waits_for = text,
-        .idle_ms = wait->exchange ? (uint64_t)NS_TO_MS (context_now (ctx) - wait->since_ns) : 0,
+        .idle_ms = *text ? (uint64_t)NS_TO_MS (context_now (ctx) - since_ns) : 0,
         .calls = post->succeeded - self->reported.succeeded,
         .sent_within = post->sent.within - self->reported.sent.within,
         .sent_between = post->sent.between - self->reported.sent.between,
         .received_within = post->received.within - self->reported.received.within,
         .received_between = post->received.between - self->reported.received.between};
     const address_t contributor = address_local ("contributor", 0);
-    if (!wait->exchange && !self->reported.waits && !progress.calls)
+    if (!*text && !self->reported.waits && !progress.calls)
         return;
     context_send (ctx, &contributor, &exchange_progress_record, &progress);
     self->reported.sent = post->sent;
     self->reported.received = post->received;
     self->reported.succeeded = post->succeeded;
-    self->reported.waits = wait->exchange;
+    self->reported.waits = *text;
 }
 
 static void count_traffic (communicator_t *self)

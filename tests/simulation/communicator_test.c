@@ -509,6 +509,23 @@ static void a_rank_that_leaves_confirms_what_it_has_received (void **state)
     world_destroy (&world);
 }
 
+static void a_rank_that_cannot_leave_says_why (void **state)
+{
+    (void)state;
+    world_t *world = world_new (1, "01");
+    group_t group = list_all (world);
+    operation_t *send = make_operation (2, (comm_terms_t){COMM_SEND}, 5);
+    simulator_pause (world->sim, 1);
+    start_part (world, &group, "all", 0, &send->parts[0]);
+    run_until (world, &send->parts[0].call.ended, 100);
+    ask (world, 0, &communicator_leave_record, &(communicator_leave_t){2000});
+    assert_non_null (strstr (bystander_of (world, 0)->waits_for, "confirm its last data"));
+    run_for (world, 500);
+    assert_string_equal (bystander_of (world, 0)->waits_for, "");
+    world_destroy (&world);
+    operation_destroy (&send);
+}
+
 static void a_receive_that_listens_is_no_wait (void **state)
 {
     (void)state;
@@ -636,6 +653,7 @@ static int run_all (void)
         cmocka_unit_test (a_failed_call_ends_and_leaves_without_its_peer),
         cmocka_unit_test (messages_that_wait_their_turn_do_not_time_out),
         cmocka_unit_test (a_rank_that_leaves_confirms_what_it_has_received),
+        cmocka_unit_test (a_rank_that_cannot_leave_says_why),
         cmocka_unit_test (a_receive_that_listens_is_no_wait),
         cmocka_unit_test (the_default_deadline_stands_still_without_a_path),
         cmocka_unit_test (a_member_that_has_ended_fails_only_the_calls_that_need_it),
