@@ -39,7 +39,8 @@ typedef struct {
     ARRAY (comm_id_t) made; /* for each name and list of ranks: the next instance */
     ARRAY (early_t) early;  /* for communicators that the program has not made yet */
     message_t *leave;
-    int64_t leave_since_ns;
+    int64_t leave_since_ns;  /* or since it has made progress */
+    size_t undelivered;      /* parcels, when check_leave has looked last */
     uint64_t pushed, pulled; /* bytes that are added to args->shared */
     struct {
         post_traffic_t sent, received;
@@ -219,6 +220,10 @@ static void check_leave (communicator_t *self, context_t *ctx)
     const int64_t limit_ms = self->post.has_failed ? FAILED_LEAVE_MS
                              : leave->timeout_ms   ? leave->timeout_ms
                                                    : self->args->timeout_ms;
+    const size_t undelivered = p2p_count_undelivered (self->post.p2p);
+    if (undelivered < self->undelivered)
+        self->leave_since_ns = context_now (ctx);
+    self->undelivered = undelivered;
     if (p2p_is_delivered (self->post.p2p))
         context_reply (ctx, self->leave, &done_record, &(done_t){0});
     else if (deadlines_is_over (&self->deadlines, context_now (ctx), self->leave_since_ns,

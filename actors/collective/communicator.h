@@ -58,7 +58,7 @@ RECORD_DECLARE (communicator_call, COMMUNICATOR_CALL)
 RECORD_DECLARE (communicator_close, COMMUNICATOR_CLOSE)
 
 /*  As a request: fail open calls, and wait until all that was sent is delivered. The reply is a done. */
-#define COMMUNICATOR_LEAVE(F) F (INT, timeout_ms, _, .unit = "ms", .doc = "At most; 0: as for calls.")
+#define COMMUNICATOR_LEAVE(F) F (INT, timeout_ms, _, .unit = "ms", .doc = "Without progress; 0: as for calls.")
 RECORD_DECLARE (communicator_leave, COMMUNICATOR_LEAVE)
 
 /* clang-format on */

@@ -526,6 +526,33 @@ static void a_rank_that_cannot_leave_says_why (void **state)
     operation_destroy (&send);
 }
 
+static void a_rank_that_leaves_waits_while_data_arrives (void **state)
+{
+    (void)state;
+    enum { PEERS = 3 };
+    world_t *world = world_new (1, "0111");
+    group_t groups[PEERS];
+    operation_t *sends[PEERS];
+    for (size_t i = 0; i < PEERS; i++) {
+        groups[i] = (group_t){2, {0, (int64_t)i + 1}};
+        sends[i] = make_operation (2, (comm_terms_t){COMM_SEND}, 5);
+        simulator_pause (world->sim, (unsigned)i + 1);
+        start_part (world, &groups[i], "all", 0, &sends[i]->parts[0]);
+        run_until (world, &sends[i]->parts[0].call.ended, 100);
+    }
+    bystander_t *program =
+        begin_to_ask (world, 0, &communicator_leave_record, &(communicator_leave_t){2000});
+    for (unsigned rank = 1; rank <= PEERS; rank++) {
+        run_for (world, 1500);
+        assert_false (program->answered);
+        simulator_resume (world->sim, rank);
+    }
+    run_until (world, &program->answered, 500);
+    world_destroy (&world);
+    for (size_t i = 0; i < PEERS; i++)
+        operation_destroy (&sends[i]);
+}
+
 static void a_receive_that_listens_is_no_wait (void **state)
 {
     (void)state;
@@ -654,6 +681,7 @@ static int run_all (void)
         cmocka_unit_test (messages_that_wait_their_turn_do_not_time_out),
         cmocka_unit_test (a_rank_that_leaves_confirms_what_it_has_received),
         cmocka_unit_test (a_rank_that_cannot_leave_says_why),
+        cmocka_unit_test (a_rank_that_leaves_waits_while_data_arrives),
         cmocka_unit_test (a_receive_that_listens_is_no_wait),
         cmocka_unit_test (the_default_deadline_stands_still_without_a_path),
         cmocka_unit_test (a_member_that_has_ended_fails_only_the_calls_that_need_it),

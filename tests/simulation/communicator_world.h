@@ -183,13 +183,20 @@ static void run_until (world_t *world, bool *flag, int64_t ms)
                   (unsigned long long)simulator_seed (world->sim), (long long)ms);
 }
 
-static uint64_t ask (world_t *world, size_t rank, const record_t *kind, const void *body)
+static bystander_t *begin_to_ask (world_t *world, size_t rank, const record_t *kind,
+                                  const void *body)
 {
     const address_t to = address_local (P2P_ACTOR, 0);
     bystander_t *bystander = bystander_of (world, rank);
     bystander->answered = false;
     context_request (simulator_context (world->sim, (unsigned)rank, "contributor", 0), &to, kind,
                      body, 600000);
+    return bystander;
+}
+
+static uint64_t ask (world_t *world, size_t rank, const record_t *kind, const void *body)
+{
+    bystander_t *bystander = begin_to_ask (world, rank, kind, body);
     run_until (world, &bystander->answered, 600000);
     return bystander->handle;
 }

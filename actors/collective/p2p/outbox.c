@@ -191,9 +191,9 @@ void *outbox_take_sent (outbox_t *self)
     return context;
 }
 
-bool outbox_is_empty (const outbox_t *self)
+size_t outbox_count_parcels (const outbox_t *self)
 {
-    return self->parcels == 0;
+    return self->parcels;
 }
 
 /*  ---- connections ---------------------------------------------------------------------------- */

@@ -52,7 +52,7 @@ bool outbox_pump (outbox_t *self, context_t *ctx);
     it removes. */
 size_t outbox_count_sent (const outbox_t *self);
 void *outbox_take_sent (outbox_t *self);
-bool outbox_is_empty (const outbox_t *self);
+size_t outbox_count_parcels (const outbox_t *self);
 
 /*  The rank has received so many parcels. */
 void outbox_acknowledge (outbox_t *self, context_t *ctx, size_t rank, uint64_t received);

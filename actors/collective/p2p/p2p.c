@@ -437,9 +437,14 @@ void p2p_detach (p2p_t *self, context_t *ctx, void *context)
         outbox_detach (self->outbox, context);
 }
 
+size_t p2p_count_undelivered (const p2p_t *self)
+{
+    return self->outbox ? outbox_count_parcels (self->outbox) : 0;
+}
+
 bool p2p_is_delivered (const p2p_t *self)
 {
-    return !self->outbox || outbox_is_empty (self->outbox) || PLANTED (LEAVE_EARLY);
+    return !p2p_count_undelivered (self) || PLANTED (LEAVE_EARLY);
 }
 
 /*  Returns true if it has done something. Then there may be more to do. */

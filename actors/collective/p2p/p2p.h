@@ -72,6 +72,8 @@ void p2p_send (p2p_t *self, context_t *ctx, const size_t *ranks, size_t count,
 /*  Copies what has not left of the parcels with this context, so that their sent () comes in the next
     p2p_end_turn. They are still delivered. */
 void p2p_detach (p2p_t *self, context_t *ctx, void *context);
+/*  Returns the number of parcels that a receiver has yet to acknowledge. */
+size_t p2p_count_undelivered (const p2p_t *self);
 /*  Returns true if all parcels are acknowledged, or their receivers lost: the rank may leave. */
 bool p2p_is_delivered (const p2p_t *self);
 
