@@ -94,8 +94,11 @@ payload_t *payload_new (const void *data, size_t size, void (*release_fn) (void 
 
 payload_t *payload_alloc (size_t size, uint8_t **ret_data)
 {
-    *ret_data = memory_new_aligned (64, size);
-    return payload_new (*ret_data, size, free, *ret_data);
+    /* glibc's aligned_alloc cannot reuse a freed block of the same size, so its heap would grow. */
+    enum { ALIGNMENT = 64 };
+    uint8_t *block = memory_grow (NULL, size + ALIGNMENT - 1);
+    *ret_data = block + (-(uintptr_t)block & (ALIGNMENT - 1));
+    return payload_new (*ret_data, size, free, block);
 }
 
 payload_t *payload_retain (payload_t *self)
