@@ -84,7 +84,7 @@ def copy(group: Group, tensors: list[torch.Tensor], root: int = 0,
 
 def _sums(tensor: torch.Tensor) -> list[float]:
     """Returns the sum of the values, and that of their amounts. A whole tensor in float64 could be large."""
-    pieces = tensor.reshape(-1).split(1 << 20)
+    pieces = torch.split(tensor.reshape(-1), 1 << 20)
     return [float(sum(piece.sum(dtype=torch.float64) for piece in pieces)),
             float(sum(piece.abs().sum(dtype=torch.float64) for piece in pieces))]
 

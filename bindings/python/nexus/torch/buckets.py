@@ -42,7 +42,7 @@ def divide(parameters: Parameters) -> list[list[torch.Tensor]]:
 def refill(bucket: torch.Tensor, parameters: Parameters) -> None:
     """Copies the gradients of these parameters into their bucket again, as torch has done it: in the order in which
     each parameter lies in memory."""
-    for parameter, place in zip(parameters, bucket.split([parameter.numel() for parameter in parameters])):
+    for parameter, place in zip(parameters, torch.split(bucket, [parameter.numel() for parameter in parameters])):
         if parameter.grad is None:
             place.zero_()
         elif torch.empty_like(parameter, device="meta").stride() == parameter.stride():  # it has no gaps

@@ -80,7 +80,7 @@ class Rounds:
         self._loans.lend(data)
         self._group.broadcast(data, root, name="state", step=self.ended)
         received = data.numpy()[:size]
-        return received.tobytes() if self.asking and zlib.crc32(received) == checksum else b""
+        return bytes(received.data) if self.asking and zlib.crc32(received) == checksum else b""
 
     def ask(self, send_zeros: Callable[[], Any]) -> bytes:
         """Returns the state of the other ranks, for this one, which has restarted."""
