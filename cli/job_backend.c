@@ -27,31 +27,41 @@ static bool uses_only_nexus (const char *path)
            !names_backend (path, "nccl");
 }
 
-/*  A word may be a line for the shell. */
-static bool names_such_a_file (const char *word, const char *folder, arena_t *arena)
+static bool is_word (const char *at, size_t size, const char *word)
+{
+    return size == strlen (word) && memcmp (at, word, size) == 0;
+}
+
+/*  An item of the command may be a line for the shell. */
+static bool runs_on_nexus (const job_spec_t *spec, const char *folder, arena_t *arena)
 {
     static const char blanks[] = " \t\n;&|\"'";
-    for (const char *at = word; *(at += strspn (at, blanks));) {
-        int size = (int)strcspn (at, blanks);
-        if (size > 3 && memcmp (at + size - 3, ".py", 3) == 0 &&
-            uses_only_nexus (arena_printf (arena, "%s/%.*s", *at == '/' ? "" : folder, size, at)))
-            return true;
-        at += size;
-    }
+    bool is_module = false;
+    for (size_t i = 0; i < spec->command.count; i++)
+        for (const char *at = spec->command.items[i]; *(at += strspn (at, blanks));) {
+            const size_t size = strcspn (at, blanks);
+            if (is_module && is_word (at, size, "nexus.torch"))
+                return true;
+            if (size > 3 && memcmp (at + size - 3, ".py", 3) == 0 &&
+                uses_only_nexus (
+                    arena_printf (arena, "%s/%.*s", *at == '/' ? "" : folder, (int)size, at)))
+                return true;
+            is_module = is_word (at, size, "-m");
+            at += size;
+        }
     return false;
 }
 
 void job_backend_label (job_spec_t *spec, const char *folder, arena_t *arena)
 {
     record_map_t *labels = &spec->labels;
-    bool found = false;
     if (spec->launch != LAUNCH_TORCHRUN || job_find_backend (spec) || labels->count >= LABELS_MAX)
         return;
     if (spec->workdir && *spec->workdir == '/')
         folder = spec->workdir;
-    for (size_t i = 0; i < spec->command.count && !found; i++)
-        found = names_such_a_file (spec->command.items[i], folder, arena);
-    record_pair_t *items = found ? arena_alloc (arena, (labels->count + 1) * sizeof *items) : NULL;
+    if (!runs_on_nexus (spec, folder, arena))
+        return;
+    record_pair_t *items = arena_alloc (arena, (labels->count + 1) * sizeof *items);
     if (!items)
         return;
     for (size_t i = 0; i < labels->count; i++)

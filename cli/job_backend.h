@@ -3,6 +3,7 @@
 
 #include "actors/protocol/job.h"
 
-/*  Gives the job the label "backend: nexus" if it has no such label, and a Python file that its command
-    names calls init_process_group with that backend and no other. Relative paths begin in the folder. */
+/*  Gives the job the label "backend: nexus" if it has no such label, and its command has "-m nexus.torch" or
+    names a Python file that calls init_process_group with that backend and no other. Relative paths begin in
+    the folder. bindings/python/nexus/_backend_label.py follows the same rules. */
 void job_backend_label (job_spec_t *spec, const char *folder, arena_t *arena);

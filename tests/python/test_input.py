@@ -222,6 +222,44 @@ def test_job_files(master, case):
     compare(master, [f"jobs/{name}"], lambda: f"jobs/{name}", expected)
 
 
+TORCHRUN = "name: a\nlaunch: torchrun\n"
+WRAPPED = TORCHRUN + "command: [python3, -m, nexus.torch, gloo.py]\n"
+NEXUS_LABEL = {"backend": "nexus"}
+
+
+@pytest.mark.parametrize(("content", "labels"), [
+    (WRAPPED, NEXUS_LABEL),
+    (WRAPPED + "labels:\n", NEXUS_LABEL),
+    (WRAPPED + "labels: {}", NEXUS_LABEL),
+    (WRAPPED + "labels: {team: a}", {"team": "a", **NEXUS_LABEL}),
+    ("labels: # ours\r\n  team: a\r\n" + WRAPPED, {"team": "a", **NEXUS_LABEL}),
+    (WRAPPED + "labels: {backend: gloo}", {"backend": "gloo"}),
+    ("labels:\n  team: a\n" + WRAPPED + "colour: red", "6: colour: unknown field"),
+    (TORCHRUN + "command: date && python3 -m  nexus.torch gloo.py", NEXUS_LABEL),
+    (TORCHRUN + "command: python3 own.py; date", NEXUS_LABEL),
+    (TORCHRUN + "command: [python3, gloo.py, missing.py]", {}),
+    (TORCHRUN + "command: [python3, -c, import nexus.torch]", {}),
+    ("name: a\ncommand: [python3, own.py]", {}),
+])
+def test_the_label_of_the_backend(master, content, labels):
+    save({"jobs/a.yaml": content, "jobs/own.py": "init_process_group('nexus')",
+          "jobs/gloo.py": "init_process_group('nexus'); new_group(backend='gloo')"})
+    with Client(dir=master) as client:
+        for submit in (lambda: command("job", "submit", "--dir", master, "jobs/a.yaml").strip(),
+                       lambda: client.submit("jobs/a.yaml").id):
+            if isinstance(labels, str):
+                with pytest.raises(nexus.Error, match=labels):
+                    submit()
+            else:
+                assert client.request("GET", f"/api/v1/jobs/{submit()}")["job"]["spec"].get("labels", {}) == labels
+
+
+def test_a_program_gets_the_label_of_its_backend(master):
+    save({"a.py": "init_process_group('nexus')"})
+    compare(master, ["a.py", "--launch", "torchrun"], lambda: Job.program("a.py", launch="torchrun"),
+            {"labels": NEXUS_LABEL})
+
+
 # ---- programs -----------------------------------------------------------------------------------
 
 # The first file is the program. The others travel with it. There are two ranks.

@@ -108,9 +108,9 @@ class Document:
         value = self._values.get(name)
         return [str(item) for item in (value if isinstance(value, list) else [value]) if item not in (None, "")]
 
-    def add(self, name: str, value: str) -> str:
+    def add(self, name: str, value: str | dict[str, str]) -> str:
         """Returns the text with one more field. Its lines keep their numbers."""
-        text, field = self.text, f'"{name}": "{value}"'
+        text, field = self.text, f'"{name}": {json.dumps(value)}'
         if self._flow_start is not None:
             at = self._flow_start + 1
             return f"{text[:at]}{field}, {text[at:]}"
@@ -119,3 +119,26 @@ class Document:
         at, indent = self._root.end_mark.index, " " * self._root.value[0][0].start_mark.column
         line_end = "" if text[:at].endswith(("\n", "\r")) else "\n"
         return f"{text[:at]}{line_end}{indent}{field}\n{text[at:]}"
+
+    def add_entry(self, name: str, key: str, value: str) -> str | None:
+        """Returns the text with one more entry in a field that is a map. Later lines may move. Returns None if the map
+        has this key, or if the field is no map."""
+        if self._root is None:
+            entries = self._values.get(name) or {}
+            is_new = isinstance(entries, dict) and key not in entries
+            return json.dumps({**self._values, name: {**entries, key: value}}) if is_new else None
+        node = _find_entries(self._root).get(name)
+        if node is None:
+            return self.add(name, {key: value})
+        text, entry, at = self.text, f'"{key}": "{value}"', node.start_mark.index
+        if text.startswith("&", at):  # other fields may share it
+            return None
+        if node.tag == NULL:
+            return f"{text[:at]} {{{entry}}}{text[node.end_mark.index:]}"
+        if node.id != "mapping" or key in _find_entries(node):
+            return None
+        if node.flow_style:
+            at = text.index("{", at) + 1
+            return f"{text[:at]}{entry}, {text[at:]}"
+        first = node.value[0][0].start_mark
+        return f"{text[:first.index]}{entry}\n{' ' * first.column}{text[first.index:]}"

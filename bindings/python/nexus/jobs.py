@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, TypeVar
 
-from nexus import _files, _kept, _missing, _needs, _notebook, _program
+from nexus import _backend_label, _files, _kept, _missing, _needs, _notebook, _program
 from nexus._connection import Connection, iterate, run
 from nexus._documents import Document, read_text
 from nexus.api import JobDetail, JobInfo, MetricPoint
@@ -205,12 +205,22 @@ async def submit(connection: Connection, job: Job | str | os.PathLike[str] | Map
             fields["aggregation"] = {**fields["aggregation"], "shards": wanted}
     if document:  # sent as it is, so that the master reads it and errors name its lines
         _explain_command(path, document, sent)
-        content = (document.add("bundle", bundle) if bundle else document.text).encode()
+        text = document.add("bundle", bundle) if bundle else document.text
     else:
-        content = json.dumps({**fields, "bundle": bundle}, default=_plain).encode()
-    response = await connection.request("POST", "/api/v1/jobs", content=content,
-                                        headers={"Content-Type": kind})
-    info = JobInfo.read(response)
+        text = json.dumps({**fields, "bundle": bundle}, default=_plain)
+
+    async def post(content: str) -> JobInfo:
+        return JobInfo.read(await connection.request("POST", "/api/v1/jobs", content=content.encode(),
+                                                     headers={"Content-Type": kind}))
+
+    labelled = await transport.call(lambda: _backend_label.add(Document(text), folder))
+    try:
+        info = await post(labelled or text)
+    except Invalid:
+        if not labelled:
+            raise
+        info = None
+    info = info or await post(text)  # its error names the lines that the user has written
     _needs.explain_secrets(info.spec.env)
     return info.id
 
