@@ -53,9 +53,9 @@ static join_t *const joins[][COMM_PRODUCT + 1] = {
     [COMM_FLOAT64] = {[COMM_PRODUCT] = product_float64},
     [COMM_INT32]   = {[COMM_PRODUCT] = product_32},
     [COMM_INT64]   = {[COMM_PRODUCT] = product_64},
-    [COMM_INT8]    = {sum_8,    sum_8,  max_int8,  NULL, min_int8,  product_8},
-    [COMM_UINT8]   = {sum_8,    sum_8,  max_uint8, NULL, min_uint8, product_8},
-    [COMM_INT16]   = {sum_16,   sum_16, max_int16, NULL, min_int16, product_16},
+    [COMM_INT8]    = {sum_8,    NULL,   max_int8,  NULL, min_int8,  product_8},
+    [COMM_UINT8]   = {sum_8,    NULL,   max_uint8, NULL, min_uint8, product_8},
+    [COMM_INT16]   = {sum_16,   NULL,   max_int16, NULL, min_int16, product_16},
     [COMM_BOOL]    = {or_bytes, NULL,   or_bytes,  NULL, and_bytes, and_bytes},
 };
 /* clang-format on */
@@ -77,10 +77,22 @@ bool combine_is_defined (int type, int reduction)
     return type != COMM_BOOL || reduction != COMM_MEAN;
 }
 
+static bool is_integer_mean (const comm_terms_t *terms)
+{
+    return terms->type >= COMM_INT32 && terms->reduction == COMM_MEAN;
+}
+
 bool combine_is_wide (const comm_terms_t *terms)
 {
-    return is_half (terms->type) && terms->reduction != COMM_MAX && terms->reduction != COMM_MIN &&
-           !PLANTED (PARTIAL_SUM_ROUNDED);
+    return is_integer_mean (terms) ||
+           (is_half (terms->type) && terms->reduction != COMM_MAX && terms->reduction != COMM_MIN &&
+            !PLANTED (PARTIAL_SUM_ROUNDED));
+}
+
+size_t combine_size (int type, bool wide)
+{
+    const size_t size = terms_size (type);
+    return !wide ? size : size < 2 ? 4 : 2 * size;
 }
 
 /*  result overlaps neither operand. */
@@ -100,17 +112,50 @@ static void join (int type, int reduction, const void *left, const void *right, 
     }
 }
 
-static void divide (int type, void *sum, size_t divisor, size_t count)
+__extension__ typedef __int128 total_t;
+
+#define ADD_EACH(type)                                                    \
+    for (size_t i = 0; i < count; i++) {                                  \
+        type element;                                                     \
+        memcpy (&element, data + i * sizeof (element), sizeof (element)); \
+        totals[i] += element;                                             \
+    }
+
+static void add_integers (total_t *totals, const char *data, size_t size, bool is_signed,
+                          size_t count)
 {
-    const int by = (int)divisor;
-    if (type == COMM_INT8)
-        EACH (i, count, ((int8_t *)sum)[i] = (int8_t)(((int8_t *)sum)[i] / by););
-    else if (type == COMM_UINT8)
-        EACH (i, count, ((uint8_t *)sum)[i] = (uint8_t)(((uint8_t *)sum)[i] / by););
-    else if (type == COMM_INT16)
-        EACH (i, count, ((any_int16_t *)sum)[i] = (int16_t)(((any_int16_t *)sum)[i] / by););
-    else
-        kernel_divide ((data_type_t)type, sum, by, count);
+    /* clang-format off */
+    switch (is_signed ? size : 0) {
+    case 0:  ADD_EACH (uint8_t) break;
+    case 1:  ADD_EACH (int8_t)  break;
+    case 2:  ADD_EACH (int16_t) break;
+    case 4:  ADD_EACH (int32_t) break;
+    case 8:  ADD_EACH (int64_t) break;
+    default: ADD_EACH (total_t) break;
+    }
+    /* clang-format on */
+}
+
+/*  The mean fits the type, also if the sum does not. */
+static void average_integers (int type, const combine_part_t *parts, size_t part_count,
+                              size_t count, size_t divisor, char *result, size_t result_size)
+{
+    _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "a total begins with its low bytes");
+    enum { BLOCK = BLOCK_BYTES / sizeof (total_t) };
+    for (size_t first = 0; first < count; first += BLOCK) {
+        const size_t elements = count - first < BLOCK ? count - first : BLOCK;
+        total_t totals[BLOCK];
+        memset (totals, 0, elements * sizeof (*totals));
+        for (size_t i = 0; i < part_count; i++) {
+            const size_t size = combine_size (type, parts[i].wide);
+            add_integers (totals, (const char *)parts[i].data + first * size, size,
+                          type != COMM_UINT8 || parts[i].wide, elements);
+        }
+        for (size_t i = 0; i < elements; i++) {
+            const total_t mean = totals[i] / (total_t)divisor;
+            memcpy (result + (first + i) * result_size, &mean, result_size);
+        }
+    }
 }
 
 /*  Returns elements of a part in the type of the computation: where they are, or in room. */
@@ -133,8 +178,12 @@ void combine (const comm_terms_t *terms, const combine_part_t *parts, size_t par
     assert (part_count > 0);
     if (part_count == 1 && parts[0].wide == wide && divisor == 1) {
         if (count && result != parts[0].data)
-            memcpy (result, parts[0].data,
-                    count * (wide ? sizeof (float) : terms_size (terms->type)));
+            memcpy (result, parts[0].data, count * combine_size (terms->type, wide));
+        return;
+    }
+    if (is_integer_mean (terms)) {
+        average_integers (terms->type, parts, part_count, count, divisor, result,
+                          combine_size (terms->type, wide));
         return;
     }
     _Alignas(64) char sums[2][BLOCK_BYTES], widened[BLOCK_BYTES];
@@ -156,7 +205,7 @@ void combine (const comm_terms_t *terms, const combine_part_t *parts, size_t par
                   load (terms->type, &parts[i], first, elements, widened), elements, sum);
         }
         if (divisor > 1)
-            divide (type, sum, divisor, elements);
+            kernel_divide ((data_type_t)type, sum, (int)divisor, elements);
         if (narrows)
             kernel_narrow ((data_type_t)terms->type, sum, elements, out);
         else if (sum != out)

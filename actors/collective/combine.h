@@ -2,8 +2,8 @@
 
     Parts are combined from the first to the last, element by element, with the same bits on every
     processor. Floats of 16 bits are combined as float32 and rounded once. NaN is treated as in
-    kernel.h. Integers wrap around, and their mean is rounded towards zero. For bool, sum and max are
-    "or", and product and min are "and".
+    kernel.h. Sums and products of integers wrap around. Their mean does not, and is rounded towards
+    zero. For bool, sum and max are "or", and product and min are "and".
 
     Pure functions.
 */
@@ -13,13 +13,15 @@
 
 typedef struct {
     const void *data;
-    bool wide; /* a partial result in float32, although the type has 16 bits */
+    bool wide; /* a partial result with more bits than the type: float32, or a longer integer */
 } combine_part_t;
 
 /*  Returns whether the type has this reduction. */
 bool combine_is_defined (int type, int reduction);
 /*  Returns whether a partial result must be wide to keep its precision. */
 bool combine_is_wide (const comm_terms_t *terms);
+/*  Returns the bytes of an element of a part. */
+size_t combine_size (int type, bool wide);
 
 /*  Combines count elements of at least one part. A mean is divided by divisor. result may be the data
     of a part, but may not overlap it in another way. */

@@ -5,7 +5,6 @@
 
 enum {
     PROBE_MS = 1000,
-    STRANGER_MS = 5000,
     NAMED_MAX = 12, /* ranks in a text */
 };
 
@@ -22,6 +21,7 @@ comm_t *comm_new (post_t *post, const group_view_t *view, const char *name,
     layout_init (&scope->layout, view, ranks->items, ranks->count, post->rank);
     scope->absences = memory_new (ranks->count * sizeof (*scope->absences));
     scope->message_ns = memory_new (ranks->count * sizeof (*scope->message_ns));
+    scope->strangers = memory_new (ranks->count);
     self->waiting = memory_new (ranks->count);
     self->collectives.scope = self->messages.scope = scope;
     return self;
@@ -56,6 +56,7 @@ void comm_destroy (comm_t **self_p, context_t *ctx)
     layout_free (&self->scope.layout);
     free (self->scope.absences);
     free (self->scope.message_ns);
+    free (self->scope.strangers);
     free (self->waiting);
     free (self);
 }
@@ -102,13 +103,15 @@ void comm_receive (comm_t *self, context_t *ctx, size_t rank, const comm_head_t 
     char text[COMM_TEXT_MAX];
     if (member == LAYOUT_NONE)
         return;
+    self->scope.strangers[member] = STRANGER_NEVER;
     if (head->kind == COMM_PROBE) {
         self->waiting[member] = true;
     } else if (head->kind == COMM_CLOSED) {
-        snprintf (text, sizeof (text),
-                  "rank %zu has destroyed the communicator without making this call. All members "
-                  "must make the same calls",
-                  rank);
+        snprintf (
+            text, sizeof (text),
+            "rank %zu has ended, or has destroyed the communicator, without making this call. "
+            "If it has failed, its log says why",
+            rank);
         set_absent (self, ctx, member, text);
     } else if (terms_is_collective (&head->terms)) {
         collectives_receive (&self->collectives, ctx, rank, head, data);
@@ -144,6 +147,21 @@ static size_t *list_awaited (const exchange_t *exchange, size_t *ret_count)
     return ranks;
 }
 
+static void describe_stranger (const comm_scope_t *scope, const size_t *ranks, size_t count,
+                               buffer_t *text)
+{
+    for (size_t i = 0; i < count; i++) {
+        const int kind = scope->strangers[scope->layout.members[ranks[i]]];
+        if (kind == STRANGER_NAME || kind == STRANGER_RANKS) {
+            buffer_printf (text, "; rank %zu waits in a communicator with %s", ranks[i],
+                           kind == STRANGER_NAME
+                               ? "another name"
+                               : "this name, but other ranks or another order of them");
+            return;
+        }
+    }
+}
+
 void comm_describe_wait (const exchange_t *exchange, char text[COMM_WAIT_TEXT_MAX])
 {
     const comm_terms_t *terms = &exchange->head.terms;
@@ -159,12 +177,14 @@ void comm_describe_wait (const exchange_t *exchange, char text[COMM_WAIT_TEXT_MA
     if (count > NAMED_MAX)
         buffer_printf (&list, " and %zu more", count - NAMED_MAX);
     if (exchange->agreed)
-        buffer_printf (&list, " (data is on its way)");
+        buffer_printf (&list, " (data is on its way");
     else if (terms_is_collective (terms))
-        buffer_printf (&list, " (not in this call yet)");
+        buffer_printf (&list, " (not in this call yet");
     else
-        buffer_printf (&list, " (no %s with tag %lld yet)",
+        buffer_printf (&list, " (no %s with tag %lld yet",
                        terms->operation == COMM_SEND ? "receive" : "send", (long long)terms->tag);
+    describe_stranger (exchange->scope, ranks, count, &list);
+    buffer_printf (&list, ")");
     snprintf (text, COMM_WAIT_TEXT_MAX, "%.*s", (int)list.size, (const char *)list.data);
     buffer_free (&list);
     free (ranks);
@@ -245,22 +265,23 @@ void comm_tick (comm_t *self, context_t *ctx, const deadlines_t *deadlines, int6
     }
 }
 
-void comm_check_stranger (comm_t *self, context_t *ctx, const early_t *parcel)
+void comm_note_stranger (comm_t *self, const early_t *parcel)
 {
-    const comm_scope_t *scope = &self->scope;
+    comm_scope_t *scope = &self->scope;
+    const comm_id_t *id = &parcel->head.id;
     const size_t member = scope->layout.members[parcel->rank];
-    exchange_t *first = self->collectives.open.count ? self->collectives.open.items[0] : NULL;
-    char reason[COMM_TEXT_MAX], call[TERMS_TEXT_MAX];
-    if (!first || first->agreed || exchange_has_failed (first) || member == LAYOUT_NONE ||
-        first->head.number || first->heard[member] || parcel->head.kind != COMM_PROBE ||
-        !terms_is_collective (&parcel->head.terms) || parcel->head.id.name != scope->id.name ||
-        parcel->head.id.members == scope->id.members ||
-        context_now (ctx) - first->progress_ns < MS_TO_NS (STRANGER_MS))
+    if (member == LAYOUT_NONE || scope->strangers[member] == STRANGER_NEVER ||
+        parcel->head.kind != COMM_PROBE)
         return;
-    snprintf (reason, sizeof (reason),
-              "the calls do not match: rank %zu calls %s on a communicator with the same name, but "
-              "with other members than rank %zu has. All members must list the same ranks in the "
-              "same order",
-              parcel->rank, terms_describe (&parcel->head.terms, call), scope->post->rank);
-    collectives_abort (first, ctx, NEXUS_INVALID, reason);
+    if (id->name != scope->id.name)
+        scope->strangers[member] = STRANGER_NAME;
+    else if (id->members != scope->id.members)
+        scope->strangers[member] = STRANGER_RANKS;
+}
+
+void comm_forget_strangers (comm_t *self)
+{
+    for (size_t member = 0; member < self->scope.layout.count; member++)
+        if (self->scope.strangers[member] != STRANGER_NEVER)
+            self->scope.strangers[member] = STRANGER_NONE;
 }

@@ -40,8 +40,9 @@ void comm_reap (comm_t *self, context_t *ctx);
 /*  Fails the calls that have waited too long. Updates *wait if one has made progress later. */
 void comm_tick (comm_t *self, context_t *ctx, const deadlines_t *deadlines, int64_t timeout_ms,
                 comm_wait_t *wait);
-/*  Takes a parcel for a communicator that this rank has not made. Fails a collective that has long waited
-    for the sender, if the sender has given the same name to other members. */
-void comm_check_stranger (comm_t *self, context_t *ctx, const early_t *parcel);
+/*  Takes a parcel for a communicator that this rank has not made. Its sender may have given this one
+    another name or other ranks. That is no error yet, but the texts of waits say it until it is forgotten. */
+void comm_note_stranger (comm_t *self, const early_t *parcel);
+void comm_forget_strangers (comm_t *self);
 /*  Writes for whom a call waits: "ranks 2, 3 (not in this call yet)". */
 void comm_describe_wait (const exchange_t *exchange, char text[COMM_WAIT_TEXT_MAX]);

@@ -365,8 +365,9 @@ static void communicator_timer (void *state, context_t *ctx, uint64_t timer, uin
     p2p_tick (self->post.p2p, ctx);
     for (size_t i = 0; i < self->comms.count; i++) {
         comm_t *comm = self->comms.items[i];
+        comm_forget_strangers (comm);
         for (size_t k = 0; k < self->early.count; k++)
-            comm_check_stranger (comm, ctx, &self->early.items[k]);
+            comm_note_stranger (comm, &self->early.items[k]);
         comm_tick (comm, ctx, &self->deadlines, self->args->timeout_ms, &wait);
     }
     report (self, ctx, &wait);

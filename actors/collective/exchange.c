@@ -182,7 +182,7 @@ static size_t count_in_piece (const exchange_t *self, const plan_task_t *task, s
 
 static size_t element_size (const exchange_t *self, bool wide)
 {
-    return wide ? sizeof (float) : terms_size (self->head.terms.type);
+    return combine_size (self->head.terms.type, wide);
 }
 
 static bool has_grant (const exchange_t *self, size_t index)

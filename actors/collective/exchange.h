@@ -23,6 +23,9 @@ struct comm_call {
     nexus_error_t error;                               /* code NEXUS_OK: success */
 };
 
+/*  How another communicator differs, in which a member waits. NEVER: it has used this one. */
+enum { STRANGER_NONE, STRANGER_NAME, STRANGER_RANKS, STRANGER_NEVER };
+
 /*  What the calls of one communicator share. */
 typedef struct {
     post_t *post;
@@ -32,6 +35,7 @@ typedef struct {
     char **absences;     /* by member: why no more parcels of it will come; or NULL */
     int64_t progress_ns; /* of any exchange */
     int64_t *message_ns; /* by member: the same, of sends to it and receives from it */
+    uint8_t *strangers;  /* by member: one of STRANGER_... */
     bool changed;        /* an exchange may be over */
 } comm_scope_t;
 

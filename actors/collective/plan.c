@@ -446,7 +446,10 @@ void plan_make (plan_t *self, const layout_t *layout, const comm_arguments_t *ar
     size_t piece_bytes = PLAN_PIECE_BYTES;
     while (piece_bytes > PIECE_BYTES_MIN && piece_bytes * WINDOW_MIN > share)
         piece_bytes /= 2;
-    self->piece = piece_bytes / planner.size;
+    /*  A wide piece has at most twice the bytes. */
+    self->piece = piece_bytes / (combine_is_wide (&arguments->terms)
+                                     ? combine_size (arguments->terms.type, true) / 2
+                                     : planner.size);
     self->window = share / piece_bytes < WINDOW_MIN ? WINDOW_MIN : share / piece_bytes;
     if (layout->host_count == 1)
         self->window = WINDOW_MIN; /* so the pieces are still in a cache when they are used */

@@ -23,8 +23,9 @@
 
     Results. Elements are combined in a fixed order, so all members get the same bits, in each run
     with the same placement of ranks. Floats of 16 bits are combined as float32. NEXUS_MAX and
-    NEXUS_MIN keep NaN. Integers wrap around, and their mean is rounded towards zero. For NEXUS_BOOL,
-    sum and max are "or", product and min are "and". NEXUS_AND, NEXUS_OR and NEXUS_XOR take no floats.
+    NEXUS_MIN keep NaN. Sums and products of integers wrap around. Their mean does not, and is rounded
+    towards zero. For NEXUS_BOOL, sum and max are "or", product and min are "and". NEXUS_AND, NEXUS_OR
+    and NEXUS_XOR take no floats.
 
     Failures. Calls survive broken connections, but not the end or the restart of a member that they
     need. nexus_wait fails with:

@@ -144,19 +144,19 @@ static comm_buffer_t reduce_inputs (operation_t *self, size_t index)
     for (size_t i = 0; i < result.count && i < PERIOD; i++) {
         double real = is_float (type) ? get_real (type, first->data, i) : 0;
         int64_t integer = is_float (type) ? 0 : get_integer (type, first->data, i);
+        __extension__ __int128 total = integer;
         for (size_t member = 1; member < self->members; member++) {
             const void *data = self->parts[member].inputs[index].data;
+            total += is_float (type) ? 0 : get_integer (type, data, i);
             if (is_float (type))
                 real = reduce_reals (reduction, real, get_real (type, data, i));
             else
                 integer = reduce_integers (reduction, integer, get_integer (type, data, i));
         }
-        if (is_float (type)) {
+        if (is_float (type))
             set_real (type, result.data, i, real / (double)divisor);
-        } else {
-            set_integer (type, result.data, i, integer);
-            set_integer (type, result.data, i, get_integer (type, result.data, i) / divisor);
-        }
+        else
+            set_integer (type, result.data, i, divisor > 1 ? (int64_t)(total / divisor) : integer);
     }
     repeat_pattern (type, &result);
     return result;

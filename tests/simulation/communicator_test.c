@@ -400,17 +400,65 @@ static void the_receiver_limits_early_data (void **state)
         operation_destroy (&sums[i]);
 }
 
-static void other_members_under_one_name_are_noticed (void **state)
+/*  The inputs have random bits, so many sums overflow. */
+static void the_mean_of_integers_does_not_wrap (void **state)
+{
+    (void)state;
+    world_t *world = world_new (1, "001122");
+    group_t group = list_all (world);
+    for (int type = COMM_INT32; type < COMM_BOOL; type++)
+        for (int kind = COMM_ALL_REDUCE; kind <= COMM_REDUCE; kind++)
+            for (size_t bytes = 80; bytes <= 800000; bytes *= 10000) {
+                operation_t *mean = make_operation (
+                    group.count, (comm_terms_t){kind, type, COMM_MEAN}, bytes / terms_size (type));
+                start_all (world, &group, mean);
+                operation_check (mean, world);
+                operation_destroy (&mean);
+            }
+    world_destroy (&world);
+}
+
+static void a_wait_names_a_member_in_another_communicator (void **state)
+{
+    (void)state;
+    static const char *const names[] = {"all", "other"};
+    static const char *const texts[] = {"with this name, but other ranks", "with another name"};
+    for (size_t i = 0; i < 2; i++) {
+        world_t *world = world_new (1, "01");
+        group_t groups[] = {{2, {0, 1}}, {2, {1, 0}}};
+        operation_t *barrier = make_operation (2, (comm_terms_t){COMM_BARRIER}, 0);
+        for (size_t rank = 0; rank < 2; rank++) {
+            barrier->parts[rank].call.call.timeout_ms = 3000;
+            start_part (world, &groups[rank], names[rank ? i : 0], 0, &barrier->parts[rank]);
+        }
+        run_for (world, 2000);
+        assert_non_null (strstr (bystander_of (world, 0)->waits_for, texts[i]));
+        for (size_t rank = 0; rank < 2; rank++)
+            assert_fails (world, &barrier->parts[rank], 2000, NEXUS_DEADLINE, texts[i]);
+        operation_destroy (&barrier);
+        world_destroy (&world);
+    }
+}
+
+static void communicators_of_one_name_may_be_made_in_any_order (void **state)
 {
     (void)state;
     world_t *world = world_new (1, "011");
-    group_t groups[] = {{2, {0, 1}}, list_all (world)};
-    operation_t *barrier = make_operation (3, (comm_terms_t){COMM_BARRIER}, 0);
-    for (size_t rank = 0; rank < 3; rank++)
-        start_part (world, &groups[rank > 0], "all", rank, &barrier->parts[rank]);
-    for (size_t rank = 0; rank < 3; rank++)
-        assert_fails (world, &barrier->parts[rank], 10000, NEXUS_INVALID, "with other members");
-    operation_destroy (&barrier);
+    group_t pair = {2, {0, 1}}, all = list_all (world);
+    operation_t *of_pair = make_operation (2, (comm_terms_t){COMM_ALL_REDUCE}, 5);
+    operation_t *of_all = make_operation (3, (comm_terms_t){COMM_ALL_REDUCE}, 5);
+    start_part (world, &pair, "all", 0, &of_pair->parts[0]);
+    for (size_t rank = 1; rank < 3; rank++)
+        start_part (world, &all, "all", rank, &of_all->parts[rank]);
+    run_for (world, 20000);
+    start_part (world, &all, "all", 0, &of_all->parts[0]);
+    operation_check (of_all, world);
+    run_for (world, 200);
+    assert_non_null (strstr (bystander_of (world, 0)->waits_for, "rank 1 (not in this call yet)"));
+    start_part (world, &pair, "all", 1, &of_pair->parts[1]);
+    operation_check (of_pair, world);
+    operation_destroy (&of_pair);
+    operation_destroy (&of_all);
     world_destroy (&world);
 }
 
@@ -657,7 +705,7 @@ static void destroying_ends_own_calls_and_those_that_wait_for_them (void **state
     assert_fails (world, &send->parts[0], 1, NEXUS_CANCELLED, "rank 0 has destroyed");
     run_for (world, 100);
     start_part (world, &group, "all", 1, &send->receive);
-    assert_fails (world, &send->receive, 2000, NEXUS_REMOVED, "rank 0 has destroyed");
+    assert_fails (world, &send->receive, 2000, NEXUS_REMOVED, "rank 0 has ended, or has destroyed");
     start_all (world, &second, barrier);
     operation_check (barrier, world);
     operation_destroy (&send);
@@ -675,7 +723,9 @@ static int run_all (void)
         cmocka_unit_test (a_call_that_is_left_out_is_noticed_after_a_timeout),
         cmocka_unit_test (counts_that_only_a_pair_knows_are_compared),
         cmocka_unit_test (the_receiver_limits_early_data),
-        cmocka_unit_test (other_members_under_one_name_are_noticed),
+        cmocka_unit_test (the_mean_of_integers_does_not_wrap),
+        cmocka_unit_test (a_wait_names_a_member_in_another_communicator),
+        cmocka_unit_test (communicators_of_one_name_may_be_made_in_any_order),
         cmocka_unit_test (a_call_that_waits_names_the_missing_rank),
         cmocka_unit_test (a_failed_call_ends_and_leaves_without_its_peer),
         cmocka_unit_test (messages_that_wait_their_turn_do_not_time_out),
