@@ -11,6 +11,8 @@ import ctypes
 import math
 import os
 import threading
+import time
+import warnings
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
@@ -25,6 +27,8 @@ REDUCTIONS = (*groups.REDUCTIONS, "product", "and", "xor")
 
 _ANY_RANK = -1
 _TIMEOUT_MAX = 10 * 365 * 86400
+#: Seconds without traffic after which a program that may have failed gives up its open calls.
+_PATIENCE = 10.0
 
 
 def _check_int(what: str, value: int, limit: int) -> int:
@@ -111,6 +115,21 @@ class Communicator:
         """Waits for open collectives and sends, except for those whose ``wait`` has timed out."""
         wait_for_all(self._collectives)
         wait_for_all(self._sends)
+
+    def _flush_while_data_moves(self) -> bool:
+        """Like :meth:`flush`, but gives up calls that no other member answers. Returns whether all have ended."""
+        calls = [*self._collectives, *self._sends]
+        traffic, since = None, 0.0
+        for call in calls:
+            while not call._wait(0.1):
+                if traffic != (now := self._group.traffic):
+                    traffic, since = now, time.monotonic()
+                elif time.monotonic() - since > _PATIENCE:
+                    warnings.warn(f"{self!r}: the program ends, and no other member answers its open calls: they are "
+                                  "cancelled. If it has not failed, wait for them before sys.exit")
+                    self.abort()
+                    return False
+        return True
 
     def abort(self) -> None:
         """Releases the communicator. Open calls raise :class:`nexus.Cancelled`."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import atexit
 import ctypes
+import dis
 import math
 import os
 import sys
@@ -17,6 +18,7 @@ import threading
 import warnings
 import weakref
 from collections.abc import Callable, Sequence
+from types import FrameType
 from typing import Any
 
 from nexus import _gpu, _library
@@ -372,7 +374,7 @@ def join() -> Group:
             raise NotFound("this process is not a rank of a Nexus job: start it with "
                            "nexus job submit")
         _joined = Group()
-        atexit.register(_leave_at_exit, _joined)
+        atexit.register(_leave_at_exit, _joined, _find_outermost_frame())
     return _joined
 
 
@@ -381,10 +383,26 @@ def in_job() -> bool:
     return "NEXUS_TASK_FILE" in os.environ
 
 
-def _leave_at_exit(group: Group) -> None:
+def _find_outermost_frame() -> FrameType | None:
+    frame = sys._current_frames().get(threading.main_thread().ident or 0)
+    while frame and frame.f_back:
+        frame = frame.f_back
+    return frame
+
+
+def _has_returned(frame: FrameType | None) -> bool:
+    """Returns whether the program has run to its end. Python tells an exit handler nothing about ``sys.exit``."""
+    return frame is None or dis.opname[frame.f_code.co_code[frame.f_lasti]].startswith("RETURN")
+
+
+def _leave_at_exit(group: Group, program: FrameType | None) -> None:
     """Leaves the group. If an exception has ended the program, the rank must restart soon: then nothing is
-    waited for. But open calls must end before Python frees their buffers."""
-    if getattr(sys, "last_value", None) is None:
+    waited for. After ``sys.exit``, whose code is unknown here, communicators get a short time. But open calls
+    must end before Python frees their buffers."""
+    if os.getpid() != group._pid or not group._handle:
+        return
+    if getattr(sys, "last_value", None) is None and (
+            _has_returned(program) or all(each._flush_while_data_moves() for each in list(group._communicators))):
         group.leave()
-    elif group._watcher.open and os.getpid() == group._pid and group._handle:
+    elif group._watcher.open:
         group._abandon()
