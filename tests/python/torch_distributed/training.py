@@ -1,6 +1,7 @@
 """PyTorch's ways to train on several ranks learn what one process learns from the joined batches."""
 
 import os
+import threading
 from pathlib import Path
 
 import torch
@@ -123,8 +124,17 @@ def check_checkpoint():
     folder = os.path.join(os.environ["SHARED_FOLDER"], "checkpoint")
     model = train(shard(make_model(), dist.init_device_mesh("cpu", (4,))), dist.get_rank(), 4)
     checkpoint.async_save(model.state_dict(), checkpoint_id=f"{folder}-first").result()
-    saving = checkpoint.async_save(model.state_dict(), checkpoint_id=folder, process_group=dist.new_group())
+    trained = threading.Event()
+
+    class Planner(checkpoint.DefaultSavePlanner):
+        def create_local_plan(self):
+            """On one rank, the collectives of the training come first."""
+            assert dist.get_rank() != 1 or trained.wait(100)
+            return super().create_local_plan()
+
+    saving = checkpoint.async_save(model.state_dict(), checkpoint_id=folder, planner=Planner())
     train(model, dist.get_rank(), 4)
+    trained.set()
     saving.result()
     for saved in (folder, f"{folder}-first"):
         loaded = shard(make_model(), dist.init_device_mesh("cpu", (2, 2), mesh_dim_names=("replicate", "shard")))
@@ -180,4 +190,6 @@ def check_documented_script_without_a_change():
         "dist.destroy_process_group()", "import sys; assert (dist.get_backend(), sys.argv[1:]) == ('nexus', ['-x'])"))
     dist.destroy_process_group()
     assert main([str(script), "-x"]) == 0 and main(["missing.py"]) == 66
+    del os.environ["WORLD_SIZE"]  # as without launch: torchrun
+    assert main([str(script)]) == 78
     assert Path(f"checkpoints/step-3/__{dist.get_rank()}_0.distcp").exists()

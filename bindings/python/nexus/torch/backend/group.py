@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 import math
 import os
+import sys
+import threading
 import time
 from collections import Counter
 from collections.abc import Sequence
@@ -67,12 +69,21 @@ def _counts(tensor: torch.Tensor, splits: Sequence[int] | None, size: int) -> li
     return [split * math.prod(tensor.shape[1:]) for split in splits] if splits else None
 
 
+def _is_saving_in_background() -> bool:
+    """Returns whether this is a thread of ``async_save``."""
+    frame = None if threading.get_ident() == threading.main_thread().ident else sys._getframe()
+    while frame and frame.f_globals.get("__name__") != "torch.distributed.checkpoint.state_dict_saver":
+        frame = frame.f_back
+    return frame is not None
+
+
 class ProcessGroup(BaseGroup):
     supports_splitting = True
 
     def __init__(self, store: Any, ranks: tuple[int, ...], timeout: timedelta):
         _made[frozenset(ranks)] += 1
-        self._communicator = Communicator(ranks, name=f"torch.distributed {_made[frozenset(ranks)]}")
+        self._main = Communicator(ranks, name=f"torch.distributed {_made[frozenset(ranks)]}")
+        self._for_saving: Communicator | None = None
         super().__init__(store, self._communicator.rank, len(ranks))
         self.set_timeout(timeout)
         self._reductions = Reductions(self._communicator)
@@ -82,19 +93,35 @@ class ProcessGroup(BaseGroup):
 
     # ---- the group -------------------------------------------------------------------------------------
 
+    @property
+    def _communicator(self) -> Communicator:
+        """The calls of ``async_save`` mix with those of the training in another way on each rank, so they need an
+        order of their own. Scripts for "cpu:gloo,cuda:nccl" get that from the two backends."""
+        if not _is_saving_in_background():
+            return self._main
+        if not self._for_saving:
+            self._for_saving = Communicator(self._main.ranks, name=f"{self._main.name} async_save")
+        self._for_saving.set_timeout(self._timeout)
+        return self._for_saving
+
     def set_timeout(self, timeout: timedelta) -> None:
         by_variable = timeout == dist.default_pg_timeout and "NEXUS_TIMEOUT" in os.environ
         self._timeout = None if by_variable else timeout.total_seconds() or math.inf
-        self._communicator.set_timeout(self._timeout)
+        self._main.set_timeout(self._timeout)
 
     _set_default_timeout = set_timeout
 
     def shutdown(self) -> None:
-        self._communicator.flush()
+        if sys.exc_info()[0] is None:
+            self._main.flush()
+        else:  # in a "finally" of a script that fails
+            self._main._flush_while_data_moves()
         super().shutdown()
 
     def abort(self) -> None:
-        self._communicator.abort()
+        self._main.abort()
+        if self._for_saving:
+            self._for_saving.abort()
         super().shutdown()
 
     def _get_sequence_number_for_group(self) -> int:
@@ -141,8 +168,9 @@ class ProcessGroup(BaseGroup):
     # ---- collectives -----------------------------------------------------------------------------------
 
     def allreduce(self, tensors: Tensors, opts: Any = None) -> Work:
-        tensor = _one(tensors)
-        call = self._reductions.start(tensor, _op(opts))
+        tensor, communicator = _one(tensors), self._communicator
+        call = (self._reductions.start(tensor, _op(opts)) if communicator is self._main
+                else communicator.all_reduce(tensor, _op(opts), async_op=True))
         if getattr(opts, "asyncOp", True) or self._coalesced is not None:
             return self._work(call, [tensor])
         wait(call, None, self._reductions.note)  # a new Work would slow down small calls

@@ -27,7 +27,8 @@ def _add_runtime_error(kind: type[Exception]) -> type[Exception]:
 
 def as_torch_error(error: Exception, note: str = "") -> Exception:
     """Returns the error with a class that is also a ``RuntimeError``, which scripts for gloo and NCCL catch."""
-    return _add_runtime_error(type(error))(f"{error}{note}")  # type: ignore[arg-type]
+    text = str(error).replace("The communicator's timeout", "The timeout of init_process_group or new_group")
+    return _add_runtime_error(type(error))(text + note)  # type: ignore[arg-type]
 
 
 def wait(call: Call[Any], timeout: timedelta | None, note: str) -> None:
