@@ -42,6 +42,12 @@ RECORD_DEFINE (link_piece, 305, 0, "A part of a frame on a channel.", LINK_PIECE
 RECORD_DEFINE (link_status, 22, 0, "The status of a link.", LINK_STATUS)
 #undef RECORD_SELF
 
+/*  A hangup overtakes the data in the mailbox. So a data lane sends itself this, which does not. */
+RECORD_DECLARE (late_hangup, LINK_HANGUP)
+#define RECORD_SELF late_hangup_t
+RECORD_DEFINE (late_hangup, 0, RECORD_DATA_PLANE, "A hangup behind the data.", LINK_HANGUP)
+#undef RECORD_SELF
+
 const record_t *const link_own_records[] = {
     &link_hello_record, &link_credit_record, &link_refusal_record, &link_piece_record,
     &flow_open_record,  &flow_piece_record,  &flow_ack_record};
@@ -120,13 +126,32 @@ static void on_dial (link_t *self, const message_t *message, const link_dial_t *
     reply_done (self->ctx, message);
 }
 
-static void hang_up (link_t *self, peer_t *peer)
+static void try_hang_up (link_t *self, peer_t *peer)
 {
     send_flush (self, peer);
+    if (!drain_is_done (self, peer, &peer->out))
+        return;
     bundle_finish (&peer->out);
     dial_stop (self, peer);
     if (!peer->route)
         send_drop_all (self, peer, DROP_HANGUP);
+}
+
+/*  On a data lane, each step repeats this until all frames have arrived. */
+static void hang_up (link_t *self, peer_t *peer)
+{
+    if (self->config->data)
+        context_send (self->ctx, context_self (self->ctx), &late_hangup_record,
+                      &(late_hangup_t){peer->key});
+    else
+        try_hang_up (self, peer);
+}
+
+static void on_late_hangup (link_t *self, const late_hangup_t *hangup)
+{
+    peer_t *peer = peer_find (self, &hangup->node);
+    if (peer && !(peer->dial && holders_need (peer->dial)))
+        try_hang_up (self, peer);
 }
 
 static void on_hangup (link_t *self, const message_t *message, const link_hangup_t *hangup)
@@ -201,6 +226,7 @@ static void link_receive (void *state, context_t *ctx, const message_t *message)
     }
     const link_dial_t *dial;
     const link_hangup_t *hangup;
+    const late_hangup_t *late;
     const link_subscribe_t *subscribe;
     const down_t *down;
     const path_changed_t *changed = message_body (message, path_changed);
@@ -215,6 +241,8 @@ static void link_receive (void *state, context_t *ctx, const message_t *message)
         on_dial (self, message, dial);
     else if ((hangup = message_body (message, link_hangup)))
         on_hangup (self, message, hangup);
+    else if ((late = message_body (message, late_hangup)))
+        on_late_hangup (self, late);
     else if ((subscribe = message_body (message, link_subscribe)))
         on_subscribe (self, message, subscribe);
     else if (message_body (message, link_load))
@@ -289,8 +317,11 @@ static void step (link_t *self)
 {
     receive_check_budgets (self);
     bundles_step (self);
-    for (peer_t *peer = self->dialled; peer && self->config->data; peer = peer->dial->next)
+    for (peer_t *peer = self->dialled; peer && self->config->data; peer = peer->dial->next) {
         flows_dial_step (self, peer->dial);
+        if (!holders_need (peer->dial))
+            hang_up (self, peer);
+    }
 }
 
 static void link_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
@@ -426,6 +457,7 @@ static void link_stop (void *state, context_t *ctx)
 {
     link_t *self = state;
     link_end_turn (self, ctx);
+    drain_all (self);
     while (self->peers) {
         peer_t *peer = self->peers;
         bundle_finish (&peer->out);

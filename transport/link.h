@@ -106,7 +106,8 @@ extern const behaviour_t link_behaviour;
 RECORD_DECLARE (link_dial, LINK_DIAL)
 
 /*  Closes the connection that this node has opened, and does not open it again. Messages that wait
-    for the node are dropped, unless it has opened a connection, too. The reply is done. */
+    for the node are dropped, unless it has opened a connection, too. A data lane first delivers the
+    earlier messages, if its connection works. The reply is done, and does not wait for that. */
 #define LINK_HANGUP(F)                                                                                 \
     F (KEY, node, _, .flags = RECORD_REQUIRED, .doc = "The public key of the node.")
 RECORD_DECLARE (link_hangup, LINK_HANGUP)

@@ -70,7 +70,7 @@ bundle_t *bundle_upsert (link_t *self, peer_t *peer, connection_t *connection)
     bundle->link = self;
     bundle->peer = peer;
     bundle->connection = connection;
-    bundle->flows = flows_new (&config, link_now_us (self));
+    bundle->flows = flows_new (&config, link_now_us ());
     *array_add (&self->bundles) = bundle;
     connection->bundle = bundle;
     return bundle;
@@ -85,7 +85,7 @@ bool bundle_send (link_t *self, peer_t *peer, connection_t *connection, payload_
     if (!bundle || !flows_takes (bundle->flows, size))
         return false;
     flows_send (bundle->flows, connection->sent,
-                &(record_bytes_t){self->frame.data, self->frame.size}, payload, link_now_us (self));
+                &(record_bytes_t){self->frame.data, self->frame.size}, payload, link_now_us ());
     bundle_touch (bundle);
     return true;
 }
@@ -103,7 +103,7 @@ void bundle_open_flow (bundle_t *bundle, size_t slot, int fd)
 {
     link_t *self = bundle->link;
     bundle->slots[slot].open = true;
-    flows_open (bundle->flows, bundle->slots[slot].number, link_now_us (self));
+    flows_open (bundle->flows, bundle->slots[slot].number, link_now_us ());
     channel_watch (self, bundle->peer, fd);
     metric_add (self->metrics.flows, 1);
     bundle_touch (bundle);
@@ -212,7 +212,7 @@ void bundles_end_turn (link_t *self)
             destroy (self, bundle);
             continue;
         }
-        flows_flush (bundle->flows, link_now_us (self));
+        flows_flush (bundle->flows, link_now_us ());
         bundle->due = false;
     }
     self->due_bundles.count = 0;
@@ -220,7 +220,7 @@ void bundles_end_turn (link_t *self)
 
 static void step (link_t *self, bundle_t *bundle)
 {
-    int64_t now_us = link_now_us (self);
+    int64_t now_us = link_now_us ();
     for (size_t slot = 1; bundle->used && slot < FLOWS_MAX; slot++)
         if (bundle->slots[slot].open && flows_is_dead (bundle->flows, slot, now_us))
             bundle_close_flow (bundle, slot);

@@ -5,9 +5,11 @@
 
     link_flows.c       the bundle: sends on its flows, accepts and closes them
     link_flows_dial.c  opens as many as are wanted, by the way of the connection
+    link_drain.c       waits for what is on its way before the connection closes
 */
 #pragma once
 
+#include "runtime/clock.h"
 #include "transport/flows/flows.h"
 #include "transport/link_private.h"
 
@@ -38,9 +40,10 @@ struct link_bundle {
     int64_t retry_ms;  /* no flow is dialled before that */
 };
 
-static inline int64_t link_now_us (const link_t *self)
+/*  The clock of the context stands still while the link stops. */
+static inline int64_t link_now_us (void)
 {
-    return context_now (self->ctx) / 1000;
+    return clock_now_ns () / 1000;
 }
 
 /*  Makes sure that the bundle is flushed at the end of the turn. */
@@ -101,3 +104,11 @@ void flows_dial_step (link_t *self, dial_t *dial);
 bool flows_dial_take_reply (link_t *self, dial_t *dial, const message_t *reply);
 /*  Returns the bundle with this socket or monitor of a dialled flow, or NULL. */
 bundle_t *flows_dial_find (link_t *self, const void *socket, size_t *ret_slot);
+
+/*  ---- link_drain.c --------------------------------------------------------- */
+
+/*  Returns whether a connection may close: its peer has all that was sent and that waits, or will not
+    say so. Otherwise asks the peer; call it again later. */
+bool drain_is_done (link_t *self, peer_t *peer, connection_t *connection);
+/*  For a link that stops: serves its sockets until that holds for all connections, or for 3 s. */
+void drain_all (link_t *self);

@@ -11,7 +11,7 @@ static bool remove_holder (dial_t *dial, const address_t *actor)
     return false;
 }
 
-static bool is_needed (const dial_t *dial)
+bool holders_need (const dial_t *dial)
 {
     return dial->permanent || dial->holders.count;
 }
@@ -32,10 +32,10 @@ bool holders_hang_up (peer_t *peer, const address_t *actor)
 {
     if (peer->dial && !remove_holder (peer->dial, actor))
         peer->dial->permanent = false;
-    return !peer->dial || !is_needed (peer->dial);
+    return !peer->dial || !holders_need (peer->dial);
 }
 
 bool holders_end (peer_t *peer, const address_t *actor)
 {
-    return peer->dial && remove_holder (peer->dial, actor) && !is_needed (peer->dial);
+    return peer->dial && remove_holder (peer->dial, actor) && !holders_need (peer->dial);
 }

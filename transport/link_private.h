@@ -428,6 +428,8 @@ void holders_add (link_t *self, peer_t *peer, const address_t *actor);
 /*  An actor has hung up, or has ended. These return true if the dial must stop now. */
 bool holders_hang_up (peer_t *peer, const address_t *actor);
 bool holders_end (peer_t *peer, const address_t *actor);
+/*  Returns false if all have hung up, and the dial only lasts until its frames have arrived. */
+bool holders_need (const dial_t *dial);
 
 /*  ---- link_watch.c --------------------------------------------------------- */
 

@@ -198,7 +198,7 @@ static void read_flow_piece (link_t *self, peer_t *peer, connection_t *connectio
     payload_t *payload = bulk ? deliver_take_payload (bulk) : NULL;
     piece_t piece;
     if (!bundle || piece_read (zmq_msg_data (head), zmq_msg_size (head), payload, &piece) == -1 ||
-        flows_receive (bundle->flows, slot, &piece, connection->received, link_now_us (self)) == -1)
+        flows_receive (bundle->flows, slot, &piece, connection->received, link_now_us ()) == -1)
         end_broken_flows (self, peer, connection);
     else {
         bundle->bytes += slot ? zmq_msg_size (head) + piece.payload.size : 0;
@@ -217,7 +217,7 @@ static void read_flow_ack (link_t *self, peer_t *peer, connection_t *connection,
     arena_t arena;
     arena_init (&arena, sizeof memory, memory, sizeof memory);
     if (!bundle || decode_internal (&flow_ack_record, envelope, &arena, &ack) == -1 ||
-        flows_receive_ack (bundle->flows, &ack, link_now_us (self)) == -1)
+        flows_receive_ack (bundle->flows, &ack, link_now_us ()) == -1)
         end_broken_flows (self, peer, connection);
     else
         bundle_touch (bundle);

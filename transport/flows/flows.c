@@ -35,8 +35,11 @@ struct flows {
     int64_t ack_us; /* when the next one may be sent */
     uint64_t echo;  /* that the peer waits for */
 
+    uint64_t awaited, confirmed; /* positions: see flows_confirm */
+
     struct {
-        uint64_t number; /* of the last one */
+        uint64_t number;   /* of the last one */
+        uint64_t confirms; /* its echo shows that all frames before this position have arrived */
         bool open;
         bool queued; /* it went behind pieces */
         int64_t sent_us;
@@ -150,8 +153,10 @@ void flows_send (flows_t *self, uint64_t position, const record_bytes_t *head, p
 
 static bool needs_probe (const flows_t *self, int64_t now_us)
 {
-    return self->config.far && self->sender.backlog.bytes && !self->probe.open &&
-           now_us - self->probe.sent_us >= PROBE_US;
+    if (self->probe.open)
+        return false;
+    return self->sender.backlog.bytes ? self->config.far && now_us - self->probe.sent_us >= PROBE_US
+                                      : self->confirmed < self->awaited;
 }
 
 static void acknowledge (flows_t *self, int64_t now_us)
@@ -178,6 +183,7 @@ static void acknowledge (flows_t *self, int64_t now_us)
     self->ack_us = now_us + self->sender.round_trip_us / ACKS_IN_ROUND_TRIP;
     if (probes) {
         self->probe.number++;
+        self->probe.confirms = self->sender.backlog.bytes ? self->confirmed : self->awaited;
         self->probe.open = true;
         self->probe.queued = self->sender.flows[0].bytes > 0;
         self->probe.sent_us = now_us;
@@ -207,6 +213,13 @@ void flows_step (flows_t *self, int64_t now_us)
         flow_count_step (&self->count, &sample);
     note_burst (self, now_us);
     flows_flush (self, now_us);
+}
+
+/*  A probe follows the plain frames on the first flow, so its echo confirms them. */
+bool flows_confirm (flows_t *self, uint64_t position)
+{
+    self->awaited = position;
+    return self->confirmed >= position;
 }
 
 static bool send_on_first (void *context, piece_t *piece)
@@ -239,6 +252,9 @@ static void take_echo (flows_t *self, int64_t now_us)
     int64_t us = now_us - self->probe.sent_us;
     us = us < 1 ? 1 : us < ROUND_TRIP_US_MAX ? us : ROUND_TRIP_US_MAX;
     self->probe.open = false;
+    self->confirmed = self->probe.confirms;
+    if (!self->config.far)
+        return;
     if (!self->sender.base_us || us < *estimate_us)
         *estimate_us = us;
     else if (!self->probe.queued)

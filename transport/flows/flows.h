@@ -80,6 +80,9 @@ void flows_send (flows_t *self, uint64_t position, const record_bytes_t *head, p
 void flows_flush (flows_t *self, int64_t now_us);
 /*  Handles deadlines, and flushes. Call it every FLOWS_STEP_MS. */
 void flows_step (flows_t *self, int64_t now_us);
+/*  Returns whether the peer has all frames, also the plain ones. position is that of the next frame.
+    If that is not known, later flushes ask the peer. */
+bool flows_confirm (flows_t *self, uint64_t position);
 /*  Sends all that has not arrived on the first flow, which is about to close. Then only
     flows_destroy may follow. */
 void flows_finish (flows_t *self);

@@ -321,6 +321,83 @@ static void a_near_peer_gets_a_flow_for_each_thread_under_load (void **state)
     expect_undisturbed ();
 }
 
+static void hang_up (void)
+{
+    address_t lane = address_local ("lane", 0);
+    message_t *reply = runtime_call (caller.runtime, &lane, &link_hangup_record,
+                                     &(link_hangup_t){.node = peer.pair.public_key}, WAIT_MS, NULL);
+    assert_non_null (reply);
+    message_release (&reply);
+}
+
+/*  Stops a lane as soon as it has taken all chunks out of its mailbox. */
+static void stop_lane (node_t *node)
+{
+    const stream_t *stream = node == &caller ? &to_peer : &to_caller;
+    metric_t *taken = metrics_counter (runtime_metrics (node->runtime), "nexus_link_messages_total",
+                                       "", "link=\"lane\",direction=\"out\"");
+    assert_true (WAIT_FOR ((uint64_t)metric_value (taken) >= stream->sent, WAIT_MS));
+    zactor_destroy (&node->lane);
+}
+
+static void a_hangup_loses_nothing_even_beyond_the_window (void **state)
+{
+    (void)state;
+    connect_nodes (true, 2);
+    exchange ();
+    expect_flows (4);
+    send_chunks (&to_peer, 6 * BURST);
+    hang_up ();
+    expect_all_arrived ();
+    assert_true (WAIT_FOR (to_peer.events == 2 && to_caller.events == 2, WAIT_MS));
+    expect_flows (1);
+}
+
+static void a_dial_during_a_hangup_keeps_the_connection (void **state)
+{
+    (void)state;
+    connect_nodes (false, 2);
+    relay.states[0] = RELAYED_STALLS;
+    send_chunks (&to_peer, BURST);
+    hang_up ();
+    node_dial_at (&caller, "lane", &peer, relay.endpoint);
+    relay.states[0] = RELAYED_PASSES;
+    expect_all_arrived ();
+    exchange ();
+    expect_undisturbed ();
+}
+
+static void a_caller_that_stops_loses_no_pieces (void **state)
+{
+    (void)state;
+    connect_nodes (true, 2);
+    exchange ();
+    expect_flows (4);
+    send_chunks (&to_peer, BURST / 2);
+    stop_lane (&caller);
+    expect_all_arrived ();
+}
+
+static void a_called_lane_that_stops_loses_no_plain_frames (void **state)
+{
+    (void)state;
+    connect_nodes (false, 2);
+    send_chunks (&to_caller, BURST / 2);
+    stop_lane (&peer);
+    expect_all_arrived ();
+}
+
+static void a_lane_stops_although_its_peer_is_silent (void **state)
+{
+    (void)state;
+    connect_nodes (false, 2);
+    relay.states[0] = RELAYED_STALLS;
+    send_chunks (&to_peer, BURST / 2);
+    stop_lane (&caller);
+    assert_true (WAIT_FOR (to_caller.events == 2, WAIT_MS));
+    assert_true (to_peer.arrived < to_peer.sent);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -331,6 +408,11 @@ int main (void)
         cmocka_unit_test_teardown (flows_end_with_their_connection_and_return_with_the_next,
                                    stop_nodes),
         cmocka_unit_test_teardown (a_near_peer_gets_a_flow_for_each_thread_under_load, stop_nodes),
+        cmocka_unit_test_teardown (a_hangup_loses_nothing_even_beyond_the_window, stop_nodes),
+        cmocka_unit_test_teardown (a_dial_during_a_hangup_keeps_the_connection, stop_nodes),
+        cmocka_unit_test_teardown (a_caller_that_stops_loses_no_pieces, stop_nodes),
+        cmocka_unit_test_teardown (a_called_lane_that_stops_loses_no_plain_frames, stop_nodes),
+        cmocka_unit_test_teardown (a_lane_stops_although_its_peer_is_silent, stop_nodes),
     };
     for (size_t i = 0; i < sizeof noise; i++)
         noise[i] = (uint8_t)(i * 2654435761U >> 13);
