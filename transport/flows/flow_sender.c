@@ -151,7 +151,8 @@ static size_t choose_flow (const flow_sender_t *self)
         const flow_load_t *flow = &self->flows[slot];
         if (!flow->open || flow->late || (slot == 0 && self->far && working >= ENOUGH_FLOWS))
             continue;
-        working++;
+        /*  A flow that has ended unnoticed takes nothing, so it never becomes late. */
+        working += !flow->blocked || flow->flights.count;
         uint64_t window = window_of (self, flow);
         double fill = (double)(flow->bytes + FLOW_UNIT) / (double)window;
         if (!flow->blocked && flow->bytes < window && flow->flights.count < FLIGHTS_MAX &&
