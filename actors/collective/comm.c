@@ -37,7 +37,7 @@ void comm_close (comm_t *self, context_t *ctx, const char *reason)
     for (size_t i = 0; i < self->collectives.early.count; i++)
         self->waiting[layout->members[self->collectives.early.items[i].rank]] = true;
     for (size_t i = 0; i < self->messages.envelopes.count; i++)
-        self->waiting[layout->members[self->messages.envelopes.items[i].rank]] = true;
+        self->waiting[layout->members[self->messages.envelopes.items[i]->parcel.rank]] = true;
     collectives_cancel (&self->collectives, ctx, reason);
     messages_cancel (&self->messages, ctx, reason);
     for (size_t member = 0; member < layout->count; member++)

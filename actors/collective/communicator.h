@@ -8,6 +8,7 @@
         comm           one communicator: waits, deadlines, its end
         collectives    matches collective calls by their order
         messages       matches sends and receives
+        queues         finds them by peer and tag
         exchange       one open call: runs a plan
         plan, layout   who sends what to whom; pure
         combine        the reductions; pure

@@ -58,12 +58,19 @@ void early_free (early_t *self)
 
 /*  ---- life ----------------------------------------------------------------------------------- */
 
+static void note_change (exchange_t *self)
+{
+    if (!self->changed && !terms_is_collective (&self->head.terms))
+        *array_add (&self->scope->changed_messages) = self;
+    self->changed = self->scope->changed = true;
+}
+
 static void note_progress (exchange_t *self, context_t *ctx)
 {
     self->progress_ns = self->scope->progress_ns = context_now (ctx);
     if (!terms_is_collective (&self->head.terms))
         self->scope->message_ns[self->call->arguments.peer] = self->progress_ns;
-    self->scope->changed = true;
+    note_change (self);
 }
 
 exchange_t *exchange_new (comm_scope_t *scope, context_t *ctx, comm_call_t *call, uint64_t number)
@@ -78,7 +85,7 @@ exchange_t *exchange_new (comm_scope_t *scope, context_t *ctx, comm_call_t *call
                                .layout = scope->layout.digest};
     self->progress_ns = context_now (ctx);
     call->error.code = NEXUS_OK;
-    scope->changed = true;
+    note_change (self);
     return self;
 }
 
@@ -150,7 +157,7 @@ void exchange_fail (exchange_t *self, context_t *ctx, nexus_code_t code, const c
     drop_pieces (self);
     for (exchange_piece_t *piece = self->unsent; piece; piece = piece->next)
         p2p_detach (self->scope->post->p2p, ctx, piece);
-    self->scope->changed = true;
+    note_change (self);
 }
 
 void exchange_tell (const exchange_t *self, context_t *ctx, const size_t *ranks, size_t count,

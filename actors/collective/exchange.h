@@ -11,6 +11,7 @@
 
 #include "actors/collective/plan.h"
 #include "actors/collective/post.h"
+#include "actors/collective/queues.h"
 
 /*  A call of the program. It belongs to the actor from comm_start until ended is called. */
 typedef struct comm_call comm_call_t;
@@ -22,6 +23,8 @@ struct comm_call {
     void *context;                                     /* for ended */
     nexus_error_t error;                               /* code NEXUS_OK: success */
 };
+
+typedef struct exchange exchange_t;
 
 /*  How another communicator differs, in which a member waits. NEVER: it has used this one. */
 enum { STRANGER_NONE, STRANGER_NAME, STRANGER_RANKS, STRANGER_NEVER };
@@ -37,6 +40,7 @@ typedef struct {
     int64_t *message_ns; /* by member: the same, of sends to it and receives from it */
     uint8_t *strangers;  /* by member: one of STRANGER_... */
     bool changed;        /* an exchange may be over */
+    ARRAY (exchange_t *) changed_messages; /* the sends and receives among these */
 } comm_scope_t;
 
 /*  A parcel that has arrived before its call. */
@@ -52,7 +56,7 @@ typedef struct exchange_task exchange_task_t;
 typedef struct exchange_inlet exchange_inlet_t;
 typedef struct exchange_piece exchange_piece_t;
 
-typedef struct {
+struct exchange {
     comm_scope_t *scope;
     comm_call_t *call;
     comm_head_t head; /* of its pieces */
@@ -70,7 +74,13 @@ typedef struct {
     size_t *lookup;           /* their indexes, sorted by rank and stream */
     size_t tasks_left;
     exchange_piece_t *unsent; /* a list */
-} exchange_t;
+
+    /*  Of a send or a receive. */
+    bool changed;   /* it is in changed_messages */
+    size_t index;   /* among the open ones */
+    uint64_t order; /* of its start */
+    queues_link_t link;
+};
 
 /*  Keeps a copy of a parcel, and counts it for its sender. Release it with early_free. */
 early_t early_keep (post_t *post, size_t rank, const comm_head_t *head, payload_t *data);

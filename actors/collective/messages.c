@@ -5,6 +5,15 @@
 
 #include <stdio.h>
 
+/*  The kinds of queues. The first three are found by the number of a send, the others by a tag. */
+enum { SENDS, MATCHED_RECEIVES, NUMBERED_ENVELOPES, RECEIVES, ENVELOPES };
+#define ANY_RANK UINT64_MAX
+
+static queues_key_t tag_key (uint64_t kind, uint64_t rank, const comm_terms_t *terms)
+{
+    return (queues_key_t){kind, rank, PLANTED (TAG_IGNORED) ? 0 : (uint64_t)terms->tag};
+}
+
 static bool is_send (const exchange_t *exchange)
 {
     return exchange->head.terms.operation == COMM_SEND;
@@ -37,23 +46,23 @@ void messages_mark_awaited (const exchange_t *exchange, bool *members)
 /*  Returns the open send or matched receive of a message. */
 static exchange_t *find_exchange (const messages_t *self, bool sends, size_t rank, uint64_t number)
 {
-    for (size_t i = 0; i < self->open.count; i++) {
-        exchange_t *exchange = self->open.items[i];
-        if (exchange->head.number == number && is_send (exchange) == sends &&
-            !is_unmatched (exchange) && peer_rank (exchange) == rank)
-            return exchange;
-    }
-    return NULL;
+    return queues_first (&self->queues,
+                         (queues_key_t){sends ? SENDS : MATCHED_RECEIVES, rank, number});
 }
 
-static void drop_envelope (messages_t *self, context_t *ctx, size_t index)
+static void drop_envelope (messages_t *self, context_t *ctx, envelope_t *envelope)
 {
-    early_t *envelope = &self->envelopes.items[index];
-    if (envelope->head.kind == COMM_MESSAGE)
-        post_return_credit (self->scope->post, ctx, envelope->rank,
-                            envelope->data ? envelope->data->size : 0);
-    early_free (envelope);
-    array_remove (&self->envelopes, index);
+    early_t *parcel = &envelope->parcel;
+    if (parcel->head.kind == COMM_MESSAGE)
+        post_return_credit (self->scope->post, ctx, parcel->rank,
+                            parcel->data ? parcel->data->size : 0);
+    early_free (parcel);
+    queues_remove (&self->queues, &envelope->by_peer);
+    queues_remove (&self->queues, &envelope->by_tag);
+    queues_remove (&self->queues, &envelope->by_number);
+    self->envelopes.items[self->envelopes.count - 1]->index = envelope->index;
+    array_remove_unordered (&self->envelopes, envelope->index);
+    free (envelope);
 }
 
 /*  ---- failures ------------------------------------------------------------------------------- */
@@ -66,13 +75,10 @@ static void take_abort (messages_t *self, context_t *ctx, size_t rank, const com
     exchange_t *exchange = find_exchange (self, !from_sender, rank, head->number);
     if (exchange && !exchange_is_over (exchange))
         exchange_fail (exchange, ctx, code, reason);
-    for (size_t i = 0; from_sender && i < self->envelopes.count; i++) {
-        const early_t *envelope = &self->envelopes.items[i];
-        if (envelope->rank == rank && envelope->head.number == head->number) {
-            drop_envelope (self, ctx, i);
-            break;
-        }
-    }
+    envelope_t *envelope =
+        queues_first (&self->queues, (queues_key_t){NUMBERED_ENVELOPES, rank, head->number});
+    if (from_sender && envelope)
+        drop_envelope (self, ctx, envelope);
 }
 
 void messages_abort (messages_t *self, exchange_t *exchange, context_t *ctx, nexus_code_t code,
@@ -122,12 +128,14 @@ void messages_check_members (messages_t *self, context_t *ctx)
 
 /*  ---- matching ------------------------------------------------------------------------------- */
 
-static bool fits (const exchange_t *receive, const early_t *envelope)
+/*  Returns the oldest receive that waits with exactly this rank and tag. */
+static exchange_t *find_receive (messages_t *self, uint64_t rank, const comm_terms_t *terms)
 {
-    const comm_arguments_t *arguments = &receive->call->arguments;
-    return is_unmatched (receive) && !exchange_has_failed (receive) &&
-           (arguments->terms.tag == envelope->head.terms.tag || PLANTED (TAG_IGNORED)) &&
-           (arguments->peer < 0 || peer_rank (receive) == envelope->rank);
+    exchange_t *receive;
+    while ((receive = queues_first (&self->queues, tag_key (RECEIVES, rank, terms))) &&
+           exchange_has_failed (receive))
+        queues_remove (&self->queues, &receive->link);
+    return receive;
 }
 
 /*  Completes a send of this member to itself. */
@@ -140,9 +148,9 @@ static void copy_own (const messages_t *self, context_t *ctx, const exchange_t *
     exchange_agree (send, ctx);
 }
 
-static void match (messages_t *self, context_t *ctx, exchange_t *receive, size_t index)
+static void match (messages_t *self, context_t *ctx, exchange_t *receive, envelope_t *taken)
 {
-    const early_t envelope = self->envelopes.items[index];
+    const early_t envelope = taken->parcel;
     const comm_terms_t *sent = &envelope.head.terms, *wanted = &receive->head.terms;
     const size_t own = self->scope->post->rank;
     char texts[2][TERMS_TEXT_MAX];
@@ -151,6 +159,9 @@ static void match (messages_t *self, context_t *ctx, exchange_t *receive, size_t
     receive->call->arguments.peer = (int64_t)self->scope->layout.members[envelope.rank];
     receive->head.number = envelope.head.number;
     receive->agreed = true;
+    queues_remove (&self->queues, &receive->link);
+    queues_add (&self->queues, &receive->link,
+                (queues_key_t){MATCHED_RECEIVES, envelope.rank, envelope.head.number}, receive);
     exchange_start (receive, ctx);
     if (sent->type != wanted->type || sent->count != wanted->count)
         rc = nexus_error_set (&error, NEXUS_INVALID,
@@ -163,7 +174,7 @@ static void match (messages_t *self, context_t *ctx, exchange_t *receive, size_t
         rc = exchange_receive (receive, ctx, envelope.rank, &envelope.head, envelope.data, &error);
     else
         exchange_tell (receive, ctx, &envelope.rank, 1, COMM_GO, NULL);
-    drop_envelope (self, ctx, index);
+    drop_envelope (self, ctx, taken);
     if (rc < 0)
         messages_abort (self, receive, ctx, error.code, error.text);
 }
@@ -171,13 +182,21 @@ static void match (messages_t *self, context_t *ctx, exchange_t *receive, size_t
 static void take_envelope (messages_t *self, context_t *ctx, size_t rank, const comm_head_t *head,
                            payload_t *data)
 {
-    const size_t index = self->envelopes.count;
-    *array_add (&self->envelopes) = early_keep (self->scope->post, rank, head, data);
-    for (size_t i = 0; i < self->open.count; i++)
-        if (fits (self->open.items[i], &self->envelopes.items[index])) {
-            match (self, ctx, self->open.items[i], index);
-            return;
-        }
+    envelope_t *envelope = memory_new (sizeof (*envelope));
+    envelope->parcel = early_keep (self->scope->post, rank, head, data);
+    envelope->index = self->envelopes.count;
+    *array_add (&self->envelopes) = envelope;
+    exchange_t *named = find_receive (self, rank, &head->terms);
+    exchange_t *any = find_receive (self, ANY_RANK, &head->terms);
+    if (named || any) {
+        match (self, ctx, !any || (named && named->order < any->order) ? named : any, envelope);
+        return;
+    }
+    queues_t *queues = &self->queues;
+    queues_add (queues, &envelope->by_peer, tag_key (ENVELOPES, rank, &head->terms), envelope);
+    queues_add (queues, &envelope->by_tag, tag_key (ENVELOPES, ANY_RANK, &head->terms), envelope);
+    queues_add (queues, &envelope->by_number,
+                (queues_key_t){NUMBERED_ENVELOPES, rank, head->number}, envelope);
 }
 
 static void start_send (messages_t *self, context_t *ctx, exchange_t *send)
@@ -186,6 +205,7 @@ static void start_send (messages_t *self, context_t *ctx, exchange_t *send)
     const size_t rank = peer_rank (send), size = size_of (&send->head.terms);
     comm_head_t offer = send->head;
     offer.kind = COMM_OFFER;
+    queues_add (&self->queues, &send->link, (queues_key_t){SENDS, rank, send->head.number}, send);
     check_members (send, ctx);
     if (exchange_has_failed (send))
         return;
@@ -204,14 +224,20 @@ void messages_start (messages_t *self, context_t *ctx, comm_call_t *call)
 {
     const bool sends = call->arguments.terms.operation == COMM_SEND;
     exchange_t *exchange = exchange_new (self->scope, ctx, call, sends ? self->next++ : 0);
+    exchange->order = self->started++;
+    exchange->index = self->open.count;
     *array_add (&self->open) = exchange;
     if (sends) {
         start_send (self, ctx, exchange);
         return;
     }
-    for (size_t i = 0; is_unmatched (exchange) && i < self->envelopes.count; i++)
-        if (fits (exchange, &self->envelopes.items[i]))
-            match (self, ctx, exchange, i);
+    const comm_terms_t *terms = &exchange->head.terms;
+    const uint64_t rank = call->arguments.peer < 0 ? ANY_RANK : peer_rank (exchange);
+    envelope_t *envelope = queues_first (&self->queues, tag_key (ENVELOPES, rank, terms));
+    if (envelope)
+        match (self, ctx, exchange, envelope);
+    else
+        queues_add (&self->queues, &exchange->link, tag_key (RECEIVES, rank, terms), exchange);
     check_members (exchange, ctx);
 }
 
@@ -242,13 +268,18 @@ void messages_receive (messages_t *self, context_t *ctx, size_t rank, const comm
 
 void messages_reap (messages_t *self, context_t *ctx)
 {
-    size_t kept = 0;
-    for (size_t i = 0; i < self->open.count; i++)
-        if (exchange_is_over (self->open.items[i]))
-            exchange_end (&self->open.items[i], ctx);
-        else
-            self->open.items[kept++] = self->open.items[i];
-    self->open.count = kept;
+    comm_scope_t *scope = self->scope;
+    for (size_t i = 0; i < scope->changed_messages.count; i++) {
+        exchange_t *exchange = scope->changed_messages.items[i];
+        exchange->changed = false;
+        if (!exchange_is_over (exchange))
+            continue;
+        queues_remove (&self->queues, &exchange->link);
+        self->open.items[self->open.count - 1]->index = exchange->index;
+        array_remove_unordered (&self->open, exchange->index);
+        exchange_end (&exchange, ctx);
+    }
+    scope->changed_messages.count = 0;
 }
 
 void messages_cancel (messages_t *self, context_t *ctx, const char *reason)
@@ -257,7 +288,7 @@ void messages_cancel (messages_t *self, context_t *ctx, const char *reason)
         if (!exchange_is_over (self->open.items[i]))
             messages_abort (self, self->open.items[i], ctx, NEXUS_CANCELLED, reason);
     while (self->envelopes.count)
-        drop_envelope (self, ctx, self->envelopes.count - 1);
+        drop_envelope (self, ctx, self->envelopes.items[0]);
 }
 
 void messages_free (messages_t *self, context_t *ctx)
@@ -266,4 +297,6 @@ void messages_free (messages_t *self, context_t *ctx)
         exchange_end (&self->open.items[i], ctx);
     array_free (&self->open);
     array_free (&self->envelopes);
+    array_free (&self->scope->changed_messages);
+    queues_free (&self->queues);
 }

@@ -9,10 +9,18 @@
 #include "actors/collective/exchange.h"
 
 typedef struct {
+    early_t parcel;
+    size_t index; /* in envelopes */
+    queues_link_t by_peer, by_tag, by_number;
+} envelope_t;
+
+typedef struct {
     comm_scope_t *scope;
-    ARRAY (exchange_t *) open; /* sends and receives, in the order of their start */
-    ARRAY (early_t) envelopes;
-    uint64_t next; /* the number of the next send */
+    ARRAY (exchange_t *) open;      /* sends and receives, in any order */
+    ARRAY (envelope_t *) envelopes; /* that no receive has taken, in any order */
+    queues_t queues;                /* finds both */
+    uint64_t next;                  /* the number of the next send */
+    uint64_t started;               /* calls */
 } messages_t;
 
 /*  Ends all calls, which must have failed. */

@@ -400,6 +400,45 @@ static void the_receiver_limits_early_data (void **state)
         operation_destroy (&sums[i]);
 }
 
+/*  Each tag has two messages. The receives name the tags in the opposite order, and a third of them no
+    peer. They start before the sends, and then after them. */
+static void many_open_messages_find_their_receives (void **state)
+{
+    (void)state;
+    enum { COUNT = 3000 };
+    struct {
+        call_t call;
+        int32_t value;
+    }(*ends)[COUNT] = memory_new (2 * sizeof (*ends));
+    world_t *world = world_new (1, "01");
+    const uint64_t handles[] = {open_comm (world, 0, "all", (int64_t[]){0, 1}, 2),
+                                open_comm (world, 1, "all", (int64_t[]){0, 1}, 2)};
+    for (size_t first = 0; first < 2; first++) {
+        for (size_t turn = 0; turn < 2; turn++) {
+            const size_t rank = first ^ turn;
+            for (int32_t i = 0; i < COUNT; i++) {
+                const comm_buffer_t buffer = {&ends[rank][i].value, 1};
+                ends[rank][i].value = rank ? -1 : i;
+                ends[rank][i].call.call.arguments =
+                    (comm_arguments_t){.terms = {rank ? COMM_RECEIVE : COMM_SEND, COMM_INT32,
+                                                 .tag = (rank ? COUNT - 1 - i : i) / 2, .count = 1},
+                                       .input = rank ? (comm_buffer_t){0} : buffer,
+                                       .output = rank ? buffer : (comm_buffer_t){0},
+                                       .peer = rank ? -(i % 3 == 0) : 1};
+                start_call (world, rank, handles[rank], &ends[rank][i].call);
+            }
+            run_for (world, 500);
+        }
+        for (int32_t i = 0; i < COUNT; i++) {
+            run_until (world, &ends[0][i].call.ended, 10000);
+            run_until (world, &ends[1][i].call.ended, 10000);
+            assert_int_equal (ends[1][i].value, (COUNT - 1 - i) ^ 1);
+        }
+    }
+    world_destroy (&world);
+    free (ends);
+}
+
 /*  The inputs have random bits, so many sums overflow. */
 static void the_mean_of_integers_does_not_wrap (void **state)
 {
@@ -723,6 +762,7 @@ static int run_all (void)
         cmocka_unit_test (a_call_that_is_left_out_is_noticed_after_a_timeout),
         cmocka_unit_test (counts_that_only_a_pair_knows_are_compared),
         cmocka_unit_test (the_receiver_limits_early_data),
+        cmocka_unit_test (many_open_messages_find_their_receives),
         cmocka_unit_test (the_mean_of_integers_does_not_wrap),
         cmocka_unit_test (a_wait_names_a_member_in_another_communicator),
         cmocka_unit_test (communicators_of_one_name_may_be_made_in_any_order),
