@@ -241,7 +241,7 @@ static bool wait_for_end (nexus_call_t *self, int64_t timeout_ms)
     until.tv_nsec = ns % 1000000000;
     pthread_mutex_lock (&self->lock);
     int rc = 0;
-    while (!self->ended && rc == 0)
+    while (!self->ended && rc == 0 && timeout_ms)
         rc = timeout_ms < 0 ? pthread_cond_wait (&self->changed, &self->lock)
                             : pthread_cond_timedwait (&self->changed, &self->lock, &until);
     bool ended = self->ended;

@@ -8,6 +8,7 @@
 from __future__ import annotations
 
 import ctypes
+import functools
 import math
 import os
 import threading
@@ -18,8 +19,8 @@ from typing import Any
 
 from nexus import _library
 from nexus import group as groups
-from nexus._call import Call, Other, Started, wait_for_all
-from nexus._staging import Staging
+from nexus._call import _SLICE, Call, Other, Started, wait_for_all
+from nexus._staging import Kind, Staging
 from nexus.errors import Cancelled, Invalid
 
 #: In the order of ``nexus_reduction_t``.
@@ -38,9 +39,10 @@ def _check_int(what: str, value: int, limit: int) -> int:
     return int(value)
 
 
-def _choose(op: str, staging: Staging) -> int:
+@functools.cache
+def _choose(op: str, kind: Kind) -> int:
     number = groups.choose("op", REDUCTIONS, op)
-    staging.kind.check_reduction(op)
+    kind.check_reduction(op)
     return number
 
 
@@ -121,7 +123,7 @@ class Communicator:
         calls = [*self._collectives, *self._sends]
         traffic, since = None, 0.0
         for call in calls:
-            while not call._wait(0.1):
+            while not call._wait(_SLICE):
                 if traffic != (now := self._group.traffic):
                     traffic, since = now, time.monotonic()
                 elif time.monotonic() - since > _PATIENCE:
@@ -166,7 +168,15 @@ class Communicator:
 
         started = self._start(function, staging, *arguments)
         self._sequence += 1
-        return self._run([started], finish, self._collectives, async_op)
+        if async_op:
+            return self._run([started], finish, self._collectives, True)
+        call = None
+        try:
+            started.wait(_SLICE)  # most small calls end here, and a Call would slow them down
+        finally:
+            if started.handle:  # also after Ctrl-C, something must keep the buffers
+                call = self._run([started], finish, self._collectives, True)
+        return call.wait() if call else finish()
 
     def _check_own(self, buffers: Any, count: int, what: str) -> None:
         if buffers[self.rank].count != count:
@@ -180,15 +190,15 @@ class Communicator:
         staging = Staging()
         data, count = staging.add(array, True, True)
         return self._collective("nexus_comm_all_reduce", staging, array, async_op, data, data, count,
-                                staging.kind.type, _choose(op, staging))
+                                staging.kind.type, _choose(op, staging.kind))
 
     def reduce(self, array: Any, op: str = "mean", root: int = 0, *, async_op: bool = False) -> Any:
         """Like :meth:`all_reduce`, but changes only the array of ``root``."""
         staging = Staging()
         data, count = staging.add(array, True, root == self.rank)
         return self._collective("nexus_comm_reduce", staging, array, async_op, data,
-                                data if root == self.rank else None, count, staging.kind.type, _choose(op, staging),
-                                _check_int("root", root, self.size))
+                                data if root == self.rank else None, count, staging.kind.type,
+                                _choose(op, staging.kind), _check_int("root", root, self.size))
 
     def reduce_scatter(self, output: Any, inputs: Any, op: str = "mean", *, async_op: bool = False) -> Any:
         """Gives member i the reduction of part i of all members' inputs."""
@@ -197,7 +207,7 @@ class Communicator:
         data, count = staging.add(output, False, True)
         self._check_own(parts, count, "the output of reduce_scatter")
         return self._collective("nexus_comm_reduce_scatter", staging, output, async_op, parts, data,
-                                staging.kind.type, _choose(op, staging))
+                                staging.kind.type, _choose(op, staging.kind))
 
     def broadcast(self, array: Any, root: int = 0, *, async_op: bool = False) -> Any:
         """Copies the array of ``root`` into those of all members."""

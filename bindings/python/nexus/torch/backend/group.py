@@ -20,7 +20,7 @@ from nexus.communicator import Communicator
 from nexus.errors import Deadline, Error, Invalid, Removed
 from nexus.torch.backend.base import BaseGroup
 from nexus.torch.backend.reductions import Reductions
-from nexus.torch.backend.work import Work, as_torch_error, dist, wait
+from nexus.torch.backend.work import Work, as_torch_error, dist
 
 Tensors = list[torch.Tensor]
 
@@ -31,6 +31,7 @@ _OPS = {int(getattr(dist.ReduceOp.RedOpType, theirs)): ours for theirs, ours in 
 #: How many groups of these ranks this process has made. torch's own names can differ between the members. The
 #: order of the ranks does not count: all groups of the whole job name their rounds at the same aggregators.
 _made: Counter[frozenset[int]] = Counter()
+_MAIN_THREAD = threading.main_thread().ident
 
 
 # Scripts may also call the short forms of torch's class: a tensor for a list, and the operation or the root for options.
@@ -71,7 +72,7 @@ def _counts(tensor: torch.Tensor, splits: Sequence[int] | None, size: int) -> li
 
 def _is_saving_in_background() -> bool:
     """Returns whether this is a thread of ``async_save``."""
-    frame = None if threading.get_ident() == threading.main_thread().ident else sys._getframe()
+    frame = None if threading.get_ident() == _MAIN_THREAD else sys._getframe()
     while frame and frame.f_globals.get("__name__") != "torch.distributed.checkpoint.state_dict_saver":
         frame = frame.f_back
     return frame is not None
@@ -168,13 +169,19 @@ class ProcessGroup(BaseGroup):
     # ---- collectives -----------------------------------------------------------------------------------
 
     def allreduce(self, tensors: Tensors, opts: Any = None) -> Work:
-        tensor, communicator = _one(tensors), self._communicator
-        call = (self._reductions.start(tensor, _op(opts)) if communicator is self._main
-                else communicator.all_reduce(tensor, _op(opts), async_op=True))
-        if getattr(opts, "asyncOp", True) or self._coalesced is not None:
-            return self._work(call, [tensor])
-        wait(call, None, self._reductions.note)  # a new Work would slow down small calls
-        return self._ended
+        tensor, op, communicator = _one(tensors), _op(opts), self._communicator
+        is_direct = communicator is not self._main or self._reductions.is_direct(tensor, op)
+        if not is_direct:
+            call = self._reductions.start(tensor, op)
+        elif getattr(opts, "asyncOp", True) or self._coalesced is not None:
+            call = communicator.all_reduce(tensor, op, async_op=True)
+        else:
+            try:
+                communicator.all_reduce(tensor, op)
+            except Error as error:
+                raise as_torch_error(error, self._reductions.note) from None
+            return self._ended  # a new Work would slow down small calls
+        return self._work(call, [tensor])
 
     def allreduce_coalesced(self, tensors: Tensors, opts: Any = None) -> Work:
         op = _op(opts)

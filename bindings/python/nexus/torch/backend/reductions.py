@@ -48,13 +48,15 @@ class Reductions:
                      "elements)" if self._aggregates else "")
         """For the texts of errors."""
 
-    def start(self, tensor: torch.Tensor, op: str) -> Call[Any]:
-        if tensor.is_sparse:
-            return self._start_sparse(tensor, op)
+    def is_direct(self, tensor: torch.Tensor, op: str) -> bool:
+        """Returns whether it is one call of the communicator."""
         # An empty tensor looks like an announcement, so it must take the same way.
-        if (self._aggregates and op in _AGGREGATED_OPS and tensor.dtype in _AGGREGATED_TYPES
-                and not 0 < tensor.numel() * tensor.element_size() < AGGREGATED_BYTES_MIN):
-            return self._start_aggregated(unwrap(tensor), op)
+        return not (tensor.is_sparse or (self._aggregates and op in _AGGREGATED_OPS and tensor.dtype in _AGGREGATED_TYPES
+                                         and not 0 < tensor.numel() * tensor.element_size() < AGGREGATED_BYTES_MIN))
+
+    def start(self, tensor: torch.Tensor, op: str) -> Call[Any]:
+        if not self.is_direct(tensor, op):
+            return self._start_sparse(tensor, op) if tensor.is_sparse else self._start_aggregated(unwrap(tensor), op)
         call: Call[Any] = self._communicator.all_reduce(tensor, op, async_op=True)
         return call
 
