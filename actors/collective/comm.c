@@ -88,11 +88,12 @@ static void set_absent (comm_t *self, context_t *ctx, size_t member, const char 
 void comm_lose (comm_t *self, context_t *ctx, size_t rank, const char *why)
 {
     char text[COMM_TEXT_MAX];
-    snprintf (
-        text, sizeof (text),
-        "this call needs rank %zu, which %.80s. See the log of that rank. A communicator does "
-        "not survive the restart of a member: with launch: torchrun, all ranks restart together",
-        rank, why);
+    snprintf (text, sizeof (text),
+              "this call needs rank %zu, which %.80s. Its log, or nexus job show, says why. A "
+              "communicator "
+              "does not survive the restart of a member: all ranks must restart, as they do with "
+              "launch: torchrun",
+              rank, why);
     set_absent (self, ctx, self->scope.layout.members[rank], text);
 }
 

@@ -283,7 +283,9 @@ static void receive_receipt (p2p_t *self, context_t *ctx, const message_t *messa
         return;
     outbox_acknowledge (self->outbox, ctx, label->rank, label->received);
     if (receipt->closed)
-        lose (self, ctx, label->rank, "has left the group");
+        lose (self, ctx, label->rank,
+              label->received ? "has left the group"
+                              : "has left the group, or has used communicators in more programs");
     else if (receipt->missing)
         outbox_repeat (self->outbox, ctx, label->rank, label->pass);
 }

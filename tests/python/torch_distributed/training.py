@@ -166,7 +166,7 @@ def check_functional_collectives():
         assert gathered.tolist() == [0, 0, 1, 1, 2, 2, 3, 3]
         own = ops.wait_tensor(ops.reduce_scatter_tensor_out(gathered, "sum", 4, name, out=torch.empty(2)))
         assert torch.equal(own, 4 * x)
-        peer = dist.get_rank() ^ 1
+        peer = dist.get_rank() ^ 1  # with gloo, PyTorch's own kernel leaves a call that it warns of at the exit
         ends = ops.batch_p2p_ops(["isend", "irecv"], [peer, peer], [0, 0], [x, torch.empty(2)], name)
         assert [ops.wait_tensor(end).tolist() for end in ends] == [[], [peer, peer]]
 
