@@ -128,7 +128,8 @@ class Staging:
         address, total = self.add(arrays, not write, write)
         parts, total = self.kind.parts, total // self.kind.parts
         if counts is None and total % members:
-            raise Invalid(f"{what}: cannot cut {total} elements into {members} equal parts")
+            raise Invalid(f"{what}: cannot cut {total} elements into {members} equal parts: it needs one part for "
+                          "each member")
         if counts is None:
             counts = [total // members] * members
         if len(counts) != members or sum(counts) != total or min(counts) < 0:

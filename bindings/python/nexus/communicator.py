@@ -121,7 +121,9 @@ class Communicator:
     def _flush_while_data_moves(self) -> bool:
         """Like :meth:`flush`, but gives up calls that no other member answers. Returns whether all have ended."""
         calls = [*self._collectives, *self._sends]
-        traffic, since = None, 0.0
+        if not calls:
+            return True
+        traffic, since = self._group.traffic, time.monotonic()
         for call in calls:
             while not call._wait(_SLICE):
                 if traffic != (now := self._group.traffic):

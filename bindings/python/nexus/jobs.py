@@ -214,12 +214,12 @@ async def submit(connection: Connection, job: Job | str | os.PathLike[str] | Map
                                                      headers={"Content-Type": kind}))
 
     labelled = await transport.call(lambda: _backend_label.add(Document(text), folder))
+    info: JobInfo | None = None
     try:
         info = await post(labelled or text)
     except Invalid:
         if not labelled:
             raise
-        info = None
     info = info or await post(text)  # its error names the lines that the user has written
     _needs.explain_secrets(info.spec.env)
     return info.id

@@ -198,7 +198,7 @@ def check_work():
 def check_timeouts():
     rank, impatient, group = dist.get_rank(), dist.new_group([0, 3], timeout=SOON), dist.new_group()
     if rank == 0:
-        with pytest.raises(RuntimeError, match="all_reduce.*rank.* 3"):
+        with pytest.raises(RuntimeError, match="all_reduce.*rank.* 3.*timeout of init_process_group"):
             dist.all_reduce(full(0), group=impatient)
     dist.monitored_barrier(group)
     for late in (False, True):
@@ -284,7 +284,7 @@ def check_store_and_second_start():
     dist.barrier()
     dist.destroy_process_group()
 
-    with pytest.raises(nexus.Invalid, match="world size is 8, but the job has 4 ranks"):
+    with pytest.raises(nexus.Invalid, match="world size is 8, but that of the job is 4"):
         dist.init_process_group("nexus", rank=rank, world_size=8)
     dist.init_process_group("gloo")
     assert uses_master_port()

@@ -30,8 +30,9 @@ Handler = Callable[..., Iterator[tuple[Any, int, int]]]
 
 def _check_size(size: int, group: groups.Group) -> None:
     if size != group.world_size:
-        raise Invalid(f"the world size is {size}, but the job has {group.world_size} ranks: with the backend nexus, each "
-                      "rank is one process. Start the script without torchrun or spawn, and set gang.min instead")
+        raise Invalid(f"the world size is {size}, but that of the job is {group.world_size}: with the backend nexus, "
+                      "each rank is one process. Start the script without torchrun or spawn, and set --ranks or "
+                      "gang.min instead")
 
 
 def _join() -> groups.Group:
