@@ -20,7 +20,7 @@ static bool names_backend (const char *path, const char *backend)
     return false;
 }
 
-static bool uses_only_nexus (const char *path)
+bool job_backend_is_nexus (const char *path)
 {
     return path && program_contains (path, "init_process_group") &&
            names_backend (path, JOB_BACKEND_NEXUS) && !names_backend (path, "gloo") &&
@@ -43,7 +43,7 @@ static bool runs_on_nexus (const job_spec_t *spec, const char *folder, arena_t *
             if (is_module && is_word (at, size, "nexus.torch"))
                 return true;
             if (size > 3 && memcmp (at + size - 3, ".py", 3) == 0 &&
-                uses_only_nexus (
+                job_backend_is_nexus (
                     arena_printf (arena, "%s/%.*s", *at == '/' ? "" : folder, (int)size, at)))
                 return true;
             is_module = is_word (at, size, "-m");

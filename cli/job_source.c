@@ -3,6 +3,7 @@
 
 #include "actors/protocol/job_input.h"
 #include "cli/command.h"
+#include "cli/job_backend.h"
 #include "cli/job_needs.h"
 #include "cli/left_behind.h"
 #include "cli/program.h"
@@ -120,15 +121,16 @@ static void add_aggregators (job_spec_t *spec)
 
 /*  Sets what the options have left open. With the word "nexus", the program imports the package or
     is linked to libnexus, and needs aggregators. Otherwise init_process_group needs the variables
-    of torchrun. */
+    of torchrun, as it does with the backend "nexus". */
 static void choose_defaults (const reader_t *self, job_source_t *source)
 {
     bool uses_nexus = program_contains (self->file, "nexus");
     source->chooses_shards = options_source (self->options, "shards") == OPTION_UNSET;
     if (uses_nexus && source->chooses_shards)
         add_aggregators (&source->spec);
-    if (!uses_nexus && options_source (self->options, "launch") == OPTION_UNSET &&
-        program_contains (self->file, "init_process_group"))
+    if (options_source (self->options, "launch") == OPTION_UNSET &&
+        (uses_nexus ? job_backend_is_nexus (self->file)
+                    : program_contains (self->file, "init_process_group")))
         source->spec.launch = LAUNCH_TORCHRUN;
 }
 

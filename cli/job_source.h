@@ -17,7 +17,7 @@
     {"gpus", 0, "N", .doc = "Reserve N GPUs for each rank."}, \
     {"memory", 0, "SIZE", .doc = "Reserve this much memory for each rank: 4GiB"}, \
     {"shards", 0, "N", .doc = "Start N aggregators, which exchange gradients between ranks. Default for a program that uses nexus: one for each core or GPU of its ranks, at most 16."}, \
-    {"launch", 0, "STYLE", .doc = "torchrun: start the ranks as PyTorch's torchrun does. Default for a program that uses init_process_group without nexus. plain: only start them."}, \
+    {"launch", 0, "STYLE", .doc = "torchrun: start the ranks as PyTorch's torchrun does. Default for a program that uses init_process_group without nexus, or with the backend nexus. plain: only start them."}, \
     {"site", 0, "SITE", .doc = "Use only workers of this site. Repeat the option for several sites."}, \
     {"name", 0, "NAME", .doc = "Set the job's name. Default for a program: the name of FILE."}, \
     {"env", 0, "NAME=VALUE", .doc = "Set an environment variable. Repeat the option for several."}, \

@@ -278,6 +278,8 @@ PROGRAMS = [
     ({"a.c": "int main;"}, "is not executable"),
     ({"a.py": "import nexus"}, {"aggregation.shards": 2, "launch": "plain"}),
     ({"a.py": "init_process_group()"}, {"aggregation.shards": 0, "launch": "torchrun"}),
+    ({"a.py": "import nexus.torch; init_process_group('nexus')"}, {"launch": "torchrun", "labels": {"backend": "nexus"}}),
+    ({"a.py": "import nexus.torch; init_process_group('gloo')"}, {"launch": "plain"}),
     ({"a.py": "import b", "b.py": "import nexus; nexus.join()"}, {"aggregation.shards": 2}),
     ({"a.sh": "python3 -m src.b", "src/b.py": "def f():\r\n\tfrom nexus.torch import x"}, {"aggregation.shards": 2}),
     ({"a.py": "import b", "b.py": "try: import os, nexus.torch as t"}, {"aggregation.shards": 2}),

@@ -18,7 +18,7 @@ def _names_backend(text: bytes, backend: bytes) -> bool:
     return any(around[:1] + backend + around[1:] in text for around in (b'""', b"''", b':"', b":'", b":,"))
 
 
-def _uses_only_nexus(path: Path) -> bool:
+def uses_only_nexus(path: Path) -> bool:
     try:
         text = _program.read(path) if path.is_file() else b""
     except OSError:
@@ -34,6 +34,6 @@ def add(job: Document, folder: Path) -> str | None:
     folder = next((Path(name) for name in job.texts("workdir") if name.startswith("/")), folder)
     words = re.findall("[^ \t\n;&|\"']+", " ".join(job.texts("command")))
     if ("-m", "nexus.torch") in pairwise(words) or any(
-            word.endswith(".py") and _uses_only_nexus(folder / word) for word in words):
+            word.endswith(".py") and uses_only_nexus(folder / word) for word in words):
         return job.add_entry("labels", "backend", "nexus")
     return None

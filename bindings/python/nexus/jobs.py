@@ -114,7 +114,7 @@ class Job:
         arguments: What the program gets.
         shards: None: one aggregator for each core or GPU, at most 16, if the program contains the word
             "nexus", or one of its files imports nexus. If the program contains "init_process_group"
-            and not "nexus", ``launch`` is "torchrun" by default.
+            and not "nexus", or names only that backend, ``launch`` is "torchrun" by default.
         The other arguments are those of :class:`Job`.
         """
         file = Path(path)
@@ -129,7 +129,7 @@ class Job:
         text = _program.read(file)
         if text.startswith(b"#SBATCH") or b"\n#SBATCH" in text:
             logger.warning("the #SBATCH lines of %s are not read; use ranks, gpus, cpu, memory and max_runtime", file)
-        if b"init_process_group" in text and b"nexus" not in text:
+        if b"init_process_group" in text and (b"nexus" not in text or _backend_label.uses_only_nexus(file)):
             fields.setdefault("launch", "torchrun")
         job = cls(name or _program.make_name(file), [*command, *arguments], files=[file, *_listed(files)],
                   ranks=ranks, shards=shards or 0, **fields)
