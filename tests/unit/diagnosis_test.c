@@ -111,6 +111,8 @@ static void test_no_round_ends (void **state)
     profile.ranks.count = 4;
     ranks[3].stalled_ms = 4000;
     expect ("All ranks have waited for the aggregators for 35s.");
+    job.spec.launch = LAUNCH_TORCHRUN;
+    expect ("All ranks have waited for 35s. Do their calls match?");
     profile.round_ms = 60000; /* not long for such rounds */
     spend (3, 0, 0);
     expect ("The ranks compute for 250 ms of each 60.0 s round: the exchange is not the limit.");

@@ -106,8 +106,8 @@ static const rank_profile_t *find_rank (const job_profile_t *profile, uint64_t r
     return NULL;
 }
 
-static bool explain_stall (const task_t *tasks, size_t count, const job_profile_t *profile,
-                           char text[DIAGNOSIS_MAX])
+static bool explain_stall (const job_t *job, const task_t *tasks, size_t count,
+                           const job_profile_t *profile, char text[DIAGNOSIS_MAX])
 {
     uint64_t stalled_ms = 0;
     list_t busy = {0};
@@ -123,6 +123,8 @@ static bool explain_stall (const task_t *tasks, size_t count, const job_profile_
     figure_t time = figure_duration ((int64_t)stalled_ms);
     if (busy.count)
         say (text, "The other ranks have waited for %s for %s.", name (&busy).text, time.text);
+    else if (job_restarts_together (job)) /* its ranks exchange data with each other */
+        say (text, "All ranks have waited for %s. Do their calls match?", time.text);
     else
         say (text, "All ranks have waited for the aggregators for %s.", time.text);
     return true;
@@ -257,7 +259,7 @@ static void explain_rounds (const job_profile_t *profile, char text[DIAGNOSIS_MA
 void diagnosis_write (const job_t *job, const task_t *tasks, size_t count,
                       const job_profile_t *profile, char text[DIAGNOSIS_MAX])
 {
-    if (explain_phase (job, tasks, count, text) || explain_stall (tasks, count, profile, text))
+    if (explain_phase (job, tasks, count, text) || explain_stall (job, tasks, count, profile, text))
         return;
     if (profile->round_ms > 0)
         explain_rounds (profile, text);
