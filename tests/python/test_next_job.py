@@ -1,0 +1,37 @@
+"""A distributed checkpoint goes from one job into the next, as docs/use/checkpoints.md says."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import torch
+from conftest import BUILD, NEXUS
+
+SCRIPT = """
+import os, torch, torch.distributed as dist, torch.distributed.checkpoint as dcp
+from torch.distributed.tensor import Shard, distribute_tensor
+import nexus.torch
+
+dist.init_process_group("nexus")
+mesh = dist.init_device_mesh("cpu", (dist.get_world_size(),))
+resumes = os.path.exists("checkpoints/step-1")
+state = {"weight": distribute_tensor(torch.zeros(12) if resumes else torch.arange(12.0), mesh, [Shard(0)])}
+(dcp.load if resumes else dcp.save)(state, checkpoint_id="checkpoints/step-1")
+print("resumed" if resumes else "saved", dist.get_world_size(), state["weight"].full_tensor().int().tolist())
+dist.destroy_process_group()
+"""
+
+
+@pytest.mark.skipif(torch.__version__ < "2", reason="needs PyTorch 2")
+def test_the_next_job_has_another_number_of_ranks(cluster, tmp_path):
+    page = (Path(__file__).parents[2] / "docs/use/checkpoints.md").read_text()
+    commands = re.search(r"## Continue in another job.*?```sh\n(.*?)```", page, re.DOTALL)[1]
+    commands = commands.replace("--ranks 4", "--ranks 2").replace("--ranks 8", "--ranks 1")
+    options = f"--env PATH={Path(sys.executable).parent}:/usr/bin:/bin --env PYTHONPATH={BUILD / 'python'}"
+    (tmp_path / "train.py").write_text(SCRIPT)
+    subprocess.run(["sh", "-ec", commands.replace("--wait", f"--wait {options}")], cwd=tmp_path, check=True, timeout=400,
+                   env={"PATH": f"{Path(NEXUS).parent}:/usr/bin:/bin", "NEXUS_DIR": str(cluster), "HOME": str(tmp_path)})
+    assert len(list(tmp_path.glob("train-1/rank-*/checkpoints/step-1/*.distcp"))) == 2
+    assert f"resumed 1 {list(range(12))}" in cluster.logs("train-2", 0)
