@@ -6,6 +6,7 @@
 #include "cli/kept.h"
 #include "cli/printable.h"
 #include "cli/table.h"
+#include "cli/waiting_ranks.h"
 #include "cli/watch.h"
 #include "runtime/clock.h"
 
@@ -302,6 +303,18 @@ static void print_job (const void *value)
     print_where_reason_is (detail);
 }
 
+/*  Only the workers know this. If they cannot be asked, the rest is still worth showing. */
+static void print_waiting_ranks (client_t *client, const char *id, arena_t *arena)
+{
+    enum { RANKS_SHOWN = 8 };
+    nexus_error_t error;
+    job_profile_t profile;
+    fflush (stdout);
+    if (!client_fetch (client, client_path (client, "/api/v1/jobs/{}/profile", id), NULL,
+                       &job_profile_record, arena, &profile, &error))
+        waiting_ranks_print (&profile, RANKS_SHOWN);
+}
+
 static int show_job (client_t *client, const char *path)
 {
     nexus_error_t error;
@@ -311,6 +324,8 @@ static int show_job (client_t *client, const char *path)
     int rc = client_fetch (client, path, NULL, &job_detail_record, &arena, &detail, &error);
     if (rc == 0)
         print_job (&detail);
+    if (rc == 0 && detail.job.phase == JOB_RUNNING)
+        print_waiting_ranks (client, detail.job.id, &arena);
     if (rc == 0 && detail.job.reason && !strcmp (detail.job.reason, REASON_SETUP_FAILED))
         watch_show_failure (client, &detail);
     arena_reset (&arena);

@@ -3,6 +3,7 @@
 #include "cli/command.h"
 #include "cli/printable.h"
 #include "cli/table.h"
+#include "cli/waiting_ranks.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -43,6 +44,34 @@ static void print_ranks (const job_profile_t *profile, size_t most)
     table_show (&table, 2);
     if (count < profile->ranks.count)
         printf ("  and %zu more ranks: --once prints all\n", profile->ranks.count - count);
+}
+
+/*  For jobs without rounds. */
+static void print_rates (const job_profile_t *profile, size_t most)
+{
+    table_t *table = NULL;
+    size_t rows = 0;
+    for (size_t i = 0; i < profile->ranks.count; i++) {
+        const rank_profile_t *rank = &profile->ranks.items[i];
+        if (rank->measured_ms <= 0 || rows++ >= most)
+            continue;
+        if (!table) {
+            table = table_new ("");
+            table_headers (table, ">rank,worker,>computing,>in calls,>sent,>received");
+        }
+        table_cell (table, "%" PRIu64, rank->rank);
+        table_cell (table, "%s", rank->worker);
+        table_cell (table, "%.0f %%", 100 - rank->blocked_percent);
+        table_cell (table, "%.0f %%", rank->blocked_percent);
+        table_cell (table, "%s/s", figure_bytes (rank->sent_per_s).text);
+        table_cell (table, "%s/s", figure_bytes (rank->received_per_s).text);
+    }
+    if (!table)
+        return;
+    puts ("\nTime and traffic of the ranks");
+    table_show (&table, 2);
+    if (rows > most)
+        printf ("  and %zu more ranks: --once prints all\n", rows - most);
 }
 
 static void print_workers (const job_profile_t *profile, size_t most)
@@ -129,10 +158,13 @@ static void print_some (const job_profile_t *profile, size_t most)
             printable_print (stdout, "The GPUs of %s do not add their gradients with NCCL: %s.\n",
                              profile->workers.items[i].worker,
                              profile->workers.items[i].nccl_fault);
+    waiting_ranks_print (profile, most);
     if (profile->round_ms > 0) {
         print_ranks (profile, most);
         print_workers (profile, most);
         print_traffic (profile);
+    } else {
+        print_rates (profile, most);
     }
     if (profile->paths.count)
         print_paths (profile, most);
@@ -204,7 +236,9 @@ const command_t command_job_top = {
         "The first line names what a round of the training depends on: a slow rank, a slow\n"
         "link, or the program itself. The tables show what each rank does in a round. Ranks\n"
         "that wait least for others come first. All figures are averages of the last rounds.\n"
-        "On a terminal they change every 2 seconds, until the job ends or you press Ctrl-C.",
+        "Communicators, which the backend of torch.distributed uses, have no rounds: for them\n"
+        "it shows rates, and which rank waits for whom in which call.\n"
+        "On a terminal the figures change every 2 seconds, until the job ends or Ctrl-C.",
     .example = "nexus job top mnist-1\n"
                "nexus job top mnist-1 --once --json",
     .options = top_options,

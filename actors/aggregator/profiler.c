@@ -6,7 +6,12 @@
 #include <assert.h>
 #include <string.h>
 
-enum { MEASUREMENT_MS = 2000, CODECS = HOP_TRAFFIC_MAX / 2, PATHS_MAX = 1024 };
+enum {
+    MEASUREMENT_MS = 2000,
+    FIRST_ROUND_MS = 10000, /* how long a measurement of communicators waits for a first round */
+    CODECS = HOP_TRAFFIC_MAX / 2,
+    PATHS_MAX = 1024
+};
 static_assert (CODEC_TOP_K + 1 == CODECS, "each hop has an item for each codec");
 
 void profiler_init (profiler_t *self, const context_t *ctx)
@@ -94,13 +99,25 @@ void profiler_begin_round (profiler_t *self, tensor_rounds_t *tensor, int64_t no
                 now_ns - self->begun_ns >= MS_TO_NS (MEASUREMENT_MS);
     if (ends)
         end_measurement (self, now_ns, blocked_ns);
-    if (ends || !self->measurement)
+    if (ends || !self->rounds)
         begin_measurement (self, now_ns, blocked_ns);
     if (tensor->measurement != self->measurement)
         *tensor = (tensor_rounds_t){.measurement = self->measurement};
     tensor->count++;
     if (tensor->count > self->rounds)
         self->rounds = tensor->count;
+}
+
+void profiler_note_calls (profiler_t *self, int64_t now_ns, int64_t blocked_ns)
+{
+    int64_t least_ns = MS_TO_NS (self->rounds ? FIRST_ROUND_MS : MEASUREMENT_MS);
+    bool has_rounds = self->rounds && self->result.rounds;
+    if (self->measurement && (has_rounds || now_ns - self->begun_ns < least_ns))
+        return;
+    self->rounds = 0; /* they have not ended */
+    if (self->measurement)
+        end_measurement (self, now_ns, blocked_ns);
+    begin_measurement (self, now_ns, blocked_ns);
 }
 
 static exchange_path_t *find_or_add_path (profiler_t *self, const record_key_t *node)

@@ -2,7 +2,8 @@
 
     Each rank and each aggregator has one. A measurement takes at least 2 s, and covers whole
     rounds: it ends when a tensor that was exchanged in it begins its next round. So the averages
-    are right for short and long rounds, and for one tensor or many.
+    are right for short and long rounds, and for one tensor or many. Communicators have no rounds:
+    while a rank uses only them, a measurement just covers its time.
 
     Durations of computing are for users only. In the simulator they are 0, because a behaviour must
     not depend on the clock of the machine.
@@ -31,7 +32,7 @@ typedef struct {
     uint64_t sent[HOP_TRAFFIC_MAX], received[HOP_TRAFFIC_MAX];
     ARRAY (exchange_path_t) paths;
     metric_t *seconds[WORK_KINDS]; /* or NULL */
-    exchange_profile_t result;     /* of the last measurement; rounds is 0: there is none */
+    exchange_profile_t result;     /* of the last measurement; time_us is 0: there is none */
     hop_traffic_t traffic[HOP_TRAFFIC_MAX];
     ARRAY (exchange_path_t) result_paths;
 } profiler_t;
@@ -45,6 +46,8 @@ void profiler_add_metrics (profiler_t *self, const context_t *ctx);
     since its start. */
 void profiler_begin_round (profiler_t *self, tensor_rounds_t *tensor, int64_t now_ns,
                            int64_t blocked_ns);
+/*  Reports that communicators have calls. */
+void profiler_note_calls (profiler_t *self, int64_t now_ns, int64_t blocked_ns);
 /*  Reports the result of a chunk: how long it took, and how long of that other ranks were missing,
     as the aggregator says. node: the other worker that has answered; NULL: it was this one. */
 void profiler_add_answer (profiler_t *self, const record_key_t *node, int64_t took_ns,

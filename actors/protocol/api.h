@@ -295,7 +295,7 @@ RECORD_DECLARE (metric_query, METRIC_QUERY)
     F (RECORDS, points, metric_point, .max = 1000000, .doc = "By name, then by step.")
 RECORD_DECLARE (metric_list, METRIC_LIST)
 
-/*  All times and bytes are averages for a round. */
+/*  Times and bytes are averages for a round, unless they say otherwise. */
 #define RANK_PROFILE(F) \
     F (UINT, rank, _, .flags = RECORD_COLUMN, .doc = "Rank.") \
     F (STRING, worker, _, .flags = RECORD_COLUMN, .max = 63, .doc = "Its worker.") \
@@ -305,7 +305,12 @@ RECORD_DECLARE (metric_list, METRIC_LIST)
     F (REAL, transfer_ms, _, .unit = "ms", .doc = "Its program waits for the exchange itself.") \
     F (REAL, encoding_ms, _, .unit = "ms", .doc = "Processor time to prepare gradients. Can overlap with computing.") \
     F (REAL, decoding_ms, _, .unit = "ms", .doc = "Processor time to read results. Can overlap with computing.") \
-    F (UINT, stalled_ms, _, .unit = "ms", .doc = "How long its calls have made no progress; 0: they do.")
+    F (UINT, stalled_ms, _, .unit = "ms", .doc = "How long its calls have made no progress; 0: they do.") \
+    F (STRING, waits_for, _, .since = 2, .max = 299, .doc = "With stalled_ms: whom a call of a communicator waits for, and which call; empty: none is open.") \
+    F (REAL, measured_ms, _, .since = 2, .unit = "ms", .doc = "The time that the next three figures cover. They also exist for communicators, which have no rounds. 0: none yet.") \
+    F (REAL, blocked_percent, _, .since = 2, .unit = "%", .doc = "Part of that time in which its program waited for calls.") \
+    F (UINT, sent_per_s, _, .since = 2, .unit = "bytes", .doc = "What it sends each second.") \
+    F (UINT, received_per_s, _, .since = 2, .unit = "bytes", .doc = "What it receives each second.")
 RECORD_DECLARE (rank_profile, RANK_PROFILE)
 #define WORKER_PROFILE(F) \
     F (STRING, worker, _, .flags = RECORD_COLUMN, .max = 63, .doc = "The worker.") \

@@ -36,8 +36,8 @@ RECORD_DECLARE (exchange_path, EXCHANGE_PATH)
     F (STRING, job_id, _, .max = 63, .doc = "Job. The agent knows it for ranks.") \
     F (BOOL, aggregator, _, .doc = "From an aggregator or a relay, not from a rank.") \
     F (UINT, rank, _, .max = 4095, .doc = "Rank. The agent knows it.") \
-    F (UINT, rounds, _, .doc = "How many rounds were measured; 0: none yet.") \
-    F (UINT, time_us, _, .unit = "us", .doc = "How long they took together.") \
+    F (UINT, rounds, _, .doc = "How many rounds were measured; 0: none yet, or only calls of communicators.") \
+    F (UINT, time_us, _, .unit = "us", .doc = "How long the measurement took.") \
     F (UINT, blocked_us, _, .unit = "us", .doc = "Of that, the program of the rank waited for its calls ...") \
     F (UINT, waiting_us, _, .unit = "us", .doc = "... because contributions of other ranks were missing.") \
     F (UINT, encoding_us, _, .unit = "us", .doc = "Processor time to prepare data for sending.") \
@@ -49,7 +49,8 @@ RECORD_DECLARE (exchange_path, EXCHANGE_PATH)
     F (ENUM, codec, data_codec, .since = 1, .doc = "How it encodes gradients by its own choice; auto: not at all.") \
     F (UINT, link_bytes_per_s, _, .since = 1, .unit = "bytes", .doc = "What its slow connections carry each second.") \
     F (UINT, plain_percent, _, .since = 1, .unit = "%", .doc = "Part of the time that sending without loss would take.") \
-    F (STRING, nccl_fault, _, .since = 1, .max = 240, .doc = "From a relay: why the GPUs of its worker do not add their gradients with NCCL; empty: it knows no reason.")
+    F (STRING, nccl_fault, _, .since = 1, .max = 240, .doc = "From a relay: why the GPUs of its worker do not add their gradients with NCCL; empty: it knows no reason.") \
+    F (STRING, waits_for, _, .since = 2, .max = 299, .doc = "With stalled_ms: whom a call of a communicator waits for, and which call; empty: none is open.")
 RECORD_DECLARE (exchange_profile, EXCHANGE_PROFILE)
 
 /*  Reads the profiles of a job. A request of "gateway" on a master to "agent" on a worker. The

@@ -515,6 +515,7 @@ static void test_communicator_is_in_the_profile (void **state)
     harness_clear (f.h);
     harness_advance (f.h, 1100);
     assert_true (harness_find (f.h, exchange_profile)->stalled_ms >= 3000);
+    assert_string_equal (harness_find (f.h, exchange_profile)->waits_for, "rank 2");
     give_cause (&f, "WorkerLost: w2");
     harness_advance (f.h, 12000);
     assert_int_equal (lines[0], 1);
@@ -524,9 +525,50 @@ static void test_communicator_is_in_the_profile (void **state)
     assert_int_equal (lines[1], 1);
     const exchange_profile_t *profile = harness_find (f.h, exchange_profile);
     assert_int_equal (profile->stalled_ms, 0);
-    assert_int_equal (profile->rounds, 3);
+    assert_string_equal (profile->waits_for, "");
+    assert_int_equal (profile->rounds, 0);
+    assert_true (profile->time_us >= 16000000);
     assert_int_equal (profile->traffic.items[0].hop, HOP_BETWEEN_WORKERS);
     assert_int_equal (profile->traffic.items[0].sent, 700);
+    tear_down (&f);
+    log_destroy (&f.args.notices);
+}
+
+static void count_wait (void *context, log_level_t level, const char *actor, const char *msg,
+                        const log_field_t *fields, size_t count)
+{
+    (void)level;
+    (void)actor;
+    unsigned *lines = context;
+    lines[0] += count && !strcmp (msg, "this rank waits") && !strcmp (fields[0].text, "rank 2");
+    lines[1] += !strcmp (msg, "this rank waits no longer");
+}
+
+static void wait_in_communicator (fixture_t *f, uint64_t seconds)
+{
+    for (uint64_t i = 0; i < seconds; i++) {
+        exchange_progress_t progress = {.waits_for = "rank 2", .idle_ms = 1000 * i};
+        harness_deliver (f->h, NULL, &exchange_progress_record, &progress);
+        harness_advance (f->h, 1000);
+        harness_clear (f->h);
+    }
+    harness_deliver (f->h, NULL, &exchange_progress_record, &(exchange_progress_t){.calls = 1});
+}
+
+static void test_unusual_waits_of_communicators_are_logged (void **state)
+{
+    (void)state;
+    static const unsigned seconds[] = {10, 20, 20, 30, 100}, logged[] = {0, 1, 1, 1, 2};
+    fixture_t f;
+    unsigned lines[2] = {0};
+    set_up (&f);
+    f.args.notices = log_new_sink (LOG_LEVEL_WARNING, count_wait, lines);
+    give_view (&f);
+    for (size_t i = 0; i < sizeof (seconds) / sizeof (*seconds); i++) {
+        wait_in_communicator (&f, seconds[i]);
+        assert_int_equal (lines[0], logged[i]);
+        assert_int_equal (lines[1], logged[i]);
+    }
     tear_down (&f);
     log_destroy (&f.args.notices);
 }
@@ -978,6 +1020,7 @@ int main (int argc, char **argv)
         cmocka_unit_test (test_default_deadline_stands_still),
         cmocka_unit_test (test_views_reach_the_communicator),
         cmocka_unit_test (test_communicator_is_in_the_profile),
+        cmocka_unit_test (test_unusual_waits_of_communicators_are_logged),
         cmocka_unit_test (test_explicit_deadline_counts),
         cmocka_unit_test (test_explicit_deadline_begins_anew_after_preparation),
         cmocka_unit_test (test_joining_waits_for_a_lost_worker),

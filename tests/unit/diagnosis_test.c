@@ -118,6 +118,32 @@ static void test_no_round_ends (void **state)
     expect ("The ranks compute for 250 ms of each 60.0 s round: the exchange is not the limit.");
 }
 
+static void test_ranks_wait_in_communicators (void **state)
+{
+    (void)state;
+    job.spec.aggregation.shards = 0;
+    profile.round_ms = 0;
+    ranks[1].stalled_ms = 43000;
+    ranks[1].waits_for = "rank 0 in receive";
+    expect ("Rank 1 has waited 43s for rank 0 in receive. Ranks 0, 2 and 3 are not waiting.");
+    ranks[0].stalled_ms = ranks[2].stalled_ms = ranks[3].stalled_ms = 5000;
+    ranks[0].waits_for = "rank 1 in receive";
+    expect ("Rank 1 has waited 43s for rank 0 in receive. All ranks wait.");
+}
+
+static void test_communicators_have_no_rounds (void **state)
+{
+    (void)state;
+    profile.round_ms = 0;
+    for (size_t i = 0; i < 4; i++)
+        ranks[i] = (rank_profile_t){.rank = i, .measured_ms = 2000, .blocked_percent = 4};
+    expect ("The ranks compute for at least 96 % of the time: the exchange is not the limit.");
+    ranks[0].blocked_percent = ranks[1].blocked_percent = ranks[3].blocked_percent = 60;
+    expect ("Rank 2 computes most: it waits for calls 4 % of the time, and others up to 60 %.");
+    ranks[2].blocked_percent = 50;
+    expect ("The ranks wait for data or for each other at least 50 % of the time.");
+}
+
 static void test_the_job_does_not_run (void **state)
 {
     (void)state;
@@ -138,7 +164,8 @@ static void test_the_job_does_not_run (void **state)
         tasks[i].phase = TASK_ASSIGNED;
     expect ("The ranks have not started yet.");
     job.spec.aggregation.shards = 0;
-    expect ("This job has no aggregators, so there is nothing to measure.");
+    expect ("This job has no aggregators, and has not used a communicator, so there is nothing to "
+            "measure.");
     job.phase = JOB_QUEUED;
     expect ("The job waits for free resources.");
     job.phase = JOB_FAILED;
@@ -177,6 +204,8 @@ int main (void)
         cmocka_unit_test_setup (test_a_link_is_slow, setup),
         cmocka_unit_test_setup (test_no_rank_is_the_slowest, setup),
         cmocka_unit_test_setup (test_no_round_ends, setup),
+        cmocka_unit_test_setup (test_ranks_wait_in_communicators, setup),
+        cmocka_unit_test_setup (test_communicators_have_no_rounds, setup),
         cmocka_unit_test_setup (test_the_job_does_not_run, setup),
         cmocka_unit_test_setup (test_a_master_limits_the_tunnels, setup),
         cmocka_unit_test (test_encoding),

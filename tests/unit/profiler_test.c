@@ -59,12 +59,37 @@ static void test_waiting_is_a_part_of_the_blocked_time (void **state)
     assert_int_equal (profiler.result.waiting_us, 3000000);
 }
 
+static void test_calls_of_communicators_are_no_rounds (void **state)
+{
+    (void)state;
+    profiler_t profiler = {0};
+    tensor_rounds_t tensor = {0};
+    int64_t ms = 0;
+    profiler_begin_round (&profiler, &tensor, 0, 0); /* a single one, at the start */
+    for (; ms <= 12000; ms += 100) {
+        profiler_note_calls (&profiler, MS_TO_NS (ms), MS_TO_NS (ms / 4));
+        profiler_add_traffic (&profiler, true, CODEC_NONE, 5, 5);
+    }
+    assert_int_equal (profiler.result.rounds, 0);
+    assert_int_equal (profiler.result.time_us, 2000000);
+    assert_int_equal (profiler.result.blocked_us, 500000);
+    assert_int_equal (profiler.result.traffic.items[0].sent, 100);
+    for (; ms <= 20000; ms += 100) { /* now a round each second, among the calls */
+        if (ms % 1000 == 0)
+            profiler_begin_round (&profiler, &tensor, MS_TO_NS (ms), 0);
+        profiler_note_calls (&profiler, MS_TO_NS (ms), 0);
+    }
+    assert_int_equal (profiler.result.rounds, 2);
+    assert_int_equal (profiler.result.time_us, 2000000);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_a_measurement_ends_with_a_round),
         cmocka_unit_test (test_a_round_can_take_minutes),
         cmocka_unit_test (test_waiting_is_a_part_of_the_blocked_time),
+        cmocka_unit_test (test_calls_of_communicators_are_no_rounds),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

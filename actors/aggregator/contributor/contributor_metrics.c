@@ -8,7 +8,7 @@
 #include <stdio.h>
 #include <string.h>
 
-enum { STALL_MS = 3000 };
+enum { STALL_MS = 3000, SAY_MS = 15000, AGAIN_MS = 600000 };
 
 /*  The last waiting value of that name that is not on its way. */
 static point_t *newest_of (rank_metrics_t *self, const char *name)
@@ -85,17 +85,44 @@ void rank_metrics_answer (rank_metrics_t *self, const message_t *message)
     self->points_sent = 0;
 }
 
+/*  Names a long wait for which the cluster knows no cause, such as a deadlock of the program. A
+    program whose steps always take that long gets one line, not one in each step. */
+static void log_wait (rank_metrics_t *self, context_t *ctx)
+{
+    communicator_state_t *state = &self->communicator;
+    int64_t now = context_now (ctx), idle_ns = now - state->progress_ns;
+    bool is_due = state->said_ns ? now - state->said_ns >= MS_TO_NS (AGAIN_MS)
+                                 : idle_ns >= MS_TO_NS (SAY_MS) && idle_ns >= 2 * state->usual_ns;
+    if (!is_due || !state->waits_for[0] || self->exchange->deadlines.cause[0])
+        return;
+    log_warning (exchange_notices (self->exchange, ctx), "this rank waits",
+                 LOG_TEXT ("for", state->waits_for),
+                 LOG_INT ("waited_s", NS_TO_MS (idle_ns) / 1000));
+    state->said_ns = now;
+}
+
+static void log_end_of_wait (rank_metrics_t *self, context_t *ctx)
+{
+    communicator_state_t *state = &self->communicator;
+    int64_t took_ns = context_now (ctx) - state->progress_ns;
+    log_warning (exchange_notices (self->exchange, ctx), "this rank waits no longer",
+                 LOG_INT ("waited_s", NS_TO_MS (took_ns) / 1000));
+    state->usual_ns = took_ns < MS_TO_NS (AGAIN_MS) / 2 ? took_ns : MS_TO_NS (AGAIN_MS) / 2;
+    state->said_ns = 0;
+}
+
 void rank_metrics_take_progress (rank_metrics_t *self, context_t *ctx,
                                  const exchange_progress_t *report)
 {
     communicator_state_t *state = &self->communicator;
     int64_t now = context_now (ctx);
+    if (state->said_ns && report->idle_ms < SAY_MS)
+        log_end_of_wait (self, ctx);
     snprintf (state->waits_for, sizeof (state->waits_for), "%s",
               report->waits_for ? report->waits_for : "");
     state->progress_ns = now - MS_TO_NS (report->idle_ms);
-    for (uint64_t i = 0; i < report->calls; i++)
-        profiler_begin_round (&self->exchange->profiler, &state->rounds, now,
-                              exchange_blocked_ns (self->exchange));
+    log_wait (self, ctx);
+    profiler_note_calls (&self->exchange->profiler, now, exchange_blocked_ns (self->exchange));
     profiler_add_traffic (&self->exchange->profiler, false, CODEC_NONE, report->sent_within,
                           report->received_within);
     profiler_add_traffic (&self->exchange->profiler, true, CODEC_NONE, report->sent_between,
@@ -128,6 +155,7 @@ void rank_metrics_send_profile (rank_metrics_t *self, context_t *ctx)
         return;
     profile.rank = self->exchange->args->rank;
     profile.stalled_ms = (uint64_t)stall_ms;
+    profile.waits_for = stall_ms ? self->communicator.waits_for : "";
     codec_auto_describe (&self->exchange->encoding, &profile);
     self->stall_told = stall_ms != 0;
     self->profile_told = self->exchange->profiler.measurement;

@@ -17,7 +17,8 @@ typedef struct {
 typedef struct {
     char waits_for[300]; /* "": it has no open call */
     int64_t progress_ns;
-    tensor_rounds_t rounds;
+    int64_t said_ns;  /* when the log has named this wait last; 0: never */
+    int64_t usual_ns; /* the longest wait that the log has named, and that has ended */
 } communicator_state_t;
 
 typedef struct {

@@ -1,6 +1,8 @@
 /*  exchange - the open calls of a rank, and its way to the aggregators */
 #include "actors/aggregator/contributor/exchange.h"
 
+#include "runtime/clock.h"
+
 #include <stdio.h>
 
 /*  So long, a call that has failed waits until no GPU uses its tensor. */
@@ -65,7 +67,12 @@ log_t *exchange_notices (const exchange_t *self, const context_t *ctx)
 int64_t exchange_blocked_ns (const exchange_t *self)
 {
     const contributor_shared_t *shared = self->args->shared;
-    return atomic_load (&shared->waits) ? atomic_load (&shared->waited_ns) : self->open_ns;
+    if (!atomic_load (&shared->waits))
+        return self->open_ns;
+    int64_t waited_ns = atomic_load (&shared->waited_ns);
+    if (atomic_load (&shared->waiters) > 0) /* a wait can be longer than a measurement */
+        waited_ns += clock_now_ns () - atomic_load (&shared->waits_since_ns);
+    return waited_ns;
 }
 
 /*  ---- calls ---------------------------------------------------------------------------------- */

@@ -9,7 +9,7 @@
 #include <stdio.h>
 #include <string.h>
 
-enum { LISTED_MAX = 3 };
+enum { LISTED_MAX = 3, CALL_TEXT_MAX = DIAGNOSIS_MAX - 100 };
 #define SHARE_MIN 0.1               /* of a round: less is not worth a word */
 #define FOR_DATA  "round for data." /* ends each sentence that blames the network */
 
@@ -56,20 +56,27 @@ static void say (char text[DIAGNOSIS_MAX], const char *format, ...)
 
 /*  ---- jobs that make no progress ------------------------------------------------------------- */
 
+/*  Returns how many bytes of a text fit, in whole characters of UTF-8. */
+static int fit (const char *text, size_t room)
+{
+    size_t size = strnlen (text, room);
+    while (size && ((unsigned char)text[size] & 0xc0) == 0x80)
+        size--;
+    return (int)size;
+}
+
 static void explain_preparation (const task_t *tasks, size_t count, char text[DIAGNOSIS_MAX])
 {
     arena_t arena;
     arena_init (&arena, 0, NULL, 0);
     const char *what = preparation_describe (tasks, count, &arena);
-    size_t size = strnlen (what, DIAGNOSIS_MAX - sizeof ("The job is preparing ."));
-    while (((unsigned char)what[size] & 0xc0) == 0x80) /* inside a character of UTF-8 */
-        size--;
-    say (text, "The job is preparing %.*s.", (int)size, what);
+    say (text, "The job is preparing %.*s.",
+         fit (what, DIAGNOSIS_MAX - sizeof ("The job is preparing .")), what);
     arena_reset (&arena);
 }
 
 static bool explain_phase (const job_t *job, const task_t *tasks, size_t count,
-                           char text[DIAGNOSIS_MAX])
+                           const job_profile_t *profile, char text[DIAGNOSIS_MAX])
 {
     list_t absent = {0};
     for (size_t i = 0; i < count; i++)
@@ -86,8 +93,9 @@ static bool explain_phase (const job_t *job, const task_t *tasks, size_t count,
              job->stall.reason);
     else if (preparation_find (tasks, count))
         explain_preparation (tasks, count, text);
-    else if (!job->spec.aggregation.shards)
-        say (text, "This job has no aggregators, so there is nothing to measure.");
+    else if (!job->spec.aggregation.shards && !profile->ranks.count)
+        say (text, "This job has no aggregators, and has not used a communicator, so there is "
+                   "nothing to measure.");
     else if (absent.count && absent.count == count)
         say (text, "The ranks have not started yet.");
     else if (absent.count)
@@ -106,22 +114,39 @@ static const rank_profile_t *find_rank (const job_profile_t *profile, uint64_t r
     return NULL;
 }
 
+/*  A communicator can have any members, so only its call knows whom it waits for. */
+static void explain_call (const rank_profile_t *rank, const list_t *busy, char text[DIAGNOSIS_MAX])
+{
+    char others[DIAGNOSIS_MAX] = "All ranks wait.";
+    if (busy->count)
+        say (others, "%s %s not waiting.", name (busy).text, busy->count == 1 ? "is" : "are");
+    say (text, "Rank %llu has waited %s for %.*s. %s", (unsigned long long)rank->rank,
+         figure_duration ((int64_t)rank->stalled_ms).text, fit (rank->waits_for, CALL_TEXT_MAX),
+         rank->waits_for, others);
+}
+
 static bool explain_stall (const job_t *job, const task_t *tasks, size_t count,
                            const job_profile_t *profile, char text[DIAGNOSIS_MAX])
 {
     uint64_t stalled_ms = 0;
     list_t busy = {0};
+    const rank_profile_t *caller = NULL; /* has waited longest in a communicator */
     for (size_t i = 0; i < count; i++) {
         const rank_profile_t *rank = find_rank (profile, tasks[i].rank);
         if (rank && rank->stalled_ms)
             stalled_ms = rank->stalled_ms > stalled_ms ? rank->stalled_ms : stalled_ms;
         else if (tasks[i].phase == TASK_RUNNING)
             add (&busy, tasks[i].rank);
+        if (rank && rank->waits_for && *rank->waits_for &&
+            rank->stalled_ms > (caller ? caller->stalled_ms : 0))
+            caller = rank;
     }
     if (!stalled_ms || (double)stalled_ms < 3 * profile->round_ms)
         return false;
     figure_t time = figure_duration ((int64_t)stalled_ms);
-    if (busy.count)
+    if (caller)
+        explain_call (caller, &busy, text);
+    else if (busy.count)
         say (text, "The other ranks have waited for %s for %s.", name (&busy).text, time.text);
     else if (job_restarts_together (job)) /* its ranks exchange data with each other */
         say (text, "All ranks have waited for %s. Do their calls match?", time.text);
@@ -256,16 +281,45 @@ static void explain_rounds (const job_profile_t *profile, char text[DIAGNOSIS_MA
              figure_measured (mean (&all, all.computing)).text, round.text);
 }
 
+/*  For ranks without rounds. Returns false if none was measured. */
+static bool explain_calls (const job_profile_t *profile, char text[DIAGNOSIS_MAX])
+{
+    const rank_profile_t *least = NULL, *most = NULL;
+    for (size_t i = 0; i < profile->ranks.count; i++) {
+        const rank_profile_t *rank = &profile->ranks.items[i];
+        if (rank->measured_ms <= 0)
+            continue;
+        least = !least || rank->blocked_percent < least->blocked_percent ? rank : least;
+        most = !most || rank->blocked_percent > most->blocked_percent ? rank : most;
+    }
+    if (!most)
+        return false;
+    if (most->blocked_percent < 100 * SHARE_MIN)
+        say (text,
+             "The ranks compute for at least %.0f %% of the time: the exchange is not the limit.",
+             100 - most->blocked_percent);
+    else if (least->blocked_percent < most->blocked_percent / 2)
+        say (text,
+             "Rank %llu computes most: it waits for calls %.0f %% of the time, and others up to "
+             "%.0f %%.",
+             (unsigned long long)least->rank, least->blocked_percent, most->blocked_percent);
+    else
+        say (text, "The ranks wait for data or for each other at least %.0f %% of the time.",
+             least->blocked_percent);
+    return true;
+}
+
 void diagnosis_write (const job_t *job, const task_t *tasks, size_t count,
                       const job_profile_t *profile, char text[DIAGNOSIS_MAX])
 {
-    if (explain_phase (job, tasks, count, text) || explain_stall (job, tasks, count, profile, text))
+    if (explain_phase (job, tasks, count, profile, text) ||
+        explain_stall (job, tasks, count, profile, text))
         return;
     if (profile->round_ms > 0)
         explain_rounds (profile, text);
     else if (profile->encoding && *profile->encoding) /* which has figures of its own */
         say (text, "The ranks exchange gradients; the times of a round follow after some rounds.");
-    else
+    else if (!explain_calls (profile, text))
         say (text, "There is no measurement yet: it takes some rounds, and at least 2 seconds.");
 }
 

@@ -6,6 +6,7 @@
 #include "actors/gateway/api/handlers.h"
 #include "transport/door/tunnel_host.h"
 
+#include <math.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -24,6 +25,21 @@ static double in_round (const exchange_profile_t *from, uint64_t us)
     return from->rounds ? (double)us / 1000 / (double)from->rounds : 0;
 }
 
+static void set_rates (rank_profile_t *rank, const exchange_profile_t *from, uint64_t blocked_us)
+{
+    double seconds = (double)from->time_us / 1e6, sent = 0, received = 0;
+    if (seconds < 1)
+        return;
+    for (size_t i = 0; i < from->traffic.count; i++) {
+        sent += (double)from->traffic.items[i].sent;
+        received += (double)from->traffic.items[i].received;
+    }
+    rank->measured_ms = seconds * 1000;
+    rank->blocked_percent = 100 * (double)blocked_us / (double)from->time_us;
+    rank->sent_per_s = (uint64_t)fmin (sent / seconds, (double)INT64_MAX);
+    rank->received_per_s = (uint64_t)fmin (received / seconds, (double)INT64_MAX);
+}
+
 static void add_rank (job_profile_t *out, const exchange_profile_t *from, const char *worker)
 {
     uint64_t blocked = from->blocked_us < from->time_us ? from->blocked_us : from->time_us;
@@ -37,7 +53,9 @@ static void add_rank (job_profile_t *out, const exchange_profile_t *from, const 
                          .transfer_ms = in_round (from, blocked - waiting),
                          .encoding_ms = in_round (from, from->encoding_us),
                          .decoding_ms = in_round (from, from->decoding_us),
-                         .stalled_ms = from->stalled_ms};
+                         .stalled_ms = from->stalled_ms,
+                         .waits_for = from->waits_for ? from->waits_for : ""};
+    set_rates (&out->ranks.items[out->ranks.count - 1], from, blocked);
 }
 
 /*  Adds what was sent. Each transfer counts once: where it was sent. */
@@ -125,7 +143,23 @@ static int compare_ranks (const void *a, const void *b)
         return x->stalled_ms ? 1 : -1;
     if (x->waiting_ms < y->waiting_ms || x->waiting_ms > y->waiting_ms)
         return x->waiting_ms < y->waiting_ms ? -1 : 1;
+    if (x->round_ms + y->round_ms <= 0 && fabs (x->blocked_percent - y->blocked_percent) > 0)
+        return x->blocked_percent < y->blocked_percent ? -1 : 1;
     return (x->rank > y->rank) - (x->rank < y->rank);
+}
+
+/*  Returns the mean of the ranks. It is 0 if one of them has only calls of communicators: then
+    rounds do not describe the job. */
+static double find_round_ms (const job_profile_t *out)
+{
+    double round_ms = 0;
+    for (size_t i = 0; i < out->ranks.count; i++) {
+        const rank_profile_t *rank = &out->ranks.items[i];
+        if (rank->measured_ms > 0 && rank->round_ms <= 0)
+            return 0;
+        round_ms += rank->round_ms / (double)out->ranks.count;
+    }
+    return round_ms;
 }
 
 static int write_encoding (call_t *call)
@@ -200,8 +234,7 @@ static int show_profile (call_t *call)
     }
     divide_paths (out);
     qsort (out->ranks.items, out->ranks.count, sizeof (*out->ranks.items), compare_ranks);
-    for (size_t i = 0; i < out->ranks.count; i++) /* the mean */
-        out->round_ms += out->ranks.items[i].round_ms / (double)out->ranks.count;
+    out->round_ms = find_round_ms (out);
     if (write_encoding (call))
         return -1;
     diagnosis_write (&self->job, self->tasks, self->task_count, out, text);

@@ -22,7 +22,7 @@ export function Profile({ job, runs }) {
   });
   if (!runs) return html`<${Empty}>This is measured while the job runs.<//>`;
   if (!data) return html`<${Empty}>${error ? error.message : "Measuring…"}<//>`;
-  if (!data.ranks.length) return html`<${Empty}>${data.summary || "No round was measured yet."}<//>`;
+  if (!data.round_ms) return html`<${Empty}>${data.summary || "No round was measured yet."}<//>`;
   const longest = Math.max(...data.ranks.map((rank) => rank.computing_ms + rank.waiting_ms + rank.transfer_ms)) || 1;
   const columns = [
     { title: "Rank", class: "slim", show: (rank) => rank.rank },

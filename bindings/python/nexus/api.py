@@ -859,6 +859,18 @@ class RankProfile(Record):
     """Processor time to read results. Can overlap with computing. (ms)"""
     stalled_ms: int = 0
     """How long its calls have made no progress; 0: they do. (ms)"""
+    waits_for: str = ""
+    """With stalled_ms: whom a call of a communicator waits for, and which call; empty: none is
+    open."""
+    measured_ms: float = 0.0
+    """The time that the next three figures cover. They also exist for communicators, which have
+    no rounds. 0: none yet. (ms)"""
+    blocked_percent: float = 0.0
+    """Part of that time in which its program waited for calls. (%)"""
+    sent_per_s: int = 0
+    """What it sends each second. (bytes)"""
+    received_per_s: int = 0
+    """What it receives each second. (bytes)"""
 
 
 @dataclass
