@@ -130,7 +130,7 @@ class Communicator:
                     traffic, since = now, time.monotonic()
                 elif time.monotonic() - since > _PATIENCE:
                     warnings.warn(f"{self!r}: the program ends, and no other member answers its open calls: they are "
-                                  "cancelled. If it has not failed, wait for them before sys.exit")
+                                  "cancelled. If it has not failed, wait for them before sys.exit", stacklevel=1)
                     self.abort()
                     return False
         return True

@@ -38,7 +38,7 @@ def main(arguments: list[str]) -> int:
     if not is_module and not os.path.exists(program[0]):
         print(f"nexus.torch: cannot run {program[0]}: there is no such file in {os.getcwd()}", file=sys.stderr)
         return 66
-    if int(os.environ.get("NEXUS_WORLD_SIZE", 1)) > 1 and "WORLD_SIZE" not in os.environ:
+    if int(os.environ.get("NEXUS_WORLD_SIZE", "1")) > 1 and "WORLD_SIZE" not in os.environ:
         print("nexus.torch: the job has several ranks, but not the variables of torchrun, so each rank might train "
               "alone: add launch: torchrun to the job file", file=sys.stderr)
         return 78
