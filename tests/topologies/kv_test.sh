@@ -60,8 +60,8 @@ expect 0 "jobs/a/addr +[0-9]+ +[0-9]+ +13" "$nexus" kv list jobs/
 old=$(leader)
 kill -STOP "$(pid_of "$old")"
 now=$(("${old#m}" % 3 + 1))
-again=$(on $now /api/v1/kv/once -X PUT -H "Idempotency-Key: k1" --data-binary x --max-time 20 | field version)
-[ "$again" = "$first" ] || fail "after a failover it was version $again, not $first"
+answer=$(on $now /api/v1/kv/once -X PUT -H "Idempotency-Key: k1" --data-binary x --max-time 20)
+[ "$(field version <<<"$answer")" = "$first" ] || fail "after a failover, expected version $first, got: $answer"
 [ "$(on $now /api/v1/kv/once)" = y ] || fail "done again after a failover"
 "$nexus" kv put after failover >/dev/null
 kill -CONT "$(pid_of "$old")"

@@ -24,6 +24,7 @@ finish() {
     exit $status
 }
 trap finish EXIT
+trap 'echo "FAILED: line $LINENO: $BASH_COMMAND" >&2' ERR
 
 fail() { echo "FAILED: $*" >&2; exit 1; }
 
