@@ -182,20 +182,17 @@ bool replication_read (const part_t *self, const message_t *message, replica_mes
     static const record_t *const kinds[] = {&replica_update_record, &replica_state_record,
                                             &replica_probe_record,  &replica_complete_record,
                                             &replica_result_record, &replica_claim_record};
-    const chunk_push_t *push = message_body (message, chunk_push);
-    if (push) {
-        if (!is_from_copy (self, message))
-            return false;
-        *ret_body = legacy_read (push);
-        return true;
-    }
     for (size_t i = 0; i < sizeof (kinds) / sizeof (kinds[0]); i++)
         if (message->kind == kinds[i]) {
             ret_body->kind = message->kind;
             memcpy (&ret_body->head, message->body, message->kind->size);
             return true;
         }
-    return false;
+    const chunk_push_t *push = message_body (message, chunk_push);
+    if (!push || !is_from_copy (self, message))
+        return false;
+    *ret_body = legacy_read (push);
+    return true;
 }
 
 bool replication_is_genuine (const part_t *self, const message_t *message,
