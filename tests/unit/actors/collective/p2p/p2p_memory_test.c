@@ -40,6 +40,7 @@ typedef struct {
     ARRAY (size_t) kept_offsets;
     uint64_t serial, last[RANKS];
     atomic_size_t received, lost, wrong;
+    atomic_bool stopped; /* ThreadSanitizer does not see that zactor_destroy waits */
 } node_t;
 
 static node_t nodes[NODES];
@@ -167,6 +168,7 @@ static void rank_stop (void *state, context_t *ctx)
     node_t *self = *(node_t **)state;
     p2p_destroy (&self->p2p, ctx);
     check_kept (self);
+    atomic_store (&self->stopped, true);
 }
 
 static const behaviour_t rank_behaviour = {.name = P2P_ACTOR,
@@ -214,7 +216,8 @@ static void start_rank (size_t rank)
 static void stop_rank (size_t rank)
 {
     zactor_destroy (&nodes[rank].actor);
-    memory_client_destroy (&nodes[rank].args.memory);
+    if (atomic_exchange (&nodes[rank].stopped, false))
+        memory_client_destroy (&nodes[rank].args.memory);
 }
 
 static int set_up (void **state)
