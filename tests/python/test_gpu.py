@@ -217,6 +217,7 @@ def through_main_memory() -> None:
     import torch
 
     from nexus.torch.gradients import Gradients
+    from nexus.torch.loans import Loans
 
     group = nexus.join()
     tensor = GpuTensor(torch.full((5,), float(group.rank)))
@@ -227,7 +228,8 @@ def through_main_memory() -> None:
         parameters = GpuTensor(torch.full((5,), 3.0 + group.rank))
         group.parameters(parameters)
         assert group.push_pull(tensor, parameters, learning_rate=1).values.tolist() == [2] * 5
-        assert Gradients(group, [parameters], list, False, None, "auto")._parts[0].device.type == "cpu"
+        gradients = Gradients(group, [parameters], list, False, None, "auto", Loans(group, False), True)
+        assert gradients._device.type == "cpu"
     print("done")
 
 
