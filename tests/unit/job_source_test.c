@@ -121,6 +121,9 @@ static void test_a_program_for_torchrun_is_recognized (void **state)
     assert_int_equal (source.spec.launch, LAUNCH_PLAIN);
     put ("ddp.py", "import nexus.torch\ndist.init_process_group ('nexus')", 0644);
     assert_int_equal (PARSE ("ddp.py"), 0);
+    assert_int_equal (source.spec.launch, LAUNCH_TORCHRUN);
+    put ("ddp.py", "import nexus.torch\ndist.init_process_group ('gloo')", 0644);
+    assert_int_equal (PARSE ("ddp.py"), 0);
     assert_int_equal (source.spec.launch, LAUNCH_PLAIN);
 }
 
