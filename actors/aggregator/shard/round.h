@@ -1,4 +1,4 @@
-/*  round - one chunk of one step: who has contributed, and what must happen next
+/*  round - one chunk of one step: its contributions, and the next action
 
         open ---- all have contributed ----> closed ---- the result may leave ----> done
           ^                                     |
@@ -100,7 +100,7 @@ typedef enum {
     VERDICT_DELIVER,  /* send the result */
     VERDICT_DIVIDE,   /* tell all to contribute alone, call round_clear, and ask again */
     VERDICT_LATE,     /* add it to the next round */
-    VERDICT_HOLD,     /* note who has the result */
+    VERDICT_HOLD,     /* record the member that has the result */
     VERDICT_ADOPT,    /* take over the result in its payload */
     VERDICT_ANNOUNCE, /* call round_announce */
     VERDICT_ADD       /* check the payload, and call round_add */
