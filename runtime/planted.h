@@ -15,7 +15,10 @@
 #include "runtime/error.h"
 #include "runtime/planted/aggregation.h"
 #include "runtime/planted/communicator.h"
+#include "runtime/planted/coordinator.h"
 #include "runtime/planted/flows.h"
+#include "runtime/planted/gang.h"
+#include "runtime/planted/merge.h"
 #include "runtime/planted/p2p.h"
 
 #include <stdbool.h>
@@ -68,6 +71,9 @@ typedef enum {
     PLANTED_COMMUNICATOR, PLANTED_COMMUNICATOR_BUGS (PLANTED_ID)
     PLANTED_FLOWS,        PLANTED_FLOWS_BUGS (PLANTED_ID)
     PLANTED_P2P,          PLANTED_P2P_BUGS (PLANTED_ID)
+    PLANTED_COORDINATOR,  PLANTED_COORDINATOR_BUGS (PLANTED_ID)
+    PLANTED_GANG,         PLANTED_GANG_BUGS (PLANTED_ID)
+    PLANTED_MERGE,        PLANTED_MERGE_BUGS (PLANTED_ID)
     PLANTED_COUNT
 } planted_t;
 /* clang-format on */

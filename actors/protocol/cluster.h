@@ -30,7 +30,12 @@ RECORD_ENUM (worker_state, WORKER_STATES)
 RECORD_DECLARE (gpu, GPU)
 
 /*  Bits of worker.features. A worker without one would ignore that part of a job. */
-enum { WORKER_FEATURE_SETUP = 1, WORKER_FEATURE_SECRETS = 2, WORKER_FEATURE_PARCELS = 4 };
+enum {
+    WORKER_FEATURE_SETUP = 1,
+    WORKER_FEATURE_SECRETS = 2,
+    WORKER_FEATURE_PARCELS = 4,
+    WORKER_FEATURE_MERGE = 8, /* fragments of DiLoCo, and elastic jobs */
+};
 
 #define WORKER(F) \
     F (KEY, key, _, .doc = "Its CURVE public key: its identity.") \
@@ -369,7 +374,8 @@ RECORD_DECLARE (group_host, GROUP_HOST)
     F (RECORDS, members, group_member, .max = 4096, .doc = "By rank; as many as the world's size.") \
     F (RECORDS, shards, group_shard, .max = 1024, .doc = "By index.") \
     F (RECORDS, hosts, group_host, .max = 8192, .since = 1, .doc = "Each worker that has a rank or a shard of the job.") \
-    F (STRING, waits_for, _, .since = 2, .max = 600, .doc = "REASON: MESSAGE while the ranks wait for a worker, a path or a master; else empty. The worker adds what only it knows.")
+    F (STRING, waits_for, _, .since = 2, .max = 600, .doc = "REASON: MESSAGE while the ranks wait for a worker, a path or a master; else empty. The worker adds what only it knows.") \
+    F (UINT, min_ranks, _, .since = 2, .max = 4096, .doc = "Of an elastic job: gang.min. Then members has gang.max entries, and complete needs only the shards. 0: the job is not elastic.")
 RECORD_DECLARE (group_view, GROUP_VIEW)
 
 /*  Where a rank is among the ranks of its job. Groups, address and port are only set with launch:

@@ -78,7 +78,8 @@ RECORD_DECLARE (update_terms, UPDATE_TERMS)
     F (UINT, root, _, .max = 6143, .doc = "Of a broadcast.") \
     F (ENUM, codec, data_codec, .doc = "How contributions and results may be encoded between workers.") \
     F (RECORD, update, update_terms, .doc = "Of an update.") \
-    F (UINT, group, _, .since = 2, .max = 4096, .doc = "Who takes part. Group n has the ranks below n; 0: the ranks of the view in which the step begins.")
+    F (UINT, group, _, .since = 2, .max = 4096, .doc = "Who takes part. Group n has the ranks below n; 0: the ranks of the view in which the step begins.") \
+    F (UINT, timeline, _, .since = 2, .doc = "Of a merge in an elastic job: 1 at first, and higher after each restore. 0: any other round.")
 RECORD_DECLARE (round_terms, ROUND_TERMS)
 
 #define PUSH_MODES(E) \
@@ -125,7 +126,12 @@ RECORD_ENUM (chunk_status, CHUNK_STATUSES)
     F (STRING, fault, _, .max = 300, .doc = "From a relay, instead of data: how the calls of its ranks differ.") \
     F (UINT, hash, _, .since = 1, .doc = "chunk_hash of the parameters that the rank has, if the job verifies them now; 0: it does not.") \
     F (UINT, combined, _, .since = 1, .doc = "0: this member contributes alone. Else the incarnation of the relay that it is for: the members of the relay have added their contributions. One of them sends the sum, the others send no payload.") \
-    F (BOOL, announces, _, .since = 2, .doc = "Of a question with combined: the rank waits for the other members of the relay, to add this call with them. It is no contribution.")
+    F (BOOL, announces, _, .since = 2, .doc = "Of a question with combined: the rank waits for the other members of the relay, to add this call with them. It is no contribution.") \
+    F (UINT, round, _, .since = 2, .doc = "With a timeline: the coordinator's number of the round that this contribution is for.") \
+    F (UINT, sequence, _, .since = 2, .doc = "With a timeline: counts this process's merges of the tensor, from 1.") \
+    F (UINT, base_version, _, .since = 2, .doc = "With a timeline: the version of this chunk that the rank has.") \
+    F (UINT, grace_us, _, .since = 2, .max = 3600000000, .unit = "us", .doc = "With a timeline: how long the round waits after its first contribution.") \
+    F (BYTES, expected, _, .since = 2, .max = 512, .doc = "With a timeline: the ranks that the round waits for. Rank r is bit r % 8 of byte r / 8.")
 RECORD_DECLARE (chunk_push, CHUNK_PUSH)
 
 #define CHUNK_RESULT(F) \
@@ -144,7 +150,8 @@ RECORD_DECLARE (chunk_push, CHUNK_PUSH)
     F (UINT, size, _, .max = 16777216, .unit = "bytes", .doc = "Its size there.") \
     F (BOOL, restored, _, .doc = "The parameters were read from disk after a restart, and no update has followed.") \
     F (BOOL, late, _, .doc = "The round was complete without this member. Its contribution counts in a later one.") \
-    F (UINT, waited_us, _, .since = 1, .unit = "us", .doc = "How long the contribution of this member waited for those of others.")
+    F (UINT, waited_us, _, .since = 1, .unit = "us", .doc = "How long the contribution of this member waited for those of others.") \
+    F (BOOL, rejected, _, .since = 2, .doc = "With a timeline: the contribution does not count, because its base is too old.")
 RECORD_DECLARE (chunk_result, CHUNK_RESULT)
 
 /*  How the ranks of a worker begin the sums that they compute themselves (actors/aggregator/shard/rendezvous.h). */

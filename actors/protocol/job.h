@@ -23,7 +23,8 @@ enum { GPUS_MAX = 1024 }; /* on a worker */
 
 #define GANG(F) \
     F (UINT, min, _, .def = "1", .min = 1, .max = 4096, .doc = "Ranks that must run together: all of them or none.") \
-    F (UINT, max, _, .max = 4096, .doc = "Ranks at most; 0: as many as min.")
+    F (UINT, max, _, .max = 4096, .doc = "Ranks at most; 0: as many as min.") \
+    F (BOOL, elastic, _, .since = 2, .doc = "true: the job grows and shrinks between min and max while it runs. false: its size is fixed when it starts.")
 RECORD_DECLARE (gang, GANG)
 
 #define RESTART(F) \

@@ -402,6 +402,9 @@ class Gang(Record):
     """Ranks that must run together: all of them or none."""
     max: int = 0
     """Ranks at most; 0: as many as min."""
+    elastic: bool = False
+    """true: the job grows and shrinks between min and max while it runs. false: its size is
+    fixed when it starts."""
 
 
 @dataclass
