@@ -143,7 +143,7 @@ static stop_t find_above (const level_t *self, size_t part, stop_t from)
 {
     const aggregation_t *with = &self->view->aggregation;
     const stop_t shard = {RELAY_NONE, LEVEL_NONE};
-    if (from.worker == LEVEL_NONE || with->exact || with->quorum)
+    if (from.worker == LEVEL_NONE || with->exact || with->quorum || self->view->min_ranks)
         return shard;
     const host_place_t *worker = &self->workers[from.worker];
     if (from.kind == RELAY_NONE && worker->ranks > 1 && has_lane (worker))

@@ -14,7 +14,8 @@
 
     The order of additions is by rank within a worker, then by the lowest rank of each worker, then
     of each site. So the result has the same bits wherever the shards are. With aggregation.exact
-    there are no relays, and the bits do not depend on the place of the ranks either.
+    there are no relays, and the bits do not depend on the place of the ranks either. Jobs with a
+    quorum and elastic jobs have no relays, because their rounds count single ranks.
 
     Pure functions.
 */

@@ -30,6 +30,51 @@
                     step is the program's. In a broadcast only root sends a payload.
         update      Trains the parameters with this tensor's name. Step 0 sets them to those of rank 0.
                     Step s adds an update, and its result is version s of the parameters.
+
+    Elastic merges
+
+    An update whose terms have a timeline is a merge of an elastic job. There are no relays. Each
+    chunk has its own version. Ranks need to agree only on terms.count; terms.group is not used.
+    Each push says what the rank has of the chunk: base_version, and hash (0: it has nothing).
+
+        step  mode        payload     meaning
+        0     contribute  parameters  Sets version 0, unless the shard has the chunk in this timeline.
+        0     read        none        Gets the newest version; "missing" if the shard has none, and
+                                      no rank has offered the tensor lately.
+        0     hold        none        Offers the rank's version to a shard that is new. The answer is
+                                      "wanted", or "done" without parameters.
+        1     contribute  difference  base - sent, not multiplied by weight, in any codec. With weight
+                                      0 there is no payload. Also has round, sequence, grace_us and
+                                      expected. A rank has one open merge of a tensor at a time.
+        any   ask         none        As in other rounds, with all fields of the contribution.
+        any   result      parameters  The rank's base, not encoded, after the answer "wanted".
+
+    A shard that lacks the chunk, or has a lower version than the rank, answers "wanted" to a hold,
+    and to a contribution or question of step 1. The rank sends the same push in the mode "result".
+    The answer to that is "done" in step 0. In step 1 it is "missing": the rank contributes again.
+
+    A contribution whose round is above the chunk's last closed round joins the open round. That
+    closes when all expected ranks that still run have delivered, or grace_us after its first push.
+    A rank that has missed this time is not awaited in the other chunks of that round. The shard
+    applies the mean, weighted by weight, with terms.update of the highest round's first push. The
+    version grows by 1, unless all weights are 0. Any other contribution is late: it is answered
+    without a wait, and counts in the next round. (member, incarnation, sequence) counts at most once.
+
+    A contribution with a weight is rejected if its base is more than MERGE_AGE_MAX versions old, or
+    older than the version that the shard has taken from a rank. It is answered all the same.
+
+    "done" has the newest version in step. Both copies have it, and the contribution. The payload is:
+
+        is_change false   the parameters, not encoded; they may be in shared memory
+        is_change true    `changes` encoded changes of codec_bound bytes each, the oldest first. The
+                          rank decodes each and adds it to its base. With 0 changes there is no
+                          payload: the base is the newest version.
+
+    The shard sends changes only if base_version and hash are those of a version that it remembers.
+
+    A higher timeline replaces the tensor, except in a read. A lower one is refused with
+    NEXUS_CONFLICT, and NaN or infinity with NEXUS_INVALID. A tensor that was read from disk and not
+    merged since gives way to a rank that sets it, in any timeline.
 */
 #pragma once
 
@@ -55,6 +100,7 @@ RECORD_ENUM (data_operation, DATA_OPERATIONS)
 RECORD_ENUM (data_reduction, DATA_REDUCTIONS)
 
 enum { TENSOR_NAME_MAX = 100, TENSOR_DIMENSIONS_MAX = 8 };
+enum { MERGE_AGE_MAX = 4 }; /* versions */
 #define TENSOR_COUNT_MAX (UINT64_C (1) << 34)
 
 #define UPDATE_TERMS(F) \
@@ -124,7 +170,7 @@ RECORD_ENUM (chunk_status, CHUNK_STATUSES)
     F (BOOL, lost, _, .doc = "Of a question: the result was lost if it was sent already.") \
     F (ENUM, result_codec, data_codec, .doc = "From a copy of release 7317fe0: how it has encoded the result.") \
     F (STRING, fault, _, .max = 300, .doc = "From a relay, instead of data: how the calls of its ranks differ.") \
-    F (UINT, hash, _, .since = 1, .doc = "chunk_hash of the parameters that the rank has, if the job verifies them now; 0: it does not.") \
+    F (UINT, hash, _, .since = 1, .doc = "chunk_hash of the parameters that the rank has, with a timeline or if the job verifies them now; else 0.") \
     F (UINT, combined, _, .since = 1, .doc = "0: this member contributes alone. Else the incarnation of the relay that it is for: the members of the relay have added their contributions. One of them sends the sum, the others send no payload.") \
     F (BOOL, announces, _, .since = 2, .doc = "Of a question with combined: the rank waits for the other members of the relay, to add this call with them. It is no contribution.") \
     F (UINT, round, _, .since = 2, .doc = "With a timeline: the coordinator's number of the round that this contribution is for.") \
@@ -151,7 +197,8 @@ RECORD_DECLARE (chunk_push, CHUNK_PUSH)
     F (BOOL, restored, _, .doc = "The parameters were read from disk after a restart, and no update has followed.") \
     F (BOOL, late, _, .doc = "The round was complete without this member. Its contribution counts in a later one.") \
     F (UINT, waited_us, _, .since = 1, .unit = "us", .doc = "How long the contribution of this member waited for those of others.") \
-    F (BOOL, rejected, _, .since = 2, .doc = "With a timeline: the contribution does not count, because its base is too old.")
+    F (BOOL, rejected, _, .since = 2, .doc = "With a timeline: the contribution does not count, because its base is too old.") \
+    F (UINT, changes, _, .since = 2, .max = 8, .doc = "With a timeline and is_change: how many changes the payload has.")
 RECORD_DECLARE (chunk_result, CHUNK_RESULT)
 
 /*  How the ranks of a worker begin the sums that they compute themselves (actors/aggregator/shard/rendezvous.h). */

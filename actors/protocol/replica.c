@@ -23,4 +23,25 @@ RECORD_DEFINE (replica_result, 404, RECORD_DATA_PLANE, "A result that the copy w
 #define RECORD_SELF replica_claim_t
 RECORD_DEFINE (replica_claim, 405, RECORD_DATA_PLANE, "Asks whether the sender's saved state is newer than the receiver's.", REPLICA_CLAIM)
 #undef RECORD_SELF
+#define RECORD_SELF merge_tally_t
+RECORD_DEFINE (merge_tally, 0, 0, "The last contribution of a rank to a chunk.", MERGE_TALLY)
+#undef RECORD_SELF
+#define RECORD_SELF merge_step_t
+RECORD_DEFINE (merge_step, 0, 0, "A change of a merged chunk.", MERGE_STEP)
+#undef RECORD_SELF
+#define RECORD_SELF merge_state_t
+RECORD_DEFINE (merge_state, 0, 0, "All that a shard keeps of a merged chunk.", MERGE_STATE)
+#undef RECORD_SELF
+#define RECORD_SELF merge_head_t
+RECORD_DEFINE (merge_head, 0, 0, "For which copy and which merged chunk a message is.", MERGE_HEAD)
+#undef RECORD_SELF
+#define RECORD_SELF replica_merge_step_t
+RECORD_DEFINE (replica_merge_step, 420, RECORD_DATA_PLANE, "A closed round or late contributions, for the second copy.", REPLICA_MERGE_STEP)
+#undef RECORD_SELF
+#define RECORD_SELF replica_merge_state_t
+RECORD_DEFINE (replica_merge_state, 421, RECORD_DATA_PLANE, "The state of a merged chunk, for the second copy.", REPLICA_MERGE_STATE)
+#undef RECORD_SELF
+#define RECORD_SELF replica_merge_probe_t
+RECORD_DEFINE (replica_merge_probe, 422, RECORD_DATA_PLANE, "Asks whether the second copy has a state of a merged chunk.", REPLICA_MERGE_PROBE)
+#undef RECORD_SELF
 /* clang-format on */
