@@ -19,6 +19,8 @@ _CHANGING = {"last_epoch", "_step_count", "_last_lr", "best", "num_bad_epochs", 
              "T_cur", "T_i", "_is_initial", "_get_lr_called_within_step"}
 #: Names of classes that have a state, but no reference to the optimizer.
 _OTHERS = re.compile(r"GradScaler|AveragedModel|ExponentialMovingAverage|EMA(Model)?$|Ema(V\d)?$")
+#: What schedulers call their length. LinearLR and ConstantLR have total_iters, but mostly only warm up.
+_ENDS = ("total_steps", "T_max", "num_training_steps")
 
 
 def _inner(optimizer: Any) -> Any:
@@ -70,6 +72,19 @@ def longest(scheduler: Any) -> int:
         values += getattr(function, "keywords", {}).values()
         values += [cell.cell_contents for cell in getattr(function, "__closure__", None) or ()]
     return max(value for value in [0, *values] if isinstance(value, int))
+
+
+def last_step(scheduler: Any) -> int | None:
+    """Returns the step at which the curve of a scheduler ends, if the scheduler tells it."""
+    values = dict(vars(scheduler))
+    for function in getattr(scheduler, "lr_lambdas", ()):
+        values.update(getattr(function, "keywords", {}))
+    return next((values[name] for name in _ENDS if isinstance(values.get(name), int)), None)
+
+
+def total_steps(optimizers: Sequence[Any]) -> int | None:
+    """Returns the steps of the longest schedule of the optimizers, if one tells them. This searches all objects."""
+    return max(filter(None, map(last_step, find_schedulers(optimizers))), default=None)
 
 
 class Holders:

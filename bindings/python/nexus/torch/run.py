@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from typing import Any
 
 import torch
 
 from nexus.errors import Invalid
+from nexus.group import Group
+from nexus.torch.holders import Holders
 
 
 def unwrap(model: torch.nn.Module) -> torch.nn.Module:
@@ -37,6 +40,11 @@ class Run:
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} rank {self.rank} of {self.world}, step {self.steps}>"
+
+    @property
+    def progress(self) -> int:
+        """How many batches all ranks have trained together; without a loader or with a trainer, how many steps."""
+        return self.steps * self.world
 
     @property
     def version(self) -> int:
@@ -82,3 +90,35 @@ class Run:
         states = [self._state_dict(model) for model in self._models]
         torch.save(states[0] if len(states) == 1 else states, f"{path}.new")
         os.replace(f"{path}.new", path)
+
+
+class JobRun(Run):
+    """What the learners of fixed and of elastic jobs have in common.
+
+    returning: until the script of a restarted or new rank is where the training is.
+    libraries: objects with the state of libraries that the script uses.
+    """
+
+    def __init__(self, group: Group, also: Sequence[Any]):
+        super().__init__([])
+        self.group = group
+        self.rank, self.world, self.attempt = group.rank, group.world_size, group.attempt
+        self.holders = Holders([], also)
+        self.libraries: dict[str, Any] = {}
+        self.returning = False
+
+    @property
+    def stopping(self) -> bool:
+        return self.group.stopping
+
+    @property
+    def replaying(self) -> bool:
+        return self.returning
+
+    @property
+    def models(self) -> list[torch.nn.Module]:
+        return self._models
+
+    def report(self, **values: float) -> None:
+        if not self.returning:
+            self.group.report(self.steps, **values)
