@@ -299,6 +299,14 @@ static void end_transfer (uplink_t *self, context_t *ctx, transfer_t *transfer,
     free (transfer);
 }
 
+void uplink_give (uplink_t *self, context_t *ctx, transfer_t *transfer)
+{
+    if (!self->events->may_give || self->events->may_give (self->owner, ctx, transfer))
+        push (self, ctx, transfer, PUSH_RESULT);
+    else if (transfer->tries >= HOLDS_MAX - 1) /* the offer must not expire meanwhile */
+        transfer->tries = HOLDS_MAX - 2;
+}
+
 static void handle (uplink_t *self, context_t *ctx, transfer_t *transfer,
                     const chunk_result_t *result, payload_t *payload)
 {
@@ -324,8 +332,12 @@ static void handle (uplink_t *self, context_t *ctx, transfer_t *transfer,
         push (self, ctx, transfer, PUSH_CONTRIBUTE);
         break;
     case CHUNK_WANTED:
-        push (self, ctx, transfer,
-              transfer->push.mode == PUSH_HOLD ? PUSH_RESULT : (push_mode_t)transfer->push.mode);
+        if (transfer->push.mode == PUSH_HOLD)
+            uplink_give (self, ctx, transfer);
+        else if (transfer->push.terms.timeline && !self->send) /* the shard lacks the base */
+            push (self, ctx, transfer, PUSH_RESULT);
+        else
+            push (self, ctx, transfer, (push_mode_t)transfer->push.mode);
         break;
     case CHUNK_STALE:
         transfer->sent = false;

@@ -48,6 +48,9 @@ typedef struct {
     /*  Returns the payload, or NULL if there is none, and sets push->codec, weight, place and size.
         Called for each time that the data is sent. */
     payload_t *(*load) (void *owner, context_t *ctx, transfer_t *transfer, chunk_push_t *push);
+    /*  The shard wants what a transfer offers. Returns false to keep it waiting, until it asks again or
+        the owner calls uplink_give. NULL: it never waits. */
+    bool (*may_give) (void *owner, context_t *ctx, transfer_t *transfer);
     /*  The transfer has ended: result->status is done or refused; after a combined contribution also
         alone; after a push that is no contribution also missing. The transfer is valid during the call. */
     void (*ended) (void *owner, context_t *ctx, transfer_t *transfer, const chunk_result_t *result,
@@ -115,5 +118,7 @@ transfer_t *uplink_start (uplink_t *self, context_t *ctx, const transfer_t *with
     uplink_unreserve. Call it in `ended`, before another transfer starts. */
 void uplink_reserve (uplink_t *self, uint64_t ticket);
 void uplink_unreserve (uplink_t *self, uint64_t ticket);
+/*  Sends what a transfer offers, if may_give agrees. */
+void uplink_give (uplink_t *self, context_t *ctx, transfer_t *transfer);
 /*  Ends a transfer without a result. */
 void uplink_cancel (uplink_t *self, transfer_t *transfer);

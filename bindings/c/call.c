@@ -39,6 +39,7 @@ struct nexus_call {
     bool ended;
     bool listens;
     nexus_tensor_t tensor; /* of a blocking function */
+    uint8_t *expected;     /* of a merge; or NULL */
 };
 
 /*  ---- tensors -------------------------------------------------------------------------------- */
@@ -249,8 +250,8 @@ static bool wait_for_end (nexus_call_t *self, int64_t timeout_ms)
     return ended;
 }
 
-int nexus_wait (nexus_call_t **call_p, int64_t timeout_ms, nexus_outcome_t *ret_outcome,
-                nexus_error_t *error)
+int nexus_wait_merge (nexus_call_t **call_p, int64_t timeout_ms, nexus_merged_t *ret_merged,
+                      nexus_error_t *error)
 {
     nexus_call_t *self = call_p ? *call_p : NULL;
     if (!self)
@@ -267,12 +268,24 @@ int nexus_wait (nexus_call_t **call_p, int64_t timeout_ms, nexus_outcome_t *ret_
     int rc = self->call.error.code == NEXUS_OK ? 0 : -1;
     if (rc < 0 && error)
         *error = self->call.error;
-    else if (rc == 0 && ret_outcome)
-        *ret_outcome = (nexus_outcome_t){self->call.version, self->call.late};
+    else if (rc == 0 && ret_merged)
+        *ret_merged = (nexus_merged_t){self->call.version, self->call.late, self->call.rejected};
     pthread_mutex_destroy (&self->lock);
     pthread_cond_destroy (&self->changed);
+    free (self->expected);
     free (self);
     return rc;
+}
+
+int nexus_wait (nexus_call_t **call_p, int64_t timeout_ms, nexus_outcome_t *ret_outcome,
+                nexus_error_t *error)
+{
+    nexus_merged_t merged = {0};
+    if (nexus_wait_merge (call_p, timeout_ms, &merged, error) < 0)
+        return -1;
+    if (ret_outcome)
+        *ret_outcome = (nexus_outcome_t){merged.version, merged.late};
+    return 0;
 }
 
 /*  ---- starting a call ------------------------------------------------------------------------ */
@@ -470,6 +483,106 @@ nexus_call_t *nexus_start_update (nexus_tensor_t *gradient, nexus_tensor_t *para
     self->call.terms.reduction = REDUCTION_MEAN;
     rc = rc < 0 ? rc : set_update (self, update, error);
     return start_if (self, rc < 0 ? rc : use_gpu (self, gradient, parameters, error));
+}
+
+/*  ---- merges --------------------------------------------------------------------------------- */
+
+enum { GRACE_S_MAX = 3600 };
+
+static int check_base (const nexus_tensor_t *base, nexus_error_t *error)
+{
+    if (check_parameters (base, error) < 0)
+        return -1;
+    return base->cuda
+               ? nexus_error_set (error, NEXUS_INVALID,
+                                  "base \"%s\": expected it in main memory, found it on a GPU",
+                                  base->name)
+               : 0;
+}
+
+static nexus_call_t *start_base (nexus_tensor_t *base, uint64_t timeline,
+                                 const contributor_merge_t *merge, nexus_error_t *error)
+{
+    if (check_base (base, error) < 0)
+        return NULL;
+    nexus_call_t *self = make_call (base, OPERATION_UPDATE, 0, base->data, base->data);
+    self->call.terms.timeline = timeline;
+    self->call.reads = true;
+    self->call.merge = *merge;
+    self->call.priority = -1; /* other ranks wait for merges, but not for this */
+    return start (self);
+}
+
+nexus_call_t *nexus_start_base (nexus_tensor_t *base, uint64_t timeline, int create,
+                                nexus_error_t *error)
+{
+    return start_base (base, timeline,
+                       &(contributor_merge_t){.has_base = true, .only_reads = !create}, error);
+}
+
+nexus_call_t *nexus_start_base_at (nexus_tensor_t *base, uint64_t version, nexus_error_t *error)
+{
+    if (version == UINT64_MAX) {
+        nexus_error_set (error, NEXUS_INVALID, "version: expected a number below 2^64 - 1");
+        return NULL;
+    }
+    contributor_merge_t merge = {.has_base = true, .only_reads = true, .version = version + 1};
+    return start_base (base, 0, &merge, error);
+}
+
+/*  Returns what a merge should have and lacks, or NULL. */
+static const char *find_merge_fault (const nexus_tensor_t *base, const float *sent,
+                                     const nexus_merge_t *merge)
+{
+    uintptr_t first = (uintptr_t)base->data, other = (uintptr_t)sent;
+    if (!sent || !merge || (merge->expected_count && !merge->expected))
+        return "pointers that are not NULL";
+    if ((first < other ? other - first : first - other) < base->count * sizeof (*sent))
+        return "sent in other memory than the base";
+    if (!isfinite (merge->learning_rate) || !isfinite (merge->momentum))
+        return "a finite learning rate and momentum";
+    if (merge->weight != 0 && !(merge->weight >= 1e-20 && merge->weight <= 1e20))
+        return "a weight of 0, or from 1e-20 to 1e20";
+    if ((unsigned)merge->codec > NEXUS_AS_TOP_K)
+        return "one of the codecs";
+    if (!(merge->grace_s >= 0 && merge->grace_s <= GRACE_S_MAX))
+        return "a grace from 0 to 3600 s";
+    if (merge->timeline && !merge->round)
+        return "a round from 1";
+    for (size_t i = 0; i < merge->expected_count; i++)
+        if (merge->expected[i] < 0 || merge->expected[i] >= nexus_world_size (base->group))
+            return "only ranks of the job in the list of those that the round waits for";
+    return NULL;
+}
+
+nexus_call_t *nexus_start_merge (nexus_tensor_t *base, float *sent, const nexus_merge_t *merge,
+                                 nexus_error_t *error)
+{
+    if (check_base (base, error) < 0)
+        return NULL;
+    const char *fault = find_merge_fault (base, sent, merge);
+    if (fault) {
+        nexus_error_set (error, NEXUS_INVALID, "merge of \"%s\": expected %s", base->name, fault);
+        return NULL;
+    }
+    nexus_call_t *self = make_call (base, OPERATION_UPDATE, 0, NULL, base->data);
+    size_t size = ((size_t)nexus_world_size (base->group) + 7) / 8;
+    self->expected = memory_new (size);
+    for (size_t i = 0; i < merge->expected_count; i++)
+        self->expected[merge->expected[i] / 8] |= (uint8_t)(1 << merge->expected[i] % 8);
+    self->call.terms.reduction = REDUCTION_MEAN;
+    self->call.terms.codec = (int)merge->codec;
+    self->call.terms.timeline = merge->timeline;
+    self->call.terms.update = (update_terms_t){.optimizer = OPTIMIZER_NESTEROV,
+                                               .learning_rate = (double)merge->learning_rate,
+                                               .momentum = (double)merge->momentum};
+    self->call.weight = merge->weight;
+    self->call.merge = (contributor_merge_t){.has_base = true,
+                                             .sent = sent,
+                                             .round = merge->round,
+                                             .grace_us = (uint64_t)(merge->grace_s * 1e6),
+                                             .expected = {self->expected, size}};
+    return start (self);
 }
 
 /*  ---- blocking functions on plain arrays ----------------------------------------------------- */

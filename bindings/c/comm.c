@@ -62,6 +62,10 @@ nexus_comm_t *nexus_comm_new (nexus_group_t *group, const char *name, const int 
 {
     if (group_check (group, error) < 0)
         return NULL;
+    if (nexus_min_ranks (group)) {
+        nexus_error_set (error, NEXUS_INVALID, "communicator: %s", CONTRIBUTOR_NEEDS_FIXED_JOB);
+        return NULL;
+    }
     if (!name || !*name || strlen (name) > NAME_BYTES_MAX) {
         nexus_error_set (error, NEXUS_INVALID, "communicator: expected a name of 1 to %d bytes",
                          NAME_BYTES_MAX);

@@ -459,6 +459,16 @@ int nexus_quorum (const nexus_group_t *group)
     return quorum && quorum < world ? quorum : world;
 }
 
+int nexus_min_ranks (const nexus_group_t *group)
+{
+    return atomic_load (&group->shared.min_ranks);
+}
+
+int nexus_has_old_worker (const nexus_group_t *group)
+{
+    return atomic_load (&group->shared.has_old_worker);
+}
+
 int nexus_stopping (const nexus_group_t *group)
 {
     return atomic_load (&group->shared.stopping);

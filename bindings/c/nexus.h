@@ -43,7 +43,8 @@
     quorum. If ranks move to other workers or NCCL adds their tensors, it also needs
     aggregation.exact.
 
-    Memory. The caller owns all buffers. Nexus reads and writes them only during a call.
+    Memory. The caller owns all buffers. Nexus reads and writes them only during a call. It
+    also reads lent tensors and bases between calls.
 
     Threads. Any thread may use the group, several at the same time. But two threads must not
     exchange the same tensor at the same time; all plain arrays of one function count as the same
@@ -129,6 +130,12 @@ NEXUS_EXPORT int nexus_attempt (const nexus_group_t *group);
 NEXUS_EXPORT uint64_t nexus_epoch (const nexus_group_t *group);
 /*  Returns how many ranks complete an update of the parameters: aggregation.quorum, or all. */
 NEXUS_EXPORT int nexus_quorum (const nexus_group_t *group);
+/*  Returns gang.min of an elastic job, or 0 if the job is not elastic. The world size of an elastic
+    job is gang.max. */
+NEXUS_EXPORT int nexus_min_ranks (const nexus_group_t *group);
+/*  Returns 1 if a rank or an aggregator of the job is on a worker whose release has no merges. Ranks
+    there may run an older library. */
+NEXUS_EXPORT int nexus_has_old_worker (const nexus_group_t *group);
 /*  Returns the id of the job. The text belongs to the group. */
 NEXUS_EXPORT const char *nexus_job (const nexus_group_t *group);
 
@@ -310,6 +317,70 @@ NEXUS_EXPORT int nexus_call_ended (const nexus_call_t *call);
 /*  Returns a descriptor for poll () and epoll. It is readable after a call has ended: read 8 bytes
     from it, then look for calls that have ended. It belongs to the group. */
 NEXUS_EXPORT int nexus_fd (const nexus_group_t *group);
+
+/*  ---- merging models -------------------------------------------------------------------- */
+
+/*  Ranks train alone for some steps, and merge their models in the background (DiLoCo). The *base*
+    is a tensor of float32 in main memory with the last common parameters. A large model has several.
+
+        call = nexus_start_base (base, 0, 1, &error);        // once; wait, then model = base
+        ...                                                  // train, then sent = model
+        call = nexus_start_merge (base, sent, &merge, &error);
+        ...                                                  // train on
+        nexus_wait_merge (&call, -1, &merged, &error);       // then model += base - sent
+
+    Nexus keeps no other copy of the parameters. It gives the base to an aggregator that has lost
+    them, also between calls. So do not change or free the base's buffer until nexus_reclaim has
+    returned for it, or nexus_leave. Read it only between calls. A base has one open call at most.
+
+    In an elastic job, timeline is 1 at first, and higher after each restore from a checkpoint. A call
+    with a lower one than the aggregators have fails with NEXUS_CONFLICT. Otherwise timeline is 0. */
+
+/*  Starts to read the parameters of this name into a tensor, which becomes their base. The outcome has
+    their version. If the aggregators have none and create is 1, they take those of rank 0; in an
+    elastic job those of the caller. If create is 0, the call fails with NEXUS_NOT_FOUND unless a rank
+    offers them within 5 s. In an elastic job each chunk has a version, and the outcome the lowest. */
+NEXUS_EXPORT nexus_call_t *nexus_start_base (nexus_tensor_t *base, uint64_t timeline, int create,
+                                             nexus_error_t *error);
+/*  Does the same for one version, in a job that is not elastic. So a rank that has restarted can
+    repeat its last merge, which counts once. The aggregators keep two versions; the call fails with
+    NEXUS_NOT_FOUND for others. */
+NEXUS_EXPORT nexus_call_t *nexus_start_base_at (nexus_tensor_t *base, uint64_t version,
+                                                nexus_error_t *error);
+
+typedef struct {
+    float learning_rate; /* of Nesterov's method. 1 with momentum 0: the mean of the models */
+    float momentum;
+    double weight; /* of this rank in the mean; 0: it only gets the result */
+    nexus_codec_t codec;
+    /*  Only in an elastic job. The round ends when the expected ranks have delivered, or grace_s
+        seconds (at most 3600) after the first one. */
+    uint64_t timeline;
+    uint64_t round; /* grows from merge to merge; the same on the ranks that merge together */
+    double grace_s;
+    const int *expected;
+    size_t expected_count;
+} nexus_merge_t;
+
+/*  Starts to send base - sent. The aggregators update the parameters with the mean of all ranks'
+    differences, and the result replaces the base. sent has as many elements as the base, and belongs
+    to the call. If the difference is encoded, sent changes by the error of that, which so stays in the
+    model for the next merge. learning_rate, momentum and codec are equal on all ranks.
+
+    If sent contains NaN or infinity, the call fails with NEXUS_INVALID and changes nothing. After
+    other failures, start the base again. */
+NEXUS_EXPORT nexus_call_t *nexus_start_merge (nexus_tensor_t *base, float *sent,
+                                              const nexus_merge_t *merge, nexus_error_t *error);
+
+typedef struct {
+    uint64_t version; /* of the base */
+    int late;         /* 1: a part of the difference counts only in the next round */
+    int rejected;     /* 1: a part does not count, because the base was over 4 versions old */
+} nexus_merged_t;
+
+/*  As nexus_wait, with the outcome of a merge. */
+NEXUS_EXPORT int nexus_wait_merge (nexus_call_t **call_p, int64_t timeout_ms,
+                                   nexus_merged_t *ret_merged, nexus_error_t *error);
 
 /*  ---- the same for plain arrays of float32, blocking ---------------------------------------- */
 

@@ -168,6 +168,14 @@ static void use_view (contributor_t *self, context_t *ctx)
     level_destroy (&level);
 }
 
+static bool has_old_worker (const group_view_t *view)
+{
+    for (size_t i = 0; i < view->hosts.count; i++)
+        if (!(view->hosts.items[i].features & WORKER_FEATURE_MERGE))
+            return true;
+    return false;
+}
+
 static void pass_view_on (const contributor_t *self, context_t *ctx)
 {
     if (!self->exchange.args->communicator || !self->exchange.has_view)
@@ -205,6 +213,8 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     self->exchange.has_view = true;
     atomic_store (&self->exchange.args->shared->epoch, copy.epoch);
     atomic_store (&self->exchange.args->shared->quorum, (int)copy.aggregation.quorum);
+    atomic_store (&self->exchange.args->shared->min_ranks, (int)copy.min_ranks);
+    atomic_store (&self->exchange.args->shared->has_old_worker, has_old_worker (&copy));
     for (size_t i = 0; new_epoch && i < self->exchange.open.count; i++)
         self->exchange.open.items[i]->progress_ns = context_now (ctx);
     if (is_in_view (self))
@@ -266,7 +276,7 @@ static void flush (contributor_call_t *call, context_t *ctx)
 }
 
 /*  A rank that leaves may have the only copy of a result that a shard has lost before the other
-    ranks had it. So after a success, it waits for them. */
+    ranks had it. So after a success, it waits for them, unless the job is elastic. */
 static void receive_leave (contributor_t *self, context_t *ctx, const message_t *message,
                            const contributor_leave_t *with)
 {
@@ -280,7 +290,8 @@ static void receive_leave (contributor_t *self, context_t *ctx, const message_t 
         .ended = flush,
         .context = self};
     if (with->at_once || self->exchange.failed || !self->exchange.succeeded ||
-        self->exchange.dismissal || !self->exchange.view.aggregation.shards)
+        self->exchange.dismissal || !self->exchange.view.aggregation.shards ||
+        self->exchange.view.min_ranks)
         flush (&self->leaving, ctx);
     else
         open_calls_start (&self->exchange, ctx, &self->leaving);

@@ -12,6 +12,9 @@
     Results of the last steps are kept until all ranks have them, because a shard can be lost before
     that.
 
+    A merge keeps neither: the program's base is the only copy of the parameters, and what encoding
+    loses stays in the program's model (base.h).
+
     Tensors may be in the memory of a GPU (cuda/module.h). Their contributions are encoded there, and results
     decoded there, so only encoded bytes cross the bus.
 
@@ -37,6 +40,8 @@ typedef struct {
     _Atomic uint64_t pulled;
     _Atomic int stopping;
     _Atomic int quorum; /* aggregation.quorum of the job */
+    _Atomic int min_ranks;       /* of an elastic job; 0: it is not elastic */
+    _Atomic bool has_old_worker; /* a host of the view lacks WORKER_FEATURE_MERGE */
     /*  Written by the program, when it waits for calls. */
     _Atomic uint64_t waits;  /* how often it has */
     _Atomic int64_t waiters; /* its threads that wait now */
@@ -63,7 +68,22 @@ typedef struct {
 
 extern const behaviour_t contributor_behaviour;
 
+/*  Ends the error of a call that needs all ranks. */
+#define CONTRIBUTOR_NEEDS_FIXED_JOB                                                       \
+    "this call needs all ranks, but the job has gang.elastic, so ranks come and go. Use " \
+    "nexus.torch.diloco, merges or push_pull; or give the job a fixed number of ranks (--ranks N)"
+
 /*  ---- calls ---------------------------------------------------------------------------------- */
+
+/*  Of an update on a base. It is a merge, unless the call reads. */
+typedef struct {
+    bool has_base;            /* the output is a base. false: any other call */
+    bool only_reads;          /* of a call that reads: it never sets the parameters */
+    uint64_t version;         /* of such a call: 0 the newest one; else a version + 1 */
+    float *sent;              /* of a merge, instead of an input */
+    uint64_t round, grace_us; /* with a timeline: as in chunk_push */
+    record_bytes_t expected;
+} contributor_merge_t;
 
 /*  A call of the program. It belongs to the contributor from CALL_START until ended is called. */
 typedef struct contributor_call contributor_call_t;
@@ -81,15 +101,17 @@ struct contributor_call {
     /*  What the program's stream had to do before the call (cuda_module_t.mark). Reading the input waits for the first
         one, writing the output for the second one. The contributor sets to NULL what it has used. */
     void *read_mark, *write_mark;
-    double weight;                                            /* in a mean */
+    contributor_merge_t merge;
+    double weight; /* in a mean; 0 means 1, except in a merge */
     int priority;                                             /* higher ones go first */
     void (*ended) (contributor_call_t *self, context_t *ctx); /* on the contributor's thread */
     void *context;                                            /* for ended */
 
     /*  Set when it has ended. */
     nexus_error_t error; /* code NEXUS_OK: success */
-    uint64_t version;    /* of the parameters */
+    uint64_t version;    /* of the parameters; with a timeline: the lowest one of the chunks */
     bool late;           /* the round was complete without this rank */
+    bool rejected;       /* a chunk of a merge does not count, because its base was too old */
 };
 
 /* clang-format off */

@@ -5,6 +5,7 @@
 #include "actors/aggregator/contributor/contributor_calls.h"
 
 #include "actors/aggregator/contributor/contributor_gpu.h"
+#include "actors/aggregator/contributor/contributor_merge.h"
 #include "actors/aggregator/contributor/contributor_payloads.h"
 #include "actors/aggregator/contributor/contributor_sum.h"
 #include "actors/aggregator/kernels/kernel.h"
@@ -14,6 +15,8 @@
 /*  Smaller tensors may hold exact numbers, so they are only encoded if the program asks for it. */
 enum { COPY_BYTES_MAX = 65536, ENCODED_BYTES_MIN = 65536 };
 enum { LEAVE_MS = 10000, FLUSH_BYTES = 1 << 20 };
+/*  So long, a call that only reads waits for a rank to offer what a shard lacks. */
+enum { MISSING_MS = 5000 };
 
 static const char *name_of (const contributor_call_t *call)
 {
@@ -46,8 +49,12 @@ static void succeed (exchange_t *self, context_t *ctx, open_t *open)
     contributor_call_t *call = open->call;
     series_t *series = open->series;
     if (call->terms.operation == OPERATION_UPDATE) {
-        if (!call->reads)
+        if (call->terms.timeline)
+            series->version = open->oldest;
+        else if (!call->reads)
             series->version = open->newest;
+        series->has_version = true;
+        series->base.is_read = series->base.data != NULL;
         call->version = series->version;
     }
     if (series->last_step < call->terms.step + 1)
@@ -70,12 +77,17 @@ static int check_call (const exchange_t *self, const contributor_call_t *call,
         return nexus_error_set (error, NEXUS_INVALID,
                                 "job %s has no aggregators: set aggregation.shards in its job file",
                                 self->args->job_id);
+    if (self->view.min_ranks && terms->operation != OPERATION_UPDATE)
+        return nexus_error_set (error, NEXUS_INVALID, "%s of tensor %s: %s", name_of (call),
+                                data_tensor_name (terms), CONTRIBUTOR_NEEDS_FIXED_JOB);
     if (terms->root >= self->view.members.count)
         return nexus_error_set (error, NEXUS_INVALID, "root %llu of %llu ranks",
                                 (unsigned long long)terms->root,
                                 (unsigned long long)self->view.members.count);
     if (terms->operation == OPERATION_UPDATE && !terms->count)
         return nexus_error_set (error, NEXUS_INVALID, "there are no parameters (count is 0)");
+    if (terms->operation == OPERATION_UPDATE && merges_check (self, call, series, error) < 0)
+        return -1;
     if (terms->operation == OPERATION_UPDATE && !call->reads && !series->has_version)
         return nexus_error_set (
             error, NEXUS_INVALID,
@@ -91,10 +103,17 @@ static int check_call (const exchange_t *self, const contributor_call_t *call,
                             data_tensor_name (terms));
 }
 
+/*  In an elastic job, one rank sets the base of a timeline. It need not read first. */
+static push_mode_t find_first_mode (const contributor_call_t *call)
+{
+    bool creates = call->terms.timeline && !call->merge.only_reads;
+    return call->reads && !creates ? PUSH_READ : PUSH_CONTRIBUTE;
+}
+
 void open_calls_start (exchange_t *self, context_t *ctx, contributor_call_t *call)
 {
     call->error = (nexus_error_t){0};
-    call->late = false;
+    call->late = call->rejected = false;
     series_t *series = series_use (&self->series, &call->terms);
     if (check_call (self, call, series, &call->error) < 0) {
         call->ended (call, ctx);
@@ -116,6 +135,7 @@ void open_calls_start (exchange_t *self, context_t *ctx, contributor_call_t *cal
                      .series = series,
                      .order = self->orders++,
                      .chunks = chunk_total (call->terms.count, self->view.aggregation.chunk_bytes),
+                     .mode = find_first_mode (call),
                      .oldest = UINT64_MAX,
                      .progress_ns = context_now (ctx)};
     if (call->reads) {
@@ -123,6 +143,8 @@ void open_calls_start (exchange_t *self, context_t *ctx, contributor_call_t *cal
         open->restored = memory_new (open->chunks * sizeof (*open->restored));
     }
     open->has_loan = !call->output_on_gpu && series_use_loan (&self->series, series, call->output);
+    if (call->terms.operation == OPERATION_UPDATE)
+        merges_begin (self, open);
     exchange_add_call (self, ctx, open);
     open_calls_pump (self, ctx);
 }
@@ -143,6 +165,8 @@ static void send_chunk (exchange_t *self, context_t *ctx, open_t *open, uint64_t
     chunk_push_t push;
     const contributor_call_t *call = open->call;
     flight_t *flight = exchange_new_flight (self, ctx, open, chunk, mode, &push);
+    if (call->merge.has_base)
+        merges_complete_push (open, &push);
     const float *verified = is_verified (self, &push) ? (const float *)call->output +
                                                             exchange_first_element (self, flight)
                                                       : NULL;
@@ -164,16 +188,22 @@ static bool may_start (const exchange_t *self, const open_t *open)
     return before < KEPT_MAX;
 }
 
+static bool has_room (const exchange_t *self, const open_t *open)
+{
+    return open->flights < FLIGHTS_MIN ||
+           (open->call->merge.has_base ? merges_have_room (self, open)
+                                       : exchange_has_room (self, 0));
+}
+
 /*  Sends as many chunks of a call as the window allows. */
 static void pump_call (exchange_t *self, context_t *ctx, open_t *open)
 {
     uint64_t sent = 0, flush_at = FLUSH_BYTES;
-    while (open->next < open->chunks &&
-           (exchange_has_room (self, 0) || open->flights < FLIGHTS_MIN)) {
+    while (open->next < open->chunks && has_room (self, open)) {
         uint64_t chunk = open->next++;
-        if (open->settled && open->settled[chunk])
+        if ((open->settled && open->settled[chunk]) || (open->versions && open->versions[chunk]))
             continue;
-        send_chunk (self, ctx, open, chunk, open->call->reads ? PUSH_READ : PUSH_CONTRIBUTE);
+        send_chunk (self, ctx, open, chunk, open->mode);
         sent += self->view.aggregation.chunk_bytes;
         if (sent >= flush_at) { /* the first chunks travel while the others are copied */
             context_flush (ctx);
@@ -193,9 +223,12 @@ void open_calls_pump (exchange_t *self, context_t *ctx)
     }
 }
 
-/*  Returns whether no chunk is further than version 0: then the group is starting. */
+/*  Returns whether the call may set the parameters, and no chunk is further than version 0: then the
+    group is starting. */
 static bool is_first (const open_t *open)
 {
+    if (open->call->merge.only_reads)
+        return false;
     for (uint64_t i = 0; i < open->chunks; i++)
         if (open->versions[i] > 1)
             return false;
@@ -207,29 +240,65 @@ static bool is_first (const open_t *open)
     again. */
 static void read_missing (exchange_t *self, context_t *ctx, open_t *open)
 {
-    push_mode_t mode = is_first (open) ? PUSH_CONTRIBUTE : PUSH_READ;
+    open->mode = is_first (open) ? PUSH_CONTRIBUTE : PUSH_READ;
     open->done -= open->missing;
-    open->missing = 0;
-    for (uint64_t i = 0; i < open->chunks; i++)
-        if (!open->versions[i])
-            send_chunk (self, ctx, open, i, mode);
+    open->missing = open->next = 0;
+    pump_call (self, ctx, open);
+}
+
+static void fail_missing (exchange_t *self, context_t *ctx, open_t *open)
+{
+    nexus_error_set (&open->call->error, NEXUS_NOT_FOUND,
+                     "base \"%s\": neither the aggregators nor a rank have all of it: set it "
+                     "again, from a checkpoint",
+                     data_tensor_name (&open->call->terms));
+    end_call (self, ctx, open);
+}
+
+/*  Asks again for what is missing. Returns false if the call has failed instead. */
+static bool check_missing (exchange_t *self, context_t *ctx, open_t *open)
+{
+    int64_t now = context_now (ctx);
+    if (!open->missing || open->done < open->chunks)
+        return true;
+    if (!open->missing_ns)
+        open->missing_ns = now;
+    if (open->call->merge.only_reads && now - open->missing_ns >= MS_TO_NS (MISSING_MS)) {
+        fail_missing (self, ctx, open);
+        return false;
+    }
+    read_missing (self, ctx, open);
+    return true;
+}
+
+/*  Returns from when the time limit of a call counts. An elastic job may wait for new ranks as long
+    as it takes, and a merge for its grace. */
+static int64_t find_wait_start (const exchange_t *self, const open_t *open)
+{
+    int64_t since_ns = open->progress_ns;
+    if (!open->call->terms.timeline && since_ns < self->lacked_ranks_ns)
+        since_ns = self->lacked_ranks_ns;
+    return since_ns + (int64_t)open->call->merge.grace_us * 1000;
 }
 
 void open_calls_check (exchange_t *self, context_t *ctx)
 {
     int64_t now = context_now (ctx);
     exchange_check_ended (self, ctx);
+    if (exchange_count_missing_ranks (self))
+        self->lacked_ranks_ns = now;
     for (size_t i = self->open.count; i > 0; i--) {
         open_t *open = self->open.items[i - 1];
-        if (open->missing && open->done == open->chunks)
-            read_missing (self, ctx, open);
+        if (!check_missing (self, ctx, open))
+            continue;
         /*  Leaving never waits long: a rank without a worker may need these resources. */
         int64_t limit_ms = self->args->timeout_ms;
         if (exchange_is_leaving (open->call))
             limit_ms = self->args->leave_ms ? self->args->leave_ms : LEAVE_MS;
         if (exchange_is_leaving (open->call)
                 ? now - open->progress_ns < MS_TO_NS (limit_ms)
-                : !deadlines_is_over (&self->deadlines, now, open->progress_ns, limit_ms))
+                : !deadlines_is_over (&self->deadlines, now, find_wait_start (self, open),
+                                      limit_ms))
             continue;
         char text[300], limit[DEADLINES_TEXT_MAX];
         deadlines_explain (&self->deadlines, "NEXUS_TIMEOUT", limit);
@@ -253,7 +322,7 @@ static void keep_first (exchange_t *self, context_t *ctx, open_t *open)
 {
     const contributor_call_t *call = open->call;
     size_t size = call->terms.count * sizeof (float);
-    if (self->args->rank || open->first || !call->input)
+    if (self->args->rank || open->first || !call->input || call->merge.only_reads)
         return;
     open->first = memory_new (size);
     if (call->input_on_gpu)
@@ -278,6 +347,10 @@ static bool is_restored (const open_t *open)
     sets the parameters. */
 static void start_again (exchange_t *self, context_t *ctx, open_t *open)
 {
+    if (open->call->merge.only_reads) {
+        fail_missing (self, ctx, open);
+        return;
+    }
     log_warning (
         context_log (ctx),
         "the aggregators have not saved all parameters of one version: the training starts "
@@ -287,11 +360,11 @@ static void start_again (exchange_t *self, context_t *ctx, open_t *open)
         gpus_copy (self, ctx, open, open->call->output, open->first);
     else if (open->first)
         memcpy (open->call->output, open->first, open->call->terms.count * sizeof (float));
-    open->done = open->missing = open->reading = 0;
+    open->done = open->missing = open->reading = open->next = 0;
+    open->mode = PUSH_CONTRIBUTE;
     memset (open->versions, 0, open->chunks * sizeof (*open->versions));
     memset (open->restored, 0, open->chunks * sizeof (*open->restored));
-    for (uint64_t i = 0; i < open->chunks; i++)
-        send_chunk (self, ctx, open, i, PUSH_CONTRIBUTE);
+    pump_call (self, ctx, open);
 }
 
 /*  ---- results -------------------------------------------------------------------------------- */
@@ -359,13 +432,14 @@ static void advance (exchange_t *self, context_t *ctx, open_t *open)
     if (open->done < open->chunks)
         return;
     if (open->missing) {
-        if (is_restored (open))
+        if (is_restored (open) && !open->call->merge.only_reads)
             start_again (self, ctx, open);
         else if (is_first (open)) /* otherwise open_calls_check asks again */
             read_missing (self, ctx, open);
         return;
     }
-    if (open->call->reads && (check_versions (self, ctx, open) < 0 || read_again (self, ctx, open)))
+    if (open->call->reads && !open->call->terms.timeline &&
+        (check_versions (self, ctx, open) < 0 || read_again (self, ctx, open)))
         return;
     succeed (self, ctx, open);
 }
@@ -405,6 +479,7 @@ static void complete_result (exchange_t *self, context_t *ctx, flight_t *flight,
     open_t *open = flight->open;
     contributor_call_t *call = open->call;
     if (rc < 0) {
+        base_release (&open->series->base); /* no shard may get the damaged chunk */
         fail_call (self, ctx, open, NEXUS_CORRUPT,
                    "an aggregator has sent a damaged result: submit the job again");
         return;
@@ -418,7 +493,10 @@ static void complete_result (exchange_t *self, context_t *ctx, flight_t *flight,
     }
     open->oldest = result->step < open->oldest ? result->step : open->oldest;
     open->newest = result->step > open->newest ? result->step : open->newest;
-    keep_result (self, flight, result, payload);
+    if (call->merge.has_base)
+        merges_take_result (self, ctx, flight, result);
+    else
+        keep_result (self, flight, result, payload);
     advance (self, ctx, open);
 }
 
@@ -426,6 +504,11 @@ static void complete_result (exchange_t *self, context_t *ctx, flight_t *flight,
 static bool take_result (exchange_t *self, context_t *ctx, flight_t *flight,
                          const chunk_result_t *result, payload_t *payload)
 {
+    contributor_call_t *call = flight->open->call;
+    if (call->merge.has_base && merges_check_result (self, flight, result, &call->error) < 0) {
+        end_call (self, ctx, flight->open);
+        return true;
+    }
     if (flight->open->versions && result->restored)
         keep_first (self, ctx, flight->open);
     payload_t *leased = result->place ? payloads_lease_result (self, result) : NULL;
@@ -446,7 +529,8 @@ static void take_refusal (exchange_t *self, context_t *ctx, const flight_t *flig
                           const chunk_result_t *result)
 {
     open_t *open = flight->open;
-    if (open->call->reads && open->reading && result->code == NEXUS_NOT_FOUND) {
+    if (open->call->reads && open->reading && !open->call->merge.version &&
+        result->code == NEXUS_NOT_FOUND) {
         /*  The version before is gone. This chunk stays one step ahead: the next update finds it
             done. */
         log_warning (context_log (ctx), "parameters of two versions",
@@ -516,9 +600,22 @@ static void ended (void *owner, context_t *ctx, transfer_t *transfer, const chun
             advance (self, ctx, open);
         }
     }
+    bool has_given = flight->given_ns;
     if (is_done)
         exchange_free_flight (self, flight);
+    if (has_given)
+        merges_give (self, ctx);
     open_calls_pump (self, ctx);
+}
+
+static payload_t *load_flight (exchange_t *self, flight_t *flight, chunk_push_t *push)
+{
+    if (flight->offers_base || (flight->open && push->mode == PUSH_RESULT))
+        return base_load_offer (&flight->series->base, push);
+    if (!flight->open)
+        return series_load_kept (flight->series, push);
+    return flight->open->call->merge.sent ? merges_load (self, flight, push)
+                                          : payloads_load (self, flight, push);
 }
 
 static payload_t *load (void *owner, context_t *ctx, transfer_t *transfer, chunk_push_t *push)
@@ -527,8 +624,7 @@ static payload_t *load (void *owner, context_t *ctx, transfer_t *transfer, chunk
     exchange_t *self = owner;
     flight_t *flight = transfer->context;
     int64_t begun_ns = profiler_begin_work (&self->profiler);
-    payload_t *payload =
-        flight->open ? payloads_load (self, flight, push) : series_load_kept (flight->series, push);
+    payload_t *payload = load_flight (self, flight, push);
     size_t size = payload ? payload->size : push->size;
     profiler_end_work (&self->profiler, WORK_ENCODING, begun_ns);
     profiler_add_traffic (&self->profiler, exchange_is_remote (self, flight->chunk),
@@ -547,14 +643,14 @@ typedef struct {
     context_t *ctx;
 } offering_t;
 
-static void offer (void *owner, series_t *series, const round_terms_t *terms, uint64_t chunk)
+static void offer (void *owner, series_t *series, const chunk_push_t *push)
 {
     const offering_t *with = owner;
     flight_t *flight = memory_new (sizeof (*flight));
-    *flight = (flight_t){.series = series, .chunk = chunk};
+    *flight =
+        (flight_t){.series = series, .chunk = push->chunk, .offers_base = series->base.is_read};
     series->users++;
-    exchange_send_empty (with->exchange, with->ctx, flight,
-                         &(chunk_push_t){.terms = *terms, .chunk = chunk, .mode = PUSH_HOLD});
+    exchange_send_empty (with->exchange, with->ctx, flight, push);
 }
 
 /*  Tells a new shard which results this rank still has. */
@@ -571,5 +667,14 @@ static void outdated (void *owner, context_t *ctx)
     exchange_ask_view (owner, ctx);
 }
 
-const uplink_events_t open_calls_events = {
-    .load = load, .ended = ended, .dropped = dropped, .replaced = replaced, .outdated = outdated};
+static bool may_give (void *owner, context_t *ctx, transfer_t *transfer)
+{
+    return merges_may_give (owner, ctx, transfer);
+}
+
+const uplink_events_t open_calls_events = {.load = load,
+                                           .may_give = may_give,
+                                           .ended = ended,
+                                           .dropped = dropped,
+                                           .replaced = replaced,
+                                           .outdated = outdated};

@@ -29,10 +29,11 @@ const uint8_t *payloads_find_data (const exchange_t *self, const flight_t *fligh
 {
     const contributor_call_t *call = flight->open->call;
     const round_terms_t *terms = &call->terms;
-    bool gives = !payloads_are_copied (terms) ||
-                 (terms->operation == OPERATION_BROADCAST
-                      ? terms->root == self->args->rank
-                      : terms->operation == OPERATION_UPDATE && self->args->rank == 0);
+    bool gives =
+        !payloads_are_copied (terms) ||
+        (terms->operation == OPERATION_BROADCAST
+             ? terms->root == self->args->rank
+             : terms->operation == OPERATION_UPDATE && (self->args->rank == 0 || terms->timeline));
     if (!gives || !call->input || !terms->count)
         return NULL;
     return (const uint8_t *)call->input +
@@ -103,7 +104,7 @@ uint64_t payloads_seed (const exchange_t *self, const flight_t *flight)
 
 /*  As payload_alloc, without its alignment: glibc cannot reuse a freed block for an aligned one of
     the same size, so the heap of a rank would grow. */
-static payload_t *new_payload (size_t size, uint8_t **ret_data)
+payload_t *payloads_new (size_t size, uint8_t **ret_data)
 {
     *ret_data = memory_grow (NULL, size);
     return payload_new (*ret_data, size, free, *ret_data);
@@ -130,11 +131,21 @@ static void encode (const exchange_t *self, flight_t *flight, const uint8_t *dat
     float *weighted = has_weight (call) ? memory_grow (NULL, count * sizeof (float)) : NULL;
     if (weighted)
         write_plain (flight, data, count, weighted);
-    flight->payload = new_payload (codec_bound (codec, count), &out);
+    flight->payload = payloads_new (codec_bound (codec, count), &out);
     flight->payload->size = codec_encode (codec, weighted ? weighted : (const void *)data, lost,
                                           count, payloads_seed (self, flight), out);
     flight->codec = (uint8_t)codec;
     free (weighted);
+}
+
+uint64_t payloads_stage (exchange_t *self, flight_t *flight, size_t size)
+{
+    memory_client_t *memory = self->args->memory;
+    if (!memory || size < SHARED_BYTES_MIN || exchange_is_remote (self, flight->chunk))
+        return 0;
+    if (!flight->staged)
+        flight->staged = memory_client_alloc (memory, size);
+    return flight->staged ? memory_client_place (memory, flight->staged, size) : 0;
 }
 
 /*  Puts the contribution into shared memory, if it is not there. Returns its place, or 0. */
@@ -156,16 +167,15 @@ static uint64_t share (exchange_t *self, flight_t *flight, const uint8_t *data, 
         if (place)
             return place;
     }
-    if (!flight->staged) {
-        flight->staged = memory_client_alloc (memory, size);
-        if (!flight->staged)
-            return 0;
-        if (codec != CODEC_NONE)
-            memcpy (flight->staged, data, size);
-        else
-            write_plain (flight, data, count, flight->staged);
-    }
-    return memory_client_place (memory, flight->staged, size);
+    bool was_staged = flight->staged;
+    uint64_t place = payloads_stage (self, flight, size);
+    if (!place || was_staged)
+        return place;
+    if (codec != CODEC_NONE)
+        memcpy (flight->staged, data, size);
+    else
+        write_plain (flight, data, count, flight->staged);
+    return place;
 }
 
 /*  A contribution from a GPU is in memory that the worker may share. */
@@ -210,7 +220,7 @@ payload_t *payloads_load (exchange_t *self, flight_t *flight, chunk_push_t *push
         data_type_t type = (data_type_t)call->terms.type;
         bool copied = payloads_are_copied (&call->terms);
         size = count * kernel_size (copied ? type : kernel_accumulator (type));
-        flight->payload = new_payload (size, &out);
+        flight->payload = payloads_new (size, &out);
         flight->codec = CODEC_NONE;
         write_plain (flight, data, count, out);
     }
@@ -219,17 +229,6 @@ payload_t *payloads_load (exchange_t *self, flight_t *flight, chunk_push_t *push
 }
 
 /*  ---- results -------------------------------------------------------------------------------- */
-
-/*  Decodes a result that is a change, and adds it to the parameters in the output. */
-static int add_change (data_codec_t codec, const payload_t *payload, size_t count, float *output)
-{
-    float *change = memory_new (count * sizeof (*change) + 1);
-    int rc = codec_decode (codec, payload->data, payload->size, count, change);
-    for (size_t i = 0; rc == 0 && i < count; i++)
-        output[i] = change[i] + output[i];
-    free (change);
-    return rc;
-}
 
 /*  Takes a result that was read out of this process. Otherwise all results that the worker keeps would count as its
     memory too. The kernel maps pages in blocks, so the neighbours go with it. */
@@ -252,11 +251,16 @@ int payloads_store (exchange_t *self, const flight_t *flight, const chunk_result
     if (!count || !call->output || call->terms.operation == OPERATION_BARRIER)
         return 0;
     void *output = (uint8_t *)call->output + exchange_first_element (self, flight) * width;
+    if (result->is_change)
+        return call->terms.type != TYPE_FLOAT32
+                   ? -1
+                   : base_add_changes (output, count, (data_codec_t)result->codec, payload,
+                                       call->terms.timeline ? result->changes : 1);
     if (result->place) {
         if (!payload || payload->size != size)
             return -1;
         memcpy (output, payload->data, size);
-        if (flight->open->has_loan)
+        if (flight->open->has_loan || call->merge.has_base)
             unmap_result (self->args->memory, payload->data, result->place, size);
         atomic_fetch_add (&self->args->shared->pulled, size);
         return 0;
@@ -271,9 +275,7 @@ int payloads_store (exchange_t *self, const flight_t *flight, const chunk_result
     }
     if (call->terms.type != TYPE_FLOAT32)
         return -1;
-    return result->is_change ? add_change ((data_codec_t)result->codec, payload, count, output)
-                             : codec_decode ((data_codec_t)result->codec, payload->data,
-                                             payload->size, count, output);
+    return codec_decode ((data_codec_t)result->codec, payload->data, payload->size, count, output);
 }
 
 typedef struct {

@@ -6,6 +6,11 @@
 /*  Returns the contribution of a flight, and describes it in push: a payload, or a place in shared
     memory. */
 payload_t *payloads_load (exchange_t *self, flight_t *flight, chunk_push_t *push);
+/*  Returns a payload of that size, and where to write it. */
+payload_t *payloads_new (size_t size, uint8_t **ret_data);
+/*  Gives a flight size bytes of shared memory as staged, unless it has them. Returns their place; 0 if
+    the data must travel in a message. */
+uint64_t payloads_stage (exchange_t *self, flight_t *flight, size_t size);
 /*  Writes a result into the output of the call. Returns -1 if it is not valid. */
 int payloads_store (exchange_t *self, const flight_t *flight, const chunk_result_t *result,
                     const payload_t *payload);

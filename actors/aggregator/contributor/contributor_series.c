@@ -47,6 +47,7 @@ static void free_data (series_t *series)
 static void free_series (void *series)
 {
     free_data (series);
+    base_free (&((series_t *)series)->base);
     free (series);
 }
 
@@ -143,6 +144,17 @@ series_t *series_use (series_table_t *self, const round_terms_t *terms)
 
 /*  ---- kept results --------------------------------------------------------------------------- */
 
+/*  Returns terms whose texts belong to the series. */
+static round_terms_t own_terms (series_t *series, const round_terms_t *terms)
+{
+    round_terms_t own = *terms;
+    if (terms->shape.count)
+        memcpy (series->shape, terms->shape.items, terms->shape.count * sizeof (series->shape[0]));
+    own.tensor = series->tensor;
+    own.shape.items = series->shape;
+    return own;
+}
+
 /*  Finds the place for a step: the oldest one makes room. */
 static kept_t *place_of (series_t *series, const round_terms_t *terms, uint64_t chunks)
 {
@@ -155,13 +167,8 @@ static kept_t *place_of (series_t *series, const round_terms_t *terms, uint64_t 
             oldest = kept;
     }
     free_kept (oldest);
-    *oldest = (kept_t){.terms = *terms, .count = chunks};
+    *oldest = (kept_t){.terms = own_terms (series, terms), .count = chunks};
     oldest->chunks = memory_new (chunks * sizeof (*oldest->chunks));
-    oldest->terms.tensor = series->tensor;
-    size_t shape = terms->shape.count * sizeof (series->shape[0]);
-    if (shape)
-        memcpy (series->shape, terms->shape.items, shape);
-    oldest->terms.shape.items = series->shape;
     return oldest;
 }
 
@@ -187,16 +194,28 @@ static bool is_superseded (const series_t *series, const kept_t *kept, uint64_t 
     return false;
 }
 
+static void list_kept (series_t *series, size_t part, size_t parts, series_offer_fn *offer,
+                       void *owner)
+{
+    for (const kept_t *kept = series->kept; kept < series->kept + KEPT_MAX; kept++)
+        for (uint64_t chunk = part; chunk < kept->count; chunk += parts)
+            if (kept->chunks[chunk].there && !is_superseded (series, kept, chunk))
+                offer (owner, series,
+                       &(chunk_push_t){.terms = kept->terms, .chunk = chunk, .mode = PUSH_HOLD});
+    for (uint64_t chunk = part; series->base.is_read && chunk < series->base.chunks;
+         chunk += parts) {
+        chunk_push_t push = base_describe_offer (&series->base, chunk);
+        offer (owner, series, &push);
+    }
+}
+
 void series_list_kept (const series_table_t *self, size_t part, size_t parts,
                        series_offer_fn *offer, void *owner)
 {
     const struct series_list *lists[] = {&self->parameters, &self->recent};
     for (size_t i = 0; i < sizeof (lists) / sizeof (lists[0]); i++)
         for (series_t *series = TAILQ_FIRST (lists[i]); series; series = TAILQ_NEXT (series, link))
-            for (const kept_t *kept = series->kept; kept < series->kept + KEPT_MAX; kept++)
-                for (uint64_t chunk = part; chunk < kept->count; chunk += parts)
-                    if (kept->chunks[chunk].there && !is_superseded (series, kept, chunk))
-                        offer (owner, series, &kept->terms, chunk);
+            list_kept (series, part, parts, offer, owner);
 }
 
 payload_t *series_load_kept (const series_t *series, chunk_push_t *push)
@@ -219,6 +238,19 @@ payload_t *series_load_kept (const series_t *series, chunk_push_t *push)
         return copy;
     }
     return NULL;
+}
+
+/*  ---- bases ---------------------------------------------------------------------------------- */
+
+void series_begin_base (series_table_t *self, series_t *series, const float *data,
+                        const round_terms_t *terms, uint64_t chunk_bytes)
+{
+    for (series_t *other = TAILQ_FIRST (&self->parameters); other; other = TAILQ_NEXT (other, link))
+        if (base_overlaps (&other->base, data, terms->count * sizeof (*data)))
+            base_release (&other->base);
+    free_data (series);
+    round_terms_t own = own_terms (series, terms);
+    base_begin (&series->base, data, &own, chunk_bytes);
 }
 
 /*  ---- loans ---------------------------------------------------------------------------------- */
@@ -252,6 +284,9 @@ void series_lend (series_table_t *self, const void *data)
 
 void series_reclaim (series_table_t *self, const void *data)
 {
+    for (series_t *each = TAILQ_FIRST (&self->parameters); each; each = TAILQ_NEXT (each, link))
+        if (each->base.data == data)
+            base_release (&each->base);
     loan_t *loan = find_loan (self, data);
     if (!loan)
         return;

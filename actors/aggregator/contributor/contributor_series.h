@@ -12,6 +12,7 @@
 */
 #pragma once
 
+#include "actors/aggregator/contributor/base.h"
 #include "actors/aggregator/cuda/module.h"
 #include "actors/aggregator/profiler.h"
 #include "actors/protocol/data.h"
@@ -65,6 +66,7 @@ typedef struct series {
     double weight; /* of the last call on a GPU; 0: there was none */
     bool has_sums; /* that call has sent encoded sums of several GPUs, and nothing else */
     kept_t kept[KEPT_MAX];
+    base_t base; /* of merges, instead of results and a residual */
 
     /*  For the table only. */
     TAILQ_ENTRY (series) link;
@@ -97,13 +99,16 @@ void series_keep (series_t *series, const round_terms_t *terms, uint64_t chunk, 
                   const kept_chunk_t *result);
 /*  Returns the kept result that a shard asks for, and sets its codec in push; or NULL. */
 payload_t *series_load_kept (const series_t *series, chunk_push_t *push);
-typedef void (series_offer_fn) (void *owner, series_t *series, const round_terms_t *terms,
-                                uint64_t chunk);
-/*  Calls offer for each kept result of a part. */
+typedef void (series_offer_fn) (void *owner, series_t *series, const chunk_push_t *push);
+/*  Calls offer for each kept result of a part, and for each of its chunks in a base. */
 void series_list_kept (const series_table_t *self, size_t part, size_t parts,
                        series_offer_fn *offer, void *owner);
 
-/*  The program lends the tensor at this address, or takes it back: see nexus_lend. */
+/*  Makes an array the base of a series, and of no other one. */
+void series_begin_base (series_table_t *self, series_t *series, const float *data,
+                        const round_terms_t *terms, uint64_t chunk_bytes);
+
+/*  The program lends the tensor at this address, or takes it or a base back: see nexus_lend. */
 void series_lend (series_table_t *self, const void *data);
 void series_reclaim (series_table_t *self, const void *data);
 /*  A call will write to this address. Returns whether its results may be kept there. */

@@ -30,6 +30,16 @@ static size_t append (char text[300], size_t length, const char *format, size_t 
     return length;
 }
 
+size_t exchange_count_missing_ranks (const exchange_t *self)
+{
+    size_t missing = self->view.min_ranks;
+    for (size_t rank = 0; missing && rank < self->view.members.count; rank++) {
+        const group_member_t *member = &self->view.members.items[rank];
+        missing -= member->done || !record_key_is_zero (&member->key);
+    }
+    return missing;
+}
+
 void exchange_describe_wait (const exchange_t *self, const open_t *open, char text[300])
 {
     size_t length = 0;
@@ -38,7 +48,10 @@ void exchange_describe_wait (const exchange_t *self, const open_t *open, char te
         snprintf (text, 300, "the worker's agent");
         return;
     }
-    for (size_t rank = 0; rank < self->view.members.count; rank++) {
+    size_t missing = open && !open->call->terms.timeline ? exchange_count_missing_ranks (self) : 0;
+    if (missing)
+        length = append (text, length, "%s%zu more of the ranks (%s)", missing, "below gang.min");
+    for (size_t rank = 0; !self->view.min_ranks && rank < self->view.members.count; rank++) {
         const group_member_t *member = &self->view.members.items[rank];
         if (!member->done && record_key_is_zero (&member->key))
             length = append (text, length, "%srank %zu (%s)", rank, "not running");
@@ -157,6 +170,8 @@ void exchange_end_call (exchange_t *self, context_t *ctx, open_t *open)
     open->series->open--;
     if (call->terms.operation == OPERATION_UPDATE)
         open->series->is_mixed = self->failed || open->oldest < open->newest;
+    if (call->merge.has_base && self->failed)
+        open->series->has_version = false;
     open->ended_ns = now + !now; /* never 0 */
     *array_add (&self->ended) = open;
     release_call (self, ctx, open);
@@ -223,8 +238,9 @@ flight_t *exchange_new_flight (const exchange_t *self, context_t *ctx, open_t *o
     return flight;
 }
 
-void exchange_free_flight (const exchange_t *self, flight_t *flight)
+void exchange_free_flight (exchange_t *self, flight_t *flight)
 {
+    self->giving -= flight->given_ns != 0;
     if (flight->staged)
         memory_client_free (self->args->memory, flight->staged);
     payload_release (&flight->payload);

@@ -5,11 +5,12 @@
     contributor           its life: the view, joining, leaving
     contributor_metrics   metric values and measurements on their way to the agent
     contributor_calls     starts calls, takes their results, ends them
+    contributor_merge     calls on a base, and its chunks for a shard that has lost them
     contributor_sum       the GPUs of a worker add their contributions first
     contributor_gpu       tensors on GPUs: copied, encoded and decoded there in the background
     contributor_payloads  the form in which data travels: shared memory, encoded, or as it is
     exchange              calls and their chunks on the way
-    contributor_series, deadlines, window
+    contributor_series, base, deadlines, window
                           know nothing of the others
 */
 #pragma once
@@ -34,6 +35,7 @@ typedef struct {
     uint64_t order; /* in which it was started */
     uint64_t chunks;
     uint64_t next;    /* the first chunk that was not sent, or not offered for a sum */
+    push_mode_t mode; /* of the chunks from there on */
     uint64_t flights; /* on their way */
     uint64_t done;
     uint64_t missing;        /* chunks of which a shard has no parameters (yet) */
@@ -52,6 +54,7 @@ typedef struct {
     bool *settled; /* by chunk: there is a result. NULL: it was never combined */
     float *first;  /* of such a call: the program's parameters, if rank 0 may need them again */
     int64_t progress_ns;
+    int64_t missing_ns; /* of a call that only reads: since then, all answers are "missing" */
 } open_t;
 
 /*  A chunk on its way. */
@@ -65,6 +68,9 @@ typedef struct {
     int64_t begun_ns;
     uint64_t delivered; /* window_t.delivered then */
     bool is_lent;       /* an aggregator may read the payload in shared memory */
+    bool offers_base;   /* a chunk of the series' base ... */
+    bool is_wanted;     /* ... that the shard has asked for */
+    int64_t given_ns;   /* when it was sent last; 0: never */
 } flight_t;
 
 typedef struct gpus gpus_t;
@@ -78,10 +84,12 @@ typedef struct {
     int64_t asked_at;      /* when the view was asked for last */
     const char *dismissal; /* why this process is no member any more; NULL: it is one */
     deadlines_t deadlines;
+    int64_t lacked_ranks_ns; /* when an elastic job had fewer than gang.min ranks last */
 
     uplink_t up; /* a peer for each part */
     window_t window;
     size_t fetching;       /* bytes that are on their way from GPUs */
+    size_t giving;         /* chunks of bases that are on their way to a shard */
     codec_auto_t encoding; /* on the way to other workers */
     gpus_t *gpus;          /* NULL: no tensor was on a GPU */
     sums_t *sums;
@@ -100,6 +108,8 @@ typedef struct {
 } exchange_t;
 
 void exchange_ask_view (exchange_t *self, context_t *ctx);
+/*  Returns how many ranks an elastic job lacks for gang.min. */
+size_t exchange_count_missing_ranks (const exchange_t *self);
 /*  Writes what the group waits for: "rank 2 (not running)". open may be NULL. */
 void exchange_describe_wait (const exchange_t *self, const open_t *open, char text[300]);
 /*  Returns the log for lines that say why the rank waits. */
@@ -135,7 +145,7 @@ size_t exchange_count (const exchange_t *self, const flight_t *flight);
 flight_t *exchange_new_flight (const exchange_t *self, context_t *ctx, open_t *open, uint64_t chunk,
                                push_mode_t mode, chunk_push_t *ret_push);
 /*  Frees a flight, with its memory. */
-void exchange_free_flight (const exchange_t *self, flight_t *flight);
+void exchange_free_flight (exchange_t *self, flight_t *flight);
 /*  Sends a chunk with data. It takes room in the window. */
 void exchange_send (exchange_t *self, context_t *ctx, flight_t *flight, const chunk_push_t *push);
 /*  Sends a push that takes no room. */

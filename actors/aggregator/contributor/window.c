@@ -3,13 +3,23 @@
 
 enum { FAR_NS = 10000000 };
 
-uint64_t window_bytes (const window_t *self)
+static uint64_t find_bytes (const window_t *self, uint64_t near)
 {
     uint64_t bytes = 2 * self->product;
-    uint64_t least = self->far_parts ? WINDOW_BYTES_FAR : WINDOW_BYTES_NEAR;
+    uint64_t least = self->far_parts ? WINDOW_BYTES_FAR : near;
     if (bytes < least)
         return least;
     return bytes < WINDOW_BYTES_MAX ? bytes : WINDOW_BYTES_MAX;
+}
+
+uint64_t window_bytes (const window_t *self)
+{
+    return find_bytes (self, WINDOW_BYTES_NEAR);
+}
+
+uint64_t window_merge_bytes (const window_t *self)
+{
+    return find_bytes (self, WINDOW_BYTES_MERGE);
 }
 
 void window_add_sample (window_t *self, const window_sample_t *sample)

@@ -10,6 +10,7 @@
 
 /*  What is on its way exists several times in memory. But far away, flows need room to get around a loss. */
 #define WINDOW_BYTES_NEAR ((uint64_t)16 << 20)
+#define WINDOW_BYTES_MERGE ((uint64_t)4 << 20) /* instead of NEAR */
 #define WINDOW_BYTES_FAR  ((uint64_t)32 << 20)
 #define WINDOW_BYTES_MAX ((uint64_t)256 << 20) /* half of what the lane queues for a peer */
 
@@ -31,6 +32,8 @@ typedef struct {
 } window_sample_t;
 
 uint64_t window_bytes (const window_t *self);
+/*  The same for merges. They run beside the training, so memory matters more than a quick start. */
+uint64_t window_merge_bytes (const window_t *self);
 void window_add_sample (window_t *self, const window_sample_t *sample);
 /*  Forgets the measurements and frees their memory. The window stays usable. */
 void window_reset (window_t *self);

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from nexus._call import Call
     from nexus.client import AsyncClient, Client
     from nexus.communicator import Communicator
-    from nexus.group import Group, in_job, join
+    from nexus.group import Group, Merged, in_job, join
     from nexus.jobs import AsyncSubmittedJob, Job, JobFailed, SubmittedJob
     from nexus.loomos import LoomOSClient
 
@@ -36,13 +36,14 @@ _HOMES = {
     "Call": "nexus._call",
     "Communicator": "nexus.communicator",
     "Group": "nexus.group",
+    "Merged": "nexus.group",
     "in_job": "nexus.group",
     "join": "nexus.group",
 }
 
 __all__ = ["AsyncClient", "AsyncSubmittedJob", "Call", "Cancelled", "Client", "Communicator", "Conflict", "Corrupt",
            "Deadline", "Denied", "Duplicate", "Error", "Exhausted", "Exists", "Group", "Invalid",
-           "IoError", "Job", "JobFailed", "LoomOSClient", "NotFound", "Removed", "SubmittedJob",
+           "IoError", "Job", "JobFailed", "LoomOSClient", "Merged", "NotFound", "Removed", "SubmittedJob",
            "Unavailable", "in_job", "join"]
 
 

@@ -37,21 +37,31 @@ class Part(Protocol):
 class Started:
     """A call that libnexus runs, and the tensors that it uses."""
 
+    _function = "nexus_wait"
+    _outcome: Callable[[], Any] = _library.Outcome
+
     def __init__(self, handle: int, tensors: Sequence[Any]):
         self.handle = ctypes.c_void_p(handle)
         self.tensors = tensors
-        self.outcome = _library.Outcome()
+        self.outcome = type(self)._outcome()
 
     def wait(self, seconds: float) -> bool:
         """Waits for the end. Returns whether it was reached; raises the error of the call."""
         try:
-            _library.call("nexus_wait", ctypes.byref(self.handle), int(seconds * 1000),
+            _library.call(self._function, ctypes.byref(self.handle), int(seconds * 1000),
                           ctypes.byref(self.outcome))
         except Deadline:
             if self.handle:  # the call is open
                 return False
             raise
         return True
+
+
+class StartedMerge(Started):
+    """A merge, whose outcome says more."""
+
+    _function = "nexus_wait_merge"
+    _outcome = _library.MergeOutcome
 
 
 class Other:

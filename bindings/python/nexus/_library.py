@@ -42,6 +42,20 @@ class Outcome(c.Structure):
     _fields_ = [("version", c.c_uint64), ("late", c.c_int)]
 
 
+class Merge(c.Structure):
+    """``nexus_merge_t``: how the aggregators merge the models of the ranks."""
+
+    _fields_ = [("learning_rate", c.c_float), ("momentum", c.c_float), ("weight", c.c_double), ("codec", c.c_int),
+                ("timeline", c.c_uint64), ("round", c.c_uint64), ("grace_s", c.c_double),
+                ("expected", c.POINTER(c.c_int)), ("expected_count", c.c_size_t)]
+
+
+class MergeOutcome(c.Structure):
+    """``nexus_merged_t``: what has become of a merge."""
+
+    _fields_ = [("version", c.c_uint64), ("late", c.c_int), ("rejected", c.c_int)]
+
+
 class Buffer(c.Structure):
     """``nexus_buffer_t``: the elements for, or from, one member of a communicator."""
 
@@ -86,6 +100,8 @@ _PLAIN: tuple[tuple[Any, ...], ...] = (
     ("nexus_epoch", c.c_uint64, _group),
     ("nexus_job", c.c_char_p, _group),
     ("nexus_quorum", c.c_int, _group),
+    ("nexus_min_ranks", c.c_int, _group),
+    ("nexus_has_old_worker", c.c_int, _group),
     ("nexus_stopping", c.c_int, _group),
     ("nexus_traffic", None, _group, _out_u64, _out_u64),
     ("nexus_tensor_data", c.c_void_p, _tensor),
@@ -115,6 +131,10 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_start_parameters", c.c_void_p, _tensor),
     ("nexus_start_update", c.c_void_p, _tensor, _tensor, c.POINTER(Update), c.POINTER(Options)),
     ("nexus_wait", c.c_int, c.POINTER(c.c_void_p), c.c_int64, c.POINTER(Outcome)),
+    ("nexus_start_base", c.c_void_p, _tensor, c.c_uint64, c.c_int),
+    ("nexus_start_base_at", c.c_void_p, _tensor, c.c_uint64),
+    ("nexus_start_merge", c.c_void_p, _tensor, _data, c.POINTER(Merge)),
+    ("nexus_wait_merge", c.c_int, c.POINTER(c.c_void_p), c.c_int64, c.POINTER(MergeOutcome)),
     ("nexus_comm_new", c.c_void_p, _group, c.c_char_p, c.POINTER(c.c_int), _count),
     ("nexus_comm_all_reduce", c.c_void_p, _comm, _data, _data, _count, _type, _reduction),
     ("nexus_comm_reduce", c.c_void_p, _comm, _data, _data, _count, _type, _reduction, _member),

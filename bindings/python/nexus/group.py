@@ -19,11 +19,11 @@ import warnings
 import weakref
 from collections.abc import Callable, Sequence
 from types import FrameType
-from typing import Any
+from typing import Any, NamedTuple
 
 from nexus import _gpu, _library
 from nexus._buffer import TYPES, Memory, array_like, array_of, is_tensor, memory_of, numbers, raw_memory
-from nexus._call import Call, Started, Watcher, wait_for_all
+from nexus._call import Call, Started, StartedMerge, Watcher, wait_for_all
 from nexus.errors import Invalid, NotFound, Unavailable
 
 #: In the order of ``nexus.h``.
@@ -39,6 +39,17 @@ def choose(what: str, names: Sequence[str], name: str) -> int:
     if name not in names:
         raise Invalid(f"{what}: expected {', '.join(names)}, found {name!r}")
     return names.index(name)
+
+
+class Merged(NamedTuple):
+    """What has become of a merge."""
+
+    version: int
+    """Of the base. In an elastic job: the lowest one of its chunks."""
+    late: bool
+    """A part of the difference counts only in the next round."""
+    rejected: bool
+    """A part does not count, because the base was more than 4 versions old."""
 
 
 class _Tensor:
@@ -112,6 +123,7 @@ class Group:
         self._lock = threading.Lock()
         self._pid = os.getpid()
         self._communicators: weakref.WeakSet[Any] = weakref.WeakSet()
+        self._bases: dict[str, Any] = {}  # libnexus reads them between calls
         self._handle: int | None = _library.call("nexus_join")
         library = _library.library
         self._watcher = Watcher(library.nexus_fd(self._handle))
@@ -119,6 +131,8 @@ class Group:
         self.world_size: int = library.nexus_world_size(self._handle)
         self.attempt: int = library.nexus_attempt(self._handle)
         """How often this rank was started before: 0 at first."""
+        self.min_ranks: int = library.nexus_min_ranks(self._handle)
+        """``gang.min`` of an elastic job, whose ``world_size`` is ``gang.max``. 0: the job is not elastic."""
         self.job: str = library.nexus_job(self._handle).decode()
 
     def __repr__(self) -> str:
@@ -284,6 +298,70 @@ class Group:
             raise Invalid(f"expected an array of float32, found {list(TYPES)[type]}")
         return self._register(name, type, shape, array, memory)
 
+    # ---- merging models ---------------------------------------------------------------------------------
+
+    def base(self, base: Any, *, name: str, timeline: int = 0, create: bool = True, version: int | None = None,
+             async_op: bool = False) -> Any:
+        """Reads the parameters of this name into an array of float32 in main memory, and returns their version. From now
+        on the array is the rank's only copy of them: do not change it before :meth:`release_base`, and read it only
+        between calls.
+
+        timeline: in an elastic job 1 at first, and higher after each restore from a checkpoint. Otherwise 0.
+        create: if the aggregators have no parameters, they take those of rank 0; in an elastic job those of the caller.
+        False: raises :class:`NotFound` unless a rank offers them within 5 s.
+        version: reads this one of the last two versions, so that a rank that has restarted can repeat its last merge.
+        Not in an elastic job.
+        """
+        tensor = self._base_tensor(base, name)
+        if timeline < 0 or version is not None and (version < 0 or timeline or self.min_ranks):
+            raise Invalid(f"base {name!r}: expected a timeline from 0; or a version from 0, in a job without gang.elastic")
+        address, size = raw_memory(base)
+        for other, array in list(self._bases.items()):
+            first, length = raw_memory(array)
+            if (first < address + size and address < first + length) != (other == name):
+                self.release_base(other)
+        handle = (_library.call("nexus_start_base", tensor.handle, timeline, create) if version is None else
+                  _library.call("nexus_start_base_at", tensor.handle, version))
+        started = Started(handle, [tensor, base, self._bases.get(name)])
+        self._bases[name] = base
+        return self._call(started, lambda: int(started.outcome.version), async_op)
+
+    def merge(self, base: Any, sent: Any, *, name: str, learning_rate: float, momentum: float, weight: float = 1.0,
+              codec: str = "auto", timeline: int = 0, round: int = 0, grace: float = 0.0,
+              expected: Sequence[int] = ()) -> Call[Merged]:
+        """Starts to send ``base - sent``, where ``sent`` is a copy of this rank's model. The aggregators do a step of
+        Nesterov's method with the weighted mean of all ranks' differences, and the result replaces ``base``. When the
+        call has ended, do ``model += base - sent``. What encoding loses changes ``sent``, and so stays in the model.
+
+        In an elastic job, the round with the number ``round`` ends when the ``expected`` ranks have delivered, or
+        ``grace`` seconds after the first one.
+
+        The call raises :class:`Invalid` and changes nothing if ``sent`` contains NaN or infinity. After other errors, call
+        :meth:`base` again.
+        """
+        tensor = self._base_tensor(base, name)
+        memory, type, _ = numbers(sent)
+        if type or memory.stream is not None or memory.size != raw_memory(base)[1]:
+            raise Invalid(f"merge of {name!r}: expected sent in main memory, with the size of the base and float32")
+        if timeline < 0 or round < 0:
+            raise Invalid(f"merge of {name!r}: expected no negative timeline or round")
+        merge = _library.Merge(learning_rate, momentum, weight, choose("codec", CODECS, codec), timeline, round, grace,
+                               (ctypes.c_int * len(expected))(*expected), len(expected))
+        handle = _library.call("nexus_start_merge", tensor.handle, memory.address, ctypes.byref(merge))
+        started = StartedMerge(handle, [tensor, base, sent])
+        outcome = started.outcome
+        return Call(self._watcher, [started], lambda: Merged(outcome.version, bool(outcome.late), bool(outcome.rejected)))
+
+    def release_base(self, name: str) -> None:
+        """Ends the use of the base of this name, if there is one. Then the program may change the array."""
+        if name in self._bases and self._handle is not None and os.getpid() == self._pid:
+            _library.call("nexus_reclaim", self._handle, raw_memory(self._bases[name])[0])
+        self._bases.pop(name, None)
+
+    def _base_tensor(self, base: Any, name: str) -> _Tensor:
+        raw_memory(base)  # no copy may stand in for an array on a GPU
+        return self._floats(base, name)
+
     # ---- metrics and checkpoints --------------------------------------------------------------------------
 
     def report(self, step: int, **values: float) -> None:
@@ -326,6 +404,11 @@ class Group:
         return int(_library.library.nexus_quorum(self._live()))
 
     @property
+    def has_old_worker(self) -> bool:
+        """Whether a rank or an aggregator is on a worker whose release has no merges."""
+        return bool(_library.library.nexus_has_old_worker(self._live()))
+
+    @property
     def stopping(self) -> bool:
         """Whether the job is being stopped: save what you need, and exit."""
         return bool(_library.library.nexus_stopping(self._live()))
@@ -356,6 +439,7 @@ class Group:
         self._watcher.stop()
         handle, self._handle = ctypes.c_void_p(self._handle), None
         _library.library.nexus_leave(ctypes.byref(handle))
+        self._bases.clear()
 
 
 _joined: Group | None = None
@@ -404,5 +488,5 @@ def _leave_at_exit(group: Group, program: FrameType | None) -> None:
     if getattr(sys, "last_value", None) is None and (
             _has_returned(program) or all(each._flush_while_data_moves() for each in list(group._communicators))):
         group.leave()
-    elif group._watcher.open:
+    elif group._watcher.open or group._bases:
         group._abandon()

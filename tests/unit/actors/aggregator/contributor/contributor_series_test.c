@@ -20,9 +20,9 @@ static series_t *call (series_table_t *table, unsigned number, uint64_t count)
     return series;
 }
 
-static void count_offer (void *owner, series_t *series, const round_terms_t *terms, uint64_t chunk)
+static void count_offer (void *owner, series_t *series, const chunk_push_t *push)
 {
-    (void)series, (void)terms, (void)chunk;
+    (void)series, (void)push;
     ++*(size_t *)owner;
 }
 
