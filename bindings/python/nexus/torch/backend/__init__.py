@@ -35,8 +35,16 @@ def _check_size(size: int, group: groups.Group) -> None:
                       "gang.min instead")
 
 
-def _join() -> groups.Group:
+def _join_fixed() -> groups.Group:
     group = groups.join()
+    if group.min_ranks:
+        raise Invalid("torch.distributed needs all ranks, but the job has gang.elastic, so ranks come and go. Use "
+                      "nexus.torch.diloco, or give the job a fixed number of ranks (--ranks N)")
+    return group
+
+
+def _join() -> groups.Group:
+    group = _join_fixed()
     if group.attempt and "TORCHELASTIC_RUN_ID" not in os.environ:
         raise Invalid(f"rank {group.rank} has restarted alone, and torch.distributed can't continue "
                       "with it: set launch: torchrun in the job file, then all ranks restart "
@@ -67,7 +75,7 @@ def _connect(group: groups.Group) -> store.Connection | None:
 
 
 def _rendezvous(url: str, **_: Any) -> Iterator[tuple[Any, int, int]]:
-    group = groups.join()
+    group = _join_fixed()
     connection = _connect(group)
     made = store.Store(connection) if connection else fallback.Store(group.world_size)
     kept.add(made)
@@ -92,7 +100,7 @@ def _without_port(usual: Handler) -> Handler:
         if not _is_initializing_nexus():
             return usual(url, **options)
         if size := parse_qs(urlparse(url).query).get("world_size", [os.environ.get("WORLD_SIZE", "")])[0]:
-            _check_size(int(size), groups.join())
+            _check_size(int(size), _join_fixed())
         return _rendezvous(url) if _connect(_join()) else usual(url, **options)
 
     return rendezvous

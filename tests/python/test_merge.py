@@ -1,0 +1,78 @@
+"""Merges of models against a base, through real aggregators."""
+
+from __future__ import annotations
+
+import numpy
+import pytest
+from conftest import Cluster
+
+import nexus
+from nexus.group import CODECS
+
+COUNT = 150_000  # three chunks
+
+
+def steps_of(rank: int, number: int) -> numpy.ndarray:
+    return numpy.random.default_rng([rank, number]).standard_normal(COUNT, dtype="float32")
+
+
+def check_nesterov(group: nexus.Group) -> None:
+    base = numpy.full(COUNT, group.rank + 1, "float32")
+    assert group.base(base, name="plain") == 0 and (base == 1).all()
+    wanted, momentum = base.copy(), numpy.zeros_like(base)
+    for number in (1, 2):
+        sent = base - steps_of(group.rank, number)
+        call = group.merge(base, sent, name="plain", learning_rate=0.7, momentum=0.9, weight=group.rank, codec="none")
+        assert call.wait() == nexus.Merged(number, late=False, rejected=False)
+        mean = (steps_of(1, number) + 2 * steps_of(2, number)) / 3
+        momentum = 0.9 * momentum + mean
+        wanted -= 0.7 * (mean + 0.9 * momentum)
+        assert numpy.allclose(base, wanted, atol=1e-5)
+
+
+def check_codec(group: nexus.Group, codec: str) -> None:
+    """Nothing is lost: the mean of the models moves by the mean of the steps. A repeated merge gives the same bits."""
+    base = numpy.zeros(COUNT, "float32")
+    group.base(base, name=codec)
+    model = base - steps_of(group.rank, 1)
+    sent, again = model.copy(), model.copy()
+    group.merge(base, sent, name=codec, learning_rate=1, momentum=0, codec=codec).wait()
+    result = base.copy()
+    assert group.base(base, name=codec, version=0) == 0 and not base.any()
+    assert group.merge(base, again, name=codec, learning_rate=1, momentum=0, codec=codec).wait().version == 1
+    assert (base == result).all() and (again == sent).all()
+    assert (group.all_gather(base) == base).all()
+    mean = group.all_reduce(model + base - sent, codec="none")
+    error = mean + sum(steps_of(rank, 1) for rank in range(3)) / 3
+    assert error.std() < {"int4": 0.2, "top_k": 0.2}.get(codec, 0.02), codec
+
+
+def check_misuse(group: nexus.Group) -> None:
+    base = numpy.ones(COUNT, "float32")
+    sent = base.copy()
+    with pytest.raises(nexus.Invalid, match=r"group\.base"):
+        group.merge(base, sent, name="misuse", learning_rate=1, momentum=0).wait()
+    with pytest.raises(nexus.Invalid, match=r"gang\.elastic"):
+        group.base(base, name="misuse", timeline=1)
+    group.base(base, name="misuse")
+    for wrong, text in ((base, "other memory"), (sent[1:], "size of the base"), (sent * numpy.inf, "NaN")):
+        with pytest.raises(nexus.Invalid, match=text):
+            group.merge(base, wrong, name="misuse", learning_rate=1, momentum=0).wait()
+    assert group.merge(base, sent, name="misuse", learning_rate=1, momentum=0).wait().version == 1
+    with pytest.raises(nexus.NotFound, match="version 5"):
+        group.base(base, name="misuse", version=5)
+
+
+def merge_models(codecs: list[str]) -> None:
+    group = nexus.join()
+    assert (group.min_ranks, group.has_old_worker) == (0, False)
+    check_nesterov(group)
+    for codec in codecs:
+        check_codec(group, codec)
+    check_misuse(group)
+
+
+@pytest.mark.parametrize(("exact", "codecs"), [(True, list(CODECS)), (False, ["none", "int8"])])
+def test_a_fixed_job_merges(cluster: Cluster, exact: bool, codecs: list[str]) -> None:
+    """Two of the ranks share a worker. Unless the job is exact, a relay adds and encodes for them."""
+    cluster.run(merge_models, codecs, ranks=3, aggregation={"shards": 2, "exact": exact}, resources={"cpu": 2})
