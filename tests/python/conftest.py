@@ -18,6 +18,8 @@ import pytest
 BUILD = Path(os.environ.get("NEXUS_BUILD", "build/dev")).absolute()
 NEXUS = BUILD / "nexus"
 ENDED = ("succeeded", "failed", "cancelled", "timed_out")
+# A short rank spends 40 % of its time in the garbage collector, while it imports PyTorch and while it ends.
+QUICK_START = "import atexit, gc; gc.set_threshold(100_000); atexit.register(gc.freeze)"
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -47,7 +49,7 @@ class Cluster(PosixPath):
         spec = {
             "name": function.__name__.replace("_", "-"),
             "command": [sys.executable, "-c",
-                        f"import {path.stem}; {path.stem}.{function.__name__} (*{arguments!r})"],
+                        f"{QUICK_START}; import {path.stem}; {path.stem}.{function.__name__} (*{arguments!r})"],
             "gang": {"min": ranks},
             "resources": {"cpu": 0.25},
             "aggregation": {"shards": 1},
