@@ -129,6 +129,34 @@ static uint64_t lend (part_t *self, size_t member, uint64_t ticket, payload_t *p
     return place && leases_grant (&self->leases, member, key, ticket, payload) ? place : 0;
 }
 
+static chunk_result_t sign (const part_t *self, const chunk_result_t *answer)
+{
+    chunk_result_t result = *answer;
+    result.epoch = self->view.epoch;
+    result.shard = self->index;
+    result.generation = self->args->generation;
+    result.start = self->start;
+    result.text = answer->text ? answer->text : "";
+    return result;
+}
+
+void answer_member (part_t *self, context_t *ctx, size_t member, const chunk_result_t *answer,
+                    payload_t *payload)
+{
+    address_t address;
+    chunk_result_t result = sign (self, answer);
+    if (!find_address (self, member, &address))
+        return;
+    const record_key_t *node = &self->roster->members[member].node;
+    if (payload) {
+        result.place =
+            part_is_remote (self, node) ? 0 : lend (self, member, result.ticket, payload);
+        result.size = result.place ? payload->size : 0;
+        part_count_traffic (self, node, (data_codec_t)result.codec, payload->size, 0);
+    }
+    send_result (self, ctx, &address, &result, result.place ? NULL : payload);
+}
+
 void answer_deliver (part_t *self, context_t *ctx, const place_t *place, size_t member,
                      const contribution_t *to)
 {
@@ -138,38 +166,27 @@ void answer_deliver (part_t *self, context_t *ctx, const place_t *place, size_t 
     payload_t *payload = round->result;
     if (!find_address (self, member, &address))
         return;
-    const record_key_t *node = &self->roster->members[member].node;
-    bool remote = part_is_remote (self, node);
     result.step = place->step->terms.step;
     result.late = to->missed || to->own.step < result.step;
     result.restored = round->restored;
-    if (round->encoded && remote && to->own.step == result.step &&
-        (!round->is_change || to->has_base)) {
+    if (round->encoded && part_is_remote (self, &self->roster->members[member].node) &&
+        to->own.step == result.step && (!round->is_change || to->has_base)) {
         payload = round->encoded;
         result.codec = round->encoded_codec;
         result.is_change = round->is_change;
     }
-    if (payload) {
-        result.place = remote ? 0 : lend (self, member, to->ticket, payload);
-        result.size = result.place ? payload->size : 0;
-        part_count_traffic (self, node, (data_codec_t)result.codec, payload->size, 0);
-    }
     if (to->arrived_ns && to->arrived_ns < round->closed_ns)
         result.waited_us = (uint64_t)(round->closed_ns - to->arrived_ns) / 1000;
     round->told |= UINT64_C (1) << member % 64;
-    send_result (self, ctx, &address, &result, result.place ? NULL : payload);
+    answer_member (self, ctx, member, &result, payload);
 }
 
 void answer_pass_on (part_t *self, context_t *ctx, size_t member, uint64_t ticket,
                      const chunk_result_t *answer, payload_t *payload)
 {
     address_t address;
-    chunk_result_t result = *answer;
-    result.epoch = self->view.epoch;
+    chunk_result_t result = sign (self, answer);
     result.ticket = ticket;
-    result.shard = self->index;
-    result.generation = self->args->generation;
-    result.start = self->start;
     if (find_address (self, member, &address))
         send_result (self, ctx, &address, &result, payload);
 }

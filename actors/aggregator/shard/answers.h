@@ -22,6 +22,10 @@ void answer_refuse (part_t *self, context_t *ctx, const question_t *question, co
 void answer_pending (part_t *self, context_t *ctx, const question_t *question,
                      const place_t *place);
 
+/*  Sends a member a result, and sets the fields that name this shard. A rank of this machine reads the
+    payload where it is, if it can. The caller keeps its reference. */
+void answer_member (part_t *self, context_t *ctx, size_t member, const chunk_result_t *answer,
+                    payload_t *payload);
 /*  Sends the result of a round to a member. */
 void answer_deliver (part_t *self, context_t *ctx, const place_t *place, size_t member,
                      const contribution_t *to);

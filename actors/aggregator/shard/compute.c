@@ -3,7 +3,6 @@
 
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
-#include "actors/aggregator/kernels/optimizer.h"
 
 #include <assert.h>
 
@@ -254,7 +253,7 @@ payload_t *compute_collect (part_t *self, const place_t *place)
     return narrow;
 }
 
-static update_rule_t rule_of (const update_terms_t *terms)
+update_rule_t compute_rule (const update_terms_t *terms)
 {
     return (update_rule_t){.optimizer = (optimizer_t)terms->optimizer,
                            .learning_rate = (float)terms->learning_rate,
@@ -290,7 +289,7 @@ payload_t *compute_update (part_t *self, const place_t *place, const payload_t *
         slot->state = memory_new (floats * sizeof (float));
         slot->state_count = floats;
     }
-    update_rule_t rule = rule_of (&terms->update);
+    update_rule_t rule = compute_rule (&terms->update);
     const float *before = (const float *)(const void *)parameters->data;
     float *gradient = decode_reduced (round, count);
     payload_t *result = compute_allocate (self, count * sizeof (float), &data);

@@ -1,6 +1,7 @@
 /*  compute - the result of a round */
 #pragma once
 
+#include "actors/aggregator/kernels/optimizer.h"
 #include "actors/aggregator/shard/part.h"
 
 /*  Returns the type of the elements in a contribution that is not encoded. */
@@ -29,6 +30,7 @@ void compute_encode_reduced (part_t *self, const place_t *place, data_codec_t co
                              uint64_t sender);
 /*  Returns the result of a collective, from round->reduced. */
 payload_t *compute_collect (part_t *self, const place_t *place);
+update_rule_t compute_rule (const update_terms_t *terms);
 /*  Returns the next version of the parameters, from the last one and the mean gradient in
     round->reduced. */
 payload_t *compute_update (part_t *self, const place_t *place, const payload_t *parameters,

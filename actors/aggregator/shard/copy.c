@@ -1,24 +1,36 @@
 /*  copy - one of the two copies of a part: it is in use or stands by, as the view says */
 #include "actors/aggregator/shard/intake.h"
+#include "actors/aggregator/shard/merge_intake.h"
 #include "actors/aggregator/shard/primary.h"
 #include "actors/aggregator/shard/replication.h"
 #include "actors/aggregator/shard/role.h"
 #include "actors/aggregator/shard/standby.h"
+#include "runtime/planted.h"
 
 typedef struct {
     part_t *part;
     recovery_t recovery;
     primary_t primary;
+    merges_t merges;
     bool in_use; /* by the last view */
 } part_copy_t;
+
+/*  Call it when the view or the recovery may have changed. */
+static void update_serving (part_copy_t *self)
+{
+    merges_set_serving (&self->merges, self->in_use && self->recovery.state == RECOVERY_READY);
+}
 
 /*  ---- transfers to the other copy ------------------------------------------------------------ */
 
 static void send_transfer (void *owner, context_t *ctx, const address_t *to,
                            const transfer_t *transfer, push_mode_t mode)
 {
-    const part_copy_t *self = owner;
-    replication_send (self->part, ctx, to, transfer, mode);
+    part_copy_t *self = owner;
+    if (merge_copy_owns (transfer))
+        merge_copy_write (&self->merges.copy, ctx, to, transfer, mode);
+    else
+        replication_send (self->part, ctx, to, transfer, mode);
 }
 
 static void ended (void *owner, context_t *ctx, transfer_t *transfer, const chunk_result_t *result,
@@ -27,7 +39,9 @@ static void ended (void *owner, context_t *ctx, transfer_t *transfer, const chun
     (void)payload;
     part_copy_t *self = owner;
     self->primary.copy_is_silent = false;
-    if (transfer->kind <= REPLICATION_STATE)
+    if (merge_copy_owns (transfer))
+        merges_take_answer (&self->merges, ctx, transfer, (chunk_status_t)result->status);
+    else if (transfer->kind <= REPLICATION_STATE)
         primary_take_answer (&self->primary, ctx, transfer, (chunk_status_t)result->status);
     else if (transfer->kind == REPLICATION_CLAIM && result->status == CHUNK_DONE)
         recovery_become_ready (&self->recovery, ctx);
@@ -128,13 +142,40 @@ static void receive_replica (part_copy_t *self, context_t *ctx, const message_t 
         answer_status (part, ctx, &question, follow (self, ctx, body, message->payload), NULL);
 }
 
+static void receive_merged (part_copy_t *self, context_t *ctx, const message_t *message,
+                            const merge_head_t *about)
+{
+    part_t *part = self->part;
+    question_t question = {.message = message, .ticket = about->head.ticket};
+    if (!replication_is_genuine (part, message, &about->head) ||
+        !is_parameters (part, &about->terms, about->chunk) || !about->terms.timeline ||
+        self->merges.serves) {
+        answer_status (part, ctx, &question, PLANTED (BOTH_COPIES_SERVE) ? CHUNK_DONE : CHUNK_STALE,
+                       "not the copy in use");
+        return;
+    }
+    const replica_merge_step_t *step = message_body (message, replica_merge_step);
+    if (message->payload && (!step || step->step.codec != CODEC_AUTO))
+        part_count_traffic (part, part_sender (part, message),
+                            step ? (data_codec_t)step->step.codec : CODEC_NONE, 0,
+                            message->payload->size);
+    recovery_yield (&self->recovery);
+    answer_status (part, ctx, &question, merge_copy_follow (&self->merges.copy, message), NULL);
+}
+
 static void copy_receive (void *state, context_t *ctx, const message_t *message)
 {
     part_copy_t *self = state;
     replica_message_t body;
     const chunk_push_t *push = message_body (message, chunk_push);
-    if (replication_read (self->part, message, &body))
+    const merge_head_t *about = merge_copy_find_head (message);
+    update_serving (self);
+    if (about)
+        receive_merged (self, ctx, message, about);
+    else if (replication_read (self->part, message, &body))
         receive_replica (self, ctx, message, &body);
+    else if (push && push->terms.timeline)
+        merge_intake_push (&self->merges, ctx, message, push);
     else if (push)
         continue_intake (self, ctx, intake_push (self->part, ctx, message, push));
 }
@@ -168,6 +209,7 @@ static void copy_set_view (void *state, context_t *ctx)
                                .ready = other != part->index && !record_key_is_zero (&copy->node)};
     bool steps_down = self->in_use && !part_is_used (part);
     self->in_use = part_is_used (part);
+    update_serving (self);
     store_visit_open (&part->store, context_now (ctx), regroup, part, ctx);
     part_set_peer (part, ctx, &address, address.ready ? copy->endpoint : NULL);
     if (steps_down) {
@@ -177,6 +219,8 @@ static void copy_set_view (void *state, context_t *ctx)
     recovery_decide (&self->recovery, ctx);
     if (self->in_use)
         store_visit_open (&part->store, context_now (ctx), advance, &self->primary, ctx);
+    update_serving (self);
+    merges_poll (&self->merges, ctx);
 }
 
 static void copy_poll (void *state, context_t *ctx)
@@ -184,6 +228,8 @@ static void copy_poll (void *state, context_t *ctx)
     part_copy_t *self = state;
     if (self->in_use)
         primary_poll (&self->primary, ctx);
+    update_serving (self);
+    merges_poll (&self->merges, ctx);
 }
 
 static void copy_tick (void *state, context_t *ctx)
@@ -208,21 +254,32 @@ static const char *copy_check_round (const void *state, const place_t *place)
     return NULL;
 }
 
+static const char *copy_check (const void *state)
+{
+    const part_copy_t *self = state;
+    if (!self->merges.serves && !TAILQ_EMPTY (&self->merges.store.busy))
+        return "a rank waits for a merge at the copy that is not in use";
+    return merge_store_check (&self->merges.store);
+}
+
 static void copy_start (void *state, part_t *part)
 {
     part_copy_t *self = state;
     self->part = part;
-    self->primary = (primary_t){.part = part, .recovery = &self->recovery};
+    merges_init (&self->merges, part);
+    self->primary =
+        (primary_t){.part = part, .recovery = &self->recovery, .merges = &self->merges.copy};
     part->up.events = &events;
     part->up.send = send_transfer;
     part->up.owner = self;
-    recovery_start (&self->recovery, part);
+    recovery_start (&self->recovery, &self->merges.store);
 }
 
 static void stop (void *state)
 {
     part_copy_t *self = state;
     recovery_stop (&self->recovery);
+    merges_free (&self->merges);
 }
 
 const shard_role_t copy_role = {.size = sizeof (part_copy_t),
@@ -232,4 +289,5 @@ const shard_role_t copy_role = {.size = sizeof (part_copy_t),
                                 .poll = copy_poll,
                                 .tick = copy_tick,
                                 .check_round = copy_check_round,
+                                .check = copy_check,
                                 .stop = stop};

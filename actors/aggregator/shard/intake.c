@@ -395,15 +395,15 @@ static const char *find_payload (arrival_t *in)
     return in->push->place && !in->payload ? "there is no such shared memory" : NULL;
 }
 
-intake_t intake_push (part_t *self, context_t *ctx, const message_t *message,
-                      const chunk_push_t *push)
+bool intake_admit (part_t *self, context_t *ctx, const message_t *message, const chunk_push_t *push,
+                   payload_t **ret_payload)
 {
     char why[200];
     arrival_t in = {self, ctx, {message, push->ticket, push->terms.step}, push, NULL};
     if (is_stale (self, message, push, why)) {
         answer_count_refused (ctx, "stale");
         answer_status (self, ctx, &in.question, CHUNK_STALE, why);
-        return nothing;
+        return false;
     }
     if (message->role == ROLE_TASK)
         leases_take_ticket (&self->leases, push->member, push->ticket);
@@ -414,12 +414,25 @@ intake_t intake_push (part_t *self, context_t *ctx, const message_t *message,
         answer_refuse (self, ctx, &in.question, "malformed", NEXUS_INVALID, "%s of tensor %s: %s",
                        record_choice_name (&data_operation_choices, push->terms.operation),
                        data_tensor_name (&push->terms), fault);
-        return nothing;
+        return false;
     }
     if (in.payload)
         part_count_traffic (self, &self->roster->members[push->member].node,
                             (data_codec_t)push->codec, 0, in.payload->size);
-    intake_t intake = take_push (&in);
+    *ret_payload = in.payload;
+    return true;
+}
+
+intake_t intake_push (part_t *self, context_t *ctx, const message_t *message,
+                      const chunk_push_t *push)
+{
+    arrival_t in = {self, ctx, {message, push->ticket, push->terms.step}, push, NULL};
+    if (!intake_admit (self, ctx, message, push, &in.payload))
+        return nothing;
+    intake_t intake = push->terms.timeline /* only relays get such a push here */
+                          ? refuse (&in, "malformed", NEXUS_INVALID,
+                                    "only elastic jobs have timelines: set gang.elastic")
+                          : take_push (&in);
     payload_release (&in.payload);
     return intake;
 }

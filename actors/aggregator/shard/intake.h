@@ -20,6 +20,10 @@ typedef struct {
     place_t place; /* none with the first two kinds */
 } intake_t;
 
+/*  Checks the sender and the chunk of a push. Returns false if it has answered. Otherwise sets the
+    payload, which the caller releases; NULL if there is none. intake_push begins with it. */
+bool intake_admit (part_t *self, context_t *ctx, const message_t *message, const chunk_push_t *push,
+                   payload_t **ret_payload);
 intake_t intake_push (part_t *self, context_t *ctx, const message_t *message,
                       const chunk_push_t *push);
 /*  Takes a result of the other copy, which was in use before, or only the offer of it. */

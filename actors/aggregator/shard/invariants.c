@@ -11,7 +11,7 @@ void invariants_check (const part_t *part)
     assert (!store->keeps_steps);
     assert (store->collectives <= store->count && store->count <= store->buckets.count);
     assert (store->quota.bytes >= store->count * sizeof (series_t));
-    assert (store->count || !store->quota.bytes);
+    assert (store->count || store->quota.bytes == store->merged_bytes);
     assert (part->up.peers.count == 1);
     assert (part->up.count || !part->up.bytes);
 }
@@ -45,9 +45,11 @@ static const char *check_step (const part_t *part, const shard_role_t *role, con
 void invariants_check_all (const part_t *part, const shard_role_t *role, const void *state)
 {
     const char *violated = store_check (&part->store);
+    if (!violated && role->check)
+        violated = role->check (state);
     STORE_EACH_SERIES (series, &part->store)
-        for (size_t s = 0; !violated && s < series->step_count; s++)
-            violated = check_step (part, role, state, series, series->steps[s]);
+    for (size_t s = 0; !violated && s < series->step_count; s++)
+        violated = check_step (part, role, state, series, series->steps[s]);
     if (violated)
         fprintf (stderr, "shard %llu of job %s: %s\n", (unsigned long long)part->index,
                  part->job_id, violated);

@@ -92,9 +92,9 @@ void primary_pump (primary_t *self, context_t *ctx)
     if (!can_copy (self))
         return;
     STORE_EACH_SERIES (series, &self->part->store)
-        for (size_t s = 0; series->operation == OPERATION_UPDATE && s < series->step_count; s++)
-            complete &= pump_step (self->part, ctx, series, series->steps[s]);
-    if (!complete || self->copy_is_complete)
+    for (size_t s = 0; series->operation == OPERATION_UPDATE && s < series->step_count; s++)
+        complete &= pump_step (self->part, ctx, series, series->steps[s]);
+    if (!complete || self->copy_is_complete || !merge_copy_promise (self->merges))
         return;
     self->copy_is_complete = true;
     replication_start_complete (self->part, ctx);
@@ -105,12 +105,13 @@ void primary_forget_copy (primary_t *self)
     slot_t *slot;
     uplink_t *up = &self->part->up;
     STORE_EACH_SERIES (series, &self->part->store)
-        for (size_t k = 0; (slot = series_next_slot (series, &k)); k++)
-            slot->copied = slot->has_base = 0;
+    for (size_t k = 0; (slot = series_next_slot (series, &k)); k++)
+        slot->copied = slot->has_base = 0;
     for (size_t i = 0; i < up->transfers.count; i++)
         if (up->transfers.items[i] && up->transfers.items[i]->kind == REPLICATION_COMPLETE)
             uplink_cancel (up, up->transfers.items[i]);
     self->copy_is_complete = self->copy_is_silent = false;
+    merge_copy_forget (self->merges);
 }
 
 static void offer_results (part_t *part, context_t *ctx, series_t *series)
@@ -130,7 +131,8 @@ void primary_step_down (primary_t *self, context_t *ctx)
     for (size_t i = 0; i < part->up.transfers.count; i++)
         if (part->up.transfers.items[i])
             uplink_cancel (&part->up, part->up.transfers.items[i]);
-    STORE_EACH_SERIES (series, &part->store) {
+    STORE_EACH_SERIES (series, &part->store)
+    {
         for (size_t k = 0; (slot = series_next_slot (series, &k)); k++)
             slot->copying = false;
         if (series->operation != OPERATION_UPDATE && replication_has_peer (part))

@@ -8,11 +8,13 @@
 */
 #pragma once
 
+#include "actors/aggregator/shard/merge_copy.h"
 #include "actors/aggregator/shard/recovery.h"
 
 typedef struct {
     part_t *part;
     const recovery_t *recovery; /* nothing is copied before this shard is ready */
+    merge_copy_t *merges;       /* the other copy needs them too, to be complete */
     bool copy_is_complete;      /* it was told that it has everything */
     bool copy_is_silent;        /* it has not answered in time: rounds do not wait for it */
 } primary_t;

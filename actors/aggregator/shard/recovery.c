@@ -14,10 +14,11 @@ RECORD_DEFINE (shard_ready_note, 0, 0, "A shard can serve.", SHARD_READY_NOTE)
 #undef RECORD_SELF
 /* clang-format on */
 
-void recovery_start (recovery_t *self, part_t *part)
+void recovery_start (recovery_t *self, merge_store_t *merged)
 {
+    part_t *part = merged->part;
     const shard_args_t *args = part->args;
-    *self = (recovery_t){.part = part};
+    *self = (recovery_t){.part = part, .merged = merged};
     if (args->store)
         self->file = state_file_open (args->store, part->job_id, part->number);
     self->state = self->file && args->generation > 1 ? RECOVERY_READING : RECOVERY_WAITING;
@@ -26,9 +27,9 @@ void recovery_start (recovery_t *self, part_t *part)
 void recovery_stop (recovery_t *self)
 {
     state_t state = {0};
-    store_t *store = &self->part->store;
+    const store_t *store = &self->part->store;
     if (self->file && self->state == RECOVERY_READY && store->versions != self->versions)
-        saved_write (store, &state);
+        saved_write (self->merged, &state);
     if (state.items.count)
         state_file_save (self->file, &state);
     state_file_close (&self->file);
@@ -51,7 +52,7 @@ void recovery_become_ready (recovery_t *self, context_t *ctx)
 void recovery_yield (recovery_t *self)
 {
     if (self->items)
-        store_free_updates (&self->part->store);
+        saved_drop (self->merged);
     self->items = 0;
     if (self->state == RECOVERY_READING)
         self->state = RECOVERY_WAITING;
@@ -113,14 +114,14 @@ void recovery_tick (recovery_t *self, context_t *ctx)
     state_t state;
     part_t *part = self->part;
     if (self->state == RECOVERY_READING && state_file_read (self->file, &state)) {
-        if (saved_read (part, ctx, &state))
+        if (saved_read (self->merged, ctx, &state))
             self->items = state.items.count;
         else
             log_error (context_log (ctx), "a saved state does not fit to its job, and is not used",
                        LOG_TEXT ("job", part->job_id), LOG_UINT ("shard", part->index));
         state_free (&state);
         self->state = RECOVERY_WAITING;
-        self->progress = saved_progress (&part->store);
+        self->progress = saved_progress (self->merged);
         self->versions = part->store.versions;
     }
     recovery_decide (self, ctx);

@@ -13,7 +13,7 @@
 */
 #pragma once
 
-#include "actors/aggregator/shard/part.h"
+#include "actors/aggregator/shard/merge_store.h"
 
 typedef enum {
     RECOVERY_READING,   /* the saved state is not there yet */
@@ -26,6 +26,7 @@ typedef enum {
 
 typedef struct {
     part_t *part;
+    merge_store_t *merged;
     recovery_state_t state;
     int64_t due_ns;
     state_file_t *file; /* where the state is saved; NULL: nowhere */
@@ -34,7 +35,7 @@ typedef struct {
     uint64_t versions;  /* of the store when it was read */
 } recovery_t;
 
-void recovery_start (recovery_t *self, part_t *part);
+void recovery_start (recovery_t *self, merge_store_t *merged);
 /*  Saves the state. Only part_free may follow. */
 void recovery_stop (recovery_t *self);
 /*  Takes over the saved state when it has been read, and decides. */

@@ -14,7 +14,9 @@ typedef enum {
     REPLICATION_STATE,
     REPLICATION_RESULT,
     REPLICATION_COMPLETE,
-    REPLICATION_CLAIM
+    REPLICATION_CLAIM,
+    REPLICATION_MERGE_STEP, /* these two belong to merge_copy.h */
+    REPLICATION_MERGE_STATE
 } replication_kind_t;
 
 /*  Returns whether the other copy has a worker. */

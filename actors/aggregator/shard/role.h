@@ -19,6 +19,8 @@ typedef struct {
     void (*describe) (const void *state, exchange_profile_t *profile);
     /*  Returns the invariant of this role that the round violates, or NULL. */
     const char *(*check_round) (const void *state, const place_t *place);
+    /*  The same for what the role has beside rounds. May be NULL. */
+    const char *(*check) (const void *state);
     void (*stop) (void *state);
 } shard_role_t;
 

@@ -10,7 +10,8 @@ const roster_t *roster_new (const group_view_t *view, size_t part, const relay_t
 {
     size_t known = view->members.count, room = ranks > known ? ranks : known;
     roster_t *self = memory_new (sizeof (*self) + room * sizeof (member_t));
-    *self = (roster_t){.references = 1, .ranks = ranks, .has_all_ranks = true};
+    *self = (roster_t){
+        .references = 1, .ranks = ranks, .has_all_ranks = true, .is_elastic = view->min_ranks};
     level_t *level = level_new (view);
     level_list_members (level, part, relay, self->members);
     level_destroy (&level);

@@ -15,6 +15,7 @@ typedef struct {
     size_t ranks;       /* of the group; they are the ranks below this number */
     size_t ended;       /* of them: they have succeeded, or have left the view */
     bool has_all_ranks; /* no rank contributes elsewhere, so a mean can be completed here */
+    bool is_elastic;    /* no round waits for a rank that does not run */
     member_t members[]; /* by lowest rank; one item for each rank */
 } roster_t;
 

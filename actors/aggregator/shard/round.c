@@ -254,17 +254,22 @@ static round_progress_t judge_combined (const round_t *self)
 
 /*  A round is complete when all have contributed. An update also is when a quorum has, and the
     others have had their time. What came too late for an earlier round is added to this one, but
-    does not complete a quorum: otherwise a rank that is in time would be late instead. */
+    does not complete a quorum: otherwise a rank that is in time would be late instead.
+
+    In an elastic job, only the quorum waits for vacant ranks, and only until a rank has ended: they
+    are not placed after that. The first parameters need only rank 0. */
 round_progress_t round_poll (round_t *self, const round_terms_t *terms, const aggregation_t *job,
                              int64_t now_ns)
 {
-    size_t present = 0, late = 0, missing = 0;
+    size_t present = 0, late = 0, missing = 0, vacant = 0;
     for (size_t i = 0; self->state == ROUND_OPEN && i < round_size (self); i++) {
         const member_t *member = &self->roster->members[i];
         if (self->members[i].present)
             present++;
         else if (!member->exists || member->done)
             continue;
+        else if (self->roster->is_elastic && record_key_is_zero (&member->key))
+            vacant++;
         else if (self->members[i].late.payload)
             late++;
         else
@@ -272,12 +277,15 @@ round_progress_t round_poll (round_t *self, const round_terms_t *terms, const ag
     }
     if (!present)
         return PROGRESS_WAIT;
+    if (self->roster->is_elastic && terms->operation == OPERATION_UPDATE && !terms->step)
+        return self->members[0].present || self->roster->members[0].done ? PROGRESS_COMPLETE
+                                                                         : PROGRESS_WAIT;
     if (!job->quorum || terms->operation != OPERATION_UPDATE || !terms->step) {
         if (missing && !PLANTED (ROUND_TOO_EARLY))
             return PROGRESS_WAIT;
         return self->combined ? judge_combined (self) : PROGRESS_COMPLETE;
     }
-    if (present < job->quorum && late + missing)
+    if (present < job->quorum && (late + missing || (vacant && !self->roster->ended)))
         return PROGRESS_WAIT;
     if (missing && !self->due_ns && job->grace_ms) {
         self->due_ns = now_ns + (int64_t)job->grace_ms * 1000000;

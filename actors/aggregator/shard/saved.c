@@ -1,15 +1,19 @@
 /*  saved - the parameters of a part as the items of a saved state */
 #include "actors/aggregator/shard/saved.h"
 
+#include "actors/aggregator/shard/merge_state.h"
 #include "actors/aggregator/shard/standby.h"
 
 /* clang-format off */
 
 /*  Describes the data of an item: a chunk of parameters after that step. Of the newest step, the
-    optimizer's state and the residual follow, as in a replica_state. */
+    optimizer's state and the residual follow, as in a replica_state. With a timeline, the data is
+    that of a merge_state. */
 #define SAVED_CHUNK(F) \
     F (RECORD, terms, round_terms, .doc = "The update that led to it.") \
-    F (UINT, chunk, _, .doc = "Which chunk.")
+    F (UINT, chunk, _, .doc = "Which chunk.") \
+    F (UINT, stamp, _, .since = 2, .doc = "With a timeline: names the state.") \
+    F (RECORD, merged, merge_state, .since = 2, .doc = "With a timeline: the state.")
 RECORD_DECLARE (saved_chunk, SAVED_CHUNK)
 #define RECORD_SELF saved_chunk_t
 RECORD_DEFINE (saved_chunk, 0, 0, "A chunk of parameters in a saved state.", SAVED_CHUNK)
@@ -29,17 +33,22 @@ static size_t count_chunks (const series_t *series)
 
 /*  ---- saving --------------------------------------------------------------------------------- */
 
-static payload_t *describe (const store_t *store, const place_t *place)
+static payload_t *encode_head (const saved_chunk_t *chunk)
 {
     uint8_t *data;
     buffer_t bytes = {0};
-    saved_chunk_t chunk = {.terms = place->step->terms, .chunk = store_chunk (store, place)};
-    record_encode (&saved_chunk_record, &chunk, &bytes);
+    record_encode (&saved_chunk_record, chunk, &bytes);
     payload_t *head = payload_alloc (bytes.size, &data);
     if (bytes.size)
         memcpy (data, bytes.data, bytes.size);
     buffer_free (&bytes);
     return head;
+}
+
+static payload_t *describe (const store_t *store, const place_t *place)
+{
+    return encode_head (
+        &(saved_chunk_t){.terms = place->step->terms, .chunk = store_chunk (store, place)});
 }
 
 /*  Makes a payload of an array, and takes it over. */
@@ -83,17 +92,35 @@ static void add_chunk (const store_t *store, series_t *series, size_t local, sta
          give_floats (&slot->residual, slot->residual_count)}};
 }
 
-void saved_write (store_t *store, state_t *state)
+/*  Empties the chunk, so that saving needs little more memory. */
+static void add_merged (merge_store_t *merged, merged_chunk_t *chunk, state_t *state)
 {
+    saved_chunk_t head = {
+        .terms = chunk->tensor->terms, .chunk = chunk->number, .stamp = chunk->state.stamp};
+    payload_t *data = merge_state_write (chunk, &head.merged);
+    head.merged.restored = true;
+    *array_add (&state->items) = (state_item_t){encode_head (&head), {data}};
+    merge_state_free (&head.merged);
+    merge_store_renew_chunk (merged, chunk->tensor, chunk->number);
+}
+
+void saved_write (merge_store_t *merged, state_t *state)
+{
+    merged_chunk_t *chunk;
+    store_t *store = &merged->part->store;
+    for (merge_cursor_t at = {0}; (chunk = merge_store_next (merged, &at));)
+        add_merged (merged, chunk, state);
     STORE_EACH_SERIES (series, store)
-        for (size_t local = 0, count = count_chunks (series); local < count; local++)
-            add_chunk (store, series, local, state);
+    for (size_t local = 0, count = count_chunks (series); local < count; local++)
+        add_chunk (store, series, local, state);
 }
 
 /*  ---- reading -------------------------------------------------------------------------------- */
 
-static bool read_item (part_t *part, context_t *ctx, const state_item_t *item, arena_t *arena)
+static bool read_item (merge_store_t *merged, context_t *ctx, const state_item_t *item,
+                       arena_t *arena)
 {
+    part_t *part = merged->part;
     saved_chunk_t chunk;
     nexus_error_t error;
     if (record_decode (&saved_chunk_record, item->head->data, item->head->size, arena, &chunk,
@@ -101,31 +128,43 @@ static bool read_item (part_t *part, context_t *ctx, const state_item_t *item, a
         chunk.terms.operation != OPERATION_UPDATE ||
         part_check_round (part, &chunk.terms, chunk.chunk))
         return false;
+    if (chunk.terms.timeline)
+        return merge_state_read (merged, &chunk.terms, chunk.chunk, chunk.stamp, &chunk.merged,
+                                 item->parts[0]);
     replica_state_t state = {.terms = chunk.terms, .chunk = chunk.chunk, .restored = true};
     return standby_load_state (part, ctx, &state, item->parts[0]);
 }
 
-bool saved_read (part_t *part, context_t *ctx, const state_t *state)
+void saved_drop (merge_store_t *merged)
+{
+    store_free_updates (&merged->part->store);
+    merge_store_clear (merged);
+}
+
+bool saved_read (merge_store_t *merged, context_t *ctx, const state_t *state)
 {
     bool good = true;
     for (size_t i = 0; i < state->items.count && good; i++) {
         arena_t arena;
         arena_init (&arena, 0, NULL, 0);
-        good = read_item (part, ctx, &state->items.items[i], &arena);
+        good = read_item (merged, ctx, &state->items.items[i], &arena);
         arena_reset (&arena);
     }
     if (!good)
-        store_free_updates (&part->store);
+        saved_drop (merged);
     return good;
 }
 
-uint64_t saved_progress (const store_t *store)
+uint64_t saved_progress (const merge_store_t *merged)
 {
     uint64_t sum = 0;
-    STORE_EACH_SERIES (series, store)
-        for (size_t local = 0, count = count_chunks (series); local < count; local++) {
-            place_t newest = series_newest (series, local);
-            sum += newest.round ? newest.step->terms.step + 1 : 0;
-        }
+    const merged_chunk_t *chunk;
+    for (merge_cursor_t at = {0}; (chunk = merge_store_next (merged, &at));)
+        sum += chunk->state.version + 1;
+    STORE_EACH_SERIES (series, &merged->part->store)
+    for (size_t local = 0, count = count_chunks (series); local < count; local++) {
+        place_t newest = series_newest (series, local);
+        sum += newest.round ? newest.step->terms.step + 1 : 0;
+    }
     return sum;
 }

@@ -1,12 +1,16 @@
-/*  saved - the parameters of a part as the items of a saved state (storage/state_store.h) */
+/*  saved - the parameters of a part as the items of a saved state (storage/state_store.h)
+
+    The functions cover the merged chunks, and the store of their part.
+*/
 #pragma once
 
-#include "actors/aggregator/shard/part.h"
+#include "actors/aggregator/shard/merge_store.h"
 
-/*  Adds all chunks to the state. Takes the optimizer's state out of the store, so only store_free may
-    follow. */
-void saved_write (store_t *store, state_t *state);
+/*  Adds all chunks to the state. Takes data out of the stores, so they may only be freed afterwards. */
+void saved_write (merge_store_t *merged, state_t *state);
 /*  Takes over a state. Returns false, and keeps nothing of it, if this shard cannot have saved it. */
-bool saved_read (part_t *part, context_t *ctx, const state_t *state);
+bool saved_read (merge_store_t *merged, context_t *ctx, const state_t *state);
+/*  Frees all parameters. */
+void saved_drop (merge_store_t *merged);
 /*  Returns how far the parameters are: the sum over all chunks of their version + 1. */
-uint64_t saved_progress (const store_t *store);
+uint64_t saved_progress (const merge_store_t *merged);

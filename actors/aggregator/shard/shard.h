@@ -24,6 +24,9 @@
     A shard saves its state when it stops, and the next one continues from there if the whole
     cluster was restarted (recovery.h).
 
+    Elastic jobs merge their parameters in rounds that wait for no rank for long. The files merge*
+    have them; docs/internals/aggregation.md explains them.
+
     Memory is limited (bytes_max). What exceeds it or is malformed is refused, and counted in
     nexus_aggregator_refused_total{reason}.
 
@@ -37,16 +40,20 @@
         shard                              the actor
         invariants
         copy  relay                        the roles
-        role
-        primary                            the copy in use
+        role  merge_intake                 pushes with a timeline
+        primary  merges                    the copy in use: its rounds; its elastic rounds
+        merge_copy                         keeps merged chunks equal on both copies
         recovery                           how a copy becomes ready
         saved                              its state on disk
+        merge_state                        a merged chunk as bytes
+        merge_math                         its sums, and the steps that change it
+        merge_store                        merged chunks by name, and their memory
         standby  intake  replication       the second copy; pushes of members; messages to the other copy
         admission
         answers  compute  legacy
         part                               what all roles have
         store  leases  rendezvous          rounds by name; results that ranks have yet to read; NCCL
-        round                              pure: decides what happens to one chunk of one step
+        round  merge_round                 pure: decide what happens to one chunk
         roster                             pure: the members of a group
 */
 #pragma once

@@ -238,7 +238,7 @@ static void set_buckets (store_t *self, size_t count)
     self->buckets.count = 0;
     array_extend (&self->buckets, count);
     STORE_EACH_SERIES (series, self)
-        add_to_bucket (self, series);
+    add_to_bucket (self, series);
 }
 
 static void remove_series (store_t *self, series_t *series)
@@ -464,17 +464,17 @@ void store_visit_open (store_t *self, int64_t now_ns, store_visit_fn *visit, voi
 {
     self->keeps_steps = true;
     STORE_EACH_SERIES (series, self)
-        for (size_t s = 0; s < series->step_count; s++) {
-            step_t *step = series->steps[s];
-            round_t *round;
-            for (size_t local = 0;
-                 step->done < step->count && (round = step_next_round (step, &local)); local++)
-                if (round->members)
-                    visit (owner, ctx, &(place_t){series, step, local, round});
-        }
+    for (size_t s = 0; s < series->step_count; s++) {
+        step_t *step = series->steps[s];
+        round_t *round;
+        for (size_t local = 0; step->done < step->count && (round = step_next_round (step, &local));
+             local++)
+            if (round->members)
+                visit (owner, ctx, &(place_t){series, step, local, round});
+    }
     self->keeps_steps = false;
     STORE_EACH_SERIES (series, self)
-        store_trim (self, series, now_ns);
+    store_trim (self, series, now_ns);
 }
 
 /*  ---- results -------------------------------------------------------------------------------- */
@@ -515,8 +515,8 @@ static bool forget_fault (step_t *step, int64_t now_ns)
 void store_expire_faults (store_t *self)
 {
     STORE_EACH_SERIES (series, self)
-        for (size_t s = 0; s < series->step_count; s++)
-            series->steps[s]->fault_ns = 0;
+    for (size_t s = 0; s < series->step_count; s++)
+        series->steps[s]->fault_ns = 0;
 }
 
 void store_trim (store_t *self, series_t *series, int64_t now_ns)
@@ -595,9 +595,10 @@ static const char *check_series (const series_t *series, uint64_t *bytes)
 
 const char *store_check (const store_t *self)
 {
-    uint64_t bytes = 0;
+    uint64_t bytes = self->merged_bytes;
     size_t count = 0;
-    STORE_EACH_SERIES (series, self) {
+    STORE_EACH_SERIES (series, self)
+    {
         const char *violated = check_series (series, &bytes);
         const series_t *found = *find_bucket (self, series->hash);
         while (found && found != series)

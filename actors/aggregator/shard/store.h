@@ -102,6 +102,7 @@ typedef struct {
     quota_t quota;
     TAILQ_HEAD (, series) all;
     ARRAY (series_t *) buckets;
+    uint64_t merged_bytes;     /* of the quota: what merge_store.h holds */
     size_t count, collectives; /* series; those that are not parameters */
     uint64_t added;            /* series so far */
     uint64_t versions;         /* chunks of parameters that were finished so far */

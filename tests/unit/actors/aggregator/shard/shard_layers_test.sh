@@ -21,7 +21,7 @@ for file in *.[ch]; do
         fi
     done < <(sed -n 's|^#include "actors/aggregator/shard/\(.*\)\.h"|\1|p' "$file")
 done
-if grep -nE 'context_|clock_|#include "(runtime/(behaviour|clock)|transport/)' round.[ch] roster.[ch]; then
+if grep -nE 'context_|clock_|#include "(runtime/(behaviour|clock)|transport/)' round.[ch] merge_round.[ch] roster.[ch]; then
     echo "a round must be pure"
     bad=1
 fi

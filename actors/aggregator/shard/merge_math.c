@@ -1,0 +1,258 @@
+/*  merge_math - the numbers of a merged chunk */
+#include "actors/aggregator/shard/merge_math.h"
+
+#include "actors/aggregator/kernels/codec.h"
+#include "actors/aggregator/kernels/kernel.h"
+#include "actors/aggregator/kernels/optimizer.h"
+#include "actors/aggregator/shard/compute.h"
+#include "runtime/planted.h"
+
+#include <assert.h>
+#include <math.h>
+
+/*  With weights of at most 2^32, no sum over 4,096 ranks overflows. */
+#define ELEMENT_MAX 1e24F
+#define MEAN_SEED   (UINT64_MAX << 48) /* means and changes round independently */
+
+/*  ---- sums ----------------------------------------------------------------------------------- */
+
+static float *new_floats (size_t count)
+{
+    return memory_new (count * sizeof (float));
+}
+
+float *merge_math_decode (size_t count, data_codec_t codec, const payload_t *payload,
+                          const char **ret_fault)
+{
+    float *x = new_floats (count);
+    const char *fault = NULL;
+    unsigned wild = 0;
+    if (!payload || codec_decode (codec, payload->data, payload->size, count, x) < 0)
+        fault = "the payload is damaged, or has another size than the chunk";
+    for (size_t i = 0; i < count; i++)
+        wild |= !(fabsf (x[i]) <= ELEMENT_MAX);
+    if (!fault && wild && !PLANTED (NAN_COUNTS))
+        fault = "it contains NaN, infinity or a number above 1e24: training has diverged there";
+    if (!fault)
+        return x;
+    free (x);
+    *ret_fault = fault;
+    return NULL;
+}
+
+/*  sum += weight * x, with the vectorised loop of a codec. x may be NULL. */
+static void add_to (float *sum, const float *x, size_t count, double weight)
+{
+    if (x)
+        (void)codec_add (CODEC_NONE, x, count * sizeof (float), count, weight, sum);
+}
+
+void merge_math_add (weighted_sum_t *sum, const float *x, size_t count, double weight)
+{
+    sum->data = sum->data ? sum->data : new_floats (count);
+    sum->weight += weight;
+    add_to (sum->data, x, count, weight);
+}
+
+/*  Adds another sum, and frees that. */
+static void move_sum (weighted_sum_t *sum, weighted_sum_t *other, size_t count)
+{
+    if (sum->data) {
+        add_to (sum->data, other->data, count, 1);
+        free (other->data);
+    } else {
+        sum->data = other->data;
+    }
+    sum->weight += other->weight;
+    *other = (weighted_sum_t){0};
+}
+
+/*  Encodes x and the residual, and leaves in the residual what that loses. */
+static payload_t *encode (part_t *part, const merged_chunk_t *chunk, data_codec_t codec,
+                          const float *x, float **residual, uint64_t seed)
+{
+    uint8_t *data;
+    int64_t begun_ns = profiler_begin_work (&part->profiler);
+    if (!*residual && codec != CODEC_NONE)
+        *residual = new_floats (chunk->count);
+    payload_t *encoded = payload_alloc (codec_bound (codec, chunk->count), &data);
+    encoded->size = codec_encode (codec, x, *residual, chunk->count, seed ^ chunk->number, data);
+    profiler_end_work (&part->profiler, WORK_ENCODING, begun_ns);
+    return encoded;
+}
+
+void merge_math_propose (part_t *part, merged_chunk_t *chunk, data_codec_t codec)
+{
+    proposal_t *proposal = &chunk->proposal;
+    const weighted_sum_t *stored = &chunk->state.late;
+    weighted_sum_t sum = {0};
+    bool closes = proposal->step.round;
+    proposal->step.codec = (int)codec;
+    if (!(chunk->late.weight + (closes ? chunk->open.weight + stored->weight : 0) > 0))
+        return;
+    move_sum (&sum, &chunk->late, chunk->count);
+    if (closes) {
+        move_sum (&sum, &chunk->open, chunk->count);
+        sum.data = sum.data ? sum.data : new_floats (chunk->count);
+        add_to (sum.data, stored->data, chunk->count, 1);
+        sum.weight += stored->weight;
+    }
+    kernel_divide (TYPE_FLOAT32, sum.data, sum.weight, chunk->count);
+    proposal->step.weight = sum.weight;
+    proposal->mean =
+        encode (part, chunk, codec, sum.data, closes ? &chunk->mean_residual : &chunk->late.data,
+                proposal->stamp ^ MEAN_SEED);
+    if (chunk->late.data) /* what the late mean has lost follows with the next step */
+        codec_scale_residual (chunk->late.data, chunk->count, sum.weight);
+    free (sum.data);
+}
+
+/*  ---- the changes that are kept -------------------------------------------------------------- */
+
+static void drop_changes (chunk_state_t *state, size_t kept)
+{
+    while (state->change_count > kept) {
+        payload_release (&state->changes[0].payload);
+        memmove (state->changes, state->changes + 1, --state->change_count * sizeof (change_t));
+    }
+}
+
+/*  Takes the payload over. More changes would be larger than the parameters. */
+static void keep_change (chunk_state_t *state, data_codec_t codec, payload_t *payload)
+{
+    size_t room = (state->parameters->size - 1) / payload->size;
+    room = room < MERGE_CHANGES_MAX ? room : MERGE_CHANGES_MAX;
+    drop_changes (state, codec == state->change_codec && room ? room - 1 : 0);
+    state->change_codec = codec;
+    state->changes[state->change_count++] = (change_t){payload, state->hash};
+}
+
+size_t merge_math_count_changes (const chunk_state_t *state, const asker_t *asker)
+{
+    uint64_t behind = state->version - asker->version;
+    if (!behind && asker->hash == state->hash)
+        return 0;
+    if (asker->version >= state->version || behind > state->change_count)
+        return SIZE_MAX;
+    return state->changes[state->change_count - behind].hash == asker->hash ||
+                   PLANTED (CHANGE_TO_ANY_BASE)
+               ? behind
+               : SIZE_MAX;
+}
+
+payload_t *merge_math_join_changes (const chunk_state_t *state, size_t count)
+{
+    uint8_t *data;
+    const change_t *first = &state->changes[state->change_count - count];
+    size_t size = first->payload->size;
+    if (count == 1)
+        return payload_retain (first->payload);
+    payload_t *all = payload_alloc (count * size, &data);
+    for (size_t i = 0; i < count; i++)
+        memcpy (data + i * size, first[i].payload->data, size);
+    return all;
+}
+
+/*  ---- steps ---------------------------------------------------------------------------------- */
+
+static void take_parameters (chunk_state_t *state, payload_t *parameters, uint64_t version)
+{
+    payload_release (&state->parameters); /* ranks may still read it */
+    state->parameters = parameters;
+    state->version = version;
+    state->hash = chunk_hash (parameters->data, parameters->size);
+}
+
+void merge_math_set (part_t *part, merged_chunk_t *chunk, const void *parameters, uint64_t version)
+{
+    uint8_t *data;
+    payload_t *copy = compute_allocate (part, chunk->count * sizeof (float), &data);
+    memcpy (data, parameters, copy->size);
+    take_parameters (&chunk->state, copy, version);
+    part->store.versions++;
+}
+
+/*  Replaces the new parameters by those that ranks get from the encoded change. */
+static void encode_change (part_t *part, merged_chunk_t *chunk, data_codec_t codec,
+                           const float *before, float *after)
+{
+    chunk_state_t *state = &chunk->state;
+    add_to (after, before, chunk->count, -1);
+    payload_t *change = encode (part, chunk, codec, after, &state->residual, state->version << 24);
+    int rc = codec_decode (codec, change->data, change->size, chunk->count, after);
+    assert (rc == 0); /* an encoded payload can be decoded */
+    if (PLANTED (RESIDUAL_DROPPED))
+        memset (state->residual, 0, chunk->count * sizeof (float));
+    add_to (after, before, chunk->count, 1);
+    keep_change (state, codec, change);
+}
+
+static void update (part_t *part, merged_chunk_t *chunk, const merge_step_t *step,
+                    const payload_t *mean)
+{
+    uint8_t *data;
+    chunk_state_t *state = &chunk->state;
+    update_rule_t rule = compute_rule (&step->update);
+    if (state->moment_arrays != optimizer_state_count (rule.optimizer)) {
+        free (state->moments);
+        state->moment_arrays = optimizer_state_count (rule.optimizer);
+        state->moments = new_floats (state->moment_arrays * chunk->count);
+    }
+    payload_t *result = compute_allocate (part, state->parameters->size, &data);
+    const float *before = (const float *)(const void *)state->parameters->data;
+    float *after = (float *)(void *)data;
+    int64_t begun_ns = profiler_begin_work (&part->profiler);
+    int rc = codec_decode ((data_codec_t)step->codec, mean->data, mean->size, chunk->count, after);
+    assert (rc == 0); /* merge_math_fits has checked its size */
+    optimizer_step (&rule, state->version - state->first_version + 1, after, before, state->moments,
+                    chunk->count, after);
+    profiler_end_work (&part->profiler, WORK_SUMMING, begun_ns);
+    if (step->result_codec == CODEC_NONE)
+        drop_changes (state, 0);
+    else
+        encode_change (part, chunk, (data_codec_t)step->result_codec, before, after);
+    take_parameters (state, result, state->version + 1);
+}
+
+static void store_late (merged_chunk_t *chunk, const merge_step_t *step, const payload_t *mean)
+{
+    weighted_sum_t *late = &chunk->state.late;
+    late->data = late->data ? late->data : new_floats (chunk->count);
+    late->weight += step->weight;
+    int rc = codec_add ((data_codec_t)step->codec, mean->data, mean->size, chunk->count,
+                        step->weight, late->data);
+    assert (rc == 0); /* as above */
+}
+
+/*  Payloads of the other codecs are valid if they have the right size. */
+static bool is_dense (int codec)
+{
+    return codec != CODEC_AUTO && codec != CODEC_TOP_K;
+}
+
+bool merge_math_fits (const merged_chunk_t *chunk, const merge_step_t *step, const payload_t *mean)
+{
+    if (step->before != chunk->state.stamp && !PLANTED (STEP_TO_ANY_STATE))
+        return false;
+    return !(step->weight > 0) ||
+           (mean && is_dense (step->codec) && is_dense (step->result_codec) &&
+            mean->size == codec_bound ((data_codec_t)step->codec, chunk->count));
+}
+
+void merge_math_apply (part_t *part, merged_chunk_t *chunk, const merge_step_t *step,
+                       const payload_t *mean, uint64_t stamp)
+{
+    chunk_state_t *state = &chunk->state;
+    if (step->weight > 0 && step->round)
+        update (part, chunk, step, mean);
+    else if (step->weight > 0)
+        store_late (chunk, step, mean);
+    if (step->round && !PLANTED (LATE_COUNTS_AGAIN))
+        weighted_sum_free (&state->late);
+    if (step->round)
+        state->round = chunk->round.closed = step->round;
+    merge_round_count (&chunk->round, step->tallies.items, step->tallies.count);
+    state->stamp = stamp;
+    state->restored = false;
+    part->store.versions++;
+}

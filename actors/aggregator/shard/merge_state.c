@@ -1,0 +1,132 @@
+/*  merge_state - the state of a merged chunk as a record and a payload */
+#include "actors/aggregator/shard/merge_state.h"
+
+#include "actors/aggregator/kernels/codec.h"
+#include "actors/aggregator/shard/merge_math.h"
+#include "runtime/planted.h"
+
+static size_t change_size (const merge_state_t *state, size_t count)
+{
+    return state->hashes.count ? codec_bound ((data_codec_t)state->codec, count) : 0;
+}
+
+static size_t payload_size (const merge_state_t *state, size_t count)
+{
+    size_t arrays = 1 + state->moments + state->has_residual + (state->late_weight > 0);
+    return arrays * count * sizeof (float) + state->hashes.count * change_size (state, count);
+}
+
+/*  ---- writing -------------------------------------------------------------------------------- */
+
+static uint8_t *put (uint8_t *to, const void *data, size_t size)
+{
+    if (!data)
+        return to;
+    memcpy (to, data, size);
+    return to + size;
+}
+
+static merge_state_t describe (const merged_chunk_t *chunk)
+{
+    const chunk_state_t *from = &chunk->state;
+    const merge_round_t *round = &chunk->round;
+    merge_state_t state = {.version = from->version,
+                           .first_version = from->first_version,
+                           .round = from->round,
+                           .restored = from->restored,
+                           .moments = from->moment_arrays,
+                           .has_residual = from->residual,
+                           .late_weight = PLANTED (NEW_COPY_LACKS_LATE) ? 0 : from->late.weight,
+                           .codec = (int)from->change_codec};
+    state.hashes.items = memory_new (MERGE_CHANGES_MAX * sizeof (int64_t));
+    for (size_t i = 0; i < from->change_count; i++)
+        state.hashes.items[state.hashes.count++] = (int64_t)from->changes[i].hash;
+    state.tallies.items = memory_new ((round->tallies.count + 1) * sizeof (merge_tally_t));
+    for (size_t i = 0; i < round->tallies.count; i++)
+        if (round->tallies.items[i].tally.sequence)
+            state.tallies.items[state.tallies.count++] = round->tallies.items[i].tally;
+    return state;
+}
+
+payload_t *merge_state_write (const merged_chunk_t *chunk, merge_state_t *ret_state)
+{
+    uint8_t *data;
+    const chunk_state_t *from = &chunk->state;
+    size_t size = chunk->count * sizeof (float);
+    *ret_state = describe (chunk);
+    if (payload_size (ret_state, chunk->count) == size)
+        return payload_retain (from->parameters);
+    payload_t *payload = payload_alloc (payload_size (ret_state, chunk->count), &data);
+    data = put (data, from->parameters->data, size);
+    data = put (data, from->moments, from->moment_arrays * size);
+    data = put (data, from->residual, size);
+    data = put (data, ret_state->late_weight > 0 ? from->late.data : NULL, size);
+    for (size_t i = 0; i < from->change_count; i++)
+        data = put (data, from->changes[i].payload->data, from->changes[i].payload->size);
+    return payload;
+}
+
+void merge_state_free (merge_state_t *state)
+{
+    free (state->hashes.items);
+    free (state->tallies.items);
+}
+
+/*  ---- reading -------------------------------------------------------------------------------- */
+
+/*  Returns a copy of the next floats; NULL if there are none. */
+static float *take_floats (const uint8_t **data, size_t count)
+{
+    if (!count)
+        return NULL;
+    float *copy = memory_new (count * sizeof (float));
+    memcpy (copy, *data, count * sizeof (float));
+    *data += count * sizeof (float);
+    return copy;
+}
+
+static void load (part_t *part, merged_chunk_t *chunk, const merge_state_t *state,
+                  const uint8_t *data)
+{
+    chunk_state_t *to = &chunk->state;
+    size_t count = chunk->count, size = change_size (state, count);
+    merge_math_set (part, chunk, data, state->version);
+    data += count * sizeof (float);
+    to->first_version = state->first_version;
+    to->round = chunk->round.closed = state->round;
+    to->restored = state->restored;
+    to->moment_arrays = state->moments;
+    to->moments = take_floats (&data, state->moments * count);
+    to->residual = take_floats (&data, state->has_residual ? count : 0);
+    if (state->late_weight > 0)
+        to->late = (weighted_sum_t){take_floats (&data, count), state->late_weight};
+    to->change_codec = (data_codec_t)state->codec;
+    for (size_t i = 0; i < state->hashes.count; i++, data += size) {
+        uint8_t *bytes;
+        to->changes[to->change_count++] =
+            (change_t){payload_alloc (size, &bytes), (uint64_t)state->hashes.items[i]};
+        memcpy (bytes, data, size);
+    }
+    merge_round_count (&chunk->round, state->tallies.items, state->tallies.count);
+}
+
+merged_chunk_t *merge_state_read (merge_store_t *store, const round_terms_t *terms, uint64_t number,
+                                  uint64_t stamp, const merge_state_t *state,
+                                  const payload_t *payload)
+{
+    size_t count = chunk_count (terms->count, store->part->store.args.chunk_bytes, number);
+    if (!count || !stamp || !payload || state->hashes.count > MERGE_CHANGES_MAX ||
+        (state->hashes.count && state->codec == CODEC_AUTO) ||
+        payload->size != payload_size (state, count))
+        return NULL;
+    merged_tensor_t *tensor = merge_store_find (store, terms);
+    if (!tensor || tensor->terms.timeline != terms->timeline || tensor->terms.count != terms->count)
+        tensor = merge_store_add (store, terms, NULL);
+    if (!tensor)
+        return NULL;
+    merged_chunk_t *chunk = merge_store_renew_chunk (store, tensor, number);
+    load (store->part, chunk, state, payload->data);
+    chunk->state.stamp = stamp;
+    merge_store_settle (store, chunk);
+    return chunk;
+}
