@@ -85,11 +85,21 @@ void waits_take_leader (waits_t *self, int64_t now_ns)
 
 /*  ---- why ranks wait -------------------------------------------------------------------- */
 
+static bool serves (const group_view_t *view, const record_key_t *node)
+{
+    for (size_t i = 0; i < view->shards.count; i++)
+        if (view->shards.items[i].ready && record_key_equal (&view->shards.items[i].node, node))
+            return true;
+    return false;
+}
+
+/*  The ranks of an elastic job need only the aggregators, not each other. */
 static const missing_path_t *find_missing (const waits_t *self, const group_view_t *view)
 {
     for (size_t i = 0; i < self->missing_count; i++) {
         const missing_path_t *path = &self->missing[i];
-        bool concerns = missing_path_concerns (path, view->job_id, view->aggregation.shards > 0);
+        bool concerns = missing_path_concerns (path, view->job_id, view->aggregation.shards > 0) &&
+                        (!view->min_ranks || serves (view, &path->node));
         for (size_t h = 0; concerns && h < view->hosts.count; h++)
             if (record_key_equal (&view->hosts.items[h].node, &path->node))
                 return path;

@@ -2,6 +2,7 @@
 #include "actors/ledger/application.h"
 
 #include "actors/protocol/cluster_clock.h"
+#include "actors/protocol/gang.h"
 #include "actors/protocol/ledger_check.h"
 #include "actors/protocol/preparation.h"
 
@@ -159,6 +160,7 @@ void application_place_task (application_t *self, const job_t *job, task_t *task
     }
     task->worker = worker->key;
     task->phase = TASK_ASSIGNED;
+    task->vacant = false;
     task->running_clock_ms = 0;
     /*  After a late report, the next attempt can be on a worker that is lost. */
     task->lost = worker->state == WORKER_LOST;
@@ -191,24 +193,34 @@ void application_place_again (application_t *self, const job_t *job, task_t *tas
         application_place_task (self, job, task, &worker);
 }
 
-void application_end_run (application_t *self, task_t *task, task_phase_t phase, const char *ending)
+void application_end_run (application_t *self, const job_state_t *state, task_t *task,
+                          task_phase_t phase, const char *ending)
 {
+    const bool is_elastic = job_is_elastic (&state->job), has_joined = task->phase == TASK_RUNNING;
+    const char *name = record_choice_name (&task_phase_choices, (int)phase);
+    const char *why = strcmp (ending, name) == 0 ? "" : ending;
     assert (task_is_placed (task));
     application_erase (self, LEDGER_PLACEMENTS,
                        ledger_key_placement (&task->worker, task->job_id, false, task->rank));
     if (task->runs.count)
         task->runs.items[task->runs.count - 1].ending = application_clip (self, ending, 200);
-    const char *state = record_choice_name (&task_phase_choices, (int)phase);
-    application_add_event (self, EVENT_RANK, task->job_id, (int64_t)task->rank, state,
-                           strcmp (ending, state) == 0 ? "" : ending);
     task->phase = (int)phase;
     task->key = (record_key_t){{0}};
     task->gpus = (record_ints_t){NULL, 0};
     if (task->finishing && task->lost) /* the time for its worker to return */
         task->not_before_ms = 0;
     task->lost = task->leaving = task->finishing = task->preparing = task->prepared = false;
+    task->yields_to = "";
+    task->vacant = is_elastic && (phase == TASK_WAITING || phase == TASK_FAILED);
     if (phase == TASK_WAITING)
         task->worker = (record_key_t){{0}};
+    if (phase == TASK_FAILED && is_elastic)
+        why = arena_printf (&self->arena, "%s; it has no restart left", ending);
+    if (is_elastic && why)
+        application_note_member (self, state, task, has_joined && task->vacant ? "left" : name,
+                                 why);
+    else
+        application_add_event (self, EVENT_RANK, task->job_id, (int64_t)task->rank, name, why);
 }
 
 void application_place_shard (application_t *self, shard_t *shard, const record_key_t *worker)
@@ -242,14 +254,15 @@ void application_stop (application_t *self, job_state_t *state, job_phase_t endi
                        const char *reason, const char *message)
 {
     state->job.phase = JOB_STOPPING;
-    state->job.ending = (int)ending;
+    bool has_succeeded = job_is_elastic (&state->job) && state->tasks[0].phase == TASK_SUCCEEDED;
+    state->job.ending = (int)(has_succeeded ? JOB_SUCCEEDED : ending);
     application_explain (self, &state->job, reason, message);
     for (size_t i = 0; i < state->task_count; i++) {
         task_t *task = &state->tasks[i];
         if (task->phase == TASK_WAITING)
             task->phase = TASK_STOPPED;
         else if (task->lost) /* do not wait for its worker: it stops the rank when it returns */
-            application_end_run (self, task, TASK_STOPPED, task->reason);
+            application_end_run (self, state, task, TASK_STOPPED, task->reason);
         else
             continue;
         application_put_task (self, task);
@@ -259,11 +272,12 @@ void application_stop (application_t *self, job_state_t *state, job_phase_t endi
 /*  Returns the message of a job whose ranks have succeeded. */
 static const char *describe_success (application_t *self, const job_state_t *state)
 {
+    const char *text =
+        job_is_elastic (&state->job) ? "rank 0 has succeeded" : "all ranks have succeeded";
     for (size_t i = 0; i < state->task_count; i++)
         if (state->tasks[i].outputs_lost)
-            return arena_printf (&self->arena, "all ranks have succeeded; rank %zu %s", i,
-                                 state->tasks[i].reason);
-    return "all ranks have succeeded";
+            return arena_printf (&self->arena, "%s; rank %zu %s", text, i, state->tasks[i].reason);
+    return text;
 }
 
 /*  Takes shards from drained workers as soon as the other copies of their parts are ready. */
@@ -293,7 +307,9 @@ void application_note_job (application_t *self, const job_t *job)
 static void note_preparation (application_t *self, job_state_t *state)
 {
     job_t *job = &state->job;
-    const char *message = preparation_describe (state->tasks, state->task_count, &self->arena);
+    const char *message = preparation_delays (job, state->tasks, state->task_count)
+                              ? preparation_describe (state->tasks, state->task_count, &self->arena)
+                              : NULL;
     if (message && !job->preparing_clock_ms)
         job->preparing_clock_ms = application_clock (self, 0);
     else if (!message && job->preparing_clock_ms) {
@@ -303,7 +319,9 @@ static void note_preparation (application_t *self, job_state_t *state)
     if (message && job->phase == JOB_RUNNING)
         application_explain (self, job, REASON_PREPARING, message);
     else if (!strcmp (job->reason, REASON_PREPARING))
-        application_explain (self, job, "Placed", "every rank has a worker");
+        application_explain (self, job, "Placed",
+                             job_is_elastic (job) ? "no rank is preparing"
+                                                  : "every rank has a worker");
 }
 
 void application_update_phase (application_t *self, job_state_t *state, int64_t time_ms)
@@ -311,6 +329,7 @@ void application_update_phase (application_t *self, job_state_t *state, int64_t 
     job_t *job = &state->job;
     free_leaving (self, state);
     application_wait_together (self, state);
+    application_settle_gang (self, state);
     job_phase_t phase = job_find_phase (state);
     if (phase == JOB_SUCCEEDED)
         application_explain (self, job, "Finished", describe_success (self, state));
@@ -318,6 +337,8 @@ void application_update_phase (application_t *self, job_state_t *state, int64_t 
         application_explain (self, job, "Placed", "every rank has a worker");
     else if (phase == JOB_RECOVERING && !job_count_waiting (state))
         application_explain (self, job, job->stall.reason, job->stall.message);
+    if (job_is_elastic (job))
+        application_explain_gang (self, state, phase);
     if (phase != JOB_RECOVERING)
         job->stall = (job_stall_t){.reason = "", .message = ""};
     if (!job_count_waiting (state))

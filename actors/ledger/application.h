@@ -84,8 +84,8 @@ void application_place_again (application_t *self, const job_t *job, task_t *tas
 bool application_choose_gpus (application_t *self, const worker_t *worker, uint64_t count,
                               record_ints_t *ret_gpus);
 /*  Ends a run of a rank and frees its resources. phase is the rank's next phase. */
-void application_end_run (application_t *self, task_t *task, task_phase_t phase,
-                          const char *ending);
+void application_end_run (application_t *self, const job_state_t *state, task_t *task,
+                          task_phase_t phase, const char *ending);
 void application_place_shard (application_t *self, shard_t *shard, const record_key_t *worker);
 /*  Takes a shard from its worker. */
 void application_free_shard (application_t *self, shard_t *shard);
@@ -107,6 +107,24 @@ void application_forgive (application_t *self, job_state_t *state, const record_
 /*  Gives the job another port; application_free_port takes it back. Returns -1 if none is free. */
 int application_lease_port (application_t *self, job_t *job);
 void application_free_port (application_t *self, job_t *job);
+
+/*  ---- ranks that join and leave (elastic.c) ------------------------------------- */
+
+/*  Adds the event that says what has just happened to a rank of an elastic job, on which worker, and
+    how many ranks run now. Notes the time in the rank. */
+void application_note_member (application_t *self, const job_state_t *state, task_t *task,
+                              const char *what, const char *why);
+/*  Takes the worker from a leaving rank of any job, which has stopped now. */
+void application_leave (application_t *self, job_state_t *state, task_t *task);
+/*  Returns why the job fails, now that this rank has no restart left: message, or more. Returns NULL
+    if it is an elastic job that continues. */
+const char *application_explain_loss (application_t *self, const job_state_t *state,
+                                      const task_t *task, const char *message);
+/*  Stops the ranks that must not hold up an elastic job whose rank 0 has succeeded.
+    application_update_phase calls it. */
+void application_settle_gang (application_t *self, job_state_t *state);
+/*  Sets the reason of an elastic job that has this phase now, if its ranks are the reason. */
+void application_explain_gang (application_t *self, job_state_t *state, job_phase_t phase);
 
 /*  ---- the job's phase ---------------------------------------------------------- */
 
@@ -132,6 +150,7 @@ int application_check_secrets (application_t *self, const char *owner,
 int apply_submit_job (application_t *self, const void *body);
 int apply_end_job (application_t *self, const void *body);
 int apply_place_job (application_t *self, const void *body);
+int apply_shrink_job (application_t *self, const void *body);
 int apply_explain_job (application_t *self, const void *body);
 int apply_set_stall (application_t *self, const void *body);
 int apply_update_tasks (application_t *self, const void *body);

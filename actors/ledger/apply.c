@@ -11,6 +11,7 @@ static const struct {
     {&submit_job_record, apply_submit_job},
     {&end_job_record, apply_end_job},
     {&place_job_record, apply_place_job},
+    {&shrink_job_record, apply_shrink_job},
     {&explain_job_record, apply_explain_job},
     {&set_stall_record, apply_set_stall},
     {&update_tasks_record, apply_update_tasks},

@@ -1,5 +1,6 @@
 /*  apply_jobs - commands that submit, end and place jobs */
 #include "actors/ledger/application.h"
+#include "actors/protocol/gang.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -63,6 +64,7 @@ int apply_submit_job (application_t *self, const void *body)
         record_init (&task_record, &state.tasks[i]);
         state.tasks[i].job_id = state.job.id;
         state.tasks[i].rank = i;
+        state.tasks[i].vacant = job_is_elastic (&state.job);
         application_put_task (self, &state.tasks[i]);
     }
     for (size_t i = 0; i < state.shard_count; i++) {
@@ -85,8 +87,9 @@ int apply_end_job (application_t *self, const void *body)
     job_state_t state;
     if (!application_load (self, command->job_id, &state))
         return application_no_job (self, command->job_id);
+    bool may_succeed = job_is_elastic (&state.job) && state.tasks[0].phase == TASK_SUCCEEDED;
     if (command->ending != JOB_CANCELLED && command->ending != JOB_FAILED &&
-        command->ending != JOB_TIMED_OUT)
+        command->ending != JOB_TIMED_OUT && !(command->ending == JOB_SUCCEEDED && may_succeed))
         return nexus_error_set (self->error, NEXUS_INVALID, "a job can't be made to end as \"%s\"",
                                 record_choice_name (&job_phase_choices, command->ending));
     if (job_phase_ended ((job_phase_t)state.job.phase))
@@ -196,6 +199,16 @@ static int check_gang (application_t *self, const job_state_t *state, const plac
             return stale (self, state->job.id, "its ranks have a gap");
     if (plan->tasks.count < state->job.spec.gang.min || !has_all_parts (self, state, plan))
         return stale (self, state->job.id, "it does not place the whole gang");
+    return 0;
+}
+
+/*  Checks that an elastic job still wants these ranks. A rank that succeeds does not change the epoch. */
+static int check_wanted (application_t *self, const job_state_t *state, const place_job_t *plan)
+{
+    const gang_counts_t counts = gang_count (&state->job, state->tasks, state->task_count);
+    for (size_t i = 0; job_is_elastic (&state->job) && i < plan->tasks.count; i++)
+        if (!gang_may_place (&counts, plan->tasks.items[i].number))
+            return stale (self, state->job.id, "a rank of it has succeeded");
     return 0;
 }
 
@@ -342,8 +355,8 @@ int apply_place_job (application_t *self, const void *body)
         return stale (self, job->id, "the job has changed");
     if (check_waiting (self, &state, plan->tasks.items, plan->tasks.count, false) ||
         check_waiting (self, &state, plan->shards.items, plan->shards.count, true) ||
-        check_gang (self, &state, plan) || check_copies (self, &state, plan) ||
-        check_workers (self, &state, plan) ||
+        check_gang (self, &state, plan) || check_wanted (self, &state, plan) ||
+        check_copies (self, &state, plan) || check_workers (self, &state, plan) ||
         (!job->epoch && job_restarts_together (job) && application_lease_port (self, job)))
         return -1;
 
@@ -355,7 +368,7 @@ int apply_place_job (application_t *self, const void *body)
             return -1;
         if (task->lost) {
             application_restart_together (self, &state, 0);
-            application_end_run (self, task, TASK_WAITING, task->reason);
+            application_end_run (self, &state, task, TASK_WAITING, task->reason);
         }
         application_place_task (self, job, task, &worker);
         application_put_task (self, task);
@@ -368,11 +381,13 @@ int apply_place_job (application_t *self, const void *body)
     }
     if (plan->shards.count && !is_running (&state) && !has_parameters (&state))
         renew_shards (self, &state);
-    if (!job->epoch) {
-        /*  An elastic job has as many ranks as were placed. */
+    if (!job->epoch && !job_is_elastic (job)) {
+        /*  The job has as many ranks as were placed. */
         for (size_t i = plan->tasks.count; i < state.task_count; i++)
             application_erase (self, LEDGER_TASKS, ledger_key_number (job->id, i));
         state.task_count = plan->tasks.count;
+    }
+    if (!job->epoch) {
         job->started_ms = plan->time_ms;
         job->started_clock_ms = application_clock (self, plan->clock_ms);
     }

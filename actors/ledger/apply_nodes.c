@@ -1,5 +1,6 @@
 /*  apply_nodes - commands that change workers and join tokens */
 #include "actors/ledger/application.h"
+#include "actors/protocol/gang.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -62,20 +63,19 @@ static bool can_be_copied (const job_state_t *state, const shard_t *shard, const
         return false;
     for (size_t i = 0; i < workers->count; i++) {
         const worker_t *worker = &workers->items[i];
-        if (worker->state == WORKER_ACTIVE && *worker->lane &&
-            !record_key_equal (&worker->key, &shard->worker) &&
-            job_matches (spec, worker->site, &spec->resources))
+        if (worker->state == WORKER_ACTIVE && !record_key_equal (&worker->key, &shard->worker) &&
+            worker_can_host (worker, spec) && job_matches (spec, worker->site, &spec->resources))
             return true;
     }
     return false;
 }
 
 /*  Returns true if a rank on a drained worker must first stop there, because the checkpoint that it
-    saves at its end is copied. */
-static bool leaves_checkpoint (const task_t *task, const workers_t *others)
+    saves at its end is copied, or because it sends its work to an elastic job. */
+static bool stops_first (const job_t *job, const task_t *task, const workers_t *others)
 {
     return others->count && task->phase == TASK_RUNNING &&
-           !record_key_is_zero (&task->checkpoint.bundle);
+           (job_is_elastic (job) || !record_key_is_zero (&task->checkpoint.bundle));
 }
 
 /*  Takes its ranks and aggregators from a worker. An aggregator with the last copy of a part stays
@@ -101,9 +101,9 @@ static void displace_job (application_t *self, const char *job_id, const record_
         }
         if (!stopping)
             application_restart_together (self, &state, 0);
-        task->leaving = !stopping && leaves_checkpoint (task, others);
+        task->leaving = !stopping && stops_first (&state.job, task, others);
         if (!task->leaving)
-            application_end_run (self, task, stopping ? TASK_STOPPED : TASK_WAITING, why);
+            application_end_run (self, &state, task, stopping ? TASK_STOPPED : TASK_WAITING, why);
         task->reason = why;
         application_put_task (self, task);
     }
@@ -145,15 +145,19 @@ static void mark_job (application_t *self, const char *job_id, const worker_t *w
         task_t *task = &state.tasks[i];
         if (!task_is_placed (task) || memcmp (&task->worker, &worker->key, sizeof (worker->key)))
             continue;
+        bool is_news = task->lost != lost && !task->leaving && job_is_elastic (&state.job);
         if (lost && task->leaving)
-            application_end_run (self, task, TASK_WAITING, why);
+            application_end_run (self, &state, task, TASK_WAITING, why);
         else
             task->lost = lost;
+        if (is_news)
+            application_note_member (self, &state, task, lost ? "lost" : "returned",
+                                     lost ? why : "");
         has_outputs |= task_awaits_outputs (&state.job, task);
         finishes |= task->finishing;
         if (task->finishing)
             task->not_before_ms = lost ? application_clock (self, 0) + FINISHING_MS : 0;
-        task->leaving &= worker->drain;
+        task->leaving &= worker->drain || *task->yields_to;
         task->reason = lost ? why : "";
         application_put_task (self, task);
     }

@@ -1,5 +1,6 @@
 /*  apply_reports - commands with reports of tasks, aggregators and metrics */
 #include "actors/ledger/application.h"
+#include "actors/protocol/gang.h"
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/preparation.h"
 
@@ -78,7 +79,8 @@ static bool has_run (const job_state_t *state)
 enum { HEALTHY_RUN_MS = 600000 };
 
 /*  Handles the failure of a rank: starts another attempt on the same worker, or ends the job if no
-    attempts are left. An excused failure uses no attempt, but the next start waits longer, too. */
+    attempts are left and the job needs the rank. An excused failure uses no attempt, but the next
+    start waits longer, too. */
 static void fail_task (application_t *self, job_state_t *state, task_t *task, int64_t clock_ms,
                        const task_state_t *report)
 {
@@ -94,7 +96,8 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     uint64_t failures = count_failures (state, task);
     /*  A set-up that fails at the first start is most likely wrong, and its user waits for the
         error. Later, a fault of the network must not end a long job. */
-    bool is_hopeless = report->setup_failed && !report->excused && !has_run (state);
+    bool is_optional = job_is_elastic (&state->job) && task->rank;
+    bool is_hopeless = report->setup_failed && !report->excused && !is_optional && !has_run (state);
     bool forgiven = failures <= policy->attempts && !is_hopeless;
     int64_t not_before_ms = clock_ms + job_backoff_ms (policy, task->consecutive_failures);
     if (task->runs.count)
@@ -107,7 +110,7 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
                             "failed while the job had to wait, which uses no attempt: %s",
                             task->reason)
             : task->reason;
-    application_end_run (self, task, forgiven ? TASK_WAITING : TASK_FAILED, ending);
+    application_end_run (self, state, task, forgiven ? TASK_WAITING : TASK_FAILED, ending);
     const char *message = not_started
                               ? explain_starts (self, task)
                               : arena_printf (&self->arena,
@@ -120,12 +123,16 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     else if (report->setup_failed && task->runs.count)
         message = arena_printf (&self->arena, "rank %" PRIu64 " on worker %s: %s", task->rank,
                                 task->runs.items[task->runs.count - 1].worker_name, task->reason);
-    if (!forgiven) {
-        application_stop (self, state, JOB_FAILED, reason, message);
+    const char *fatal = forgiven ? NULL : application_explain_loss (self, state, task, message);
+    if (fatal) {
+        application_stop (self, state, JOB_FAILED, reason, fatal);
         return;
     }
-    application_place_again (self, &state->job, task, &key);
-    task->not_before_ms = not_before_ms;
+    if (forgiven &&
+        !(is_optional && gang_count (&state->job, state->tasks, state->task_count).is_finished)) {
+        application_place_again (self, &state->job, task, &key);
+        task->not_before_ms = not_before_ms;
+    }
     state->job.epoch++;
     /*  If other ranks wait for a worker, that remains the reason. */
     if (!report->excused || state->job.phase != JOB_RECOVERING)
@@ -172,7 +179,7 @@ static void fail_start (application_t *self, job_state_t *state, task_t *task, i
         task->runs.count ? task->runs.items[task->runs.count - 1].worker_name : "", task->rank,
         task->reason);
     application_restart_together (self, state, 0);
-    application_end_run (self, task, TASK_WAITING, task->reason);
+    application_end_run (self, state, task, TASK_WAITING, task->reason);
     state->job.epoch++;
     application_explain (self, &state->job, "StartFailed", message);
 }
@@ -186,16 +193,6 @@ static bool is_expected (const update_tasks_t *command, const job_state_t *state
            task_is_placed (task) && report->phase >= (int)task->phase &&
            (state->job.phase == JOB_STOPPING || task_is_restarting (&state->job, task) ||
             job_may_start (&state->job, state->tasks, state->task_count));
-}
-
-/*  Lets another worker have the rank, which has stopped because its worker is drained. */
-static void leave_worker (application_t *self, job_state_t *state, task_t *task)
-{
-    worker_t worker = {.name = "", .reason = "drained"};
-    (void)application_get (self, LEDGER_WORKERS, ledger_key_node (&task->worker), &worker);
-    application_end_run (self, task, TASK_WAITING,
-                         arena_printf (&self->arena, "worker %s: %s", worker.name, worker.reason));
-    state->job.epoch++;
 }
 
 /*  Applies a worker's report about a task. Returns true if it changes the job. */
@@ -222,28 +219,31 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
         task->bytes_pulled += report->bytes_pulled;
     }
     if (report->phase == TASK_RUNNING) {
+        bool joins = task->phase != TASK_RUNNING && job_is_elastic (&state->job);
         task->phase = TASK_RUNNING;
+        if (joins)
+            application_note_member (self, state, task, "joined", "");
         task->key = report->key;
         task->finishing = report->finishing;
         task->running_clock_ms = task->running_clock_ms ? task->running_clock_ms : clock_ms;
     } else if (stopping)
-        application_end_run (self, task, TASK_STOPPED,
+        application_end_run (self, state, task, TASK_STOPPED,
                              report->exit_code == 128 + SIGKILL ? task->reason : "stopped");
     else if (report->phase == TASK_FAILED && report->not_started)
         fail_start (self, state, task, clock_ms, report);
     else if (task->leaving &&
              (report->phase != TASK_SUCCEEDED || task_is_restarting (&state->job, task))) {
-        leave_worker (self, state, task);
+        application_leave (self, state, task);
     } else if (task_is_restarting (&state->job, task))
         application_rejoin (self, state, task);
     else if (report->phase == TASK_SUCCEEDED)
-        application_end_run (self, task, TASK_SUCCEEDED, "succeeded");
+        application_end_run (self, state, task, TASK_SUCCEEDED, "succeeded");
     else if (report->phase == TASK_FAILED)
         fail_task (self, state, task, clock_ms, report);
     else {
         /*  The worker stopped the rank, but not because of the job: another worker gets it. */
         application_restart_together (self, state, 0);
-        application_end_run (self, task, TASK_WAITING, "stopped by its worker");
+        application_end_run (self, state, task, TASK_WAITING, "stopped by its worker");
         state->job.epoch++;
         application_explain (self, &state->job, "TaskStopped",
                              arena_printf (&self->arena,

@@ -68,7 +68,8 @@ void application_restart_together (application_t *self, job_state_t *state, int6
 void application_rejoin (application_t *self, const job_state_t *state, task_t *task)
 {
     const record_key_t worker = task->worker;
-    application_end_run (self, task, TASK_WAITING, "stopped to restart with the other ranks");
+    application_end_run (self, state, task, TASK_WAITING,
+                         "stopped to restart with the other ranks");
     application_place_again (self, &state->job, task, &worker);
 }
 
@@ -81,7 +82,7 @@ void application_wait_together (application_t *self, job_state_t *state)
     for (size_t i = 0; i < state->task_count; i++) {
         task_t *task = &state->tasks[i];
         if (task->lost && job->spec.restart.replace_lost && task_is_restarting (job, task)) {
-            application_end_run (self, task, TASK_WAITING, task->reason);
+            application_end_run (self, state, task, TASK_WAITING, task->reason);
             application_put_task (self, task);
         }
         waits |= task->phase == TASK_WAITING;
@@ -90,7 +91,7 @@ void application_wait_together (application_t *self, job_state_t *state)
         task_t *task = &state->tasks[i];
         if (task->phase != TASK_ASSIGNED || task_is_restarting (job, task))
             continue;
-        application_end_run (self, task, TASK_WAITING, "");
+        application_end_run (self, state, task, TASK_WAITING, "");
         task->runs.count--; /* this run has never begun */
         application_put_task (self, task);
     }

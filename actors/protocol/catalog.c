@@ -133,17 +133,17 @@ static const catalog_entry_t entries[] = {
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};
 
 static const catalog_entry_t command_entries[] = {
-    {&submit_job_record, 0},    {&end_job_record, 0},          {&place_job_record, 0},
-    {&explain_job_record, 0},   {&update_tasks_record, 0},     {&add_metrics_record, 0},
-    {&add_worker_record, 0},    {&set_worker_record, 0},       {&remove_worker_record, 0},
-    {&set_master_record, 0},    {&add_join_token_record, 0},   {&kv_put_record, 0},
-    {&kv_delete_record, 0},     {&change_masters_record, 0},   {&advance_clock_record, 0},
-    {&set_run_files_record, 0}, {&worker_command_record, 0},   {&client_command_record, 0},
-    {&add_api_token_record, 0}, {&revoke_api_token_record, 0}, {&rotate_api_token_record, 0},
-    {&use_api_token_record, 0}, {&user_command_record, 0},     {&add_audit_record, 0},
-    {&add_plugin_record, 0},    {&remove_plugin_record, 0},    {&report_masters_record, 0},
-    {&set_stall_record, 0},     {&set_secret_record, 0},       {&remove_secret_record, 0},
-    {&set_cluster_version_record, 0},
+    {&submit_job_record, 0},          {&end_job_record, 0},          {&place_job_record, 0},
+    {&explain_job_record, 0},         {&update_tasks_record, 0},     {&add_metrics_record, 0},
+    {&add_worker_record, 0},          {&set_worker_record, 0},       {&remove_worker_record, 0},
+    {&set_master_record, 0},          {&add_join_token_record, 0},   {&kv_put_record, 0},
+    {&kv_delete_record, 0},           {&change_masters_record, 0},   {&advance_clock_record, 0},
+    {&set_run_files_record, 0},       {&worker_command_record, 0},   {&client_command_record, 0},
+    {&add_api_token_record, 0},       {&revoke_api_token_record, 0}, {&rotate_api_token_record, 0},
+    {&use_api_token_record, 0},       {&user_command_record, 0},     {&add_audit_record, 0},
+    {&add_plugin_record, 0},          {&remove_plugin_record, 0},    {&report_masters_record, 0},
+    {&set_stall_record, 0},           {&set_secret_record, 0},       {&remove_secret_record, 0},
+    {&set_cluster_version_record, 0}, {&shrink_job_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

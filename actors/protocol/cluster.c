@@ -221,12 +221,18 @@ uint64_t job_needed_features (const job_spec_t *spec)
 {
     bool has_setup = spec->setup.count || (spec->requirements && *spec->requirements);
     return (has_setup ? WORKER_FEATURE_SETUP : 0U) |
-           (spec->secrets.count ? WORKER_FEATURE_SECRETS : 0U);
+           (spec->secrets.count ? WORKER_FEATURE_SECRETS : 0U) |
+           (spec->gang.elastic ? WORKER_FEATURE_MERGE : 0U);
 }
 
 bool worker_has_features (const worker_t *worker, const job_spec_t *spec)
 {
     return !(job_needed_features (spec) & ~worker->features);
+}
+
+bool worker_can_host (const worker_t *worker, const job_spec_t *spec)
+{
+    return *worker->lane && (!spec->gang.elastic || worker->features & WORKER_FEATURE_MERGE);
 }
 
 bool worker_is_silent (const worker_t *worker)

@@ -54,7 +54,7 @@ enum {
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
-    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks.")
+    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs.")
 RECORD_DECLARE (worker, WORKER)
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
@@ -62,6 +62,8 @@ bool worker_is_silent (const worker_t *worker);
 uint64_t job_needed_features (const job_spec_t *spec);
 /*  Returns true if the worker has all of them. */
 bool worker_has_features (const worker_t *worker, const job_spec_t *spec);
+/*  Returns true if the worker has a lane, and its version knows the aggregators of this job. */
+bool worker_can_host (const worker_t *worker, const job_spec_t *spec);
 /*  Returns true if the name has only letters, digits, '.', '_' and '-'. Addresses, files and
     commands contain it. */
 bool worker_name_check (const char *name);

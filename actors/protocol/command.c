@@ -89,4 +89,7 @@ RECORD_DEFINE (report_masters, 232, 0, "Say which masters have a problem.", REPO
 #define RECORD_SELF set_stall_t
 RECORD_DEFINE (set_stall, 233, 0, "Say that a job waits for the network.", SET_STALL)
 #undef RECORD_SELF
+#define RECORD_SELF shrink_job_t
+RECORD_DEFINE (shrink_job, 240, 0, "Take workers from an elastic job.", SHRINK_JOB)
+#undef RECORD_SELF
 /* clang-format on */

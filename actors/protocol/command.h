@@ -2,7 +2,7 @@
 
     A command is an entry of the Raft log: the kind in two bytes (big endian), then the encoded
     record. Its effect depends only on the tables and on the command, so that all masters get equal
-    tables. The leader puts times and random values into the command. Ids: 200-239.
+    tables. The leader puts times and random values into the command. Ids: 200-249.
 
     time_ms is the time of day, for users. Durations use clock_ms, the cluster clock
     (cluster_clock.h).
@@ -28,7 +28,7 @@ RECORD_DECLARE (submit_job, SUBMIT_JOB) /* returns the job's id */
 
 #define END_JOB(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
-    F (ENUM, ending, job_phase, .doc = "The final phase of the job: cancelled, failed or timed_out.") \
+    F (ENUM, ending, job_phase, .doc = "The final phase of the job: cancelled, failed or timed_out. An elastic job whose rank 0 has succeeded always ends as succeeded.") \
     F (STRING, reason, _, .max = 64, .doc = "One word.") \
     F (STRING, message, _, .max = 500, .doc = "Text.") \
     F (INT, time_ms, _, .doc = "When.")
@@ -46,6 +46,16 @@ RECORD_DECLARE (place, PLACE)
     F (INT, time_ms, _, .doc = "When.") \
     F (INT, clock_ms, _, .doc = "The cluster clock.")
 RECORD_DECLARE (place_job, PLACE_JOB)
+
+/*  Takes workers from ranks and aggregators that an elastic job can run without. */
+#define SHRINK_JOB(F) \
+    F (STRING, job_id, _, .max = 63, .doc = "Job.") \
+    F (RECORDS, tasks, place, .max = 4096, .doc = "Ranks, with the workers that they have.") \
+    F (STRING, yields_to, _, .max = 63, .doc = "As of a task: the ranks are asked to stop. Empty: their workers are lost, and they become vacant at once.") \
+    F (RECORDS, shards, place, .max = 1024, .doc = "Silent copies, with their workers. The other copy of each part must be ready.") \
+    F (INT, time_ms, _, .doc = "When.") \
+    F (INT, clock_ms, _, .doc = "The cluster clock.")
+RECORD_DECLARE (shrink_job, SHRINK_JOB)
 
 /*  Stores why a queued or recovering job waits. */
 #define EXPLAIN_JOB(F) \

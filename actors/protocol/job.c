@@ -2,6 +2,7 @@
 #include "actors/protocol/job.h"
 
 #include "actors/protocol/bundle.h"
+#include "actors/protocol/gang.h"
 #include "actors/protocol/task_variables.h"
 
 #include <string.h>
@@ -192,8 +193,14 @@ static bool needs_worker (const shard_t *shard)
 size_t job_count_waiting (const job_state_t *state)
 {
     size_t waiting = 0;
-    for (size_t i = 0; i < state->task_count; i++)
-        waiting += state->tasks[i].phase == TASK_WAITING || state->tasks[i].lost;
+    if (job_is_elastic (&state->job)) {
+        const gang_counts_t counts = gang_count (&state->job, state->tasks, state->task_count);
+        if (counts.has_succeeded)
+            return 0;
+        waiting = counts.missing;
+    } else
+        for (size_t i = 0; i < state->task_count; i++)
+            waiting += state->tasks[i].phase == TASK_WAITING || state->tasks[i].lost;
     for (size_t i = 0; i < state->shard_count && i < state->job.spec.aggregation.shards; i++) {
         size_t other = job_other_copy (&state->job.spec.aggregation, state->shard_count, i);
         waiting += needs_worker (&state->shards[i]) &&
@@ -225,6 +232,12 @@ job_phase_t job_find_phase (const job_state_t *state)
     }
     if (job->phase == JOB_STOPPING)
         return placed ? JOB_STOPPING : (job_phase_t)job->ending;
+    if (job_is_elastic (job)) {
+        const gang_counts_t counts = gang_count (job, state->tasks, state->task_count);
+        if (counts.has_succeeded)
+            return placed ? JOB_RUNNING : JOB_SUCCEEDED;
+        restarting = counts.is_delayed;
+    }
     if (succeeded == state->task_count)
         return JOB_SUCCEEDED;
     if (job_count_waiting (state) || job_is_stalled (job))
@@ -380,7 +393,7 @@ static void check_aggregation (const job_spec_t *job, arena_t *arena, record_fau
 {
     const aggregation_t *spec = &job->aggregation;
     uint64_t ranks = job->gang.max ? job->gang.max : job->gang.min;
-    if (spec->quorum > ranks)
+    if (spec->quorum > ranks && !job->gang.elastic)
         record_fault (faults, arena, "aggregation.quorum", 0,
                       "%llu ranks complete a round, but the job has %llu (gang.min)",
                       (unsigned long long)spec->quorum, (unsigned long long)ranks);
@@ -429,6 +442,7 @@ int job_spec_check (const job_spec_t *spec, arena_t *arena, record_faults_t *fau
         record_fault (faults, arena, "stop.signal", 0,
                       "expected TERM, INT, HUP, USR1 or USR2; found \"%s\"",
                       spec->stop.signal ? spec->stop.signal : "");
+    gang_check (spec, arena, faults);
     check_aggregation (spec, arena, faults);
     check_env (spec, arena, faults);
     check_paths (spec, arena, faults);

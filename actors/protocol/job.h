@@ -22,8 +22,8 @@ RECORD_DECLARE (rank_claim, RANK_CLAIM)
 enum { GPUS_MAX = 1024 }; /* on a worker */
 
 #define GANG(F) \
-    F (UINT, min, _, .def = "1", .min = 1, .max = 4096, .doc = "Ranks that must run together: all of them or none.") \
-    F (UINT, max, _, .max = 4096, .doc = "Ranks at most; 0: as many as min.") \
+    F (UINT, min, _, .def = "1", .min = 1, .max = 4096, .doc = "Ranks that must run together: all of them or none. An elastic job waits while it has fewer.") \
+    F (UINT, max, _, .max = 4096, .doc = "Ranks at most; 0: as many as min. An elastic job needs it.") \
     F (BOOL, elastic, _, .since = 2, .doc = "true: the job grows and shrinks between min and max while it runs. false: its size is fixed when it starts.")
 RECORD_DECLARE (gang, GANG)
 
@@ -125,7 +125,7 @@ int job_spec_check (const job_spec_t *spec, arena_t *arena, record_faults_t *fau
 
 #define JOB_PHASES(E) \
     E (JOB_QUEUED, "queued")         /* waits for free resources */ \
-    E (JOB_RUNNING, "running")       /* every rank has a worker */ \
+    E (JOB_RUNNING, "running")       /* every rank has a worker; in an elastic job, at least gang.min */ \
     E (JOB_RESTARTING, "restarting") /* a rank failed and waits for its restart */ \
     E (JOB_RECOVERING, "recovering") /* a rank or an aggregator waits for another worker, its lost one, or the network */ \
     E (JOB_STOPPING, "stopping")     /* its ranks were asked to stop */ \
@@ -229,10 +229,13 @@ RECORD_DECLARE (checkpoint_copy, CHECKPOINT_COPY)
     F (BOOL, outputs_lost, _, .since = 1, .doc = "The masters could not store all outputs of its last run; reason says why. The run's kept names those that stay on the worker.") \
     F (INTS, gpus, _, .since = 1, .max = 1024, .doc = "Numbers of the GPUs that it uses on its worker.") \
     F (RECORD, checkpoint, checkpoint_copy, .since = 1, .doc = "Its newest checkpoint on the masters.") \
-    F (BOOL, leaving, _, .since = 1, .doc = "Its worker is drained. The rank stops there, and its last checkpoint is copied. Then another worker gets it.") \
+    F (BOOL, leaving, _, .since = 1, .doc = "Its worker is drained, or it makes room (yields_to). The rank stops there, and its last checkpoint is copied. Then another worker gets it.") \
     F (BOOL, finishing, _, .since = 2, .doc = "Its program has succeeded, and its outputs are on their way to the masters.") \
     F (BOOL, preparing, _, .since = 2, .doc = "Its worker gets its files or sets up its environment; reason says which.") \
-    F (BOOL, prepared, _, .since = 2, .doc = "It starts as soon as the other ranks are prepared, too.")
+    F (BOOL, prepared, _, .since = 2, .doc = "It starts as soon as the other ranks are prepared, too.") \
+    F (BOOL, vacant, _, .since = 2, .doc = "It is a rank of an elastic job that has no place now. Its phase is waiting; failed if it has no restart left; stopped when the job ends.") \
+    F (STRING, yields_to, _, .since = 2, .max = 63, .doc = "With leaving: the job of a higher priority that gets its resources, or its own job if rank 0 gets them. Empty: its worker is drained.") \
+    F (INT, changed_clock_ms, _, .since = 2, .unit = "ms of the cluster clock", .doc = "In an elastic job: when it last joined, was lost, returned or ended; 0: never.")
 RECORD_DECLARE (task, TASK)
 
 /*  Returns true if the rank uses resources of a worker: it is assigned or running. */
@@ -320,7 +323,7 @@ size_t job_count_shards (const job_spec_t *spec);
 size_t job_other_copy (const aggregation_t *aggregation, size_t count, size_t index);
 
 /*  Returns how many ranks and parts of the parameters need a worker: they have none, or theirs is
-    lost. A part needs only one copy. */
+    lost. A part needs only one copy, and an elastic job only some ranks (gang.h). */
 size_t job_count_waiting (const job_state_t *state);
 /*  Returns the phase that follows from the ranks and aggregators of a job that has not ended. */
 job_phase_t job_find_phase (const job_state_t *state);

@@ -23,6 +23,10 @@ static int check_task (const job_t *job, const task_t *task, size_t rank, nexus_
         wrong = "waits for a worker, but has one";
     else if (task->lost && !placed)
         wrong = "is lost, but was not placed";
+    else if (task->vacant && (placed || !job->spec.gang.elastic))
+        wrong = "is vacant, but is placed, or its job is not elastic";
+    else if (!task->vacant && task->phase == TASK_WAITING && job->spec.gang.elastic)
+        wrong = "waits for a worker, but is not vacant";
     else if (job_phase_ended ((job_phase_t)job->phase) && placed)
         wrong = "is placed, but the job has ended";
     return wrong ? VIOLATION (error, "job %s: rank %zu %s", job->id, rank, wrong) : 0;
@@ -96,6 +100,9 @@ int ledger_check_job (const job_state_t *state, nexus_error_t *error)
     if (state->task_count < job->spec.gang.min)
         return VIOLATION (error, "job %s: %zu ranks, but gang.min is %" PRIu64, job->id,
                           state->task_count, job->spec.gang.min);
+    if (job->spec.gang.elastic && state->task_count != job->spec.gang.max)
+        return VIOLATION (error, "job %s: %zu ranks, but it is elastic, and gang.max is %" PRIu64,
+                          job->id, state->task_count, job->spec.gang.max);
     for (size_t i = 0; i < state->task_count; i++)
         if (check_task (job, &state->tasks[i], i, error))
             return -1;

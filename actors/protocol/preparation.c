@@ -2,6 +2,7 @@
 #include "actors/protocol/preparation.h"
 
 #include "actors/protocol/cluster.h"
+#include "actors/protocol/gang.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -37,6 +38,11 @@ const char *preparation_describe (const task_t *tasks, size_t count, arena_t *ar
                          others == 1 ? "rank is" : "ranks are");
 }
 
+bool preparation_delays (const job_t *job, const task_t *tasks, size_t count)
+{
+    return !job_is_elastic (job) || !gang_count (job, tasks, count).is_running;
+}
+
 bool preparation_is_awaited (const task_t *task)
 {
     return task->phase == TASK_ASSIGNED && !task->prepared;
@@ -45,6 +51,8 @@ bool preparation_is_awaited (const task_t *task)
 size_t preparation_count_awaited (const job_t *job, const task_t *tasks, size_t count)
 {
     size_t awaited = 0;
+    if (job_is_elastic (job))
+        return 0;
     /*  The ranks of a plain job may meet by their own means, with limits of their own. */
     if (!job_ranks_are_coupled (&job->spec) &&
         !(job_needed_features (&job->spec) & WORKER_FEATURE_SETUP))

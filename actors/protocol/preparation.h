@@ -6,6 +6,8 @@
       So the time limits of their programs, such as that of PyTorch's rendezvous, begin together.
     - If other ranks already run, their view says so (group_view.waits_for), and their calls wait.
     - max_runtime stands still.
+
+    An elastic job holds no rank. The other two rules apply to it only while too few ranks run.
 */
 #pragma once
 
@@ -25,6 +27,9 @@
 const task_t *preparation_find (const task_t *tasks, size_t count);
 /*  Returns which rank is preparing, on which worker, and what it does; NULL if none is. */
 const char *preparation_describe (const task_t *tasks, size_t count, arena_t *arena);
+
+/*  Returns true if the job waits for its ranks that are preparing. */
+bool preparation_delays (const job_t *job, const task_t *tasks, size_t count);
 
 /*  Returns true if others must be held for this rank. */
 bool preparation_is_awaited (const task_t *task);

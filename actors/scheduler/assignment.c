@@ -11,7 +11,8 @@ static const char *describe_wait (const cluster_job_t *job, arena_t *arena)
 {
     const char *text = stalls_describe_wait (&job->job, arena);
     const task_t *task = preparation_find (job->tasks, job->task_count);
-    if (!text || *text || !task || !task->runs.count)
+    if (!text || *text || !task || !task->runs.count ||
+        !preparation_delays (&job->job, job->tasks, job->task_count))
         return text;
     return arena_printf (arena, REASON_PREPARING ": worker %s prepares the start of rank %u",
                          task->runs.items[task->runs.count - 1].worker_name, (unsigned)task->rank);
@@ -24,6 +25,9 @@ static void add_group (const cluster_state_t *cluster, const cluster_job_t *job,
     view->job_id = job->job.id;
     view->epoch = job->job.epoch;
     view->aggregation = job->job.spec.aggregation;
+    view->min_ranks = job_is_elastic (&job->job) ? job->job.spec.gang.min : 0;
+    if (!view->aggregation.quorum)
+        view->aggregation.quorum = view->min_ranks;
     view->complete = true;
     view->waits_for = describe_wait (job, arena);
     view->members.items = arena_alloc (arena, (job->task_count + 1) * sizeof (group_member_t));
@@ -34,13 +38,14 @@ static void add_group (const cluster_state_t *cluster, const cluster_job_t *job,
     for (size_t i = 0; i < job->task_count; i++) {
         const task_t *task = &job->tasks[i];
         group_member_t *member = &view->members.items[view->members.count++];
-        *member = (group_member_t){.rank = task->rank,
-                                   .attempt = task->attempt,
-                                   .done = task->phase == TASK_SUCCEEDED,
-                                   .node = task->worker};
+        *member = (group_member_t){
+            .rank = task->rank, .attempt = task->attempt, .done = task->phase == TASK_SUCCEEDED};
+        if (!task->vacant)
+            member->node = task->worker;
         if (task->phase == TASK_RUNNING)
             member->key = task->key;
-        view->complete &= member->done || task->finishing || !record_key_is_zero (&member->key);
+        view->complete &= view->min_ranks || member->done || task->finishing ||
+                          !record_key_is_zero (&member->key);
     }
     for (size_t i = 0; i < job->shard_count; i++) {
         const shard_t *shard = &job->shards[i];
@@ -100,11 +105,16 @@ static rank_place_t find_place (const cluster_state_t *cluster, const cluster_jo
     return place;
 }
 
+static bool is_at (const task_t *task, const record_key_t *worker)
+{
+    return !task->vacant && record_key_equal (&task->worker, worker);
+}
+
 static size_t count_local (const cluster_job_t *job, const record_key_t *worker)
 {
     size_t count = 0;
     for (size_t i = 0; i < job->task_count; i++)
-        count += record_key_equal (&job->tasks[i].worker, worker);
+        count += is_at (&job->tasks[i], worker);
     return count;
 }
 
@@ -136,7 +146,7 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
     size_t local = 0, local_world = count_local (job, &worker->worker.key);
     for (size_t i = 0; i < job->task_count; i++) {
         const task_t *task = &job->tasks[i];
-        if (!record_key_equal (&task->worker, &worker->worker.key))
+        if (!is_at (task, &worker->worker.key))
             continue;
         size_t local_rank = local++;
         bool stop =
@@ -164,7 +174,8 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
             job_find_checkpoint (&job->job, job->tasks, job->task_count, i, &order->replaces);
         if (checkpoint)
             order->checkpoint = *checkpoint;
-        if (task->phase == TASK_ASSIGNED && task->attempt)
+        /*  Any rank that joins may have to restore the training. */
+        if (task->phase == TASK_ASSIGNED && (task->attempt || job_is_elastic (&job->job)))
             add_copies (job, order, &shared, arena);
         if (!stop)
             order->secrets = job->secrets;
@@ -195,7 +206,7 @@ int assignment_make (const cluster_state_t *cluster, const cluster_worker_t *wor
 {
     size_t tasks = 1, shards = 1;
     for (size_t i = 0; i < worker->job_count; i++) {
-        tasks += cluster->jobs[worker->jobs[i]]->task_count;
+        tasks += count_local (cluster->jobs[worker->jobs[i]], &worker->worker.key);
         shards += cluster->jobs[worker->jobs[i]]->shard_count;
     }
     record_init (&assignment_record, out);

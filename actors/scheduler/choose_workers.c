@@ -139,6 +139,32 @@ static void place_ranks (cluster_state_t *cluster, const cluster_job_t *job, boo
     }
 }
 
+/*  Returns false if the rank fits nowhere. */
+static bool fill_rank (cluster_state_t *cluster, const cluster_job_t *job, size_t rank,
+                       share_t *share, place_job_t *plan)
+{
+    size_t worker = find_last_worker (cluster, share, job, &job->tasks[rank]);
+    if (worker == cluster->worker_count)
+        worker = choose_worker (cluster, share, job);
+    if (worker < cluster->worker_count)
+        place_rank (cluster, job, rank, worker, share, plan);
+    return worker < cluster->worker_count;
+}
+
+/*  Places at most so many ranks of an elastic job, the lowest first. Ranks on lost workers may still
+    run, so they move only if the job needs more ranks: rank 0 first, the others last. */
+static void fill_ranks (cluster_state_t *cluster, const cluster_job_t *job, size_t least,
+                        size_t most, share_t *share, place_job_t *plan)
+{
+    for (size_t i = 0; i < job->task_count && plan->tasks.count < most; i++)
+        if (cluster_rank_waits (job, i, least && !i) && !fill_rank (cluster, job, i, share, plan))
+            return;
+    for (size_t i = 0; i < job->task_count && plan->tasks.count < least; i++)
+        if (!share->planned[i] && cluster_rank_waits (job, i, true) &&
+            !fill_rank (cluster, job, i, share, plan))
+            return;
+}
+
 /*  ---- aggregators ----------------------------------------------------------------------- */
 
 /*  Returns the worker of the other copy of the shard's part, or worker_count if there is none. */
@@ -152,8 +178,7 @@ static size_t find_other_host (const cluster_state_t *cluster, const share_t *sh
 static bool can_host (const cluster_state_t *cluster, const share_t *share,
                       const cluster_job_t *job, size_t shard, size_t worker)
 {
-    return cluster_worker_matches (&cluster->workers[worker], &job->job.spec) &&
-           *cluster->workers[worker].worker.lane &&
+    return cluster_worker_can_host (&cluster->workers[worker], job) &&
            find_other_host (cluster, share, job, shard) != worker;
 }
 
@@ -310,16 +335,33 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
             : explain_sites (cluster, &job->job.spec, arena);
     if (outdated)
         *ret_message = arena_printf (
-            arena,
-            "%s; the version of worker %s%s knows no requirements, setup or secrets: upgrade %s",
+            arena, "%s; the version of worker %s%s knows no %s: upgrade %s",
             matching ? *ret_message : "no worker can run it", example,
             outdated > 1 ? arena_printf (arena, " and %zu more", outdated - 1) : "",
+            job_is_elastic (&job->job) ? "elastic jobs" : "requirements, setup or secrets",
             outdated > 1 ? "them" : "it");
 }
 
 /*  ---- the whole job --------------------------------------------------------------------- */
 
-static bool place (cluster_state_t *cluster, const cluster_job_t *job, bool lost, arena_t *arena,
+/*  What a plan must and may contain. */
+typedef struct {
+    bool lost;    /* ranks and aggregators move away from lost workers */
+    size_t least; /* ranks */
+    size_t most;  /* ranks of an elastic job */
+} wish_t;
+
+/*  A worker that is being probed gets one rank. */
+static void close_probes (const cluster_state_t *cluster, const place_job_t *plan)
+{
+    for (size_t i = 0; i < plan->tasks.count; i++) {
+        cluster_worker_t *worker = cluster_find_worker (cluster, &plan->tasks.items[i].worker);
+        if (worker->gate == GATE_PROBE)
+            worker->gate = GATE_CLOSED;
+    }
+}
+
+static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wish, arena_t *arena,
                    place_job_t *plan, const char **ret_reason, const char **ret_message)
 {
     size_t count = cluster->worker_count;
@@ -330,7 +372,7 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, bool lost
     plan->epoch = job->job.epoch;
     plan->tasks.items = arena_alloc (arena, (job->task_count + 1) * sizeof (place_t));
     plan->shards.items = arena_alloc (arena, (job->shard_count + 1) * sizeof (place_t));
-    if (!count_share (&share, cluster, job, lost, arena) || !before || !plan->tasks.items ||
+    if (!count_share (&share, cluster, job, wish.lost, arena) || !before || !plan->tasks.items ||
         !plan->shards.items) {
         *ret_reason = "OutOfMemory";
         *ret_message = "the leader has not enough memory to choose workers for this job";
@@ -338,10 +380,15 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, bool lost
     }
     for (size_t i = 0; i < count; i++)
         before[i] = cluster->workers[i].free;
-    place_ranks (cluster, job, lost, &share, plan);
-    bool ranks = plan->tasks.count >= cluster_ranks_needed (job, lost);
-    if (ranks && place_shards (cluster, job, &share, plan))
+    if (job_is_elastic (&job->job))
+        fill_ranks (cluster, job, wish.least, wish.most, &share, plan);
+    else
+        place_ranks (cluster, job, wish.lost, &share, plan);
+    bool ranks = plan->tasks.count >= wish.least;
+    if (ranks && place_shards (cluster, job, &share, plan)) {
+        close_probes (cluster, plan);
         return plan->tasks.count + plan->shards.count > 0;
+    }
     for (size_t i = 0; i < count; i++)
         cluster->workers[i].free = before[i];
     if (ranks) {
@@ -349,14 +396,37 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, bool lost
         *ret_message = "no active worker can host its aggregators: start one without --lane none "
                        "(lane.bind: none)";
     } else
-        explain (cluster, job, lost, plan->tasks.count, arena, ret_reason, ret_message);
+        explain (cluster, job, wish.lost, plan->tasks.count, arena, ret_reason, ret_message);
     return false;
+}
+
+static wish_t make_wish (const cluster_job_t *job, bool lost)
+{
+    size_t needed = cluster_ranks_needed (job, lost);
+    return (wish_t){lost, needed, needed};
 }
 
 bool choose_workers (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
                      place_job_t *plan, const char **ret_reason, const char **ret_message)
 {
     /*  Ranks whose worker is lost may still run: they move together with the others, or stay. */
-    return place (cluster, job, true, arena, plan, ret_reason, ret_message) ||
-           place (cluster, job, false, arena, plan, ret_reason, ret_message);
+    return place (cluster, job, make_wish (job, true), arena, plan, ret_reason, ret_message) ||
+           place (cluster, job, make_wish (job, false), arena, plan, ret_reason, ret_message);
+}
+
+bool choose_more_workers (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
+                          place_job_t *plan)
+{
+    const char *reason, *message;
+    const wish_t wish = {true, job->needed, job->task_count};
+    return place (cluster, job, wish, arena, plan, &reason, &message);
+}
+
+bool choose_hosts (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
+                   place_job_t *plan)
+{
+    const char *reason, *message;
+    /*  Without a rank that fills them, new aggregators are worse than lost ones, which may return. */
+    const wish_t wish = {.lost = job->counts.running > 0};
+    return place (cluster, job, wish, arena, plan, &reason, &message);
 }

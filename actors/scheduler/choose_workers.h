@@ -13,7 +13,7 @@
 #include "actors/scheduler/cluster_state.h"
 
 /*  Chooses workers for all ranks and aggregators of the job that wait, and, if there are resources
-    for them too, for those whose worker is lost. Fills *plan (memory in the arena; the caller sets
+    for them too, for those whose worker is lost. An elastic job gets only the ranks that it needs. Fills *plan (memory in the arena; the caller sets
     time_ms and clock_ms), takes the resources off the workers in cluster, and returns true.
 
     If the job must wait, returns false with the reason: a word for programs and a sentence for
@@ -21,6 +21,13 @@
     leaves the reason as it is. */
 bool choose_workers (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
                      place_job_t *plan, const char **ret_reason, const char **ret_message);
+
+/*  As choose_workers, but an elastic job also gets as many of its vacant ranks as fit. */
+bool choose_more_workers (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
+                          place_job_t *plan);
+/*  As choose_workers, but only for the aggregators: of an elastic job that waits for ranks. */
+bool choose_hosts (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
+                   place_job_t *plan);
 
 /*  Returns "9 ranks at the same time, each with 2 cores, 1 GPU" in the arena. */
 const char *choose_workers_need (const cluster_job_t *job, size_t ranks, arena_t *arena);

@@ -60,6 +60,8 @@ cluster_worker_t *cluster_worker_of_shard (const cluster_state_t *self, const sh
 bool cluster_rank_waits (const cluster_job_t *job, size_t rank, bool lost)
 {
     const task_t *task = &job->tasks[rank];
+    if (!gang_may_place (&job->counts, rank))
+        return false;
     return task->phase == TASK_WAITING ||
            (lost && task->lost && job->job.spec.restart.replace_lost &&
             !task_awaits_outputs (&job->job, task) && !(task->finishing && job->grace_ms));
@@ -76,11 +78,10 @@ bool cluster_shard_waits (const cluster_job_t *job, size_t index, bool lost)
     copy of a part of the parameters does, which the job can run without. */
 static bool any_waits (const cluster_job_t *job, bool lost, bool copies)
 {
-    if (job->job.phase == JOB_STOPPING)
+    if (job->job.phase == JOB_STOPPING || job->counts.has_succeeded)
         return false;
-    for (size_t i = 0; i < job->task_count; i++)
-        if (cluster_rank_waits (job, i, lost))
-            return true;
+    if (cluster_ranks_needed (job, lost))
+        return true;
     for (size_t i = 0; i < job->shard_count; i++) {
         size_t other = job_other_copy (&job->job.spec.aggregation, job->shard_count, i);
         if (cluster_shard_waits (job, i, lost) &&
@@ -92,9 +93,12 @@ static bool any_waits (const cluster_job_t *job, bool lost, bool copies)
 
 size_t cluster_ranks_needed (const cluster_job_t *job, bool lost)
 {
+    const bool is_elastic = job_is_elastic (&job->job); /* it never waits for a lost worker */
     size_t waiting = 0;
     for (size_t i = 0; i < job->task_count; i++)
-        waiting += cluster_rank_waits (job, i, lost);
+        waiting += cluster_rank_waits (job, i, lost || is_elastic);
+    if (is_elastic)
+        return waiting < job->counts.missing ? waiting : job->counts.missing;
     return job->job.epoch ? waiting : (size_t)job->job.spec.gang.min;
 }
 
@@ -128,6 +132,12 @@ bool cluster_worker_matches (const cluster_worker_t *worker, const job_spec_t *s
         if (!strcmp (spec->sites.items[i], worker->worker.site))
             return true;
     return !spec->sites.count;
+}
+
+bool cluster_worker_can_host (const cluster_worker_t *worker, const cluster_job_t *job)
+{
+    return cluster_worker_matches (worker, &job->job.spec) &&
+           worker_can_host (&worker->worker, &job->job.spec);
 }
 
 bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,
@@ -232,6 +242,8 @@ static cluster_job_t *read_job (tables_txn_t *txn, const char *id, uint64_t chan
             if (job->tasks[i].finishing && job->tasks[i].lost &&
                 job->tasks[i].not_before_ms > job->grace_ms)
                 job->grace_ms = job->tasks[i].not_before_ms;
+        if (job_is_elastic (&job->job))
+            job->counts = gang_count (&job->job, job->tasks, job->task_count);
         count_waiting (job);
         return job;
     }
@@ -328,6 +340,8 @@ static int list_hosts (cluster_state_t *self, cluster_job_t *job, uint64_t *list
     job->hosts = arena_alloc (&self->arena, (most + 1) * sizeof (*job->hosts));
     job->host_count = 0;
     for (size_t i = 0; job->hosts && i < job->task_count + job->shard_count; i++) {
+        if (i < job->task_count && job->tasks[i].vacant)
+            continue;
         const cluster_worker_t *worker = cluster_find_worker (
             self,
             i < job->task_count ? &job->tasks[i].worker : &job->shards[i - job->task_count].worker);
@@ -404,9 +418,14 @@ static int note_rejected (cluster_state_t *self, cluster_job_t *job)
     if (!failed)
         return 0;
     bool *rejected = arena_alloc (&self->arena, self->worker_count + 1);
+    for (size_t i = 0; rejected && i < job->task_count; i++)
+        for (size_t r = task_failed_starts (&job->tasks[i], &runs); r--;) {
+            const cluster_worker_t *worker = cluster_find_worker (self, &runs[r].worker);
+            if (worker)
+                rejected[worker - self->workers] = true;
+        }
     for (size_t i = 0; rejected && i < self->worker_count; i++) {
         const worker_t *worker = &self->workers[i].worker;
-        rejected[i] = job_could_not_start (job->tasks, job->task_count, &worker->key);
         others += !rejected[i] && worker->state == WORKER_ACTIVE &&
                   (!job->one_site || self->workers[i].site == job->site) &&
                   worker_has_features (worker, &job->job.spec) &&
@@ -426,8 +445,11 @@ int cluster_state_read (cluster_state_t *self, tables_txn_t *txn, nexus_error_t 
     for (size_t i = 0; i < self->job_count; i++)
         if (take_resources (self, i, error))
             return -1;
-    for (size_t i = 0; i < self->job_count; i++)
+    self->has_elastic_job = false;
+    for (size_t i = 0; i < self->job_count; i++) {
         note_site (self, self->jobs[i]);
+        self->has_elastic_job |= job_is_elastic (&self->jobs[i]->job);
+    }
     uint64_t *listed = arena_alloc (&self->arena, (self->worker_count + 1) * sizeof (*listed));
     if (!listed)
         return fail_memory (error);

@@ -6,6 +6,7 @@
 */
 #pragma once
 
+#include "actors/protocol/gang.h"
 #include "actors/protocol/ledger.h"
 
 typedef struct {
@@ -28,6 +29,7 @@ typedef struct {
     size_t task_count;
     shard_t *shards; /* by index */
     size_t shard_count;
+    gang_counts_t counts; /* if it is elastic */
     bool lacks_workers; /* some ranks or parts of the parameters have no worker */
     bool waits;         /* ... or their worker is lost, or the second copy of a part has none */
     size_t needed;      /* that many ranks must find resources at once */
@@ -52,6 +54,7 @@ typedef struct {
     size_t worker_count, site_count;
     cluster_job_t **jobs; /* by id */
     size_t job_count;
+    bool has_elastic_job;
     arena_t arena; /* of the workers */
     const reach_table_t *reach; /* set by the caller before planning; or NULL */
 } cluster_state_t;
@@ -85,6 +88,8 @@ void cluster_choose_site (const cluster_state_t *self, cluster_job_t *job);
 
 /*  Returns true if the worker is active and at one of the job's sites. */
 bool cluster_worker_matches (const cluster_worker_t *worker, const job_spec_t *spec);
+/*  Returns true if this worker may get aggregators of the job. */
+bool cluster_worker_can_host (const cluster_worker_t *worker, const cluster_job_t *job);
 /*  Returns true if this worker may get ranks of the job, apart from its free resources. */
 bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,
                                 const cluster_job_t *job);

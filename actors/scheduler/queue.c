@@ -2,6 +2,7 @@
 #include "actors/scheduler/queue.h"
 
 #include "actors/scheduler/choose_workers.h"
+#include "actors/scheduler/preemption.h"
 #include "actors/scheduler/resources.h"
 
 #include <stdlib.h>
@@ -114,6 +115,8 @@ typedef struct {
     cluster_state_t *cluster;
     reservation_t *reservation;
     const cluster_job_t *reserved; /* has the reservation; NULL: none yet */
+    preemption_t *preemption;      /* NULL: no rank can make room */
+    const cluster_job_t *last;     /* in the queue */
     int64_t clock_ms;
     bool figures;
     arena_t *arena;
@@ -122,26 +125,19 @@ typedef struct {
     size_t explanations;
 } planning_t;
 
-/*  A worker that is being probed gets one rank. */
-static void close_probes (const planning_t *self, const place_job_t *places)
-{
-    for (size_t i = 0; i < places->tasks.count; i++) {
-        cluster_worker_t *worker =
-            cluster_find_worker (self->cluster, &places->tasks.items[i].worker);
-        if (worker->gate == GATE_PROBE)
-            worker->gate = GATE_CLOSED;
-    }
-}
-
 /*  Returns false if the job does not fit. The decision may have the reason already. */
 static bool try_place (planning_t *self, const cluster_job_t *job, failures_t *failures,
                        queue_decision_t *decision)
 {
     if (is_hopeless (failures, job))
         return false;
-    decision->placed = count_fitting (self->cluster, job, true) >= job->needed &&
-                       choose_workers (self->cluster, job, self->arena, &decision->places,
-                                       &decision->reason, &decision->message);
+    /*  The hosts of its aggregators are chosen better if all its workers are known. */
+    bool takes_rest = job == self->last && job_is_elastic (&job->job) && !job->job.epoch;
+    decision->placed =
+        count_fitting (self->cluster, job, true) >= job->needed &&
+        ((takes_rest && choose_more_workers (self->cluster, job, self->arena, &decision->places)) ||
+         choose_workers (self->cluster, job, self->arena, &decision->places, &decision->reason,
+                         &decision->message));
     if (!decision->placed)
         note_failure (failures, job);
     return decision->placed;
@@ -249,29 +245,63 @@ static void explain (planning_t *self, const cluster_job_t *job, queue_decision_
         explain_resources (self, job, possible, decision);
 }
 
+/*  Returns true if ranks of elastic jobs make room for the job. */
+static bool preempt (planning_t *self, const cluster_job_t *job, queue_decision_t *decision)
+{
+    const reservation_t *reservation = self->reserved ? self->reservation : NULL;
+    size_t ranks = self->preemption && !decision->reason
+                       ? preemption_make_room (self->preemption, job, reservation, self->out)
+                       : 0;
+    if (!ranks)
+        return false;
+    decision->reason = "Preempting";
+    decision->message = arena_printf (
+        self->arena,
+        "needs %s; it starts when %zu rank%s of elastic jobs with a lower priority %s stopped",
+        choose_workers_need (job, job->needed, self->arena), ranks, ranks == 1 ? "" : "s",
+        ranks == 1 ? "has" : "have");
+    return true;
+}
+
+/*  Says first why an elastic job that has run needs ranks. */
+static const char *add_shortage (const planning_t *self, const cluster_job_t *job, const char *text)
+{
+    /*  A job's message has 500 bytes at most. */
+    if (!job->job.epoch || !job->counts.missing || !text || strlen (text) > 420)
+        return text;
+    if (job->counts.is_finished)
+        return arena_printf (self->arena, "a rank has succeeded, and rank 0 has no worker: %s",
+                             text);
+    return arena_printf (self->arena, "has %zu of at least %zu rank%s (gang.min): %s",
+                         job->counts.placed, job->counts.needed, job->counts.needed == 1 ? "" : "s",
+                         text);
+}
+
 static void plan_one (planning_t *self, cluster_job_t *job)
 {
-    queue_decision_t *decision = &self->out->items[self->out->count];
+    queue_decision_t decision = {.job = job};
+    queue_decisions_t *out = self->out;
     cluster_choose_site (self->cluster, job);
-    *decision = (queue_decision_t){.job = job};
-    if (place (self, job, decision)) {
-        close_probes (self, &decision->places);
-        self->out->count++;
+    if (place (self, job, &decision)) {
+        out->items[out->count++] = decision;
         return;
     }
     if (!job->lacks_workers)
         return; /* its lost workers may return; its record has the reason */
-    self->out->waiting++;
-    if (self->reserved && self->explanations == EXPLANATIONS_MAX)
-        return;
-    explain (self, job, decision);
-    bool same = decision->reason && !strcmp (job->job.reason, decision->reason);
-    if (!decision->reason ||
-        (same && (!self->figures || !strcmp (job->job.message, decision->message))) ||
-        self->explanations == EXPLANATIONS_MAX)
+    out->waiting++;
+    if (!preempt (self, job, &decision)) {
+        if (self->reserved && self->explanations == EXPLANATIONS_MAX)
+            return;
+        explain (self, job, &decision);
+    }
+    decision.message = add_shortage (self, job, decision.message);
+    bool same = decision.reason && !strcmp (job->job.reason, decision.reason);
+    if (!decision.reason ||
+        (same && (!self->figures || !strcmp (job->job.message, decision.message))) ||
+        self->explanations == EXPLANATIONS_MAX || out->count == QUEUE_DECISIONS_MAX)
         return;
     self->explanations++;
-    self->out->count++;
+    out->items[out->count++] = decision;
 }
 
 void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t clock_ms,
@@ -286,6 +316,10 @@ void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t c
     size_t count;
     entry_t *entries = waiting_jobs (cluster, clock_ms, arena, &count);
     out->count = out->waiting = 0;
+    if (count) {
+        self.preemption = preemption_new (cluster, arena);
+        self.last = entries[count - 1].job;
+    }
     for (size_t i = 0; i < count && out->count < QUEUE_DECISIONS_MAX; i++)
         plan_one (&self, entries[i].job);
     if (!self.reserved)

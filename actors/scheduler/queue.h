@@ -3,7 +3,8 @@
     Jobs go by priority, then by age. A waiting job gains one point of priority a minute, 100 at
     most, so that it does not wait for ever while younger jobs of a slightly higher priority pass
     it. The first job that does not fit gets a reservation (reservation.h); the others fill the
-    gaps.
+    gaps. An elastic job waits here only for the ranks that it needs, and gives up the others for a
+    job of a higher priority (preemption.h).
 
     Pure: it depends on the cluster state and the cluster clock. It is made for thousands of waiting
     jobs: a job costs one pass over the workers, or nothing if a job that needs no more has not
@@ -11,24 +12,8 @@
 */
 #pragma once
 
+#include "actors/scheduler/decisions.h"
 #include "actors/scheduler/reservation.h"
-
-enum { QUEUE_DECISIONS_MAX = 64 };
-
-/*  A job gets workers, or a (new) reason why it waits. */
-typedef struct {
-    const cluster_job_t *job;
-    bool placed;
-    place_job_t places; /* if placed; the caller sets time_ms and clock_ms */
-    const char *reason; /* if not: as in the job's record */
-    const char *message;
-} queue_decision_t;
-
-typedef struct {
-    queue_decision_t items[QUEUE_DECISIONS_MAX];
-    size_t count;
-    size_t waiting; /* jobs without workers, with or without a decision */
-} queue_decisions_t;
 
 /*  Returns the job's priority with what it has gained by waiting. */
 int64_t queue_priority (const job_t *job, int64_t clock_ms);

@@ -2,6 +2,7 @@
 #include "actors/scheduler/scheduler.h"
 
 #include "actors/protocol/cluster_clock.h"
+#include "actors/scheduler/growth.h"
 #include "actors/scheduler/job_secrets.h"
 #include "actors/protocol/preparation.h"
 #include "actors/scheduler/queue.h"
@@ -12,6 +13,8 @@ enum {
     TICK_MS = 100,     /* back-offs, time limits and failed proposals are checked this often */
     FIGURES_MS = 1000, /* the figures in the messages of waiting jobs are updated this often */
     PLANS_MAX = 64,    /* proposals in flight */
+    /*  Lag of the cluster clock while there is an elastic job: its times begin at that clock. */
+    ELASTIC_LAG_MS = 5000,
     MEMORY_MAX = 1 << 30
 };
 
@@ -85,6 +88,26 @@ static void end_overdue (scheduler_t *self, context_t *ctx, int64_t clock_ms)
     }
 }
 
+/*  Stops the ranks that still run some time after rank 0 of their elastic job has succeeded. */
+static void end_succeeded (scheduler_t *self, context_t *ctx, int64_t clock_ms)
+{
+    for (size_t i = 0; i < self->cluster.job_count && self->plan_count < PLANS_MAX; i++) {
+        const cluster_job_t *job = self->cluster.jobs[i];
+        if (!job->counts.has_succeeded || job->job.phase == JOB_STOPPING)
+            continue;
+        int64_t due_ms = job->tasks[0].changed_clock_ms + GANG_ENDING_MS;
+        end_job_t end = {.job_id = job->job.id,
+                         .ending = JOB_SUCCEEDED,
+                         .reason = "Finishing",
+                         .message = "rank 0 has succeeded, and other ranks have not ended in time",
+                         .time_ms = context_wall_ms (ctx)};
+        if (clock_ms < due_ms)
+            plan_at (self, due_ms);
+        else
+            propose_plan (self, ctx, &end_job_record, &end);
+    }
+}
+
 static void end_without_secrets (scheduler_t *self, context_t *ctx)
 {
     end_job_t end;
@@ -96,7 +119,7 @@ static void end_without_secrets (scheduler_t *self, context_t *ctx)
 }
 
 /*  Gives workers to the jobs that fit, in the order of the queue, and tells the others why they
-    wait. */
+    wait. Elastic jobs get what is left. */
 static void plan (scheduler_t *self, context_t *ctx)
 {
     int64_t clock_ms = cluster_clock_ms (&self->clock, ctx);
@@ -105,6 +128,7 @@ static void plan (scheduler_t *self, context_t *ctx)
     arena_t arena;
     self->plan_ms = cluster_end_graces (&self->cluster, clock_ms);
     end_overdue (self, ctx, clock_ms);
+    end_succeeded (self, ctx, clock_ms);
     end_without_secrets (self, ctx);
     if (self->plan_count)
         return;
@@ -113,20 +137,23 @@ static void plan (scheduler_t *self, context_t *ctx)
     reach_table_expire (&self->reach, &self->cluster, context_now (ctx));
     self->cluster.reach = &self->reach;
     queue_plan (&self->cluster, &self->reservation, clock_ms, figures, &arena, &decisions);
+    plan_at (self, growth_plan (&self->cluster, clock_ms, &arena, &decisions));
     for (size_t i = 0; i < decisions.count; i++) {
         queue_decision_t *decision = &decisions.items[i];
         explain_job_t why = {.job_id = decision->job->job.id,
                              .reason = decision->reason,
                              .message = decision->message,
                              .clock_ms = clock_ms};
-        decision->places.time_ms = context_wall_ms (ctx);
-        decision->places.clock_ms = clock_ms;
+        decision->places.time_ms = decision->shrink.time_ms = context_wall_ms (ctx);
+        decision->places.clock_ms = decision->shrink.clock_ms = clock_ms;
         /*  A job that has run is not held up: its ranks wait for what is placed. */
         if (decision->placed && !decision->job->job.started_ms &&
             reach_table_test (&self->reach, ctx, &self->cluster, &decision->places))
             plan_at (self, clock_ms + TICK_MS);
         else if (decision->placed)
             propose_plan (self, ctx, &place_job_record, &decision->places);
+        else if (decision->shrinks)
+            propose_plan (self, ctx, &shrink_job_record, &decision->shrink);
         else
             propose_plan (self, ctx, &explain_job_record, &why);
     }
@@ -168,7 +195,8 @@ static int keep_clock (scheduler_t *self, context_t *ctx, nexus_error_t *error)
         return -1;
     cluster_clock_follow (&self->clock, ctx, txn);
     int64_t clock_ms = cluster_clock_ms (&self->clock, ctx);
-    bool behind = clock_ms - (int64_t)ledger_number (txn, LEDGER_CLOCK) >= CLUSTER_CLOCK_LAG_MS;
+    int64_t lag_ms = self->cluster.has_elastic_job ? ELASTIC_LAG_MS : CLUSTER_CLOCK_LAG_MS;
+    bool behind = clock_ms - (int64_t)ledger_number (txn, LEDGER_CLOCK) >= lag_ms;
     tables_abort (&txn);
     if (behind && self->leadership.leading && !self->clock_request)
         self->clock_request =

@@ -7,6 +7,8 @@
     queue.h           the order of waiting jobs, and why they wait
     choose_workers.h  which worker runs each rank and each aggregator
     reservation.h     resources that are kept for the first job in the queue
+    preemption.h      ranks of elastic jobs make room for a job of a higher priority
+    growth.h          what elastic jobs get and give up while they run
     assignment.h      the full list of what a worker must run
     job_secrets.h     decrypts the secrets of jobs for their workers
     worker_sync.h     sends assignments to workers, and brings their reports into the ledger

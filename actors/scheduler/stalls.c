@@ -7,6 +7,7 @@
 enum {
     CHECK_MS = 1000,
     BEGIN_MS = 15000,
+    COPY_MS = 10000,    /* without a path between the two copies of an aggregator */
     END_MS = 5000,      /* without any sign of a stall */
     RETRY_MS = 3000,    /* until the same command is proposed again */
     REWRITE_MS = 60000, /* until a message changes whose reason is the same */
@@ -56,9 +57,19 @@ static bool works_for (const cluster_job_t *job, const record_key_t *worker)
     return false;
 }
 
+static bool serves (const cluster_job_t *job, const record_key_t *worker)
+{
+    for (size_t i = 0; i < job->shard_count; i++)
+        if (job->shards[i].phase == SHARD_READY &&
+            record_key_equal (&job->shards[i].worker, worker))
+            return true;
+    return false;
+}
+
 static bool is_needed (const cluster_job_t *job, const missing_path_t *path)
 {
-    if (!missing_path_concerns (path, job->job.id, job->shard_count > 0))
+    if (!missing_path_concerns (path, job->job.id, job->shard_count > 0) ||
+        (job_is_elastic (&job->job) && !serves (job, &path->node)))
         return false;
     for (size_t i = 0; i < job->host_count; i++)
         if (record_key_equal (&job->hosts[i]->worker.key, &path->node))
@@ -97,22 +108,50 @@ static void add_paths (const stalls_t *self, const cluster_job_t *job, const wor
     }
 }
 
+/*  Returns true if the worker is unreachable, or lacks a path. */
+static bool add_signs (const stalls_t *self, const cluster_job_t *job, const worker_t *worker,
+                       int64_t now_ns, signs_t *signs)
+{
+    const size_t before = signs->silent_count + signs->path_count;
+    stalls_heard_t heard = self->hear (self->owner, &worker->key);
+    if (worker->state == WORKER_UNREACHABLE && works_for (job, &worker->key)) {
+        int64_t ms = heard.report ? NS_TO_MS (now_ns - heard.received_ns) : BEGIN_MS;
+        signs->silent = signs->silent ? signs->silent : worker;
+        signs->silent_count++;
+        signs->silent_ms = ms > signs->silent_ms ? ms : signs->silent_ms;
+    } else if (!worker_is_silent (worker) && heard.report)
+        add_paths (self, job, worker, now_ns, signs);
+    else
+        signs->is_unknown |= !worker_is_silent (worker);
+    return signs->silent_count + signs->path_count > before;
+}
+
+/*  Returns how many of the ranks that an elastic job needs are on this worker. */
+static size_t count_needed (const cluster_job_t *job, const record_key_t *worker)
+{
+    size_t count = 0;
+    for (const task_t *task = job->tasks; task < job->tasks + job->task_count; task++)
+        count += gang_counts_rank (&job->counts, task) && record_key_equal (&task->worker, worker);
+    return count;
+}
+
+/*  An elastic job does not wait for the network while enough of its ranks reach the aggregators. */
 static signs_t find_signs (const stalls_t *self, const cluster_job_t *job, int64_t now_ns)
 {
+    const gang_counts_t *counts = &job->counts;
     signs_t signs = {.path = NULL};
+    size_t cut = 0;
+    bool has_silent_shard = false;
     for (size_t i = 0; i < job->host_count; i++) {
         const worker_t *worker = &job->hosts[i]->worker;
-        stalls_heard_t heard = self->hear (self->owner, &worker->key);
-        if (worker->state == WORKER_UNREACHABLE && works_for (job, &worker->key)) {
-            int64_t ms = heard.report ? NS_TO_MS (now_ns - heard.received_ns) : BEGIN_MS;
-            signs.silent = signs.silent ? signs.silent : worker;
-            signs.silent_count++;
-            signs.silent_ms = ms > signs.silent_ms ? ms : signs.silent_ms;
-        } else if (!worker_is_silent (worker) && heard.report)
-            add_paths (self, job, worker, now_ns, &signs);
-        else
-            signs.is_unknown |= !worker_is_silent (worker);
+        if (!add_signs (self, job, worker, now_ns, &signs) || !job_is_elastic (&job->job))
+            continue;
+        cut += count_needed (job, &worker->key);
+        has_silent_shard |= worker_is_silent (worker) && serves (job, &worker->key);
     }
+    bool has_enough = counts->is_finished ? !cut : counts->placed >= counts->needed + cut;
+    if (job_is_elastic (&job->job) && (counts->has_succeeded || (has_enough && !has_silent_shard)))
+        return (signs_t){.is_unknown = signs.is_unknown};
     return signs;
 }
 
@@ -211,6 +250,45 @@ static bool check_job (stalls_t *self, context_t *ctx, const cluster_job_t *job,
     return true;
 }
 
+/*  Returns true if the worker has had no path to the other one for a while. */
+static bool is_cut (const stalls_t *self, const record_key_t *from, const record_key_t *to,
+                    int64_t now_ns)
+{
+    stalls_heard_t heard = self->hear (self->owner, from);
+    if (!heard.report || now_ns - heard.received_ns > MS_TO_NS (COPY_MS))
+        return false;
+    for (size_t i = 0; i < heard.report->missing_paths.count; i++) {
+        const missing_path_t *path = &heard.report->missing_paths.items[i];
+        if (record_key_equal (&path->node, to))
+            return find_age_ms (self, &heard, path, now_ns) >= COPY_MS;
+    }
+    return false;
+}
+
+/*  A shard of an elastic job answers only when its ready copy has the result. So if the two have no
+    path, the one that cannot be reached is removed. Returns true if it has proposed that. */
+static bool remove_cut_copies (const stalls_t *self, context_t *ctx, const cluster_job_t *job)
+{
+    const size_t parts = (size_t)job->job.spec.aggregation.shards;
+    shrink_job_t shrink = {
+        .job_id = job->job.id, .yields_to = "", .time_ms = context_wall_ms (ctx)};
+    shrink.shards.items = memory_new ((parts + 1) * sizeof (place_t));
+    for (size_t i = 0; i + parts < job->shard_count; i++) {
+        const shard_t *a = &job->shards[i], *b = &job->shards[i + parts];
+        if (a->phase != SHARD_READY || b->phase != SHARD_READY || a->lost || b->lost)
+            continue;
+        const shard_t *cut = is_cut (self, &a->worker, &b->worker, context_now (ctx))   ? b
+                             : is_cut (self, &b->worker, &a->worker, context_now (ctx)) ? a
+                                                                                        : NULL;
+        if (cut)
+            shrink.shards.items[shrink.shards.count++] = (place_t){cut->index, cut->worker};
+    }
+    if (shrink.shards.count)
+        command_propose (ctx, &shrink_job_record, &shrink);
+    free (shrink.shards.items);
+    return shrink.shards.count > 0;
+}
+
 void stalls_check (stalls_t *self, context_t *ctx, const cluster_state_t *cluster)
 {
     size_t proposals = 0;
@@ -219,8 +297,11 @@ void stalls_check (stalls_t *self, context_t *ctx, const cluster_state_t *cluste
     self->checked_ns = context_now (ctx);
     for (size_t i = 0; i < cluster->job_count; i++) {
         const cluster_job_t *job = cluster->jobs[i];
-        if (job->job.epoch && job->job.phase != JOB_STOPPING)
-            proposals += check_job (self, ctx, job, proposals < PROPOSALS_MAX);
+        if (!job->job.epoch || job->job.phase == JOB_STOPPING)
+            continue;
+        proposals += check_job (self, ctx, job, proposals < PROPOSALS_MAX);
+        if (job_is_elastic (&job->job) && proposals < PROPOSALS_MAX)
+            proposals += remove_cut_copies (self, ctx, job);
     }
     for (size_t i = self->jobs.count; i > 0; i--)
         if (self->jobs.items[i - 1].is_active)
@@ -257,7 +338,8 @@ failure_verdict_t stalls_judge_failure (const stalls_t *self, const cluster_job_
     for (size_t i = 0; i < job->host_count; i++) {
         const worker_t *worker = &job->hosts[i]->worker;
         stalls_heard_t heard = self->hear (self->owner, &worker->key);
-        if (record_key_equal (&worker->key, &task->worker) || !works_for (job, &worker->key))
+        if (record_key_equal (&worker->key, &task->worker) ||
+            !(job_is_elastic (&job->job) ? serves : works_for) (job, &worker->key))
             continue;
         if (worker_is_silent (worker))
             return FAILURE_EXCUSED;

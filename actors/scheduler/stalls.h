@@ -4,6 +4,8 @@
     unreachable for so long. The leader writes that into the ledger, and the job is "recovering"
     until all paths have been there for some seconds.
 
+    An elastic job is stalled only if too few of its ranks reach the aggregators.
+
     Workers report to every master, and measure the time without a path themselves. So a new leader
     continues where the last one stopped.
 

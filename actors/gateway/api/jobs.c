@@ -69,7 +69,8 @@ int api_submit_job (call_t *call)
     if (call_check_sites (call, &spec->sites))
         return -1;
     if (job_needed_features (spec) &&
-        cluster_version_require (call, "requirements, setup and secrets of a job"))
+        cluster_version_require (
+            call, spec->gang.elastic ? "elastic jobs" : "requirements, setup and secrets of a job"))
         return -1;
     return check_files (call, spec);
 }

@@ -144,12 +144,26 @@ static void add_missing (reading_t *self, const char *text)
         self->missing = text;
 }
 
+/*  Ranks of an elastic job come and go. Their output is missed only if the query names the rank. */
+static bool is_optional (const call_t *call, const task_t *task)
+{
+    const reading_t *self = call->state;
+    return self->job.spec.gang.elastic && task->rank &&
+           ((const lines_query_t *)call->input)->rank < 0;
+}
+
 static void explain_no_run (call_t *call, reading_t *self, const task_t *task)
 {
     const lines_query_t *query = call->input;
     size_t runs = task->runs.count;
     const task_run_t *last = runs ? &task->runs.items[runs - 1] : NULL;
-    if (query->attempt >= 0 && last)
+    if (is_optional (call, task))
+        return;
+    if (task->vacant && !last && self->job.epoch)
+        add_missing (self, arena_printf (&call->arena,
+                                         "rank %" PRIu64 " is vacant: it has never had a worker",
+                                         task->rank));
+    else if (query->attempt >= 0 && last)
         add_missing (self, arena_printf (&call->arena, "rank %" PRIu64 " has no run %" PRIi64,
                                          task->rank, query->attempt));
     else
@@ -413,6 +427,8 @@ static bool is_read (call_t *call, const rank_t *rank)
     bool ended = *rank->run->ending;
     if (position->end || more || !(rank->copy || (ended && position->missing)))
         return position->end;
+    if (is_optional (call, rank->task))
+        return ended;
     add_missing (call->state,
                  arena_printf (&call->arena,
                                "rank %" PRIu64 ": worker %s is gone, and the masters %s",

@@ -59,6 +59,10 @@ static int find_run (call_t *call, const task_t *task, uint64_t *attempt, record
         }
     if (*attempt == task->attempt && !record_key_is_zero (worker))
         return 0;
+    if (task->vacant && !runs && task->rank)
+        return nexus_error_set (&call->error, NEXUS_NOT_FOUND,
+                                "rank %" PRIu64 " is vacant: it has never had a worker",
+                                task->rank);
     if (query->attempt < 0 || (!runs && record_key_is_zero (&task->worker)))
         return nexus_error_set (&call->error, NEXUS_NOT_FOUND,
                                 "rank %" PRIu64 " has not started yet: %s", task->rank,

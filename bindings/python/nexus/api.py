@@ -399,9 +399,10 @@ class Gang(Record):
     """How many ranks run together."""
 
     min: int = 0
-    """Ranks that must run together: all of them or none."""
+    """Ranks that must run together: all of them or none. An elastic job waits while it has
+    fewer."""
     max: int = 0
-    """Ranks at most; 0: as many as min."""
+    """Ranks at most; 0: as many as min. An elastic job needs it."""
     elastic: bool = False
     """true: the job grows and shrinks between min and max while it runs. false: its size is
     fixed when it starts."""
@@ -723,14 +724,23 @@ class Task(Record):
     checkpoint: CheckpointCopy = field(default_factory=CheckpointCopy)
     """Its newest checkpoint on the masters."""
     leaving: bool = False
-    """Its worker is drained. The rank stops there, and its last checkpoint is copied. Then
-    another worker gets it."""
+    """Its worker is drained, or it makes room (yields_to). The rank stops there, and its last
+    checkpoint is copied. Then another worker gets it."""
     finishing: bool = False
     """Its program has succeeded, and its outputs are on their way to the masters."""
     preparing: bool = False
     """Its worker gets its files or sets up its environment; reason says which."""
     prepared: bool = False
     """It starts as soon as the other ranks are prepared, too."""
+    vacant: bool = False
+    """It is a rank of an elastic job that has no place now. Its phase is waiting; failed if it
+    has no restart left; stopped when the job ends."""
+    yields_to: str = ""
+    """With leaving: the job of a higher priority that gets its resources, or its own job if rank
+    0 gets them. Empty: its worker is drained."""
+    changed_clock_ms: int = 0
+    """In an elastic job: when it last joined, was lost, returned or ended; 0: never. (ms of the
+    cluster clock)"""
 
     _converters = dict(runs=TaskRun.from_json, checkpoint=CheckpointCopy.from_json)
 
@@ -1012,7 +1022,7 @@ class Worker(Record):
     """Port at which it hosts tunnels, on the same hosts; 0: none."""
     features: int = 0
     """What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels
-    between ranks."""
+    between ranks. 8: merges and elastic jobs."""
 
     _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json)
 

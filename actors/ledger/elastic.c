@@ -1,0 +1,222 @@
+/*  elastic - ranks that join and leave a running job (gang.elastic)
+
+    actors/protocol/gang.h has the rules. A rank leaves in two steps, so that it can send its work:
+    first it is `leaving` and gets the order to stop; when its worker reports the end, it is vacant. */
+#include "actors/ledger/application.h"
+#include "actors/protocol/gang.h"
+#include "actors/protocol/preparation.h"
+#include "runtime/planted.h"
+
+#include <inttypes.h>
+#include <string.h>
+
+static gang_counts_t count_gang (const job_state_t *state)
+{
+    return gang_count (&state->job, state->tasks, state->task_count);
+}
+
+/*  ---- events ---------------------------------------------------------------------- */
+
+void application_note_member (application_t *self, const job_state_t *state, task_t *task,
+                              const char *what, const char *why)
+{
+    size_t running = count_gang (state).running;
+    const char *name = task->runs.count ? task->runs.items[task->runs.count - 1].worker_name : "";
+    const char *worker = arena_printf (&self->arena, "worker %s", name);
+    if (!worker)
+        return;
+    if (!strncmp (why, worker, strlen (worker)) && why[strlen (worker)] == ':')
+        worker = "";
+    task->changed_clock_ms = application_clock (self, 0);
+    application_add_event (self, EVENT_RANK, task->job_id, (int64_t)task->rank, what,
+                           arena_printf (&self->arena, "%s%s%s; %zu %s", worker,
+                                         *worker && *why ? ": " : "", why, running,
+                                         running == 1 ? "rank runs" : "ranks run"));
+}
+
+/*  ---- ranks that leave -------------------------------------------------------------- */
+
+static bool yields_to_rank_0 (const task_t *task)
+{
+    return !strcmp (task->yields_to, task->job_id);
+}
+
+static const char *describe_yield (application_t *self, const task_t *task)
+{
+    return yields_to_rank_0 (task)
+               ? "gives its place to rank 0"
+               : arena_printf (&self->arena, "makes room for job %s, which has a higher priority",
+                               task->yields_to);
+}
+
+void application_leave (application_t *self, job_state_t *state, task_t *task)
+{
+    worker_t worker = {.name = "", .reason = "drained", .state = WORKER_LOST};
+    task_t *first = &state->tasks[0];
+    (void)application_get (self, LEDGER_WORKERS, ledger_key_node (&task->worker), &worker);
+    bool hands_over = yields_to_rank_0 (task) && first->phase == TASK_WAITING &&
+                      worker.state == WORKER_ACTIVE && !PLANTED (NO_HANDOVER);
+    task->failures += *task->yields_to && PLANTED (LEAVING_COSTS);
+    const char *why =
+        *task->yields_to ? describe_yield (self, task)
+                         : arena_printf (&self->arena, "worker %s: %s", worker.name, worker.reason);
+    if (job_is_elastic (&state->job))
+        task->reason = application_clip (self, why, 200);
+    application_end_run (self, state, task, TASK_WAITING, why);
+    state->job.epoch++;
+    if (!hands_over)
+        return;
+    application_place_again (self, &state->job, first, &worker.key);
+    application_put_task (self, first);
+}
+
+static int reject (application_t *self, const job_t *job, const char *why)
+{
+    return nexus_error_set (self->error, NEXUS_CONFLICT, "job %s cannot shrink: %s", job->id, why);
+}
+
+static int check_ranks (application_t *self, const job_state_t *state, const shrink_job_t *command)
+{
+    const gang_counts_t counts = count_gang (state);
+    const bool yields = *command->yields_to;
+    bool *named = arena_alloc (&self->scratch, state->task_count + 1);
+    for (size_t i = 0; named && i < command->tasks.count; i++) {
+        const place_t *place = &command->tasks.items[i];
+        const task_t *task =
+            place->number < state->task_count ? &state->tasks[place->number] : NULL;
+        if (!task || named[place->number] || !task_is_placed (task) ||
+            !record_key_equal (&task->worker, &place->worker) || task->lost == yields ||
+            (yields && (task->leaving || !task->rank)))
+            return reject (self, &state->job, "a rank of it has changed");
+        named[place->number] = true;
+    }
+    bool has_new_rank_0 =
+        !strcmp (command->yields_to, state->job.id) && state->tasks[0].phase == TASK_WAITING;
+    bool is_enough = yields ? !counts.is_finished && counts.staying + has_new_rank_0 >=
+                                                         counts.needed + command->tasks.count
+                            : !counts.missing;
+    if (command->tasks.count && !is_enough)
+        return reject (self, &state->job, "it needs these ranks");
+    return named ? 0 : -1;
+}
+
+/*  Checks that each part keeps a copy with its state. */
+static int check_shards (application_t *self, const job_state_t *state, const shrink_job_t *command)
+{
+    size_t count = state->shard_count;
+    bool *named = arena_alloc (&self->scratch, count + 1);
+    for (size_t i = 0; named && i < command->shards.count; i++) {
+        const place_t *place = &command->shards.items[i];
+        if (place->number >= count ||
+            !record_key_equal (&state->shards[place->number].worker, &place->worker))
+            return reject (self, &state->job, "an aggregator of it has changed");
+        size_t other = job_other_copy (&state->job.spec.aggregation, count, (size_t)place->number);
+        if (other == count || named[other] || state->shards[other].phase != SHARD_READY ||
+            state->shards[other].lost)
+            return reject (self, &state->job, "it needs this copy of an aggregator");
+        named[place->number] = true;
+    }
+    return named ? 0 : -1;
+}
+
+int apply_shrink_job (application_t *self, const void *body)
+{
+    const shrink_job_t *command = body;
+    job_state_t state;
+    if (!application_load (self, command->job_id, &state))
+        return application_no_job (self, command->job_id);
+    job_t *job = &state.job;
+    if (!job_is_elastic (job) || !job->epoch || job->phase == JOB_STOPPING ||
+        job_phase_ended ((job_phase_t)job->phase))
+        return reject (self, job, "it is not an elastic job that runs");
+    if (check_ranks (self, &state, command) || check_shards (self, &state, command))
+        return -1;
+    application_clock (self, command->clock_ms);
+    for (size_t i = 0; i < command->tasks.count; i++) {
+        task_t *task = &state.tasks[command->tasks.items[i].number];
+        if (task->lost)
+            application_end_run (self, &state, task, TASK_WAITING, task->reason);
+        else {
+            task->leaving = true;
+            task->yields_to = command->yields_to;
+            task->reason = describe_yield (self, task);
+        }
+        application_put_task (self, task);
+    }
+    for (size_t i = 0; i < command->shards.count; i++) {
+        shard_t *shard = &state.shards[command->shards.items[i].number];
+        shard->last_worker = (record_key_t){{0}};
+        application_free_shard (self, shard);
+    }
+    job->epoch++;
+    application_update_phase (self, &state, command->time_ms);
+    return 0;
+}
+
+/*  ---- the job ------------------------------------------------------------------------ */
+
+const char *application_explain_loss (application_t *self, const job_state_t *state,
+                                      const task_t *task, const char *message)
+{
+    const gang_counts_t counts = count_gang (state);
+    size_t left = state->task_count - counts.failed;
+    if (!job_is_elastic (&state->job) || !task->rank)
+        return message;
+    if (counts.is_finished || left >= counts.needed)
+        return NULL;
+    return arena_printf (&self->arena,
+                         "only %zu of %zu ranks %s restarts left, and gang.min is %zu; %s", left,
+                         state->task_count, left == 1 ? "has" : "have", counts.needed, message);
+}
+
+static bool is_on_silent_worker (application_t *self, const task_t *task)
+{
+    worker_t worker;
+    return application_get (self, LEDGER_WORKERS, ledger_key_node (&task->worker), &worker) &&
+           worker_is_silent (&worker);
+}
+
+void application_settle_gang (application_t *self, job_state_t *state)
+{
+    if (!job_is_elastic (&state->job) || state->tasks[0].phase != TASK_SUCCEEDED)
+        return;
+    for (task_t *task = state->tasks; task < state->tasks + state->task_count; task++) {
+        if (task->phase == TASK_WAITING)
+            task->phase = TASK_STOPPED;
+        else if (task->phase == TASK_ASSIGNED && !PLANTED (WAIT_FOR_JOINERS)) {
+            task->reason = "the job has succeeded before this rank could start";
+            application_end_run (self, state, task, TASK_STOPPED, task->reason);
+        } else if (task_is_placed (task) && is_on_silent_worker (self, task))
+            application_end_run (self, state, task, TASK_STOPPED, "its worker does not answer");
+        else
+            continue;
+        application_put_task (self, task);
+    }
+}
+
+void application_explain_gang (application_t *self, job_state_t *state, job_phase_t phase)
+{
+    job_t *job = &state->job;
+    const gang_counts_t counts = count_gang (state);
+    if (phase == JOB_RUNNING && counts.has_succeeded)
+        application_explain (self, job, "Finishing",
+                             arena_printf (&self->arena,
+                                           "rank 0 has succeeded; the other ranks get %d s to end",
+                                           GANG_ENDING_MS / 1000));
+    else if (phase == JOB_RUNNING && counts.is_finished)
+        application_explain (self, job, "Finishing",
+                             "a rank has succeeded; the job ends with rank 0");
+    else if (phase == JOB_RUNNING)
+        application_explain (
+            self, job, "Placed",
+            arena_printf (&self->arena,
+                          "%zu %s a worker; the job runs with %" PRIu64 " to %" PRIu64,
+                          counts.placed, counts.placed == 1 ? "rank has" : "ranks have",
+                          job->spec.gang.min, job->spec.gang.max));
+    else if (phase == JOB_RECOVERING && counts.missing &&
+             (!strcmp (job->reason, "Placed") || !strcmp (job->reason, "Finishing") ||
+              !strcmp (job->reason, REASON_PREPARING)))
+        application_explain (self, job, "TooFewRanks",
+                             counts.is_finished ? "the job waits for rank 0, which has no worker"
+                                                : "fewer ranks than gang.min have a worker");
+}

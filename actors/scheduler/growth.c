@@ -1,0 +1,181 @@
+/*  growth - what elastic jobs get and give up while they run */
+#include "actors/scheduler/growth.h"
+
+#include "actors/scheduler/choose_workers.h"
+#include "runtime/planted.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    RETRY_MS = 300000, /* until a worker that could not start a rank gets another one */
+    STRIKES_MAX = 2    /* ranks that use up their restarts on a worker; then it gets no more */
+};
+
+typedef struct {
+    cluster_state_t *cluster;
+    int64_t clock_ms, next_ms;
+    arena_t *arena;
+} growth_t;
+
+/*  Returns true if the rank has been in its state for this long. Else the plan is made again then. */
+static bool has_lasted (growth_t *self, const task_t *task, int64_t duration_ms)
+{
+    int64_t due_ms = task->changed_clock_ms + duration_ms;
+    if (due_ms > self->clock_ms && due_ms < self->next_ms)
+        self->next_ms = due_ms;
+    return due_ms <= self->clock_ms;
+}
+
+/*  ---- silent workers ---------------------------------------------------------------------- */
+
+static bool is_silent (const cluster_state_t *cluster, const shard_t *shard)
+{
+    const cluster_worker_t *worker = cluster_worker_of_shard (cluster, shard);
+    return worker && worker_is_silent (&worker->worker);
+}
+
+static void list_silent_copies (const growth_t *self, const cluster_job_t *job,
+                                shrink_job_t *shrink)
+{
+    shrink->shards.items = arena_alloc (self->arena, (job->shard_count + 1) * sizeof (place_t));
+    for (size_t i = 0; shrink->shards.items && i < job->shard_count; i++) {
+        size_t other = job_other_copy (&job->job.spec.aggregation, job->shard_count, i);
+        if (is_silent (self->cluster, &job->shards[i]) && other < job->shard_count &&
+            job->shards[other].phase == SHARD_READY &&
+            !is_silent (self->cluster, &job->shards[other]) && !PLANTED (KEEP_SILENT_COPY))
+            shrink->shards.items[shrink->shards.count++] = (place_t){i, job->shards[i].worker};
+    }
+}
+
+/*  A job that cannot run keeps them: they may still run, and the masters may be what is cut off. */
+static void list_lost_ranks (growth_t *self, const cluster_job_t *job, shrink_job_t *shrink)
+{
+    if (job->counts.missing)
+        return;
+    shrink->tasks.items = arena_alloc (self->arena, job->task_count * sizeof (place_t));
+    for (size_t i = 0; shrink->tasks.items && i < job->task_count; i++)
+        if (job->tasks[i].lost && !job->tasks[i].finishing &&
+            has_lasted (self, &job->tasks[i], GANG_LOST_MS))
+            shrink->tasks.items[shrink->tasks.count++] = (place_t){i, job->tasks[i].worker};
+}
+
+static bool leave_silent_workers (growth_t *self, const cluster_job_t *job, shrink_job_t *shrink)
+{
+    *shrink = (shrink_job_t){.job_id = job->job.id, .yields_to = ""};
+    list_silent_copies (self, job, shrink);
+    list_lost_ranks (self, job, shrink);
+    return shrink->shards.count || shrink->tasks.count;
+}
+
+/*  ---- vacant ranks -------------------------------------------------------------------------- */
+
+static void add_strikes (const growth_t *self, const record_key_t *key, size_t count,
+                         size_t *strikes)
+{
+    const cluster_worker_t *worker = cluster_find_worker (self->cluster, key);
+    if (worker)
+        strikes[worker - self->cluster->workers] += count;
+}
+
+/*  Returns the workers that get no further ranks of the job. Else one broken worker would use up the
+    restarts of all vacant ranks, one after another. */
+static bool *find_broken_workers (growth_t *self, const cluster_job_t *job)
+{
+    size_t count = self->cluster->worker_count;
+    size_t *strikes = arena_alloc (self->arena, (count + 1) * sizeof (*strikes));
+    bool *broken = strikes ? arena_alloc (self->arena, count + 1) : NULL;
+    for (const task_t *task = job->tasks; broken && task < job->tasks + job->task_count; task++) {
+        const task_run_t *runs;
+        size_t failed = task_failed_starts (task, &runs);
+        for (size_t r = 0; r < failed && !has_lasted (self, task, RETRY_MS); r++)
+            add_strikes (self, &runs[r].worker, STRIKES_MAX, strikes);
+        if (task->phase == TASK_FAILED &&
+            task->consecutive_failures > job->job.spec.restart.attempts)
+            add_strikes (self, &task->worker, 1, strikes);
+    }
+    for (size_t i = 0; broken && i < count; i++)
+        broken[i] = strikes[i] >= STRIKES_MAX;
+    return broken;
+}
+
+static bool make_room_for_rank_0 (growth_t *self, const cluster_job_t *job, shrink_job_t *shrink)
+{
+    const task_t *chosen = NULL;
+    if (job->tasks[0].phase != TASK_WAITING || job->counts.staying < job->counts.needed ||
+        !has_lasted (self, &job->tasks[0], GANG_RANK_0_MS) || PLANTED (RANK_0_STARVES))
+        return false;
+    for (const task_t *task = job->tasks; task < job->tasks + job->task_count; task++) {
+        const cluster_worker_t *worker = cluster_worker_of_task (self->cluster, task);
+        if (!strcmp (task->yields_to, job->job.id))
+            return false;
+        if (worker && task->phase == TASK_RUNNING && !task->leaving &&
+            cluster_worker_is_allowed (self->cluster, (size_t)(worker - self->cluster->workers),
+                                       job))
+            chosen = task;
+    }
+    place_t *place = chosen ? arena_alloc (self->arena, sizeof (*place)) : NULL;
+    if (!place)
+        return false;
+    *place = (place_t){chosen->rank, chosen->worker};
+    *shrink = (shrink_job_t){.job_id = job->job.id, .yields_to = job->job.id, .tasks = {place, 1}};
+    return true;
+}
+
+/*  ---- all jobs ------------------------------------------------------------------------------- */
+
+static bool plan_job (growth_t *self, cluster_job_t *job, queue_decision_t *decision)
+{
+    *decision = (queue_decision_t){.job = job};
+    decision->shrinks = leave_silent_workers (self, job, &decision->shrink);
+    if (decision->shrinks)
+        return true;
+    if (job->counts.missing) {
+        decision->placed = choose_hosts (self->cluster, job, self->arena, &decision->places);
+        return decision->placed;
+    }
+    if (job->counts.is_finished)
+        return false;
+    job->rejected = find_broken_workers (self, job);
+    decision->placed = choose_more_workers (self->cluster, job, self->arena, &decision->places);
+    decision->shrinks = !decision->placed && make_room_for_rank_0 (self, job, &decision->shrink);
+    return decision->placed || decision->shrinks;
+}
+
+static int by_priority_then_size (const void *a, const void *b)
+{
+    const cluster_job_t *x = *(cluster_job_t *const *)a, *y = *(cluster_job_t *const *)b;
+    if (x->job.spec.priority != y->job.spec.priority)
+        return x->job.spec.priority > y->job.spec.priority ? -1 : 1;
+    if (x->counts.placed != y->counts.placed)
+        return x->counts.placed < y->counts.placed ? -1 : 1;
+    return x->job.number < y->job.number ? -1 : x->job.number > y->job.number;
+}
+
+/*  A second command for the job would be out of date. */
+static bool is_changing (const queue_decisions_t *out, const cluster_job_t *job)
+{
+    for (size_t i = 0; i < out->count; i++)
+        if (out->items[i].job == job && (out->items[i].placed || out->items[i].shrinks))
+            return true;
+    return false;
+}
+
+int64_t growth_plan (cluster_state_t *cluster, int64_t clock_ms, arena_t *arena,
+                     queue_decisions_t *out)
+{
+    growth_t self = {cluster, clock_ms, INT64_MAX, arena};
+    cluster_job_t **jobs = arena_alloc (arena, (cluster->job_count + 1) * sizeof (cluster_job_t *));
+    size_t count = 0;
+    for (size_t i = 0; jobs && i < cluster->job_count; i++) {
+        const job_t *job = &cluster->jobs[i]->job;
+        if (job_is_elastic (job) && job->epoch && job->phase != JOB_STOPPING)
+            jobs[count++] = cluster->jobs[i];
+    }
+    if (count)
+        qsort (jobs, count, sizeof (cluster_job_t *), by_priority_then_size);
+    for (size_t i = 0; i < count && out->count < QUEUE_DECISIONS_MAX; i++)
+        if (!is_changing (out, jobs[i]))
+            out->count += plan_job (&self, jobs[i], &out->items[out->count]);
+    return self.next_ms;
+}

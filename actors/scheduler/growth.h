@@ -1,0 +1,20 @@
+/*  growth - what elastic jobs get and give up while they run
+
+    The queue gives an elastic job the ranks that it needs. This module does the rest, with what the
+    queue has left:
+
+    - It removes copies of aggregators from silent workers, because the other copy waits for them.
+    - It makes ranks on lost workers vacant.
+    - It fills vacant ranks: first those of the job with the highest priority, then the fewest ranks.
+    - It makes room for rank 0.
+
+    Pure: it depends on the cluster state and the cluster clock. actors/protocol/gang.h has the rules.
+*/
+#pragma once
+
+#include "actors/scheduler/decisions.h"
+
+/*  Adds at most one decision for each elastic job. Call it after queue_plan, with its cluster and its
+    decisions. Returns when to plan again if nothing changes, by the cluster clock; or INT64_MAX. */
+int64_t growth_plan (cluster_state_t *cluster, int64_t clock_ms, arena_t *arena,
+                     queue_decisions_t *out);

@@ -1,0 +1,24 @@
+/*  preemption - ranks of elastic jobs make room for a job of a higher priority
+
+    Only ranks above gang.min leave, never rank 0, and only if the waiting job fits afterwards. The
+    priority that a job gains by waiting does not count here.
+
+    It keeps no state between plans. Ranks that are leaving count as gone, and each plan keeps the free
+    resources for the waiting job again. So nothing else gets them while the last ranks stop.
+*/
+#pragma once
+
+#include "actors/scheduler/decisions.h"
+#include "actors/scheduler/reservation.h"
+
+typedef struct preemption preemption_t;
+
+/*  Lists the ranks that could leave. Returns NULL if there are none. Memory is in the arena. */
+preemption_t *preemption_new (cluster_state_t *cluster, arena_t *arena);
+
+/*  Makes room for a job that does not fit now: adds the decisions to out, and takes the resources
+    that are free already off the workers. Returns how many ranks the job waits for; 0 if that would
+    not help, and then nothing has changed. It leaves the workers of the reservation alone, which may
+    be NULL. */
+size_t preemption_make_room (preemption_t *self, const cluster_job_t *job,
+                             const reservation_t *reservation, queue_decisions_t *out);
