@@ -203,6 +203,12 @@ static bool has_ended (const task_t *task)
 static void explain (const job_detail_t *detail, const task_t *task)
 {
     bool ended = has_ended (task);
+    if (task->vacant && !task->runs.count) {
+        fprintf (stderr,
+                 "nexus: rank %" PRIu64 " of %s has no outputs: it has never had a worker\n",
+                 task->rank, detail->job.id);
+        return;
+    }
     fprintf (stderr, "nexus: rank %" PRIu64 " of %s has no outputs%s%s\n", task->rank,
              detail->job.id, ended ? ": " : " yet: it has not ended", ended ? task->reason : "");
 }
@@ -231,10 +237,11 @@ static int plan (fetch_t *self, const job_detail_t *detail, nexus_error_t *error
         if (outputs < 0)
             return -1;
         /*  Often only one rank writes a file, so others without files are not worth a message. */
-        if (!outputs && (one || task->outputs_lost || !has_ended (task)))
+        if (!outputs && (one || task->outputs_lost || (!has_ended (task) && !task->vacant)))
             explain (detail, task);
         found += (size_t)outputs;
-        ended += has_ended (task);
+        ended +=
+            has_ended (task) && (!task->vacant || job_phase_ended ((job_phase_t)detail->job.phase));
     }
     missing_outputs_print (detail);
     if (found)

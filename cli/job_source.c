@@ -20,15 +20,14 @@
 #include <sysexits.h>
 #include <unistd.h>
 
-enum { JOB_FILE_MAX = 1 << 20, NAME_MAX_SIZE = 40, SHARDS_MAX = 16 };
+enum { JOB_FILE_MAX = 1 << 20, NAME_MAX_SIZE = 40, SHARDS_MAX = 16, RANKS_MAX = 4096 };
 
 /*  The field that each option sets. Lists and maps: what the option adds to, or replaces. */
 static const struct {
     const char *option, *section, *field;
     bool adds;
 } fields[] = {
-    {"ranks", "gang", "min"},
-    {"ranks", "gang", "max"},
+    {"ranks", NULL, "gang"},
     {"cpu", "resources", "cpu"},
     {"gpus", "resources", "gpus"},
     {"memory", "resources", "memory"},
@@ -112,11 +111,14 @@ static json_t *describe_program (reader_t *self, nexus_error_t *error)
     return job;
 }
 
-/*  Each aggregator is one thread. */
+/*  Each aggregator is one thread. Their number stays, so an elastic job gets those of a medium size. */
 static void add_aggregators (job_spec_t *spec)
 {
     double of_rank = fmax (1, fmax (floor (spec->resources.cpu), (double)spec->resources.gpus));
-    spec->aggregation.shards = (uint64_t)fmin ((double)spec->gang.min * of_rank, SHARDS_MAX);
+    const gang_t *gang = &spec->gang;
+    double ranks =
+        gang->elastic ? ceil (sqrt ((double)(gang->min * gang->max))) : (double)gang->min;
+    spec->aggregation.shards = (uint64_t)fmin (ranks * of_rank, SHARDS_MAX);
 }
 
 /*  Sets what the options have left open. With the word "nexus", the program imports the package or
@@ -203,11 +205,47 @@ static void add_variable (reader_t *self, json_t *map, const char *text)
                       "%s has no value here; write --env %s=VALUE", text, text);
 }
 
+/*  Reads the number of ranks at *text, and moves *text behind it. Returns 0 if there is none. */
+static json_int_t read_ranks (const char **text)
+{
+    json_int_t ranks = 0;
+    for (; isdigit ((unsigned char)**text) && ranks <= RANKS_MAX; ++*text)
+        ranks = ranks * 10 + (**text - '0');
+    return ranks <= RANKS_MAX ? ranks : 0;
+}
+
+/*  Returns the gang of "N" or "MIN:MAX". The record reads and checks N. */
+static json_t *make_gang (reader_t *self, const char *option)
+{
+    const char *text = options_text (self->options, option), *at = text;
+    json_int_t min = read_ranks (&at), max = 0;
+    bool is_range = strchr (text, ':') || (min && *at && strchr ("-,", *at)) || strstr (text, "..");
+    if (!is_range)
+        return json_pack ("{s:o*, s:o*}", "min", make_text (self, option, text), "max",
+                          json_string (text));
+    if (*at == ':') {
+        at++;
+        max = read_ranks (&at);
+    }
+    if (!min || !max || *at)
+        record_fault (
+            &self->faults, self->arena, option, 0,
+            "expected N or MIN:MAX with numbers from 1 to %d, for example 4 or 2:16; found "
+            "\"%.40s\"",
+            RANKS_MAX, text);
+    else if (max < min)
+        record_fault (&self->faults, self->arena, option, 0,
+                      "MAX is below MIN in \"%.40s\": write the smaller number first", text);
+    return json_pack ("{s:I, s:I, s:b}", "min", min, "max", max, "elastic", 1);
+}
+
 /*  Returns the value that the option gives to a field. Lists and maps begin with the old value. */
 static json_t *make_value (reader_t *self, const char *option, const record_field_t *field,
                            json_t *old)
 {
     bool is_map = field->type == RECORD_TYPE_MAP;
+    if (field->record == &gang_record)
+        return make_gang (self, option);
     /*  A second one would replace the first without a word. */
     if ((field->flags & RECORD_COMMAND) && options_repeated (self->options, option, 1))
         record_fault (&self->faults, self->arena, option, 0, "give it once; join commands with &&");
@@ -434,6 +472,14 @@ static int read_source (reader_t *self, job_source_t *source)
         return command_fail (&error);
     if (is_program)
         choose_defaults (self, source);
+    if (source->spec.gang.elastic && source->spec.launch == LAUNCH_TORCHRUN) {
+        record_fault (&self->faults, self->arena, "ranks", LINE_OF_OPTION,
+                      "%s uses init_process_group, which needs all ranks, so the job cannot be "
+                      "elastic (gang.elastic): use --ranks N, or train with nexus.torch.diloco. If "
+                      "the program does not call it, add --launch plain",
+                      self->file);
+        return print_faults (self);
+    }
     print_notes (self, source);
     job_needs_explain_secrets (&source->spec);
     return 0;

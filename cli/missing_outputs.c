@@ -13,10 +13,17 @@ static const char *find_remark (const task_t *task)
     return task->reason ? strstr (task->reason, "no file matches \"") : NULL;
 }
 
+/*  Returns true for a rank that an elastic job has ended without. */
+static bool is_bystander (const job_detail_t *detail, size_t rank)
+{
+    return detail->job.spec.gang.elastic && rank &&
+           detail->tasks.items[rank].phase != TASK_SUCCEEDED;
+}
+
 void missing_outputs_print (const job_detail_t *detail)
 {
     for (size_t i = 0; i < detail->tasks.count; i++)
-        if (!find_remark (&detail->tasks.items[i]))
+        if (!find_remark (&detail->tasks.items[i]) && !is_bystander (detail, i))
             return;
     if (!detail->tasks.count)
         return;

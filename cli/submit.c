@@ -145,6 +145,7 @@ const command_t command_job_submit = {
         ".nexusignore describes stay behind; with --files . also what git ignores.\n\n"
         "With --wait, the " WATCH_EXIT_CODES,
     .example = "nexus job submit train.py --ranks 4 -- --epochs 3\n"
+               "nexus job submit train.py --ranks 2:16\n"
                "nexus job submit train.py --files . --requirements requirements.txt\n"
                "nexus job submit job.yaml --wait --timeout 2h",
     .options = submit_options,

@@ -132,13 +132,18 @@ static void add_progress (block_t *block, const view_t *view)
 
 static void add_ranks (block_t *block, const job_detail_t *detail)
 {
+    const gang_t *gang = &detail->job.spec.gang;
     size_t running = 0, done = 0;
     for (size_t i = 0; i < detail->tasks.count; i++) {
         running += detail->tasks.items[i].phase == TASK_RUNNING;
         done += detail->tasks.items[i].phase == TASK_SUCCEEDED;
     }
     new_line (block);
-    add (block, "ranks %zu/%zu running", running, detail->tasks.count);
+    if (gang->elastic)
+        add (block, "ranks %zu running (%" PRIu64 " to %" PRIu64 ")", running, gang->min,
+             gang->max);
+    else
+        add (block, "ranks %zu/%zu running", running, detail->tasks.count);
     if (done)
         add (block, ", %zu done", done);
     if (detail->shards.count)

@@ -9,7 +9,9 @@ REMARK = 'no file matches "'
 
 def describe(detail: JobDetail) -> str:
     """Returns a sentence if every rank has missed an output, else an empty text."""
-    if not detail.tasks or not all(REMARK in task.reason for task in detail.tasks):
+    elastic = detail.job.spec.gang.elastic  # it ends without the ranks that are vacant or late
+    tasks = [task for task in detail.tasks if not elastic or task.rank == 0 or task.phase == "succeeded"]
+    if not tasks or not all(REMARK in task.reason for task in tasks):
         return ""
     reason = detail.tasks[0].reason
     return f"an output of {detail.job.id} is missing: on rank 0, {reason[reason.index(REMARK):]}"

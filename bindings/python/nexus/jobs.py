@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import os
+import re
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
@@ -19,6 +21,7 @@ from nexus.errors import Deadline, Error, Invalid, NotFound, Unavailable
 
 T = TypeVar("T")
 Paths = str | os.PathLike[str] | Sequence[str | os.PathLike[str]]
+Ranks = int | str | Sequence[int]
 logger = logging.getLogger("nexus")
 
 ENDED = ("succeeded", "failed", "cancelled", "timed_out")
@@ -30,6 +33,7 @@ PAUSE = 1.0
 """Seconds before the next try without a master, and between two looks at the metrics or a progress bar."""
 INTERPRETERS = {".py": "python3", ".sh": "sh"}
 """How a program runs, by the end of its name."""
+RANKS_MAX = 4096
 TAIL = 20
 SETUP_STEPS = ("[nexus: running the setup command]\n", "[nexus: the set-up is complete]\n")  # as in preparation.h
 """Lines of the failed rank in :class:`JobFailed`."""
@@ -52,6 +56,31 @@ def _listed(paths: Paths) -> list[str]:
     return [os.fspath(path) for path in ([paths] if isinstance(paths, (str, os.PathLike)) else paths)]
 
 
+def _make_gang(ranks: Ranks) -> dict[str, Any]:
+    """Returns the section ``gang`` for 4, (2, 16) or "2:16". The masters check a single number."""
+    if isinstance(ranks, str) and ":" in ranks:
+        bounds: list[Any] = [int(part) if re.fullmatch("[0-9]{1,9}", part) else part for part in ranks.split(":")]
+    elif isinstance(ranks, (tuple, list)):
+        bounds = list(ranks)
+    else:
+        return {"min": ranks}
+    if len(bounds) != 2 or not all(type(bound) is int and 1 <= bound <= RANKS_MAX for bound in bounds):
+        raise Invalid(f"ranks: expected a number, or MIN and MAX from 1 to {RANKS_MAX}, for example (2, 16) or "
+                      f'"2:16"; found {ranks!r}')
+    if bounds[1] < bounds[0]:
+        raise Invalid(f"ranks: MAX is below MIN in {ranks!r}: write the smaller number first")
+    return {"min": bounds[0], "max": bounds[1], "elastic": True}
+
+
+def _count_typical(gang: Mapping[str, Any]) -> int:
+    """Returns the ranks for which a program gets aggregators, as add_aggregators of cli/job_source.c does."""
+    try:
+        least = int(gang["min"])
+        return math.ceil(math.sqrt(least * int(gang.get("max") or least))) if gang.get("elastic") else least
+    except (TypeError, ValueError):
+        return 1  # the masters say what is wrong
+
+
 def _plain(value: object) -> str:
     """Converts what JSON has no type for."""
     if isinstance(value, timedelta):
@@ -70,7 +99,8 @@ class Job:
         working directory.
     outputs: Files, folders or patterns that the masters keep when a rank ends;
         :meth:`SubmittedJob.fetch` gets them.
-    ranks: How many processes run it, together.
+    ranks: How many processes run it, together. ``(2, 16)`` or ``"2:16"`` makes the job elastic: it starts with
+        at least 2, and grows and shrinks while it runs.
     cpu, memory, gpus: What each rank needs: cores (or ``"500m"``), bytes (or ``"4GiB"``), devices.
     shards: Aggregators that share the parameters of a training; 0: the job needs none.
     requirements: A requirements.txt or pyproject.toml of this machine. It travels with the job, and so
@@ -86,7 +116,7 @@ class Job:
 
     def __init__(self, name: str, command: Sequence[str], *,
                  files: Paths = (), outputs: Paths = (),
-                 ranks: int = 1, cpu: float | str = 1, memory: int | str = 0, gpus: int = 0,
+                 ranks: Ranks = 1, cpu: float | str = 1, memory: int | str = 0, gpus: int = 0,
                  shards: int = 0, requirements: str | os.PathLike[str] | None = None,
                  setup: Sequence[str] = (), secrets: Sequence[str] = (), **fields: Any):
         _check_times({name: fields.get(name, 0) for name in ("max_runtime", "restart", "stop")})
@@ -96,7 +126,7 @@ class Job:
 
         self.fields: dict[str, Any] = {
             **fields, "name": name, "command": command if isinstance(command, str) else list(command),
-            "files": _listed(files), "outputs": _listed(outputs), "gang": section("gang", min=ranks),
+            "files": _listed(files), "outputs": _listed(outputs), "gang": section("gang", **_make_gang(ranks)),
             "resources": section("resources", cpu=cpu, memory=memory, gpus=gpus),
             "aggregation": section("aggregation", shards=shards)}
         # Masters of older releases reject these fields, also if they are empty.
@@ -105,7 +135,7 @@ class Job:
 
     @classmethod
     def program(cls, path: str | os.PathLike[str], *arguments: str, name: str | None = None,
-                files: Paths = (), ranks: int = 1,
+                files: Paths = (), ranks: Ranks = 1,
                 shards: int | None = None, **fields: Any) -> Job:
         """Describes a program of this machine, as ``nexus job submit FILE`` does: a ``.py`` file
         runs with python3, another script with the interpreter that its first line names, a ``.sh``
@@ -137,7 +167,7 @@ class Job:
         if shards is None and "shards" not in fields.get("aggregation", {}):
             wholes = (str(job.fields["resources"][name]).partition(".")[0] for name in ("cpu", "gpus"))
             of_rank = max([1, *(int(whole) for whole in wholes if whole.isdecimal())])
-            job._wanted_shards = min(int(job.fields["gang"]["min"]) * of_rank, 16)
+            job._wanted_shards = min(_count_typical(job.fields["gang"]) * of_rank, 16)
             if b"nexus" in text:
                 job.fields["aggregation"]["shards"] = job._wanted_shards
         return job
