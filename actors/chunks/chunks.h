@@ -16,8 +16,9 @@
       deleted at once. Outputs never are.
     - The operator can limit the bandwidth of chunks that other nodes read.
 
-    Receives: file_chunk_put, file_chunk_get, file_chunks_find, bundle_check; peer_event from
-    "link". The disk can be slow, so the actor has its own thread. Its code is in master/.
+    Receives: file_chunk_put, file_chunk_get, file_chunks_find, bundle_check, run_files,
+    rank_copies_get; peer_event from "link". The disk can be slow, so the actor has its own thread. Its
+    code is in master/.
 */
 #pragma once
 

@@ -37,6 +37,12 @@ RECORD_DEFINE (run_files, 159, 0, "Records the outputs of a run.", RUN_FILES)
 #define RECORD_SELF rank_copy_t
 RECORD_DEFINE (rank_copy, 0, 0, "The checkpoints of a rank on the masters.", RANK_COPY)
 #undef RECORD_SELF
+#define RECORD_SELF rank_copies_get_t
+RECORD_DEFINE (rank_copies_get, 540, 0, "Asks for the checkpoints of a job's ranks.", RANK_COPIES_GET)
+#undef RECORD_SELF
+#define RECORD_SELF rank_copies_t
+RECORD_DEFINE (rank_copies, 541, 0, "The checkpoints of a job's ranks on the masters.", RANK_COPIES)
+#undef RECORD_SELF
 #define RECORD_SELF bundle_unpacked_t
 RECORD_DEFINE (bundle_unpacked, 160, 0, "The working directory is ready.", BUNDLE_UNPACKED)
 #undef RECORD_SELF

@@ -201,6 +201,16 @@ RECORD_DECLARE (run_files, RUN_FILES)
     F (KEY, bundle, _, .doc = "The bundle's name.")
 RECORD_DECLARE (rank_copy, RANK_COPY)
 
+/*  Asks for the checkpoints of all ranks of a job. A request of the worker of a rank to "checkpoints"
+    on any master. The reply is a rank_copies with all that was recorded before, or a failure. */
+#define RANK_COPIES_GET(F) \
+    F (STRING, job_id, _, .min = 1, .max = 63, .doc = "The job.") \
+    F (UINT, rank, _, .max = 4095, .doc = "A rank that this worker runs.")
+RECORD_DECLARE (rank_copies_get, RANK_COPIES_GET)
+
+#define RANK_COPIES(F) F (RECORDS, copies, rank_copy, .max = 4096, .doc = "Of the ranks that have saved any.")
+RECORD_DECLARE (rank_copies, RANK_COPIES)
+
 /*  Prepares the working directory of a rank. A new one gets the files of the job; one that an earlier
     run has left keeps its own. Then the checkpoints of all ranks are merged into it. The reply is a
     bundle_unpacked, or a failure that says why not. */

@@ -128,6 +128,8 @@ static const catalog_entry_t entries[] = {
     {&parcel_receipt_record, TASK | WORKER},
     {&parcel_attach_record, TASK},
     {&parcel_neighbours_record, WORKER},
+    {&rank_copies_get_record, WORKER},
+    {&rank_copies_record, MASTER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};

@@ -132,6 +132,8 @@ static void chunks_receive (void *state, context_t *ctx, const message_t *messag
                                WORKER_REQUESTS_MAX);
     else if (role == ROLE_WORKER && message_body (message, run_files))
         search_take_check (self, ctx, message);
+    else if (role == ROLE_WORKER && message_body (message, rank_copies_get))
+        runs_take_get (self, ctx, message);
     else if (message_body (message, file_chunks_find))
         search_take_find (self, ctx, message);
     else if (message_body (message, file_chunk_put))

@@ -8,7 +8,7 @@
         deliver.c  sends chunks
         search.c   finds out which chunks are missing
         collect.c  compares the store with the ledger
-        runs.c     records the files of runs in the ledger
+        runs.c     records the files of runs in the ledger, and reads them
 */
 #pragma once
 
@@ -228,11 +228,12 @@ void collect_stop (chunks_t *self);
 
 typedef struct {
     message_t *request;
-    uint64_t proposal; /* correlation of the command */
+    uint64_t question; /* correlation of the command, or of the read barrier */
 } run_request_t;
 
 /*  Records the outputs that a run_files names. All of them are stored. */
 void runs_record (chunks_t *self, context_t *ctx, const message_t *message);
+void runs_take_get (chunks_t *self, context_t *ctx, const message_t *message);
 bool runs_take_reply (chunks_t *self, context_t *ctx, const message_t *reply);
 void runs_stop (chunks_t *self);
 

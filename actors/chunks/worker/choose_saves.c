@@ -2,6 +2,7 @@
 #include "actors/chunks/worker/choose_saves.h"
 
 #include "actors/chunks/worker/file_formats.h"
+#include "actors/chunks/worker/group_files.h"
 #include "actors/chunks/worker/listing.h"
 #include "actors/chunks/worker/saves.h"
 #include "storage/checkpoint.h"
@@ -437,6 +438,8 @@ static void add_sources (choice_t *self)
         const bundle_file_t *entry = &self->found.items[i];
         const bundle_file_t *inherited =
             find_path (memory->inherited.items, memory->inherited.count, entry->path);
+        if (group_files_contain (entry->path))
+            continue;
         if (!bundle_is_content (entry))
             *array_add (self->copy) = *entry;
         else if (!(inherited && save_is_same (inherited, entry)) &&
@@ -445,7 +448,8 @@ static void add_sources (choice_t *self)
             saves_add (&self->saves, NOW, entry);
     }
     for (size_t i = 0; i < memory->copy.count; i++)
-        saves_add (&self->saves, BEFORE, &memory->copy.items[i]);
+        if (!group_files_contain (memory->copy.items[i].path))
+            saves_add (&self->saves, BEFORE, &memory->copy.items[i]);
     saves_group (&self->saves);
 }
 
@@ -477,7 +481,7 @@ int choose_saves (const save_look_t *look, bundle_entries_t *copy, bundle_entrie
                      .copy = copy,
                      .busy = busy};
     int rc = listing_read (look->dir, look->patterns, NULL, look->arena, &self.found, error) ||
-             choose (&self, error);
+             choose (&self, error) || group_files_choose (look, copy, error);
     bundle_entries_sort (copy);
     bundle_entries_sort (busy);
     array_free (&self.found);

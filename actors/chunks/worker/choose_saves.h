@@ -7,6 +7,7 @@
     - A log that keeps changing holds back nothing else.
     - Of each series, the newest `keep` saves are copied. Older ones follow while they have 1 GiB
       together. So do two that the rank has deleted: the next one may never become whole.
+    - The checkpoints of the whole training follow the rules of group_files.h.
 */
 #pragma once
 
@@ -14,6 +15,7 @@
 
 typedef struct {
     const char *dir; /* the working directory */
+    uint64_t rank;
     const record_strings_t *patterns;
     size_t keep; /* 0: everything, without any limit */
     bool no_snapshots;

@@ -110,8 +110,9 @@ static int visit (void *context, const tree_entry_t *entry)
 {
     search_t *self = context;
     bool chosen = !self->patterns->count, passed = false;
+    bool is_hidden = !strcmp (entry->path, SET_ASIDE) || !strcmp (entry->path, GROUP_FOLDER);
     for (size_t i = 0; i < self->patterns->count; i++) {
-        if (!strcmp (entry->path, SET_ASIDE) && !strstr (self->patterns->items[i], SET_ASIDE))
+        if (is_hidden && !strstr (self->patterns->items[i], entry->path))
             continue;
         bool matches = listing_match (self->patterns->items[i], entry->path);
         if (matches && self->matched)

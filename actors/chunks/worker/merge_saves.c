@@ -1,6 +1,7 @@
 /*  merge_saves - puts the copies of all ranks together, as if the ranks had shared a disk */
 #include "actors/chunks/worker/merge_saves.h"
 
+#include "actors/chunks/worker/group_files.h"
 #include "actors/chunks/worker/saves.h"
 
 #include <fnmatch.h>
@@ -421,6 +422,11 @@ void merge_saves (const merge_input_t *input, merged_t *ret_merged)
     for (size_t source = 0; source < input->count; source++)
         for (size_t i = 0; i < input->sources[source].entries.count; i++) {
             const bundle_file_t *entry = &input->sources[source].entries.items[i];
+            if (group_files_contain (entry->path)) {
+                if (source == input->own && entry->chunks.size)
+                    *array_add (&ret_merged->own) = *entry;
+                continue;
+            }
             saves_add (&self.saves, source, entry);
             if (save_is_deletion (entry))
                 *array_add (&self.deletions) = *entry;

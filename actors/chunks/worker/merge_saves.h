@@ -9,6 +9,7 @@
     - A link to a save that is not whole leads to the newest whole one of its series.
     - Ranks that restart one by one, and write the same paths with other content, don't share that
       series. Each gets its own. The same holds for the files of nexus_checkpoint_save.
+    - The files of group_files.h stay on the masters, and in the copy of their rank.
 
     The result depends only on the arguments, so ranks that restart together get the same files.
 */

@@ -8,6 +8,7 @@
 
     One bundle is sent at a time, and a large one lets the others have a turn. Checkpoints travel in
     the background, with a limited bandwidth. Ranks that have ended don't wait for those of others. */
+#include "actors/chunks/worker/group_files.h"
 #include "actors/chunks/worker/listing.h"
 #include "actors/chunks/worker/task_files_private.h"
 
@@ -92,7 +93,7 @@ static void refuse (task_files_t *self, context_t *ctx, const nexus_error_t *err
 {
     pack_t *pack = self->packs.items[0];
     if (is_checkpoint (pack) && pack->stage != PACK_WAITING)
-        pack_remember (pack, error);
+        pack_remember (pack, context_wall_ms (ctx), error);
     /*  No user misses an empty copy. */
     context_reply_failure (ctx, pack->request, pack->empty ? NEXUS_UNAVAILABLE : error->code, "%s",
                            error->text);
@@ -283,7 +284,7 @@ static int list_files (task_files_t *self, context_t *ctx, pack_t *pack, nexus_e
     if (pack->listed || !outgoing_is_read (&pack->outgoing))
         return 0;
     pack->listed = true;
-    return is_checkpoint (pack) ? pack_list_checkpoint (pack, error)
+    return is_checkpoint (pack) ? pack_list_checkpoint (pack, context_wall_ms (ctx), error)
                                 : pack_list_outputs (self, pack, context_wall_ms (ctx), error);
 }
 
@@ -471,13 +472,24 @@ static void take_failure (task_files_t *self, context_t *ctx, const question_t *
     (passing ? retry : refuse) (self, ctx, error);
 }
 
+/*  Counts the time of a chunk that is stored now. Chunks travel side by side, and no time counts
+    twice. */
+static void count_group_time (pack_t *pack, const question_t *question, int64_t now_ns)
+{
+    const source_t *source = pack->outgoing.pieces.items[question->first].source;
+    int64_t since_ns = question->asked_ns > pack->stored_ns ? question->asked_ns : pack->stored_ns;
+    if (source && group_files_contain (source->entry->path))
+        pack->group_ns += now_ns - since_ns;
+    pack->stored_ns = now_ns;
+}
+
 static void take_success (task_files_t *self, context_t *ctx, const question_t *question,
                           const file_chunks_t *chunks)
 {
     pack_t *pack = self->packs.items[0];
     if (question->kind == &run_files_record) {
         if (is_checkpoint (pack))
-            pack_remember (pack, NULL);
+            pack_remember (pack, context_wall_ms (ctx), NULL);
         finish (self, ctx);
         return;
     }
@@ -488,6 +500,7 @@ static void take_success (task_files_t *self, context_t *ctx, const question_t *
             pack->outgoing.pieces.items[i].stored = true;
         if (pack->outgoing.pieces.items[question->first].size == CHUNK_BYTES_MAX)
             window_note (&pack->window, context_now (ctx) - question->asked_ns);
+        count_group_time (pack, question, context_now (ctx));
         pack->failures = pack->refusals = 0;
     }
     go_on (self, ctx, false);

@@ -51,6 +51,9 @@ typedef struct {
     bool ended;           /* the bundle says that the rank has ended */
     bool empty;           /* it only tells that this rank may save checkpoints */
     int64_t saved_ms;     /* when it was written */
+    bool has_group_file;  /* a new one of group_files.h */
+    int64_t group_ns;     /* for how long its chunks were on their way */
+    int64_t stored_ns;    /* when the last one was stored */
     /*  Of outputs. */
     const char *why_kept;
     bool all_kept;          /* the masters have no room even for a list */
@@ -85,11 +88,11 @@ int pack_choose_checkpoint (task_files_t *self, pack_t *pack, int64_t now_ms, ne
 int pack_choose_outputs (task_files_t *self, pack_t *pack, nexus_error_t *error);
 
 /*  Add the list to the chunks when all files are read, and complete pack->result. */
-int pack_list_checkpoint (pack_t *pack, nexus_error_t *error);
+int pack_list_checkpoint (pack_t *pack, int64_t now_ms, nexus_error_t *error);
 int pack_list_outputs (task_files_t *self, pack_t *pack, int64_t now_ms, nexus_error_t *error);
 
 /*  Remembers how a copy of checkpoints has ended; error is NULL if it is recorded. */
-void pack_remember (pack_t *pack, const nexus_error_t *error);
+void pack_remember (pack_t *pack, int64_t now_ms, const nexus_error_t *error);
 
 /*  Returns how many bytes the outputs take on the masters at most, with their list. */
 uint64_t pack_count_need (const pack_t *pack);

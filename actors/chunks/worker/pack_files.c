@@ -1,5 +1,5 @@
 /*  pack_files - chooses the files of a checkpoint that travel to the masters, and remembers them */
-#include "actors/chunks/worker/choose_saves.h"
+#include "actors/chunks/worker/group_files.h"
 #include "actors/chunks/worker/saves.h"
 #include "actors/chunks/worker/task_files_private.h"
 
@@ -44,6 +44,7 @@ int pack_choose_checkpoint (task_files_t *self, pack_t *pack, int64_t now_ms, ne
         task_files_path (self->memory, request->job_id, request->rank, &pack->arena);
     *memory = task_memory_load (pack->memory_path, &pack->arena);
     save_look_t look = {.dir = pack->outgoing.dir,
+                        .rank = request->rank,
                         .patterns = &request->paths,
                         .keep = request->checkpoints,
                         .no_snapshots = request->no_snapshots,
@@ -70,11 +71,14 @@ int pack_choose_checkpoint (task_files_t *self, pack_t *pack, int64_t now_ms, ne
         (pack->empty && first && (!request->announce || request->ended) && !memory->copy.count))
         return 0;
     pack->changed = true;
+    for (size_t i = 0; i < pack->entries.count; i++)
+        pack->has_group_file |= group_file_progress (&pack->entries.items[i]) >= 0 &&
+                                !pack->entries.items[i].chunks.size;
     bundle_entries_sort (&pack->entries);
     return outgoing_open (&pack->outgoing, &pack->entries, error);
 }
 
-int pack_list_checkpoint (pack_t *pack, nexus_error_t *error)
+int pack_list_checkpoint (pack_t *pack, int64_t now_ms, nexus_error_t *error)
 {
     task_memory_t *memory = &pack->memory;
     bundle_entries_t copy = {.count = pack->entries.count};
@@ -92,19 +96,22 @@ int pack_list_checkpoint (pack_t *pack, nexus_error_t *error)
     if (record_key_is_zero (&memory->recorded) &&
         record_key_equal (&pack->result.bundle, &pack->order->known)) {
         pack->changed = false;
-        pack_remember (pack, NULL);
+        pack_remember (pack, now_ms, NULL);
     }
     return 0;
 }
 
-void pack_remember (pack_t *pack, const nexus_error_t *error)
+void pack_remember (pack_t *pack, int64_t now_ms, const nexus_error_t *error)
 {
     nexus_error_t ignored;
     task_memory_t memory =
         error ? task_memory_load (pack->memory_path, &pack->arena) : pack->memory;
+    bool full = error && (error->code == NEXUS_EXHAUSTED || error->code == NEXUS_INVALID);
+    if (pack->has_group_file && (!error || full))
+        group_files_note (&memory, now_ms, NS_TO_MS (pack->group_ns), full);
     if (!error)
         memory.recorded = pack->result.bundle;
-    else if (error->code == NEXUS_EXHAUSTED || error->code == NEXUS_INVALID)
+    else if (full)
         memory.frugal = true;
     else if (error->code == NEXUS_NOT_FOUND) { /* a file of the last copy, which the masters lack */
         memory.copy.count = 0;

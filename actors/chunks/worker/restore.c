@@ -78,6 +78,7 @@ static int read_directory (restore_t *self, int64_t now_ms, merge_source_t *sour
 {
     bundle_entries_t busy = {0};
     save_look_t look = {.dir = self->dir,
+                        .rank = self->request->rank,
                         .patterns = &self->request->paths,
                         .no_snapshots = self->request->no_snapshots,
                         .ended = true,

@@ -82,6 +82,7 @@ static void task_files_stop (void *state, context_t *ctx)
     unpack_stop (self);
     array_free (&self->unused);
     pack_stop (self, ctx);
+    group_fetch_stop (self);
     kept_files_close (&self->kept);
     fetcher_free (&self->fetcher);
     fetcher_free (&self->checkpoints);
@@ -95,14 +96,29 @@ const char *task_files_path (const char *folder, const char *job_id, uint64_t ra
 
 /*  ---- messages ------------------------------------------------------------------------------ */
 
+static void take_end (task_files_t *self, context_t *ctx, const fetched_t *end)
+{
+    unpack_take_end (self, ctx, end);
+    group_fetch_take_end (self, ctx, end);
+}
+
+static void take_pack (task_files_t *self, context_t *ctx, const message_t *message)
+{
+    const bundle_pack_t *request = message->body;
+    if (request->checkpoints)
+        group_fetch_watch (self, ctx, request);
+    pack_take (self, ctx, message);
+}
+
 static void take_reply (task_files_t *self, context_t *ctx, const message_t *reply)
 {
     fetched_t end;
     if (fetcher_take_reply (&self->fetcher, ctx, reply, &end) ||
         fetcher_take_reply (&self->checkpoints, ctx, reply, &end)) {
         if (!record_key_is_zero (&end.name))
-            unpack_take_end (self, ctx, &end);
-    } else if (!expire_take_reply (self, ctx, reply) && !unpack_take_reply (self, ctx, reply))
+            take_end (self, ctx, &end);
+    } else if (!expire_take_reply (self, ctx, reply) && !unpack_take_reply (self, ctx, reply) &&
+               !group_fetch_take_reply (self, ctx, reply))
         pack_take_reply (self, ctx, reply);
 }
 
@@ -137,7 +153,7 @@ static void task_files_receive (void *state, context_t *ctx, const message_t *me
     } else if (message_body (message, bundle_unpack))
         unpack_take (self, ctx, message);
     else if (message_body (message, bundle_pack))
-        pack_take (self, ctx, message);
+        take_pack (self, ctx, message);
 }
 
 static void task_files_timer (void *state, context_t *ctx, uint64_t id, uint64_t data)
@@ -151,6 +167,8 @@ static void task_files_timer (void *state, context_t *ctx, uint64_t id, uint64_t
         pack_pace (self, ctx);
     else if (data == TIMER_UNPACK)
         unpack_timer (self, ctx);
+    else if (data == TIMER_GROUP)
+        group_fetch_timer (self, ctx);
     else if (data == TIMER_EXPIRE) {
         unpack_expire (self);
         expire_begin (self, ctx);
@@ -158,9 +176,10 @@ static void task_files_timer (void *state, context_t *ctx, uint64_t id, uint64_t
     } else {
         while (fetcher_expire (&self->fetcher, ctx, &end) ||
                fetcher_expire (&self->checkpoints, ctx, &end))
-            unpack_take_end (self, ctx, &end);
+            take_end (self, ctx, &end);
         unpack_poll (self, ctx);
         pack_poll (self, ctx);
+        group_fetch_poll (self, ctx);
         context_after (ctx, MS_TO_NS (POLL_MS), TIMER_POLL);
     }
 }

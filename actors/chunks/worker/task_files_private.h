@@ -3,6 +3,7 @@
         task_files.c  the behaviour
         unpack.c      writes bundles into working directories
         pack.h        sends files to the masters
+        group_fetch.h fetches the checkpoint of a training for a rank that runs
         expire.c      deletes old working directories
 
     The other files of this folder have headers of their own. A checkpoint passes choose_saves on its
@@ -11,6 +12,7 @@
 #pragma once
 
 #include "actors/chunks/task_files.h"
+#include "actors/chunks/worker/group_fetch.h"
 #include "actors/chunks/worker/progress.h"
 #include "actors/chunks/worker/kept_files.h"
 #include "actors/chunks/worker/pack.h"
@@ -85,8 +87,10 @@ struct task_files {
     fetcher_t fetcher, checkpoints; /* of files of jobs, and of checkpoints */
     uint64_t unpack_timer;          /* 0: none */
     ARRAY (unpack_t *) unpacks;
-    ARRAY (pack_t *) packs;             /* the first one is sent now */
-    ARRAY (record_key_t) older_masters; /* that get chunks on the control connection */
+    ARRAY (pack_t *) packs;                /* the first one is sent now */
+    ARRAY (record_key_t) older_masters;    /* that get chunks on the control connection */
+    ARRAY (group_fetch_t *) group_fetches; /* one for each rank that runs */
+    uint64_t group_timer;                  /* 0: none */
     kept_files_t kept;
     uint64_t expire_request;
     old_dirs_t unused; /* at the last look, by name */
@@ -96,4 +100,4 @@ struct task_files {
     uint8_t data[CHUNK_BYTES_MAX];
 };
 
-enum { TIMER_POLL, TIMER_UNPACK, TIMER_PACK, TIMER_PACE, TIMER_EXPIRE };
+enum { TIMER_POLL, TIMER_UNPACK, TIMER_PACK, TIMER_PACE, TIMER_EXPIRE, TIMER_GROUP };

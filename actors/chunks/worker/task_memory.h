@@ -15,7 +15,10 @@
     F (KEY, recorded, _, .doc = "The bundle that this run has recorded last; zero: none.") \
     F (RECORDS, copy, bundle_file, .max = 1048576, .doc = "The entries of the rank's last copy.") \
     F (RECORDS, inherited, bundle_file, .max = 1048576, .doc = "What the rank has got from other ranks, sorted and without chunks.") \
-    F (RECORDS, busy, bundle_file, .max = 1048576, .doc = "The files that were being written at the last look, sorted.")
+    F (RECORDS, busy, bundle_file, .max = 1048576, .doc = "The files that were being written at the last look, sorted.") \
+    F (INT, group_sent_ms, _, .doc = "When the last file of group_files.h was recorded or refused.") \
+    F (INT, group_busy_ms, _, .min = 0, .max = 1000000000000, .doc = "For how long it was on its way.") \
+    F (BOOL, group_refused, _, .doc = "The masters had no room for it.")
 RECORD_DECLARE (task_memory, TASK_MEMORY)
 /* clang-format on */
 

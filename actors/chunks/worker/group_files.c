@@ -1,0 +1,109 @@
+/*  group_files - the checkpoints of a whole training, which nexus.torch writes */
+#include "actors/chunks/worker/group_files.h"
+
+#include "actors/chunks/worker/listing.h"
+#include "actors/chunks/worker/saves.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+enum {
+    PAUSE_MS = 600000,    /* longer only if the copies would take over a tenth of the time */
+    REFUSED_MS = 60000,   /* the shortest pause after the masters were full */
+    LAST_COPY_MS = 10000, /* a rank that stops does not wait for a file that takes longer */
+    PROGRESS_DIGITS = 18
+};
+
+bool group_files_contain (const char *path)
+{
+    size_t size = strlen (GROUP_FOLDER);
+    return !strncmp (path, GROUP_FOLDER, size) && (!path[size] || path[size] == '/');
+}
+
+int64_t group_file_progress (const bundle_file_t *entry)
+{
+    size_t size = strlen (GROUP_FOLDER "/");
+    if (entry->kind != BUNDLE_REGULAR || strncmp (entry->path, GROUP_FOLDER "/", size))
+        return -1;
+    const char *name = entry->path + size;
+    size_t digits = strspn (name, "0123456789");
+    if (!digits || digits > PROGRESS_DIGITS || name[digits] != '-')
+        return -1;
+    const char *rank = name + digits + 1;
+    return strcmp (rank + strspn (rank, "0123456789"), ".state") ? -1 : strtoll (name, NULL, 10);
+}
+
+int group_files_list (const char *dir, arena_t *arena, bundle_entries_t *entries,
+                      nexus_error_t *error)
+{
+    static const char *folder = GROUP_FOLDER;
+    return listing_read (dir, &(record_strings_t){&folder, 1}, NULL, arena, entries, error);
+}
+
+/*  Returns the file of a rank with the highest progress, or NULL. It leaves out the path `except`. */
+static const bundle_file_t *find_newest (const bundle_file_t *entries, size_t count, uint64_t rank,
+                                         const char *except)
+{
+    const bundle_file_t *newest = NULL;
+    char ending[32];
+    snprintf (ending, sizeof (ending), "-%" PRIu64 ".state", rank);
+    for (const bundle_file_t *entry = entries; count--; entry++)
+        if (group_file_progress (entry) > (newest ? group_file_progress (newest) : -1) &&
+            !strcmp (strrchr (entry->path, '-'), ending) && strcmp (entry->path, except))
+            newest = entry;
+    return newest;
+}
+
+static int64_t choose_pause_ms (const task_memory_t *memory)
+{
+    int64_t busy_ms = memory->group_busy_ms;
+    int64_t pause_ms = 50 * busy_ms < PAUSE_MS ? 50 * busy_ms : PAUSE_MS;
+    pause_ms = pause_ms > 10 * busy_ms ? pause_ms : 10 * busy_ms;
+    return memory->group_refused && pause_ms < REFUSED_MS ? REFUSED_MS : pause_ms;
+}
+
+static bool is_due (const save_look_t *look)
+{
+    const task_memory_t *memory = look->memory;
+    if (look->ended)
+        return memory->group_busy_ms < LAST_COPY_MS && !memory->group_refused;
+    /*  The time of day may have been set back. */
+    return llabs (look->now_ms - memory->group_sent_ms) >= choose_pause_ms (memory);
+}
+
+int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_error_t *error)
+{
+    const task_memory_t *memory = look->memory;
+    const bundle_file_t *before = memory->copy.items;
+    size_t count = memory->copy.count;
+    bundle_entries_t found = {0};
+    int rc = is_due (look) ? group_files_list (look->dir, look->arena, &found, error) : 0;
+    const bundle_file_t *new = rc ? NULL : find_newest (found.items, found.count, look->rank, "");
+    const bundle_file_t *copied =
+        new ? bundle_find (before, count, new->path, strlen (new->path)) : NULL;
+    if (new && !(copied && save_is_same (copied, new))) {
+        const bundle_file_t *older = find_newest (before, count, look->rank, new->path);
+        *array_add (copy) = *new;
+        if (older && !memory->frugal)
+            *array_add (copy) = *older;
+    } else {
+        for (size_t i = 0; i < count; i++)
+            if (group_file_progress (&before[i]) >= 0)
+                *array_add (copy) = before[i];
+        if (memory->group_refused)
+            *array_add (copy) =
+                (bundle_file_t){.path = GROUP_FOLDER,
+                                .kind = BUNDLE_LEFT_OUT,
+                                .text = "the masters have no room for the newest checkpoint of the "
+                                        "training: raise files.checkpoints"};
+    }
+    array_free (&found);
+    return rc;
+}
+
+void group_files_note (task_memory_t *memory, int64_t now_ms, int64_t busy_ms, bool refused)
+{
+    memory->group_sent_ms = now_ms;
+    memory->group_busy_ms = busy_ms;
+    memory->group_refused = refused;
+}

@@ -1,0 +1,27 @@
+/*  group_files - the checkpoints of a whole training, which nexus.torch writes
+
+    They are GROUP_FOLDER/PROGRESS-RANK.state in the directory of a rank, and are whole when they have
+    that name. They travel in the copy of the rank's other checkpoints, by rules of their own:
+
+    - The copy has the rank's newest file and the one before, also after the rank has deleted them or
+      has moved.
+    - Files are skipped, so that they take a small share of the uplink's time.
+    - A rank that starts gets none of them. Usually the group still has its state, and they are large.
+      A rank that needs one asks for it (group_fetch.h).
+*/
+#pragma once
+
+#include "actors/chunks/worker/choose_saves.h"
+
+/*  Returns true for GROUP_FOLDER and all that is in it. */
+bool group_files_contain (const char *path);
+/*  Returns the progress of such a checkpoint, or -1 if the entry is none. */
+int64_t group_file_progress (const bundle_file_t *entry);
+/*  Appends what GROUP_FOLDER has in a rank's directory. */
+int group_files_list (const char *dir, arena_t *arena, bundle_entries_t *entries,
+                      nexus_error_t *error);
+
+/*  Appends the entries of the next copy. A file that the last copy had has its chunks. */
+int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_error_t *error);
+/*  Notes that the masters have taken a new file, or refused it, after it was sent for busy_ms. */
+void group_files_note (task_memory_t *memory, int64_t now_ms, int64_t busy_ms, bool refused);

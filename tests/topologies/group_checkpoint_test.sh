@@ -1,0 +1,62 @@
+#!/usr/bin/env bash
+# The checkpoint of a training reaches the masters without an option. A rank that starts does not download it, and any
+# rank gets it when it asks. Full masters say so.
+# shellcheck source=tests/topologies/lib.sh
+. "$(dirname "$0")/lib.sh"
+/usr/bin/python3 -c 'import importlib.util as u; exit(not u.find_spec("torch"))' ||
+    { echo "SKIPPED: /usr/bin/python3 has no torch (python3-torch)"; exit 77; }
+start_cluster --masters 1 --workers 2 >/dev/null
+"$nexus" down --dir "$dir" >/dev/null
+echo 'files: {checkpoints: 16MiB}' >>"$dir/m1/master.yaml"
+start_cluster --masters 1 --workers 2 >/dev/null
+cd "$work"
+
+cat >rank.py <<'PY'
+import os, time, nexus
+group = nexus.join()
+print("has", [name for name in os.listdir() if "group" in name], flush=True)
+if (group.rank, group.attempt) in ((1, 0), (0, 2)):
+    import torch
+    from nexus.torch.group_checkpoint import GroupCheckpoint
+    checkpoint = GroupCheckpoint(group)
+    if group.rank == 1:
+        for progress in (9, 10):
+            checkpoint.write(progress, {"base": torch.arange(300000.0) + progress})
+    else:
+        progress, state = checkpoint.newest()
+        print("found", progress, torch.equal(state["base"], torch.arange(300000.0) + 10), flush=True)
+        checkpoint.write(11, {"base": torch.rand(5 << 20)})
+        open("notes.txt", "w").write("the program's own checkpoint")
+time.sleep(1000)
+PY
+cat >job.yaml <<'YAML'
+name: group
+command: [/usr/bin/python3, rank.py]
+files: [rank.py]
+gang: {min: 2}
+resources: {cpu: 0.1}
+checkpoint: {copy: [notes.txt]}
+stop: {grace: 1s}
+YAML
+shows() { "$nexus" job show "$job" | grep -qE "$1"; }
+printed() { "$nexus" job logs "$job" --rank "$1" --attempt "$2" | grep -qF "$3"; }
+
+"$nexus" worker drain w2 >/dev/null
+job=$("$nexus" job submit job.yaml)
+until_true 120 "the checkpoint is copied" shows "^Checkpoint .* of 1 rank on the masters"
+until_true 60 "both files are written" test -e "$dir/w1/tasks/$job.1/.nexus-group/10-1.state"
+
+# The ranks move twice, and nothing stays on the worker that they leave.
+for move in "w1 w2 1" "w2 w1 2"; do
+    read -r from to attempt <<<"$move"
+    "$nexus" worker undrain "$to" >/dev/null
+    "$nexus" worker drain "$from" >/dev/null
+    for rank in 0 1; do
+        until_true 120 "rank $rank starts on $to without the file" printed "$rank" "$attempt" "has []"
+    done
+    rm -rf "$dir/$from/tasks/$job".*
+done
+until_true 120 "rank 0 gets the file of rank 1" printed 0 2 "found 10 True"
+
+until_true 120 "the full masters say so" shows "^Not copied +rank 0: .*no room.*files.checkpoints"
+until_true 60 "other checkpoints are still copied" shows "^Checkpoint .* of 2 ranks on the masters"
