@@ -4,6 +4,7 @@
 #include "cli/client.h"
 #include "cli/command.h"
 #include "cli/kept.h"
+#include "cli/membership.h"
 #include "cli/printable.h"
 #include "cli/table.h"
 #include "cli/waiting_ranks.h"
@@ -55,7 +56,7 @@ static void print_jobs (const void *value)
         const job_t *job = &list->jobs.items[i];
         int64_t end = job->ended_ms ? job->ended_ms : now;
         table_record (table, &job_record, job);
-        table_cell (table, "%" PRIu64, job->spec.gang.min);
+        table_cell (table, "%s", membership_name_range (&job->spec.gang).text);
         table_cell (table, "%s", figure_duration (now - job->submitted_ms).text);
         table_cell (table, "%s",
                     job->started_ms ? figure_duration (end - job->started_ms).text : "");
@@ -88,10 +89,15 @@ static const worker_ref_t *find_worker (const job_detail_t *detail, const record
 static void print_tasks (const job_detail_t *detail)
 {
     table_t *table = table_new ("failures,attempt");
+    size_t vacant = 0;
     table_record_headers (table, &task_record);
     table_headers (table, "worker,>pushed,>pulled,reason");
     for (size_t i = 0; i < detail->tasks.count; i++) {
         const task_t *task = &detail->tasks.items[i];
+        if (task->vacant && task->phase != TASK_FAILED) {
+            vacant++;
+            continue;
+        }
         uint64_t pushed = task->bytes_pushed, pulled = task->bytes_pulled;
         for (size_t j = 0; j < detail->traffic.count; j++) {
             const task_traffic_t *traffic = &detail->traffic.items[j];
@@ -107,6 +113,8 @@ static void print_tasks (const job_detail_t *detail)
         table_cell (table, "%s%s", task->reason, sends ? "; it sends its outputs" : "");
     }
     table_show (&table, 2);
+    if (vacant)
+        printf ("  %s%zu vacant\n", vacant < detail->tasks.count ? "and " : "", vacant);
 }
 
 static void print_shards (const job_detail_t *detail)
@@ -274,6 +282,8 @@ static void print_job (const void *value)
     putchar ('\n');
     if (!job_phase_ended ((job_phase_t)job->phase))
         print_lost_workers (detail);
+    if (job->spec.gang.elastic && !job_phase_ended ((job_phase_t)job->phase))
+        printf ("%-11s%s ranks\n", "Size", membership_name_size (&detail->membership).text);
     print_command ("Command", &job->spec.command);
     if (job->spec.requirements && *job->spec.requirements)
         printable_print (stdout, "%-11s%s\n", "Packages", job->spec.requirements);
@@ -299,7 +309,9 @@ static void print_job (const void *value)
         printf ("Aggregators: %s\n", aggregators_describe (detail).text);
         print_shards (detail);
     }
-    print_runs (detail);
+    membership_print_shares (&detail->membership, SIZE_MAX);
+    if (!job->spec.gang.elastic) /* its changes follow */
+        print_runs (detail);
     print_where_reason_is (detail);
 }
 
@@ -317,6 +329,7 @@ static void print_waiting_ranks (client_t *client, const char *id, arena_t *aren
 
 static int show_job (client_t *client, const char *path)
 {
+    enum { CHANGES_SHOWN = 12 };
     nexus_error_t error;
     job_detail_t detail;
     arena_t arena;
@@ -324,7 +337,12 @@ static int show_job (client_t *client, const char *path)
     int rc = client_fetch (client, path, NULL, &job_detail_record, &arena, &detail, &error);
     if (rc == 0)
         print_job (&detail);
-    if (rc == 0 && detail.job.phase == JOB_RUNNING)
+    if (rc == 0 && detail.job.spec.gang.elastic) {
+        event_list_t changes = membership_fetch_changes (client, detail.job.id, &arena);
+        membership_print_changes (&changes, detail.job.id, CHANGES_SHOWN);
+        if (!changes.events.count) /* the masters keep events only for some time */
+            print_runs (&detail);
+    } else if (rc == 0 && detail.job.phase == JOB_RUNNING)
         print_waiting_ranks (client, detail.job.id, &arena);
     if (rc == 0 && detail.job.reason && !strcmp (detail.job.reason, REASON_SETUP_FAILED))
         watch_show_failure (client, &detail);

@@ -1,6 +1,7 @@
 /*  job_top - nexus job top: shows where the time of a training goes */
 #include "cli/client.h"
 #include "cli/command.h"
+#include "cli/membership.h"
 #include "cli/printable.h"
 #include "cli/table.h"
 #include "cli/waiting_ranks.h"
@@ -13,7 +14,8 @@
 enum {
     INTERVAL_MS = 2000,
     OTHER_LINES = 20, /* on the screen, apart from ranks, workers and paths */
-    RANKS_MIN = 5
+    RANKS_MIN = 5,
+    CHANGES_SHOWN = 5
 };
 
 static const option_t top_options[] = {
@@ -141,13 +143,15 @@ static void print_other_traffic (const job_profile_t *profile, size_t most)
     table_show (&table, 2);
 }
 
-static void print_some (const job_profile_t *profile, size_t most)
+static void print_some (const job_profile_t *profile, const event_list_t *changes, size_t most)
 {
     bool bold = command_colours (STDOUT_FILENO);
     fputs (bold ? "\033[1m" : "", stdout);
     printable_print (stdout, "%s", profile->summary);
     printf ("%s\n\n%s %s", bold ? "\033[0m" : "", profile->job_id,
             record_choice_name (&job_phase_choices, profile->phase));
+    if (profile->membership.min && !job_phase_ended ((job_phase_t)profile->phase))
+        printf (", %s ranks", membership_name_size (&profile->membership).text);
     if (profile->round_ms > 0)
         printf (", %s rounds a minute", figure_count (60000 / profile->round_ms).text);
     putchar ('\n');
@@ -159,6 +163,10 @@ static void print_some (const job_profile_t *profile, size_t most)
                              profile->workers.items[i].worker,
                              profile->workers.items[i].nccl_fault);
     waiting_ranks_print (profile, most);
+    fputs (profile->membership.batches ? "\n" : "", stdout);
+    membership_print_shares (&profile->membership, most);
+    fputs (changes->events.count ? "\n" : "", stdout);
+    membership_print_changes (changes, profile->job_id, CHANGES_SHOWN);
     if (profile->round_ms > 0) {
         print_ranks (profile, most);
         print_workers (profile, most);
@@ -171,38 +179,41 @@ static void print_some (const job_profile_t *profile, size_t most)
     print_other_traffic (profile, most);
 }
 
-static void print_all (const void *profile)
-{
-    print_some (profile, SIZE_MAX);
-}
-
-/*  ---- live ---------------------------------------------------------------------------- */
+/*  ---- reading ------------------------------------------------------------------------- */
 
 /*  Returns how many rows of each long table fit on the terminal. */
-static size_t count_rows (void)
+static size_t count_rows (const job_profile_t *profile)
 {
     struct winsize size;
     bool known = !ioctl (STDOUT_FILENO, TIOCGWINSZ, &size) && size.ws_row;
-    int rows = ((known ? size.ws_row : 24) - OTHER_LINES) / 3;
+    int rows = ((known ? size.ws_row : 24) - OTHER_LINES) / (profile->membership.min ? 5 : 3);
     return rows > RANKS_MIN ? (size_t)rows : RANKS_MIN;
 }
 
-static int show_live (client_t *client, const char *path)
+static void print_all (const void *profile)
+{
+    print_some (profile, &(event_list_t){.next = 0}, SIZE_MAX);
+}
+
+static int show (client_t *client, const char *path, bool live)
 {
     int rc = 0;
     bool ended = false;
     while (!rc && !ended && !ferror (stdout)) {
         nexus_error_t error;
         job_profile_t profile;
+        event_list_t changes = {.next = 0};
         arena_t arena;
         arena_init (&arena, 64 << 20, NULL, 0);
         if (client_fetch (client, path, NULL, &job_profile_record, &arena, &profile, &error)) {
             rc = command_fail (&error);
         } else {
-            fputs ("\033[H\033[2J", stdout);
-            print_some (&profile, count_rows ());
+            if (profile.membership.min)
+                changes = membership_fetch_changes (client, profile.job_id, &arena);
+            fputs (live ? "\033[H\033[2J" : "", stdout);
+            print_some (&profile, &changes, live ? count_rows (&profile) : SIZE_MAX);
             fflush (stdout);
-            ended = job_phase_ended ((job_phase_t)profile.phase);
+            ended = !live || job_phase_ended ((job_phase_t)profile.phase);
         }
         arena_reset (&arena);
         if (!rc && !ended)
@@ -218,12 +229,12 @@ static int run_top (options_t *options)
     if (!client)
         return command_fail (&error);
     char path[1600]; /* an id has at most 511 characters, and each of them can need three */
-    bool live = !options_flag (options, "once") && !options_flag (options, "json") &&
-                isatty (STDOUT_FILENO);
+    bool live = !options_flag (options, "once") && isatty (STDOUT_FILENO);
     snprintf (path, sizeof (path), "%s",
               client_path (client, "/api/v1/jobs/{}/profile", options_argument (options, 0)));
-    int rc = live ? show_live (client, path)
-                  : client_print (client, path, NULL, &job_profile_record, print_all);
+    int rc = options_flag (options, "json")
+                 ? client_print (client, path, NULL, &job_profile_record, print_all)
+                 : show (client, path, live);
     client_destroy (&client);
     return rc;
 }
@@ -238,6 +249,7 @@ const command_t command_job_top = {
         "that wait least for others come first. All figures are averages of the last rounds.\n"
         "Communicators, which the backend of torch.distributed uses, have no rounds: for them\n"
         "it shows rates, and which rank waits for whom in which call.\n"
+        "For an elastic job it also shows the share of each rank, and who joined and left.\n"
         "On a terminal the figures change every 2 seconds, until the job ends or Ctrl-C.",
     .example = "nexus job top mnist-1\n"
                "nexus job top mnist-1 --once --json",

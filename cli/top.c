@@ -1,6 +1,7 @@
 /*  top - nexus top: shows what runs in the cluster, live */
 #include "cli/client.h"
 #include "cli/command.h"
+#include "cli/membership.h"
 #include "cli/table.h"
 #include "runtime/clock.h"
 
@@ -52,7 +53,7 @@ static void print_jobs (const job_list_t *list)
         const job_t *job = &list->jobs.items[i];
         table_cell (table, "%s", job->id);
         table_cell (table, "%s", record_choice_name (&job_phase_choices, job->phase));
-        table_cell (table, "%" PRIu64, job->spec.gang.min);
+        table_cell (table, "%s", membership_name_range (&job->spec.gang).text);
         table_cell (
             table, "%s",
             figure_duration (now - (job->started_ms ? job->started_ms : job->submitted_ms)).text);

@@ -94,6 +94,12 @@ RECORD_DEFINE (event_list, 0, 0, "What has happened.", EVENT_LIST)
 #define RECORD_SELF worker_ref_t
 RECORD_DEFINE (worker_ref, 0, 0, "A worker that is named by key.", WORKER_REF)
 #undef RECORD_SELF
+#define RECORD_SELF rank_share_t
+RECORD_DEFINE (rank_share, 0, 0, "What a rank of an elastic job has trained.", RANK_SHARE)
+#undef RECORD_SELF
+#define RECORD_SELF job_membership_t
+RECORD_DEFINE (job_membership, 0, 0, "The size of an elastic job, and the shares of its ranks.", JOB_MEMBERSHIP)
+#undef RECORD_SELF
 #define RECORD_SELF job_detail_t
 RECORD_DEFINE (job_detail, 0, 0, "A job with its ranks and aggregators.", JOB_DETAIL)
 #undef RECORD_SELF

@@ -239,6 +239,23 @@ RECORD_DECLARE (audit_checkpoints, AUDIT_CHECKPOINTS)
     F (BOOL, alive, _, .flags = RECORD_COLUMN, .doc = "It sends heartbeats.")
 RECORD_DECLARE (worker_ref, WORKER_REF)
 
+#define RANK_SHARE(F) \
+    F (UINT, rank, _, .doc = "Rank.") \
+    F (STRING, worker, _, .max = 63, .doc = "Its worker, or the last one that it had.") \
+    F (BOOL, running, _, .doc = "It runs now.") \
+    F (UINT, batches, _, .doc = "That it has trained in all its runs, with repeated ones. It reports them every 5 seconds.") \
+    F (REAL, percent, _, .unit = "%", .doc = "Its part of the batches of all ranks.") \
+    F (REAL, batches_per_s, _, .doc = "Its speed now.")
+RECORD_DECLARE (rank_share, RANK_SHARE)
+#define JOB_MEMBERSHIP(F) \
+    F (UINT, running, _, .doc = "Ranks that run now, on workers that are not lost.") \
+    F (UINT, min, _, .doc = "gang.min; 0: the job is not elastic.") \
+    F (UINT, max, _, .doc = "gang.max.") \
+    F (UINT, batches, _, .doc = "Of all ranks.") \
+    F (REAL, batches_per_s, _, .doc = "Of all ranks.") \
+    F (RECORDS, shares, rank_share, .max = 4096, .doc = "Of the ranks that run or have trained, by rank.")
+RECORD_DECLARE (job_membership, JOB_MEMBERSHIP)
+
 #define JOB_DETAIL(F) \
     F (RECORD, job, job, .doc = "The job.") \
     F (RECORDS, tasks, task, .max = 4096, .doc = "By rank.") \
@@ -247,7 +264,8 @@ RECORD_DECLARE (worker_ref, WORKER_REF)
     F (RECORDS, traffic, task_traffic, .max = 4096, .doc = "Bytes between running tasks and aggregators, as last reported.") \
     F (UINT, bytes_pushed, _, .unit = "bytes", .doc = "Sum of the traffic to the aggregators.") \
     F (UINT, bytes_pulled, _, .unit = "bytes", .doc = "Sum of the traffic from the aggregators.") \
-    F (UINT, index, _, .since = 1, .doc = "Log index of this state. To wait for the next one, ask again with this index and wait.")
+    F (UINT, index, _, .since = 1, .doc = "Log index of this state. To wait for the next one, ask again with this index and wait.") \
+    F (RECORD, membership, job_membership, .since = 2, .doc = "Of an elastic job. The events of its ranks tell who joined and who left.")
 RECORD_DECLARE (job_detail, JOB_DETAIL)
 
 #define LOG_QUERY(F) \
@@ -338,7 +356,8 @@ RECORD_DECLARE (path_profile, PATH_PROFILE)
     F (RECORDS, workers, worker_profile, .max = 8192, .doc = "Their workers, and those of the aggregators.") \
     F (RECORDS, traffic, hop_traffic, .max = 14, .doc = "What all of them sent, by hop and codec.") \
     F (RECORDS, paths, path_profile, .max = 4096, .doc = "Pairs of workers that exchange data.") \
-    F (STRING, encoding, _, .max = 300, .doc = "With aggregation.codec: auto: how gradients are encoded between workers, and why. Empty: they are not.")
+    F (STRING, encoding, _, .max = 300, .doc = "With aggregation.codec: auto: how gradients are encoded between workers, and why. Empty: they are not.") \
+    F (RECORD, membership, job_membership, .since = 2, .doc = "Of an elastic job.")
 RECORD_DECLARE (job_profile, JOB_PROFILE)
 
 /*  ---- workers and tokens ------------------------------------------------------- */

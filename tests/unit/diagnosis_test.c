@@ -196,6 +196,27 @@ static void test_a_master_limits_the_tunnels (void **state)
         strstr (text, "tunnel.bandwidth of master m1 (12.0 MiB/s for all jobs) is the limit"));
 }
 
+static void test_nobody_waits_for_a_rank_of_an_elastic_job (void **state)
+{
+    (void)state;
+    rank_share_t shares[] = {{.rank = 0, .batches_per_s = 30}, {.rank = 1, .batches_per_s = 10}};
+    job.spec.gang = (gang_t){.min = 2, .max = 4, .elastic = true};
+    tasks[2] = (task_t){.rank = 2, .phase = TASK_ASSIGNED, .preparing = true};
+    tasks[3] = (task_t){.rank = 3, .phase = TASK_WAITING, .vacant = true};
+    profile.ranks.count = 2;
+    expect ("No rank has reported a batch yet.");
+    profile.membership = (job_membership_t){.batches_per_s = 40, .shares = {shares, 2}};
+    spend (0, 400, 30);
+    spend (1, 0, 30);
+    ranks[0].stalled_ms = 9000;
+    expect ("2 ranks train 40 batches a second, each at its own speed: rank 0 does 75 % of them, "
+            "and rank 1 25 %.");
+    ranks[1].stalled_ms = 7000;
+    expect ("All ranks have waited for the aggregators for 7s.");
+    tasks[1] = tasks[2] = tasks[3];
+    expect ("The job waits for ranks: it needs 2, and 1 runs.");
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -208,6 +229,7 @@ int main (void)
         cmocka_unit_test_setup (test_communicators_have_no_rounds, setup),
         cmocka_unit_test_setup (test_the_job_does_not_run, setup),
         cmocka_unit_test_setup (test_a_master_limits_the_tunnels, setup),
+        cmocka_unit_test_setup (test_nobody_waits_for_a_rank_of_an_elastic_job, setup),
         cmocka_unit_test (test_encoding),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);

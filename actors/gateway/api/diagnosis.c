@@ -1,6 +1,7 @@
 /*  diagnosis - says in a sentence why a training is slow */
 #include "actors/gateway/api/diagnosis.h"
 
+#include "actors/protocol/gang.h"
 #include "actors/protocol/preparation.h"
 #include "runtime/record/units.h"
 
@@ -75,6 +76,20 @@ static void explain_preparation (const task_t *tasks, size_t count, char text[DI
     arena_reset (&arena);
 }
 
+static bool explain_too_few (const job_t *job, const task_t *tasks, size_t count,
+                             char text[DIAGNOSIS_MAX])
+{
+    gang_counts_t gang = gang_count (job, tasks, count);
+    if (gang.is_running)
+        return false;
+    if (gang.is_finished)
+        say (text, "The training is over, and the job waits for rank 0.");
+    else
+        say (text, "The job waits for ranks: it needs %zu, and %zu %s.", gang.needed, gang.running,
+             gang.running == 1 ? "runs" : "run");
+    return true;
+}
+
 static bool explain_phase (const job_t *job, const task_t *tasks, size_t count,
                            const job_profile_t *profile, char text[DIAGNOSIS_MAX])
 {
@@ -91,8 +106,10 @@ static bool explain_phase (const job_t *job, const task_t *tasks, size_t count,
     else if (job->phase == JOB_RECOVERING && job_is_stalled (job))
         say (text, "The job waits for the network (%s): nexus job show says more.",
              job->stall.reason);
-    else if (preparation_find (tasks, count))
+    else if (preparation_find (tasks, count) && preparation_delays (job, tasks, count))
         explain_preparation (tasks, count, text);
+    else if (job_is_elastic (job))
+        return explain_too_few (job, tasks, count, text);
     else if (!job->spec.aggregation.shards && !profile->ranks.count)
         say (text, "This job has no aggregators, and has not used a communicator, so there is "
                    "nothing to measure.");
@@ -244,6 +261,58 @@ static void explain_slow (const job_profile_t *profile, const group_t *slow, con
              slow->list.count == 1 ? "is" : "are", others, wait.text, round.text);
 }
 
+/*  ---- elastic jobs --------------------------------------------------------------------------- */
+
+static void explain_speeds (const job_membership_t *membership, char text[DIAGNOSIS_MAX])
+{
+    const rank_share_t *fastest = NULL, *slowest = NULL;
+    double total = membership->batches_per_s;
+    size_t training = 0;
+    for (size_t i = 0; i < membership->shares.count; i++) {
+        const rank_share_t *share = &membership->shares.items[i];
+        if (share->batches_per_s <= 0)
+            continue;
+        training++;
+        fastest = !fastest || share->batches_per_s > fastest->batches_per_s ? share : fastest;
+        slowest = !slowest || share->batches_per_s <= slowest->batches_per_s ? share : slowest;
+    }
+    int decimals = total < 10 ? 2 : 0;
+    if (!training)
+        say (text, "No rank has reported a batch %s.", membership->batches ? "lately" : "yet");
+    else if (training == 1)
+        say (text, "Rank %llu trains %.*f batches a second.", (unsigned long long)fastest->rank,
+             decimals, total);
+    else
+        say (text,
+             "%zu ranks train %.*f batches a second, each at its own speed: rank %llu does %.0f %% "
+             "of them, and rank %llu %.0f %%.",
+             training, decimals, total, (unsigned long long)fastest->rank,
+             100 * fastest->batches_per_s / total, (unsigned long long)slowest->rank,
+             100 * slowest->batches_per_s / total);
+}
+
+/*  A rank that is slow or hangs only does less of the work. So only what holds up all of them
+    counts. */
+static void explain_elastic (const job_profile_t *profile, char text[DIAGNOSIS_MAX])
+{
+    group_t all = {0};
+    uint64_t stalled_ms = profile->ranks.count ? UINT64_MAX : 0;
+    bool all_wait = profile->round_ms > 0 && profile->paths.count;
+    for (size_t i = 0; i < profile->ranks.count; i++) {
+        const rank_profile_t *rank = &profile->ranks.items[i];
+        add_rank (&all, rank);
+        stalled_ms = rank->stalled_ms < stalled_ms ? rank->stalled_ms : stalled_ms;
+        all_wait &= rank->transfer_ms >= SHARE_MIN * rank->round_ms;
+    }
+    if (stalled_ms && (double)stalled_ms >= 3 * profile->round_ms)
+        say (text, "All ranks have waited for the aggregators for %s.",
+             figure_duration ((int64_t)stalled_ms).text);
+    else if (all_wait)
+        explain_network (profile, &all, text);
+    else
+        explain_speeds (&profile->membership, text);
+}
+
 /*  ---- the sentence --------------------------------------------------------------------------- */
 
 static void explain_rounds (const job_profile_t *profile, char text[DIAGNOSIS_MAX])
@@ -313,9 +382,11 @@ void diagnosis_write (const job_t *job, const task_t *tasks, size_t count,
                       const job_profile_t *profile, char text[DIAGNOSIS_MAX])
 {
     if (explain_phase (job, tasks, count, profile, text) ||
-        explain_stall (job, tasks, count, profile, text))
+        (!job_is_elastic (job) && explain_stall (job, tasks, count, profile, text)))
         return;
-    if (profile->round_ms > 0)
+    if (job_is_elastic (job))
+        explain_elastic (profile, text);
+    else if (profile->round_ms > 0)
         explain_rounds (profile, text);
     else if (profile->encoding && *profile->encoding) /* which has figures of its own */
         say (text, "The ranks exchange gradients; the times of a round follow after some rounds.");

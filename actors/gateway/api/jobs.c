@@ -2,6 +2,8 @@
 #include "actors/gateway/api/handlers.h"
 
 #include "actors/gateway/api/cluster_version.h"
+#include "actors/gateway/api/membership.h"
+#include "actors/protocol/batch_counts.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/job_input.h"
 
@@ -120,7 +122,9 @@ static int read_detail (call_t *call, job_detail_t *detail)
     if (ledger_list_tasks (call->txn, detail->job.id, &call->arena, &detail->tasks.items,
                            &detail->tasks.count, &call->error) ||
         ledger_list_shards (call->txn, detail->job.id, &call->arena, &detail->shards.items,
-                            &detail->shards.count, &call->error))
+                            &detail->shards.count, &call->error) ||
+        membership_read (call->txn, &detail->job, detail->tasks.items, detail->tasks.count,
+                         &call->arena, &detail->membership, &call->error))
         return -1;
     size_t most = detail->tasks.count + detail->shards.count;
     detail->workers.items = arena_alloc (&call->arena, most * sizeof (worker_ref_t));
@@ -248,7 +252,7 @@ static bool collect_point (void *context, slice_t key, slice_t value)
     metric_point_t point;
     self->failed = record_decode (&metric_point_record, value.data, value.size, self->arena, &point,
                                   self->error) != 0;
-    if (self->failed || point.step < self->query->from_step)
+    if (self->failed || point.step < self->query->from_step || batch_count_is_name (point.name))
         return !self->failed;
     if (self->points.count > self->begin &&
         strcmp (self->points.items[self->begin].name, point.name) != 0) {

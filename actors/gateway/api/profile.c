@@ -4,6 +4,7 @@
     does not answer is left out. Then it asks the masters whether they slow down its tunnels. */
 #include "actors/gateway/api/diagnosis.h"
 #include "actors/gateway/api/handlers.h"
+#include "actors/gateway/api/membership.h"
 #include "transport/door/tunnel_host.h"
 
 #include <math.h>
@@ -296,7 +297,9 @@ int api_profile_job (call_t *call)
         ledger_list_tasks (call->txn, self->job.id, &call->arena, &self->tasks, &self->task_count,
                            &call->error) ||
         ledger_list_shards (call->txn, self->job.id, &call->arena, &shards, &shard_count,
-                            &call->error))
+                            &call->error) ||
+        membership_read (call->txn, &self->job, self->tasks, self->task_count, &call->arena,
+                         &out->membership, &call->error))
         return -1;
     out->job_id = self->job.id;
     out->phase = self->job.phase;

@@ -5,13 +5,15 @@ import { Chart } from "./chart.js";
 import { bytes, clock, date, duration, plural, words } from "./format.js";
 import { useResource } from "./live.js";
 import { Log } from "./log.js";
+import { hasRun, range, ranksOf, Shares } from "./membership.js";
 import { useCurves } from "./metrics.js";
 import { Paths } from "./paths.js";
 import { Profile } from "./profile.js";
 import { Ago, AskButton, Cut, Duration, Empty, Facts, Fault, html, Section, State, Table, Tabs } from "./ui.js";
 
 export const ended = (phase) => ["succeeded", "failed", "cancelled", "timed_out"].includes(phase);
-const phaseOf = (task) => (task.lost ? "lost" : task.preparing ? "preparing" : task.phase);
+const isVacant = (task) => task.vacant && task.phase !== "failed";
+const phaseOf = (task) => (task.lost ? "lost" : isVacant(task) ? "vacant" : task.preparing ? "preparing" : task.phase);
 // The message of a job that runs or has succeeded says nothing new.
 export const whyOf = (job) =>
   job.reason === "Preparing" ? `Preparing ${job.message}` : ["running", "succeeded"].includes(job.phase) ? "" : job.message;
@@ -22,7 +24,7 @@ function StopButton({ job }) {
   return html`
     <${AskButton} label="Stop" title=${`Stop ${job.id}?`} action="Stop the job" keep="Keep it running"
       act=${() => post(`/api/v1/jobs/${encodeURIComponent(job.id)}/stop`)}>
-      <p>${gang.min === 1 ? "Its rank is" : `Its ${gang.min} ranks are`} asked to end (SIG${stop.signal}), and killed after ${duration(stop.grace)}.
+      <p>${gang.elastic ? "Its ranks are" : gang.min === 1 ? "Its rank is" : `Its ${gang.min} ranks are`} asked to end (SIG${stop.signal}), and killed after ${duration(stop.grace)}.
          A stopped job does not start again.</p>
     <//>`;
 }
@@ -48,7 +50,7 @@ function Ranks({ detail }) {
   ];
   return html`
     <${Section} title="Ranks" more=${html`<small>${summary(tasks)}</small>`}>
-      <${Table} label="Ranks" columns=${columns} rows=${tasks} id=${(task) => task.rank} empty="It has no ranks yet" />
+      <${Table} label="Ranks" columns=${columns} rows=${tasks.filter(hasRun)} id=${(task) => task.rank} empty="It has no ranks yet" />
     <//>`;
 }
 
@@ -69,6 +71,12 @@ function summary(tasks) {
   return Object.entries(phases)
     .map(([phase, amount]) => `${amount} ${phase}`)
     .join(", ");
+}
+
+function describeSize({ job, tasks, membership }) {
+  const { gang } = job.spec;
+  if (!gang.elastic) return plural(tasks.length || gang.min, "rank");
+  return ended(job.phase) ? ranksOf(gang) : `${membership.running} of ${range(gang)}`;
 }
 
 function Events({ job }) {
@@ -102,9 +110,11 @@ export function Job({ id, part }) {
   const phase = data?.job.phase;
   const curves = useCurves(id, !!phase && !ended(phase));
   if (!data) return error ? html`<${Fault} error=${error} />` : html`<${Empty}>Loading…<//>`;
-  const { job, tasks } = data;
+  const { job, tasks, membership } = data;
+  const { gang } = job.spec;
   const over = ended(phase);
-  const chosen = part ?? (over || !data.shards.length ? "events" : job.stall.reason ? "paths" : "time");
+  const usual = gang.elastic ? "shares" : over || !data.shards.length ? "events" : "time";
+  const chosen = part ?? (!over && data.shards.length && job.stall.reason ? "paths" : usual);
   const address = (name) => `#/jobs/${encodeURIComponent(id)}/${name}`;
   return html`
     <div class="title">
@@ -114,11 +124,11 @@ export function Job({ id, part }) {
     </div>
     <${Fault} error=${error} />
     ${whyOf(job) && html`<p class=${`why ${phase}`}>${whyOf(job)}</p>`}
-    ${tasks.map((task) => html`<${Kept} key=${task.rank} task=${task} />`)}
+    ${tasks.filter(hasRun).map((task) => html`<${Kept} key=${task.rank} task=${task} />`)}
     <${Facts} items=${[
       ["Submitted", html`<${Ago} at=${job.submitted_ms} />${job.owner && ` by ${job.owner}`}`],
       [over ? "Took" : "Runs for", html`<${Duration} from=${job.started_ms} to=${job.ended_ms} />`],
-      ["Ranks", plural(tasks.length || job.spec.gang.min, "rank")],
+      ["Ranks", describeSize(data)],
       !over &&
         data.shards.length > 0 && [
           "Aggregators",
@@ -132,10 +142,11 @@ export function Job({ id, part }) {
     </div>
     <div class="halves">
       <${Ranks} detail=${data} />
-      <${Log} job=${id} ranks=${tasks.length} />
+      <${Log} job=${id} ranks=${tasks.filter(hasRun).map((task) => task.rank)} />
     </div>
     <section class="panel">
-      <${Tabs} items=${PARTS} chosen=${chosen} address=${address} label="Details" />
+      <${Tabs} items=${gang.elastic ? [["shares", "Shares"], ...PARTS] : PARTS} chosen=${chosen} address=${address} label="Details" />
+      ${chosen === "shares" && html`<${Shares} membership=${membership} />`}
       ${chosen === "time" && html`<${Profile} job=${id} runs=${phase === "running"} />`}
       ${chosen === "paths" && html`<${Paths} job=${id} />`}
       ${chosen === "events" && html`<${Events} job=${id} />`}

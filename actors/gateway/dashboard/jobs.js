@@ -2,6 +2,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ended, whyOf } from "./job.js";
 import { useResource } from "./live.js";
+import { range } from "./membership.js";
 import { Ago, Cut, Duration, Fault, html, State, Table, Tabs } from "./ui.js";
 
 const PAGE = 100;
@@ -21,7 +22,7 @@ const columns = [
     class: "grows wide",
     show: (job) => html`<${Cut}>${whyOf(job)}<//>`,
   },
-  { title: "Ranks", class: "slim right wide", show: (job) => job.spec.gang.min },
+  { title: "Ranks", class: "slim right wide", show: (job) => range(job.spec.gang) },
   {
     title: "Took",
     class: "slim right",

@@ -84,12 +84,12 @@ export function Log({ job, ranks }) {
       <header>
         <h2>Output</h2>
         ${
-          ranks > 1 &&
+          ranks.length > 1 &&
           html`
           <label class="plain">
             <select aria-label="Rank" onChange=${(event) => setRank(Number(event.target.value))}>
               <option value="-1">All ranks</option>
-              ${Array.from({ length: ranks }, (_, i) => html`<option value=${i}>Rank ${i}</option>`)}
+              ${ranks.map((i) => html`<option value=${i}>Rank ${i}</option>`)}
             </select>
           </label>`
         }

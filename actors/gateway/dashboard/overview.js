@@ -7,6 +7,7 @@ import { whyOf } from "./job.js";
 import { jobLink } from "./jobs.js";
 import { EventTable } from "./events.js";
 import { useResource } from "./live.js";
+import { ranksOf } from "./membership.js";
 import { Duration, Empty, Fault, html, Section, State } from "./ui.js";
 
 const CARDS_MAX = 6;
@@ -109,7 +110,7 @@ function Card({ job }) {
     <a class="card" href=${jobLink(job)}>
       <header><b>${job.id}</b><${State} is=${job.phase} /></header>
       ${curve ? html`<${Sparkline} values=${curve.values} label=${words(curve.name)} />` : html`<div class="spark">${whyOf(job) || (curve === null && "It has reported no metrics.")}</div>`}
-      <footer><span>${plural(job.spec.gang.min, "rank")}, <${Duration} from=${job.started_ms} /></span>
+      <footer><span>${ranksOf(job.spec.gang)}, <${Duration} from=${job.started_ms} /></span>
         ${curve && html`<span>${words(curve.name)} <b>${number(curve.values.at(-1))}</b></span>`}</footer>
     </a>`;
 }

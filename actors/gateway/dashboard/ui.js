@@ -9,7 +9,7 @@ import { useNow } from "./live.js";
 export const html = htm.bind(h);
 
 const TONES = {
-  good: ["succeeded", "active", "ready", "leader", "joined", "alive", "gpu_recovered", "healthy"],
+  good: ["succeeded", "active", "ready", "leader", "joined", "returned", "alive", "gpu_recovered", "healthy"],
   busy: ["running"],
   warn: [
     "queued",

@@ -54,9 +54,13 @@ def job(job: SubmittedJob) -> str:
     names = {worker.key: worker.name for worker in detail.workers}
     ranks = ((task.rank, "preparing" if task.preparing else task.phase, names.get(task.worker, ""),
               task.attempt, task.reason)
-             for task in detail.tasks)
-    return (f"<p>{escape(job.id)} {_state(detail.job.phase)} {escape(detail.job.message)}</p>"
+             for task in detail.tasks if not task.vacant or task.phase == "failed")
+    group = detail.membership
+    size = f"<p>{group.running} of {group.min} to {group.max} ranks run</p>" if group.min else ""
+    shares = ((share.rank, share.worker, f"{share.percent:.1f} %", share.batches) for share in group.shares)
+    return (f"<p>{escape(job.id)} {_state(detail.job.phase)} {escape(detail.job.message)}</p>{size}"
             + _table(("rank", "phase*", "worker", "attempt", ""), ranks)
+            + (_table(("rank", "worker", "share", "batches"), shares) if group.batches else "")
             + curve("loss", list(job.metrics("loss"))))
 
 

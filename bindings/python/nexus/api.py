@@ -800,6 +800,44 @@ class TaskTraffic(Record):
 
 
 @dataclass
+class RankShare(Record):
+    """What a rank of an elastic job has trained."""
+
+    rank: int = 0
+    """Rank."""
+    worker: str = ""
+    """Its worker, or the last one that it had."""
+    running: bool = False
+    """It runs now."""
+    batches: int = 0
+    """That it has trained in all its runs, with repeated ones. It reports them every 5 seconds."""
+    percent: float = 0.0
+    """Its part of the batches of all ranks. (%)"""
+    batches_per_s: float = 0.0
+    """Its speed now."""
+
+
+@dataclass
+class JobMembership(Record):
+    """The size of an elastic job, and the shares of its ranks."""
+
+    running: int = 0
+    """Ranks that run now, on workers that are not lost."""
+    min: int = 0
+    """gang.min; 0: the job is not elastic."""
+    max: int = 0
+    """gang.max."""
+    batches: int = 0
+    """Of all ranks."""
+    batches_per_s: float = 0.0
+    """Of all ranks."""
+    shares: list[RankShare] = field(default_factory=list)
+    """Of the ranks that run or have trained, by rank."""
+
+    _converters = dict(shares=RankShare.from_json)
+
+
+@dataclass
 class JobDetail(Record):
     """A job with its ranks and aggregators."""
 
@@ -819,9 +857,12 @@ class JobDetail(Record):
     """Sum of the traffic from the aggregators. (bytes)"""
     index: int = 0
     """Log index of this state. To wait for the next one, ask again with this index and wait."""
+    membership: JobMembership = field(default_factory=JobMembership)
+    """Of an elastic job. The events of its ranks tell who joined and who left."""
 
     _converters = dict(job=JobInfo.from_json, tasks=Task.from_json, shards=Shard.from_json,
-                       workers=WorkerRef.from_json, traffic=TaskTraffic.from_json)
+                       workers=WorkerRef.from_json, traffic=TaskTraffic.from_json,
+                       membership=JobMembership.from_json)
 
 
 @dataclass
@@ -962,9 +1003,12 @@ class JobProfile(Record):
     encoding: str = ""
     """With aggregation.codec: auto: how gradients are encoded between workers, and why. Empty:
     they are not."""
+    membership: JobMembership = field(default_factory=JobMembership)
+    """Of an elastic job."""
 
     _converters = dict(ranks=RankProfile.from_json, workers=WorkerProfile.from_json,
-                       traffic=HopTraffic.from_json, paths=PathProfile.from_json)
+                       traffic=HopTraffic.from_json, paths=PathProfile.from_json,
+                       membership=JobMembership.from_json)
 
 
 @dataclass
