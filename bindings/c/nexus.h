@@ -58,7 +58,11 @@
     NEXUS_JOIN_TIMEOUT    how long nexus_join waits for the group to become complete
     NEXUS_TIMEOUT         how long a call waits without any progress
     The defaults stand still while the job waits for a lost worker, a path or a master. A limit that
-    is set always applies.
+    is set always applies, except while an elastic job has too few ranks for an update.
+
+    Elastic jobs (gang.elastic). Ranks come and go, so nexus_join and nexus_leave wait for no other
+    rank. An update needs gang.min ranks, and a merge none. Collectives and communicators fail with
+    NEXUS_INVALID.
 
     PLUGINS
 

@@ -281,11 +281,18 @@ static int64_t find_wait_start (const exchange_t *self, const open_t *open)
     return since_ns + (int64_t)open->call->merge.grace_us * 1000;
 }
 
+/*  Only rank 0 can give the first parameters. */
+static bool lacks_rank_0 (const exchange_t *self)
+{
+    return self->view.min_ranks && self->view.members.count && !self->view.members.items[0].done &&
+           record_key_is_zero (&self->view.members.items[0].key);
+}
+
 void open_calls_check (exchange_t *self, context_t *ctx)
 {
     int64_t now = context_now (ctx);
     exchange_check_ended (self, ctx);
-    if (exchange_count_missing_ranks (self))
+    if (exchange_count_missing_ranks (self) || lacks_rank_0 (self))
         self->lacked_ranks_ns = now;
     for (size_t i = self->open.count; i > 0; i--) {
         open_t *open = self->open.items[i - 1];

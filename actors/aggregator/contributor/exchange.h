@@ -84,7 +84,7 @@ typedef struct {
     int64_t asked_at;      /* when the view was asked for last */
     const char *dismissal; /* why this process is no member any more; NULL: it is one */
     deadlines_t deadlines;
-    int64_t lacked_ranks_ns; /* when an elastic job had fewer than gang.min ranks last */
+    int64_t lacked_ranks_ns; /* when an elastic job lacked ranks for an update last */
 
     uplink_t up; /* a peer for each part */
     window_t window;

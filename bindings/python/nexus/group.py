@@ -482,11 +482,13 @@ def _has_returned(frame: FrameType | None) -> bool:
 def _leave_at_exit(group: Group, program: FrameType | None) -> None:
     """Leaves the group. If an exception has ended the program, the rank must restart soon: then nothing is
     waited for. After ``sys.exit``, whose code is unknown here, communicators get a short time. But open calls
-    must end before Python frees their buffers."""
+    must end, and bases be released, before Python frees their buffers."""
     if os.getpid() != group._pid or not group._handle:
         return
     if getattr(sys, "last_value", None) is None and (
             _has_returned(program) or all(each._flush_while_data_moves() for each in list(group._communicators))):
         group.leave()
-    elif group._watcher.open or group._bases:
+    elif group._watcher.open:
         group._abandon()
+    for name in list(group._bases):
+        group.release_base(name)
