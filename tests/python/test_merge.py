@@ -76,3 +76,33 @@ def merge_models(codecs: list[str]) -> None:
 def test_a_fixed_job_merges(cluster: Cluster, exact: bool, codecs: list[str]) -> None:
     """Two of the ranks share a worker. Unless the job is exact, a relay adds and encodes for them."""
     cluster.run(merge_models, codecs, ranks=3, aggregation={"shards": 2, "exact": exact}, resources={"cpu": 2})
+
+
+def take_part() -> None:
+    """Two of four ranks are placed. Rank 1 reads what rank 0 has set."""
+    group = nexus.join()
+    assert (group.min_ranks, group.world_size) == (2, 4)
+    for needs_all in (group.barrier, nexus.Communicator):
+        with pytest.raises(nexus.Invalid, match=r"gang\.elastic"):
+            needs_all()
+    base = steps_of(group.rank, 0)
+    if group.rank == 0:
+        group.base(base, name="model", timeline=2)
+    parameters = numpy.full(COUNT, group.rank, "float32")
+    group.parameters(parameters)
+    group.push_pull(numpy.full(COUNT, 2 * group.rank, "float32"), parameters, learning_rate=1)
+    assert (parameters == -1).all()
+    if group.rank == 1:
+        with pytest.raises(nexus.Conflict):
+            group.base(base, name="model", timeline=1, create=False)
+        assert group.base(base, name="model", timeline=2, create=False) == 0
+    assert (base == steps_of(0, 0)).all()
+    sent = base - 4 * group.rank
+    merged = group.merge(base, sent, name="model", learning_rate=1, momentum=0, weight=1 + 2 * group.rank, codec="int8",
+                         timeline=2, round=1, grace=600, expected=range(4)).wait()
+    assert merged == nexus.Merged(1, late=False, rejected=False)
+    assert numpy.allclose(base, steps_of(0, 0) - 3, atol=0.05)
+
+
+def test_an_elastic_job_needs_no_vacant_rank(cluster: Cluster) -> None:
+    cluster.run(take_part, gang={"min": 2, "max": 4, "elastic": True}, aggregation={"shards": 2}, resources={"cpu": 3})

@@ -5,7 +5,8 @@
     and collectives of every rank must be identical, bit for bit, to a serial computation.
     Contributions are multiples of 1/1024, so that their sums do not depend on which ranks run
     together. With some seeds the tensors are on (simulated) GPUs, and those of a worker add their
-    contributions first. NEXUS_SEEDS sets the number of seeds, NEXUS_SEED selects one. */
+    contributions first. In one test the ranks merge instead, and a rank that restarts repeats its
+    last merge. NEXUS_SEEDS sets the number of seeds, NEXUS_SEED selects one. */
 #include "actors/aggregator/aggregator.h"
 #include "actors/aggregator/contributor/contributor.h"
 #include "actors/aggregator/shard/shard.h"
@@ -69,6 +70,7 @@ typedef struct {
     unsigned pushed; /* push_pulls since the last fault; the first one may have started before it */
     int64_t start_at; /* the time of the next start if it is not running */
     process_t *all[ATTEMPTS_MAX];
+    uint64_t merging; /* as on its disk: the version that its last merge makes; 0: none */
 } rank_t;
 
 typedef struct {
@@ -92,6 +94,7 @@ struct cluster {
     bool has_older; /* worker 1 is of release 7317fe0, as far as the others know */
     bool gpus;      /* the tensors are there */
     bool aborts;    /* ranks run on one worker, and end while their GPUs add */
+    bool merges;    /* the parameters are a base, and the gradient is sent */
     uint64_t segment_bytes;
     unsigned workers[WORKERS];
     record_key_t worker_keys[WORKERS];
@@ -152,6 +155,12 @@ static float gradient_at (size_t rank, uint64_t step, size_t i, float parameter)
     return noise (rank, step, i) + rounded (parameter);
 }
 
+/*  Each number of ranks divides the sum of the differences, so all of a merge is exact. */
+static float sent_at (size_t rank, uint64_t step, size_t i, float parameter)
+{
+    return parameter - 12 * gradient_at (rank, step, i, parameter);
+}
+
 static float marker_at (size_t rank, uint64_t step, size_t i, float parameter)
 {
     (void)step;
@@ -191,7 +200,8 @@ static void compute_reference (cluster_t *cluster)
             float mean = sum / (float)cluster->world;
             float mu = cluster->momentum ? 0.9f : 0.0f;
             momentum[i] = mu * momentum[i] + (mean + 0.001f * p);
-            cluster->reference[step + 1][i] = p - 0.05f * momentum[i];
+            cluster->reference[step + 1][i] =
+                p - (cluster->merges ? 12 * sum / (float)cluster->world : 0.05f * momentum[i]);
         }
 }
 
@@ -229,6 +239,19 @@ static void call_ended (contributor_call_t *call, context_t *ctx)
     context_send (ctx, &program, &done_record, &(done_t){0});
 }
 
+static void use_base (process_t *process)
+{
+    contributor_call_t *call = &process->call;
+    uint64_t merging = process->cluster->ranks[process->rank].merging;
+    call->uses_job = false;
+    call->weight = 1;
+    call->terms.update = (update_terms_t){.optimizer = OPTIMIZER_NESTEROV, .learning_rate = 1};
+    call->merge =
+        call->reads
+            ? (contributor_merge_t){.has_base = true, .only_reads = merging > 0, .version = merging}
+            : (contributor_merge_t){.has_base = true, .sent = process->gradient};
+}
+
 static void operate (program_t *self, context_t *ctx, data_operation_t operation, uint64_t step,
                      float *input, float *output, size_t count)
 {
@@ -250,6 +273,8 @@ static void operate (program_t *self, context_t *ctx, data_operation_t operation
         .output = output,
         .ended = call_ended,
     };
+    if (process->cluster->merges && operation == OPERATION_UPDATE)
+        use_base (process);
     if (process->cluster->gpus && count) {
         call->cuda = &simulated_gpus;
         call->gpu = (int)process->rank;
@@ -301,7 +326,12 @@ static void begin (program_t *self, context_t *ctx)
         operate (self, ctx, OPERATION_BARRIER, self->version, NULL, NULL, 0);
         break;
     case AT_PUSH:
-        fill (self, cluster->paces ? marker_at : gradient_at, process->gradient);
+        fill (self,
+              cluster->paces    ? marker_at
+              : cluster->merges ? sent_at
+                                : gradient_at,
+              process->gradient);
+        cluster->ranks[process->rank].merging = cluster->merges ? self->version + 1 : 0;
         self->own = process->parameters[process->rank];
         operate (self, ctx, OPERATION_UPDATE, 0, process->gradient, process->parameters,
                  cluster->floats);
@@ -332,6 +362,8 @@ static void check_values (program_t *self)
              expected, count);
 }
 
+static unsigned repeated_merges;
+
 static void advance (program_t *self)
 {
     process_t *process = self->process;
@@ -357,6 +389,9 @@ static void advance (program_t *self)
         self->at = v % 2 ? AT_REDUCE : v % 3 == 0 ? AT_BROADCAST : v == STEPS ? AT_LEAVE : AT_PUSH;
         if (v == STEPS)
             self->at = AT_REDUCE;
+        if (cluster->merges)
+            self->at = v == STEPS ? AT_LEAVE : AT_PUSH;
+        repeated_merges += process->call.merge.version > 0;
         break;
     case AT_REDUCE:
         self->at = v == STEPS ? AT_LEAVE : v % 5 == 0 ? AT_BARRIER : AT_PUSH;
@@ -416,6 +451,13 @@ static void program_receive (void *state, context_t *ctx, const message_t *messa
     bool reply = message->flags & MESSAGE_REPLY;
     if (reply && message->correlation != self->request)
         return;
+    cluster_t *cluster = self->process->cluster;
+    if (!reply && error->code == NEXUS_NOT_FOUND && self->process->call.merge.version &&
+        cluster->copies == cluster->shards) { /* a new shard has only the ranks' newest version */
+        cluster->ranks[self->process->rank].merging = 0;
+        begin (self, ctx);
+        return;
+    }
     if (failure || (!reply && error->code != NEXUS_OK)) {
         fault (self->process->cluster, "rank %zu, version %llu: %s", self->process->rank,
                (unsigned long long)self->version, failure ? failure->text : error->text);
@@ -959,6 +1001,18 @@ static void test_crashes_and_losses (void **state)
     run_seeds ("swarm", 60, true);
 }
 
+static void test_merges (void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= seeds (24); seed++) {
+        cluster_t *cluster = new_cluster (seed);
+        cluster->merges = true;
+        cluster->momentum = cluster->gpus = false;
+        run (cluster, seed, seed % 3 ? "swarm" : "lan", true);
+    }
+    assert_true (repeated_merges >= seeds (24) / 2);
+}
+
 /*  The other GPUs get a wrong sum and no error. */
 static void test_aborted_sums (void **state)
 {
@@ -1039,6 +1093,7 @@ static int run_all (void)
         cmocka_unit_test (test_lossy),
         cmocka_unit_test (test_crashes),
         cmocka_unit_test (test_crashes_and_losses),
+        cmocka_unit_test (test_merges),
         cmocka_unit_test (test_aborted_sums),
         cmocka_unit_test (test_quorum),
         cmocka_unit_test (test_gpus_were_used),
