@@ -304,6 +304,18 @@ static void plan_one (planning_t *self, cluster_job_t *job)
     out->items[out->count++] = decision;
 }
 
+/*  An elastic job would keep what it gets, and the reserved workers may stay busy for as long as it runs.
+    So unless the start of the reserved job is known, nothing is left on any worker that could run it. */
+static void keep_from_growth (const planning_t *self)
+{
+    cluster_state_t *cluster = self->cluster;
+    for (size_t i = 0; i < cluster->worker_count && !self->reservation->start_ms; i++)
+        if (resources_fit (&cluster->workers[i].worker.resources,
+                           &self->reserved->job.spec.resources) &&
+            cluster_worker_is_allowed (cluster, i, self->reserved))
+            cluster->workers[i].free = (resources_t){.cpu = 0};
+}
+
 void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t clock_ms,
                  bool figures, arena_t *arena, queue_decisions_t *out)
 {
@@ -324,4 +336,6 @@ void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t c
         plan_one (&self, entries[i].job);
     if (!self.reserved)
         reservation_clear (reservation);
+    else if (cluster->has_elastic_job)
+        keep_from_growth (&self);
 }

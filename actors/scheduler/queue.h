@@ -21,6 +21,6 @@ int64_t queue_priority (const job_t *job, int64_t clock_ms);
 /*  Decides on all waiting jobs. cluster must be as cluster_state_read left it, so call this once
     for each read. If there are decisions, apply them, read again and call again: there may be more.
     With figures, a job also gets a new message if only its figures have changed. The decisions'
-    memory is in the arena. */
+    memory is in the arena. Afterwards, the free resources in cluster are those for growth.h. */
 void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t clock_ms,
                  bool figures, arena_t *arena, queue_decisions_t *out);
