@@ -95,6 +95,10 @@ static uint64_t submit_job (const workload_t *workload, context_t *ctx, unsigned
     command.spec.max_runtime_ms = 1500000;
     command.spec.aggregation.shards = number % 2 ? JOB_PARTS : 0;
     command.spec.aggregation.replicas = 2;
+    if (workload->simulation->options.elastic && number % 2 && job->launch == LAUNCH_PLAIN) {
+        command.spec.gang = (gang_t){job->ranks, job->ranks + 6, true};
+        command.spec.priority--;
+    }
     /* All clients send the same request, so it must be done only once. */
     const client_command_t once = {.client = 1 + number};
     return propose_for_user (ctx, "submitJob", &submit_job_record, &command, &once);

@@ -53,6 +53,7 @@ typedef struct {
 
     /* With workers: */
     unsigned jobs;     /* number of jobs; 0: 8 */
+    bool elastic;      /* jobs with aggregators are elastic, and others have a higher priority */
     bool wrong_clocks; /* wall clocks differ and jump, as in the profile */
     /* 0: processes run for some seconds, some fail, and some jobs are cancelled. Otherwise every
        process runs for this long and succeeds, and all jobs are submitted at the beginning. */

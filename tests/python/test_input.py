@@ -203,6 +203,7 @@ JOB_FILES = {
     "ranks": ("a.yaml", PLAIN + "ranks: 2", 'did you mean "gang: {min: ...}"'),
     "nodes": ("a.yaml", PLAIN + "nodes: 2", 'did you mean "gang: {min: ...}"'),
     "field outside of its section": ("a.yaml", PLAIN + "gpus: 1", 'did you mean "resources: {gpus: ...}"'),
+    "elastic without max": ("a.yaml", PLAIN + "gang: {min: 2, elastic: true}", "gang.max: an elastic job"),
     "field with a dot": ("a.yaml", PLAIN + "gang.max: 2", 'did you mean "gang: {max: ...}"'),
     "no similar field": ("a.yaml", PLAIN + "home: x", "home: unknown field: expected one of name, command"),
     "fields are listed once": ("a.yaml", PLAIN + "apiVersion: v1\nkind: Job", "(?m)kind: unknown field$"),
@@ -295,6 +296,19 @@ def test_programs(master, files, expected):
     program, *others = (name.rstrip("*").split("/")[0] for name in files)
     compare(master, [program, "--ranks", "2", *(f"--files={name}" for name in others)],
             lambda: Job.program(program, ranks=2, files=others), expected)
+
+
+@pytest.mark.parametrize(("text", "ranks", "program", "expected"), [
+    ("2:16", (2, 16), "import nexus", {"gang": {"min": 2, "max": 16, "elastic": True}, "aggregation.shards": 6}),
+    ("1:3", "1:3", "import nexus", {"gang.elastic": True, "aggregation.shards": 2}),
+    ("4:2", [4, 2], "", "MAX is below MIN"),
+    ("2:", "2:", "", "from 1 to 4096"),
+    ("1:2:3", (1, 2, 3), "", "from 1 to 4096"),
+    ("2:4", (2, 4), "init_process_group()", "cannot be elastic"),
+])
+def test_a_range_of_ranks(master, text, ranks, program, expected):
+    save({"a.py": program})
+    compare(master, ["a.py", "--ranks", text], lambda: Job.program("a.py", ranks=ranks), expected)
 
 
 def test_a_chosen_number_of_aggregators_stays(master):

@@ -193,3 +193,17 @@ def test_curve_is_valid_svg() -> None:
     line = ElementTree.fromstring(_notebook.curve("a < b", points)).find("polyline")
     assert line is not None and len(re.findall(r"[\d.]+,[\d.]+", line.attrib["points"])) == 3
     assert _notebook.curve("x", points[:1]) == ""
+
+
+def test_an_elastic_job_misses_nothing_of_its_vacant_ranks(cluster: Path, tmp_path: Path) -> None:
+    with Client(dir=cluster) as client:
+        job = client.submit(Job("elastic", "echo rank $NEXUS_RANK; [ $NEXUS_RANK != 0 ] || echo 1 > result",
+                                ranks=(1, 64), outputs="result"))
+        tasks = job.wait(120).tasks
+        assert len(tasks) == 64
+        assert tasks[63].vacant
+        assert "rank 0\n" in list(job.logs())
+        assert "rank 0\n" in list(job.logs(follow=True))
+        with pytest.raises(nexus.Error, match="rank 63 is vacant"):
+            list(job.logs(63))
+        assert job.fetch(tmp_path) == [tmp_path / "rank-0/result"]

@@ -110,6 +110,61 @@ static void test_a_program_that_uses_nexus_gets_aggregators (void **state)
     assert_int_equal (source.spec.aggregation.shards, 0);
 }
 
+static void test_a_range_of_ranks_makes_a_job_elastic (void **state)
+{
+    (void)state;
+    put ("train.py", "import nexus.torch", 0644);
+    assert_int_equal (PARSE ("train.py", "--ranks", "2:16"), 0);
+    assert_true (source.spec.gang.elastic);
+    assert_int_equal (source.spec.gang.min, 2);
+    assert_int_equal (source.spec.gang.max, 16);
+    assert_int_equal (source.spec.aggregation.shards, 6);
+    put ("a.yaml", "name: a\ncommand: [run]\ngang: {min: 2, max: 4, elastic: true}\n", 0644);
+    assert_int_equal (PARSE ("a.yaml", "--ranks", "3"), 0);
+    assert_false (source.spec.gang.elastic);
+    char *wrong[] = {":",
+                     "2:",
+                     ":4",
+                     "0:4",
+                     "2:4097",
+                     "2:4:8",
+                     "2-4",
+                     "2..4",
+                     "2,4",
+                     "a:b",
+                     "2: 4",
+                     "1.5:3",
+                     "2:99999999999999999999"};
+    for (size_t i = 0; i < sizeof wrong / sizeof *wrong; i++) {
+        assert_int_equal (PARSE ("train.py", "--ranks", wrong[i]), EX_USAGE);
+        assert_non_null (strstr (said, "--ranks: expected N or MIN:MAX"));
+    }
+    assert_int_equal (PARSE ("train.py", "--ranks", "4:2"), EX_USAGE);
+    assert_non_null (strstr (said, "MAX is below MIN"));
+}
+
+static void test_what_cannot_be_elastic_is_refused (void **state)
+{
+    (void)state;
+    static const char *const cases[][2] = {
+        {"launch: torchrun", "3: launch: a job with launch: torchrun cannot be elastic"},
+        {"labels: {backend: nexus}", "3: labels: a job on the backend nexus cannot be elastic"},
+        {"aggregation: {quorum: 3}", "3: aggregation.quorum: 3 ranks complete a round"},
+        {"aggregation: {verify: 5}", "3: aggregation.verify: "},
+        {"restart: {replace_lost: false}", "3: restart.replace_lost: "}};
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        char text[100];
+        snprintf (text, sizeof text, "name: a\ncommand: [run]\n%s\n", cases[i][0]);
+        put ("a.yaml", text, 0644);
+        assert_int_equal (PARSE ("a.yaml", "--ranks", "2:4"), EX_DATAERR);
+        assert_non_null (strstr (said, cases[i][1]));
+    }
+    put ("ddp.py", "dist.init_process_group ('gloo')", 0644);
+    assert_int_equal (PARSE ("ddp.py", "--ranks", "2:4"), EX_USAGE);
+    assert_non_null (strstr (said, "--ranks: ddp.py uses init_process_group"));
+    assert_int_equal (PARSE ("ddp.py", "--ranks", "2:4", "--launch", "plain"), 0);
+}
+
 static void test_a_program_for_torchrun_is_recognized (void **state)
 {
     (void)state;
@@ -190,6 +245,8 @@ int main (void)
     const struct CMUnitTest tests[] = {
         TEST (test_a_program_runs_by_its_ending),
         TEST (test_a_program_that_uses_nexus_gets_aggregators),
+        TEST (test_a_range_of_ranks_makes_a_job_elastic),
+        TEST (test_what_cannot_be_elastic_is_refused),
         TEST (test_a_program_for_torchrun_is_recognized),
         TEST (test_options_override_a_job_file),
         TEST (test_errors_name_the_option_or_the_line),
