@@ -16,6 +16,7 @@ target_link_libraries (nexus_shared PRIVATE nexus_dependencies)
 # The public headers, alone in a directory, so that programs cannot include internal ones.
 set (NEXUS_PUBLIC_HEADERS ${CMAKE_CURRENT_SOURCE_DIR}/c/nexus.h
      ${CMAKE_CURRENT_SOURCE_DIR}/c/nexus_comm.h
+     ${CMAKE_CURRENT_SOURCE_DIR}/c/nexus_elastic.h
      ${CMAKE_CURRENT_SOURCE_DIR}/c/nexus_plugin.h
      ${CMAKE_SOURCE_DIR}/runtime/nexus_error.h)
 foreach (header ${NEXUS_PUBLIC_HEADERS})

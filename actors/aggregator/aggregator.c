@@ -1,8 +1,10 @@
-/*  aggregator - starts and stops shards and relays */
+/*  aggregator - starts and stops shards, relays and coordinators */
 #include "actors/aggregator/aggregator.h"
 
+#include "actors/aggregator/coordinator/coordinator.h"
 #include "actors/aggregator/level.h"
 #include "actors/aggregator/shard/shard.h"
+#include "actors/protocol/coordination.h"
 #include "runtime/array.h"
 
 #include <stdio.h>
@@ -16,22 +18,24 @@ typedef struct {
     uint64_t index; /* of a relay: its part */
     uint64_t generation;
     relay_kind_t relay;
+    bool coordinates; /* it is the coordinator beside that shard */
 } wanted_t;
 
 typedef enum { HOSTED_RUNNING, HOSTED_STOPPING, HOSTED_FAILED } hosted_state_t;
 
-/*  A shard or a relay that runs, or did. */
+/*  A shard, a relay or a coordinator that runs, or did. */
 typedef struct {
     char job_id[64];
     uint64_t index, generation;
     uint64_t part;
     relay_kind_t relay;
+    bool coordinates;
     address_t address;
     hosted_state_t state;
     bool ready;              /* it has said so */
     bool thread;             /* it has one of its own */
     uint64_t epoch, version; /* of the last view that it got */
-    shard_args_t *args;      /* until it ends */
+    void *args;              /* until it ends */
 } hosted_t;
 
 typedef struct {
@@ -72,6 +76,10 @@ static void list_wanted (aggregator_t *self, context_t *ctx)
         const shard_order_t *order = &orders->shards.items[i];
         *array_add (&self->wanted) =
             (wanted_t){order->job_id, order->index, order->generation, RELAY_NONE};
+        const group_view_t *view = find_view (self, order->job_id);
+        if (view && view->min_ranks && view->aggregation.shards && !part_of (view, order->index))
+            *array_add (&self->wanted) =
+                (wanted_t){order->job_id, order->index, order->generation, RELAY_NONE, true};
     }
     for (size_t i = 0; i < orders->groups.count; i++) {
         const group_view_t *view = &orders->groups.items[i];
@@ -87,6 +95,7 @@ static void list_wanted (aggregator_t *self, context_t *ctx)
 static bool is_same (const hosted_t *hosted, const wanted_t *wanted)
 {
     return hosted->index == wanted->index && hosted->relay == wanted->relay &&
+           hosted->coordinates == wanted->coordinates &&
            strcmp (hosted->job_id, wanted->job_id) == 0;
 }
 
@@ -116,19 +125,40 @@ static void remove_hosted (aggregator_t *self, hosted_t *hosted)
     array_remove_unordered (&self->hosted, (size_t)(hosted - self->hosted.items));
 }
 
+static bool is_shard (const hosted_t *hosted)
+{
+    return !hosted->relay && !hosted->coordinates;
+}
+
+static int spawn_coordinator (context_t *ctx, hosted_t *hosted, const group_view_t *view,
+                              nexus_error_t *error)
+{
+    coordinator_args_t *args = hosted->args = memory_new (sizeof (*args));
+    *args = (coordinator_args_t){hosted->index, view};
+    child_t child = {.behaviour = &coordinator_behaviour,
+                     .name = COORDINATION_COORDINATOR,
+                     .instance = hosted->address.instance,
+                     .args = args,
+                     .thread = true, /* leases must not wait while a shard adds */
+                     .restart = RESTART_TEMPORARY};
+    return context_spawn (ctx, &child, error);
+}
+
 static int spawn (aggregator_t *self, context_t *ctx, hosted_t *hosted, const group_view_t *view,
                   nexus_error_t *error)
 {
-    hosted->args = memory_new (sizeof (*hosted->args));
+    if (hosted->coordinates)
+        return spawn_coordinator (ctx, hosted, view, error);
+    shard_args_t *args = hosted->args = memory_new (sizeof (*args));
     hosted->thread = self->threads < self->threads_max;
-    *hosted->args = (shard_args_t){.job_id = view->job_id,
-                                   .index = hosted->index,
-                                   .generation = hosted->generation,
-                                   .relay = hosted->relay,
-                                   .view = view, /* only its start function reads it */
-                                   .bytes_max = self->args->shard_bytes_max,
-                                   .memory = self->args->memory,
-                                   .store = self->args->store};
+    *args = (shard_args_t){.job_id = view->job_id,
+                           .index = hosted->index,
+                           .generation = hosted->generation,
+                           .relay = hosted->relay,
+                           .view = view, /* only its start function reads it */
+                           .bytes_max = self->args->shard_bytes_max,
+                           .memory = self->args->memory,
+                           .store = self->args->store};
     child_t child = {.behaviour = &shard_behaviour,
                      .name = "shard",
                      .instance = hosted->address.instance,
@@ -162,15 +192,20 @@ static void start_hosted (aggregator_t *self, context_t *ctx, const wanted_t *wa
                          .part = part_of (view, wanted->index),
                          .generation = wanted->generation,
                          .relay = wanted->relay,
+                         .coordinates = wanted->coordinates,
                          .epoch = view->epoch,
                          .version = view->version};
     snprintf (hosted->job_id, sizeof (hosted->job_id), "%s", wanted->job_id);
     uint64_t number = shard_relay_index (wanted->relay, wanted->index);
-    hosted->address = address_local ("shard", shard_instance (wanted->job_id, number));
+    hosted->address = address_local (wanted->coordinates ? COORDINATION_COORDINATOR : "shard",
+                                     shard_instance (wanted->job_id, number));
     if (spawn (self, ctx, hosted, view, &error) < 0)
         fail (ctx, hosted, error.text);
     else
-        log_info (context_log (ctx), wanted->relay ? "relay started" : "aggregator started",
+        log_info (context_log (ctx),
+                  wanted->relay         ? "relay started"
+                  : wanted->coordinates ? "coordinator started"
+                                        : "aggregator started",
                   LOG_TEXT ("job", hosted->job_id), LOG_UINT ("shard", hosted->index),
                   LOG_UINT ("generation", hosted->generation));
 }
@@ -196,7 +231,7 @@ static void forget_saved (const aggregator_t *self, const hosted_t *hosted)
             part_of (view, wanted->index) == hosted->part)
             return;
     }
-    if (self->args->store && !hosted->relay)
+    if (self->args->store && is_shard (hosted))
         state_store_delete (self->args->store, hosted->job_id, hosted->part);
 }
 
@@ -230,7 +265,7 @@ static void report (const aggregator_t *self, context_t *ctx)
     states.shards.items = memory_new ((self->hosted.count + 1) * sizeof (*states.shards.items));
     for (size_t i = 0; i < self->hosted.count; i++) {
         const hosted_t *hosted = &self->hosted.items[i];
-        if (!hosted->relay)
+        if (is_shard (hosted))
             states.shards.items[states.shards.count++] =
                 (shard_state_t){.job_id = hosted->job_id,
                                 .index = hosted->index,
@@ -287,10 +322,11 @@ static void tell_forwarder (const aggregator_t *self, context_t *ctx)
 
 /*  ---- the behaviour -------------------------------------------------------------------------- */
 
-static hosted_t *find_hosted (aggregator_t *self, uint64_t instance)
+static hosted_t *find_hosted (aggregator_t *self, const char *actor, uint64_t instance)
 {
     for (size_t i = 0; i < self->hosted.count; i++)
         if (self->hosted.items[i].address.instance == instance &&
+            strcmp (self->hosted.items[i].address.actor, actor) == 0 &&
             self->hosted.items[i].state != HOSTED_FAILED)
             return &self->hosted.items[i];
     return NULL;
@@ -298,8 +334,7 @@ static hosted_t *find_hosted (aggregator_t *self, uint64_t instance)
 
 static void receive_down (aggregator_t *self, context_t *ctx, const down_t *down)
 {
-    hosted_t *hosted =
-        strcmp (down->actor, "shard") == 0 ? find_hosted (self, down->instance) : NULL;
+    hosted_t *hosted = find_hosted (self, down->actor, down->instance);
     if (!hosted)
         return;
     if (hosted->state == HOSTED_STOPPING)
@@ -320,7 +355,7 @@ static void aggregator_receive (void *state, context_t *ctx, const message_t *me
     if (down) {
         receive_down (self, ctx, down);
     } else if (ready) {
-        hosted_t *hosted = find_hosted (self, ready->instance);
+        hosted_t *hosted = find_hosted (self, "shard", ready->instance);
         if (hosted)
             hosted->ready = true;
         report (self, ctx);

@@ -1,7 +1,8 @@
 /*  aggregator - the actor that runs a worker's shards and relays
 
     Starts the shards that the agent's shard_orders name, and the relays that follow from the
-    groups' views (level.h). Stops all others. Replaces a shard whose generation has grown by an
+    groups' views (level.h). In an elastic job it starts a coordinator beside each copy of part 0.
+    Stops all others. Replaces a shard whose generation has grown by an
     empty one. Passes each new view on to the shards of its group, and lets the members of all
     groups connect to the data lane. After each change it sends shard_states to the agent: a shard
     is ready when it has the state of its part.
@@ -12,7 +13,7 @@
     Up to threads_max shards run in threads of their own; the others share the aggregator's.
 
     Takes: shard_orders from the local "agent", shard_ready_note from "shard".
-    Sends: shard_states to "agent", group_view to "shard", shard_orders to the forwarder.
+    Sends: shard_states to "agent", group_view to "shard" and "coordinator", shard_orders to the forwarder.
 */
 #pragma once
 

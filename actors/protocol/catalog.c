@@ -6,6 +6,7 @@
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/command.h"
 #include "actors/protocol/consensus.h"
+#include "actors/protocol/coordination.h"
 #include "actors/protocol/data.h"
 #include "actors/protocol/kept.h"
 #include "actors/protocol/parcel.h"
@@ -128,6 +129,8 @@ static const catalog_entry_t entries[] = {
     {&parcel_receipt_record, TASK | WORKER},
     {&parcel_attach_record, TASK},
     {&parcel_neighbours_record, WORKER},
+    {&rank_report_record, TASK},
+    {&rank_directive_record, WORKER},
     {&rank_copies_get_record, WORKER},
     {&rank_copies_record, MASTER},
 };

@@ -50,6 +50,7 @@ static const catalog_entry_t kinds[] = {
     {&parcel_record, ROLE_BIT (ROLE_WORKER)},
     {&parcel_receipt_record, ROLE_BIT (ROLE_WORKER)},
     {&parcel_neighbours_record, ROLE_BIT (ROLE_WORKER)},
+    {&rank_directive_record, ROLE_BIT (ROLE_WORKER)},
 };
 static const catalog_t catalog = {kinds, sizeof (kinds) / sizeof (kinds[0])};
 
@@ -154,6 +155,7 @@ static void destroy_group (nexus_group_t **self_p)
     zactor_destroy (&self->data);
     zactor_destroy (&self->link);
     runtime_destroy (&self->runtime);
+    participant_shared_destroy (&self->participant);
     memory_client_destroy (&self->memory);
     close (self->ended_fd);
     keyring_release (&self->keyring);
@@ -262,7 +264,11 @@ static zactor_t *start_data_actors (nexus_group_t *self, nexus_error_t *error)
     child.name = P2P_ACTOR;
     child.args = &self->communicator_args;
     self->data_actors[1] = child;
-    self->data_spec = (supervisor_spec_t){.children = self->data_actors, .count = 2};
+    child.behaviour = &participant_behaviour;
+    child.name = COORDINATION_PARTICIPANT;
+    child.args = self->participant = participant_shared_new (&self->args);
+    self->data_actors[2] = child;
+    self->data_spec = (supervisor_spec_t){.children = self->data_actors, .count = 3};
     return start_actor (self, &supervisor_behaviour, "data", &self->data_spec, error);
 }
 

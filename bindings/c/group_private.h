@@ -1,9 +1,10 @@
-/*  group_private - what group.c, call.c and comm.c share */
+/*  group_private - what the files of a group share */
 #pragma once
 
 #include "nexus.h"
 
 #include "actors/aggregator/contributor/contributor.h"
+#include "actors/aggregator/coordinator/participant_actor.h"
 #include "actors/collective/communicator.h"
 #include "runtime/host.h"
 #include "runtime/supervisor.h"
@@ -17,13 +18,14 @@ struct nexus_group {
     log_t *log;
     runtime_t *runtime;
     zactor_t *link;
-    zactor_t *data; /* a supervisor with the lane and the communicator */
+    zactor_t *data; /* a supervisor with the lane, the communicator and the participant */
     zactor_t *contributor;
     link_config_t link_config;
     link_config_t lane_config;
-    child_t data_actors[2];
+    child_t data_actors[3];
     supervisor_spec_t data_spec;
     communicator_args_t communicator_args;
+    participant_shared_t *participant;
     uint64_t session; /* how many groups this process has joined before */
     contributor_args_t args;
     contributor_shared_t shared;

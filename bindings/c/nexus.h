@@ -554,5 +554,6 @@ NEXUS_EXPORT void nexus_worker (struct _zsock_t *pipe, void *args);
 #endif
 
 #include "nexus_comm.h"
+#include "nexus_elastic.h"
 
 #endif

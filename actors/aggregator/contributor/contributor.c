@@ -6,6 +6,7 @@
 #include "actors/aggregator/contributor/contributor_metrics.h"
 #include "actors/aggregator/contributor/contributor_sum.h"
 #include "actors/aggregator/level.h"
+#include "actors/protocol/coordination.h"
 #include "transport/link.h"
 
 #include <stdio.h>
@@ -184,6 +185,9 @@ static void pass_view_on (const contributor_t *self, context_t *ctx)
     view.waits_for = self->exchange.deadlines.cause;
     address_t communicator = address_local (self->exchange.args->communicator, 0);
     context_send (ctx, &communicator, &group_view_record, &view);
+    address_t participant = address_local (COORDINATION_PARTICIPANT, 0);
+    if (view.min_ranks)
+        context_send (ctx, &participant, &group_view_record, &view);
 }
 
 static void receive_view (contributor_t *self, context_t *ctx, const group_view_t *view)

@@ -88,6 +88,7 @@ class Response(c.Structure):
 _group, _tensor, _count, _step = c.c_void_p, c.c_void_p, c.c_size_t, c.c_uint64
 _out_u64 = c.POINTER(c.c_uint64)
 _comm, _data, _buffers = c.c_void_p, c.c_void_p, c.POINTER(Buffer)
+_elastic, _struct, _u64 = c.c_void_p, c.c_void_p, c.c_uint64
 _type = _reduction = _member = _tag = c.c_int
 
 #: Functions without an error: name, result, arguments.
@@ -112,6 +113,7 @@ _PLAIN: tuple[tuple[Any, ...], ...] = (
     ("nexus_comm_size", c.c_int, _comm),
     ("nexus_comm_sites", c.c_int, _comm),
     ("nexus_comm_set_timeout", None, _comm, c.c_int64),
+    ("nexus_elastic_destroy", None, c.POINTER(c.c_void_p)),
     ("nexus_plugin_name", c.c_char_p, c.c_void_p),
     ("nexus_plugin_stop", None, c.c_void_p),
     ("nexus_plugin_destroy", None, c.POINTER(c.c_void_p)),
@@ -147,6 +149,24 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_comm_barrier", c.c_void_p, _comm),
     ("nexus_comm_send", c.c_void_p, _comm, _data, _count, _type, _member, _tag),
     ("nexus_comm_receive", c.c_void_p, _comm, _data, _count, _type, _member, _tag, c.POINTER(c.c_int)),
+    ("nexus_elastic_new", c.c_void_p, _group, _u64, _u64, c.c_int),
+    ("nexus_elastic_status", c.c_int, _elastic, _struct),
+    ("nexus_elastic_wait", c.c_int, _group, _u64, c.c_int64, c.POINTER(c.c_int)),
+    ("nexus_elastic_train", c.c_int, _elastic, _u64),
+    ("nexus_elastic_propose", c.c_int, _elastic, _struct),
+    ("nexus_elastic_state", c.c_int, _elastic, _data, _count, c.POINTER(c.c_size_t)),
+    ("nexus_timeline_begin", c.c_int, _elastic, _data, _count, _out_u64),
+    ("nexus_timeline_publish", c.c_int, _elastic),
+    ("nexus_timeline_lost", c.c_int, _elastic, _u64),
+    ("nexus_pass_begin", c.c_int, _elastic, _u64, _u64, _data, _count),
+    ("nexus_pass_end", c.c_int, _elastic, _u64),
+    ("nexus_pass_note", c.c_int, _elastic, _data, _count, c.POINTER(c.c_size_t)),
+    ("nexus_lease_next", c.c_int, _elastic, _struct),
+    ("nexus_lease_trained", c.c_int, _elastic, _struct, _u64),
+    ("nexus_round_next", c.c_int, _elastic, _struct),
+    ("nexus_round_send", c.c_int, _elastic, _u64, _out_u64),
+    ("nexus_round_sent", c.c_int, _elastic, _u64, c.c_int, c.c_int),
+    ("nexus_round_request_cycle", c.c_int, _elastic),
     ("nexus_report", c.c_int, _group, c.c_char_p, _step, c.c_double),
     ("nexus_checkpoint_save", c.c_int, _group, _step, c.c_void_p, _count),
     ("nexus_checkpoint_load", c.c_int, _group, _out_u64, c.c_void_p, _count, c.POINTER(c.c_size_t)),

@@ -235,9 +235,10 @@ class Coordinator:
 
     def begin_pass(self, number: int, batches: int, note: bytes) -> None:
         """Enters a pass; the first is 0. This ends all earlier passes for all ranks. Call it after :meth:`train`.
+        It does nothing if the pass has ended.
 
         batches: of the undivided loader, the same on all ranks; 0: a stream, which has no leases and ends with
-            :meth:`end_pass`.
+            :meth:`end_pass`, or without a closing cycle when a later pass begins.
         note: at most 64 KiB. The first note counts: it is in the status once ``note_pass`` has reached ``number``.
         """
         self._locked("nexus_pass_begin", _unsigned("number", number), _unsigned("batches", batches), note, len(note))
@@ -284,10 +285,12 @@ class Coordinator:
         self._locked("nexus_round_send", round.number, c.byref(weight))
         return weight.value
 
-    def sent(self, round: Round, accepted: bool) -> None:
+    def sent(self, round: Round, accepted: bool, late: bool = True) -> None:
         """Says that the merge has ended. A late push is accepted. After a rejected one, the batches in it become free,
-        and the rank simply trains on from the new base."""
-        self._locked("nexus_round_sent", round.number, bool(accepted))
+        and the rank simply trains on from the new base.
+
+        late: as the merge says. Without it, :meth:`state` is older and rounds get more grace than they need."""
+        self._locked("nexus_round_sent", round.number, bool(accepted), bool(late))
 
     def request_cycle(self) -> None:
         """Opens one round of each fragment as soon as possible. ``status.merged`` is False until this rank has merged
@@ -295,7 +298,7 @@ class Coordinator:
         self._locked("nexus_round_request_cycle")
 
     def state(self) -> bytes | None:
-        """Returns the position for a checkpoint. It is up to two cycles old, so that this rank's base contains all
+        """Returns the position for a checkpoint. It is a few cycles old, so that this rank's base contains all
         batches that it calls done. None: this rank has joined too recently to know one, so write no checkpoint yet."""
         room, size = c.create_string_buffer(4096), c.c_size_t()
         self._locked("nexus_elastic_state", room, len(room), c.byref(size))

@@ -1,0 +1,175 @@
+#include "actors/aggregator/coordinator/grants.h"
+
+#include "runtime/planted.h"
+
+#include <math.h>
+
+enum {
+    LEASE_BATCHES_MIN = 32, /* more than a loader prefetches at once */
+    LEASE_RANGES_MAX = 64,
+    TAKINGS_MAX = 32, /* in one decision, because each one looks at all ranks */
+};
+#define LEASE_NS_MIN 250e6
+
+void grants_count (grants_t *self, peers_t *peers, const position_t *position)
+{
+    intervals_t covered = {0}, leased = {0}, stalled = {0};
+    intervals_append (&covered, &position->done);
+    for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
+        intervals_append (peer->is_healthy ? &covered : &stalled, &peer->unmerged);
+    if (PLANTED (LOST_STAYS_TRAINED))
+        intervals_append (&covered, &position->trained);
+    intervals_sort (&covered);
+    for (peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
+        intervals_subtract (&peer->leased, &covered);
+        intervals_append (peer->is_healthy ? &leased : &stalled, &peer->leased);
+    }
+    intervals_sort (&leased);
+    intervals_sort (&stalled);
+    self->untrained.count = 0;
+    intervals_add (&self->untrained, 0,
+                   position_place (position->counters.passes,
+                                   position_is_open (position) ? position->opening.batches : 0));
+    intervals_subtract (&self->untrained, &covered);
+    intervals_assign (&self->stalled, &self->untrained);
+    if (!PLANTED (LEASE_TWICE))
+        intervals_subtract (&self->stalled, &leased);
+    intervals_assign (&self->free, &self->stalled);
+    intervals_subtract (&self->free, &stalled);
+    intervals_subtract (&self->stalled, &self->free);
+    array_free (&covered);
+    array_free (&leased);
+    array_free (&stalled);
+}
+
+static bool wants_lease (const peer_t *peer)
+{
+    return peer->is_in_pass && peer->state.wants_lease && !peer->lease_serial &&
+           peer->leased.count < COORDINATION_RANK_RANGES_MAX / 2;
+}
+
+static void add_lease (peer_t *peer, interval_t range)
+{
+    intervals_add (&peer->leased, range.start, range.stop);
+    peer->held += range.stop - range.start;
+    peer_change_leases (peer);
+}
+
+/*  Returns a quarter cycle of work, or more if requests would be too frequent. Near the end of the pass
+    it returns less, so that all ranks finish together. */
+static uint64_t choose_size (const peers_t *peers, const peer_t *peer, uint64_t every,
+                             uint64_t untrained)
+{
+    const double time_ns =
+        fmax ((double)every * peers->batch_ns / 4, LEASE_NS_MIN + 2 * (double)peer->state.trip_ns);
+    const double usual = fmax (LEASE_BATCHES_MIN, time_ns / peer->batch_ns);
+    const double share = (double)untrained / (peer->batch_ns * peers->speed);
+    /*  All would wait for a last batch of a slow rank. */
+    const double fair = peer->batch_ns <= 2 * peers->batch_ns ? ceil (share) : floor (share);
+    return (uint64_t)fmax (0, fmin (usual, fair - (double)peer->held));
+}
+
+static void revoke_stalled (peers_t *peers, interval_t range)
+{
+    for (peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
+        if (!peer->is_healthy && intervals_size_within (&peer->leased, range.start, range.stop)) {
+            intervals_remove (&peer->leased, range.start, range.stop);
+            peer_change_leases (peer);
+        }
+}
+
+static void grant (grants_t *self, peers_t *peers, peer_t *peer, uint64_t size)
+{
+    for (int i = 0; size && i < LEASE_RANGES_MAX && (self->free.count || self->stalled.count);
+         i++) {
+        const bool is_free = self->free.count;
+        /*  A stalled rank that returns begins with its lowest batches. */
+        const interval_t range = is_free ? intervals_take_first (&self->free, size)
+                                         : intervals_take_last (&self->stalled, size);
+        if (!is_free)
+            revoke_stalled (peers, range);
+        add_lease (peer, range);
+        size -= range.stop - range.start;
+    }
+}
+
+/*  ---- the end of a pass ---------------------------------------------------------------------- */
+
+typedef struct {
+    peer_t *peer;
+    double needs_ns; /* for its leases that no other rank has taken */
+} slowest_t;
+
+static slowest_t find_slowest (const grants_t *self, peers_t *peers, int64_t now_ns)
+{
+    slowest_t slowest = {0};
+    for (peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
+        uint64_t own = 0;
+        for (size_t i = 0; peer->is_healthy && i < peer->leased.count; i++) {
+            const interval_t *range = &peer->leased.items[i];
+            own += range->stop - range->start -
+                   intervals_size_within (&self->taken, range->start, range->stop);
+        }
+        const double needs_ns = (double)own * peer->batch_ns - (double)(now_ns - peer->heard_ns);
+        if (needs_ns > slowest.needs_ns)
+            slowest = (slowest_t){peer, needs_ns};
+    }
+    return slowest;
+}
+
+/*  Moves the last batches of the slowest rank to an idle one, so that both finish together. They are
+    trained twice only if the slow rank has already handed them to its loader. */
+static bool take_over (grants_t *self, const slowest_t *slowest, peer_t *idle)
+{
+    peer_t *slow = slowest->peer;
+    const double gain_ns = slowest->needs_ns - 2 * (double)idle->state.trip_ns;
+    if (slow == idle || gain_ns <= 2 * idle->batch_ns || PLANTED (NO_TAKE_OVER))
+        return false;
+    intervals_t own = {0};
+    intervals_assign (&own, &slow->leased);
+    intervals_subtract (&own, &self->taken);
+    const interval_t range = intervals_take_last (
+        &own, (uint64_t)fmax (1, fmin (gain_ns / (slow->batch_ns + idle->batch_ns),
+                                       (double)COORDINATION_BATCHES_MAX)));
+    array_free (&own);
+    intervals_remove (&slow->leased, range.start, range.stop);
+    peer_change_leases (slow);
+    intervals_add (&self->taken, range.start, range.stop);
+    self->taken.count = least_of (self->taken.count, COORDINATION_GROUP_RANGES_MAX);
+    add_lease (idle, range);
+    return true;
+}
+
+void grants_make (grants_t *self, peers_t *peers, const position_t *position, int64_t now_ns)
+{
+    const uint64_t untrained = intervals_size (&self->untrained);
+    peer_t *const end = peers->items + peers->count;
+    for (peer_t *peer = peers->items; peer < end; peer++)
+        if (wants_lease (peer))
+            grant (self, peers, peer,
+                   choose_size (peers, peer, position->counters.pace.every, untrained));
+    if (self->free.count || self->stalled.count)
+        return;
+    slowest_t slowest = find_slowest (self, peers, now_ns);
+    int takings = 0;
+    for (peer_t *peer = peers->items; peer < end && slowest.peer && takings < TAKINGS_MAX; peer++)
+        if (wants_lease (peer) && !peer->held && take_over (self, &slowest, peer)) {
+            slowest = find_slowest (self, peers, now_ns);
+            takings++;
+        }
+}
+
+void grants_clear (grants_t *self, peers_t *peers)
+{
+    self->taken.count = 0;
+    for (peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
+        peer->held = peer->leased.count = peer->lease_serial = 0;
+}
+
+void grants_free (grants_t *self)
+{
+    array_free (&self->untrained);
+    array_free (&self->free);
+    array_free (&self->stalled);
+    array_free (&self->taken);
+}

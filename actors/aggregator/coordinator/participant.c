@@ -1,0 +1,748 @@
+#include "actors/aggregator/coordinator/participant.h"
+
+#include "actors/aggregator/coordinator/timelines.h"
+#include "runtime/planted.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#define MS_NS(ms)           (UINT64_C (1000000) * (ms))
+#define STALL_NS_MIN        MS_NS (2000)
+#define UNKNOWN_DELIVERY_NS MS_NS (10000)
+#define SETS_PERIOD_NS      MS_NS (2000)
+#define PIECE_NS            MS_NS (50)  /* of work that the program gets at once */
+#define QUEUE_NS_MIN        MS_NS (100) /* of work in the queue, besides the time for a request */
+#define SAMPLE_NS_MIN       1000000     /* the batches of one step may be reported one by one */
+
+enum {
+    QUEUE_BATCHES_MIN = 16,
+    ISSUED_MAX = 65536,
+    UNMERGED_MAX = COORDINATION_RANK_RANGES_MAX / 2,
+    OPEN_ROUNDS_MAX = 2,
+    SMALL_NOTE = 1024,
+};
+
+/*  ---- timelines ------------------------------------------------------------------------------ */
+
+static void end_stint (participant_t *self)
+{
+    stint_t *stint = &self->stint;
+    free ((void *)stint->pass.note.data);
+    holdings_free (&stint->holdings);
+    buffer_free (&stint->restore.ready);
+    buffer_free (&stint->restore.waiting);
+    array_free (&stint->expected[0]);
+    array_free (&stint->expected[1]);
+    *stint = (stint_t){.base_round = self->position.counters.opened};
+    self->counted = self->fresh;
+    self->is_founder = false;
+    self->is_due = true;
+    self->changes++;
+}
+
+void participant_init (participant_t *self, uint64_t rank, uint64_t world)
+{
+    *self = (participant_t){.rank = rank, .world = world};
+}
+
+void participant_free (participant_t *self)
+{
+    end_stint (self);
+    position_free (&self->position);
+    position_free (&self->founding);
+}
+
+static int check_model (const participant_t *self, const group_counters_t *counters,
+                        const char *whose, nexus_error_t *error)
+{
+    if (counters->model == self->model && counters->fragments == self->fragments)
+        return 0;
+    return nexus_error_set (error, NEXUS_INVALID,
+                            "rank %" PRIu64 " has another model than %s (hash %016" PRIx64
+                            " in %" PRIu64 " fragments, not %016" PRIx64 " in %" PRIu64
+                            "): all must have the same parameters in the same order",
+                            self->rank, whose, self->model, self->fragments, counters->model,
+                            counters->fragments);
+}
+
+static void check_fit (participant_t *self)
+{
+    const pass_opening_t *own = &self->stint.pass, *agreed = &self->position.opening;
+    if (!position_timeline (&self->position) ||
+        check_model (self, &self->position.counters, "the other ranks", &self->failure) < 0)
+        return;
+    if (own->begun == agreed->begun && own->batches != agreed->batches)
+        nexus_error_set (&self->failure, NEXUS_INVALID,
+                         "pass %" PRIu64 " has %" PRIu64 " batches on rank %" PRIu64 " and %" PRIu64
+                         " on another rank: all ranks must have the same data and batch size",
+                         own->begun - 1, own->batches, self->rank, agreed->batches);
+}
+
+void participant_open (participant_t *self, uint64_t model, uint64_t seed, uint64_t fragments)
+{
+    self->is_open = self->is_due = true;
+    self->has_left = false;
+    self->model = model;
+    self->seed = seed;
+    self->fragments = fragments;
+    self->failure = (nexus_error_t){0};
+    check_fit (self);
+}
+
+void participant_close (participant_t *self)
+{
+    participant_train (self, 0, 0);
+    position_free (&self->founding);
+    self->is_open = false;
+    self->has_left = self->is_due = true;
+}
+
+int participant_begin_timeline (participant_t *self, const void *saved, size_t size,
+                                uint64_t *ret_timeline, nexus_error_t *error)
+{
+    const group_counters_t *known = &self->position.counters;
+    position_t position = {
+        .counters = {.model = self->model, .seed = self->seed, .fragments = self->fragments}};
+    if (!self->is_founder)
+        return nexus_error_set (error, NEXUS_CONFLICT,
+                                "rank %" PRIu64 " is not the founder: wait for the next timeline",
+                                self->rank);
+    if (saved && (position_restore (&position, saved, size, error) < 0 ||
+                  check_model (self, &position.counters, "the checkpoint", error) < 0)) {
+        position_free (&position);
+        return -1;
+    }
+    const uint64_t timeline =
+        timelines_next (most_of (most_of (known->timeline, known->lost),
+                                 most_of (self->founded, position.counters.timeline)),
+                        self->epoch, self->rank, self->world);
+    if (timeline > COORDINATION_COUNT_MAX) {
+        position_free (&position);
+        return nexus_error_set (error, NEXUS_CORRUPT, "no timeline is left above the last one");
+    }
+    *ret_timeline = self->founded = position.counters.timeline = timeline;
+    position.counters.lost = 0;
+    position_free (&self->founding);
+    self->founding = position;
+    self->is_due = true;
+    return 0;
+}
+
+int participant_publish_timeline (participant_t *self, nexus_error_t *error)
+{
+    const group_counters_t known = self->position.counters;
+    if (!self->founding.counters.timeline)
+        return nexus_error_set (error, NEXUS_INVALID, "this rank has not begun a timeline");
+    /*  Another founder may have replaced this one. */
+    if (self->founding.counters.timeline > most_of (known.timeline, known.lost)) {
+        position_free (&self->position);
+        self->position = self->founding;
+        self->position.counters.lost = known.lost;
+        self->founding = (position_t){0};
+        end_stint (self);
+        position_save (&self->position, &self->stint.restore.ready);
+        self->sends_position = true;
+        self->waits_for[0] = '\0';
+    }
+    position_free (&self->founding);
+    return 0;
+}
+
+void participant_lose_timeline (participant_t *self, uint64_t timeline)
+{
+    group_counters_t *counters = &self->position.counters;
+    const uint64_t before = position_timeline (&self->position);
+    if (timeline <= most_of (counters->timeline, self->founded))
+        counters->lost = most_of (counters->lost, timeline);
+    if (position_timeline (&self->position) != before)
+        end_stint (self);
+    self->is_due = true;
+}
+
+void participant_train (participant_t *self, uint64_t timeline, int64_t now_ns)
+{
+    stint_t *stint = &self->stint;
+    const bool trains = timeline && timeline == position_timeline (&self->position);
+    if (trains == stint->trains)
+        return;
+    stint->trains = trains;
+    stint->is_working = stint->is_leader = false;
+    stint->credit = stint->wants_round = 0;
+    stint->holdings.queued.count = stint->holdings.issued.count = 0;
+    stint->holdings.unmerged.count = 0;
+    if (trains)
+        self->active_ns = self->step_ns = now_ns;
+    else
+        stint->base_round = self->position.counters.opened;
+    sends_init (&stint->sends, trains ? self->fragments : 0, stint->base_round, self->batches);
+    self->is_due = true;
+}
+
+void participant_propose (participant_t *self, const merge_pace_t *pace)
+{
+    self->is_due |= !record_equal (&merge_pace_record, pace, &self->proposal);
+    self->proposal = *pace;
+}
+
+void participant_touch (participant_t *self, int64_t now_ns)
+{
+    self->active_ns = now_ns;
+    self->is_due |= self->seems_stalled;
+    self->seems_stalled = false;
+}
+
+/*  ---- passes and leases ---------------------------------------------------------------------- */
+
+static merge_pace_t current_pace (const participant_t *self)
+{
+    const merge_pace_t *agreed = &self->position.counters.pace;
+    if (self->proposal.every && (self->stint.is_leader || !agreed->every))
+        return self->proposal;
+    return agreed->every ? *agreed : (merge_pace_t){.learning_rate = 1};
+}
+
+static bool takes_leases (const participant_t *self)
+{
+    const stint_t *stint = &self->stint;
+    return stint->trains && position_has_leases (&self->position) &&
+           stint->pass.begun == self->position.opening.begun && stint->ends < stint->pass.begun;
+}
+
+static bool is_idle (const holdings_t *holdings)
+{
+    return !holdings->queued.count && !holdings->issued.count;
+}
+
+/*  Returns whether the shards would reject what the rank trains now. */
+static bool is_stale (const participant_t *self)
+{
+    return sends_lowest_ended (&self->stint.sends).round +
+                   COORDINATION_VERSIONS_MAX * self->fragments <
+               self->position.counters.opened &&
+           !PLANTED (TRAIN_ON_STALE_BASE);
+}
+
+static bool wants_lease (const participant_t *self)
+{
+    const holdings_t *holdings = &self->stint.holdings;
+    const uint64_t ahead_ns = QUEUE_NS_MIN + 2 * self->trips.high_ns;
+    const uint64_t ahead = self->steps.unit_ns ? ahead_ns / self->steps.unit_ns : 0;
+    return self->stint.trains && self->stint.pass.batches &&
+           self->stint.pass.begun > most_of (self->position.counters.passes, self->stint.ends) &&
+           holdings->unmerged.count < UNMERGED_MAX && !is_stale (self) &&
+           intervals_size (&holdings->queued) < most_of (QUEUE_BATCHES_MIN, ahead);
+}
+
+void participant_begin_pass (participant_t *self, const pass_opening_t *pass, int64_t now_ns)
+{
+    stint_t *stint = &self->stint;
+    participant_touch (self, now_ns);
+    if (!position_timeline (&self->position) || pass->begun <= self->position.counters.passes ||
+        pass->begun < stint->pass.begun)
+        return;
+    position_copy_opening (&stint->pass, pass);
+    stint->holdings.issued.count = stint->holdings.queued.count = 0;
+    stint->is_working = self->is_due = true;
+    self->sends_position |=
+        pass->note.size > SMALL_NOTE && pass->begun > self->position.opening.begun;
+    check_fit (self);
+}
+
+void participant_end_pass (participant_t *self, uint64_t number, int64_t now_ns)
+{
+    participant_touch (self, now_ns);
+    if (self->stint.trains &&
+        number >= most_of (self->position.counters.passes, self->stint.ends)) {
+        self->stint.ends = number + 1;
+        self->is_due = true;
+    }
+}
+
+participant_lease_t participant_next_lease (participant_t *self, int64_t now_ns)
+{
+    holdings_t *holdings = &self->stint.holdings;
+    participant_touch (self, now_ns);
+    if (!takes_leases (self))
+        return (participant_lease_t){0};
+    self->stint.is_working = true;
+    if (!holdings->queued.count || holdings->issued.count >= ISSUED_MAX || is_stale (self))
+        return (participant_lease_t){0};
+    if (!holdings->issued.count)
+        self->step_ns = now_ns;
+    const bool wanted = wants_lease (self);
+    /*  The first samples may be far too short. */
+    const uint64_t size = self->steps.count > 2 ? PIECE_NS / self->steps.unit_ns : 1;
+    const interval_t range = holdings_issue (holdings, most_of (1, size));
+    const uint64_t start = range.start & COORDINATION_BATCHES_MAX;
+    self->is_due |= wants_lease (self) != wanted;
+    return (participant_lease_t){self->position.counters.passes,
+                                 range.start >> COORDINATION_PASS_SHIFT, start,
+                                 start + range.stop - range.start};
+}
+
+static void measure_step (participant_t *self, uint64_t batches, int64_t now_ns)
+{
+    self->short_ns += now_ns - self->step_ns;
+    self->short_batches += batches;
+    self->step_ns = now_ns;
+    if (self->short_ns < SAMPLE_NS_MIN)
+        return;
+    samples_add (&self->steps, self->short_ns, self->short_batches);
+    self->short_ns = 0;
+    self->short_batches = 0;
+    self->is_due |= self->steps.count <= 2;
+}
+
+static issued_t *find_issued (const participant_t *self, const participant_lease_t *lease)
+{
+    if (!lease || lease->number != self->position.counters.passes)
+        return NULL;
+    return holdings_find_issued (&self->stint.holdings,
+                                 (interval_t){position_place (lease->origin, lease->start),
+                                              position_place (lease->origin, lease->stop)});
+}
+
+int participant_trained (participant_t *self, const participant_lease_t *lease, uint64_t batches,
+                         int64_t now_ns, nexus_error_t *error)
+{
+    stint_t *stint = &self->stint;
+    issued_t *issued = find_issued (self, lease);
+    const uint64_t most = issued ? issued->range.stop - issued->next : UINT32_MAX;
+    if (batches > most)
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "%" PRIu64
+                                " batches are reported as trained: expected at most %" PRIu64,
+                                batches, most);
+    participant_touch (self, now_ns);
+    if (!stint->trains || !batches)
+        return 0;
+    measure_step (self, batches, now_ns);
+    self->batches += batches;
+    const uint64_t every = current_pace (self).every;
+    /*  Rounds that could not open in time are not made up for. */
+    stint->credit = least_of (stint->credit, every ? every - 1 : 0) + batches * self->fragments;
+    stint->is_working |= issued || !lease;
+    if (issued) {
+        const interval_t range =
+            holdings_train (&stint->holdings, issued, batches, stint->sends.serial);
+        if (lease->origin == lease->number)
+            self->fresh +=
+                batches - intervals_size_within (&self->position.trained, range.start, range.stop);
+        self->is_due |= is_idle (&stint->holdings);
+    } else if (!lease) {
+        self->streamed += batches;
+        self->fresh += batches;
+    }
+    return 0;
+}
+
+/*  ---- rounds --------------------------------------------------------------------------------- */
+
+static duties_t find_duties (const participant_t *self)
+{
+    const group_counters_t *counters = &self->position.counters;
+    return (duties_t){.opened = counters->opened,
+                      .closing = counters->closing,
+                      .required = self->stint.is_working
+                                      ? counters->opened
+                                      : most_of (counters->closing, self->stint.wants_round),
+                      .batches = self->batches};
+}
+
+static bool has_unmerged (const participant_t *self)
+{
+    return self->stint.trains && sends_lowest_ended (&self->stint.sends).batches < self->batches;
+}
+
+static void want_cycle (participant_t *self)
+{
+    self->stint.wants_round =
+        least_of (self->position.counters.opened + self->fragments, COORDINATION_COUNT_MAX);
+    self->is_due = true;
+}
+
+void participant_request_cycle (participant_t *self, int64_t now_ns)
+{
+    participant_touch (self, now_ns);
+    self->stint.is_working = false;
+    if (self->stint.trains)
+        want_cycle (self);
+}
+
+/*  For a rank that owes no round: its own sends on their way are then the open rounds. */
+static bool may_open_round (participant_t *self)
+{
+    stint_t *stint = &self->stint;
+    const uint64_t every = current_pace (self).every, next = self->position.counters.opened + 1;
+    /*  After its last lease, the next round should belong to the closing cycle. */
+    const bool may_be_at_end = stint->pass.batches && is_idle (&stint->holdings);
+    return stint->is_working && !may_be_at_end && every && stint->credit >= every &&
+           next <= least_of (stint->round_limit, COORDINATION_COUNT_MAX) &&
+           stint->sends.flying < OPEN_ROUNDS_MAX &&
+           !sends_is_flying (sends_of_round (&stint->sends, next));
+}
+
+static void open_rounds (participant_t *self)
+{
+    const stint_t *stint = &self->stint;
+    if (may_open_round (self)) {
+        self->position.counters.opened++;
+        self->is_due = true;
+    } else if ((!stint->is_working || stint->holdings.unmerged.count >= UNMERGED_MAX) &&
+               has_unmerged (self) && !stint->sends.flying &&
+               stint->wants_round <= self->position.counters.opened) {
+        want_cycle (self); /* no other round would merge these batches */
+    }
+}
+
+static bool is_closing (const participant_t *self, uint64_t round)
+{
+    return round <= self->position.counters.closing;
+}
+
+participant_round_t participant_next_round (participant_t *self, int64_t now_ns)
+{
+    stint_t *stint = &self->stint;
+    duties_t duties = find_duties (self);
+    participant_touch (self, now_ns);
+    if (stint->trains && !sends_owes (&stint->sends, &duties)) {
+        open_rounds (self);
+        duties = find_duties (self);
+    }
+    const uint64_t round = sends_choose (&stint->sends, &duties);
+    if (!round)
+        return (participant_round_t){0};
+    const uint64_t fragment = (round - 1) % self->fragments;
+    return (participant_round_t){.number = round,
+                                 .fragment = fragment,
+                                 .pace = current_pace (self),
+                                 .grace_ns = stint->grace_ns[is_closing (self, round)],
+                                 .expected = &stint->expected[is_closing (self, round)],
+                                 .is_closing =
+                                     stint->sends.fragments[fragment].begun.round <
+                                     sends_last_round (&stint->sends, fragment, duties.closing)};
+}
+
+uint64_t participant_send (participant_t *self, uint64_t round, int64_t now_ns)
+{
+    stint_t *stint = &self->stint;
+    const merge_pace_t pace = current_pace (self);
+    participant_touch (self, now_ns);
+    if (!stint->trains || !round || round > self->position.counters.opened)
+        return 0;
+    fragment_sends_t *fragment = sends_of_round (&stint->sends, round);
+    if (sends_is_flying (fragment) || round <= fragment->begun.round)
+        return 0;
+    fragment->begun = (send_t){round, ++stint->sends.serial, self->batches};
+    fragment->begun_ns = now_ns;
+    fragment->grace_ns = stint->grace_ns[is_closing (self, round)];
+    fragment->waits = pace.waits;
+    stint->sends.flying++;
+    stint->credit -= least_of (stint->credit, pace.every);
+    return self->batches - fragment->ended.batches;
+}
+
+/*  A round that has closed after the position was taken contains all pushes that were late then. */
+static void cover_restore_point (participant_t *self, const send_t *send, bool is_late)
+{
+    restore_point_t *point = &self->stint.restore;
+    if ((send->serial > point->serial && !is_late) ||
+        send->round > point->opened + COORDINATION_VERSIONS_MAX * self->fragments)
+        point->covered |= UINT64_C (1) << (send->round - 1) % self->fragments;
+    if (point->waiting.size &&
+        (point->covered == UINT64_MAX >> (64 - self->fragments) || PLANTED (SAVE_TOO_EARLY))) {
+        buffer_free (&point->ready);
+        point->ready = point->waiting;
+        point->waiting = (buffer_t){0};
+    }
+}
+
+void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bool is_late,
+                       int64_t now_ns)
+{
+    stint_t *stint = &self->stint;
+    participant_touch (self, now_ns);
+    fragment_sends_t *fragment =
+        stint->trains && round ? sends_of_round (&stint->sends, round) : NULL;
+    if (!fragment || !sends_is_flying (fragment) || fragment->begun.round != round)
+        return;
+    /*  The grace follows these samples, so they must not follow the grace. */
+    const int64_t took_ns = now_ns - fragment->begun_ns, grace_ns = (int64_t)fragment->grace_ns;
+    samples_add (&self->deliveries, took_ns - (took_ns > grace_ns && !is_late ? grace_ns : 0), 1);
+    if (fragment->waits)
+        self->step_ns = now_ns;
+    if (is_accepted)
+        cover_restore_point (self, &fragment->begun, is_late);
+    else if (!PLANTED (REJECTED_IS_MERGED))
+        holdings_reject (&stint->holdings, fragment->ended.serial, fragment->begun.serial);
+    fragment->ended = fragment->begun;
+    stint->sends.flying--;
+    holdings_merge (&stint->holdings,
+                    PLANTED (ONE_FRAGMENT_MERGES) ? fragment->ended.serial
+                                                  : sends_lowest_ended (&stint->sends).serial,
+                    &self->position.done);
+    self->is_due = true;
+}
+
+/*  ---- the status ----------------------------------------------------------------------------- */
+
+/*  Adds the rank's batches that the coordinator has not counted yet. */
+static uint64_t estimate_progress (const participant_t *self)
+{
+    const position_t *position = &self->position;
+    const uint64_t progress = position_progress (position) + self->fresh - self->counted;
+    return position_has_leases (position)
+               ? least_of (progress, position->counters.before + position->opening.batches)
+               : progress;
+}
+
+participant_status_t participant_status (participant_t *self)
+{
+    stint_t *stint = &self->stint;
+    const group_counters_t *counters = &self->position.counters;
+    const duties_t duties = find_duties (self);
+    participant_status_t status = {
+        .timeline = position_timeline (&self->position),
+        .seed = self->seed,
+        .is_answered = self->answered_sequence,
+        .is_founder = self->is_founder,
+        .is_merged = !has_unmerged (self) && !stint->sends.flying &&
+                     !sends_owes (&stint->sends, &duties) && stint->wants_round <= counters->opened,
+        .waits_for = self->answered_sequence && !self->is_unanswered
+                         ? self->waits_for
+                         : "the coordinator, beside the first aggregator, does not answer"};
+    if (!status.timeline)
+        return status;
+    stint->progress = most_of (stint->progress, estimate_progress (self));
+    status.seed = counters->seed;
+    status.cycle = counters->opened / counters->fragments;
+    status.passes = counters->passes;
+    status.begun = self->position.opening.begun;
+    status.progress = stint->progress;
+    if (position_is_open (&self->position))
+        status.pass_progress = stint->progress - least_of (stint->progress, counters->before);
+    status.repeated =
+        counters->batches - least_of (counters->batches, position_progress (&self->position));
+    status.dropped = stint->dropped;
+    status.ranks = stint->ranks;
+    status.is_leader = stint->is_leader;
+    return status;
+}
+
+/*  ---- reports -------------------------------------------------------------------------------- */
+
+int64_t participant_period_ns (const participant_t *self)
+{
+    return (int64_t)MS_NS (most_of (200, self->running));
+}
+
+/*  Returns for how long the rank should count as healthy if no further report arrives. */
+static uint64_t find_patience (const participant_t *self, int64_t now_ns)
+{
+    const sends_t *sends = &self->stint.sends;
+    const uint64_t delivery_ns = !sends->flying           ? 0
+                                 : self->deliveries.count ? self->deliveries.high_ns
+                                                          : UNKNOWN_DELIVERY_NS;
+    const uint64_t limit_ns = most_of (STALL_NS_MIN, 3 * (self->steps.high_ns + delivery_ns));
+    const uint64_t quiet_ns = now_ns > self->active_ns ? (uint64_t)(now_ns - self->active_ns) : 0;
+    uint64_t grace_ns = 0;
+    for (uint64_t i = 0; i < sends->count; i++)
+        if (sends_is_flying (&sends->fragments[i]))
+            grace_ns = most_of (grace_ns, sends->fragments[i].grace_ns);
+    if (quiet_ns >= limit_ns + grace_ns && !PLANTED (STALL_UNNOTICED))
+        return 0;
+    return least_of (limit_ns, limit_ns + grace_ns - quiet_ns) +
+           2 * (uint64_t)participant_period_ns (self) + 2 * self->trips.high_ns;
+}
+
+/*  Returns the duration of the current step if that is far above the usual one; else 0. */
+static uint64_t find_overrun (const participant_t *self, int64_t now_ns)
+{
+    const stint_t *stint = &self->stint;
+    const bool is_in_step =
+        stint->holdings.issued.count || (stint->is_working && !stint->pass.batches);
+    if (!is_in_step || (stint->sends.flying && current_pace (self).waits) || now_ns < self->step_ns)
+        return 0;
+    const uint64_t busy_ns = least_of ((uint64_t)(now_ns - self->step_ns), COORDINATION_COUNT_MAX);
+    return busy_ns > (self->steps.count ? 3 * self->steps.high_ns : STALL_NS_MIN) ? busy_ns : 0;
+}
+
+static rank_state_t describe (const participant_t *self, int64_t now_ns)
+{
+    const stint_t *stint = &self->stint;
+    const uint64_t overrun_ns = find_overrun (self, now_ns);
+    return (rank_state_t){.trains = stint->trains && !self->failure.code,
+                          .contributes = stint->is_working || has_unmerged (self),
+                          .has_left = self->has_left,
+                          .wants_lease = wants_lease (self),
+                          .founding = self->founding.counters.timeline,
+                          .begun = stint->pass.begun,
+                          .ends = stint->ends,
+                          .wants_round = stint->wants_round,
+                          .completed = sends_lowest_ended (&stint->sends).round,
+                          .batches = least_of (self->batches, COORDINATION_COUNT_MAX),
+                          .streamed = least_of (self->streamed, COORDINATION_COUNT_MAX),
+                          .fresh = least_of (self->fresh, COORDINATION_COUNT_MAX),
+                          .patience_ns = find_patience (self, now_ns),
+                          .batch_ns = most_of (self->steps.unit_ns, overrun_ns),
+                          .step_ns = most_of (self->steps.mean_ns, overrun_ns),
+                          .delivery_ns = self->deliveries.mean_ns,
+                          .trip_ns = self->trips.mean_ns,
+                          .proposal = self->proposal};
+}
+
+static record_ints_t encode_and_clear (intervals_t *places, arena_t *arena)
+{
+    const record_ints_t pairs = intervals_encode (places, COORDINATION_RANK_RANGES_MAX, arena);
+    array_free (places);
+    return pairs;
+}
+
+rank_report_t participant_report (participant_t *self, int64_t now_ns, arena_t *arena)
+{
+    stint_t *stint = &self->stint;
+    intervals_t places = {0};
+    const uint64_t sequence = self->sequence = most_of (self->sequence + 1, (uint64_t)now_ns);
+    /*  The second coordinator gets no directives, so it learns the sets from time to time. */
+    const bool with_sets = self->sends_position ||
+                           (self->has_new_sets && sequence - self->sets_sequence >= SETS_PERIOD_NS);
+    rank_report_t report = {
+        .rank = self->rank,
+        .sequence = sequence,
+        .directive = self->directive,
+        .state = describe (self, now_ns),
+        .position = position_encode (&self->position, with_sets, self->sends_position, arena)};
+    if (stint->pass.begun > self->position.opening.begun && !self->failure.code &&
+        (self->sends_position || stint->pass.note.size <= SMALL_NOTE)) {
+        report.offer = stint->pass;
+        report.offer.has_note = true;
+    }
+    holdings_list_leased (&stint->holdings, &places);
+    report.leased = encode_and_clear (&places, arena);
+    holdings_list_unmerged (&stint->holdings, &places);
+    report.unmerged = encode_and_clear (&places, arena);
+    holdings_tell (&stint->holdings, sequence, &places);
+    report.merged = encode_and_clear (&places, arena);
+    self->sets_sequence = with_sets ? sequence : self->sets_sequence;
+    self->position_sequence = self->sends_position ? sequence : self->position_sequence;
+    self->has_new_sets &= !with_sets;
+    self->seems_stalled = !report.state.patience_ns;
+    self->is_unanswered =
+        sequence - self->answered_sequence > 5 * STALL_NS_MIN + 3 * self->trips.high_ns;
+    self->is_due = self->sends_position = false;
+    return report;
+}
+
+/*  ---- directives ----------------------------------------------------------------------------- */
+
+static void take_position (participant_t *self, const group_position_t *other)
+{
+    stint_t *stint = &self->stint;
+    position_t *position = &self->position;
+    const group_counters_t before = position->counters;
+    const uint64_t timeline = position_timeline (position);
+    const bool had_leases = position_has_leases (position);
+    position_join (position, other);
+    self->has_new_sets |= other->has_sets;
+    if (position_timeline (position) != timeline) {
+        end_stint (self);
+        return;
+    }
+    const bool closes = position->counters.closing > before.closing;
+    if (position->counters.passes > before.passes) {
+        stint->holdings.queued.count = stint->holdings.issued.count = 0;
+        self->counted = had_leases ? self->fresh : self->counted;
+    }
+    if (stint->pass.begun <= position->counters.passes && (closes || stint->pass.batches))
+        stint->is_working = false;
+    /*  It has sent a round of the closing cycle as an ordinary one, so others may be late in it. */
+    for (uint64_t i = 0; closes && i < stint->sends.count; i++)
+        if (stint->sends.fragments[i].begun.round + self->fragments > position->counters.closing &&
+            stint->sends.fragments[i].begun.round)
+            want_cycle (self);
+}
+
+static void take_restore_point (participant_t *self)
+{
+    restore_point_t *point = &self->stint.restore;
+    if (point->waiting.size && point->serial != self->stint.sends.serial)
+        return;
+    position_save (&self->position, &point->waiting);
+    point->serial = self->stint.sends.serial;
+    point->opened = self->position.counters.opened;
+    point->covered = 0;
+}
+
+/*  Takes what a directive says about the rank's timeline. */
+static void take_orders (participant_t *self, const rank_directive_t *directive)
+{
+    stint_t *stint = &self->stint;
+    const round_plan_t *plans[] = {&directive->plan, &directive->closing_plan};
+    const uint64_t queued = intervals_size (&stint->holdings.queued);
+    for (size_t i = 0; i < 2; i++) {
+        intervals_decode (&stint->expected[i], &plans[i]->expected);
+        intervals_remove (&stint->expected[i], self->world, UINT64_MAX);
+        stint->grace_ns[i] = plans[i]->grace_ns;
+    }
+    self->position.counters.pace = directive->position.counters.pace;
+    self->changes += directive->round_limit > stint->round_limit &&
+                     stint->round_limit <= self->position.counters.opened;
+    stint->round_limit = directive->round_limit;
+    stint->is_leader = directive->is_leader && stint->trains;
+    stint->ranks = directive->ranks;
+    holdings_confirm (&stint->holdings, directive->sequence);
+    if (directive->position.counters.passes != self->position.counters.passes)
+        return;
+    stint->dropped = directive->dropped;
+    self->counted = most_of (self->counted, least_of (directive->fresh, self->fresh));
+    if (directive->position.has_sets)
+        take_restore_point (self);
+    if (takes_leases (self))
+        holdings_set_queue (&stint->holdings, &directive->leased, &self->position.done);
+    if (intervals_size (&stint->holdings.queued) != queued) {
+        self->is_due = true;
+        self->changes++;
+    }
+}
+
+static bool is_same_status (const participant_status_t *a, const participant_status_t *b)
+{
+    return a->passes == b->passes && a->begun == b->begun && a->progress == b->progress &&
+           a->dropped == b->dropped && a->ranks == b->ranks && a->is_answered == b->is_answered &&
+           a->is_founder == b->is_founder && a->is_leader == b->is_leader &&
+           a->is_merged == b->is_merged;
+}
+
+void participant_receive (participant_t *self, const rank_directive_t *directive, int64_t now_ns)
+{
+    const char *waits_for = directive->waits_for ? directive->waits_for : "";
+    if (directive->sequence > self->sequence || !position_is_valid (&directive->position) ||
+        !intervals_are_valid (&directive->leased) ||
+        !intervals_are_valid (&directive->plan.expected) ||
+        !intervals_are_valid (&directive->closing_plan.expected))
+        return;
+    if (directive->wants_position && directive->sequence >= self->position_sequence)
+        self->sends_position = self->is_due = true;
+    const bool is_overtaken = self->directive - directive->serial < 1000; /* or a duplicate */
+    if (!directive->decides || is_overtaken || directive->sequence < self->answered_sequence)
+        return;
+    const participant_status_t before = participant_status (self);
+    const uint64_t opened = self->position.counters.opened;
+    if (directive->sequence > self->answered_sequence)
+        samples_add (&self->trips, now_ns - (int64_t)directive->sequence, 1);
+    self->answered_sequence = directive->sequence;
+    self->is_unanswered = false;
+    self->directive = directive->serial;
+    self->founded = most_of (self->founded, directive->founded);
+    take_position (self, &directive->position);
+    const uint64_t timeline = position_timeline (&self->position);
+    if (timeline && directive->position.counters.timeline == timeline)
+        take_orders (self, directive);
+    self->is_founder = directive->is_founder && !timeline;
+    check_fit (self);
+    const participant_status_t after = participant_status (self);
+    self->changes += !is_same_status (&before, &after) ||
+                     opened != self->position.counters.opened ||
+                     strcmp (self->waits_for, waits_for) != 0 || self->failure.code;
+    snprintf (self->waits_for, sizeof (self->waits_for), "%s", waits_for);
+}

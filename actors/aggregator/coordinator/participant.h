@@ -1,0 +1,138 @@
+/*  participant - the state machine of a rank in an elastic job
+
+    It has two sides. The program calls it for each batch and round; nexus_elastic.h describes these
+    calls. The actor (participant_actor.h) takes its reports and gives it directives. It answers the
+    program from its own state, so no call waits for the network.
+
+        holdings    its batches
+        sends       its rounds
+        samples     its times
+
+    Pure functions. The caller serialises them.
+*/
+#pragma once
+
+#include "actors/aggregator/coordinator/holdings.h"
+#include "actors/aggregator/coordinator/position.h"
+#include "actors/aggregator/coordinator/samples.h"
+#include "actors/aggregator/coordinator/sends.h"
+
+/*  A position for checkpoints. It must wait until the base contains all that it calls merged: a push
+    that came late is merged, but changes the parameters only in the next round. */
+typedef struct {
+    buffer_t ready, waiting;
+    uint64_t serial, opened; /* the last send and round when waiting was taken */
+    uint64_t covered;        /* a bit for each fragment whose base has caught up since */
+} restore_point_t;
+
+/*  What a rank forgets when the timeline changes. */
+typedef struct {
+    bool trains;
+    bool is_working;     /* it is in a pass; otherwise it sends only what it must */
+    uint64_t base_round; /* its base, if it reads one now, has at least this round */
+    pass_opening_t pass; /* that the program has entered; owns its note */
+    uint64_t ends, wants_round;
+    uint64_t credit;   /* batches times fragments since its last sends */
+    uint64_t progress; /* the highest that the program has seen */
+    holdings_t holdings;
+    sends_t sends;
+    restore_point_t restore;
+    /*  From the last directive. */
+    bool is_leader;
+    uint64_t ranks, dropped, round_limit;
+    intervals_t expected[2]; /* by "is closing" */
+    uint64_t grace_ns[2];
+} stint_t;
+
+typedef struct {
+    uint64_t rank, world;
+    uint64_t epoch, running; /* as in the view; the actor sets them */
+
+    /*  The program. */
+    bool is_open, has_left;
+    uint64_t model, seed, fragments;
+    merge_pace_t proposal;
+    nexus_error_t failure; /* this rank does not fit to the group */
+    position_t founding;   /* begun and not published */
+    uint64_t batches, streamed, fresh;
+
+    position_t position;
+    stint_t stint;
+    uint64_t changes; /* grows when a directive changes what the program can see */
+
+    /*  Times. */
+    samples_t steps, deliveries, trips;
+    int64_t active_ns; /* the last call of the program */
+    int64_t step_ns;   /* when the current step began */
+    int64_t short_ns;  /* of steps that were too short for a sample */
+    uint64_t short_batches;
+
+    /*  Reports and directives. */
+    bool is_due; /* a report should leave now */
+    bool sends_position, has_new_sets, seems_stalled, is_unanswered;
+    uint64_t sequence; /* of the last report: its time, if that has advanced */
+    uint64_t position_sequence, sets_sequence, answered_sequence;
+    uint64_t directive, counted, founded;
+    bool is_founder;
+    char waits_for[200];
+} participant_t;
+
+void participant_init (participant_t *self, uint64_t rank, uint64_t world);
+void participant_free (participant_t *self);
+
+/*  ---- the actor ------------------------------------------------------------------------------ */
+
+/*  Returns the time between two reports if none is due. */
+int64_t participant_period_ns (const participant_t *self);
+/*  Returns the next report. It borrows from the participant and from the arena. */
+rank_report_t participant_report (participant_t *self, int64_t now_ns, arena_t *arena);
+void participant_receive (participant_t *self, const rank_directive_t *directive, int64_t now_ns);
+
+/*  ---- the program ---------------------------------------------------------------------------- */
+
+typedef struct {
+    uint64_t timeline, seed, cycle, passes, begun;
+    uint64_t progress, pass_progress, repeated, dropped, ranks;
+    bool is_answered, is_founder, is_leader, is_merged;
+    const char *waits_for;
+} participant_status_t;
+
+typedef struct {
+    uint64_t number, origin, start, stop; /* stop 0: none */
+} participant_lease_t;
+
+typedef struct {
+    uint64_t number; /* 0: none */
+    uint64_t fragment, grace_ns;
+    merge_pace_t pace;
+    const intervals_t *expected; /* valid until the next call; the rank itself is expected, too */
+    bool is_closing;
+} participant_round_t;
+
+void participant_open (participant_t *self, uint64_t model, uint64_t seed, uint64_t fragments);
+void participant_close (participant_t *self);
+/*  Notes that the program is not stalled. The calls below that take a time do so, too. */
+void participant_touch (participant_t *self, int64_t now_ns);
+participant_status_t participant_status (participant_t *self);
+
+int participant_begin_timeline (participant_t *self, const void *saved, size_t size,
+                                uint64_t *ret_timeline, nexus_error_t *error);
+int participant_publish_timeline (participant_t *self, nexus_error_t *error);
+void participant_lose_timeline (participant_t *self, uint64_t timeline);
+/*  Begins to train in this timeline, if it is the current one. 0: stops. */
+void participant_train (participant_t *self, uint64_t timeline, int64_t now_ns);
+void participant_propose (participant_t *self, const merge_pace_t *pace);
+
+void participant_begin_pass (participant_t *self, const pass_opening_t *pass, int64_t now_ns);
+void participant_end_pass (participant_t *self, uint64_t number, int64_t now_ns);
+participant_lease_t participant_next_lease (participant_t *self, int64_t now_ns);
+/*  lease may be NULL. */
+int participant_trained (participant_t *self, const participant_lease_t *lease, uint64_t batches,
+                         int64_t now_ns, nexus_error_t *error);
+
+participant_round_t participant_next_round (participant_t *self, int64_t now_ns);
+/*  Returns the weight. */
+uint64_t participant_send (participant_t *self, uint64_t round, int64_t now_ns);
+void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bool is_late,
+                       int64_t now_ns);
+void participant_request_cycle (participant_t *self, int64_t now_ns);

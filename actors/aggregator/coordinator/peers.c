@@ -1,0 +1,67 @@
+#include "actors/aggregator/coordinator/peers.h"
+
+#include "runtime/planted.h"
+
+/*  A leader that tests its model for a short time stays the leader. */
+#define LEADER_PATIENCE_NS INT64_C (60000000000)
+
+void peer_reset (peer_t *self)
+{
+    array_free (&self->unmerged);
+    array_free (&self->leased);
+    *self = (peer_t){0};
+}
+
+void peer_change_leases (peer_t *self)
+{
+    self->lease_serial = self->serial + 1;
+    self->is_due = true;
+}
+
+static void count_speeds (peers_t *self)
+{
+    double known = 0, speed = 0;
+    for (const peer_t *peer = self->items; peer < self->items + self->count; peer++)
+        if (peer->is_in_pass && peer->state.batch_ns) {
+            known++;
+            speed += 1 / (double)peer->state.batch_ns;
+        }
+    self->speed = self->batch_ns = 0;
+    for (peer_t *peer = self->items; peer < self->items + self->count; peer++) {
+        peer->batch_ns = peer->state.batch_ns ? (double)peer->state.batch_ns
+                         : known > 0          ? known / speed
+                                              : 1e9;
+        if (!peer->is_in_pass)
+            continue;
+        self->speed += 1 / peer->batch_ns;
+        if (self->batch_ns <= 0 || peer->batch_ns < self->batch_ns)
+            self->batch_ns = peer->batch_ns;
+    }
+}
+
+void peers_count (peers_t *self, const position_t *position, int64_t now_ns)
+{
+    const uint64_t timeline = position_timeline (position), passes = position->counters.passes;
+    int lowest = PEER_NONE;
+    self->training = self->left = 0;
+    self->leader = PEER_NONE;
+    for (size_t rank = self->count; rank-- > 0;) {
+        peer_t *peer = &self->items[rank];
+        const int64_t overdue_ns = now_ns - peer->heard_ns - (int64_t)peer->state.patience_ns;
+        peer->trains = timeline && peer->timeline == timeline && peer->state.trains;
+        peer->is_healthy = peer->trains && (overdue_ns < 0 || PLANTED (SILENT_IS_HEALTHY));
+        peer->is_in_pass =
+            peer->is_healthy && position_is_open (position) && peer->state.begun == passes + 1;
+        self->training += peer->trains;
+        self->left += peer->state.has_left;
+        if (peer->is_healthy)
+            peer->healthy_ns = now_ns;
+        if (peer->trains)
+            lowest = (int)rank;
+        if (peer->trains && now_ns - peer->healthy_ns < LEADER_PATIENCE_NS)
+            self->leader = (int)rank;
+    }
+    if (self->leader == PEER_NONE)
+        self->leader = lowest;
+    count_speeds (self);
+}

@@ -1,0 +1,124 @@
+#include "actors/aggregator/coordinator/rounds.h"
+
+#include "runtime/planted.h"
+
+#include <math.h>
+
+enum {
+    /*  Cycles that a rank may be behind while ranks train during rounds. An old push has a high weight
+        then, so this is less than the shards permit. */
+    LAG_CYCLES = 2,
+    /*  A rank whose step is longer than so many cycles adds too little to be worth longer cycles. */
+    STEP_CYCLES_MAX = 16,
+};
+#define GRACE_NS_MIN        20e6
+#define GRACE_NS_MAX        3600e9
+#define CLOSING_NS_MIN      2e9
+#define UNKNOWN_DELIVERY_NS 10e9
+
+static bool contributes (const peer_t *peer)
+{
+    return peer->is_healthy && peer->state.contributes;
+}
+
+/*  The fastest and the usual times of the ranks that contribute; 0: not known. */
+typedef struct {
+    double step_ns, cycle_ns, delivery_ns;
+} times_t;
+
+static int compare_times (const void *a, const void *b)
+{
+    const uint64_t *first = a, *second = b;
+    return (*first > *second) - (*first < *second);
+}
+
+static times_t measure (const peers_t *peers, uint64_t every)
+{
+    ARRAY (uint64_t) deliveries = {0};
+    uint64_t step_ns = UINT64_MAX, batch_ns = UINT64_MAX;
+    times_t times = {0};
+    for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
+        if (contributes (peer) && peer->state.step_ns) {
+            step_ns = least_of (step_ns, peer->state.step_ns);
+            batch_ns = least_of (batch_ns, peer->state.batch_ns);
+        }
+        if (contributes (peer) && peer->state.delivery_ns)
+            *array_add (&deliveries) = peer->state.delivery_ns;
+    }
+    if (step_ns < UINT64_MAX) {
+        times.step_ns = (double)step_ns;
+        times.cycle_ns = fmax (times.step_ns, (double)every * (double)batch_ns);
+    }
+    if (deliveries.count) {
+        const size_t median = (deliveries.count - 1) / 2;
+        qsort (deliveries.items, deliveries.count, sizeof (uint64_t), compare_times);
+        times.delivery_ns = (double)deliveries.items[median];
+    }
+    array_free (&deliveries);
+    return times;
+}
+
+/*  Returns whether an ordinary round waits for a rank. The pushes of the others count if they arrive in
+    time, or else in the next round. */
+static bool is_expected (const rank_state_t *rank, const times_t *times, bool waits)
+{
+    const double step_ns = (double)rank->step_ns;
+    if (!rank->step_ns)
+        return times->step_ns <= 0;
+    if (!waits)
+        return step_ns <= fmax (2 * times->step_ns, times->cycle_ns / 4);
+    return step_ns <= 1.25 * times->step_ns &&
+           (double)rank->delivery_ns <= 3 * times->delivery_ns + times->step_ns;
+}
+
+static void expect (plan_for_round_t *plan, size_t rank, double grace_ns)
+{
+    intervals_add (&plan->expected, rank, rank + 1);
+    plan->grace_ns = most_of (plan->grace_ns, (uint64_t)fmin (grace_ns, GRACE_NS_MAX));
+}
+
+void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *position)
+{
+    const group_counters_t *counters = &position->counters;
+    const bool waits = counters->pace.waits;
+    const times_t times = measure (peers, counters->pace.every);
+    uint64_t completed = counters->opened;
+    self->ordinary.expected.count = self->closing.expected.count = 0;
+    self->ordinary.grace_ns = self->closing.grace_ns = (uint64_t)GRACE_NS_MIN;
+    for (size_t rank = 0; rank < peers->count; rank++) {
+        const rank_state_t *state = &peers->items[rank].state;
+        const double step_ns = (double)state->step_ns, trip_ns = (double)state->trip_ns;
+        if (!contributes (&peers->items[rank]))
+            continue;
+        if (step_ns <= STEP_CYCLES_MAX * times.cycle_ns && !PLANTED (NO_ROUND_LIMIT))
+            completed = least_of (completed, state->completed);
+        if (is_expected (state, &times, waits) || PLANTED (EXPECT_SLOW_RANKS))
+            expect (&self->ordinary, rank,
+                    GRACE_NS_MIN + 2 * times.delivery_ns + trip_ns + (waits ? 0.5 : 1.5) * step_ns);
+        /*  No round may follow the last pass, so a late push would be lost. */
+        expect (&self->closing, rank,
+                CLOSING_NS_MIN + 2 * step_ns + 2 * trip_ns +
+                    3 * (state->delivery_ns ? (double)state->delivery_ns + times.delivery_ns
+                                            : UNKNOWN_DELIVERY_NS));
+    }
+    self->limit =
+        completed + (waits ? COORDINATION_VERSIONS_MAX : LAG_CYCLES) * counters->fragments;
+    self->may_open_cycle =
+        counters->opened <= completed + (COORDINATION_VERSIONS_MAX - 1) * counters->fragments &&
+        counters->opened + counters->fragments <= COORDINATION_COUNT_MAX;
+}
+
+void rounds_open_requested (const rounds_t *self, const peers_t *peers, position_t *position)
+{
+    group_counters_t *counters = &position->counters;
+    const uint64_t most = counters->opened + counters->fragments;
+    for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
+        if (self->may_open_cycle && peer->trains)
+            counters->opened = most_of (counters->opened, least_of (peer->state.wants_round, most));
+}
+
+void rounds_free (rounds_t *self)
+{
+    array_free (&self->ordinary.expected);
+    array_free (&self->closing.expected);
+}

@@ -1,0 +1,28 @@
+/*  rounds - which rounds may open, whom they expect, and for how long
+
+    The fastest rank opens the ordinary rounds itself, so their pace does not depend on the way to the
+    coordinator. The coordinator sets a limit: no healthy rank may fall so far behind that the shards
+    reject it. A slow link therefore makes cycles longer, while all ranks train on.
+
+    Pure functions.
+*/
+#pragma once
+
+#include "actors/aggregator/coordinator/peers.h"
+
+typedef struct {
+    intervals_t expected; /* ranks */
+    uint64_t grace_ns;
+} plan_for_round_t;
+
+typedef struct {
+    uint64_t limit;      /* the last ordinary round that may open */
+    bool may_open_cycle; /* one round of each fragment, at once */
+    plan_for_round_t ordinary, closing;
+} rounds_t;
+
+/*  Call it after peers_count. */
+void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *position);
+/*  Opens the cycle that a rank requests, if one may open. */
+void rounds_open_requested (const rounds_t *self, const peers_t *peers, position_t *position);
+void rounds_free (rounds_t *self);
