@@ -263,6 +263,7 @@ static void check_leave (contributor_t *self, context_t *ctx)
 {
     if (!self->leave || !self->leave_flushes)
         return;
+    rank_metrics_count_batches (&self->metrics, ctx, true);
     if (!rank_metrics_delivered (&self->metrics) && context_now (ctx) < self->leave_until) {
         rank_metrics_flush (&self->metrics, ctx);
         return;
@@ -384,6 +385,7 @@ static void contributor_timer (void *state, context_t *ctx, uint64_t timer, uint
     open_calls_take_gpu_work (&self->exchange, ctx);
     uplink_tick (&self->exchange.up, ctx);
     open_calls_check (&self->exchange, ctx);
+    rank_metrics_count_batches (&self->metrics, ctx, false);
     if (now - self->metrics.metrics_at >= MS_TO_NS (1000))
         rank_metrics_flush (&self->metrics, ctx);
     if (now - self->metrics.profile_at >= MS_TO_NS (1000))

@@ -5,10 +5,12 @@
 */
 #include "actors/aggregator/contributor/contributor_metrics.h"
 
+#include "actors/protocol/batch_counts.h"
+
 #include <stdio.h>
 #include <string.h>
 
-enum { STALL_MS = 3000, SAY_MS = 15000, AGAIN_MS = 600000 };
+enum { STALL_MS = 3000, SAY_MS = 15000, AGAIN_MS = 600000, BATCHES_MS = 5000 };
 
 /*  The last waiting value of that name that is not on its way. */
 static point_t *newest_of (rank_metrics_t *self, const char *name)
@@ -39,6 +41,38 @@ void rank_metrics_report (rank_metrics_t *self, context_t *ctx, const contributo
     point->step = report->step;
     point->value = report->value;
     point->time_ms = context_wall_ms (ctx);
+}
+
+static void report_count (rank_metrics_t *self, context_t *ctx, const char *name, double value)
+{
+    const contributor_args_t *args = self->exchange->args;
+    contributor_report_t report = {
+        .name = name, .step = batch_count_step (args->rank, args->attempt), .value = value};
+    rank_metrics_report (self, ctx, &report);
+}
+
+void rank_metrics_count_batches (rank_metrics_t *self, context_t *ctx, bool ends)
+{
+    uint64_t batches = atomic_load (&self->exchange->args->shared->batches);
+    uint64_t more = batches - self->batches_told;
+    int64_t took_ns = context_now (ctx) - self->batches_at;
+    if (!more) {
+        if (self->batches_at && took_ns > MS_TO_NS (BATCHES_MS) + 3 * self->batch_ns) {
+            report_count (self, ctx, METRIC_BATCHES_PER_S, 0);
+            self->batch_ns = took_ns; /* its batches may just be that long */
+            self->batches_at = 0;
+        }
+        return;
+    }
+    if (self->batches_at && took_ns < MS_TO_NS (BATCHES_MS) && !ends)
+        return;
+    report_count (self, ctx, METRIC_BATCHES, (double)batches);
+    if (self->batches_at && !ends) {
+        report_count (self, ctx, METRIC_BATCHES_PER_S, 1e9 * (double)more / (double)took_ns);
+        self->batch_ns = took_ns / (int64_t)more;
+    }
+    self->batches_told = batches;
+    self->batches_at = context_now (ctx);
 }
 
 static uint64_t traffic (const rank_metrics_t *self)

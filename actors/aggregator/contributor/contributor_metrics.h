@@ -33,11 +33,16 @@ typedef struct {
     uint64_t profile_told; /* the last measurement that the agent has */
     bool stall_told;
     int64_t profile_at;
+    uint64_t batches_told;
+    int64_t batches_at; /* when they were counted; 0: the rank does not train */
+    int64_t batch_ns;   /* how long one took then */
 } rank_metrics_t;
 
 void rank_metrics_report (rank_metrics_t *self, context_t *ctx, const contributor_report_t *report);
 void rank_metrics_take_progress (rank_metrics_t *self, context_t *ctx,
                                  const exchange_progress_t *report);
+/*  Reports the batches of an elastic job (batch_counts.h) every few seconds; with ends, at once. */
+void rank_metrics_count_batches (rank_metrics_t *self, context_t *ctx, bool ends);
 void rank_metrics_flush (rank_metrics_t *self, context_t *ctx);
 void rank_metrics_answer (rank_metrics_t *self, const message_t *message);
 bool rank_metrics_delivered (const rank_metrics_t *self);
