@@ -190,9 +190,9 @@ static bool may_start (const exchange_t *self, const open_t *open)
 
 static bool has_room (const exchange_t *self, const open_t *open)
 {
-    return open->flights < FLIGHTS_MIN ||
-           (open->call->merge.has_base ? merges_have_room (self, open)
-                                       : exchange_has_room (self, 0));
+    if (open->call->merge.has_base)
+        return merges_have_room (self, open);
+    return open->flights < FLIGHTS_MIN || exchange_has_room (self, 0);
 }
 
 /*  Sends as many chunks of a call as the window allows. */

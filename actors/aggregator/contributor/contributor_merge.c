@@ -10,6 +10,8 @@
 
 /*  A shard repeats its request while a chunk is on its way. After this time, the chunk is lost. */
 enum { GIVEN_MS = 8000 };
+/*  The window of reads does not grow: they share the shard's link with results that ranks wait for. */
+enum { READING_BYTES = 8 << 20 };
 
 /*  Returns what the difference is multiplied by. In an elastic job the shard applies the weight. */
 static float find_factor (const contributor_call_t *call)
@@ -86,12 +88,17 @@ void merges_begin (exchange_t *self, open_t *open)
 
 /*  ---- sending -------------------------------------------------------------------------------- */
 
-/*  An elastic round may wait for a rank that does not come. If the chunks took turns in the window,
+/*  A program reads all its bases at once, so each may have only one chunk beyond the window. An
+    elastic round may wait for a rank that does not come. If the chunks took turns in the window,
     each turn would wait again. */
 bool merges_have_room (const exchange_t *self, const open_t *open)
 {
-    bool is_whole = open->call->terms.timeline && !open->call->reads;
-    return self->up.bytes < (is_whole ? WINDOW_BYTES_MAX : window_merge_bytes (&self->window));
+    if (!open->flights)
+        return true;
+    if (open->call->reads)
+        return self->up.bytes < READING_BYTES;
+    return self->up.bytes <
+           (open->call->terms.timeline ? WINDOW_BYTES_MAX : window_merge_bytes (&self->window));
 }
 
 void merges_complete_push (const open_t *open, chunk_push_t *push)

@@ -410,6 +410,10 @@ static void test_an_update_waits_for_vacant_ranks (void **state)
     assert_false (f->has_ended);
     f->members[2].key = key_of ('r', 2);
     give_view (f);
+    harness_advance (f->h, 60000); /* only rank 0 has the first parameters */
+    assert_false (f->has_ended);
+    f->members[0].key = key_of ('r', 0);
+    give_view (f);
     harness_advance (f->h, 11000);
     expect_end (f, NEXUS_DEADLINE, "for the aggregators");
 }
