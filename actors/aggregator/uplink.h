@@ -48,9 +48,6 @@ typedef struct {
     /*  Returns the payload, or NULL if there is none, and sets push->codec, weight, place and size.
         Called for each time that the data is sent. */
     payload_t *(*load) (void *owner, context_t *ctx, transfer_t *transfer, chunk_push_t *push);
-    /*  The shard wants what a transfer offers. Returns false to keep it waiting, until it asks again or
-        the owner calls uplink_give. NULL: it never waits. */
-    bool (*may_give) (void *owner, context_t *ctx, transfer_t *transfer);
     /*  The transfer has ended: result->status is done or refused; after a combined contribution also
         alone; after a push that is no contribution also missing. The transfer is valid during the call. */
     void (*ended) (void *owner, context_t *ctx, transfer_t *transfer, const chunk_result_t *result,
@@ -62,6 +59,9 @@ typedef struct {
     void (*replaced) (void *owner, context_t *ctx, size_t peer);
     /*  A shard knows another view of the group: ask for the newest one. May be NULL. */
     void (*outdated) (void *owner, context_t *ctx);
+    /*  The shard wants what a transfer offers. Returns false to keep it waiting, until it asks again or
+        the owner calls uplink_give. NULL: it never waits. */
+    bool (*may_give) (void *owner, context_t *ctx, transfer_t *transfer);
 } uplink_events_t;
 
 typedef struct {
