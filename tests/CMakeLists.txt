@@ -244,7 +244,7 @@ endforeach ()
 
 # python/: test_NAME.py runs as python.test_NAME with Debian's Python, which has PyTorch 1.13. If it uses
 # PyTorch, itself or through a test of training, it also runs as torch2.test_NAME. test_trainer*.py need PyTorch 2.
-# They use the processors, so one runs at a time, beside a topology that waits.
+# They use the processors, so one runs at a time, beside topologies that wait.
 function (nexus_python_test label python script)
     get_filename_component (name ${script} NAME_WE)
     set (pytest ${python} -m pytest -q -p no:cacheprovider)
@@ -281,3 +281,8 @@ if (NOT NEXUS_SANITIZE AND NOT NEXUS_FUZZ)
     set_tests_properties (lint PROPERTIES LABELS lint TIMEOUT 900 SKIP_RETURN_CODE 77 COST 3
                           ENVIRONMENT NEXUS_BUILD=${CMAKE_BINARY_DIR})
 endif ()
+
+# tests/run gives ctest two slots for each core. A topology uses about a tenth of a core, and takes one slot.
+get_directory_property (tests TESTS)
+list (FILTER tests EXCLUDE REGEX "^topology\\.")
+set_property (TEST ${tests} PROPERTY PROCESSORS 2)
