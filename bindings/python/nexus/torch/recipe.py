@@ -1,6 +1,12 @@
 """Chooses the length of the next cycle and the outer optimizer, where the arguments of ``diloco`` leave them open.
 
 All functions are pure, so ranks that know the same make the same choice.
+
+Three observations shape the rules (``tests/bench/run accuracy language`` measures the result):
+- What ranks lose by drifting apart early in a training, later exchanges do not repair. So cycles begin short.
+- A result that arrives some steps late costs about as much as a much longer cycle. So ranks wait during the start.
+- The mean of the ranks' changes is less noisy than each, and allows longer steps. Outer momentum makes them, but it
+  harms while the model changes quickly. So it begins at 0.
 """
 
 from __future__ import annotations
@@ -14,8 +20,14 @@ INTERVALS = (20, 30, 50, 70, 100, 150, 200, 300, 500)
 WAITING_MAX, WAITING_STEPS_MAX = 0.05, 50
 #: Otherwise exchanges run in the background, and take at most this share.
 BACKGROUND_MAX = 0.25
-#: During the start, a cycle has this share of the steps so far.
-GROWTH = 1 / 50
+#: The start has a step in a cycle for every START_GROWTH steps so far, but so many that the ranks wait at most
+#: START_WAITING_MAX of the time. It ends when a cycle has START_STEPS_MAX.
+START_GROWTH, START_WAITING_MAX, START_STEPS_MAX = 50, 0.2, 30
+#: A cycle is at most so many times as long as all before it. The first times include the opening of connections.
+LEAP_MAX = 4
+#: The outer momentum rises from 0 to MOMENTUM between these steps of a training with at least RISE_TOTAL, and
+#: earlier in a shorter one. It needs at least RISE_CYCLES.
+MOMENTUM, RISE_STEPS, RISE_TOTAL, RISE_CYCLES = 0.8, (100, 700), 1500, 12
 #: The outer rate and momentum, if the script gives only the other one.
 OUTER_LR, OUTER_MOMENTUM = 0.8, 0.5
 
@@ -56,28 +68,45 @@ class Situation:
     fragments: int
 
 
-def _steady(cost: float) -> tuple[int, int]:
+def _steady_cycle(cost: float, fragments: int) -> tuple[int, int]:
+    """Returns the steps and the overlap after the start. An exchange takes as long as ``cost`` steps."""
     for every in INTERVALS:
         if every <= WAITING_STEPS_MAX and cost <= WAITING_MAX * every:
             return every, 0
     every = next((every for every in INTERVALS if cost <= BACKGROUND_MAX * every), INTERVALS[-1])
-    return every, math.ceil(1.5 * cost)
+    return every, max(math.ceil(1.5 * cost), fragments // 2 + 1)  # two fragments travel at a time
+
+
+def _cycle(wishes: Wishes, situation: Situation) -> tuple[int, int]:
+    """Returns the steps of the next cycle, and its overlap."""
+    if wishes.every is not None:
+        return wishes.every, wishes.overlap or 0
+    cost = situation.exchange_seconds / situation.step_seconds if situation.step_seconds else 0
+    steady, overlap = _steady_cycle(cost, situation.fragments)
+    if wishes.overlap:  # the script does not want to wait
+        return steady, wishes.overlap
+    start = max(int(situation.steps / START_GROWTH), math.ceil(cost / START_WAITING_MAX - cost))
+    every = min(start if start < START_STEPS_MAX else steady, steady, int(LEAP_MAX * situation.steps))
+    return max(every, 1), overlap if every == steady and wishes.overlap is None else 0
+
+
+def _outer(wishes: Wishes, situation: Situation, every: int) -> tuple[float, float]:
+    """Returns the outer rate and momentum."""
+    if wishes.outer_lr is not None or wishes.outer_momentum is not None:
+        return (OUTER_LR if wishes.outer_lr is None else wishes.outer_lr,
+                OUTER_MOMENTUM if wishes.outer_momentum is None else wishes.outer_momentum)
+    first, last = RISE_STEPS
+    steps = situation.steps * max(1, RISE_TOTAL / (situation.total or RISE_TOTAL))
+    risen = max(0, min(1, (steps - first) / (last - first), situation.steps / every / RISE_CYCLES))
+    # In cycles of a few steps it would add to the momentum of the inner optimizer, and the model would oscillate.
+    momentum = min(MOMENTUM * risen, every / (every + 2))
+    return 1 - momentum / 4, momentum
 
 
 def choose(wishes: Wishes, situation: Situation) -> Choice:
     """Returns the next cycle. With ``wishes.every`` it does not depend on times."""
-    if wishes.every is not None:
-        every, overlap = wishes.every, 0
-    else:
-        cost = situation.exchange_seconds / situation.step_seconds if situation.step_seconds else 0
-        steady, overlap = _steady(cost)
-        every = min(steady, max(1, int(GROWTH * situation.steps), math.ceil(cost), (wishes.overlap or 0) + 1))
-        overlap = overlap if every == steady else 0
-    overlap = min(overlap if wishes.overlap is None else wishes.overlap, every - 1)
-    if wishes.outer_lr is None and wishes.outer_momentum is None:
-        return Choice(every, overlap, 1.0, 0.7 * min(1.0, situation.steps / every / 50))
-    return Choice(every, overlap, OUTER_LR if wishes.outer_lr is None else wishes.outer_lr,
-                  OUTER_MOMENTUM if wishes.outer_momentum is None else wishes.outer_momentum)
+    every, overlap = _cycle(wishes, situation)
+    return Choice(every, min(overlap, every - 1), *_outer(wishes, situation, every))
 
 
 def _duration(seconds: float) -> str:
@@ -86,8 +115,13 @@ def _duration(seconds: float) -> str:
 
 def describe(choice: Choice, before: Choice | None, situation: Situation) -> str | None:
     """Returns a line for the log, if the choice differs enough from ``before``: the last choice that got a line."""
-    if not situation.exchange_seconds or before and before.every / 4 < choice.every < before.every * 4:
+    is_similar = (before is not None and before.every / 4 < choice.every < before.every * 4
+                  and not before.outer_momentum < MOMENTUM <= choice.outer_momentum)
+    if is_similar or not situation.exchange_seconds:
         return None
+    often = "after each step" if choice.every == 1 else f"every {choice.every} steps"
+    share = situation.exchange_seconds / (situation.exchange_seconds + choice.every * situation.step_seconds)
     return (f"a step takes {_duration(situation.step_seconds)} and an exchange "
-            f"{_duration(situation.exchange_seconds)}, so the ranks exchange every {choice.every} steps"
-            + (", in the background" if choice.overlap else ""))
+            f"{_duration(situation.exchange_seconds)}; from step {situation.steps:.0f} the ranks exchange {often}"
+            + (", in the background" if choice.overlap else f" ({share:.1%} of the time)")
+            + f", with outer rate {choice.outer_lr:.2g} and momentum {choice.outer_momentum:.2g}")
