@@ -154,6 +154,7 @@ add_dependencies (events_bench nexus)
 # accuracy_bench.py trains the example.
 add_custom_target (accuracy_bench)
 add_dependencies (accuracy_bench nexus-fashion-mnist)
+add_dependencies (accuracy_bench wan_emulator)
 
 # aggregation_bench.py runs ranks of several systems: a program for each. Those whose packages are missing are
 # left out.

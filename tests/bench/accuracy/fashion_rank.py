@@ -1,6 +1,6 @@
 """A rank that trains the model of docs/examples/fashion-mnist with nexus.torch.diloco.
 
-    diloco.py EPOCHS SEED
+    fashion_rank.py EPOCHS SEED
 
 Data, batches and learning rates are the same as there. So the difference in accuracy is that of the method.
 """
