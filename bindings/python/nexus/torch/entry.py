@@ -10,7 +10,7 @@ from torch.utils.data import DataLoader
 
 from nexus.errors import Invalid
 from nexus.group import CODECS, choose, in_job, join
-from nexus.torch import trainers
+from nexus.torch import elastic, trainers
 from nexus.torch.learner import Learner, Options
 from nexus.torch.loops import LoaderLoop, StepLoop
 from nexus.torch.messages import show_log
@@ -18,7 +18,7 @@ from nexus.torch.pace import CHOICES
 from nexus.torch.run import Run
 
 T = TypeVar("T")
-_learners: list[Learner] = []  # of this process: one at most
+_learners: list[Run] = []  # of this process: one at most
 
 
 def _list(things: T | Sequence[T] | None) -> list[T]:
@@ -92,7 +92,11 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
     if _learners:
         raise Invalid("diloco was called before: pass models and optimizers that train together as lists")
     show_log()
-    learner = Learner(join(), Options(every, overlap, outer_lr, outer_momentum, codec, buffers == "mean", list(also)))
+    group, options = join(), Options(every, overlap, outer_lr, outer_momentum, codec, buffers == "mean", list(also))
+    if group.min_ranks:
+        _learners.append(elastic.start(group, options, models, optimizers, loader))
+        return _learners[0]
+    learner = Learner(group, options)
     _learners.append(learner)
     if trainer:
         trainer(learner, model)

@@ -14,6 +14,8 @@ import sys
 from types import FrameType
 from typing import Any
 
+_BREAKS = ("POP_TOP", "POP_ITER", "END_FOR")
+
 
 def _callers() -> tuple[list[FrameType], FrameType | None]:
     """Returns the frames of the generator and of those that wrap it, such as tqdm, and the frame of the loop."""
@@ -29,7 +31,13 @@ def left_by_break() -> bool:
     """Returns whether the loop drops its iterator now because of ``break`` or ``return``, and not because of an
     exception. Only the instruction that the loop executes shows that."""
     _, loop = _callers()
-    return loop is not None and dis.opname[loop.f_code.co_code[loop.f_lasti]] in ("POP_TOP", "POP_ITER", "END_FOR")
+    return loop is not None and dis.opname[loop.f_code.co_code[loop.f_lasti]] in _BREAKS
+
+
+def left_on_purpose() -> bool:
+    """The same, but also if an iterator around the generator has ended, such as ``islice`` or ``zip``."""
+    _, loop = _callers()
+    return loop is not None and dis.opname[loop.f_code.co_code[loop.f_lasti]] in (*_BREAKS, "FOR_ITER")
 
 
 def advance_enumerate(count: int) -> None:

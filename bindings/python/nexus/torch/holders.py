@@ -116,6 +116,10 @@ class Holders:
         return [thing for thing in _find(self.optimizers, True) if not any(thing is one for one in self.also)]
 
     @property
+    def schedulers(self) -> list[Any]:
+        return [thing for thing in [*self.found, *self.also] if _is_scheduler(thing)]
+
+    @property
     def kinds(self) -> list[str]:
         return [type(thing).__name__ for thing in self.found]
 

@@ -47,19 +47,19 @@ def _arrive(batch: Any, seed: int) -> Any:
     return batch
 
 
-def _base(loader: Any) -> Any:
+def base_loader(loader: Any) -> Any:
     """Returns torch's loader: Accelerate wraps it."""
     return getattr(loader, "base_dataloader", loader)
 
 
-def _sampler_name(loader: Any) -> str:
+def sampler_name(loader: Any) -> str:
     """Returns the attribute of a loader that gives what one batch is loaded with."""
     return "sampler" if loader.batch_sampler is None else "batch_sampler"
 
 
 def _samplers(loader: Any) -> Iterator[Any]:
     """Yields the sampler of a loader, and those that it wraps."""
-    sampler = getattr(loader, _sampler_name(loader))
+    sampler = getattr(loader, sampler_name(loader))
     while sampler is not None:
         yield sampler
         sampler = getattr(sampler, "batch_sampler", getattr(sampler, "sampler", None))
@@ -69,11 +69,14 @@ def can_divide(loader: Any) -> bool:
     """Returns whether the loader has a sampler with a length."""
     if not hasattr(loader, "batch_sampler") or isinstance(loader.dataset, IterableDataset):
         return False
+    return find_length(loader) is not None
+
+
+def find_length(loader: Any) -> int | None:
     try:
-        len(loader)
+        return len(loader)
     except TypeError:
-        return False
-    return True
+        return None
 
 
 class Share:
@@ -84,7 +87,7 @@ class Share:
     """
 
     def __init__(self, loader: Any, rank: int, world: int, division: Division):
-        self._original = getattr(loader, _sampler_name(loader))
+        self._original = getattr(loader, sampler_name(loader))
         self._chain = list(_samplers(loader))
         # Only torch's own batches are known to be cut anywhere. Others are divided whole.
         self._by_sample = type(self._original).__iter__ is BatchSampler.__iter__
@@ -93,8 +96,8 @@ class Share:
         self._drop_last = self._by_sample and self._original.drop_last
         self._rank, self._seed, self._most = rank, division.seed, division.batches or math.inf
         self._first, self._stride = (0, 1) if division.own else (rank, world)
-        self._seeds_workers = world > 1 and loader.num_workers > 0
-        self.seeded = world > 1
+        self._seeds_workers = loader.num_workers > 0
+        self._alone, self.seeded = world == 1, world > 1
         self._order: list[Any] | None = None
         self.number = self.skipped = 0
         if len(self._whole) < self._stride:
@@ -128,12 +131,12 @@ class Share:
     def draw(self) -> list[Any]:
         """Returns this rank's items in the pass. Draws the order when it is called first."""
         if self._order is None:
-            whole = self._draw_for_all() if self.seeded else list(self._whole)
+            whole = self.draw_whole(self._seed + self.number) if self.seeded else list(self._whole)
             self._order = whole[self._first::self._stride][:self._items()]
         return self._order
 
-    def _draw_for_all(self) -> list[Any]:
-        seed = self._seed + self.number
+    def draw_whole(self, seed: int) -> list[Any]:
+        """Returns the items of all ranks, in the order that follows from the seed."""
         for sampler in self._chain:
             if isinstance(getattr(sampler, "generator", None), torch.Generator):
                 sampler.generator.manual_seed(seed)
@@ -142,39 +145,46 @@ class Share:
         with generators.seeded(seed):
             return list(self._whole)
 
+    def count(self, order: list[Any]) -> int:
+        """Returns the number of batches in an order."""
+        return self._batches(len(order))
+
+    def batch(self, order: list[Any], index: int, seed: int | None) -> Any:
+        """Returns what the loader loads a batch with. seed: for the worker process that does it."""
+        batch = order[index * self._size:(index + 1) * self._size] if self._by_sample else order[index]
+        return _Seeded(batch, seed) if self._seeds_workers and seed is not None else batch
+
     def __iter__(self) -> Iterator[Any]:
         order, first, self.skipped = self.draw(), self.skipped, 0
         for index in range(first, len(self)):
-            batch = order[index * self._size:(index + 1) * self._size] if self._by_sample else order[index]
-            seed = hash((self._seed, self._rank, self.number, index))
-            yield _Seeded(batch, seed) if self._seeds_workers else batch
+            yield self.batch(order, index, None if self._alone else hash((self._seed, self._rank, self.number, index)))
 
 
 def divide(loader: Any, rank: int, world: int, division: Division) -> Share | None:
     """Lets a loader give this rank's share. Returns its new sampler, or None if its data can't be divided."""
     if not can_divide(loader):
         return None
-    base = _base(loader)
-    present = getattr(base, _sampler_name(base))
+    base = base_loader(loader)
+    present = getattr(base, sampler_name(base))
     if isinstance(present, Share):
         return present
-    share = vars(base)[_sampler_name(base)] = Share(base, rank, world, division)  # torch forbids an assignment
+    share = vars(base)[sampler_name(base)] = Share(base, rank, world, division)  # torch forbids an assignment
     return share
 
 
 # ---- has the script divided the data? ------------------------------------------------------------------------
 
 
-def _checksum(value: Any) -> int:
+def checksum(value: Any) -> int:
     """Returns a number that differs if the content of a sample differs. Unknown types don't count."""
     if isinstance(value, torch.Tensor):
-        return _checksum(value.detach().flatten()[:4096].tolist()) if value.layout == torch.strided else 0
+        return checksum(value.detach().flatten()[:4096].tolist()) if value.layout == torch.strided else 0
     if isinstance(value, Mapping):
-        return _checksum(list(value.values()))
+        return checksum(list(value.values()))
     if isinstance(value, (list, tuple)):
-        return zlib.crc32(repr([_checksum(item) for item in value]).encode())
+        return zlib.crc32(repr([checksum(item) for item in value]).encode())
     if hasattr(value, "tolist"):  # of numpy
-        return _checksum(value.ravel()[:4096].tolist())
+        return checksum(value.ravel()[:4096].tolist())
     if isinstance(value, float):  # processors round differently
         return zlib.crc32(f"{value:.2g}".encode())
     if isinstance(value, (int, str, bytes)):
@@ -182,12 +192,20 @@ def _checksum(value: Any) -> int:
     return 0
 
 
+def identify(batch: Any) -> int:
+    """Returns a checksum of a batch; 0 if it has no tensor, array or text that could tell it from other batches."""
+    values = list(batch.values()) if isinstance(batch, Mapping) else batch if isinstance(batch, (list, tuple)) else [batch]
+    sizes = [math.prod(value.shape) if hasattr(value, "shape") else len(value) if isinstance(value, (str, list, tuple))
+             else 0 for value in values]
+    return checksum(batch) if sum(sizes) >= 16 else 0
+
+
 def _is_part(part: int, whole: int, world: int) -> bool:
     """Returns whether so many samples may be one rank's part. If they are more, the ranks' parts overlap."""
     return part <= math.ceil(whole / world)
 
 
-def _describe(loader: Any, world: int) -> int:
+def describe(loader: Any, world: int) -> int:
     """Returns a number that differs between ranks with different data. Random samples don't count."""
     dataset = loader.dataset
     while isinstance(dataset, Subset) and not _is_part(len(dataset), len(dataset.dataset), world):  # type: ignore[arg-type]
@@ -202,13 +220,13 @@ def _describe(loader: Any, world: int) -> int:
     def look() -> int:
         with generators.seeded(0):
             try:
-                return _checksum([dataset[place] for place in sorted(places)])
+                return checksum([dataset[place] for place in sorted(places)])
             except (LookupError, TypeError):  # its keys are no integers
                 return 0
 
     samples = look()
     chosen = zlib.crc32(repr(indices).encode()) if _is_part(len(indices), size, world) else 0
-    return _checksum([size, chosen, samples if samples == look() else 0])
+    return checksum([size, chosen, samples if samples == look() else 0])
 
 
 def _find_distributed(loader: Any, rank: int, world: int) -> str:
@@ -226,6 +244,26 @@ def _find_distributed(loader: Any, rank: int, world: int) -> str:
     return ""
 
 
+def find_divider(loader: Any, rank: int, world: int) -> str:
+    """Returns the name of a sampler or dataset that visibly takes one rank's part of the data, or nothing."""
+    base = base_loader(loader)
+    things = [*(_samplers(base) if hasattr(base, "batch_sampler") else ()), base.dataset]
+    while hasattr(things[-1], "dataset"):
+        things.append(things[-1].dataset)
+    for thing in things:
+        marks = getattr(thing, "_distributed", None) or thing  # of split_dataset_by_node
+        counts = [getattr(marks, name, 1) for name in ("num_replicas", "num_processes", "world_size", "world")]
+        if any(isinstance(count, int) and count > 1 for count in counts):
+            return type(thing).__name__
+        whole = getattr(thing, "dataset", base.dataset)
+        indices, size = getattr(thing, "indices", None), find_length(whole)
+        if world > 1 and size and indices is not None and thing is not whole and len(indices) <= -(-size // world):
+            blocks = [range(rank * part, min((rank + 1) * part, size)) for part in (size // world, -(-size // world))]
+            if any(list(part) == list(indices) for part in (range(rank, size, world), *blocks)):
+                return type(thing).__name__
+    return ""
+
+
 def agree(group: Group, loader: Any, seed: int) -> Division:
     """Compares the loaders of all ranks, and tells the user how the data is divided."""
     world, first = group.world_size, group.rank == 0
@@ -236,9 +274,9 @@ def agree(group: Group, loader: Any, seed: int) -> Division:
             log.warning("the loader has no sampler with a length, so Nexus does not divide its data: the script must "
                         "give each of the %d ranks its own part, and the same number of batches", world)
         return Division(seed)
-    base = _base(loader)
+    base = base_loader(loader)
     sampler = _find_distributed(base, group.rank, world)
-    lengths, contents = zip(*gather_once(group, "loaders", [len(base), _describe(base, world)]))
+    lengths, contents = zip(*gather_once(group, "loaders", [len(base), describe(base, world)]))
     if not sampler and len(set(contents)) == len(set(lengths)) == 1:
         division = Division(seed)
         if first:

@@ -7,7 +7,7 @@ import gc
 import sys
 from typing import Any
 
-from nexus.torch.learner import Learner
+from nexus.torch.run import JobRun
 from nexus.torch.trainers.meter import Meter
 
 
@@ -37,7 +37,7 @@ def _find(optimizers: list[Any]) -> Any:
                  and any(id(optimizer.optimizer) in ours for optimizer in thing._optimizers)), None)
 
 
-def connect(learner: Learner) -> None:
+def connect(learner: JobRun) -> None:
     """Does nothing if the script uses no accelerator."""
     accelerator = _find(learner.holders.optimizers)
     if accelerator is None:

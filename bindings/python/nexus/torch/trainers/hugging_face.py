@@ -148,13 +148,18 @@ class _Hooks:
         self._learner.seal()
 
 
-def connect(learner: Learner, trainer: Any) -> None:
-    """Adds the callback to a trainer."""
+def check(trainer: Any) -> None:
+    """Raises :class:`Invalid` if the trainer cannot train with diloco."""
     if trainer.args.world_size > 1 or trainer.is_deepspeed_enabled or trainer.is_fsdp_enabled:
         raise Invalid("the trainer is set up for a parallel training of its own: remove launch: torchrun from the job, "
                       "and DeepSpeed or FSDP from the arguments; or do not call diloco")
     if trainer.args.auto_find_batch_size:
         raise Invalid("with auto_find_batch_size the ranks may choose different sizes: set per_device_train_batch_size")
+
+
+def connect(learner: Learner, trainer: Any) -> None:
+    """Adds the callback to a trainer."""
+    check(trainer)
     hooks = type("DiLoCoCallback", (_Hooks, sys.modules["transformers"].TrainerCallback), {})(learner, trainer)
     trainer.add_callback(hooks)
     for name in ("train", "get_train_dataloader", "training_step"):

@@ -195,13 +195,19 @@ class _Hooks:
         self._learner.seal()
 
 
-def connect(learner: Learner, trainer: Any) -> None:
-    """Adds the callback to a trainer."""
+def check(trainer: Any) -> Any:
+    """Returns the package of the trainer. Raises :class:`Invalid` if it cannot train with diloco."""
     name = next(kind.__module__ for kind in type(trainer).__mro__ if kind.__module__.endswith(".trainer.trainer"))
     package, strategy = sys.modules[name.removesuffix(".trainer.trainer")], trainer.strategy
     if not isinstance(strategy, package.strategies.SingleDeviceStrategy):
         raise Invalid(f"the trainer has the strategy {type(strategy).__name__}, a parallel training of its own: give each "
                       "rank one device (devices=1) and remove launch: torchrun from the job; or do not call diloco")
+    return package
+
+
+def connect(learner: Learner, trainer: Any) -> None:
+    """Adds the callback to a trainer."""
+    package, strategy = check(trainer), trainer.strategy
     timed = [getattr(callback, "_duration", None) for callback in trainer.callbacks]
     if learner.world > 1 and (getattr(trainer, "_val_check_time_interval", None) or any(timed)):
         raise Invalid("with a time in max_time or val_check_interval the ranks would act at different steps: give a "

@@ -9,7 +9,7 @@ from typing import Any
 
 import torch
 
-from nexus.torch.learner import Learner
+from nexus.torch.run import JobRun
 
 _NAME_MAX = 63  # bytes
 
@@ -17,7 +17,7 @@ _NAME_MAX = 63  # bytes
 class Meter:
     """Reports the mean loss once a second: more often, reading it would keep a GPU waiting."""
 
-    def __init__(self, learner: Learner):
+    def __init__(self, learner: JobRun):
         self._learner = learner
         self._total: Any = 0.0
         self._count = 0.0
@@ -45,5 +45,5 @@ class Meter:
             is_number = value.numel() == 1 if isinstance(value, torch.Tensor) else hasattr(value, "__float__")
             if is_number and getattr(value, "ndim", 0) <= 1 and math.isfinite(value):
                 short = " ".join(str(name).split()).encode()[:_NAME_MAX].decode(errors="ignore")
-                if short not in ("", "self", "step") and short.isprintable() and not self._learner.returning:
-                    self._learner.group.report(self._learner.steps, **{short: value})
+                if short not in ("", "self", "step") and short.isprintable():
+                    self._learner.report(**{short: value})

@@ -1,0 +1,178 @@
+"""Loads the batches that the coordinator leases to this rank.
+
+The script's loader stays as it is. A shallow copy of it gets a sampler that never waits: a loader asks its sampler for
+batches ahead, and would wait before the loop has trained those that it has. Without a lease, the sampler ends. The copy
+keeps its workers, so the next iterator is cheap.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator
+from itertools import count, islice
+from typing import Any
+
+from nexus.elastic import Coordinator, Lease
+from nexus.errors import Invalid
+from nexus.torch import share
+
+#: A unit of a lease: that lease, the pass whose order it is in, and its number in that order.
+Unit = tuple[Lease | None, int, int]
+
+
+def copy_as(thing: Any, kind: Any, **attributes: Any) -> Any:
+    """Returns a shallow copy. Loaders forbid assignments, and Accelerate's hide their class."""
+    copy = object.__new__(kind)
+    vars(copy).update(vars(thing), **attributes)
+    return copy
+
+
+class _Sampler:
+    def __init__(self) -> None:
+        self.batches: Callable[[], Iterator[Any]] = lambda: iter(())
+
+    def __iter__(self) -> Iterator[Any]:
+        return self.batches()
+
+
+class Batches:
+    """The data of a loader, in units of ``size`` batches: a trainer leases all batches of a step together.
+
+    limit: a pass has at most so many batches. identity: a number that differs between ranks with different data.
+    """
+
+    def __init__(self, loader: Any, world: int, size: int = 1, limit: int | None = None):
+        self._kind, self._size, self._limit = type(loader), size, limit
+        self._loader = copy_as(loader, self._kind)  # a reference would keep the script's loader and its workers alive
+        self._orders: dict[tuple[int, int], list[Any]] = {}  # by seed and pass
+        self._spare: Any = None  # a copy with running workers
+        self._share = share.Share(share.base_loader(self._loader), 0, 1, share.Division(0))
+        self.seed = 0
+        self.identity = share.checksum([len(self), share.describe(share.base_loader(loader), world)])
+
+    def __len__(self) -> int:
+        return math.ceil(min(len(self._share), self._limit or len(self._share)) / self._size)
+
+    @property
+    def depth(self) -> int:
+        """The units that the loader asks for ahead."""
+        base = share.base_loader(self._loader)
+        return int(base.num_workers and math.ceil(base.num_workers * base.prefetch_factor / self._size))
+
+    def order(self, number: int) -> list[Any]:
+        """Returns the order of a pass. A sampler may count its passes, so each one is drawn once."""
+        key = self.seed, number
+        if key not in self._orders:
+            if hasattr(self._loader, "iteration"):
+                self._loader.set_epoch(number)
+            newest = sorted(self._orders, key=lambda other: other[1])[-1:]
+            self._orders = {**{other: self._orders[other] for other in newest}, key: self._share.draw_whole(self.seed + number)}
+        return self._orders[key]
+
+    def _copy(self) -> tuple[Any, _Sampler]:
+        base, sampler = share.base_loader(self._loader), _Sampler()
+        copy = copy_as(base, type(base), **{share.sampler_name(base): sampler}, _iterator=None, in_order=True,
+                       persistent_workers=base.num_workers > 0)
+        return copy if base is self._loader else copy_as(self._loader, self._kind, base_dataloader=copy), sampler
+
+    def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
+        """Yields each unit with its batches."""
+        issued: deque[tuple[Unit, int]] = deque()  # and the number of its batches
+
+        def ask() -> Iterator[Any]:
+            for unit in units:
+                _, origin, index = unit
+                order = self.order(origin)
+                end = min(self._share.count(order), self._limit or len(order))
+                places = range(index * self._size, min((index + 1) * self._size, end)) or [index % end]
+                issued.append((unit, len(places)))
+                for place in places:
+                    yield self._share.batch(order, place, hash((self.seed, origin, place)))
+
+        loader, sampler = self._spare or self._copy()
+        self._spare, sampler.batches = None, ask
+        is_wrapped, batches = hasattr(loader, "end_of_dataloader"), []
+        try:
+            for batch in loader:
+                batches.append(batch)
+                if len(batches) == issued[0][1]:
+                    unit, whole, batches = issued.popleft()[0], batches, []
+                    if is_wrapped:  # Accelerate makes a step there
+                        loader.end_of_dataloader = unit[2] == len(self) - 1
+                    yield unit, whole
+        except GeneratorExit:
+            if is_wrapped:
+                loader.end()
+            self._spare = loader, sampler
+            raise
+        self._spare = loader, sampler
+
+    def end_pass(self) -> None:
+        """Ends the workers, as the script's loader would: new ones see what the script has changed in its data."""
+        if not share.base_loader(self._loader).persistent_workers:
+            self._spare = None
+
+
+class StreamBatches:
+    """The same for the stream of a trainer. Each rank reads all of it, and skips the units of other ranks. A stream
+    cannot go back, so the next unit stands in for an earlier one.
+
+    batches: of a pass. The stream begins again if it has fewer.
+    """
+
+    depth = 0
+
+    def __init__(self, loader: Any, size: int, batches: int):
+        self._loader, self._size, self._batches = loader, size, batches
+        self._stream: Iterator[Any] | None = None
+        self._next = self._epoch = self.seed = 0
+        self.identity = len(self)
+
+    def __len__(self) -> int:
+        return math.ceil(self._batches / self._size)
+
+    def order(self, number: int) -> list[Any]:
+        self._epoch = number
+        return []
+
+    def _read(self) -> Iterator[Any]:
+        for epoch in count(self._epoch):
+            if hasattr(self._loader, "set_epoch"):
+                self._loader.set_epoch(epoch)
+            is_empty = True
+            for batch in self._loader:
+                is_empty = False
+                yield batch
+            if is_empty:
+                raise Invalid("the stream of the trainer gives no batch. With gang.elastic each rank must get all of it, "
+                              "and be able to read it again")
+
+    def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
+        self._stream = self._stream or self._read()
+        for unit in units:
+            skipped = max(unit[2] - self._next, 0)
+            self._next += skipped + 1
+            yield unit, list(islice(self._stream, skipped * self._size, (skipped + 1) * self._size))
+
+    def end_pass(self) -> None:
+        self._stream, self._next = None, 0
+
+
+class Leases:
+    """The units that this rank has leased in a pass, and not begun to load."""
+
+    def __init__(self, coordinator: Coordinator, number: int):
+        self._coordinator, self._number = coordinator, number
+        self.units: deque[Unit] = deque()
+
+    def fill(self, wanted: int = 1) -> bool:
+        """Takes leases until it has so many units, if there are any. Returns whether it has one."""
+        while len(self.units) < wanted and (lease := self._coordinator.next_lease()):
+            if lease.number == self._number:
+                self.units.extend((lease, lease.origin, index) for index in range(lease.start, lease.stop))
+        return bool(self.units)
+
+    def __iter__(self) -> Iterator[Unit]:
+        while self.fill():
+            yield self.units.popleft()

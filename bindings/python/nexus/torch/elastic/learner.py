@@ -1,0 +1,489 @@
+"""A rank of an elastic job. It trains at its own speed, and merges when the coordinator opens a round.
+
+A :class:`Learner` does not know the loop around it. ``loops.py`` and the callbacks of trainers tell it what happens.
+"""
+
+from __future__ import annotations
+
+import atexit
+import hashlib
+import os
+import statistics
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import groupby
+from typing import Any, NoReturn
+
+import torch
+
+from nexus.elastic import Coordinator, Lease, Pace, Status
+from nexus.errors import Conflict, Error, Invalid, NotFound, Unavailable
+from nexus.group import Group
+from nexus.torch import _same_model, ending, generators, recipe
+from nexus.torch.elastic.merger import Merger
+from nexus.torch.elastic.notes import Note
+from nexus.torch.elastic.rates import Rates
+from nexus.torch.elastic.replay import Replay
+from nexus.torch.elastic.stop import StopSignal
+from nexus.torch.elastic.timeline import Timeline, Waiting
+from nexus.torch.fragments import Fragments
+from nexus.torch.learner import Options
+from nexus.torch.messages import log
+from nexus.torch.run import JobRun, unwrap
+from nexus.torch.steps import call_after_step
+from nexus.torch.task_files import task_path
+from nexus.torch.tensors import Tensors, optimized
+from nexus.torch.weights import Loads, differ, sample
+
+#: So many steps may happen without a batch of the loader.
+_STEPS_OUTSIDE_MAX = 20
+
+
+class Learner(JobRun):
+    """A *void* batch does not change the model: the optimizers get no gradients.
+
+    status: of the coordinator, as last seen. note: the newest one in it.
+    total: the batches of the whole training, if a trainer tells them.
+    has_batch: the loop has a batch. seed: of the order of the data, if this rank founds the timeline.
+    on_position: is called with "steps" or "progress" before the script reads that. replayed: the progress that a
+    replaying script sees. on_step: is called before each step. on_stepped: after the step of the last optimizer.
+    """
+
+    def __init__(self, group: Group, options: Options):
+        self.on_position: Callable[[str], None] = lambda name: None
+        super().__init__(group, options.also)
+        if not options.average_buffers:
+            raise Invalid('with gang.elastic a rank can be replaced at any time, so it cannot keep buffers="local": '
+                          "remove one of the two")
+        self.on_step: Callable[[], None] = lambda: None
+        self.on_stepped: Callable[[], None] = lambda: None
+        self.total: int | None = None
+        self.replayed = 0
+        self.note: Note | None = None
+        self.rates = Rates(self.holders, lambda: self.status.progress)
+        self.has_stepped = False  # in the present batch
+        self._options, self._seed = options, torch.initial_seed()
+        self.seed = self._seed & 0xffffff
+        self._wishes = recipe.Wishes(options.every, None, options.outer_lr, options.outer_momentum)
+        self._described: recipe.Choice | None = None
+        self._proposed = -1  # for this cycle
+        self._note_of = (0, -1)  # timeline and pass
+        self._pending: list[Lease | None] = []  # batches whose gradients wait for a step
+        self._trained = self._steps_outside = 0
+        self._step_seconds: deque[float] = deque(maxlen=15)
+        self._batch_began: float | None = None
+        self._common: torch.Tensor | None = None  # a sample of the weights, as the last pass has left them
+        self._has_joined = self._trains = self._unmerged = self.has_batch = self._drained = self._finished = False
+        self._error: BaseException | None = None  # that the script has not got yet
+        self._stop = StopSignal(lambda: self._unmerged)
+
+    # ---- what the script sees ----------------------------------------------------------------------
+
+    @property
+    def steps(self) -> int:
+        self.on_position("steps")
+        return self.own_steps
+
+    @steps.setter
+    def steps(self, steps: int) -> None:
+        self.own_steps = steps
+
+    @property
+    def progress(self) -> int:
+        self.on_position("progress")
+        return self.status.progress if self.timeline and not self.returning else self.replayed
+
+    @property
+    def version(self) -> int:
+        return self.status.cycle if self.timeline else 0
+
+    @property
+    def stopping(self) -> bool:
+        return self._stop.has_come or self.group.stopping
+
+    def report(self, **values: float) -> None:
+        if not self.returning:
+            self.group.report(self.status.progress if self.timeline else 0, **values)
+
+    def step(self) -> None:
+        self.before_step(None)
+        self.after_step()
+        self.on_stepped()
+
+    def merge(self) -> None:
+        self.raise_postponed()
+        if self._unmerged and not self._finished:
+            self.settle(request=True)
+
+    def finish(self) -> None:
+        self.merge()
+        self._end()
+
+    def save(self, path: str | os.PathLike[str]) -> None:
+        if not (self.returning and self.replay.is_spared(path)):
+            super().save(path)
+
+    def _state_dict(self, model: torch.nn.Module) -> dict[str, Any]:
+        if not self.timeline:
+            return model.state_dict()
+        self._land()
+        state = model.state_dict(keep_vars=True)
+        for name, tensor in state.items():
+            common = self._fragments.find(tensor)
+            state[name] = tensor.detach() if common is None else common.to(tensor.dtype)
+        return state
+
+    # ---- joining -----------------------------------------------------------------------------------
+
+    def join(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
+        """Meets the coordinator. The model stays as it is until ``enter``, so the script may still load weights."""
+        self._models, self.holders.optimizers = [unwrap(model) for model in models], list(optimizers)
+        tensors = self._tensors = Tensors.find(self._models, 2, True, optimizers)
+        for name in [name for name, buffer in tensors.averaged.items() if not bool(torch.isfinite(buffer).all())]:
+            tensors.own[name] = tensors.averaged.pop(name)  # a mask
+        self._fragments, self._loads = Fragments(tensors.trained, tensors.averaged), Loads(self._models)
+        facts = [*map(_same_model.checksum, self._models), len(self._fragments.base), int(tensors.frozen_checksum())]
+        model = int.from_bytes(hashlib.sha256(repr(facts).encode()).digest()[:8], "little")
+        try:
+            self.coordinator = Coordinator(self.group, model=model, seed=self.seed,
+                                           fragments=len(self._fragments.trained))
+        except Invalid as error:
+            raise Invalid(f"{error}. Compare the sizes and types of the tensors on the ranks. If parameters are frozen, "
+                          "call torch.manual_seed before the model is made") from None
+        self.status, self._has_joined = self.coordinator.status(), True
+        self._merger = Merger(self.group, self.coordinator, self._fragments, self._options.codec)
+        self._timeline = Timeline(self.group, self.coordinator, self._fragments, model)
+        self.replay = Replay(self._models, task_path(self.group, "trained"))
+        self.returning = self.attempt > 0 or self.status.note_pass > 0
+        if self.returning:
+            self.replay.spare_files()
+        for optimizer in optimizers:
+            call_after_step(optimizer, partial(self._after_step_of, optimizer is optimizers[-1]),
+                            partial(self.before_step, optimizer))
+        self._seed_generators()
+        ending.call_at_exit(self.group, self._finish_at_exit)
+        atexit.register(self._drain_at_exit, os.getpid())
+
+    def _seed_generators(self) -> None:
+        """Gives each attempt of each rank other random numbers."""
+        if self.rank or self.attempt:
+            generators.seed(hash((self._seed, self.rank, self.attempt)) % 2**63)
+
+    @property
+    def timeline(self) -> int:
+        """The timeline of the model; 0: it is still that of the script."""
+        return self._merger.timeline if self._has_joined else 0
+
+    def enter(self) -> bool:
+        """Gives the model the parameters of the group, unless it has them. Returns whether that has changed it."""
+        if self.timeline:
+            return False
+        self._tensors.refresh(self._models, self.holders.optimizers)
+        before = sample(self._tensors.trained.values())
+        self._merger.timeline = self._timeline.enter()
+        self.status, self._trains, self._proposed = self.coordinator.status(), False, -1
+        self._pending, self._unmerged = [], False
+        self.write_model()
+        if torch.initial_seed() == self._seed:  # the script has seeded the generators again
+            self._seed_generators()
+        if self.status.progress:
+            self.rates.warm_up()
+            log.info("rank %d joins after %d batches of the group", self.rank, self.status.progress)
+        return not torch.equal(before, sample(self._tensors.trained.values()))
+
+    def train(self) -> None:
+        """From now on this rank takes part in the rounds."""
+        if not self._trains:
+            self.update()
+            self._trains = True
+            self.coordinator.train(True)
+            self._propose()
+
+    def arrive(self, note: Note | None) -> None:
+        """The script is where the group is. note: whose variables it gets."""
+        self.returning = False
+        self.replay.end()
+        if note:
+            self.own_steps = note.steps
+            self.replay.arrive(note, [*self.holders.found, *self.holders.also])
+            if self.holders.also and note.progress:
+                log.warning("rank %d has joined late, so the objects of also begin anew", self.rank)
+
+    def update(self) -> Status:
+        """Asks the coordinator. If there is a newer timeline, the model gets its parameters."""
+        status = self.status = self.coordinator.status()
+        if self.timeline and status.timeline != self.timeline:
+            self._enter_again()
+            return self.update()
+        if self._note_of != (status.timeline, status.note_pass):
+            self._note_of, self.note = (status.timeline, status.note_pass), Note.decode(status.note) if status.note else None
+        return status
+
+    def _enter_again(self) -> None:
+        log.warning("the group returns to a checkpoint, so rank %d gives up its model", self.rank)
+        self._merger.abandon()
+        self.enter()
+        self.rates.is_void = self.has_batch
+
+    def require_timeline(self, timeline: int) -> None:
+        """Raises :class:`Unavailable` if there is a newer one. The script cannot go back, but the next attempt can."""
+        if self.timeline != timeline:
+            self._finished = True
+            raise Unavailable(f"the group has returned to a checkpoint, and the script of rank {self.rank} is further: "
+                              "the rank must start again")
+
+    def wait_until(self, condition: Callable[[Status], bool], reason: str) -> None:
+        """Merges until the condition holds, or the timeline changes."""
+        wait, timeline = Waiting(self.coordinator, self.rank, reason), self.timeline
+        self._batch_began = None
+        while not condition(self.update()) and self.timeline == timeline:
+            self.serve()
+            self._pause(wait)
+
+    def refuse(self, reason: str) -> NoReturn:
+        """Fails on all ranks: those that stay would end with a wrong model."""
+        self.train()
+        number = self.update().note_pass + 1
+        self.coordinator.begin_pass(number, 0, Note(refusal=reason).encode())
+        deadline = time.monotonic() + 10
+        while self.coordinator.wait(0.1).note_pass < number and time.monotonic() < deadline:
+            pass
+        raise Invalid(reason)
+
+    # ---- steps -------------------------------------------------------------------------------------
+
+    def begin_batch(self, lease: Lease | None, void: bool = False) -> None:
+        """The loop gets a batch. lease: None if the data has no leases."""
+        self.rates.batches += 1
+        self.rates.is_void, self.has_batch, self.has_stepped, self._steps_outside = void, True, False, 0
+        if not void:
+            self._pending.append(lease)
+
+    def count(self, leases: Sequence[Lease | None]) -> None:
+        """The present batch trains, although it began as a void one. Its step includes these batches."""
+        self.rates.is_void = False
+        self._pending += leases
+
+    def take_pending(self) -> list[Lease | None]:
+        """Returns the batches since the last step, which then do not count."""
+        pending, self._pending = self._pending, []
+        return pending
+
+    def end_batch(self) -> None:
+        """The loop has finished a batch, with its steps and schedulers."""
+        now = time.monotonic()
+        if self._batch_began is not None and not self.rates.is_void:
+            self._step_seconds.append(now - self._batch_began)
+        self.has_batch = False
+        if self.has_stepped and not self.rates.is_void:
+            self.serve()
+        self._batch_began = time.monotonic()
+
+    def leave_batch(self) -> None:
+        self.has_batch, self._batch_began = False, None
+
+    def before_step(self, optimizer: Any) -> None:
+        self.raise_postponed()
+        self.on_step()
+        if not self.has_batch:
+            self.rates.is_void = self.returning
+            self._steps_outside += 1
+            if self._steps_outside > _STEPS_OUTSIDE_MAX * max(len(self.holders.optimizers), 1):
+                raise Invalid("the optimizer makes steps without batches of the loader that Nexus has got, so the ranks "
+                              "cannot train together. Give Nexus the loader that the loop uses; with Accelerate, call it "
+                              "after accelerator.prepare. Instead of itertools.cycle or a list of batches, iterate over "
+                              "the loader again")
+        if self.rates.is_void:
+            if getattr(optimizer, "scaler", None):  # Accelerate's scaler steps later, and must have seen gradients
+                with suppress(RuntimeError):  # it has seen them
+                    optimizer.scaler.unscale_(optimizer.optimizer)
+            self.drop_gradients()
+        elif self._loads and self.timeline:
+            self._refuse_weights()
+        self.rates.before_step(optimizer)
+
+    def after_step(self) -> None:
+        self.rates.after_step()
+        self.has_stepped = True
+        if not self.rates.is_void and self.timeline:
+            self.report_trained()
+            self.status = self.coordinator.status()
+            self._common = None
+
+    def _after_step_of(self, is_last: bool) -> None:
+        self.after_step()
+        if is_last:
+            self.own_steps += not self.rates.is_void
+            self.on_stepped()
+
+    def report_trained(self) -> None:
+        for lease, batches in groupby(self._pending):
+            self.coordinator.trained(lease, len(list(batches)))
+        self._trained += len(self._pending)
+        self._unmerged = self._unmerged or bool(self._pending)
+        self._pending = []
+
+    def drop_gradients(self) -> None:
+        for tensor in optimized(self.holders.optimizers).values():
+            tensor.grad = None
+
+    def check_weights(self) -> None:
+        """A pass begins. Raises :class:`Invalid` if the script has changed the model since the last one."""
+        self._tensors.refresh(self._models, self.holders.optimizers)
+        if self._common is not None:
+            if differ(self._common, sample(self._tensors.trained.values())).any():
+                self._refuse_weights()
+            self._loads.clear()  # it has loaded the same weights again
+
+    def _refuse_weights(self) -> NoReturn:
+        self.refuse("the script has loaded or set weights during the training. With gang.elastic the aggregators have the "
+                    "model, and a rank that joins would not repeat the change: set weights before the first batch, and "
+                    "test other weights in a copy of the model; or remove gang.elastic")
+
+    # ---- rounds ------------------------------------------------------------------------------------
+
+    def _guard(self, action: Callable[[], None]) -> None:
+        try:
+            action()
+        except (Conflict, NotFound):  # the aggregators have another timeline
+            self._enter_again()
+
+    def serve(self) -> None:
+        """Takes results, and sends the fragments of open rounds. It waits only if a round says so."""
+        if self._trains:
+            self._guard(self._serve)
+        if self.stopping and not self._drained:
+            self._drain()
+
+    def _serve(self) -> None:
+        merger, timeline = self._merger, self._timeline
+        merger.collect()
+        status = self.update()
+        if timeline.is_unsaved(status) and timeline.checkpoint.is_due() and self.coordinator.state():
+            if not merger.is_idle:
+                return  # the base must stand still
+            timeline.save(status)
+        self._propose()
+        merger.start()
+        while merger.must_wait:
+            merger.wait()
+            merger.collect()
+            merger.start()
+
+    def _pause(self, wait: Waiting) -> None:
+        if self._merger.is_idle:
+            wait()
+        else:
+            self._merger.wait()
+
+    def _land(self) -> None:
+        """Waits for the merges that are on their way."""
+        while not self._merger.is_idle:
+            self._merger.wait()
+            self._guard(self._merger.collect)
+
+    def _propose(self) -> None:
+        status = self.status
+        if status.cycle == self._proposed:
+            return
+        self._proposed, ranks, total = status.cycle, max(status.ranks, 1), self.total or self.rates.total
+        is_measured = self._step_seconds and self._merger.exchange_seconds
+        seconds = (statistics.median(self._step_seconds), self._merger.exchange_seconds) if is_measured else (0.0, 0.0)
+        situation = recipe.Situation(status.progress / ranks, total and total / ranks, ranks, *seconds,
+                                     len(self._merger.sends))
+        choice = recipe.choose(self._wishes, situation)
+        waits = self._wishes.every is None and not choice.overlap and choice.every < recipe.INTERVALS[0]
+        self.coordinator.propose(Pace(choice.every, waits, choice.outer_lr, choice.outer_momentum))
+        if status.is_leader and (line := recipe.describe(choice, self._described, situation)):
+            self._described = choice
+            log.info("%s", line)
+
+    def settle(self, request: bool) -> None:
+        """Merges all that this rank has trained, and gives the model the common parameters.
+
+        request: opens a cycle for that. A rank that has not taken part always does: its base may be old.
+        """
+        if request or not self._trains:
+            self.train()
+            self.coordinator.request_cycle()
+        merger, timeline, before = self._merger, self.timeline, list(self._merger.sends)
+        wait = Waiting(self.coordinator, self.rank, "the coordinator has not opened the rounds that merge the model")
+        # Other ranks may train on and open rounds faster than this link takes them.
+        while not self.update().merged and self.timeline == timeline and any(map(int.__eq__, before, merger.sends)):
+            self._guard(merger.start)
+            self._pause(wait)
+            self._guard(merger.collect)
+        self.write_model()
+        self.require_timeline(timeline)
+        self._unmerged, self._batch_began = False, None
+        if self._timeline.is_unsaved(self.update()) and self._timeline.checkpoint.is_due():
+            self._timeline.save(self.status)
+        if not self._drained:
+            self._stop.obey()
+
+    def write_model(self) -> None:
+        self._land()
+        self._fragments.write_model()
+        self._loads.clear()
+        self._common = sample(self._tensors.trained.values())
+
+    # ---- the end -----------------------------------------------------------------------------------
+
+    def postpone(self, action: Callable[[], None]) -> None:
+        """Does something where Python ignores exceptions. The script gets them later."""
+        try:
+            action()
+        except BaseException as error:
+            self._error = error
+
+    def raise_postponed(self) -> None:
+        error, self._error = self._error, None
+        if error:
+            raise error
+
+    def _drain(self) -> None:
+        """The rank must stop. It sends all fragments, and the leader saves the position."""
+        self._drained = True
+        if self._unmerged and not self._loads:
+            self.settle(request=True)
+            log.info("rank %d stops, and has sent all that it has learned", self.rank)
+            if self._timeline.is_unsaved(self.status):
+                self._timeline.save(self.status)
+        if self._stop.is_fatal:
+            self.coordinator.close()
+            self._stop.obey()
+
+    def _drain_at_exit(self, process: int) -> None:
+        """The stop signal also ends the workers of a loader, and that ends the script with an exception."""
+        if process == os.getpid() and self.stopping and not self._finished:
+            with suppress(Error):
+                self._drain()
+
+    def _finish_at_exit(self) -> None:
+        if self._error:
+            raise Invalid(f"the last exchange has failed: {self._error!r}")
+        if self._unmerged and not self._finished and not self._loads:
+            log.warning("the script has ended between two exchanges, so the model that it has saved lacks the last steps "
+                        "of other ranks: call run.merge() before the model is saved")
+            self.merge()
+        self._end()
+
+    def _end(self) -> None:
+        if self._finished or self.stopping:
+            return
+        self._finished = True
+        status = self.status = self.coordinator.status()
+        if status.note:
+            Note.decode(status.note)
+        if self.returning and status.progress:
+            raise Invalid(f"rank {self.rank} has joined a training that had begun, and its script has ended before it was "
+                          "where the group is. With gang.elastic a script must not skip epochs to resume, and must not "
+                          "stop early while run.replaying is true")
+        self._land()
+        self.coordinator.close()
+        self._timeline.checkpoint.remove()
+        log.info("the group has trained %d batches, and rank %d has trained %d since it started. %d batches were trained "
+                 "twice, and %d were dropped", status.progress, self.rank, self._trained, status.repeated, status.dropped)

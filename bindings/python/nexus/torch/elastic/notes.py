@@ -1,0 +1,45 @@
+"""What the first rank in a pass tells the other ranks. The coordinator keeps the newest note."""
+
+from __future__ import annotations
+
+import zlib
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from nexus.errors import Invalid
+from nexus.torch.snapshots import pack, unpack
+
+_BYTES_MAX = 64 << 10
+
+
+@dataclass
+class Note:
+    number: int = 0  # of the pass
+    progress: int = 0  # of the group, when the note was written
+    steps: int = 0  # of the rank that has written it
+    rates: dict[str, Any] = field(default_factory=dict)
+    variables: dict[str, Any] = field(default_factory=dict)  # of the script
+    data: int = 0  # a checksum of the data
+    order: int = 0  # and of its order in this pass; for a stream, of the first batch
+    given: int = 0  # without leases: the batches of the rank in this pass
+    ended: bool = False  # without leases: it has finished this pass
+    rank: int = 0
+    refusal: str = ""  # why no rank may train on
+
+    def encode(self) -> bytes:
+        data = zlib.compress(pack(vars(self)))
+        if len(data) <= _BYTES_MAX:
+            return data
+        if self.variables:
+            return replace(self, variables={}).encode()
+        raise Invalid(f"the states of the schedulers take {len(data)} bytes, and the ranks of an elastic job share at most "
+                      f"{_BYTES_MAX}: compute the rates with a function instead of a table, or remove gang.elastic")
+
+    @staticmethod
+    def decode(data: bytes) -> Note:
+        """Raises :class:`Invalid` if the note is a refusal."""
+        fields = unpack(zlib.decompress(data))
+        note = Note(**{name: value for name, value in fields.items() if name in vars(Note())})
+        if note.refusal:
+            raise Invalid(note.refusal)
+        return note

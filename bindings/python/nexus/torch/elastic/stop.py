@@ -1,0 +1,45 @@
+"""Delays the stop signal until the rank has sent what it has learned."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from types import FrameType
+
+
+class StopSignal:
+    """Handles SIGTERM. A handler of the script still runs, and then the script decides when it ends.
+
+    has_work: returns whether the rank has batches that are not merged.
+    """
+
+    def __init__(self, has_work: Callable[[], bool]):
+        self.has_come = False
+        self._has_work, self._process = has_work, os.getpid()
+        self._former = signal.getsignal(signal.SIGTERM)
+        if self._former not in (signal.SIG_IGN, None) and threading.current_thread() is threading.main_thread():
+            signal.signal(signal.SIGTERM, self._handle)
+
+    def _handle(self, number: int, frame: FrameType | None) -> None:
+        self.has_come = True
+        if callable(self._former):
+            self._former(number, frame)
+        elif os.getpid() != self._process or not self._has_work():
+            self.obey()
+
+    @property
+    def is_fatal(self) -> bool:
+        """Whether the signal has come, and the script has no handler for it."""
+        return self.has_come and not callable(self._former)
+
+    def obey(self) -> None:
+        """Ends the process as the signal would have done. Exit code 0 would mean that the training is finished."""
+        if self.is_fatal:
+            try:
+                sys.stdout.flush()
+            finally:
+                signal.signal(signal.SIGTERM, signal.SIG_DFL)
+                os.kill(os.getpid(), signal.SIGTERM)

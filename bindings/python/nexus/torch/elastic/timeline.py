@@ -1,0 +1,101 @@
+"""Gives a rank the common parameters: it reads them from the aggregators, or founds a timeline.
+
+The founder begins with the newest checkpoint of the group. If there is none, it begins with the model of its script.
+"""
+
+from __future__ import annotations
+
+import time
+
+from nexus.elastic import Coordinator, Status
+from nexus.errors import Conflict, Invalid, NotFound
+from nexus.group import Group
+from nexus.torch.fragments import Fragments
+from nexus.torch.group_checkpoint import GroupCheckpoint
+from nexus.torch.messages import log
+
+_NOTICE_S = 15.0
+
+
+class Waiting:
+    """Waits for the coordinator. If that takes long, it says why."""
+
+    def __init__(self, coordinator: Coordinator, rank: int, reason: str):
+        self._coordinator, self._rank, self._reason = coordinator, rank, reason
+        self._began, self._notice_s = time.monotonic(), _NOTICE_S
+
+    def __call__(self) -> Status:
+        status = self._coordinator.wait(0.1)
+        seconds = time.monotonic() - self._began
+        if seconds > self._notice_s:
+            self._notice_s *= 2
+            log.info("rank %d has waited %d s: %s", self._rank, seconds, status.waits_for or self._reason)
+        return status
+
+
+class Timeline:
+    """model: the hash that the coordinator has got. checkpoint: the files of the group."""
+
+    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, model: int):
+        self._group, self._coordinator, self._fragments, self._model = group, coordinator, fragments, model
+        self._parts = [fragment for fragment in fragments if len(fragment.base)]
+        self._saved = 0  # the progress of the last checkpoint
+        self.checkpoint = GroupCheckpoint(group)
+
+    def enter(self) -> int:
+        """Fills the base. Returns the number of its timeline."""
+        coordinator = self._coordinator
+        wait = Waiting(coordinator, self._group.rank, "the lowest rank has not given the model to the aggregators yet")
+        status = coordinator.status()
+        while True:
+            try:
+                if status.is_founder:
+                    return self._found()
+                if status.timeline:
+                    self._transfer(status.timeline, create=False)
+                    self._saved = status.progress
+                    return status.timeline
+            except NotFound:
+                log.warning("the aggregators have lost the model, and no rank has it")
+                coordinator.report_lost(status.timeline)
+            except Conflict:
+                pass  # another rank has begun a newer timeline
+            status = wait()
+
+    def _transfer(self, timeline: int, create: bool) -> None:
+        for fragment in self._parts:
+            self._group.base(fragment.base, name=fragment.name, timeline=timeline, create=create)
+
+    def _found(self) -> int:
+        fragments, position = self._fragments, None
+        for fragment in self._parts:
+            self._group.release_base(fragment.name)
+        self._saved, state = self.checkpoint.newest() or (0, {})
+        if state:
+            if state.get("model") != self._model:
+                raise Invalid("the checkpoint of this job is of another model: give the job another checkpoint.dir")
+            position = state["position"]
+            fragments.base.copy_(state["base"])
+            fragments.buffers.base.copy_(state["buffers"])
+            log.info("the training continues from the checkpoint after %d batches", self._saved)
+        else:
+            for fragment in fragments:
+                fragment.read(fragment.base)
+            if self._group.attempt:
+                log.warning("there is no checkpoint yet, so the training begins anew")
+        number = self._coordinator.begin_timeline(position)
+        self._transfer(number, create=True)
+        self._coordinator.publish_timeline()
+        return number
+
+    def is_unsaved(self, status: Status) -> bool:
+        """Returns whether this rank writes the checkpoints, and the group has trained since the last one."""
+        return status.is_leader and status.progress > self._saved
+
+    def save(self, status: Status) -> None:
+        """Writes a checkpoint. No merge may be on its way. The position is so old that the base has all its batches."""
+        position = self._coordinator.state()
+        if position:
+            self._saved = status.progress
+            self.checkpoint.write(status.progress, {"model": self._model, "position": position, "base": self._fragments.base,
+                                                    "buffers": self._fragments.buffers.base})

@@ -1,0 +1,449 @@
+"""diloco in elastic jobs: ranks come and go, each sample is trained about once, and the schedule is that of one machine."""
+
+import copy
+import json
+import os
+import re
+import signal
+import time
+from collections import Counter
+from pathlib import Path
+
+import pytest
+import torch
+from test_assumptions import INPUTS, RANK, loss, make, show
+from torch.optim.lr_scheduler import CosineAnnealingLR, LambdaLR, LinearLR, OneCycleLR, SequentialLR, StepLR
+from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Subset, TensorDataset
+
+import nexus.torch
+from nexus.elastic import Lease
+from nexus.torch.elastic.batches import Batches, Leases, StreamBatches
+from nexus.torch.elastic.epochs import find_step
+from nexus.torch.elastic.notes import Note
+from nexus.torch.elastic.rates import Rates
+from nexus.torch.elastic.replay import Replay
+from nexus.torch.holders import Holders
+from nexus.torch.share import find_divider
+
+ATTEMPT = int(os.environ.get("NEXUS_ATTEMPT", "0"))
+TARGETS = INPUTS[:, :1] - INPUTS[:, 1:2]
+NUMBERED = TensorDataset(INPUTS, TARGETS, torch.arange(len(INPUTS)))
+BATCHES = len(INPUTS) // 8
+nightly = pytest.mark.nightly
+
+
+# ---- without a cluster ---------------------------------------------------------------------------------------
+
+
+class Coordinator:
+    """Has the leases that a test gives it."""
+
+    def __init__(self):
+        self.leases = []
+
+    def next_lease(self):
+        return self.leases.pop(0) if self.leases else None
+
+
+@pytest.mark.parametrize("options", [{"batch_size": 7, "num_workers": 1}, {"batch_size": 7, "drop_last": True},
+                                     {"batch_size": None}, {"batch_sampler": [[3, 1], [0], [2, 4, 5], [6]]}])
+def test_the_leases_of_a_pass_give_each_batch_of_the_loader_once(options):
+    loader = DataLoader(range(30), shuffle="batch_sampler" not in options, **options)
+    coordinator, found = Coordinator(), []
+    batches, leases = Batches(loader, 4), Leases(coordinator, 2)
+    assert len(batches) == len(loader)
+    for start, stop in ((3, len(loader)), (0, 1), (1, 3)):  # the sampler ends each time, and does not wait
+        coordinator.leases += [Lease(1, 1, 0, 2), Lease(2, 2, start, stop)]
+        loaded = list(batches.load(leases))
+        assert [unit[2] for unit, _ in loaded] == list(range(start, stop))
+        found += [torch.as_tensor(batch).reshape(-1).tolist() for _, (batch,) in loaded]
+    assert sorted(map(len, found)) == sorted(torch.as_tensor(batch).numel() for batch in loader)
+    assert max(Counter(sample for batch in found for sample in batch).values()) == 1
+
+
+def test_all_ranks_draw_the_same_order_and_each_pass_another():
+    one, other = (Batches(DataLoader(range(30), 4, shuffle=True), 2) for _ in range(2))
+    assert one.order(0) != one.order(1) == other.order(1)
+    assert one.identity == other.identity != Batches(DataLoader(range(1, 31), 4), 2).identity
+
+
+def test_a_trainer_leases_whole_steps_of_a_loader_or_a_stream():
+    def load(batches, *indices):
+        return [[int(batch) for batch in whole] for _, whole in batches.load((None, 0, index) for index in indices)]
+
+    assert load(Batches(DataLoader(range(8)), 2, size=3), 2, 0) == [[6, 7], [0, 1, 2]]
+    assert load(StreamBatches(range(9), 2, 20), 1, 3, 0, 5) == [[2, 3], [6, 7], [8, 0], [1, 2]]
+    assert [find_step(old, reached, [10, 0, 25]) for old, reached in ((3, 7), (18, 28), (20, 28), (9, 8))] == [7, 20, 25, 9]
+
+
+def test_data_that_is_divided_by_rank_is_found():
+    data = TensorDataset(torch.arange(100))
+    assert find_divider(DataLoader(data, sampler=DistributedSampler(data, 4, 0)), 0, 4) == "DistributedSampler"
+    assert find_divider(DataLoader(Subset(data, range(1, 100, 4))), 1, 4) == "Subset"
+    assert find_divider(DataLoader(Subset(data, list(range(25, 50)))), 1, 4) == "Subset"
+    assert not find_divider(DataLoader(Subset(data, range(20))), 0, 4)
+    assert not find_divider(DataLoader(data, sampler=DistributedSampler(data, 1, 0)), 0, 4)
+
+
+def cycle(optimizer):
+    return OneCycleLR(optimizer, 0.1, total_steps=40)
+
+
+def warm_cosine(optimizer):
+    return SequentialLR(optimizer, [LinearLR(optimizer, 0.1, total_iters=5), CosineAnnealingLR(optimizer, 35)], [5])
+
+
+def curve(schedule, steps):
+    """Returns the rates of one machine."""
+    optimizer = make()[1]
+    scheduler, rates = schedule(optimizer), []
+    for _ in range(steps):
+        rates.append(optimizer.param_groups[0]["lr"])
+        optimizer.step()
+        scheduler.step()
+    return rates
+
+
+@pytest.mark.parametrize(("schedule", "period"), [(cycle, 1), (warm_cosine, 3)])
+def test_a_scheduler_follows_the_progress_of_the_group(schedule, period):
+    expected, optimizer, progress = curve(schedule, 40), make()[1], 0
+    scheduler, rates = schedule(optimizer), Rates(Holders([optimizer], []), lambda: progress)
+    optimizer.step()
+    rates.search()
+    rates.follow(0)
+    for own in range(1, 10):
+        rates.batches, progress = own * period, 4 * own * period
+        scheduler.step()
+        assert optimizer.param_groups[0]["lr"] == expected[4 * own if own > 1 else 1]
+    state = Note.decode(Note(rates=rates.read()).encode()).rates
+    rates.release(1000)  # not past the end of the curve
+    assert schedule is not cycle or scheduler.last_epoch == 40
+    rates.write(state)
+    scheduler.step()  # between passes: as written
+    assert optimizer.param_groups[0]["lr"] == expected[37]
+
+
+def test_the_rate_of_a_new_optimizer_rises_and_the_script_does_not_see_it():
+    optimizer = make()[1]
+    rates, used = Rates(Holders([optimizer], []), int), []
+    rates.warm_up()
+    for _ in range(32):
+        rates.before_step(optimizer)
+        used.append(optimizer.param_groups[0]["lr"])
+        rates.after_step()
+        assert optimizer.param_groups[0]["lr"] == 0.01
+    assert used == pytest.approx([0.01 * min(step / 30, 1) for step in range(1, 33)])
+
+
+@pytest.mark.parametrize("has_files", [False, True])
+def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_path, has_files):
+    path, best, bad = tmp_path / "best.pt", float("inf"), 0
+    if has_files:
+        torch.save("better", path)
+    replay = Replay([], tmp_path / "marker")
+    replay.begin()
+    scope = f"{__name__}.{test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model.__name__}"
+    note = Note(6, variables={"numbers": {f"{scope}:best": 0.2, f"{scope}:bad": 1}})
+    replay.spare_files()
+    try:
+        for _ in range(6):
+            replay.repeat_pass(note)
+            if best > 0.3:
+                best, bad = 0.3, 0
+                torch.save("newest", path)
+            else:
+                bad += 1
+            assert bad < 2
+    finally:
+        replay.end()
+    replay.arrive(note, [])
+    assert (torch.load(path), best, bad) == (("better", 0.2, 1) if has_files else ("newest", 0.3, 1))
+
+
+# ---- scripts -------------------------------------------------------------------------------------------------
+
+
+def wait_for(folder, name):
+    while not Path(folder, name).exists():
+        time.sleep(0.02)
+
+
+def mark(folder, name):
+    Path(folder, name).touch()
+
+
+def die():
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def linear(optimizer, steps):
+    return LambdaLR(optimizer, lambda step: max(1 - step / steps, 0))
+
+
+def train(folder, story, epochs=6, accumulation=1, workers=0):
+    """A script that knows nothing of ranks. The story of a test happens between its lines."""
+    tell = globals()[story]
+    tell(folder, "start")
+    model, optimizer, loader = make(NUMBERED, shuffle=True, num_workers=workers)
+    run = nexus.torch.diloco(model, optimizer, loader, every=4)
+    next(iter(loader))
+    scheduler, decay = linear(optimizer, epochs * len(loader) // accumulation), StepLR(optimizer, 1, 1.0)
+    for epoch in range(epochs):
+        samples = []
+        for index, (x, y, numbers) in enumerate(loader):
+            loss(model, x, y).backward()
+            samples += numbers.tolist()
+            if (index + 1) % accumulation == 0:
+                optimizer.step()
+                scheduler.step()
+                if next(model.parameters()).grad is not None:
+                    print("step", json.dumps([epoch, run.progress, scheduler.last_epoch, samples]))
+                    tell(folder, (epoch, index))
+                optimizer.zero_grad()
+                samples = []
+        decay.step()
+        with torch.no_grad():
+            model.eval()
+            tested = [float(loss(model, x, y)) for x, y, _ in loader]
+            model.train()
+        assert len(tested) == len(loader) == BATCHES
+        torch.save(model.state_dict(), Path(folder, f"{RANK}-{epoch}.pt"))
+        print("tested", epoch, sum(tested) / len(tested), run.replaying)
+        tell(folder, epoch)
+    show(model, scheduler.last_epoch, decay.last_epoch)
+    tell(folder, "end")
+
+
+def submit(cluster, function, *arguments, ranks=(1, 2), **fields):
+    return cluster.submit(function, *arguments, gang={"min": ranks[0], "max": ranks[1], "elastic": True},
+                          **{"restart": {"attempts": 3, "delay": "100ms"}, **fields})
+
+
+def printed(cluster, job, ranks=2, attempts=2):
+    """Returns the output of each attempt of each rank."""
+    return {(rank, attempt): cluster.nexus("job", "logs", job, "--rank", str(rank), "--attempt", str(attempt), check=False)
+            for rank in range(ranks) for attempt in range(attempts)}
+
+
+def finish(cluster, job, phase="succeeded", **options):
+    found = cluster.wait(job, 400)
+    logs = printed(cluster, job, **options)
+    assert found == phase, "\n".join(f"---- {key}\n{text[-3000:]}" for key, text in logs.items())
+    return logs
+
+
+def lines(text, word):
+    return re.findall(rf"^{word} (.*)$", text, re.MULTILINE)
+
+
+def steps(text):
+    return [json.loads(line) for line in lines(text, "step")]
+
+
+def check_samples(logs, epochs, repeats):
+    """Each sample is trained as often as there are passes. repeats: batches that may be trained in addition."""
+    counts = Counter(sample for text in logs.values() for step in steps(text) for sample in step[3])
+    assert len(counts) == len(INPUTS) and min(counts.values()) >= epochs
+    assert sum(counts.values()) <= epochs * len(INPUTS) + 8 * repeats
+
+
+def check_schedule(logs, accumulation=1):
+    """After its first step, when it knows how the script calls the scheduler, each rank is at the group's progress."""
+    for text in logs.values():
+        assert all(abs(last - progress / accumulation) <= 2 for _, progress, last, _ in steps(text)[1:]), text
+
+
+def relay(folder, moment):
+    """Rank 1 joins in the third pass. Rank 0 is killed in the fifth, and returns when rank 1 has finished."""
+    if (RANK, ATTEMPT, moment) == (0, 1, "start"):
+        wait_for(folder, "finished")
+    elif (RANK, ATTEMPT, moment) == (0, 0, (2, 3)):
+        mark(folder, "third pass")
+        wait_for(folder, "joined")
+    elif (RANK, moment) == (1, "start"):
+        wait_for(folder, "third pass")
+    elif (RANK, moment) == (1, (2, 3)):
+        mark(folder, "joined")
+    elif (RANK, moment) == (1, 2):
+        wait_for(folder, "killed")
+    elif (RANK, ATTEMPT, moment) == (0, 0, (4, 5)):
+        mark(folder, "killed")
+        die()
+    elif (RANK, moment) == (1, "end"):
+        mark(folder, "finished")
+
+
+def test_a_rank_joins_and_one_is_killed_and_the_last_rank_0_saves_the_final_model(cluster, tmp_path):
+    logs = finish(cluster, submit(cluster, train, str(tmp_path), "relay"))
+    check_samples(logs, 6, repeats=BATCHES)
+    check_schedule(logs)
+    assert {step[0] for step in steps(logs[1, 0])} == {2, 4, 5} and not steps(logs[0, 1])
+    assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final")
+    assert lines(logs[0, 1], "final")[0].endswith(f" {6 * BATCHES} 6")
+    assert float(lines(logs[0, 1], "tested")[-1].split()[1]) < 0.05  # about 2 at first
+    first, last = (torch.load(tmp_path / f"0-{epoch}.pt")["0.weight"] for epoch in (0, 5))
+    assert not torch.equal(first, last) and torch.equal(last, torch.load(tmp_path / "1-5.pt")["0.weight"])
+    assert f"has trained {6 * BATCHES} batches" in logs[0, 1] and "0 were dropped" in logs[0, 1]
+
+
+def calm(folder, moment):
+    pass
+
+
+@nightly
+@pytest.mark.parametrize(("accumulation", "workers"), [(1, 0), (4, 2)])
+def test_one_rank_trains_each_sample_once_with_the_schedule_of_one_machine(cluster, tmp_path, accumulation, workers):
+    logs = finish(cluster, submit(cluster, train, str(tmp_path), "calm", 3, accumulation, workers, ranks=(1, 1)))
+    check_samples(logs, 3, repeats=0)
+    assert [step[2] for step in steps(logs[0, 0])] == list(range(1, 3 * BATCHES // accumulation + 1))
+
+
+def freeze(folder, moment):
+    """Rank 1 stands still with a lease, until the others have finished."""
+    if RANK == 1 and isinstance(moment, tuple) and moment[0] and not Path(folder, "frozen").exists():
+        mark(folder, "frozen")
+        wait_for(folder, "finished")
+    elif RANK != 1 and moment == 0:
+        wait_for(folder, "frozen")
+    elif (RANK, moment) == (2, "end"):
+        mark(folder, "finished")
+    elif (RANK, moment) == (0, "end"):
+        wait_for(folder, "thawed")
+    elif (RANK, moment) == (1, "end"):
+        mark(folder, "thawed")
+    elif isinstance(moment, tuple):
+        time.sleep(0.01)
+
+
+@nightly
+@pytest.mark.parametrize(("accumulation", "workers"), [(1, 0), (2, 2)])
+def test_nobody_waits_for_a_slow_rank(cluster, tmp_path, accumulation, workers):
+    job = submit(cluster, train, str(tmp_path), "freeze", 6, accumulation, workers, ranks=(3, 3))
+    logs = finish(cluster, job, ranks=3, attempts=1)
+    if accumulation == 1:  # otherwise the script prints no batch after its last step of a pass
+        check_samples(logs, 6, repeats=BATCHES)
+    check_schedule({key: text for key, text in logs.items() if key[0] != 1}, accumulation)
+    assert {step[0] for step in steps(logs[1, 0])} <= {0, 1}
+    assert all(float(lines(text, "tested")[-1].split()[1]) < 0.1 for text in logs.values())
+    assert {lines(text, "final")[0].split(maxsplit=1)[1] for text in logs.values()} == {f"{6 * BATCHES // accumulation} 6"}
+
+
+def stroll(folder, moment):
+    """The training is slow until the test has seen enough."""
+    if isinstance(moment, tuple) and not Path(folder, "hurry").exists():
+        time.sleep(0.1)
+
+
+def workers_of(cluster, job):
+    tasks = json.loads(cluster.nexus("job", "show", job, "--json"))["tasks"]
+    return [task["runs"][-1]["worker_name"] for task in tasks if task.get("runs")]
+
+
+@nightly
+def test_the_job_grows_with_a_worker_and_a_drained_rank_sends_what_it_has_learned(cluster, tmp_path):
+    cluster.nexus("worker", "drain", "w2")
+    try:
+        job = submit(cluster, train, str(tmp_path), "stroll", 60, resources={"cpu": 3}, stop={"grace": "60s"})
+        cluster.wait_for(job, 0, "tested 0")
+        cluster.nexus("worker", "undrain", "w2")
+        cluster.wait_for(job, 1, "step [")
+        cluster.nexus("worker", "drain", "w2")
+        cluster.wait_for(job, 1, "has sent all that it has learned")
+        mark(tmp_path, "hurry")
+        logs = finish(cluster, job, attempts=1)
+    finally:
+        cluster.nexus("worker", "undrain", "w2")
+    check_samples(logs, 60, repeats=4)
+    check_schedule(logs)
+
+
+def limited(folder, how):
+    """Loops that end after a number of steps. Rank 1 joins in the middle, and rank 0 is killed then."""
+    class Stream(IterableDataset):
+        def __iter__(self):
+            return (NUMBERED[index] for index in torch.randint(len(NUMBERED), (8 * 50,)).tolist())
+
+    if RANK:
+        wait_for(folder, "middle")
+    elif ATTEMPT:
+        wait_for(folder, "finished")
+    model, optimizer, loader = make(Stream() if how == "stream" else NUMBERED)
+    run = nexus.torch.diloco(model, optimizer, loader if how in ("stream", "break") else None, every=5)
+    model.load_state_dict({**model.state_dict(), "3.bias": torch.tensor([1.0])})
+    scheduler, average = linear(optimizer, 200), copy.deepcopy(model)
+
+    def step(batch=None):
+        x, y, _ = batch or NUMBERED[torch.randint(len(NUMBERED), (8,))]
+        optimizer.zero_grad()
+        loss(model, x, y).backward()
+        optimizer.step()
+        scheduler.step()
+        with torch.no_grad():
+            for old, new in zip(average.parameters(), model.parameters()):
+                old.lerp_(new, 0.05)
+        print("step", scheduler.last_epoch)
+        time.sleep(0.03)
+        if (RANK, ATTEMPT) == (0, 0) and scheduler.last_epoch >= 120:
+            mark(folder, "middle")
+            wait_for(folder, "joined")
+            die()
+        if RANK and not run.replaying:
+            mark(folder, "joined")
+
+    if how == "steps":
+        for _ in range(run.steps, 200):
+            step()
+    while how == "progress" and run.progress < 200:
+        step()
+    while how == "break" and run.progress < 200:
+        for batch in loader:
+            step(batch)
+            if run.progress >= 200:
+                break
+    for _ in range(4 if how == "stream" else 0):
+        for batch in loader:
+            step(batch)
+    run.merge()
+    print("result", json.dumps([float(loss(one.eval(), INPUTS, TARGETS)) for one in (model, average)]))
+    if RANK:
+        mark(folder, "finished")
+
+
+@nightly
+@pytest.mark.parametrize("how", ["steps", "progress", "break", "stream"])
+def test_a_late_rank_does_not_prolong_a_loop_over_steps(cluster, tmp_path, how):
+    logs = finish(cluster, submit(cluster, limited, str(tmp_path), how))
+    late, last = steps(logs[1, 0]), steps(logs[0, 1])
+    assert 50 <= len(late) <= 130 and 170 <= late[-1] <= 230 and len(last) <= 40, logs
+    for key in ((1, 0), (0, 1)):
+        model, average = json.loads(lines(logs[key], "result")[0])
+        assert model < 0.05 and (average < 0.1 or how == "progress"), logs
+
+
+def refused(how):
+    data = Subset(NUMBERED, range(RANK, 200 + RANK)) if how == "data" else NUMBERED
+    data = TensorDataset(*data[:]) if how == "data" else data
+    model, optimizer, loader = make(data, sampler=DistributedSampler(data, 2, RANK) if how == "sampler" else None)
+    if how == "stream":
+        loader = DataLoader(type("Same", (IterableDataset,), {"__iter__": lambda _: iter(NUMBERED)})(), 8)
+    if how == "ddp":
+        nexus.torch.DistributedDataParallel(model, optimizer, loader)
+    nexus.torch.diloco(model, optimizer, loader, buffers="local" if how == "buffers" else "mean")
+    for _ in range(10_000):
+        for x, y, _ in loader:
+            optimizer.zero_grad()
+            loss(model, x, y).backward()
+            optimizer.step()
+            time.sleep(0.05)
+        if how == "weights":
+            model[0].reset_parameters()
+
+
+@nightly
+@pytest.mark.parametrize(("how", "reason"), [
+    ("ddp", "needs all ranks in every step"), ("sampler", "DistributedSampler divides the data by rank"),
+    ("data", "has other data"), ("stream", "read the same batches"), ("weights", "has loaded or set weights"),
+    ("buffers", 'buffers="local"')])
+def test_what_cannot_be_elastic_is_refused(cluster, how, reason):
+    logs = finish(cluster, submit(cluster, refused, how, restart={"attempts": 0}), "failed", attempts=1)
+    assert reason in logs[0, 0] and "gang.elastic" in logs[0, 0], logs
