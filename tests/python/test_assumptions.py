@@ -18,7 +18,7 @@ from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Su
 import nexus
 import nexus.torch
 from nexus.torch.share import agree
-from nexus.torch.snapshots import Snapshots
+from nexus.torch.fixed.store import Store
 
 RANK = int(os.environ.get("NEXUS_RANK", "0"))
 RESTART = {"attempts": 3, "delay": "100ms"}

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import atexit
+import functools
 import json
 import os
 import sys
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from typing import Any, NoReturn
 
 from nexus.errors import Deadline, Error, Invalid, exit_code
 from nexus.group import Group
@@ -36,9 +38,24 @@ def disagree(group: Group, text: str) -> Disagreement:
     return Disagreement(text)
 
 
-def call_at_exit(group: Group, finish: Callable[[], None]) -> None:
-    """Calls a function when the script has ended without an exception. If it fails, so does the rank."""
-    process = os.getpid()
+def _watch_exit_codes() -> list[object]:
+    """Returns a list that gets the argument of each ``sys.exit``. Python tells an exit handler nothing about it."""
+    codes: list[object] = [None]
+    exit = sys.exit
+
+    @functools.wraps(exit)
+    def watched(code: Any = None, /) -> NoReturn:
+        codes.append(code)
+        exit(code)
+
+    sys.exit = watched
+    return codes
+
+
+def call_at_exit(group: Group, finish: Callable[[], None], clean_up: Callable[[], None] | None = None) -> None:
+    """Calls a function when the script has ended without an exception. If it fails, so does the rank. clean_up: follows
+    unless the rank will be restarted."""
+    process, codes = os.getpid(), _watch_exit_codes() if clean_up else []
 
     def end() -> None:
         if getattr(sys, "last_value", None) is not None or os.getpid() != process:
@@ -52,6 +69,8 @@ def call_at_exit(group: Group, finish: Callable[[], None]) -> None:
             log.warning("rank %d ends, and has not compared its model with the others: %s", group.rank, error)
         except Error as error:
             log.warning("the models of the ranks were not compared: %s", error)
+        if clean_up and not codes[-1] and not group.stopping:
+            clean_up()
 
     atexit.register(end)
 

@@ -14,7 +14,7 @@ from nexus.torch import elastic, trainers
 from nexus.torch.learner import Learner, Options
 from nexus.torch.loops import LoaderLoop, StepLoop
 from nexus.torch.messages import show_log
-from nexus.torch.pace import CHOICES
+from nexus.torch.recipe import INTERVALS
 from nexus.torch.run import Run
 
 T = TypeVar("T")
@@ -38,7 +38,7 @@ def _check(name: str, things: list[Any], attribute: str) -> None:
 def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
            optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None,
            loader: DataLoader[Any] | None = None, *, every: int | None = None, overlap: int | None = None,
-           outer_lr: float = 0.8, outer_momentum: float = 0.5, codec: str = "auto",
+           outer_lr: float | None = None, outer_momentum: float | None = None, codec: str = "auto",
            buffers: Literal["mean", "local"] = "mean", also: Sequence[Any] = ()) -> Run:
     """Lets a training loop run on all ranks of a job.
 
@@ -82,8 +82,8 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
     _check("loader", _list(loader), "dataset")
     if every is not None and every < 1:
         raise Invalid(f"every: expected 1 or more steps, found {every}")
-    if overlap is not None and not 0 <= overlap < (every or CHOICES[0]):
-        raise Invalid(f"overlap: expected less than the {every or CHOICES[0]} steps between two exchanges, "
+    if overlap is not None and not 0 <= overlap < (every or INTERVALS[0]):
+        raise Invalid(f"overlap: expected less than the {every or INTERVALS[0]} steps between two exchanges, "
                       f"found {overlap}")
     choose("codec", CODECS, codec)
     choose("buffers", ("mean", "local"), buffers)

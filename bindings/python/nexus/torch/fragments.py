@@ -9,7 +9,7 @@ This is Streaming DiLoCo (Douillard et al. 2025). It needs no memory on a GPU.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import torch
@@ -57,12 +57,16 @@ class Fragment:
         for _, piece, place in self._pieces(writes=True):
             piece.copy_(values[place])
 
-    def apply(self, sent: torch.Tensor) -> None:
-        """Gives the model ``base + (model - sent)``. Overwrites ``sent``."""
+    def apply(self, sent: torch.Tensor, base: torch.Tensor | None = None) -> bool:
+        """Gives the model ``base + (model - sent)``. Overwrites ``sent``. Returns whether the model had the values of
+        ``sent``, and so has those of the base now. base: another one than that of the fragment."""
+        base = self.base if base is None else base
+        is_common = True
         for _, piece, place in self._pieces(writes=True):
-            values = sent[place]
-            torch.sub(piece.cpu(), values, out=values)
-            piece.copy_(values.add_(self.base[place]))
+            present, values = piece.to("cpu", torch.float32), sent[place]
+            is_common = is_common and torch.equal(present, values)
+            piece.copy_(base[place] if is_common else torch.sub(present, values, out=values).add_(base[place]))
+        return is_common
 
     def find_changes(self) -> list[str]:
         """Returns the names of the tensors that differ from the base. A conversion to another type is no change."""
@@ -106,16 +110,19 @@ class Fragments:
     def __iter__(self) -> Iterator[Fragment]:
         return iter([*self.trained, self.buffers])
 
-    def take(self, fragment: Fragment, rank: int) -> torch.Tensor:
-        """Returns ``sent``: a copy of the model's values. Raises :class:`Invalid` if they are not finite."""
+    def lend(self, fragment: Fragment) -> torch.Tensor:
+        """Returns a buffer of the size of a fragment, until ``release``."""
         size = len(fragment.base)
         if fragment is self.buffers:
-            sent = self.base.new_empty(size)
-            fragment.read(sent)
-            return sent
-        sent = (self._free.pop() if self._free else self.base.new_empty(self._size)).resize_(size)
+            return self.base.new_empty(size)
+        return (self._free.pop() if self._free else self.base.new_empty(self._size)).resize_(size)
+
+    def take(self, fragment: Fragment, rank: int) -> torch.Tensor:
+        """Returns ``sent``: a copy of the model's values. Raises :class:`Invalid` if they are not finite."""
+        sent = self.lend(fragment)
         fragment.read(sent)
-        fragment.check_numbers(sent, rank)
+        if fragment is not self.buffers:
+            fragment.check_numbers(sent, rank)
         return sent
 
     def apply(self, fragment: Fragment, sent: torch.Tensor) -> None:
@@ -133,9 +140,10 @@ class Fragments:
         for fragment in self:
             fragment.write(fragment.base)
 
-    def find(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        """Returns the base of a tensor of the model, or None if it is not exchanged."""
-        for tensors, base in ((self.trained[0].tensors, self.base), (self.buffers.tensors, self.buffers.base)):
+    def find(self, tensor: torch.Tensor, bases: Sequence[torch.Tensor] = ()) -> torch.Tensor | None:
+        """Returns the base of a tensor of the model, or None if it is not exchanged. bases: other ones, of the
+        parameters and of the buffers."""
+        for tensors, base in zip((self.trained[0].tensors, self.buffers.tensors), bases or (self.base, self.buffers.base)):
             start = 0
             for other in tensors.values():
                 if other is tensor:

@@ -69,3 +69,12 @@ def seeded(number: int) -> Iterator[None]:
     finally:
         before.pop("cuda", None)
         set(before)
+
+
+def replace(state: dict[str, Any], offset: int) -> None:
+    """Gives the saved state of another rank generators of its own. offset: is added to the seed of the script."""
+    with seeded(torch.initial_seed() + offset):
+        state["generators"] = get()
+        if state.get("at step"):
+            torch.rand(1)  # a loop without a loader draws a batch between the two
+            state["at step"]["generators"] = get()

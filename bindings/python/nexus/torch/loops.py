@@ -110,7 +110,7 @@ class StepLoop:
         self._has_begun = False
         optimizers = learner.holders.optimizers
         learner.seed()
-        learner.on_step, learner.read_loop = self._after_step, self._read
+        learner.on_step, learner.read_loop, learner.on_deferred = self._after_step, self._read, self._keep_state
         learner.defers_saving = bool(optimizers)
         for optimizer in optimizers:
             last = optimizer is optimizers[-1]
@@ -128,8 +128,7 @@ class StepLoop:
         self._learner.restore()
 
     def _read(self) -> dict[str, Any]:
-        state, self._after_exchange = self._after_exchange, {}
-        return state
+        return self._after_exchange
 
     def _before_step(self) -> None:
         self._learner.resume()
@@ -144,15 +143,16 @@ class StepLoop:
             self._after_exchange["at step"] = {"variables": self._variables.describe(self._variables.read()),
                                                "generators": generators.get()}
         self._learner.save_state()
+        self._after_exchange = {}
         self._learner.before_step()
 
     def _after_step(self) -> None:
         learner = self._learner
         learner.resume()
         learner.after_step()
-        version = learner.version
         learner.after_batch()
-        if learner.defers_saving and learner.version > version:
-            own = {name: tensor.detach() if isinstance(tensor, torch.nn.Parameter) else tensor.clone()
-                   for name, tensor in learner.own_tensors().items()}
-            self._after_exchange = {"generators": generators.get(), "own": own}
+
+    def _keep_state(self) -> None:
+        own = {name: tensor.detach() if isinstance(tensor, torch.nn.Parameter) else tensor.clone()
+               for name, tensor in self._learner.own_tensors().items()}
+        self._after_exchange = {"generators": generators.get(), "own": own}

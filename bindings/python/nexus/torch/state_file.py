@@ -125,26 +125,32 @@ def _write(file: BinaryIO, state: dict[str, Any]) -> None:
     file.write(header)
 
 
-def write_state(path: Path, state: dict[str, Any]) -> None:
+def flush_files(*paths: Path) -> None:
+    """Waits until files or folders are on the disk. Raises OSError."""
+    for path in paths:
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+def write_state(path: Path, state: dict[str, Any], flush: bool = True) -> None:
     """Writes a state to PATH.partial, flushes it and renames it. So `path` is whole or as before, also after a power
-    failure. Creates the folder. Raises OSError."""
+    failure. Without `flush`, a power failure may damage it. Creates the folder. Raises OSError."""
     partial = path.with_name(path.name + ".partial")
     path.parent.mkdir(parents=True, exist_ok=True)
     try:
         with partial.open("wb") as file:
             _write(file, state)
-            file.flush()
-            os.fsync(file.fileno())
+        if flush:
+            flush_files(partial)
         partial.replace(path)
     finally:
         with suppress(OSError):
             partial.unlink()
-    for folder in (path.parent, path.parent.parent):
-        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+    if flush:
+        flush_files(path.parent, path.parent.parent)
 
 
 # ---- reading ------------------------------------------------------------------------------------------------------

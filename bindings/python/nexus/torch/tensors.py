@@ -9,6 +9,7 @@ from typing import Any
 import torch
 
 from nexus.errors import Invalid
+from nexus.torch import mapped
 
 Named = dict[str, torch.Tensor]
 
@@ -108,6 +109,8 @@ def write_gradients(optimizers: Sequence[Any], gradients: Named | None) -> None:
     """Replaces the accumulated gradients by those of :func:`read_gradients`, or by zeros."""
     for name, tensor in optimized(optimizers).items():
         if gradients and name in gradients:
-            tensor.grad = gradients[name].to(tensor.device, copy=True)
+            tensor.grad = None  # frees the memory first
+            saved = gradients[name]
+            tensor.grad = mapped.copy(torch.empty_like(saved, device=tensor.device), saved)
         elif tensor.grad is not None:
             tensor.grad.zero_()

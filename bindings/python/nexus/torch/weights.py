@@ -73,7 +73,7 @@ class Watch:
         """The weights are as Nexus wants them. common: they are equal on all ranks."""
         self.loads.clear()
         self._common, self._steps, self._changed = common, 0, False
-        self._sample = sample(self._tensors.values())
+        self._first = self._sample = sample(self._tensors.values())
         self.mark = 0
         """If the script has set the weights of the common model: a checksum of them, from 1 to 255."""
 
@@ -85,10 +85,17 @@ class Watch:
         """Returns a checksum of the present weights, from 1 to 255."""
         return _mark(sample(self._tensors.values()))
 
+    def learned(self) -> int:
+        """Returns a checksum of the present weights, or 0 if the steps since ``begin`` have not changed them."""
+        now = sample(self._tensors.values())
+        return 0 if torch.equal(now, self._first) else zlib.crc32(now.numpy().tobytes())
+
     def before_step(self) -> None:
         if self._steps > 1:
             return
         now = sample(self._tensors.values())
+        if not self._steps:
+            self._first = now
         if not differ(self._sample, now).any():
             if not self._steps:
                 self.loads.clear()  # the same weights were loaded

@@ -100,6 +100,7 @@ class _Hooks:
         learner, loader = self._learner, objects["train_dataloader"]
         learner.follow([self._trainer.model], [objects["optimizer"]])
         learner.seed()
+        learner.total = state.max_steps
         if learner.returning:
             state.global_step = self._trainer._globalstep_last_logged = learner.saved["steps"]
             if learner.saved["ended"]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import sys
 import warnings
@@ -130,6 +131,7 @@ class _Hooks:
         learner = self._learner
         learner.follow([module], trainer.optimizers)
         learner.seed()
+        learner.total = max(trainer.max_steps, 0) or self._estimate_steps()
         if learner.returning:
             trainer.fit_loop.load_state_dict(learner.saved["loop"])
             if learner.saved["ended"]:
@@ -137,6 +139,11 @@ class _Hooks:
                 trainer.should_stop = True
             else:
                 self._return_to_batch()
+
+    def _estimate_steps(self) -> float:
+        trainer = self._trainer
+        steps = max(trainer.max_epochs or 0, 0) * trainer.num_training_batches / trainer.accumulate_grad_batches
+        return steps if math.isfinite(steps) else 0.0
 
     def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
         self._begin_shares()

@@ -6,7 +6,7 @@ import math
 import time
 from collections.abc import Callable
 
-from nexus.torch.exchange import Notes
+from nexus.torch.legacy.agreed import Notes
 
 #: The possible numbers of steps.
 CHOICES = (20, 30, 50, 70, 100, 150, 200, 300, 500)

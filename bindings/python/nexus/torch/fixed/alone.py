@@ -1,0 +1,70 @@
+"""A job with one rank. It exchanges nothing, and needs no log: its steps follow from its snapshot."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import torch
+
+from nexus.group import Group
+from nexus.torch.exchange import Check, Cycle, Signs, State
+from nexus.torch.fixed import checkpoints
+from nexus.torch.fixed.store import Store
+from nexus.torch.group_checkpoint import GroupCheckpoint
+from nexus.torch.recipe import INTERVALS, Wishes
+
+_RESULT = {"seconds": 0.0}
+
+
+class Alone:
+    """An :class:`Exchange`."""
+
+    waited_seconds = 0.0
+    is_asked = False
+
+    def __init__(self, group: Group, store: Store, wishes: Wishes):
+        self._store, self._checkpoint = store, GroupCheckpoint(group)
+        self.every = wishes.every or INTERVALS[0]
+        self.version, self.seed = 0, torch.initial_seed() & 0xffffff
+        self.is_common, self.learned_the_same, self.pace_state = True, False, None
+
+    @property
+    def wants_state(self) -> bool:
+        return self._store.has_time_for_snapshot or self._checkpoint.is_due()
+
+    def join(self, compare_models: Callable[[], None]) -> State:
+        trail = checkpoints.prefer_newer(self._checkpoint, self._store, self._store.find_trail(), 0)
+        self.version = trail.first if trail else 0
+        return self._store.read_snapshot(trail.first) if trail else {}
+
+    def advance(self, batches: int, hurry: bool, applies: bool) -> bool:
+        self.version += 1
+        return True
+
+    def save(self, read: Callable[[], State], can_continue: bool) -> None:
+        if can_continue and self._store.has_time_for_snapshot:
+            self._store.write_snapshot(self.version, read, _RESULT)
+        if can_continue and self.version and self._checkpoint.is_due():
+            checkpoints.write(self._checkpoint, self.version, read(), _RESULT)
+
+    def remove_files(self) -> None:
+        self._store.clear()
+        self._checkpoint.remove()
+
+    def resume(self) -> None:
+        pass
+
+    def begin(self, cycle: Cycle, check: Check) -> None:
+        pass
+
+    def write_model(self) -> None:
+        pass
+
+    def find(self, tensor: torch.Tensor) -> None:
+        return None
+
+    def find_changes(self) -> list[str]:
+        return []
+
+    def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
+        return True

@@ -1,0 +1,96 @@
+"""The common parameters of a fixed job: on the aggregators, and in the results that a rank has kept."""
+
+from __future__ import annotations
+
+import torch
+
+from nexus._call import Call
+from nexus.errors import Corrupt, NotFound
+from nexus.group import Group
+from nexus.torch import mapped
+from nexus.torch.exchange import State
+from nexus.torch.fixed.notes import Notes
+from nexus.torch.fragments import Fragment, Fragments
+
+_PIECE = 1 << 18  # elements
+
+
+def checksum(values: torch.Tensor) -> int:
+    """Returns 32 bits that are equal for equal numbers on any processor. 0 and -0 are equal."""
+    return sum(int((piece + 0.0).view(torch.int32).sum(dtype=torch.int64)) for piece in values.split(_PIECE)) % 2**32
+
+
+class Base:
+    """The base of the fragments, which libnexus keeps equal to the parameters on the aggregators.
+
+    travelling: the fragments that are not empty. version: that they have between two cycles.
+    merged: those that had the result of the last cycle when this rank joined.
+    """
+
+    def __init__(self, group: Group, fragments: Fragments):
+        self._group, self.fragments = group, fragments
+        self.travelling = [fragment for fragment in fragments if len(fragment.base)]
+        self.generation = self.version = 0
+        self.merged: set[Fragment] = set()
+
+    def _name(self, fragment: Fragment) -> str:
+        return f"{fragment.name}.{self.generation:x}" if self.generation else fragment.name
+
+    def checksum(self) -> int:
+        return sum(checksum(fragment.base) for fragment in self.travelling) % 2**32
+
+    # ---- results ---------------------------------------------------------------------------------------
+
+    def as_result(self) -> State:
+        return {"base": self.fragments.base, "buffers": self.fragments.buffers.base}
+
+    def select(self, result: State, fragment: Fragment) -> torch.Tensor:
+        """Returns the values of a fragment in a result from the disk, and frees those that were read before."""
+        whole: torch.Tensor = result["buffers" if fragment is self.fragments.buffers else "base"]
+        mapped.release(whole)
+        return whole[fragment.start:fragment.start + len(fragment.base)]
+
+    def load(self, result: State) -> None:
+        """Takes a result from the disk. The aggregators do not get it."""
+        self.release()
+        for name, values in self.as_result().items():
+            mapped.copy(values, result[name])
+
+    # ---- the aggregators -------------------------------------------------------------------------------
+
+    def release(self) -> None:
+        for fragment in self.travelling:
+            self._group.release_base(self._name(fragment))
+
+    def _start_reading(self, generation: int, create: bool) -> list[Call[int]]:
+        self.release()
+        self.generation = generation
+        return [self._group.base(fragment.base, name=self._name(fragment), create=create, async_op=True)
+                for fragment in self.travelling]
+
+    def read(self, notes: Notes) -> bool:
+        """Reads the parameters, during or after the cycle of these notes. Returns False if the aggregators have lost
+        some, or have saved some at another time."""
+        before = notes.first.version
+        self.version, versions = before + bool(notes.training), {}
+        for fragment, call in zip(self.travelling, self._start_reading(notes.first.generation, False)):
+            try:
+                versions[fragment] = call.wait()
+            except (NotFound, Corrupt):
+                versions[fragment] = -1
+        self.merged = {fragment for fragment, version in versions.items() if version == self.version}
+        if all(before <= version <= self.version for version in versions.values()):
+            return True
+        self.release()
+        return False
+
+    def create(self, generation: int) -> list[Fragment]:
+        """Gives the aggregators the base of rank 0, unless they have this generation. Returns the fragments without
+        a merge."""
+        versions = [call.wait() for call in self._start_reading(generation, True)]
+        return [fragment for fragment, version in zip(self.travelling, versions) if not version]
+
+    def merge(self, fragment: Fragment, sent: torch.Tensor, rate: float = 1.0, momentum: float = 0.0,
+              weight: float = 1.0, codec: str = "none") -> Call[object]:
+        return self._group.merge(fragment.base, sent, name=self._name(fragment), learning_rate=rate,  # type: ignore[return-value]
+                                 momentum=momentum, weight=weight, codec=codec)

@@ -1,0 +1,46 @@
+"""Finds out which exchange a job uses. It keeps the one with which it has begun."""
+
+from __future__ import annotations
+
+import torch
+
+from nexus.errors import NotFound
+from nexus.group import Group
+from nexus.torch.exchange import Exchange
+from nexus.torch.fixed import notes
+from nexus.torch.fixed.alone import Alone
+from nexus.torch.fixed.store import Store
+from nexus.torch.fixed.streaming import Streaming
+from nexus.torch.legacy.exchange import LegacyExchange, describe_notes
+from nexus.torch.legacy.snapshots import Snapshots
+from nexus.torch.recipe import Wishes
+from nexus.torch.task_files import task_path
+from nexus.torch.tensors import Tensors
+
+
+def _exists(group: Group, name: str, length: int) -> bool:
+    """Tells whether the aggregators have these parameters. A no takes some seconds."""
+    try:
+        group.base(torch.zeros(length, dtype=torch.float32, device="cpu"), name=name, create=False)
+        return True
+    except NotFound:
+        return False
+    finally:
+        group.release_base(name)
+
+
+def _has_begun_as_legacy(group: Group, tensors: Tensors) -> bool:
+    """Answers for a rank without files."""
+    world = group.world_size
+    if world == 1 or group.attempt and _exists(group, notes.NAME, len(notes.new_table(world))):
+        return False
+    return group.has_old_worker or group.attempt > 0 and _exists(group, *describe_notes(world, tensors))
+
+
+def choose_exchange(group: Group, tensors: Tensors, wishes: Wishes, codec: str) -> Exchange:
+    store = Store(task_path(group, "state"), group.rank)
+    if not store.folder.exists():
+        snapshot = Snapshots(group).newest() if group.attempt else None
+        if snapshot or _has_begun_as_legacy(group, tensors):
+            return LegacyExchange(group, tensors, wishes, codec, snapshot)
+    return Alone(group, store, wishes) if group.world_size == 1 else Streaming(group, store, tensors, wishes, codec)

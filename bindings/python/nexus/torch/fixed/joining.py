@@ -1,0 +1,191 @@
+"""How a rank that starts finds its place in the training.
+
+It reads the last notes, and takes the first way that is open:
+
+1. Its files reach the cycle of the notes, or the one before. It *follows*: it replays them.
+2. It says that it is lost. If another rank has its state, the lost one sits out a cycle, and gets that state.
+3. All ranks are lost. Each offers the newest state that it has on disk or in the checkpoint. The newest offer gives the
+   aggregators a new *generation* of fragments, so nothing that they may still have is mixed with it. Ranks with that
+   state follow, and the others are lost again. Without an offer the training begins: this is also the first start.
+
+Each decision depends only on the last notes. So a rank that fails in the middle reads them again, and continues.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import torch
+
+from nexus.errors import Corrupt, Invalid
+from nexus.group import Group
+from nexus.torch import mapped
+from nexus.torch.exchange import State
+from nexus.torch.fixed import checkpoints, handover
+from nexus.torch.fixed.base import Base
+from nexus.torch.fixed.notes import Board, Kind, Note, Notes
+from nexus.torch.fixed.store import Store, Trail
+from nexus.torch.fixed.window import Window
+from nexus.torch.fragments import Fragment
+from nexus.torch.group_checkpoint import GroupCheckpoint
+from nexus.torch.messages import log
+
+#: A replay may take this share of the time for which the other ranks wait.
+_REPLAY_SHARE = 0.5
+_RESTORES_MAX = 3
+
+
+def _replay_seconds_max() -> float:
+    return _REPLAY_SHARE * float(os.environ.get("NEXUS_TIMEOUT") or 300)
+
+
+@dataclass
+class Place:
+    """trail: from which the rank continues; None: the training begins. notes: the last ones of the group."""
+
+    trail: Trail | None
+    notes: Notes
+
+
+class Joining:
+    def __init__(self, group: Group, board: Board, base: Base, store: Store, checkpoint: GroupCheckpoint, codec: str):
+        self._group, self._rank, self._codec = group, group.rank, codec
+        self._board, self._base, self._store, self._checkpoint = board, base, store, checkpoint
+        self._trail = store.find_trail()
+        self._has_base = False
+        self._restores = 0
+
+    def find_place(self, compare_models: Callable[[], None]) -> Place:
+        end = self._store.recall("end")
+        if self._trail and end and self._trail.last + 1 == Notes(end["notes"]).first.cycle:
+            self._base.load(self._store.read_result(self._trail.last))  # the others may have left
+            return Place(self._trail, Notes(end["notes"]))
+        notes = self._board.read()
+        if notes.is_cycle:
+            self._has_base = self._base.read(notes)
+            if self._has_base and self._can_follow(notes):
+                return Place(self._trail, notes)
+            self._check_that_others_run(notes)
+            if self._has_base:
+                self._sit_out(notes, self._base.merged)
+        while True:
+            if notes.having(Kind.OFFER) and self._restore(notes, compare_models):
+                return Place(self._trail, notes)
+            notes = self._board.say(self._offer(notes) if notes.lost and not notes.is_cycle else self._lost())
+            self._check_that_others_run(notes)
+            if notes.is_cycle and self._get_state(notes):
+                return Place(self._trail, notes)
+
+    def _check_that_others_run(self, notes: Notes) -> None:
+        if notes.is_end or len(notes.ranks) < self._group.world_size and not notes.is_cycle:
+            raise Invalid(f"rank {self._rank} was restarted after the end of the training, and has lost its state. The "
+                          "other ranks cannot send theirs any more: use their outputs, or submit the job again")
+
+    # ---- following ---------------------------------------------------------------------------------------
+
+    def _can_follow(self, notes: Notes) -> bool:
+        trail = self._trail
+        if not trail or self._store.recall("generation").get("number") != notes.first.generation:
+            return False
+        if trail.last != notes.first.cycle and (trail.last + 1 != notes.first.cycle or self._rank in notes.lost):
+            return False
+        if trail.seconds > _replay_seconds_max() and not notes.is_end:
+            log.warning("rank %d would need %d s to repeat the steps since its snapshot, and the others would not wait "
+                        "that long: it asks for the state of another rank. A higher NEXUS_TIMEOUT prevents that",
+                        self._rank, trail.seconds)
+            return False
+        return True
+
+    # ---- lost among others -------------------------------------------------------------------------------
+
+    def _lost(self) -> Note:
+        return Note(Kind.LOST, has_state=bool(self._trail))
+
+    def _sit_out(self, notes: Notes, merged: set[Fragment]) -> None:
+        if notes.training:
+            Window(self._base, self._rank, 0, self._codec, notes, lambda _: None, merged, is_lost=True).advance(0, True, False)
+        self._base.version = notes.first.version + bool(notes.training)
+
+    def _get_state(self, notes: Notes) -> bool:
+        if not self._has_base:
+            self._has_base = self._base.read(notes)
+            if not self._has_base:
+                raise Corrupt(f"rank {self._rank} cannot read the parameters with which rank {notes.leader} trains: "
+                              "aggregators were lost while it started")
+            self._sit_out(notes, self._base.merged)
+        else:
+            self._sit_out(notes, set())
+        path, cycle = self._store.folder.with_suffix(".received"), notes.first.cycle
+        try:
+            if self._rank not in notes.lost or not handover.receive(path, notes.leader, self._rank, cycle):
+                return False
+            result = {**self._base.as_result(), "notes": notes.data, "seconds": 0.0}
+            self._trail = checkpoints.adopt(self._store, cycle, mapped.read(path), result, self._rank)
+        finally:
+            path.unlink(missing_ok=True)
+        self._store.remember("generation", {"number": self._base.generation})
+        log.info("rank %d has got the state of rank %d", self._rank, notes.leader)
+        return True
+
+    # ---- all are lost ------------------------------------------------------------------------------------
+
+    def _offer(self, lost: Notes) -> Note:
+        if not self._rank or not any(note.has_state for note in lost.ranks.values()):
+            self._trail = checkpoints.prefer_newer(self._checkpoint, self._store, self._trail, self._rank)
+        is_first = not self._group.attempt and not self._restores
+        note = Note(Kind.OFFER, generation=0 if is_first else int.from_bytes(os.urandom(4), "little"),
+                    seed=torch.initial_seed() & 0xffffff)
+        return note._replace(has_state=True, cycle=self._trail.last, checksum=self._load_own()) if self._trail else note
+
+    def _load_own(self) -> int:
+        """Gives the base the last result in the files of this rank. Returns its checksum."""
+        assert self._trail
+        self._base.load(self._store.read_result(self._trail.last))
+        self._has_base = False
+        return self._base.checksum()
+
+    def _restore(self, notes: Notes, compare_models: Callable[[], None]) -> bool:
+        """Gives the aggregators the newest offer. Returns whether this rank has that state."""
+        offers = {rank: note for rank, note in notes.ranks.items() if note.has_state}
+        self._restores += 1
+        if not offers:
+            self._begin(notes, compare_models)
+            return True
+        donor = max(offers, key=lambda rank: (offers[rank].cycle, -rank))
+        best, trail = offers[donor], self._trail
+        follows = bool(trail and trail.last == best.cycle and self._load_own() == best.checksum)
+        self._set_parameters(notes.ranks[0].generation, donor,
+                             self._store.read_result(best.cycle) if follows and donor == self._rank else None)
+        self._has_base = self._base.checksum() == best.checksum  # not if the donor has lost its files since its offer
+        if not self._has_base and self._restores >= _RESTORES_MAX:
+            raise Corrupt(f"the aggregators have not got the parameters of rank {donor} in {self._restores} attempts")
+        if self._has_base and not self._rank:
+            log.info("the ranks continue after exchange %d, with the parameters that rank %d has kept", best.cycle, donor)
+        if self._has_base and follows:
+            self._store.remember("generation", {"number": self._base.generation})
+        return self._has_base and follows
+
+    def _begin(self, notes: Notes, compare_models: Callable[[], None]) -> None:
+        compare_models()
+        self._base.release()
+        for fragment in self._base.travelling if self._group.attempt else ():
+            fragment.read(fragment.base)
+        self._set_parameters(notes.ranks[0].generation, 0, None)
+        self._trail = None
+        self._store.clear()
+        self._store.remember("generation", {"number": self._base.generation})
+
+    def _set_parameters(self, generation: int, donor: int, result: State | None) -> None:
+        """New parameters are those of rank 0. Another donor adds its result to zeros, which changes no bit."""
+        base, fragments = self._base, self._base.fragments
+        base.release()
+        for fragment in base.travelling if donor else ():
+            fragment.base.zero_()
+        fresh = base.create(generation)
+        for fragment in fresh if donor else ():
+            sent = fragments.lend(fragment).copy_(base.select(result, fragment) if result else fragment.base)
+            base.merge(fragment, sent, weight=float(donor == self._rank)).wait()
+            fragments.release(fragment, sent)
+        base.version = int(donor > 0)

@@ -1,0 +1,158 @@
+"""What the ranks tell each other before each exchange, and when they have lost their state.
+
+The notes are parameters on the aggregators, so a restarted rank can read the last ones. No fragment travels before the
+notes of its cycle are complete. So these say what any rank needs to take part in the cycle.
+"""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import NamedTuple
+
+import torch
+
+from nexus._call import Call
+from nexus.errors import Deadline
+from nexus.group import Group
+from nexus.torch.exchange import Signs
+
+NAME = "notes"
+_ROW = struct.Struct("<B???BB6I5f")
+#: A rank that waits for a transfer or a replay of others waits so many times as long as for other calls.
+_PATIENCE = 12
+
+
+class Kind(IntEnum):
+    TRAINING = 1
+    FINISHED = 2  # the script has ended
+    LOST = 3  # the rank cannot continue with the parameters on the aggregators
+    OFFER = 4  # all ranks were lost, and this is the newest state that this one has
+
+
+class Note(NamedTuple):
+    """What one rank says."""
+
+    kind: int
+    has_state: bool = False  # of a lost rank or an offer: of this cycle. Of a training rank: it has time for a snapshot.
+    is_set: bool = False  # these four as in Cycle and Signs
+    is_closing: bool = False
+    rates: int = 0
+    weights: int = 0
+    cycle: int = 0
+    generation: int = 0  # names the fragments; each restore begins another one
+    version: int = 0  # of the fragments before this cycle
+    seed: int = 0
+    checksum: int = 0  # of the weights
+    batches: int = 0  # since the training began
+    total: float = 0.0
+    step_seconds: float = 0.0
+    exchange_seconds: float = 0.0
+    outer_lr: float = 0.0
+    outer_momentum: float = 0.0
+
+
+@dataclass
+class Notes:
+    """What all ranks have said. Ranks whose process has ended are missing."""
+
+    data: bytes
+
+    def __post_init__(self) -> None:
+        self.ranks = {rank: Note(*row) for rank, row in enumerate(_ROW.iter_unpack(self.data)) if row[0]}
+        self.training, self.lost = self.having(Kind.TRAINING), self.having(Kind.LOST)
+        self.with_state = self.having(Kind.TRAINING) or self.having(Kind.FINISHED)
+
+    def having(self, kind: Kind) -> dict[int, Note]:
+        return {rank: note for rank, note in self.ranks.items() if note.kind == kind}
+
+    @property
+    def is_cycle(self) -> bool:
+        """Whether a rank has its state. A cycle has fragments only if a rank trains."""
+        return bool(self.with_state)
+
+    @property
+    def leader(self) -> int:
+        """The rank that speaks for a cycle, and gives its state to lost ranks."""
+        return min(self.with_state)
+
+    @property
+    def first(self) -> Note:
+        return self.ranks[self.leader]
+
+    @property
+    def is_end(self) -> bool:
+        return self.is_cycle and not self.training and not self.lost
+
+    @property
+    def is_set(self) -> bool:
+        return any(note.is_set for note in self.training.values())
+
+    @property
+    def signs(self) -> dict[int, Signs]:
+        return {rank: Signs(note.kind == Kind.FINISHED, note.rates, note.weights)
+                for rank, note in self.ranks.items() if note.kind in (Kind.TRAINING, Kind.FINISHED)}
+
+
+def new_table(world: int) -> torch.Tensor:
+    """Returns the array of the notes. It has a row for each rank, and a number for each byte of a note."""
+    return torch.zeros(world * _ROW.size, dtype=torch.float32, device="cpu")
+
+
+def decode(table: torch.Tensor) -> Notes:
+    """Takes the mean of arrays in which each rank has filled only its row."""
+    rows = table.numpy().reshape(-1, _ROW.size)
+    count = int((rows[:, 0] > 0.5 / len(rows)).sum())
+    return Notes((rows * count).round().astype("uint8").tobytes())
+
+
+def encode(note: Note, rank: int, world: int) -> torch.Tensor:
+    table = new_table(world)
+    table.numpy()[rank * _ROW.size:(rank + 1) * _ROW.size] = list(_ROW.pack(*note))
+    return table
+
+
+class Board:
+    """The notes on the aggregators."""
+
+    def __init__(self, group: Group):
+        self._group, self._table = group, new_table(group.world_size)
+        self._version = 0
+        self._said = Note(0)
+        self._call: Call[object] | None = None
+        self.last = decode(self._table)
+
+    def read(self) -> Notes:
+        """Returns the last notes. At the beginning of a job they are empty."""
+        self._version = self._group.base(self._table, name=NAME)
+        self.last = decode(self._table)
+        return self.last
+
+    def start(self, note: Note) -> None:
+        group, self._said = self._group, note
+        self._call = group.merge(self._table, encode(note, group.rank, group.world_size), name=NAME,  # type: ignore[assignment]
+                                 learning_rate=1.0, momentum=0.0, codec="none")
+
+    def done(self) -> bool:
+        return not self._call or self._call.done()
+
+    def wait(self) -> Notes:
+        """Returns the notes of all ranks. If an earlier attempt has taken part in them, they have its note."""
+        expects_delay = self._said.kind >= Kind.LOST or self.last.lost
+        tries = _PATIENCE if expects_delay else 1
+        while self._call:
+            try:
+                self._call.wait()
+                self._version, self._call, self.last = self._version + 1, None, decode(self._table)
+            except Deadline:
+                tries -= 1
+                if not tries:
+                    raise
+                self._group.base(self._table, name=NAME, version=self._version)
+                self.start(self._said)
+        return self.last
+
+    def say(self, note: Note) -> Notes:
+        self.start(note)
+        return self.wait()

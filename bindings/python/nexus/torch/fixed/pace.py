@@ -1,0 +1,78 @@
+"""Measures steps and exchanges, and asks the recipe for each cycle."""
+
+from __future__ import annotations
+
+import statistics
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import astuple
+from typing import Any
+
+from nexus.torch.fixed.notes import Notes
+from nexus.torch.recipe import Choice, Situation, Wishes, choose, describe
+
+_SMOOTHED = 5  # cycles
+
+
+class Clock:
+    """Tells the time in which a rank trains from that in which it waits for exchanges or saves."""
+
+    def __init__(self) -> None:
+        self.waited_seconds = 0.0
+        self._steps_began = self._lap_began = self._read()
+
+    def _read(self) -> float:
+        return time.perf_counter() - self.waited_seconds
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        began = time.perf_counter()
+        try:
+            yield
+        finally:
+            self.waited_seconds += time.perf_counter() - began
+
+    def resume(self) -> None:
+        """What the script has done since the last exchange is no part of a step."""
+        self._steps_began = self._read()
+
+    def lap(self) -> tuple[float, float]:
+        """Returns the seconds of steps since the last call, and those of all that the script has done."""
+        now, steps_began, lap_began = self._read(), self._steps_began, self._lap_began
+        self._steps_began = self._lap_began = now
+        return now - steps_began, now - lap_began
+
+
+class Pace:
+    """The present choice. It follows from the notes alone, so all ranks make the same."""
+
+    def __init__(self, wishes: Wishes, ranks: int, fragments: int):
+        self._wishes, self._ranks, self._fragments = wishes, ranks, fragments
+        self.choice = choose(wishes, Situation(0, None, ranks, 0.0, 0.0, fragments))
+        self.batches = 0  # before the last exchange
+        self._times: list[tuple[float, float]] = []  # of a step and of an exchange, in the last cycles
+        self._described: Choice | None = None
+
+    @property
+    def state(self) -> dict[str, Any]:
+        return {"choice": astuple(self.choice), "batches": self.batches, "times": self._times}
+
+    @state.setter
+    def state(self, state: dict[str, Any]) -> None:
+        self.choice, self.batches, self._times = Choice(*state["choice"]), state["batches"], state["times"]
+
+    def choose(self, notes: Notes) -> str | None:
+        """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""
+        said = notes.training.values()
+        exchange = min(note.exchange_seconds for note in said)  # the last rank to arrive does not wait
+        if exchange and len(said) == self._ranks:
+            self._times = [*self._times, (max(note.step_seconds for note in said), exchange)][-_SMOOTHED:]
+        step, exchange = map(statistics.median, zip(*self._times)) if self._times else (0.0, 0.0)
+        self.batches = notes.first.batches
+        situation = Situation(self.batches, notes.first.total or None, self._ranks, step, exchange, self._fragments)
+        self.choice = choose(self._wishes, situation)
+        line = describe(self.choice, self._described, situation)
+        if line:
+            self._described = self.choice
+        return line

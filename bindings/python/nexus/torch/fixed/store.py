@@ -1,0 +1,191 @@
+"""What a rank keeps on the disk of its worker: a snapshot now and then, and the result of each cycle since.
+
+A restarted rank loads the snapshot, and trains the later cycles again with these results. So it gets the same bits,
+although snapshots are rare. docs/internals/disk-format.md describes the files.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from nexus.errors import Corrupt
+from nexus.torch import mapped
+from nexus.torch.budget import Budget
+from nexus.torch.exchange import State
+from nexus.torch.messages import log
+from nexus.torch.state_file import flush_files, write_state
+
+#: The shares of the time for snapshots, and for waiting until results are written.
+SNAPSHOT_SHARE, LOG_SHARE, LOG_FREE_SECONDS = 0.02, 0.005, 5.0
+#: The results after a snapshot take at most so many bytes, and at most this share of the free space.
+LOG_BYTES_MAX, LOG_SPACE_SHARE = 16 << 30, 0.25
+
+
+@dataclass(frozen=True)
+class Trail:
+    """A snapshot, and the cycles that can follow it."""
+
+    first: int  # the cycle of the snapshot
+    last: int
+    seconds: float  # that the script has needed for these
+
+
+def _submit(thread: ThreadPoolExecutor, work: Callable[[], None]) -> Future[None] | None:
+    try:
+        return thread.submit(work)
+    except RuntimeError:  # the program is ending, and Python starts no thread
+        work()
+        return None
+
+
+class Store:
+    """The files of a rank. It warns of errors: without its files a rank continues as one that has moved."""
+
+    def __init__(self, folder: Path, rank: int):
+        self.folder, self._rank = folder, rank
+        self._writer, self._flusher = ThreadPoolExecutor(1, "nexus-results"), ThreadPoolExecutor(1, "nexus-flush")
+        self._writing: Future[None] | None = None
+        self._flushing: Future[None] | None = None
+        self._snapshot_time, self._log_time = Budget(SNAPSHOT_SHARE), Budget(LOG_SHARE, LOG_FREE_SECONDS)
+        self._room = 0  # bytes for results
+        self._written = -1  # the cycle of the last result
+        self._warned: set[str] = set()
+
+    def _warn(self, why: str) -> None:
+        if why not in self._warned:
+            self._warned.add(why)
+            log.warning("rank %d cannot keep all of its state: %s. If the rank fails, it may continue with the state of "
+                        "another one", self._rank, why)
+
+    def _list(self, kind: str) -> list[int]:
+        numbers = (path.name[len(kind) + 1:] for path in self.folder.glob(f"{kind}-*"))
+        return sorted(int(number) for number in numbers if number.isdecimal())
+
+    def _write(self, name: str, state: State) -> bool:
+        try:
+            write_state(self.folder / name, state, flush=False)
+            return True
+        except OSError as error:
+            self._warn(f"{error.strerror or error} in {self.folder}")
+            return False
+
+    def _delete(self, is_unwanted: Callable[[int], bool]) -> None:
+        for kind in ("snapshot", "result"):
+            for cycle in filter(is_unwanted, self._list(kind)):
+                with suppress(OSError):
+                    (self.folder / f"{kind}-{cycle}").unlink()
+
+    def _measure_room(self) -> None:
+        with suppress(OSError):
+            self._room = min(LOG_BYTES_MAX, int(LOG_SPACE_SHARE * shutil.disk_usage(self.folder).free))
+
+    # ---- reading ---------------------------------------------------------------------------------------
+
+    def _find(self, name: str) -> State | None:
+        try:
+            return mapped.read(self.folder / name)
+        except FileNotFoundError:
+            return None
+        except (OSError, Corrupt) as error:
+            log.warning("rank %d skips a file of its state: %s", self._rank, error)
+            return None
+
+    def find_trail(self) -> Trail | None:
+        """Returns how far the intact files lead. Deletes the later ones."""
+        for first in reversed(self._list("snapshot")):
+            if self._find(f"snapshot-{first}") is None or self._find(f"result-{first}") is None:
+                continue
+            last, seconds = first, 0.0
+            while result := self._find(f"result-{last + 1}"):
+                last, seconds = last + 1, seconds + result["seconds"]
+            self._delete(last.__lt__)
+            self._written = last
+            self._measure_room()
+            return Trail(first, last, seconds)
+        return None
+
+    def read_snapshot(self, cycle: int) -> State:
+        return mapped.read(self.folder / f"snapshot-{cycle}")
+
+    def read_result(self, cycle: int) -> State:
+        return mapped.read(self.folder / f"result-{cycle}")
+
+    def recall(self, name: str) -> State:
+        """Returns what ``remember`` has written, or nothing."""
+        return self._find(name) or {}
+
+    # ---- writing ---------------------------------------------------------------------------------------
+
+    def remember(self, name: str, state: State) -> None:
+        self._write(name, state)
+
+    def reaches(self, cycle: int) -> bool:
+        """Tells whether the log has all results up to this one."""
+        self.wait()
+        return self._written == cycle
+
+    def _start_result(self, cycle: int, result: State) -> None:
+        def write() -> None:
+            if self._write(f"result-{cycle}", result):
+                self._written = cycle
+
+        self._writing = _submit(self._writer, write)
+
+    def append(self, cycle: int, result: State, size: int) -> None:
+        """Begins to write a result of so many bytes. Its tensors must not change before ``wait``. If the log takes
+        too much time or space, it ends until the next snapshot."""
+        if not self.reaches(cycle - 1):
+            return
+        self._room -= size
+        if self._room < 0:
+            self._warn("the results since its last snapshot take too much space")
+        elif not self._log_time.has_room:
+            self._warn("its disk is too slow for the result of each exchange")
+        else:
+            self._start_result(cycle, result)
+
+    def wait(self) -> None:
+        """Waits until the last result is written."""
+        writing, self._writing = self._writing, None
+        if writing and not writing.done():
+            with self._log_time.spending():
+                writing.result()
+
+    @property
+    def has_time_for_snapshot(self) -> bool:
+        return self._snapshot_time.has_room and (not self._flushing or self._flushing.done())
+
+    def write_snapshot(self, cycle: int, read: Callable[[], State], result: State) -> bool:
+        """Writes the state after a cycle, and its result if the log lacks that. Older files go when these are flushed.
+        Returns whether both are written."""
+        with self._snapshot_time.spending():
+            if not self._write(f"snapshot-{cycle}", read()):
+                return False
+            if self._writing:
+                self._writing.result()
+            if self._written != cycle and not self._write(f"result-{cycle}", result):
+                return False
+        self._written = cycle
+        self._measure_room()
+
+        def flush() -> None:
+            with suppress(OSError):
+                flush_files(self.folder / f"snapshot-{cycle}", self.folder / f"result-{cycle}", self.folder,
+                            self.folder.parent)
+                self._delete(cycle.__gt__)
+
+        self._flushing = _submit(self._flusher, flush)
+        return True
+
+    def clear(self) -> None:
+        """Deletes all files."""
+        for work in (self._writing, self._flushing):
+            if work:
+                work.result()
+        shutil.rmtree(self.folder, ignore_errors=True)
+        self._written = -1

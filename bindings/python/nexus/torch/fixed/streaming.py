@@ -1,0 +1,232 @@
+"""The exchange of a fixed job: the model travels in fragments, and the aggregators run the outer optimizer.
+
+A *cycle* is some batches and the exchange that follows them. A restarted rank repeats cycles without the others: those
+in its log, and the last one of the group, whose results it has read from the aggregators.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import torch
+
+from nexus.errors import Invalid
+from nexus.group import Group
+from nexus.torch import mapped
+from nexus.torch.exchange import Check, Cycle, Signs, State
+from nexus.torch.fixed import checkpoints, handover
+from nexus.torch.fixed.base import Base, checksum
+from nexus.torch.fixed.joining import Joining
+from nexus.torch.fixed.notes import Board, Kind, Note, Notes
+from nexus.torch.fixed.pace import Clock, Pace
+from nexus.torch.fixed.store import Store
+from nexus.torch.fixed.window import Window
+from nexus.torch.fragments import Fragments
+from nexus.torch.group_checkpoint import GroupCheckpoint
+from nexus.torch.messages import log
+from nexus.torch.recipe import Wishes
+from nexus.torch.state_file import write_state
+from nexus.torch.tensors import Tensors
+
+
+class Streaming:
+    """An :class:`Exchange`."""
+
+    def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes, codec: str):
+        self._group, self._store, self._codec = group, store, codec
+        self._fragments = Fragments(tensors.trained, tensors.averaged)
+        self._base, self._board = Base(group, self._fragments), Board(group)
+        self._checkpoint = GroupCheckpoint(group)
+        self._pace, self._clock = Pace(wishes, group.world_size, len(self._fragments.trained)), Clock()
+        self.version = self.seed = 0
+        self.is_common, self.learned_the_same = True, False
+        self._logged = 0  # the last cycle that was in the log when this rank joined
+        self._ahead: Notes | None = None  # of the cycle after it, if the group has begun that
+        self._replayed: State | None = None  # the result of this version, while the base may have later ones
+        self._window: Window | None = None
+        self._is_closing = False
+        self._notes = self._board.last  # of this version
+        self._live_cycle = 0  # the last one of the group when this rank joined
+        self._has_momentum = False  # otherwise that on the aggregators does not come from training
+        self._exchange_seconds = self._cycle_seconds = 0.0
+        self._wants_snapshot = True
+
+    @property
+    def every(self) -> int:
+        return self._pace.choice.every
+
+    @property
+    def waited_seconds(self) -> float:
+        return self._clock.waited_seconds
+
+    @property
+    def pace_state(self) -> Any:
+        return self._pace.state
+
+    @pace_state.setter
+    def pace_state(self, state: Any) -> None:
+        self._pace.state = state
+
+    def resume(self) -> None:
+        self._clock.resume()
+
+    def join(self, compare_models: Callable[[], None]) -> State:
+        joining = Joining(self._group, self._board, self._base, self._store, self._checkpoint, self._codec)
+        place = joining.find_place(compare_models)
+        trail, notes = place.trail, place.notes
+        self._clock = Clock()
+        self.seed = (notes.first if notes.is_cycle else notes.ranks[0]).seed
+        self._has_momentum = bool(notes.training) and not notes.is_set
+        if not trail:
+            return {}
+        self.version, self._logged = trail.first, trail.last
+        self._live_cycle = notes.first.cycle if notes.is_cycle else trail.last + 1
+        self._ahead = notes if notes.is_cycle and notes.first.cycle > trail.last else None
+        self._replayed, self._wants_snapshot = self._store.read_result(trail.first), False
+        return self._store.read_snapshot(trail.first)
+
+    # ---- the common parameters ---------------------------------------------------------------------------
+
+    def write_model(self) -> None:
+        for fragment in self._base.travelling:
+            fragment.write(self._base.select(self._replayed, fragment) if self._replayed else fragment.base)
+
+    def find(self, tensor: torch.Tensor) -> torch.Tensor | None:
+        return self._fragments.find(tensor, [self._replayed["base"], self._replayed["buffers"]] if self._replayed else ())
+
+    def find_changes(self) -> list[str]:
+        return self._fragments.find_changes()
+
+    # ---- exchanges -------------------------------------------------------------------------------------
+
+    def _note(self, kind: Kind, signs: Signs, **fields: Any) -> Note:
+        return Note(kind, rates=signs.rates, weights=signs.weights, cycle=self.version + 1, seed=self.seed,
+                    generation=self._base.generation, version=self._base.version, **fields)
+
+    def _find_repeated(self) -> tuple[Notes | None, State | None]:
+        """Returns the notes of the next cycle if this rank has taken part in it before, and its result if the log has
+        that."""
+        if self.version < self._logged:
+            result = self._store.read_result(self.version + 1)
+            return Notes(result["notes"]), result
+        return self._ahead, None
+
+    def begin(self, cycle: Cycle, check: Check) -> None:
+        step_seconds, self._cycle_seconds = self._clock.lap()
+        with self._clock.paused():
+            self._store.wait()  # the aggregators keep no older result than that of the last cycle
+            choice = self._pace.choice
+            notes, result = self._find_repeated()
+            if not notes:
+                # Momentum 0 replaces that on the aggregators. With this rate it is Nesterov's first step.
+                rule = ((choice.outer_lr, choice.outer_momentum) if self._has_momentum
+                        else (choice.outer_lr * (1 + choice.outer_momentum), 0.0))
+                self._board.start(self._note(
+                    Kind.TRAINING, cycle.signs, has_state=self._store.has_time_for_snapshot, is_set=cycle.is_set,
+                    is_closing=cycle.is_closing, checksum=cycle.learned, batches=self._pace.batches + cycle.batches,
+                    total=cycle.total, step_seconds=step_seconds / cycle.batches,
+                    exchange_seconds=self._exchange_seconds, outer_lr=rule[0], outer_momentum=rule[1]))
+            elif not notes.training:
+                raise Invalid(f"rank {self._group.rank} was restarted, and trains beyond the step at which it had ended")
+            self._window = Window(self._base, self._group.rank, 0 if cycle.is_closing else choice.overlap, self._codec,
+                                  notes or self._board, lambda said: check(said.signs),
+                                  self._base.merged if notes else (), result)
+            self._is_closing = cycle.is_closing
+
+    def advance(self, batches: int, hurry: bool, applies: bool) -> bool:
+        window = self._window
+        assert window
+        with self._clock.paused():
+            if not window.advance(batches, hurry, applies, self._is_closing):
+                return False
+            notes, self._window = window.notes, None
+            self.is_common, self._exchange_seconds = window.is_common and not batches, window.seconds
+            checksums = {note.checksum for note in notes.training.values()}
+            self.learned_the_same = len(notes.training) > 1 and len(checksums) == 1 and 0 not in checksums
+            self._complete(notes, window.result)
+            line = self._pace.choose(notes)
+            if line and not self._group.rank and not window.result:
+                log.info("%s", line)
+            return True
+
+    def _complete(self, notes: Notes, logged: State | None) -> None:
+        """Ends a cycle. logged: its result, if that is from the log."""
+        self.version, self._notes, self._replayed = self.version + 1, notes, logged
+        self._wants_snapshot = not logged and all(note.has_state for note in notes.training.values())
+        if logged:
+            mapped.release(logged["base"])
+            return
+        self._ahead = None
+        self._base.version = notes.first.version + bool(notes.training)
+        self._has_momentum = bool(notes.training) and not notes.is_set
+        self._store.append(self.version, self._result(), 4 * sum(len(fragment.base) for fragment in self._fragments))
+
+    def _result(self) -> State:
+        return {**self._base.as_result(), "notes": self._notes.data, "seconds": self._cycle_seconds}
+
+    # ---- the state of this rank --------------------------------------------------------------------------
+
+    @property
+    def is_asked(self) -> bool:
+        notes = self._notes
+        return bool(notes.lost) and notes.is_cycle and notes.leader == self._group.rank and self.version >= self._live_cycle
+
+    @property
+    def _wants_checkpoint(self) -> bool:
+        return not self._group.rank and self.version > 0 and not self._replayed and self._checkpoint.is_due()
+
+    @property
+    def wants_state(self) -> bool:
+        return self._wants_snapshot or self._wants_checkpoint or self.is_asked
+
+    def save(self, read: Callable[[], State], can_continue: bool) -> None:
+        with self._clock.paused():
+            if self.is_asked:
+                self._help(read if can_continue else None)
+            if can_continue and self._wants_snapshot:
+                self._store.write_snapshot(self.version, read, self._result())
+            if can_continue and self._wants_checkpoint:
+                checkpoints.write(self._checkpoint, self.version, read(), self._result())
+            self._wants_snapshot = False
+
+    def _help(self, read: Callable[[], State] | None) -> None:
+        path = self._store.folder.with_suffix(".sent")
+        try:
+            if read:
+                write_state(path, read(), flush=False)
+            handover.send(path if read else None, self._group.rank, self._notes.lost, self.version)
+        finally:
+            path.unlink(missing_ok=True)
+        self._live_cycle = self.version + 1
+
+    def remove_files(self) -> None:
+        self._store.clear()
+        self._checkpoint.remove()
+
+    # ---- the end -----------------------------------------------------------------------------------------
+
+    def _model_checksum(self) -> int:
+        total = 0
+        for fragment in self._fragments.trained:
+            values = self._fragments.lend(fragment)
+            fragment.read(values)
+            total += checksum(values)
+            self._fragments.release(fragment, values)
+        return total % 2**32
+
+    def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
+        own = self._model_checksum() if changed else checksum(self._fragments.base)
+        while True:
+            if not self._store.reaches(self.version) and not self._replayed and not self._notes.is_end:
+                self._store.write_snapshot(self.version, read, self._result())  # soon no other rank can help this one
+            notes, result = self._find_repeated()
+            notes = notes or self._board.say(self._note(Kind.FINISHED, signs, checksum=own))
+            check(notes.signs)
+            if notes.is_end:
+                self._store.remember("end", {"notes": notes.data})
+                return {note.checksum for note in notes.ranks.values()} == {own}
+            self._cycle_seconds = 0.0
+            self._complete(notes, result)  # a rank has moved, and needs the state
+            self._wants_snapshot = False
+            self.save(read, True)

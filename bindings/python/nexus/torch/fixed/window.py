@@ -1,0 +1,137 @@
+"""One exchange: the batches at which its fragments leave the model and return to it.
+
+These batches are fixed, so the speed of the network changes no bit. A rank has two buffers: one fragment is prepared
+and sent while the result of another arrives.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Callable, Collection
+from typing import Any, NamedTuple
+
+import torch
+
+from nexus._call import Call
+from nexus.torch.exchange import State
+from nexus.torch.fixed.base import Base
+from nexus.torch.fixed.notes import Board, Notes
+from nexus.torch.fragments import Fragment
+
+#: If the first result is due within so many batches, a rank waits for the notes, and does not lose a batch of these.
+_SHORT = 4
+
+
+class Event(NamedTuple):
+    batch: int  # after the beginning of the exchange
+    leaves: bool
+    fragment: int
+
+
+def plan(fragments: int, overlap: int) -> list[Event]:
+    """Divides the overlap into slots. A fragment leaves at the beginning of its slot, and returns two slots later."""
+    return [Event(slot * overlap // (fragments + 1), leaves, fragment) for slot in range(fragments + 2)
+            for leaves, fragment in ((False, slot - 2), (True, slot)) if 0 <= fragment < fragments]
+
+
+def busy_seconds(spans: list[tuple[float, float]]) -> float:
+    """Returns for how long at least one of the spans lasted."""
+    total = reached = 0.0
+    for began, ended in sorted(spans):
+        total += max(ended - max(began, reached), 0.0)
+        reached = max(reached, ended)
+    return total
+
+
+class Window:
+    """An exchange on its way.
+
+    notes: the board on which they are on their way, or the notes of an exchange that is repeated.
+    merged: fragments whose base has the result already. result: has all results, of a cycle from the log.
+    is_lost: the rank has no model, and takes part with weight 0.
+    """
+
+    def __init__(self, base: Base, rank: int, overlap: int, codec: str, notes: Board | Notes,
+                 check: Callable[[Notes], None], merged: Collection[Fragment] = (), result: State | None = None,
+                 is_lost: bool = False):
+        self._base, self._rank, self._overlap, self._codec = base, rank, overlap, codec
+        self._source, self._check = notes, check
+        self._merged, self.result, self._is_lost = base.travelling if result else merged, result, is_lost
+        trained, buffers = base.fragments.trained, base.fragments.buffers
+        events = [(0, True, buffers), *((batch, leaves, trained[number])
+                                        for batch, leaves, number in plan(len(trained), overlap)),
+                  (overlap, False, buffers)]
+        self._events = deque(event for event in events if len(event[2].base))
+        self._notes: Notes | None = None
+        self._sent: dict[Fragment, torch.Tensor] = {}
+        self._calls: dict[Fragment, Call[Any]] = {}
+        self._began = time.perf_counter()
+        self._spans: list[tuple[float, float]] = []
+        self.is_common = True
+        """The model has the results, and nothing else."""
+
+    @property
+    def notes(self) -> Notes:
+        """Waits for them."""
+        if not self._notes:
+            self._notes = self._source if isinstance(self._source, Notes) else self._source.wait()
+            self._check(self._notes)
+        return self._notes
+
+    @property
+    def seconds(self) -> float:
+        """How long the exchange has taken, without the pauses between its fragments. 0 if it was repeated."""
+        if isinstance(self._source, Notes):
+            return 0.0
+        return busy_seconds(self._spans) if self._spans else time.perf_counter() - self._began
+
+    def advance(self, batches: int, hurry: bool, applies: bool, replaces: bool = False) -> bool:
+        """Does what is due. Returns whether the exchange has ended. replaces: the model becomes the result, without
+        what encoding has lost."""
+        while self._events and (hurry or self._events[0][0] <= batches):
+            _, leaves, fragment = self._events.popleft()
+            if leaves:
+                self._sent[fragment] = self._take(fragment)
+                self._send(wait=False)
+            else:
+                self._send(wait=True)
+                self._receive(fragment, applies, replaces)
+        due = next((batch for batch, leaves, _ in self._events if not leaves), 0)
+        self._send(wait=due - batches < _SHORT)
+        return not self._events
+
+    def _take(self, fragment: Fragment) -> torch.Tensor:
+        fragments = self._base.fragments
+        return fragments.lend(fragment).copy_(fragment.base) if self._is_lost else fragments.take(fragment, self._rank)
+
+    def _send(self, wait: bool) -> None:
+        """Sends the fragments that have left, as soon as the notes say how they are merged."""
+        if not (wait or isinstance(self._source, Notes) or self._source.done()):
+            return
+        notes = self.notes
+        for fragment, sent in self._sent.items():
+            if fragment in self._calls or fragment in self._merged:
+                continue
+            is_plain = notes.is_set or fragment is self._base.fragments.buffers
+            is_exact = fragment is self._base.fragments.buffers or any(note.weights for note in notes.training.values())
+            rule = (1.0, 0.0) if is_plain else (notes.first.outer_lr, notes.first.outer_momentum)
+            codec = "none" if is_exact else "int8" if self._codec == "top_k" and notes.first.is_closing else self._codec
+            self._calls[fragment] = self._base.merge(fragment, sent, *rule, float(not self._is_lost), codec)
+            if self._overlap:
+                self._measure(self._calls[fragment])
+
+    def _measure(self, call: Call[Any]) -> None:
+        began = time.perf_counter()
+        call.add_done_callback(lambda _: self._spans.append((began, time.perf_counter())))
+
+    def _receive(self, fragment: Fragment, applies: bool, replaces: bool) -> None:
+        if fragment in self._calls:
+            self._calls[fragment].wait()
+        sent = self._sent.pop(fragment)
+        values = self._base.select(self.result, fragment) if self.result else fragment.base
+        if applies and replaces:
+            fragment.write(values)
+        elif not (applies and fragment.apply(sent, values)):
+            self.is_common = False
+        self._base.fragments.release(fragment, sent)

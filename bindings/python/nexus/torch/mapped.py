@@ -1,0 +1,86 @@
+"""Reads the tensors of a state file so that they do not stay in memory.
+
+They are a mapping of the file. Each page that was read would count as memory of the rank until the mapping ends.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import mmap
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from nexus.torch.state_file import read_state
+
+_SMALL_BYTES = 1 << 16
+_PIECE = 1 << 18  # elements
+_madvise = ctypes.CDLL(None).madvise
+_madvise.argtypes = ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int
+
+
+def _convert(value: Any, function: Callable[[torch.Tensor], torch.Tensor]) -> Any:
+    """Returns a state in which a function has replaced each tensor."""
+    if isinstance(value, dict):
+        return {key: _convert(item, function) for key, item in value.items()}
+    if isinstance(value, (list, tuple)):
+        return type(value)(_convert(item, function) for item in value)
+    return function(value) if isinstance(value, torch.Tensor) else value
+
+
+def _mark(tensor: torch.Tensor) -> torch.Tensor:
+    if tensor.is_sparse or tensor.numel() * tensor.element_size() < _SMALL_BYTES:
+        return tensor.clone()  # the script may keep it, and would keep the file with it
+    vars(tensor)["is_mapped"] = True
+    return tensor
+
+
+def read(path: Path) -> dict[str, Any]:
+    """As :func:`read_state`. Do not change the tensors."""
+    state: dict[str, Any] = _convert(read_state(path), _mark)
+    return state
+
+
+def release(tensor: torch.Tensor) -> None:
+    """Frees the memory of a tensor from :func:`read`. It keeps its values. Other tensors stay as they are."""
+    if vars(tensor).get("is_mapped"):
+        start = tensor.data_ptr() // mmap.PAGESIZE * mmap.PAGESIZE
+        _madvise(start, tensor.data_ptr() - start + tensor.numel() * tensor.element_size(), mmap.MADV_DONTNEED)
+
+
+def copy(target: torch.Tensor, source: torch.Tensor) -> torch.Tensor:
+    """Copies a tensor that may be from :func:`read`. Returns the target."""
+    if not target.is_contiguous() or not vars(source).get("is_mapped") or target.shape != source.shape:
+        target.detach().copy_(source)
+        release(source)
+        return target
+    for into, piece in zip(target.detach().view(-1).split(_PIECE), source.view(-1).split(_PIECE)):
+        into.copy_(piece)
+        release(source)
+    return target
+
+
+def load(state: Any, device: torch.device | str = "cpu") -> Any:
+    """Returns a part of a state with its large tensors in memory, for ``load_state_dict``."""
+    def take(tensor: torch.Tensor) -> torch.Tensor:
+        if not vars(tensor).get("is_mapped"):
+            return tensor
+        loaded = copy(torch.empty_like(tensor, device=device), tensor)
+        alias = loaded.detach()
+        vars(alias)["__deepcopy__"] = lambda _: loaded  # the optimizers of torch 1 copy what they get
+        return alias if torch.__version__ < "2" else loaded
+
+    return _convert(state, take)
+
+
+def load_optimizer(optimizer: Any, state: dict[str, Any]) -> dict[str, Any]:
+    """As :func:`load`. Frees the present state of the optimizer first, and puts the new one beside the parameters."""
+    inner = getattr(optimizer, "optimizer", optimizer)  # Accelerate wraps it
+    if type(inner).load_state_dict is not torch.optim.Optimizer.load_state_dict:
+        return dict(load(state))
+    inner.state.clear()
+    devices = {number: tensor.device for saved, group in zip(state["param_groups"], inner.param_groups)
+               for number, tensor in zip(saved["params"], group["params"])}
+    return {**state, "state": {key: load(value, devices.get(key, "cpu")) for key, value in state["state"].items()}}
