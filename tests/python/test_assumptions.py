@@ -27,6 +27,8 @@ DATA = TensorDataset(INPUTS, INPUTS[:, :1] - INPUTS[:, 1:2])
 
 
 def make(data=DATA, **options):
+    if "NEXUS_RANK" in os.environ:
+        Store.has_time_for_snapshot = True  # otherwise a training this short is repeated from its first step
     torch.manual_seed(0)
     model = nn.Sequential(nn.Linear(8, 16), nn.Tanh(), nn.Dropout(0.1), nn.Linear(16, 1))
     return model, torch.optim.AdamW(model.parameters(), 0.01), DataLoader(data, 8, **options)
@@ -56,6 +58,13 @@ def show(model, *more):
 def die(now):
     if now and RANK == 1 and os.environ["NEXUS_ATTEMPT"] == "0":
         os.kill(os.getpid(), 9)
+
+
+def lose_files():
+    """As on another worker."""
+    for pattern in ("state-*", "history-*", ".nexus-group"):
+        for folder in Path(os.environ["NEXUS_TASK_FILE"]).parent.glob(pattern):
+            shutil.rmtree(folder, ignore_errors=True)
 
 
 def finals(printed):
@@ -161,8 +170,7 @@ class Textbook:
         for batch in self.loader:
             self.steps += 1
             if how == "move" and (self.steps, RANK, os.environ["NEXUS_ATTEMPT"]) == (73, 1, "0"):
-                for folder in (Path("checkpoints"), *Path(os.environ["NEXUS_TASK_FILE"]).parent.glob("history-*")):
-                    shutil.rmtree(folder, ignore_errors=True)
+                lose_files()
             die(how and self.steps == 73)
             self.optimizer.param_groups[0]["lr"] = 0.3 / (10 + self.steps)
             step(self.net, self.optimizer, batch)
@@ -211,7 +219,7 @@ def count_steps(method, slow_disk=False):
         for batch in loader:
             number = next(numbers)
             if slow_disk and number == 20 and RANK == 1 and os.environ["NEXUS_ATTEMPT"] == "0":
-                Snapshots.write = lambda *_: None  # the rank dies before the state of the next exchange is on disk
+                Store.write_snapshot = lambda *_: None  # the rank repeats the next exchange
             die(number == 26)
             optimizer.param_groups[0]["lr"] = 0.01 / number
             step(net, optimizer, batch)

@@ -17,9 +17,9 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.exchange import Notes, Signs
+from nexus.torch.exchange import Signs
 from nexus.torch.holders import longest
-from nexus.torch.pace import choose
+from nexus.torch.legacy.agreed import Notes, encode_signs
 
 
 def digest(model: nn.Module) -> str:
@@ -69,13 +69,6 @@ def test_the_ranks_learn_one_model(cluster: Cluster) -> None:
     assert "so the ranks exchange every" in printed[0]
 
 
-def test_long_exchanges_run_in_the_background() -> None:
-    assert choose(step=0.010, exchange=0.005) == (20, 0)
-    assert choose(step=0.010, exchange=0.020) == (50, 0)
-    assert choose(step=0.010, exchange=0.300) == (150, 45)
-    assert choose(step=0.010, exchange=60.0) == (500, 499)
-
-
 def test_schedulers_that_count_batches_are_recognized() -> None:
     optimizer = torch.optim.SGD(nn.Linear(2, 2).parameters(), lr=1.0)
     kinds = torch.optim.lr_scheduler
@@ -89,7 +82,7 @@ def test_notes_of_fewer_ranks() -> None:
     """The aggregators leave a rank that has ended out of the mean. Version 0.1.0 gives no signs."""
     signs = Signs(True, 63, 255)
     for third, old in ((0.0, False), (0.01, True)):
-        table = torch.tensor([[0.01, 0.01, third], [0, 0, 0], [signs.encode(), 1, 0]]) / (2 + old)
+        table = torch.tensor([[0.01, 0.01, third], [0, 0, 0], [encode_signs(signs), 1, 0]]) / (2 + old)
         notes = Notes.read(torch.cat([torch.zeros(6), table.flatten()]), 3)
         assert (notes.signs, notes.lost, notes.has_old_rank) == ([signs, None, None], [False, True, False], old)
 

@@ -36,9 +36,8 @@ def test_a_rank_without_its_state_gets_that_of_another(cluster: Cluster) -> None
     job = cluster.submit(train, 16, 0, 7, restart=RESTART)
     cluster.wait_for(job, 1, "epoch 3 ")
     cluster.kill(job, 1)
-    for folder in cluster.glob(f"w*/tasks/{job}.1/checkpoints"):
-        for file in folder.glob("1-*"):
-            file.unlink()
+    for file in list(cluster.glob(f"w*/tasks/{job}.1/state-{job}/*")):
+        file.unlink(missing_ok=True)
     assert len(finals(cluster, job)) == 1
     assert "rank 1 continues at step" in cluster.logs(job, 1)
 

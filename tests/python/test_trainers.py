@@ -3,12 +3,11 @@
 import importlib.util
 import json
 import os
-import shutil
 import time
 
 import pytest
 import torch
-from test_assumptions import DATA, RANK, RESTART, die, finals, loss, make, show
+from test_assumptions import DATA, RANK, RESTART, die, finals, lose_files, loss, make, show
 from torch.utils.data import DataLoader, IterableDataset
 
 import nexus.torch
@@ -43,7 +42,7 @@ def check(cluster, function, steps, *arguments):
 def fail(how, now):
     """"move": the rank also loses its saved state, as on another worker."""
     if how == "move" and now and RANK == 1 and os.environ["NEXUS_ATTEMPT"] == "0":
-        shutil.rmtree("checkpoints")
+        lose_files()
     die(how and now)
 
 

@@ -232,8 +232,8 @@ class Learner(JobRun):
 
     def _find_total(self) -> float:
         """Returns the batches of the whole training, if a scheduler tells its length and has begun."""
-        shares = [scheduler.last_epoch / last for scheduler in self.holders.found
-                  if (last := last_step(scheduler)) and getattr(scheduler, "last_epoch", 0) > 0]
+        shares: list[float] = [scheduler.last_epoch / last for scheduler in self.holders.found
+                               if (last := last_step(scheduler)) and getattr(scheduler, "last_epoch", 0) > 0]
         return self._batches / min(shares) if shares and min(shares) < 1 else 0.0
 
     def _begin(self, is_closing: bool) -> None:
@@ -315,8 +315,10 @@ class Learner(JobRun):
 
     def _offer_state(self) -> None:
         """An exchange has ended."""
-        if self._unsaved:
-            (self.on_deferred if self.defers_saving else self.save_state)()
+        if self._unsaved and self.defers_saving:
+            self.on_deferred()
+        else:
+            self.save_state()
 
     def save_state(self, first: bool = False) -> None:
         """Saves the state after an exchange, if that is due. first: or that before the first step."""

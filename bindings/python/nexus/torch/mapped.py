@@ -56,7 +56,7 @@ def copy(target: torch.Tensor, source: torch.Tensor) -> torch.Tensor:
         target.detach().copy_(source)
         release(source)
         return target
-    for into, piece in zip(target.detach().view(-1).split(_PIECE), source.view(-1).split(_PIECE)):
+    for into, piece in zip(torch.split(target.detach().view(-1), _PIECE), torch.split(source.view(-1), _PIECE)):
         into.copy_(piece)
         release(source)
     return target

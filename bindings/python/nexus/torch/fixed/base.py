@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import torch
 
 from nexus._call import Call
@@ -17,7 +19,8 @@ _PIECE = 1 << 18  # elements
 
 def checksum(values: torch.Tensor) -> int:
     """Returns 32 bits that are equal for equal numbers on any processor. 0 and -0 are equal."""
-    return sum(int((piece + 0.0).view(torch.int32).sum(dtype=torch.int64)) for piece in values.split(_PIECE)) % 2**32
+    pieces = torch.split(values, _PIECE)
+    return sum(int((piece + 0.0).view(torch.int32).sum(dtype=torch.int64)) for piece in pieces) % 2**32
 
 
 class Base:
@@ -91,6 +94,6 @@ class Base:
         return [fragment for fragment, version in zip(self.travelling, versions) if not version]
 
     def merge(self, fragment: Fragment, sent: torch.Tensor, rate: float = 1.0, momentum: float = 0.0,
-              weight: float = 1.0, codec: str = "none") -> Call[object]:
-        return self._group.merge(fragment.base, sent, name=self._name(fragment), learning_rate=rate,  # type: ignore[return-value]
+              weight: float = 1.0, codec: str = "none") -> Call[Any]:
+        return self._group.merge(fragment.base, sent, name=self._name(fragment), learning_rate=rate,
                                  momentum=momentum, weight=weight, codec=codec)

@@ -43,4 +43,6 @@ def choose_exchange(group: Group, tensors: Tensors, wishes: Wishes, codec: str) 
         snapshot = Snapshots(group).newest() if group.attempt else None
         if snapshot or _has_begun_as_legacy(group, tensors):
             return LegacyExchange(group, tensors, wishes, codec, snapshot)
-    return Alone(group, store, wishes) if group.world_size == 1 else Streaming(group, store, tensors, wishes, codec)
+    if group.world_size == 1:
+        return Alone(group, store, wishes)
+    return Streaming(group, store, tensors, wishes, codec)

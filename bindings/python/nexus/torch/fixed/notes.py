@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import torch
 
@@ -120,7 +120,7 @@ class Board:
         self._group, self._table = group, new_table(group.world_size)
         self._version = 0
         self._said = Note(0)
-        self._call: Call[object] | None = None
+        self._call: Call[Any] | None = None
         self.last = decode(self._table)
 
     def read(self) -> Notes:
@@ -131,7 +131,7 @@ class Board:
 
     def start(self, note: Note) -> None:
         group, self._said = self._group, note
-        self._call = group.merge(self._table, encode(note, group.rank, group.world_size), name=NAME,  # type: ignore[assignment]
+        self._call = group.merge(self._table, encode(note, group.rank, group.world_size), name=NAME,
                                  learning_rate=1.0, momentum=0.0, codec="none")
 
     def done(self) -> bool:

@@ -68,7 +68,7 @@ class Pace:
         exchange = min(note.exchange_seconds for note in said)  # the last rank to arrive does not wait
         if exchange and len(said) == self._ranks:
             self._times = [*self._times, (max(note.step_seconds for note in said), exchange)][-_SMOOTHED:]
-        step, exchange = map(statistics.median, zip(*self._times)) if self._times else (0.0, 0.0)
+        step, exchange = (statistics.median(times) for times in zip(*self._times or [(0.0, 0.0)]))
         self.batches = notes.first.batches
         situation = Situation(self.batches, notes.first.total or None, self._ranks, step, exchange, self._fragments)
         self.choice = choose(self._wishes, situation)

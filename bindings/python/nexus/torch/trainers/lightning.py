@@ -142,7 +142,7 @@ class _Hooks:
 
     def _estimate_steps(self) -> float:
         trainer = self._trainer
-        steps = max(trainer.max_epochs or 0, 0) * trainer.num_training_batches / trainer.accumulate_grad_batches
+        steps: float = max(trainer.max_epochs or 0, 0) * trainer.num_training_batches / trainer.accumulate_grad_batches
         return steps if math.isfinite(steps) else 0.0
 
     def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
