@@ -53,13 +53,17 @@ static bool count_share (share_t *self, const cluster_state_t *cluster, const cl
 /*  ---- ranks ----------------------------------------------------------------------------- */
 
 /*  Returns true if worker a is a better choice than b.
+    A training that has begun may not continue on an older release, so newer workers go first.
     spread: the worker with the fewest ranks of this job, then the one with the most free cores.
     pack: the site, then the worker, with the most ranks of this job, then the fullest worker. */
 static bool is_better (const cluster_state_t *cluster, const share_t *share,
-                       placement_style_t style, size_t a, size_t b)
+                       const cluster_job_t *job, size_t a, size_t b)
 {
     const cluster_worker_t *x = &cluster->workers[a], *y = &cluster->workers[b];
-    if (style == PLACE_SPREAD) {
+    if (job->job.epoch && job->shard_count &&
+        (x->worker.features ^ y->worker.features) & WORKER_FEATURE_MERGE)
+        return x->worker.features & WORKER_FEATURE_MERGE;
+    if (job->job.spec.placement == PLACE_SPREAD) {
         if (share->ranks[a] != share->ranks[b])
             return share->ranks[a] < share->ranks[b];
         return x->free.cpu > y->free.cpu;
@@ -87,8 +91,7 @@ static size_t choose_worker (const cluster_state_t *cluster, const share_t *shar
     size_t best = cluster->worker_count;
     for (size_t i = 0; i < cluster->worker_count; i++)
         if (can_run (cluster, share, job, i) &&
-            (best == cluster->worker_count ||
-             is_better (cluster, share, (placement_style_t)job->job.spec.placement, i, best)))
+            (best == cluster->worker_count || is_better (cluster, share, job, i, best)))
             best = i;
     return best;
 }

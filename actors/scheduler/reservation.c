@@ -251,17 +251,32 @@ bool reservation_make (reservation_t *self, cluster_state_t *cluster, const clus
 
 /*  ---- lending --------------------------------------------------------------------------- */
 
-bool reservation_lend (const reservation_t *self, cluster_state_t *cluster,
-                       const cluster_job_t *job, int64_t clock_ms)
+/*  Returns true if the job has a rank on a worker of the reservation. */
+static bool is_in_the_way (const reservation_t *self, const cluster_job_t *job)
+{
+    for (size_t t = 0; job->job.epoch && t < job->task_count; t++)
+        for (size_t i = 0; task_is_placed (&job->tasks[t]) && i < self->places.count; i++)
+            if (record_key_equal (&job->tasks[t].worker, &self->places.items[i].worker))
+                return true;
+    return false;
+}
+
+static bool ends_in_time (const reservation_t *self, const cluster_job_t *job, int64_t clock_ms)
 {
     const job_spec_t *spec = &job->job.spec;
     int64_t left_ms = self->start_ms - clock_ms;
     /*  Nobody knows how long a set-up takes. */
     if (job_needed_features (spec) & WORKER_FEATURE_SETUP)
         return false;
-    if (job->job.epoch || left_ms <= 0 || !spec->max_runtime_ms ||
-        spec->max_runtime_ms >= (uint64_t)left_ms ||
-        spec->max_runtime_ms + spec->stop.grace_ms > (uint64_t)left_ms)
+    return !job->job.epoch && left_ms > 0 && spec->max_runtime_ms &&
+           spec->max_runtime_ms < (uint64_t)left_ms &&
+           spec->max_runtime_ms + spec->stop.grace_ms <= (uint64_t)left_ms;
+}
+
+bool reservation_lend (const reservation_t *self, cluster_state_t *cluster,
+                       const cluster_job_t *job, int64_t clock_ms)
+{
+    if (!ends_in_time (self, job, clock_ms) && !is_in_the_way (self, job))
         return false;
     for (size_t i = 0; i < self->places.count; i++) {
         cluster_worker_t *worker = cluster_find_worker (cluster, &self->places.items[i].worker);

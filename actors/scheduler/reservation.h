@@ -39,8 +39,9 @@ bool reservation_make (reservation_t *self, cluster_state_t *cluster, const clus
                        int64_t clock_ms);
 void reservation_clear (reservation_t *self);
 
-/*  Makes the reserved resources free for a job that ends before the reserved job starts. Returns
-    false if it does not, or if that is unknown. If it returns true, place the job, and then call
+/*  Makes the reserved resources free for a job that ends before the reserved job starts. It does
+    so, too, for a recovering job with ranks on the reserved workers: else each would wait for the other.
+    Returns false for other jobs. If it returns true, place the job, and then call
     reservation_return. */
 bool reservation_lend (const reservation_t *self, cluster_state_t *cluster,
                        const cluster_job_t *job, int64_t clock_ms);
