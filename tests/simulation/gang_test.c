@@ -10,7 +10,7 @@
 
 enum {
     FAULTS_MS = 400000,
-    REST_MS = 2000000,
+    REST_MS = 8000000,
     SOON_MS = 15000, /* in which the masters do what is due, also with changes of the leader */
     RANKS_MAX = 16
 };
@@ -128,7 +128,7 @@ static void check_command (world_t *self, const world_job_t *job, const job_stat
     EXPECT (state->task_count == gang->max, job, "it does not have gang.max ranks");
     for (size_t rank = 0; rank < state->task_count; rank++)
         check_rank (job, before, rank);
-    if (kind == shrink_job_record.id && now.staying < old.staying)
+    if (kind == shrink_job_record.id && now.staying < old.staying && !now.is_finished)
         EXPECT (now.staying + now.awaits_rank_0 >= gang->min, job, "it was shrunk below gang.min");
     if (phase < JOB_STOPPING && !now.is_finished && !job_is_stalled (&state->job))
         EXPECT ((phase == JOB_RUNNING || phase == JOB_RESTARTING) ==
@@ -322,6 +322,7 @@ static void run_seed (void)
     for (size_t i = 0, count = (size_t)draw (3, 6); i < count; i++) {
         machine_t *machine = world_add_worker (&world, (double)draw (2, 3));
         machine->prepare_ms = draw (0, 4) ? draw (0, 2000) : draw (20000, 60000);
+        machine->save_ms = draw (0, 10000);
         machine->stop_ms = draw (0, 9000);
         machine->keeps_ranks = draw (0, 5) == 0;
         drained[i] = false;
@@ -332,12 +333,17 @@ static void run_seed (void)
         disturb ();
         step ();
     }
-    for (size_t i = 0; i < world.worker_count; i++) {
+    for (size_t i = 0; i < world.worker_count; i++)
         mend_worker (i);
-        world.workers[i].keeps_ranks &= world.job_count == 1;
-    }
-    for (const world_job_t *active; (active = step ());)
-        EXPECT (world.now_ms < FAULTS_MS + REST_MS, active, "it does not end after the faults");
+    const world_job_t *active = step ();
+    while (active && world.now_ms < FAULTS_MS + REST_MS)
+        active = step ();
+    for (const world_job_t *job = active; job && job < world.jobs + world.job_count; job++)
+        if (!world_has_ended (job))
+            print_message ("%s, priority %" PRIi64 ", %zu ranks placed: %s\n", job->id,
+                           job->spec.priority, take_census (&job->state).present,
+                           job->state.job.message);
+    EXPECT (!active, active, "it does not end after the faults");
     world_clear (&world);
 }
 

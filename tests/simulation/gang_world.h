@@ -40,10 +40,11 @@ typedef struct {
     bool is_silent;      /* it gets and sends nothing, but its processes continue */
     bool cannot_start;   /* ranks */
     bool breaks_ranks;   /* each fails at once */
-    bool keeps_ranks;    /* they do not end when the work is done */
+    bool keeps_ranks;    /* of elastic jobs: only rank 0 ends when the work is done */
     unsigned cut_from;   /* bit n: it has no path to worker n ... */
     int64_t cut_ms;      /* ... since then */
     int64_t prepare_ms;  /* from an order to the start */
+    int64_t save_ms;     /* from the end of the work to the success of a rank */
     int64_t stop_ms;     /* from the order to stop to the end */
     uint64_t assignment; /* version */
     ARRAY (process_t) processes;
@@ -53,6 +54,7 @@ typedef struct {
     char id[64];
     job_spec_t spec;
     double work_s;
+    int64_t worked_ms;           /* when work was left last */
     job_state_t state;           /* as the ledger has it now */
     const message_t *assignment; /* the last one that had a view of it, retained; or NULL */
     arena_t arena;
@@ -301,7 +303,10 @@ static inline void world_advance (world_t *self, const machine_t *machine, proce
         return;
     else if (machine->breaks_ranks)
         process->phase = TASK_FAILED;
-    else if (self->jobs[process->job].work_s <= 0 && !(machine->keeps_ranks && process->number))
+    else if (self->jobs[process->job].work_s <= 0 &&
+             self->now_ms >= self->jobs[process->job].worked_ms + machine->save_ms &&
+             !(machine->keeps_ranks && process->number &&
+               self->jobs[process->job].spec.gang.elastic))
         process->phase = TASK_SUCCEEDED;
 }
 
@@ -384,8 +389,10 @@ static inline void world_work (world_t *self)
             running[process->job] += !process->is_shard && process->phase == TASK_RUNNING;
         }
     for (size_t i = 0; i < self->job_count; i++)
-        if (running[i] >= self->jobs[i].spec.gang.min)
+        if (running[i] >= self->jobs[i].spec.gang.min && self->jobs[i].work_s > 0) {
             self->jobs[i].work_s -= (double)running[i] * WORLD_STEP_MS / 1000;
+            self->jobs[i].worked_ms = self->now_ms;
+        }
 }
 
 static inline void world_step (world_t *self)

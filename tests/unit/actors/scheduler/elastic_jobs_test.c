@@ -267,6 +267,35 @@ static void test_a_large_rank_gets_its_room_on_one_worker (void **state)
     assert_int_equal (other->state.job.phase, JOB_RUNNING);
 }
 
+static void test_a_reservation_does_not_block_the_job_that_it_waits_for (void **state)
+{
+    (void)state;
+    world_job_t *job = start (3, 3, 3);
+    assert_int_equal (world_drain (&world, &w[2], true), NEXUS_OK);
+    world_run (&world, 5);
+    world_job_t *other = submit_fixed (3, 1, 500, 1);
+    assert_int_equal (world_drain (&world, &w[2], false), NEXUS_OK);
+    world_run (&world, 5);
+    EXPECT (job, "012", "running");
+    job->work_s = 0;
+    world_run (&world, 10);
+    assert_int_equal (other->state.job.phase, JOB_SUCCEEDED);
+}
+
+static void test_a_rank_of_a_fixed_training_prefers_a_new_worker (void **state)
+{
+    (void)state;
+    job_spec_t spec = world_spec (2, 2);
+    spec.gang.elastic = false;
+    world_job_t *job = start_spec (2, spec);
+    world_add_worker (&world, 8)->features = 0;
+    world_hear (&world, &w[2], WORKER_ACTIVE);
+    world_add_worker (&world, 1);
+    assert_int_equal (world_drain (&world, &w[1], true), NEXUS_OK);
+    world_run (&world, 5);
+    EXPECT (job, "03", "running");
+}
+
 static void test_the_ledger_never_shrinks_a_job_below_min (void **state)
 {
     (void)state;
@@ -473,6 +502,8 @@ int main (void)
         TEST (test_the_queue_goes_before_vacant_ranks),
         TEST (test_ranks_above_min_make_room_for_a_higher_priority),
         TEST (test_a_large_rank_gets_its_room_on_one_worker),
+        TEST (test_a_reservation_does_not_block_the_job_that_it_waits_for),
+        TEST (test_a_rank_of_a_fixed_training_prefers_a_new_worker),
         TEST (test_the_ledger_never_shrinks_a_job_below_min),
         TEST (test_a_broken_worker_uses_up_two_ranks_at_most),
         TEST (test_the_job_fails_with_rank_0),
