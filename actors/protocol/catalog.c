@@ -125,6 +125,7 @@ static const catalog_entry_t entries[] = {
     {&replica_merge_step_record, WORKER},
     {&replica_merge_state_record, WORKER},
     {&replica_merge_probe_record, WORKER},
+    {&replica_late_record, WORKER},
     {&parcel_record, TASK | WORKER},
     {&parcel_receipt_record, TASK | WORKER},
     {&parcel_attach_record, TASK},

@@ -23,6 +23,9 @@ RECORD_DEFINE (replica_result, 404, RECORD_DATA_PLANE, "A result that the copy w
 #define RECORD_SELF replica_claim_t
 RECORD_DEFINE (replica_claim, 405, RECORD_DATA_PLANE, "Asks whether the sender's saved state is newer than the receiver's.", REPLICA_CLAIM)
 #undef RECORD_SELF
+#define RECORD_SELF replica_late_t
+RECORD_DEFINE (replica_late, 423, RECORD_DATA_PLANE, "A gradient that has missed its update, for the second copy.", REPLICA_LATE)
+#undef RECORD_SELF
 #define RECORD_SELF merge_tally_t
 RECORD_DEFINE (merge_tally, 0, 0, "The last contribution of a rank to a chunk.", MERGE_TALLY)
 #undef RECORD_SELF

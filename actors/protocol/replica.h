@@ -4,6 +4,7 @@
 
         replica_update, replica_state   the copy in use keeps the second copy up to date
         replica_probe                   asks whether one of these has arrived
+        replica_late                    with a quorum: a gradient that counts in the next update
         replica_complete                the second copy has everything now
         replica_result                  a copy that is no longer in use hands over a result
         replica_claim                   after a restart: which saved state is newer?
@@ -65,6 +66,16 @@ RECORD_DECLARE (replica_result, REPLICA_RESULT)
     F (RECORD, head, replica_head, .doc = "The receiver.") \
     F (UINT, progress, _, .doc = "Of the sender's saved state: the sum over all chunks of their version + 1.")
 RECORD_DECLARE (replica_claim, REPLICA_CLAIM)
+
+#define REPLICA_LATE(F) \
+    F (RECORD, head, replica_head, .doc = "The receiver.") \
+    F (STRING, tensor, _, .max = 100, .doc = "Name of the parameters.") \
+    F (UINT, chunk, _, .doc = "Which chunk of them.") \
+    F (UINT, member, _, .max = 4095, .doc = "The rank.") \
+    F (UINT, step, _, .doc = "The update that it has missed.") \
+    F (REAL, weight, _, .doc = "Its weight.") \
+    F (ENUM, codec, data_codec, .doc = "How the payload is encoded. Without one, the message asks whether it has arrived.")
+RECORD_DECLARE (replica_late, REPLICA_LATE)
 
 #define MERGE_TALLY(F) \
     F (UINT, member, _, .max = 4095, .doc = "The rank.") \

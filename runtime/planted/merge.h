@@ -7,14 +7,14 @@
     B (COPY_FORGETS_TALLIES, "copy-forgets-tallies", "the second copy does not learn who was counted",    "actors/aggregator/shard/merge_copy.c, take_step") \
     B (NEW_COPY_LACKS_LATE,  "new-copy-lacks-late",  "a new copy gets no late contributions",             "actors/aggregator/shard/merge_state.c, describe") \
     B (BOTH_COPIES_SERVE,    "both-copies-serve",    "a copy in use confirms the steps of the other one", "actors/aggregator/shard/copy.c, receive_merged") \
-    B (STEP_TO_ANY_STATE,    "step-to-any-state",    "the second copy applies a step to another state",   "actors/aggregator/shard/merge_math.c, merge_math_fits") \
+    B (CHANGES_PILE_UP,      "changes-pile-up",      "the kept changes are larger than the parameters",   "actors/aggregator/shard/merge_math.c, keep_change") \
     B (CHANGE_TO_ANY_BASE,   "change-to-any-base",   "a rank gets a change to parameters that it lacks",  "actors/aggregator/shard/merge_math.c, merge_math_count_changes") \
     B (LATE_COUNTS_AGAIN,    "late-counts-again",    "late contributions stay after their round",         "actors/aggregator/shard/merge_math.c, merge_math_apply") \
     B (RESIDUAL_DROPPED,     "residual-dropped",     "what an encoded change loses is dropped",           "actors/aggregator/shard/merge_math.c, encode_change") \
+    B (LATE_NOT_COPIED,      "late-not-copied",      "a late gradient waits at one copy only",            "actors/aggregator/shard/replication.c, replication_takes_lates") \
     B (NAN_COUNTS,           "nan-counts",           "NaN reaches a sum",                                 "actors/aggregator/shard/merge_math.c, merge_math_decode") \
     B (REJECTED_COUNTS,      "rejected-counts",      "a rejected contribution is added",                  "actors/aggregator/shard/merge_intake.c, add") \
     B (NO_GRACE,             "no-grace",             "a round waits for a frozen rank",                   "actors/aggregator/shard/merge_round.c, close_round") \
-    B (GRACE_FOR_EACH_CHUNK, "grace-for-each-chunk", "each chunk waits for a frozen rank again",          "actors/aggregator/shard/merge_round.c, merge_round_find_awaited") \
     B (OLDER_BASE_STAYS,     "older-base-stays",     "a new shard keeps the version of a slow rank",      "actors/aggregator/shard/merge_intake.c, is_ahead") \
     B (OLDER_TIMELINE_WINS,  "older-timeline-wins",  "a lower timeline replaces a higher one",            "actors/aggregator/shard/merge_intake.c, find_tensor")
 /* clang-format on */

@@ -550,7 +550,7 @@ static void make_view (const cluster_t *cluster, view_buffer_t *out)
                                        "tcp://127.0.0.1:1",
                                        .features = cluster->has_older && i == 1
                                                        ? 0
-                                                       : WORKER_FEATURE_PARCELS};
+                                                       : WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE};
     for (size_t i = 0; i < cluster->world; i++) {
         const rank_t *rank = &cluster->ranks[i];
         out->members[i] = (group_member_t){.rank = i,

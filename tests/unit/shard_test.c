@@ -732,18 +732,17 @@ static void test_late_contributions (void **state)
     expect_refusal (&f, 2, NEXUS_INVALID, "another size");
     contribute (&f, 2, NAN);
     expect_refusal (&f, 2, NEXUS_INVALID, "NaN");
-    contribute (&f, 2, 5);
+    contribute (&f, 2, 7);
     const chunk_result_t *result = expect (&f, 2, CHUNK_DONE);
     assert_true (result->late);
-    /*  A replaced rank takes back what it has contributed too late. */
+    /*  It was answered, so it counts although its rank is replaced. */
     f.members[2].key = key_of ('r', 2, ++f.members[2].attempt);
     give_view (&f);
     f.push.terms.step = 2;
     contribute (&f, 0, 1);
     contribute (&f, 1, 1);
-    assert_true (harness_quiet (f.h));
-    contribute (&f, 2, 1);
-    expect_all (&f, 2, 8);
+    expect_floats (&f, 0, 2, 6); /* 9 - (1 + 1 + 7) / 3 */
+    expect_floats (&f, 1, 2, 6);
     tear_down (&f);
 }
 

@@ -84,17 +84,33 @@ static void add_summand (summands_t *list, const summand_t *summand)
     list->lent |= summand->is_lent;
 }
 
-/*  Also sets the weight of the round. */
-static summands_t list_summands (part_t *self, round_t *round)
+/*  After a takeover, a rank may send a gradient in time that was late at the other copy. */
+static bool is_open_late (const round_t *round, slot_t *slot, const late_t *late)
 {
-    array_extend (&self->summands, 2 * round_size (round));
+    const contribution_t *own =
+        late->member < round_size (round) ? &round->members[late->member] : NULL;
+    return late->summand.step > slot_tally (slot, late->member)->counted &&
+           !(own && own->present && own->own.step == late->summand.step);
+}
+
+/*  Also sets the weight of the round. */
+static summands_t list_summands (part_t *self, const place_t *place)
+{
+    round_t *round = place->round;
+    slot_t *slot = self->store.lates ? series_slot (place->series, place->local) : NULL;
+    size_t lates = slot ? slot->lates.count : 0;
+    array_extend (&self->summands, round_size (round) + lates);
     summands_t list = {.items = self->summands.items};
     round->weight = 0;
     for (size_t i = 0; i < round_size (round); i++) {
-        const contribution_t *from = &round->members[i];
-        add_summand (&list, &from->own);
-        add_summand (&list, &from->late);
-        round->weight += from->own.weight + from->late.weight;
+        add_summand (&list, &round->members[i].own);
+        round->weight += round->members[i].own.weight;
+    }
+    for (size_t i = 0; i < lates; i++) {
+        if (!is_open_late (round, slot, &slot->lates.items[i]))
+            continue;
+        add_summand (&list, &slot->lates.items[i].summand);
+        round->weight += slot->lates.items[i].summand.weight;
     }
     return list;
 }
@@ -139,7 +155,7 @@ void compute_reduce (part_t *self, const place_t *place)
     data_type_t type = kernel_accumulator ((data_type_t)terms->type);
     data_reduction_t reduction = update ? REDUCTION_MEAN : (data_reduction_t)terms->reduction;
     size_t count = store_elements (&self->store, place), size = count * kernel_size (type);
-    summands_t list = list_summands (self, round);
+    summands_t list = list_summands (self, place);
     bool divides = reduction == REDUCTION_MEAN && complete && round->weight > 0;
     int64_t begun_ns = profiler_begin_work (&self->profiler);
     uint8_t *data = NULL;

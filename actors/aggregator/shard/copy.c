@@ -41,7 +41,7 @@ static void ended (void *owner, context_t *ctx, transfer_t *transfer, const chun
     self->primary.copy_is_silent = false;
     if (merge_copy_owns (transfer))
         merges_take_answer (&self->merges, ctx, transfer, (chunk_status_t)result->status);
-    else if (transfer->kind <= REPLICATION_STATE)
+    else if (transfer->kind <= REPLICATION_STATE || transfer->kind == REPLICATION_LATE)
         primary_take_answer (&self->primary, ctx, transfer, (chunk_status_t)result->status);
     else if (transfer->kind == REPLICATION_CLAIM && result->status == CHUNK_DONE)
         recovery_become_ready (&self->recovery, ctx);
@@ -67,6 +67,8 @@ static void continue_intake (part_copy_t *self, context_t *ctx, intake_t intake)
         intake.place = answer_finish_round (self->part, ctx, &intake.place);
     if (self->in_use && (intake.kind == INTAKE_ADOPTED || intake.kind == INTAKE_ADDED))
         primary_advance (&self->primary, ctx, intake.place);
+    if (intake.kind == INTAKE_LATE)
+        primary_take_late (&self->primary, ctx, &intake.place);
 }
 
 static bool is_parameters (const part_t *part, const round_terms_t *terms, uint64_t chunk)
@@ -85,29 +87,26 @@ static bool is_valid (const part_t *part, const replica_message_t *body)
         return is_parameters (part, &body->probe.terms, body->probe.chunk);
     if (body->kind == &replica_result_record)
         return !part_check_round (part, &body->result.terms, body->result.chunk);
+    if (body->kind == &replica_late_record)
+        return part->view.aggregation.quorum && body->late.step && body->late.codec != CODEC_AUTO &&
+               body->late.chunk % part->view.aggregation.shards == part->number;
     return body->kind;
 }
 
-/*  While the copies change their roles, both may have closed an update, with a quorum from different
-    members. Then the version of the first copy counts. */
-static bool prevails (const part_copy_t *self, const replica_state_t *state)
-{
-    place_t place;
-    return self->in_use && self->part->index == self->part->number &&
-           store_find (&self->part->store, &state->terms, state->chunk, false, &place, NULL) &&
-           place.round->state == ROUND_CLOSED;
-}
-
-/*  Takes what the other copy sends because it is in use. This one may not know that yet. */
+/*  Takes what the other copy sends because it is in use. While the copies change their roles, both may
+    have closed an update, from different members. So a copy that is in use takes nothing: the version
+    of the one that stays in use counts. */
 static chunk_status_t follow (part_copy_t *self, context_t *ctx, const replica_message_t *body,
                               payload_t *payload)
 {
+    if (self->in_use && body->kind != &replica_complete_record)
+        return CHUNK_STALE;
     if (body->kind == &replica_update_record)
         return standby_take_update (self->part, ctx, &body->update, payload);
     if (body->kind == &replica_state_record)
-        return prevails (self, &body->state)
-                   ? CHUNK_STALE
-                   : standby_take_state (self->part, ctx, &body->state, payload);
+        return standby_take_state (self->part, ctx, &body->state, payload);
+    if (body->kind == &replica_late_record)
+        return standby_take_late (self->part, &body->late, payload);
     if (body->kind == &replica_probe_record)
         return standby_take_probe (self->part, &body->probe);
     recovery_become_ready (&self->recovery, ctx);

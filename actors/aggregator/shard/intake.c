@@ -3,6 +3,7 @@
 
 #include "actors/aggregator/shard/admission.h"
 #include "actors/aggregator/shard/compute.h"
+#include "actors/aggregator/shard/lates.h"
 #include "runtime/planted.h"
 
 #include <stdio.h>
@@ -56,6 +57,15 @@ static bool misses (const arrival_t *in, const place_t *place)
            slot_tally (slot, in->push->member)->accepted < in->push->terms.step;
 }
 
+/*  Returns the gradient of this push if it was late, and no result contains it yet; else NULL. */
+static late_t *find_late (const arrival_t *in, const place_t *place)
+{
+    return in->part->store.lates && place->round && in->push->mode <= PUSH_ASK
+               ? lates_find (series_slot (place->series, place->local), in->push->member,
+                             in->push->terms.step)
+               : NULL;
+}
+
 static intake_t send_result (const arrival_t *in, const place_t *place)
 {
     const chunk_push_t *push = in->push;
@@ -66,7 +76,7 @@ static intake_t send_result (const arrival_t *in, const place_t *place)
         .own = {.step = push->mode == PUSH_READ ? place->step->terms.step : push->terms.step},
         .ticket = push->ticket,
         .has_base = push->has_base,
-        .missed = misses (in, place)};
+        .missed = misses (in, place) || find_late (in, place)};
     answer_deliver (in->part, in->ctx, place, push->member, &to);
     return nothing;
 }
@@ -162,18 +172,20 @@ static intake_t take_late (const arrival_t *in, const place_t *place)
         return reply (in, CHUNK_MISSING);
     if (!accept_payload (in, place, &summand))
         return nothing;
+    if (place->series->operation != OPERATION_UPDATE || !summand.payload || !summand.step) {
+        payload_release (&summand.payload);
+        return place->round->state == ROUND_DONE ? send_result (in, place)
+                                                 : reply (in, CHUNK_PENDING);
+    }
     admission_own (in->part, place, &summand);
-    if (place->round->state == ROUND_DONE)
-        send_result (in, place);
-    else
-        round_await (place->round, &in->part->store.quota, in->push, true);
-    round_terms_t terms = in->push->terms;
-    terms.step = place->step->terms.step + 1;
-    place_t next = {0};
-    if (terms.operation == OPERATION_UPDATE)
-        next = part_add_late (in->part, &terms, in->push->chunk, in->push->member, &summand);
+    late_t *late =
+        lates_add (in->part, series_slot (place->series, place->local), in->push->member, &summand);
     payload_release (&summand.payload);
-    return next.round ? (intake_t){INTAKE_ADDED, next} : nothing;
+    if (!late)
+        return refuse_memory (in);
+    late->ticket = in->push->ticket;
+    late->has_base = in->push->has_base;
+    return (intake_t){INTAKE_LATE, *place};
 }
 
 /*  The ranks do not mean the same: tells all that have contributed, and later all that contribute. */
@@ -235,10 +247,10 @@ static intake_t take_to_round (const arrival_t *in, const place_t *place)
     round_push_t event = {.push = in->push,
                           .misses = place->round->state != ROUND_OPEN && misses (in, place),
                           .relay = part->args->relay ? part->up.incarnation : 0};
-    round_verdict_t verdict = round_take_push (place->round, &part->store.quota, &event);
+    round_verdict_t verdict = round_take_push (place->round, &event);
     if (verdict == VERDICT_DIVIDE) {
         answer_divide_round (part, in->ctx, place->round);
-        verdict = round_take_push (place->round, &part->store.quota, &event);
+        verdict = round_take_push (place->round, &event);
     }
     switch (verdict) {
     case VERDICT_MISSING:
@@ -323,14 +335,19 @@ static intake_t take_push (const arrival_t *in)
         return take_read (in, &newest);
     if (contributes && terms->group && push->member >= terms->group)
         return refuse_outsider (in, terms->group);
+    late_t *late = find_late (in, &newest);
+    if (late && late->ticket) {
+        late->ticket = push->ticket;
+        answer_status (in->part, in->ctx, &in->question, CHUNK_PENDING,
+                       "the second copy of an aggregator");
+        return nothing;
+    }
     if (terms->operation == OPERATION_UPDATE && newest.round &&
         terms->step <= newest.step->terms.step) {
         if (terms->step || push->mode != PUSH_CONTRIBUTE || !newest.round->restored)
             return take_outdated (in, &newest);
         store_drop_restored (store, series, newest.local); /* the ranks start again */
     }
-    if (series && push->mode == PUSH_CONTRIBUTE)
-        store_confirm_step (store, series, terms);
     nexus_error_t error;
     error.code = NEXUS_OK;
     bool creates = push->mode != PUSH_ASK || push->announces;

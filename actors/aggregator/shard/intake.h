@@ -12,6 +12,7 @@ typedef enum {
     INTAKE_READ,    /* a relay must ask its shard */
     INTAKE_FAULT,   /* the step has failed, because the calls of the ranks differ */
     INTAKE_ADDED,   /* the round may be complete */
+    INTAKE_LATE,    /* the chunk has a new late gradient, whose rank waits */
     INTAKE_ADOPTED  /* the round has a result that another shard has computed: finish it */
 } intake_kind_t;
 

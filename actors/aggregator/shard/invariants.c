@@ -48,8 +48,8 @@ void invariants_check_all (const part_t *part, const shard_role_t *role, const v
     if (!violated && role->check)
         violated = role->check (state);
     STORE_EACH_SERIES (series, &part->store)
-    for (size_t s = 0; !violated && s < series->step_count; s++)
-        violated = check_step (part, role, state, series, series->steps[s]);
+        for (size_t s = 0; !violated && s < series->step_count; s++)
+            violated = check_step (part, role, state, series, series->steps[s]);
     if (violated)
         fprintf (stderr, "shard %llu of job %s: %s\n", (unsigned long long)part->index,
                  part->job_id, violated);

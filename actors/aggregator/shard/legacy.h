@@ -18,6 +18,7 @@ typedef struct {
         replica_complete_t complete;
         replica_result_t result;
         replica_claim_t claim;
+        replica_late_t late; /* has no mode */
     };
 } replica_message_t;
 

@@ -10,6 +10,8 @@
 
 /*  So long after an offer, readers wait for the chunks of a tensor that are missing. */
 enum { OFFER_MS = 30000 };
+/*  The state of a chunk has up to six arrays, and must fit in one message of 16 MiB. */
+enum { MERGED_CHUNK_BYTES_MAX = 2 << 20 };
 #define WEIGHT_MAX 4294967296.0
 
 /*  A push that is being handled. */
@@ -258,6 +260,8 @@ static const char *check_fields (const merge_arrival_t *in)
         return "with a timeline, it must be step 0 or 1 of an update with elements";
     if (in->part->roster->members[push->member].relay)
         return "only elastic jobs have timelines: set gang.elastic";
+    if (in->part->store.args.chunk_bytes > MERGED_CHUNK_BYTES_MAX)
+        return "aggregation.chunk_size may be at most 2MiB in an elastic job";
     if (!terms->step || push->mode > PUSH_ASK)
         return NULL;
     if (!push->round || !push->sequence)

@@ -121,7 +121,7 @@ static void drop_changes (chunk_state_t *state, size_t kept)
 static void keep_change (chunk_state_t *state, data_codec_t codec, payload_t *payload)
 {
     size_t room = (state->parameters->size - 1) / payload->size;
-    room = room < MERGE_CHANGES_MAX ? room : MERGE_CHANGES_MAX;
+    room = room < MERGE_CHANGES_MAX && !PLANTED (CHANGES_PILE_UP) ? room : MERGE_CHANGES_MAX;
     drop_changes (state, codec == state->change_codec && room ? room - 1 : 0);
     state->change_codec = codec;
     state->changes[state->change_count++] = (change_t){payload, state->hash};
@@ -232,7 +232,7 @@ static bool is_dense (int codec)
 
 bool merge_math_fits (const merged_chunk_t *chunk, const merge_step_t *step, const payload_t *mean)
 {
-    if (step->before != chunk->state.stamp && !PLANTED (STEP_TO_ANY_STATE))
+    if (step->before != chunk->state.stamp)
         return false;
     return !(step->weight > 0) ||
            (mean && is_dense (step->codec) && is_dense (step->result_codec) &&

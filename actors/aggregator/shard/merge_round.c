@@ -100,8 +100,7 @@ size_t merge_round_find_awaited (const merge_round_t *self, const roster_t *rost
         const member_t *member = &roster->members[rank];
         bool runs = member->exists && !member->done && !record_key_is_zero (&member->key);
         bool is_absent = rank < absences->count && absences->items[rank] >= self->number;
-        if (self->expected.items[rank / 8] & 1U << rank % 8 && runs &&
-            (!is_absent || PLANTED (GRACE_FOR_EACH_CHUNK)))
+        if (self->expected.items[rank / 8] & 1U << rank % 8 && runs && !is_absent)
             return rank;
     }
     return LEVEL_NONE;

@@ -79,23 +79,6 @@ bool part_enrol (part_t *self, const place_t *place)
            round_enrol (place->round, &self->store.quota, part_roster (self, place->step->ranks));
 }
 
-place_t part_add_late (part_t *self, const round_terms_t *terms, uint64_t chunk, size_t member,
-                       const summand_t *summand)
-{
-    place_t place;
-    series_t *series = store_find_series (&self->store, terms);
-    bool is_new = !series || !series_place (series, terms->step, 0).step;
-    if (!summand->payload || !store_find (&self->store, terms, chunk, true, &place, NULL))
-        return (place_t){0};
-    place.step->is_guessed |= is_new;
-    if (place.round->state != ROUND_OPEN || member >= place.step->ranks ||
-        place.step->terms.count != terms->count || !part_enrol (self, &place) ||
-        !round_add_late (place.round, &self->store.quota, member, summand))
-        return (place_t){0};
-    slot_tally (series_slot (place.series, place.local), member)->accepted = summand->step;
-    return place;
-}
-
 bool part_is_used (const part_t *self)
 {
     return self->args->relay || level_copy_in_use (&self->view, self->number) == self->index;

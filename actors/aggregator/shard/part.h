@@ -43,10 +43,6 @@ bool part_set_view (part_t *self, context_t *ctx, const group_view_t *view);
 const roster_t *part_roster (part_t *self, size_t ranks);
 /*  Prepares a round for contributions. Returns false if there is no memory. */
 bool part_enrol (part_t *self, const place_t *place);
-/*  Adds a contribution that has missed its update to the update of these terms, and retains its
-    payload. Returns that round; none if it has no room for it. */
-place_t part_add_late (part_t *self, const round_terms_t *terms, uint64_t chunk, size_t member,
-                       const summand_t *summand);
 /*  Returns whether members must contribute here: this is a relay, or the copy in use. */
 bool part_is_used (const part_t *self);
 /*  Returns the other copy; NULL if this is a relay, or the job has one copy of each part. */

@@ -3,6 +3,7 @@
 
 #include "actors/aggregator/shard/answers.h"
 #include "actors/aggregator/shard/compute.h"
+#include "actors/aggregator/shard/lates.h"
 #include "actors/aggregator/shard/replication.h"
 #include "runtime/planted.h"
 
@@ -20,6 +21,56 @@ enum { COPY_MS = 30000 };
 static bool can_copy (const primary_t *self)
 {
     return replication_has_peer (self->part) && self->recovery->state == RECOVERY_READY;
+}
+
+/*  Returns whether a rank is answered without the other copy, which had time until due_ns. An elastic
+    job loses no answered contribution, so it waits for a copy that may take over. */
+static bool goes_on (primary_t *self, context_t *ctx, int64_t due_ns)
+{
+    const part_t *part = self->part;
+    if (!replication_has_peer (part))
+        return true;
+    if (part->view.min_ranks && part_other_copy (part)->ready)
+        return false;
+    if (!self->copy_is_silent && context_now (ctx) >= due_ns) {
+        log_warning (context_log (ctx),
+                     "the other copy of an aggregator does not answer; continuing without it",
+                     LOG_TEXT ("job", part->job_id), LOG_UINT ("shard", part->index));
+        self->copy_is_silent = true;
+    }
+    return self->copy_is_silent;
+}
+
+/*  Sends the other copy the late gradients of a chunk, and answers the ranks that need not wait.
+    Returns whether it has all. */
+static bool copy_lates (primary_t *self, context_t *ctx, series_t *series, size_t local)
+{
+    part_t *part = self->part;
+    const slot_t *slot = series_slot (series, local);
+    bool copies = can_copy (self) && replication_takes_lates (part), complete = true;
+    for (size_t i = 0; i < slot->lates.count; i++) {
+        late_t *late = &slot->lates.items[i];
+        bool lacks = copies && !late->is_copied;
+        complete &= !lacks;
+        if (!late->due_ns)
+            late->due_ns = context_now (ctx) + MS_TO_NS (COPY_MS);
+        if (lacks && !late->transfer)
+            replication_start_late (part, ctx, series, local, late);
+        if (late->ticket && (!lacks || goes_on (self, ctx, late->due_ns)))
+            lates_answer (part, ctx, series, local, late);
+    }
+    return complete;
+}
+
+static bool copy_all_lates (primary_t *self, context_t *ctx)
+{
+    bool complete = true;
+    if (!self->part->store.lates)
+        return true;
+    STORE_EACH_SERIES (series, &self->part->store)
+        for (size_t k = 0; series_next_slot (series, &k); k++)
+            complete &= copy_lates (self, ctx, series, k);
+    return complete;
 }
 
 /*  A newer version replaces what is on its way. */
@@ -56,7 +107,7 @@ static place_t find_next (const place_t *newest)
 }
 
 /*  Sends a closed round to the other copy. Returns false if it need not wait for the answer. */
-static bool copy_round (const primary_t *self, context_t *ctx, const place_t *place)
+static bool copy_round (primary_t *self, context_t *ctx, const place_t *place)
 {
     if (!can_copy (self))
         return false;
@@ -64,7 +115,7 @@ static bool copy_round (const primary_t *self, context_t *ctx, const place_t *pl
     bool has_base = step && series_slot (place->series, place->local)->copied == step;
     place_t next = find_next (place);
     send_version (self->part, ctx, &next, has_base ? REPLICATION_UPDATE : REPLICATION_STATE);
-    return !self->copy_is_silent;
+    return !goes_on (self, ctx, INT64_MAX);
 }
 
 /*  Sends the newest versions that the other copy lacks. Returns whether it has all. */
@@ -88,16 +139,26 @@ static bool pump_step (part_t *part, context_t *ctx, series_t *series, const ste
 
 void primary_pump (primary_t *self, context_t *ctx)
 {
-    bool complete = true;
+    bool complete = copy_all_lates (self, ctx);
     if (!can_copy (self))
         return;
     STORE_EACH_SERIES (series, &self->part->store)
-    for (size_t s = 0; series->operation == OPERATION_UPDATE && s < series->step_count; s++)
-        complete &= pump_step (self->part, ctx, series, series->steps[s]);
+        for (size_t s = 0; series->operation == OPERATION_UPDATE && s < series->step_count; s++)
+            complete &= pump_step (self->part, ctx, series, series->steps[s]);
     if (!complete || self->copy_is_complete || !merge_copy_promise (self->merges))
         return;
     self->copy_is_complete = true;
     replication_start_complete (self->part, ctx);
+}
+
+static void forget_slot (slot_t *slot)
+{
+    slot->copied = 0;
+    slot->has_base = slot->copying = false;
+    for (size_t i = 0; i < slot->lates.count; i++) {
+        slot->lates.items[i].is_copied = false;
+        slot->lates.items[i].transfer = NULL;
+    }
 }
 
 void primary_forget_copy (primary_t *self)
@@ -105,11 +166,16 @@ void primary_forget_copy (primary_t *self)
     slot_t *slot;
     uplink_t *up = &self->part->up;
     STORE_EACH_SERIES (series, &self->part->store)
-    for (size_t k = 0; (slot = series_next_slot (series, &k)); k++)
-        slot->copied = slot->has_base = 0;
-    for (size_t i = 0; i < up->transfers.count; i++)
-        if (up->transfers.items[i] && up->transfers.items[i]->kind == REPLICATION_COMPLETE)
-            uplink_cancel (up, up->transfers.items[i]);
+        for (size_t k = 0; (slot = series_next_slot (series, &k)); k++)
+            forget_slot (slot);
+    /*  A version that is on its way would reach the new copy without the one before it. */
+    for (size_t i = 0; i < up->transfers.count; i++) {
+        transfer_t *transfer = up->transfers.items[i];
+        if (transfer &&
+            (transfer->kind <= REPLICATION_STATE || transfer->kind == REPLICATION_LATE ||
+             transfer->kind == REPLICATION_COMPLETE))
+            uplink_cancel (up, transfer);
+    }
     self->copy_is_complete = self->copy_is_silent = false;
     merge_copy_forget (self->merges);
 }
@@ -131,10 +197,12 @@ void primary_step_down (primary_t *self, context_t *ctx)
     for (size_t i = 0; i < part->up.transfers.count; i++)
         if (part->up.transfers.items[i])
             uplink_cancel (&part->up, part->up.transfers.items[i]);
-    STORE_EACH_SERIES (series, &part->store)
-    {
-        for (size_t k = 0; (slot = series_next_slot (series, &k)); k++)
-            slot->copying = false;
+    STORE_EACH_SERIES (series, &part->store) {
+        for (size_t k = 0; (slot = series_next_slot (series, &k)); k++) {
+            forget_slot (slot); /* the other copy may restart before this one is in use again */
+            for (size_t i = 0; i < slot->lates.count; i++)
+                slot->lates.items[i].ticket = 0; /* its rank asks the other copy */
+        }
         if (series->operation != OPERATION_UPDATE && replication_has_peer (part))
             offer_results (part, ctx, series);
     }
@@ -159,13 +227,16 @@ static bool take_broadcast (part_t *part, context_t *ctx, const place_t *place)
 static void count_members (const part_t *part, const place_t *place)
 {
     const round_t *round = place->round;
-    for (size_t i = 0; part->view.aggregation.quorum && i < round_size (round); i++) {
-        const contribution_t *from = &round->members[i];
-        uint64_t step = from->present ? from->own.step : from->late.step;
-        tally_t *tally = slot_tally (series_slot (place->series, place->local), i);
-        tally->counted = step > tally->counted ? step : tally->counted;
+    if (!part->view.aggregation.quorum)
+        return;
+    slot_t *slot = series_slot (place->series, place->local);
+    for (size_t i = 0; i < round_size (round); i++) {
+        tally_t *tally = slot_tally (slot, i);
+        uint64_t step = round->members[i].own.step;
         tally->accepted = step > tally->accepted ? step : tally->accepted;
     }
+    for (size_t i = 0; i < slot->tallies.count; i++)
+        slot->tallies.items[i].counted = slot->tallies.items[i].accepted;
 }
 
 static bool take_reduction (part_t *part, context_t *ctx, const place_t *place)
@@ -197,8 +268,8 @@ static bool take_update (part_t *part, context_t *ctx, const place_t *place)
             answer_want (part, ctx, before.round);
         return false;
     }
-    count_members (part, place);
     compute_reduce (part, place);
+    count_members (part, place);
     /*  If the network to the other copy is slow, both copies apply what the encoded mean decodes to. */
     data_codec_t codec =
         replication_has_peer (part) && part_is_remote (part, &part_peer (part)->address.node)
@@ -212,13 +283,15 @@ static bool take_update (part_t *part, context_t *ctx, const place_t *place)
 
 /*  Closes a round that is complete. Returns whether its result may go to the members now: parameters
     go to the other copy first. */
-static bool close_round (const primary_t *self, context_t *ctx, const place_t *place)
+static bool close_round (primary_t *self, context_t *ctx, const place_t *place)
 {
     part_t *part = self->part;
     round_t *round = place->round;
     const round_terms_t *terms = &place->step->terms;
     int64_t now = context_now (ctx);
-    round_progress_t progress = round_poll (round, terms, &part->view.aggregation, now);
+    const tallies_t *tallies =
+        part->store.lates ? &series_slot (place->series, place->local)->tallies : NULL;
+    round_progress_t progress = round_poll (round, terms, &part->view.aggregation, tallies, now);
     if (progress == PROGRESS_GRACE)
         context_after (ctx, round->due_ns - now, PART_TIMER_ROUNDS);
     if (progress != PROGRESS_COMPLETE)
@@ -238,18 +311,41 @@ static bool close_round (const primary_t *self, context_t *ctx, const place_t *p
 void primary_advance (primary_t *self, context_t *ctx, place_t place)
 {
     while (place.round && close_round (self, ctx, &place))
-        place = answer_finish_round (self->part, ctx, &place);
+        place = lates_finish_round (self->part, ctx, &place);
 }
 
 static void finish_closed (primary_t *self, context_t *ctx, const place_t *place)
 {
-    primary_advance (self, ctx, answer_finish_round (self->part, ctx, place));
+    primary_advance (self, ctx, lates_finish_round (self->part, ctx, place));
+}
+
+void primary_take_late (primary_t *self, context_t *ctx, const place_t *place)
+{
+    copy_lates (self, ctx, place->series, place->local);
+    primary_advance (self, ctx,
+                     series_place (place->series, place->step->terms.step + 1, place->local));
+}
+
+/*  A copy that lacks the chunk is not ready. It gets the gradient after the chunk. */
+static void take_late_answer (primary_t *self, context_t *ctx, const transfer_t *transfer,
+                              chunk_status_t status)
+{
+    place_t place;
+    late_t *late = replication_find_late (self->part, transfer, &place);
+    late->transfer = NULL;
+    late->is_copied = status == CHUNK_DONE;
+    if (late->is_copied || !part_other_copy (self->part)->ready)
+        lates_answer (self->part, ctx, place.series, place.local, late);
 }
 
 void primary_take_answer (primary_t *self, context_t *ctx, const transfer_t *transfer,
                           chunk_status_t status)
 {
     place_t place;
+    if (transfer->kind == REPLICATION_LATE) {
+        take_late_answer (self, ctx, transfer, status);
+        return;
+    }
     if (!replication_find_place (self->part, transfer, &place))
         return;
     uint64_t version = place.step->terms.step;
@@ -272,16 +368,10 @@ static void poll_round (void *owner, context_t *ctx, const place_t *place)
 {
     primary_t *self = owner;
     part_t *part = self->part;
-    bool has_copy = replication_has_peer (part);
     if (place->round->state == ROUND_OPEN) {
         answer_want (part, ctx, place->round);
         primary_advance (self, ctx, *place);
-    } else if (!has_copy || self->copy_is_silent || context_now (ctx) >= place->round->due_ns) {
-        if (has_copy && !self->copy_is_silent)
-            log_warning (context_log (ctx),
-                         "the other copy of an aggregator does not answer; continuing without it",
-                         LOG_TEXT ("job", part->job_id), LOG_UINT ("shard", part->index));
-        self->copy_is_silent = has_copy;
+    } else if (goes_on (self, ctx, place->round->due_ns)) {
         finish_closed (self, ctx, place);
     } else if (!series_slot (place->series, place->local)->copying) {
         copy_round (self, ctx, place);

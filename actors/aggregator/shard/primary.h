@@ -22,11 +22,13 @@ typedef struct {
 /*  Computes the result of a round if it is complete, and of the updates that wait for it. Accepts a
     place that stands for none. */
 void primary_advance (primary_t *self, context_t *ctx, place_t place);
+/*  Reports that a chunk has a new late gradient. */
+void primary_take_late (primary_t *self, context_t *ctx, const place_t *place);
 /*  Looks for rounds whose time has come. */
 void primary_poll (primary_t *self, context_t *ctx);
 /*  Sends the other copy what it lacks. */
 void primary_pump (primary_t *self, context_t *ctx);
-/*  Takes the answer of the other copy to an update or a state. */
+/*  Takes the answer of the other copy to an update, a state or a late gradient. */
 void primary_take_answer (primary_t *self, context_t *ctx, const transfer_t *transfer,
                           chunk_status_t status);
 /*  Reports that the other copy is a new one, which has nothing yet. */

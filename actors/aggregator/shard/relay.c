@@ -81,8 +81,8 @@ static void send_sum (part_t *part, context_t *ctx, const place_t *place)
 static void advance (void *owner, context_t *ctx, const place_t *place)
 {
     part_t *part = owner;
-    round_progress_t progress =
-        round_poll (place->round, &place->step->terms, &part->view.aggregation, context_now (ctx));
+    round_progress_t progress = round_poll (place->round, &place->step->terms,
+                                            &part->view.aggregation, NULL, context_now (ctx));
     if (progress == PROGRESS_COMPLETE)
         send_sum (part, ctx, place);
     else if (progress == PROGRESS_DIVIDE)
@@ -324,6 +324,7 @@ static void take_push (part_t *part, context_t *ctx, const message_t *message,
     intake_t intake = intake_push (part, ctx, message, push);
     switch (intake.kind) {
     case INTAKE_NOTHING:
+    case INTAKE_LATE: /* jobs with a quorum have no relays */
         break;
     case INTAKE_READ:
         if (part->up.count < TRANSFERS_MAX)

@@ -1,6 +1,7 @@
 /*  replication - the transfers to the other copy, and the messages that they are sent as */
 #include "actors/aggregator/shard/replication.h"
 
+#include "actors/aggregator/shard/lates.h"
 #include "runtime/planted.h"
 
 /*  ---- transfers ------------------------------------------------------------------------------ */
@@ -35,6 +36,31 @@ void replication_start_claim (part_t *self, context_t *ctx, uint64_t progress)
     uplink_start (&self->up, ctx,
                   &(transfer_t){.push = {.terms = {.step = progress}, .mode = PUSH_READ},
                                 .kind = REPLICATION_CLAIM});
+}
+
+bool replication_takes_lates (const part_t *self)
+{
+    const group_host_t *host = part_find_host (self, &part_peer (self)->address.node);
+    return host && host->features & WORKER_FEATURE_MERGE && !PLANTED (LATE_NOT_COPIED);
+}
+
+void replication_start_late (part_t *self, context_t *ctx, series_t *series, size_t local,
+                             late_t *late)
+{
+    chunk_push_t about = {.terms = {.step = late->summand.step},
+                          .chunk = store_chunk (&self->store, &(place_t){.local = local}),
+                          .mode = PUSH_RESULT,
+                          .member = late->member};
+    late->transfer = uplink_start (
+        &self->up, ctx, &(transfer_t){.push = about, .kind = REPLICATION_LATE, .context = series});
+}
+
+late_t *replication_find_late (const part_t *self, const transfer_t *transfer, place_t *ret_place)
+{
+    *ret_place = (place_t){.series = transfer->context,
+                           .local = (size_t)(transfer->push.chunk / self->store.args.parts)};
+    return lates_find (series_slot (ret_place->series, ret_place->local), transfer->push.member,
+                       transfer->push.terms.step);
 }
 
 bool replication_find_place (part_t *self, const transfer_t *transfer, place_t *ret_place)
@@ -143,6 +169,22 @@ static void send_data (part_t *self, context_t *ctx, const address_t *to, replic
     free (counted.items);
 }
 
+static void send_late (part_t *self, context_t *ctx, const address_t *to,
+                       const replica_head_t *head, const transfer_t *transfer, push_mode_t mode)
+{
+    place_t place;
+    const late_t *late = replication_find_late (self, transfer, &place);
+    const summand_t *summand = &late->summand;
+    replica_late_t message = {*head,         place.series->tensor, transfer->push.chunk,
+                              late->member,  summand->step,        summand->weight,
+                              summand->codec};
+    payload_t *payload = mode == PUSH_RESULT ? retain (summand->payload) : NULL;
+    if (payload)
+        part_count_traffic (self, &part_peer (self)->address.node, (data_codec_t)summand->codec,
+                            payload->size, 0);
+    context_send_payload (ctx, to, &replica_late_record, &message, &payload);
+}
+
 void replication_send (part_t *self, context_t *ctx, const address_t *to,
                        const transfer_t *transfer, push_mode_t mode)
 {
@@ -151,6 +193,10 @@ void replication_send (part_t *self, context_t *ctx, const address_t *to,
     const chunk_push_t *about = &transfer->push;
     const shard_address_t *peer = &part_peer (self)->address;
     replica_head_t head = {self->job_id, peer->shard, peer->generation, about->ticket};
+    if (transfer->kind == REPLICATION_LATE) {
+        send_late (self, ctx, to, &head, transfer, mode);
+        return;
+    }
     if (mode == PUSH_RESULT && replication_find_place (self, transfer, &place)) {
         send_data (self, ctx, to, (replication_kind_t)transfer->kind, &head, &place);
         return;
@@ -181,7 +227,8 @@ bool replication_read (const part_t *self, const message_t *message, replica_mes
 {
     static const record_t *const kinds[] = {&replica_update_record, &replica_state_record,
                                             &replica_probe_record,  &replica_complete_record,
-                                            &replica_result_record, &replica_claim_record};
+                                            &replica_result_record, &replica_claim_record,
+                                            &replica_late_record};
     for (size_t i = 0; i < sizeof (kinds) / sizeof (kinds[0]); i++)
         if (message->kind == kinds[i]) {
             ret_body->kind = message->kind;

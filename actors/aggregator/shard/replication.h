@@ -15,6 +15,7 @@ typedef enum {
     REPLICATION_RESULT,
     REPLICATION_COMPLETE,
     REPLICATION_CLAIM,
+    REPLICATION_LATE,
     REPLICATION_MERGE_STEP, /* these two belong to merge_copy.h */
     REPLICATION_MERGE_STATE
 } replication_kind_t;
@@ -26,6 +27,12 @@ void replication_start_chunk (part_t *self, context_t *ctx, replication_kind_t k
                               const place_t *place);
 void replication_start_complete (part_t *self, context_t *ctx);
 void replication_start_claim (part_t *self, context_t *ctx, uint64_t progress);
+/*  Returns whether the other copy is of a release that keeps late gradients. */
+bool replication_takes_lates (const part_t *self);
+void replication_start_late (part_t *self, context_t *ctx, series_t *series, size_t local,
+                             late_t *late);
+/*  Returns the gradient of such a transfer, and sets its series and chunk in the place. */
+late_t *replication_find_late (const part_t *self, const transfer_t *transfer, place_t *ret_place);
 /*  Finds the chunk of a transfer. Returns false if it has none, or if that is gone. */
 bool replication_find_place (part_t *self, const transfer_t *transfer, place_t *ret_place);
 /*  Returns whether the state of the optimizer belongs to a newer version than this one. */

@@ -49,9 +49,8 @@ static uint64_t size_of (const summand_t *summand)
 
 static void drop (contribution_t *contribution, quota_t *quota)
 {
-    quota_give (quota, size_of (&contribution->own) + size_of (&contribution->late));
+    quota_give (quota, size_of (&contribution->own));
     payload_release (&contribution->own.payload);
-    payload_release (&contribution->late.payload);
     *contribution = (contribution_t){0};
 }
 
@@ -146,13 +145,6 @@ bool round_add (round_t *self, quota_t *quota, const chunk_push_t *push, const s
     return true;
 }
 
-bool round_add_late (round_t *self, quota_t *quota, size_t member, const summand_t *summand)
-{
-    contribution_t *mine = seat (self, member);
-    assert (self->state == ROUND_OPEN);
-    return !mine->late.payload && keep (&mine->late, quota, summand);
-}
-
 bool round_announce (round_t *self, const chunk_push_t *push)
 {
     contribution_t *mine = seat (self, push->member);
@@ -163,13 +155,10 @@ bool round_announce (round_t *self, const chunk_push_t *push)
     return was_known;
 }
 
-void round_await (round_t *self, quota_t *quota, const chunk_push_t *push, bool missed)
+void round_await (round_t *self, const chunk_push_t *push)
 {
     assert (self->state == ROUND_CLOSED && push->member < round_size (self));
-    drop (&self->members[push->member], quota); /* a late one may have counted in this round */
-    contribution_t *mine = seat (self, push->member);
-    set_present (mine, push);
-    mine->missed = missed;
+    set_present (seat (self, push->member), push);
 }
 
 /*  Returns whether the members of this relay can combine their contributions to the round. */
@@ -223,7 +212,7 @@ static round_verdict_t judge_open (round_t *self, const round_push_t *event)
     }
 }
 
-round_verdict_t round_take_push (round_t *self, quota_t *quota, const round_push_t *event)
+round_verdict_t round_take_push (round_t *self, const round_push_t *event)
 {
     if (self->state == ROUND_OPEN)
         return judge_open (self, event);
@@ -235,7 +224,7 @@ round_verdict_t round_take_push (round_t *self, quota_t *quota, const round_push
     if (self->state == ROUND_DONE)
         return VERDICT_DELIVER;
     if (!is_present)
-        round_await (self, quota, event->push, false);
+        round_await (self, event->push);
     return VERDICT_PENDING;
 }
 
@@ -259,7 +248,7 @@ static round_progress_t judge_combined (const round_t *self)
     In an elastic job, only the quorum waits for vacant ranks, and only until a rank has ended: they
     are not placed after that. The first parameters need only rank 0. */
 round_progress_t round_poll (round_t *self, const round_terms_t *terms, const aggregation_t *job,
-                             int64_t now_ns)
+                             const tallies_t *tallies, int64_t now_ns)
 {
     size_t present = 0, late = 0, missing = 0, vacant = 0;
     for (size_t i = 0; self->state == ROUND_OPEN && i < round_size (self); i++) {
@@ -270,7 +259,8 @@ round_progress_t round_poll (round_t *self, const round_terms_t *terms, const ag
             continue;
         else if (self->roster->is_elastic && record_key_is_zero (&member->key))
             vacant++;
-        else if (self->members[i].late.payload)
+        else if (tallies && i < tallies->count &&
+                 tallies->items[i].accepted > tallies->items[i].counted)
             late++;
         else
             missing++;
@@ -330,7 +320,7 @@ static const char *check_member (const contribution_t *mine, const member_t *mem
 {
     if (!mine->present && mine->own.payload)
         return "a member that is not present has a contribution";
-    if (!mine->present && !mine->is_announced && !mine->late.payload)
+    if (!mine->present && !mine->is_announced)
         return NULL;
     if (!member->exists)
         return "a contribution is not from a member";
@@ -361,6 +351,6 @@ uint64_t round_count_bytes (const round_t *self)
 {
     uint64_t bytes = round_size (self) * sizeof (*self->members);
     for (size_t i = 0; i < round_size (self); i++)
-        bytes += size_of (&self->members[i].own) + size_of (&self->members[i].late);
+        bytes += size_of (&self->members[i].own);
     return bytes;
 }

@@ -16,6 +16,7 @@
 #pragma once
 
 #include "actors/aggregator/shard/roster.h"
+#include "runtime/array.h"
 
 /*  The memory that a shard holds. */
 typedef struct {
@@ -38,7 +39,6 @@ typedef struct {
 /*  A member's place in a round. */
 typedef struct {
     summand_t own;
-    summand_t late; /* what came too late for an earlier round */
     uint64_t ticket;
     uint64_t incarnation; /* of the member when it came */
     int64_t arrived_ns;
@@ -47,6 +47,13 @@ typedef struct {
     bool has_base;
     bool missed; /* the round was complete without it */
 } contribution_t;
+
+/*  With a quorum: the steps of a member's last contributions to a chunk. */
+typedef struct {
+    uint64_t accepted; /* it is late, and waits for the next result, if it is not counted */
+    uint64_t counted;  /* it is in the newest result */
+} tally_t;
+typedef ARRAY (tally_t) tallies_t; /* by member; empty: no round has counted anything */
 
 typedef enum { ROUND_OPEN, ROUND_CLOSED, ROUND_DONE } round_state_t;
 
@@ -107,21 +114,18 @@ typedef enum {
 } round_verdict_t;
 
 /*  Decides about a push that is no read. A member that waits for the result is noted. */
-round_verdict_t round_take_push (round_t *self, quota_t *quota, const round_push_t *event);
+round_verdict_t round_take_push (round_t *self, const round_push_t *event);
 
 /*  Prepares the round for contributions, with this roster if it has none. Returns false if there is
-    no memory. The next four functions need it. */
+    no memory. The next three functions need it. */
 bool round_enrol (round_t *self, quota_t *quota, const roster_t *roster);
 /*  Adds a contribution, and retains its payload. Returns false if there is no memory. */
 bool round_add (round_t *self, quota_t *quota, const chunk_push_t *push, const summand_t *summand,
                 int64_t now_ns);
-/*  Does the same with one that has missed an earlier round. Also returns false if there is one of
-    this member already. */
-bool round_add_late (round_t *self, quota_t *quota, size_t member, const summand_t *summand);
 /*  Notes that a member waits for the others of its relay. Returns whether that was known. */
 bool round_announce (round_t *self, const chunk_push_t *push);
 /*  Notes that a member gets the result of this closed round, although it has not contributed. */
-void round_await (round_t *self, quota_t *quota, const chunk_push_t *push, bool missed);
+void round_await (round_t *self, const chunk_push_t *push);
 
 /*  ---- progress ------------------------------------------------------------------------------- */
 
@@ -133,8 +137,9 @@ typedef enum {
     PROGRESS_CORRUPT   /* not exactly one rank has sent the combined sum: refuse all */
 } round_progress_t;
 
+/*  tallies: of the chunk; may be NULL. */
 round_progress_t round_poll (round_t *self, const round_terms_t *terms, const aggregation_t *job,
-                             int64_t now_ns);
+                             const tallies_t *tallies, int64_t now_ns);
 /*  Returns the ranks that have ended, and of which no contribution is known to be here. */
 size_t round_count_absent (const round_t *self);
 void round_close (round_t *self);

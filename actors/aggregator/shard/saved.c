@@ -111,8 +111,8 @@ void saved_write (merge_store_t *merged, state_t *state)
     for (merge_cursor_t at = {0}; (chunk = merge_store_next (merged, &at));)
         add_merged (merged, chunk, state);
     STORE_EACH_SERIES (series, store)
-    for (size_t local = 0, count = count_chunks (series); local < count; local++)
-        add_chunk (store, series, local, state);
+        for (size_t local = 0, count = count_chunks (series); local < count; local++)
+            add_chunk (store, series, local, state);
 }
 
 /*  ---- reading -------------------------------------------------------------------------------- */
@@ -162,9 +162,9 @@ uint64_t saved_progress (const merge_store_t *merged)
     for (merge_cursor_t at = {0}; (chunk = merge_store_next (merged, &at));)
         sum += chunk->state.version + 1;
     STORE_EACH_SERIES (series, &merged->part->store)
-    for (size_t local = 0, count = count_chunks (series); local < count; local++) {
-        place_t newest = series_newest (series, local);
-        sum += newest.round ? newest.step->terms.step + 1 : 0;
-    }
+        for (size_t local = 0, count = count_chunks (series); local < count; local++) {
+            place_t newest = series_newest (series, local);
+            sum += newest.round ? newest.step->terms.step + 1 : 0;
+        }
     return sum;
 }

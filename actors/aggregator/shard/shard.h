@@ -49,7 +49,7 @@
         merge_math                         its sums, and the steps that change it
         merge_store                        merged chunks by name, and their memory
         standby  intake  replication       the second copy; pushes of members; messages to the other copy
-        admission
+        admission  lates                   whether a contribution counts; gradients that came too late
         answers  compute  legacy
         part                               what all roles have
         store  leases  rendezvous          rounds by name; results that ranks have yet to read; NCCL

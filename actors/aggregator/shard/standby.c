@@ -2,9 +2,8 @@
 #include "actors/aggregator/shard/standby.h"
 
 #include "actors/aggregator/kernels/optimizer.h"
-#include "actors/aggregator/shard/admission.h"
-#include "actors/aggregator/shard/answers.h"
 #include "actors/aggregator/shard/compute.h"
+#include "actors/aggregator/shard/lates.h"
 #include "runtime/planted.h"
 
 /*  Returns the newest result of a chunk if it has at least the version of the terms; else none. */
@@ -46,45 +45,42 @@ static void set_tallies (const place_t *place, const record_ints_t *counted)
         last = last < step ? last : step;
         *slot_tally (slot, i) = (tally_t){last, last};
     }
+    for (size_t i = 0; i < slot->lates.count; i++) {
+        const late_t *late = &slot->lates.items[i];
+        tally_t *tally = slot_tally (slot, late->member);
+        tally->accepted =
+            late->summand.step > tally->accepted ? late->summand.step : tally->accepted;
+    }
 }
 
-/*  Returns a member's newest contribution to a round if the result lacks it, with a payload of its
-    own; and notes that the member is late. */
-static summand_t take_missed (const part_t *self, const place_t *place, size_t member)
-{
-    contribution_t *from = &place->round->members[member];
-    summand_t summand = from->own.payload ? from->own : from->late;
-    uint64_t counted = slot_tally (series_slot (place->series, place->local), member)->counted;
-    from->missed |= from->present && counted < from->own.step;
-    if (!summand.payload || counted >= summand.step)
-        return (summand_t){0};
-    payload_retain (summand.payload);
-    admission_own (self, place, &summand);
-    return summand;
-}
-
-/*  Ends the round. While the copies change their roles, members may have contributed here and not to
-    the other copy. With a quorum, that counts in the next update. */
-static void finish (part_t *self, context_t *ctx, const place_t *place, round_terms_t terms,
+static void finish (part_t *self, context_t *ctx, const place_t *place,
                     const record_ints_t *counted)
 {
-    if (!self->view.aggregation.quorum) {
-        answer_finish_round (self, ctx, place);
-        return;
-    }
-    size_t members = round_size (place->round);
-    uint64_t chunk = store_chunk (&self->store, place);
-    summand_t *missed = members ? memory_new (members * sizeof (*missed)) : NULL;
-    set_tallies (place, counted);
-    for (size_t i = 0; i < members; i++)
-        missed[i] = take_missed (self, place, i);
-    answer_finish_round (self, ctx, place);
-    terms.step++;
-    for (size_t i = 0; i < members; i++) {
-        part_add_late (self, &terms, chunk, i, &missed[i]);
-        payload_release (&missed[i].payload);
-    }
-    free (missed);
+    if (self->view.aggregation.quorum)
+        set_tallies (place, counted);
+    lates_finish_round (self, ctx, place);
+}
+
+chunk_status_t standby_take_late (part_t *self, const replica_late_t *late, payload_t *gradient)
+{
+    round_terms_t name = {.operation = OPERATION_UPDATE, .tensor = late->tensor};
+    place_t newest = series_newest (store_find_series (&self->store, &name),
+                                    (size_t)(late->chunk / self->store.args.parts));
+    if (!newest.round)
+        return CHUNK_MISSING;
+    slot_t *slot = series_slot (newest.series, newest.local);
+    if (lates_find (slot, late->member, late->step))
+        return CHUNK_DONE;
+    if (!gradient)
+        return CHUNK_WANTED;
+    round_terms_t terms = newest.step->terms;
+    terms.step = late->step;
+    summand_t summand = {gradient, late->weight, late->step, (uint8_t)late->codec, false};
+    return !compute_check_payload (&terms, store_elements (&self->store, &newest),
+                                   (data_codec_t)late->codec, gradient, false) &&
+                   lates_add (self, slot, late->member, &summand)
+               ? CHUNK_DONE
+               : CHUNK_MISSING;
 }
 
 chunk_status_t standby_take_update (part_t *self, context_t *ctx, const replica_update_t *update,
@@ -104,7 +100,7 @@ chunk_status_t standby_take_update (part_t *self, context_t *ctx, const replica_
     place.round->reduced = payload_retain (gradient);
     place.round->reduced_codec = (uint8_t)codec;
     place.round->result = compute_update (self, &place, base, (data_codec_t)update->result_codec);
-    finish (self, ctx, &place, update->terms, &update->counted);
+    finish (self, ctx, &place, &update->counted);
     return CHUNK_DONE;
 }
 
@@ -145,7 +141,7 @@ bool standby_load_state (part_t *self, context_t *ctx, const replica_state_t *st
     place.round->result = compute_allocate (self, size, &data);
     place.round->restored = state->restored;
     memcpy (data, payload->data, size);
-    finish (self, ctx, &place, state->terms, &state->counted);
+    finish (self, ctx, &place, &state->counted);
     return true;
 }
 

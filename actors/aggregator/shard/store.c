@@ -190,7 +190,17 @@ void slot_clear (slot_t *self)
     free (self->residual);
     free (self->sum_residual);
     array_free (&self->tallies);
-    *self = (slot_t){0};
+    *self = (slot_t){.lates = self->lates};
+}
+
+void store_remove_late (store_t *self, slot_t *slot, size_t i)
+{
+    quota_give (&self->quota, slot->lates.items[i].summand.payload->size);
+    payload_release (&slot->lates.items[i].summand.payload);
+    array_remove (&slot->lates, i);
+    if (!slot->lates.count)
+        array_free (&slot->lates);
+    self->lates--;
 }
 
 tally_t *slot_tally (slot_t *self, size_t member)
@@ -238,7 +248,7 @@ static void set_buckets (store_t *self, size_t count)
     self->buckets.count = 0;
     array_extend (&self->buckets, count);
     STORE_EACH_SERIES (series, self)
-    add_to_bucket (self, series);
+        add_to_bucket (self, series);
 }
 
 static void remove_series (store_t *self, series_t *series)
@@ -253,8 +263,11 @@ static void remove_series (store_t *self, series_t *series)
     self->collectives -= series->operation != OPERATION_UPDATE;
     for (size_t i = 0; i < series->step_count; i++)
         free_step (self, series->steps[i]);
-    for (size_t i = 0; (slot = series_next_slot (series, &i)); i++)
+    for (size_t i = 0; (slot = series_next_slot (series, &i)); i++) {
         slot_clear (slot);
+        while (slot->lates.count)
+            store_remove_late (self, slot, 0);
+    }
     for (size_t i = 0; i < series->blocks.count; i++)
         array_free (&series->blocks.items[i].slots);
     array_free (&series->blocks);
@@ -409,18 +422,6 @@ bool store_find (store_t *self, const round_terms_t *terms, uint64_t chunk, bool
     return round;
 }
 
-void store_confirm_step (store_t *self, series_t *series, const round_terms_t *terms)
-{
-    for (size_t i = series->step_count; i > 0; i--) {
-        step_t *step = series->steps[i - 1];
-        if (!step->is_guessed || step->terms.step != terms->step)
-            continue;
-        step->is_guessed = false;
-        if (step->terms.group != terms->group && !step->done)
-            remove_step (self, series, i - 1);
-    }
-}
-
 uint64_t store_chunk (const store_t *self, const place_t *place)
 {
     return place->local * self->args.parts + self->args.part;
@@ -464,17 +465,17 @@ void store_visit_open (store_t *self, int64_t now_ns, store_visit_fn *visit, voi
 {
     self->keeps_steps = true;
     STORE_EACH_SERIES (series, self)
-    for (size_t s = 0; s < series->step_count; s++) {
-        step_t *step = series->steps[s];
-        round_t *round;
-        for (size_t local = 0; step->done < step->count && (round = step_next_round (step, &local));
-             local++)
-            if (round->members)
-                visit (owner, ctx, &(place_t){series, step, local, round});
-    }
+        for (size_t s = 0; s < series->step_count; s++) {
+            step_t *step = series->steps[s];
+            round_t *round;
+            for (size_t local = 0;
+                 step->done < step->count && (round = step_next_round (step, &local)); local++)
+                if (round->members)
+                    visit (owner, ctx, &(place_t){series, step, local, round});
+        }
     self->keeps_steps = false;
     STORE_EACH_SERIES (series, self)
-    store_trim (self, series, now_ns);
+        store_trim (self, series, now_ns);
 }
 
 /*  ---- results -------------------------------------------------------------------------------- */
@@ -515,8 +516,8 @@ static bool forget_fault (step_t *step, int64_t now_ns)
 void store_expire_faults (store_t *self)
 {
     STORE_EACH_SERIES (series, self)
-    for (size_t s = 0; s < series->step_count; s++)
-        series->steps[s]->fault_ns = 0;
+        for (size_t s = 0; s < series->step_count; s++)
+            series->steps[s]->fault_ns = 0;
 }
 
 void store_trim (store_t *self, series_t *series, int64_t now_ns)
@@ -581,10 +582,13 @@ static const char *check_series (const series_t *series, uint64_t *bytes)
 {
     const slot_t *slot;
     const char *violated = NULL;
-    for (size_t i = 0; (slot = series_next_slot (series, &i)); i++)
+    for (size_t i = 0; (slot = series_next_slot (series, &i)); i++) {
+        for (size_t k = 0; k < slot->lates.count; k++)
+            *bytes += slot->lates.items[k].summand.payload->size;
         for (size_t k = 0; k < slot->tallies.count; k++)
             if (slot->tallies.items[k].counted > slot->tallies.items[k].accepted)
                 return "a contribution was counted that was not accepted";
+    }
     for (size_t i = 0; !violated && i < series->step_count; i++)
         violated = i && series->steps[i - 1]->terms.step >= series->steps[i]->terms.step
                        ? "the steps of a series do not grow"
@@ -597,8 +601,7 @@ const char *store_check (const store_t *self)
 {
     uint64_t bytes = self->merged_bytes;
     size_t count = 0;
-    STORE_EACH_SERIES (series, self)
-    {
+    STORE_EACH_SERIES (series, self) {
         const char *violated = check_series (series, &bytes);
         const series_t *found = *find_bucket (self, series->hash);
         while (found && found != series)

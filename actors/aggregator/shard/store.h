@@ -12,6 +12,7 @@
 
 #include "actors/aggregator/profiler.h"
 #include "actors/aggregator/shard/round.h"
+#include "actors/aggregator/uplink.h"
 
 #include <sys/queue.h>
 
@@ -28,18 +29,23 @@ typedef struct {
     const char *fault; /* how the ranks' calls differ; NULL: they agree */
     int64_t fault_ns;  /* when that is forgotten, so that the calls can be repeated */
     size_t ranks;      /* of its group */
-    bool is_guessed;   /* a late contribution has begun it, with the terms of an earlier step */
     size_t count;      /* chunks of this part */
     size_t done;       /* of them */
     uint64_t bytes;    /* of their results */
     round_t *blocks[]; /* by chunk / parts / BLOCK_ROUNDS; NULL: no push was about them */
 } step_t;
 
-/*  With a quorum: the steps of a member's last contributions to a chunk. */
+/*  With a quorum: a gradient that has missed its update (lates.h). */
 typedef struct {
-    uint64_t accepted; /* it may still wait in an open round */
-    uint64_t counted;  /* it is in the newest result */
-} tally_t;
+    size_t member;
+    summand_t summand;
+    /*  Of the copy in use: */
+    uint64_t ticket; /* of the push; 0: it is answered */
+    bool has_base;
+    bool is_copied;       /* the other copy has it */
+    transfer_t *transfer; /* to that copy; or NULL */
+    int64_t due_ns;       /* when the rank is answered without that copy */
+} late_t;
 
 /*  What a chunk of parameters has beyond the parameters themselves. */
 typedef struct {
@@ -49,11 +55,12 @@ typedef struct {
     size_t residual_count;
     float *sum_residual; /* the same of round->reduced */
     size_t sum_residual_count;
-    double sum_weight;       /* of the sum that has left it */
-    uint64_t copied;         /* the step that the other copy has, plus 1 */
-    bool has_base;           /* it has the parameters of the version before */
-    bool copying;            /* it is on its way there */
-    ARRAY (tally_t) tallies; /* by member; empty: no round has counted anything */
+    double sum_weight; /* of the sum that has left it */
+    uint64_t copied;   /* the step that the other copy has, plus 1 */
+    bool has_base;     /* it has the parameters of the version before */
+    bool copying;      /* it is on its way there */
+    tallies_t tallies;
+    ARRAY (late_t) lates;
 } slot_t;
 
 /*  Most blocks of a series are empty if a rank only claims that its tensor is large. */
@@ -104,6 +111,7 @@ typedef struct {
     ARRAY (series_t *) buckets;
     uint64_t merged_bytes;     /* of the quota: what merge_store.h holds */
     size_t count, collectives; /* series; those that are not parameters */
+    size_t lates;              /* in all slots */
     uint64_t added;            /* series so far */
     uint64_t versions;         /* chunks of parameters that were finished so far */
     uint8_t *dropped;          /* a Bloom filter of the series that were dropped; or NULL */
@@ -132,9 +140,6 @@ bool store_find (store_t *self, const round_terms_t *terms, uint64_t chunk, bool
                  place_t *ret_place, nexus_error_t *error);
 /*  Returns the rounds of an operation on a tensor, or NULL. */
 series_t *store_find_series (const store_t *self, const round_terms_t *terms);
-/*  Reports the terms of a contribution in time. Removes their step if it is guessed, and has another
-    group. */
-void store_confirm_step (store_t *self, series_t *series, const round_terms_t *terms);
 /*  Returns the number of a place's chunk in its tensor, and its elements. */
 uint64_t store_chunk (const store_t *self, const place_t *place);
 size_t store_elements (const store_t *self, const place_t *place);
@@ -160,8 +165,9 @@ void store_visit_open (store_t *self, int64_t now_ns, store_visit_fn *visit, voi
 slot_t *series_slot (series_t *series, size_t local);
 /*  Returns the first slot from *local on, and sets *local to it; or NULL. */
 slot_t *series_next_slot (const series_t *series, size_t *local);
-/*  Frees what the slot has, and makes it empty. */
+/*  Frees what the slot has, except its late gradients. */
 void slot_clear (slot_t *self);
+void store_remove_late (store_t *self, slot_t *slot, size_t i);
 /*  Returns the tally of a member; adds it if needed. */
 tally_t *slot_tally (slot_t *self, size_t member);
 

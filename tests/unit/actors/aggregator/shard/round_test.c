@@ -38,7 +38,7 @@ static round_verdict_t push (fixture_t *f, unsigned rank, push_mode_t mode)
 {
     uint8_t *data;
     chunk_push_t push = {.terms = f->terms, .member = rank, .mode = (int)mode};
-    round_verdict_t verdict = round_take_push (&f->round, &f->quota, &(round_push_t){&push});
+    round_verdict_t verdict = round_take_push (&f->round, &(round_push_t){&push});
     summand_t summand = {.payload = payload_alloc (BYTES, &data)};
     if (verdict == VERDICT_ADD)
         assert_true (round_add (&f->round, &f->quota, &push, &summand, 1));
@@ -49,7 +49,7 @@ static round_verdict_t push (fixture_t *f, unsigned rank, push_mode_t mode)
 
 static round_progress_t poll_at (fixture_t *f, int64_t ms)
 {
-    return round_poll (&f->round, &f->terms, &f->view.aggregation, ms * 1000000);
+    return round_poll (&f->round, &f->terms, &f->view.aggregation, NULL, ms * 1000000);
 }
 
 static bool regroup (fixture_t *f)

@@ -32,7 +32,8 @@ static void exchange (pair_t *p, unsigned in_use)
 {
     static const record_t *const kinds[] = {&chunk_push_record,     &replica_update_record,
                                             &replica_state_record,  &replica_probe_record,
-                                            &replica_result_record, &replica_complete_record};
+                                            &replica_result_record, &replica_complete_record,
+                                            &replica_late_record};
     for (bool any = true; any;) {
         any = false;
         for (size_t i = 0; i < sizeof (kinds) / sizeof (kinds[0]); i++)
@@ -129,7 +130,7 @@ static void test_late_before_takeover (void **state)
     tear_down_pair (&p);
 }
 
-/*  A new copy gets the whole state. A late gradient that only waits at the first copy is not in it. */
+/*  A new copy gets the whole state. A release that keeps no late gradients gets none. */
 static void test_new_copy_knows_who_counts (void **state)
 {
     (void)state;
@@ -167,24 +168,8 @@ static fixture_t *split (pair_t *p)
     return f;
 }
 
-/*  The result of the other copy lacks a gradient that waits here. */
-static void test_late_during_takeover (void **state)
-{
-    (void)state;
-    pair_t p;
-    set_up_pair (&p, WORKER_FEATURE_PARCELS);
-    fixture_t *f = split (&p);
-    contribute (f, 2, 7);
-    contribute (&p.copies[0], 0, 1);
-    contribute (&p.copies[0], 1, 1);
-    assert_true (carry (&p, 0, &replica_update_record));
-    assert_true (expect (f, 2, CHUNK_DONE)->late);
-    take_over (&p, 2);
-    update (&p, 1, 2, 1, 6);
-    tear_down_pair (&p);
-}
-
-/*  Each copy has a quorum of its own. All ranks get the same parameters nevertheless. */
+/*  Each copy closes the update with a quorum of its own, and the first one is deposed while their results
+    cross. All ranks get the version of the copy that stays in use. */
 static void test_both_copies_close (void **state)
 {
     (void)state;
@@ -195,17 +180,40 @@ static void test_both_copies_close (void **state)
     contribute (first, 1, 1);
     contribute (second, 1, 1);
     contribute (second, 2, 7);
-    assert_true (carry (&p, 1, &replica_state_record)); /* the version before */
-    assert_true (carry (&p, 0, &chunk_result_record));
     assert_true (carry (&p, 0, &replica_update_record));
     assert_true (carry (&p, 1, &chunk_result_record));
-    assert_true (carry (&p, 1, &replica_state_record)); /* the two results cross */
-    assert_true (carry (&p, 0, &replica_state_record));
-    expect_floats (second, 1, 1, 9);
-    expect_floats (second, 2, 1, 9);
-    assert_true (carry (&p, 0, &chunk_result_record));
-    assert_true (carry (&p, 1, &chunk_result_record));
-    expect_floats (first, 0, 1, 9);
+    assert_int_equal (harness_count (first->h, &chunk_result_record), 0);
+    first->shards[0].ready = false;
+    first->shards[1].ready = true;
+    give_view (first);
+    exchange (&p, 1);
+    expect_floats (second, 1, 1, 6);
+    expect_floats (second, 2, 1, 6);
+    first->shards[0].ready = true;
+    give_view (first);
+    harness_clear (first->h);
+    first->push.terms.step = 0;
+    push (first, 0, PUSH_READ, NULL);
+    expect_floats (first, 0, 1, 6);
+    tear_down_pair (&p);
+}
+
+/*  A late rank is answered when both copies have its gradient. So that counts after a takeover. */
+static void test_late_is_copied (void **state)
+{
+    (void)state;
+    pair_t p;
+    set_up_pair (&p, WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE);
+    update (&p, 0, 1, 1, 9);
+    contribute (&p.copies[0], 2, 7);
+    assert_int_equal (harness_count (p.copies[0].h, &chunk_result_record), 0);
+    exchange (&p, 0);
+    assert_true (expect (&p.copies[0], 2, CHUNK_DONE)->late);
+    fixture_t *f = take_over (&p, 1);
+    contribute (f, 2, 7); /* the answer was lost */
+    assert_true (expect (f, 2, CHUNK_DONE)->late);
+    update (&p, 1, 2, 1, 6);
+    update (&p, 1, 3, 1, 5);
     tear_down_pair (&p);
 }
 
@@ -295,7 +303,7 @@ int main (void)
         cmocka_unit_test (test_late_after_takeover),
         cmocka_unit_test (test_late_before_takeover),
         cmocka_unit_test (test_new_copy_knows_who_counts),
-        cmocka_unit_test (test_late_during_takeover),
+        cmocka_unit_test (test_late_is_copied),
         cmocka_unit_test (test_both_copies_close),
         cmocka_unit_test (test_older_release),
         cmocka_unit_test (test_result_is_handed_over),

@@ -116,7 +116,7 @@ static void test_no_group (void **state)
     tear_down (&f);
 }
 
-/*  A late contribution does not decide the group of the next step. */
+/*  A late contribution counts in the next step, also if that has another group and other terms. */
 static void test_late_before_change (void **state)
 {
     (void)state;
@@ -127,14 +127,15 @@ static void test_late_before_change (void **state)
     begin_updates (&f, 10);
     set_step (&f, 1, 3);
     complete (&f, 2, 1, 9);
-    contribute (&f, 2, 1);
+    contribute (&f, 2, 7);
     assert_true (expect (&f, 2, CHUNK_DONE)->late);
     resize (&f, 4);
+    f.push.terms.update.learning_rate = 2;
     set_step (&f, 2, 4);
     contribute (&f, 0, 1);
     contribute (&f, 3, 1);
-    expect_floats (&f, 0, 2, 8);
-    expect_floats (&f, 3, 2, 8);
+    expect_floats (&f, 0, 2, 3); /* 9 - 2 * (1 + 1 + 7) / 3 */
+    expect_floats (&f, 3, 2, 3);
     tear_down (&f);
 }
 
