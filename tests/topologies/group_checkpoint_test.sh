@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # The checkpoint of a training reaches the masters without an option. A rank that starts does not download it, and any
-# rank gets it when it asks. Full masters say so.
+# rank gets it when it asks. Full masters say so. A copy ends even if the file is replaced faster.
 # shellcheck source=tests/topologies/lib.sh
 . "$(dirname "$0")/lib.sh"
 /usr/bin/python3 -c 'import importlib.util as u; exit(not u.find_spec("torch"))' ||
     { echo "SKIPPED: /usr/bin/python3 has no torch (python3-torch)"; exit 77; }
 start_cluster --masters 1 --workers 2 >/dev/null
 "$nexus" down --dir "$dir" >/dev/null
-echo 'files: {checkpoints: 16MiB}' >>"$dir/m1/master.yaml"
+echo 'files: {checkpoints: 12MiB}' >>"$dir/m1/master.yaml"
+for w in w1 w2; do echo 'files: {checkpoint_bandwidth: 4MiB}' >>"$dir/$w/worker.yaml"; done
 start_cluster --masters 1 --workers 2 >/dev/null
 cd "$work"
 
@@ -25,7 +26,7 @@ if (group.rank, group.attempt) in ((1, 0), (0, 2)):
     else:
         progress, state = checkpoint.newest()
         print("found", progress, torch.equal(state["base"], torch.arange(300000.0) + 10), flush=True)
-        checkpoint.write(11, {"base": torch.rand(5 << 20)})
+        checkpoint.write(11, {"base": torch.rand(4 << 20)})
         open("notes.txt", "w").write("the program's own checkpoint")
 time.sleep(1000)
 PY
@@ -42,6 +43,17 @@ shows() { "$nexus" job show "$job" | grep -qE "$1"; }
 printed() { "$nexus" job logs "$job" --rank "$1" --attempt "$2" | grep -qF "$3"; }
 
 "$nexus" worker drain w2 >/dev/null
+cat >busy.sh <<'SH'
+mkdir .nexus-group && cd .nexus-group
+head -c 3000000 /dev/urandom >random
+for n in $(seq 10000); do
+    cp random new && mv new $n-0.state && rm -f $((n - 1))-0.state && sleep 0.2
+done
+SH
+job=$("$nexus" job submit busy.sh --cpu 0.1)
+until_true 120 "a file is copied that is gone by then" shows "^Checkpoint .* of 1 rank on the masters"
+"$nexus" job stop "$job" >/dev/null
+
 job=$("$nexus" job submit job.yaml)
 until_true 120 "the checkpoint is copied" shows "^Checkpoint .* of 1 rank on the masters"
 until_true 60 "both files are written" test -e "$dir/w1/tasks/$job.1/.nexus-group/10-1.state"
