@@ -10,7 +10,7 @@
 */
 #pragma once
 
-#include "runtime/record/record.h"
+#include "actors/protocol/data.h"
 
 /*  The names of the actors. */
 #define COORDINATION_COORDINATOR "coordinator"
@@ -23,8 +23,6 @@ enum {
     COORDINATION_NOTE_MAX = 65536,
     COORDINATION_GROUP_RANGES_MAX = 32768, /* intervals in a set of the group */
     COORDINATION_RANK_RANGES_MAX = 1024,   /* in a set of one rank */
-    /*  Shards reject a push whose base is more than so many versions old. */
-    COORDINATION_VERSIONS_MAX = 4,
 };
 #define COORDINATION_BATCHES_MAX ((UINT64_C (1) << COORDINATION_PASS_SHIFT) - 1)
 /*  Sums of a few counters or durations do not overflow. */

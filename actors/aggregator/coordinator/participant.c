@@ -216,8 +216,7 @@ static bool is_idle (const holdings_t *holdings)
 /*  Returns whether the shards would reject what the rank trains now. */
 static bool is_stale (const participant_t *self)
 {
-    return sends_lowest_ended (&self->stint.sends).round +
-                   COORDINATION_VERSIONS_MAX * self->fragments <
+    return sends_lowest_ended (&self->stint.sends).round + MERGE_AGE_MAX * self->fragments <
                self->position.counters.opened &&
            !PLANTED (TRAIN_ON_STALE_BASE);
 }
@@ -447,7 +446,7 @@ static void cover_restore_point (participant_t *self, const send_t *send, bool i
 {
     restore_point_t *point = &self->stint.restore;
     if ((send->serial > point->serial && !is_late) ||
-        send->round > point->opened + COORDINATION_VERSIONS_MAX * self->fragments)
+        send->round > point->opened + MERGE_AGE_MAX * self->fragments)
         point->covered |= UINT64_C (1) << (send->round - 1) % self->fragments;
     if (point->waiting.size &&
         (point->covered == UINT64_MAX >> (64 - self->fragments) || PLANTED (SAVE_TOO_EARLY))) {

@@ -4,6 +4,8 @@
 
 /*  A leader that tests its model for a short time stays the leader. */
 #define LEADER_PATIENCE_NS INT64_C (60000000000)
+/*  The first rank in a pass leaves work for those that follow within this time. */
+#define BETWEEN_PASSES_NS INT64_C (1000000000)
 
 void peer_reset (peer_t *self)
 {
@@ -22,7 +24,7 @@ static void count_speeds (peers_t *self)
 {
     double known = 0, speed = 0;
     for (const peer_t *peer = self->items; peer < self->items + self->count; peer++)
-        if (peer->is_in_pass && peer->state.batch_ns) {
+        if (peer->has_share && peer->state.batch_ns) {
             known++;
             speed += 1 / (double)peer->state.batch_ns;
         }
@@ -31,7 +33,7 @@ static void count_speeds (peers_t *self)
         peer->batch_ns = peer->state.batch_ns ? (double)peer->state.batch_ns
                          : known > 0          ? known / speed
                                               : 1e9;
-        if (!peer->is_in_pass)
+        if (!peer->has_share)
             continue;
         self->speed += 1 / peer->batch_ns;
         if (self->batch_ns <= 0 || peer->batch_ns < self->batch_ns)
@@ -52,6 +54,10 @@ void peers_count (peers_t *self, const position_t *position, int64_t now_ns)
         peer->is_healthy = peer->trains && (overdue_ns < 0 || PLANTED (SILENT_IS_HEALTHY));
         peer->is_in_pass =
             peer->is_healthy && position_is_open (position) && peer->state.begun == passes + 1;
+        if (peer->is_healthy && peer->state.contributes)
+            peer->contributed_ns = now_ns;
+        peer->has_share = peer->is_in_pass ||
+                          (peer->is_healthy && now_ns - peer->contributed_ns < BETWEEN_PASSES_NS);
         self->training += peer->trains;
         self->left += peer->state.has_left;
         if (peer->is_healthy)

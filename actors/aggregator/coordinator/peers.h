@@ -29,11 +29,12 @@ typedef struct {
     int64_t sets_ns;       /* when it got the sets last */
 
     /*  Set by peers_count. */
-    bool trains;        /* in the current timeline */
-    bool is_healthy;    /* it trains, and is neither stalled nor silent */
-    bool is_in_pass;    /* it is healthy, and in the open pass */
-    int64_t healthy_ns; /* when it was healthy last */
-    double batch_ns;    /* its time for a batch; the mean of the others if that is not known */
+    bool trains;                        /* in the current timeline */
+    bool is_healthy;                    /* it trains, and is neither stalled nor silent */
+    bool is_in_pass;                    /* it is healthy, and in the open pass */
+    bool has_share;                     /* it is in the open pass, or will be soon */
+    int64_t healthy_ns, contributed_ns; /* when it was healthy last, and also contributed */
+    double batch_ns; /* its time for a batch; the mean of the others if that is not known */
 } peer_t;
 
 typedef struct {
@@ -43,7 +44,7 @@ typedef struct {
     /*  Set by peers_count. */
     size_t training, left; /* ranks */
     int leader;            /* or PEER_NONE */
-    double speed;          /* batches in a ns, of those in the open pass */
+    double speed;          /* batches in a ns, of those with a share */
     double batch_ns;       /* of the fastest of them */
 } peers_t;
 

@@ -101,10 +101,9 @@ void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *positi
                     3 * (state->delivery_ns ? (double)state->delivery_ns + times.delivery_ns
                                             : UNKNOWN_DELIVERY_NS));
     }
-    self->limit =
-        completed + (waits ? COORDINATION_VERSIONS_MAX : LAG_CYCLES) * counters->fragments;
+    self->limit = completed + (waits ? MERGE_AGE_MAX : LAG_CYCLES) * counters->fragments;
     self->may_open_cycle =
-        counters->opened <= completed + (COORDINATION_VERSIONS_MAX - 1) * counters->fragments &&
+        counters->opened <= completed + (MERGE_AGE_MAX - 1) * counters->fragments &&
         counters->opened + counters->fragments <= COORDINATION_COUNT_MAX;
 }
 
