@@ -66,7 +66,7 @@ def test_the_ranks_learn_one_model(cluster: Cluster) -> None:
     assert len({find(text, "final") for text in printed}) == 1
     assert int(find(printed[0], "epoch 2").split()[-1]) > 900
     assert "3 ranks share the data: 25 batches in each pass instead of 75" in printed[0]
-    assert "so the ranks exchange every" in printed[0]
+    assert "the ranks exchange" in printed[0]
 
 
 def test_schedulers_that_count_batches_are_recognized() -> None:

@@ -56,13 +56,13 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
     model, optimizer: one, or lists of them that train together, as in a GAN.
     loader: its batches are divided among the ranks. Without one, the random generators of the ranks get
         different seeds, and the script divides its data itself.
-    every: batches between two exchanges; without a loader or with a trainer, steps of the optimizer. None: few at the
-        start, and later as many as the measured times require. Then runs differ in the last bits; with a number they
-        don't.
+    every: batches between two exchanges; without a loader or with a trainer, steps of the optimizer. None: from 1 to
+        500: few at first, then as the measured times require. Then runs differ in the last bits; with a number they don't.
     overlap: how many of these batches the ranks go on to train while an exchange runs in the background. 0: they
         wait for it. None: 0 if ``every`` is given or exchanges are short; otherwise as long as an exchange takes.
-    outer_lr, outer_momentum: how far a merged model follows what the ranks have learned. None: Nexus chooses them for
-        each exchange. The paper uses 0.7 and 0.9, which let the model overshoot in less than a hundred exchanges.
+    outer_lr, outer_momentum: how far a merged model follows what the ranks have learned. None: a plain mean at first,
+        then with momentum. If one is given, both are constant, and the other one is 0.8 or 0.5. The paper uses 0.7 and
+        0.9, which let the model overshoot in less than a hundred exchanges.
     codec: how parameters are encoded on the way to other workers: "none", "bfloat16", "float16", "int8", "int4" or
         "top_k". What that loses is added to the next exchange. "auto": as the job file says; by default, only slow
         links are encoded.

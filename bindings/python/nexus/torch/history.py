@@ -76,8 +76,7 @@ class History:
         for number, tensors in passes.items():
             if not (self._folder / str(int(number))).exists():
                 self._put(int(number), tensors)
-            for tensor in tensors.values():
-                mapped.release(tensor)
+            mapped.release(tensors)
 
     def delete(self) -> None:
         shutil.rmtree(self._folder, ignore_errors=True)

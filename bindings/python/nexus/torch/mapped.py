@@ -25,7 +25,7 @@ def _convert(value: Any, function: Callable[[torch.Tensor], torch.Tensor]) -> An
     """Returns a state in which a function has replaced each tensor."""
     if isinstance(value, dict):
         return {key: _convert(item, function) for key, item in value.items()}
-    if isinstance(value, (list, tuple)):
+    if type(value) in (list, tuple):
         return type(value)(_convert(item, function) for item in value)
     return function(value) if isinstance(value, torch.Tensor) else value
 
@@ -37,28 +37,41 @@ def _mark(tensor: torch.Tensor) -> torch.Tensor:
     return tensor
 
 
+def mark(state: dict[str, Any]) -> dict[str, Any]:
+    """Takes a result of :func:`read_state`. Do not change its tensors from now on."""
+    return dict(_convert(state, _mark))
+
+
 def read(path: Path) -> dict[str, Any]:
-    """As :func:`read_state`. Do not change the tensors."""
-    state: dict[str, Any] = _convert(read_state(path), _mark)
-    return state
+    return mark(read_state(path))
 
 
-def release(tensor: torch.Tensor) -> None:
-    """Frees the memory of a tensor from :func:`read`. It keeps its values. Other tensors stay as they are."""
-    if vars(tensor).get("is_mapped"):
-        start = tensor.data_ptr() // mmap.PAGESIZE * mmap.PAGESIZE
-        _madvise(start, tensor.data_ptr() - start + tensor.numel() * tensor.element_size(), mmap.MADV_DONTNEED)
+def _drop_pages(tensor: torch.Tensor) -> None:
+    start = -(-tensor.data_ptr() // mmap.PAGESIZE) * mmap.PAGESIZE
+    end = (tensor.data_ptr() + tensor.numel() * tensor.element_size()) // mmap.PAGESIZE * mmap.PAGESIZE
+    if start < end:
+        _madvise(start, end - start, mmap.MADV_DONTNEED)
+
+
+def release(state: Any) -> None:
+    """Frees the memory of the marked tensors in a state, or of one. They keep their values."""
+    def drop(tensor: torch.Tensor) -> torch.Tensor:
+        if vars(tensor).get("is_mapped"):
+            _drop_pages(tensor)
+        return tensor
+
+    _convert(state, drop)
 
 
 def copy(target: torch.Tensor, source: torch.Tensor) -> torch.Tensor:
-    """Copies a tensor that may be from :func:`read`. Returns the target."""
-    if not target.is_contiguous() or not vars(source).get("is_mapped") or target.shape != source.shape:
+    """Copies a tensor that may be marked. Returns the target."""
+    if vars(source).get("is_mapped") and target.is_contiguous() and target.shape == source.shape:
+        for into, piece in zip(torch.split(target.detach().view(-1), _PIECE), torch.split(source.view(-1), _PIECE)):
+            into.copy_(piece)
+            _drop_pages(piece)
+    else:
         target.detach().copy_(source)
-        release(source)
-        return target
-    for into, piece in zip(torch.split(target.detach().view(-1), _PIECE), torch.split(source.view(-1), _PIECE)):
-        into.copy_(piece)
-        release(source)
+    release(source)
     return target
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from nexus.errors import IoError
-from nexus.torch import generators
+from nexus.torch import generators, mapped
 from nexus.torch.exchange import State
 from nexus.torch.fixed.store import Store, Trail
 from nexus.torch.group_checkpoint import GroupCheckpoint
@@ -29,6 +29,6 @@ def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None,
     found = checkpoint.newest()
     if not found or trail and trail.last >= found[0]:
         return trail
-    cycle, content = found
+    cycle, content = found[0], mapped.mark(found[1])
     log.info("rank %d has read the checkpoint of step %d", rank, content["state"]["steps"])
     return adopt(store, cycle, content["state"], content["result"], rank or None)

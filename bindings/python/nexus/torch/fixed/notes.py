@@ -17,6 +17,7 @@ from nexus._call import Call
 from nexus.errors import Deadline
 from nexus.group import Group
 from nexus.torch.exchange import Signs
+from nexus.torch.messages import log
 
 NAME = "notes"
 _ROW = struct.Struct("<B???BB6I5f")
@@ -139,16 +140,18 @@ class Board:
 
     def wait(self) -> Notes:
         """Returns the notes of all ranks. If an earlier attempt has taken part in them, they have its note."""
-        expects_delay = self._said.kind >= Kind.LOST or self.last.lost
+        is_returning = self._said.kind >= Kind.LOST and self._group.attempt
+        expects_delay = is_returning or self.last.is_cycle and self.last.lost
         tries = _PATIENCE if expects_delay else 1
         while self._call:
             try:
                 self._call.wait()
                 self._version, self._call, self.last = self._version + 1, None, decode(self._table)
-            except Deadline:
+            except Deadline as error:
                 tries -= 1
                 if not tries:
                     raise
+                log.info("rank %d waits on, because a state may be on its way to a rank: %s", self._group.rank, error)
                 self._group.base(self._table, name=NAME, version=self._version)
                 self.start(self._said)
         return self.last

@@ -9,7 +9,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -69,6 +69,7 @@ class Store:
     def _write(self, name: str, state: State) -> bool:
         try:
             write_state(self.folder / name, state, flush=False)
+            mapped.release(state)  # if it comes from another file
             return True
         except OSError as error:
             self._warn(f"{error.strerror or error} in {self.folder}")
@@ -163,7 +164,9 @@ class Store:
     def write_snapshot(self, cycle: int, read: Callable[[], State], result: State) -> bool:
         """Writes the state after a cycle, and its result if the log lacks that. Older files go when these are flushed.
         Returns whether both are written."""
-        with self._snapshot_time.spending():
+        # The one before the first step is free, so another follows soon: a trainer that repeats its whole run would
+        # also load its own checkpoints.
+        with self._snapshot_time.spending() if cycle else nullcontext():
             if not self._write(f"snapshot-{cycle}", read()):
                 return False
             if self._writing:

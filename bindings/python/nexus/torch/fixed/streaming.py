@@ -93,6 +93,8 @@ class Streaming:
             fragment.write(self._base.select(self._replayed, fragment) if self._replayed else fragment.base)
 
     def find(self, tensor: torch.Tensor) -> torch.Tensor | None:
+        if self._window:
+            self._window.settle()
         return self._fragments.find(tensor, [self._replayed["base"], self._replayed["buffers"]] if self._replayed else ())
 
     def find_changes(self) -> list[str]:

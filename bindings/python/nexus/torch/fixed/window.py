@@ -101,6 +101,11 @@ class Window:
         self._send(wait=due - batches < _SHORT)
         return not self._events
 
+    def settle(self) -> None:
+        """Waits until nothing writes into the base."""
+        for call in self._calls.values():
+            call.wait()
+
     def _take(self, fragment: Fragment) -> torch.Tensor:
         fragments = self._base.fragments
         return fragments.lend(fragment).copy_(fragment.base) if self._is_lost else fragments.take(fragment, self._rank)

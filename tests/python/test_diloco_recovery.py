@@ -1,0 +1,292 @@
+"""The exchange of a fixed job survives failures at any moment. The job runs in this process: see fake_job.py."""
+
+from __future__ import annotations
+
+import copy
+import os
+import shutil
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import fake_job
+import pytest
+import torch
+from fake_job import Job, Rank
+
+from nexus.errors import Invalid
+from nexus.torch import budget, fragments, mapped
+from nexus.torch.exchange import Cycle, Signs
+from nexus.torch.fixed import handover, notes, store, streaming
+from nexus.torch.fixed.store import Store
+from nexus.torch.fixed.window import busy_seconds, plan
+from nexus.torch.recipe import Wishes
+from nexus.torch.state_file import write_state
+from nexus.torch.tensors import Tensors
+
+STEPS = 16
+MOMENTUM, MEAN = Wishes(3, 2, 0.7, 0.9), Wishes(3, 2, 1.0, 0.0)
+Fault = Callable[[Job], None]
+
+
+def write_late(_: Any, work: Callable[[], None]) -> Any:
+    """Stands for a thread that does its work only when the rank waits for it."""
+    left = [work]
+    return SimpleNamespace(done=lambda: not left, result=lambda: left and left.pop()())
+
+
+@pytest.fixture(autouse=True)
+def fakes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fragments, "FRAGMENT_ELEMENTS", 3)
+    monkeypatch.setattr(streaming, "GroupCheckpoint", fake_job.GroupCheckpoint)
+    monkeypatch.setattr(handover, "Communicator", fake_job.Communicator)
+    monkeypatch.setattr(store, "_submit", write_late)
+    monkeypatch.setattr(store, "flush_files", lambda *_: None)
+    monkeypatch.setattr(Store, "has_time_for_snapshot", property(lambda self: self._written % 3 == 2))
+
+
+def train(wishes: Wishes, rank: Rank) -> tuple[list[float], int]:
+    """Returns the model, and the step at which this attempt has begun. With MEAN, each step adds 1 to all numbers."""
+    weights, mean = torch.arange(8.0) + 100 * rank.rank, torch.zeros(1)
+    exchange = streaming.Streaming(rank, Store(rank.folder, rank.rank),  # type: ignore[arg-type]
+                                   Tensors({"weights": weights}, {"mean": mean}), wishes, "none")
+    own = exchange.join(lambda: None)
+    exchange.write_model()
+
+    def read() -> dict[str, Any]:
+        return {**own, "weights": weights, "mean": mean, "pace": exchange.pace_state}
+
+    def advance(hurry: bool, can_continue: bool) -> bool:
+        ended = exchange.advance(own["since"], hurry, True)
+        if ended and exchange.wants_state:
+            exchange.save(read, can_continue)
+        return ended
+
+    def begin(is_closing: bool) -> None:
+        exchange.begin(Cycle(Signs(False, 0, 0), own["since"], False, is_closing), lambda _: None)
+        own["since"] = 0
+
+    if own:
+        weights.copy_(own["weights"])
+        mean.copy_(own["mean"])
+        exchange.pace_state = own["pace"]
+    else:
+        own.update(steps=0, since=0, speed=0.0)
+        exchange.save(read, True)
+    first, travels = own["steps"], False
+    while own["steps"] < STEPS:
+        rank.wait()
+        own.update(steps=own["steps"] + 1, since=own["since"] + 1, speed=own["speed"] / 2 + float(weights.sin().sum()))
+        weights += 1 if wishes is MEAN else (weights * (rank.rank + own["speed"])).cos()
+        mean += 1
+        if own["since"] == exchange.every:
+            begin(False)
+            travels = True
+        travels = travels and not advance(False, True)
+    if travels:
+        advance(True, False)
+    if own["since"]:
+        begin(True)
+        advance(True, True)
+    assert exchange.meet(Signs(True, 0, 0), False, lambda _: None, read)
+    rank.wait()
+    return [*weights.tolist(), *mean.tolist()], first
+
+
+def disturb(folder: Path, wishes: Wishes, world: int, stride: int, *faults: Fault) -> Iterator[tuple[Job, list[Any]]]:
+    """Runs a job for each stride-th moment of the first fault. The others follow soon. NEXUS_TEST_STRIDE=1 tries all."""
+    calm = Job(folder / "calm", world, partial(train, wishes))
+    calm.run()
+    for moment in range(1, calm.turns, int(os.environ.get("NEXUS_TEST_STRIDE", stride))):
+        moments = {moment + number * (1 + moment * 7 % 60): fault for number, fault in enumerate(faults)}
+        job = Job(folder / str(moment), world, partial(train, wishes), moment, partial(strike, moments))
+        yield job, job.run()
+        shutil.rmtree(job.folder)
+
+
+def has_ended(job: Job) -> bool:
+    table = job.parameters["notes"].values
+    return table is not None and notes.decode(table).is_end
+
+
+def strike(moments: dict[int, Fault], job: Job, turn: int) -> None:
+    if turn in moments and not has_ended(job):
+        moments[turn](job)
+
+
+def kill(*ranks: int) -> Fault:
+    def fault(job: Job) -> None:
+        for rank in ranks:
+            job.kill(rank)
+
+    return fault
+
+
+def move(*ranks: int) -> Fault:
+    def fault(job: Job) -> None:
+        for rank in ranks:
+            job.kill(rank)
+            shutil.rmtree(job.ranks[rank].folder, ignore_errors=True)
+
+    return fault
+
+
+def lose(names: str, fault: Fault) -> Fault:
+    """Aggregators lose the parameters whose names begin so."""
+    def both(job: Job) -> None:
+        fault(job)
+        for name in [name for name in job.parameters if name.startswith(names)]:
+            del job.parameters[name]
+
+    return both
+
+
+def cut_log(job: Job) -> None:
+    job.kill(1)
+    for path in sorted(job.ranks[1].folder.glob("result-*"))[-2:]:
+        path.write_bytes(path.read_bytes()[:-1])
+
+
+@pytest.mark.parametrize("faults", [[kill(0)], [kill(1), kill(1)], [kill(0, 1), kill(0)]], ids=["0", "twice", "all"])
+def test_restarts_change_no_bit(tmp_path: Path, faults: list[Fault]) -> None:
+    expected = Job(tmp_path / "expected", 2, partial(train, MOMENTUM)).run()[0][0]
+    for job, results in disturb(tmp_path, MOMENTUM, 2, 37, *faults):
+        assert [model for model, _ in results] == [expected] * 2, job.folder
+
+
+FAULTS = {
+    "moved": [move(0)],
+    "moved while the helper fails": [move(2), kill(0)],
+    "moved twice": [move(1), move(1)],
+    "cut log": [cut_log],
+    "all nodes": [lose("", kill(0, 1, 2))],
+    "all nodes, and rank 0 moved": [lose("", lambda job: (move(0)(job), kill(1, 2)(job))[0]), kill(1)],
+    "a part": [lose("fragment 1", kill(0, 1, 2))],
+    "the notes": [lose("notes", kill(0, 1, 2)), lose("fragment 2", kill(0, 1, 2))],
+    "all moved": [move(0, 1, 2)],
+    "all disks": [lose("", move(0, 1, 2)), move(0)],
+}
+
+
+@pytest.mark.parametrize("name", FAULTS)
+def test_each_step_counts_once_in_each_fragment(tmp_path: Path, name: str) -> None:
+    for job, results in disturb(tmp_path, MEAN, 3, 113, *FAULTS[name]):
+        for model, _ in results:
+            assert model == [*range(STEPS, STEPS + 8), STEPS], job.folder
+
+
+def when(cycle: int, fault: Fault) -> Callable[[Job, int], None]:
+    """Calls a fault once, when a cycle has begun."""
+    left = [fault]
+    return lambda job, _: left.pop()(job) if left and job.parameters["buffers"].version == cycle else None
+
+
+@pytest.mark.parametrize("name", ["all nodes", "a part", "all moved", "all disks"])
+def test_nothing_starts_from_zero(tmp_path: Path, name: str) -> None:
+    results = Job(tmp_path, 3, partial(train, MEAN), fault=when(5, FAULTS[name][0])).run()
+    assert all(first >= 5 for _, first in results)
+
+
+@pytest.mark.parametrize("fault", [kill(1), lose("", kill(0, 1)), move(1)], ids=["killed", "all nodes", "moved"])
+def test_a_failure_after_the_end(tmp_path: Path, fault: Fault, request: pytest.FixtureRequest) -> None:
+    def linger(rank: Rank) -> Any:
+        result = train(MEAN, rank)
+        rank.wait(lambda: not left)
+        return result
+
+    left = [fault]
+    job = Job(tmp_path, 2, linger,
+              fault=lambda job, _: left.pop()(job) if left and len(list(tmp_path.glob("*/state/end"))) == 2 else None)
+    if "moved" in request.node.name:
+        with pytest.raises(Invalid, match="rank 1 was restarted after the end of the training"):
+            job.run()
+    else:
+        assert [model for model, _ in job.run()] == [[*range(STEPS, STEPS + 8), STEPS]] * 2 and job.ranks[1].attempt
+
+
+def test_aggregators_that_return_with_an_old_state_are_not_used(tmp_path: Path) -> None:
+    saved: dict[str, Any] = {}
+
+    def go_back(job: Job) -> None:
+        move(0)(job)
+        job.kill(1)
+        job.parameters.update(saved)
+        for parameters in saved.values():
+            parameters.pushes.clear()
+
+    faults = when(1, lambda job: saved.update(copy.deepcopy(job.parameters))), when(5, go_back)
+    results = Job(tmp_path, 2, partial(train, MEAN), fault=lambda *now: [fault(*now) for fault in faults][0]).run()
+    assert all(model == [*range(STEPS, STEPS + 8), STEPS] and first >= 9 for model, first in results)
+
+
+def test_a_replay_that_the_others_would_not_wait_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+                                                     caplog: pytest.LogCaptureFixture) -> None:
+    monkeypatch.setenv("NEXUS_TIMEOUT", "1e-9")
+    results = Job(tmp_path, 2, partial(train, MEAN), fault=when(2, kill(1))).run()
+    assert "the others would not wait" in caplog.text and results[0][0] == results[1][0] and results[1][1] > 6
+
+
+# ---- the parts -------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("count", [1, 2, 16])
+@pytest.mark.parametrize("overlap", [0, 1, 9, 100])
+def test_two_buffers_suffice(count: int, overlap: int) -> None:
+    events, travelling = plan(count, overlap), set()
+    for event in events:
+        travelling.add(event.fragment) if event.leaves else travelling.remove(event.fragment)
+        assert len(travelling) <= 2
+    batches = [event.batch for event in events]
+    assert not travelling and len(events) == 2 * count and batches == sorted(batches)
+    assert (batches[0], batches[-1]) == (0, overlap)
+
+
+def test_pauses_are_no_part_of_an_exchange() -> None:
+    assert busy_seconds([(10, 12), (1, 4), (2, 3), (3, 5)]) == 6
+
+
+def test_notes_survive_the_mean_of_many_ranks() -> None:
+    said = {rank: notes.Note(notes.Kind.TRAINING, cycle=2**32 - 1 - rank, step_seconds=0.25) for rank in range(1, 100)}
+    old = torch.rand(len(notes.new_table(100))) * 255 / 99
+    mean = sum(old - notes.encode(note, rank, 100) for rank, note in said.items()) / len(said)
+    assert notes.decode(old - mean).ranks == said
+
+
+def test_saving_takes_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = SimpleNamespace(now=0.0)
+    monkeypatch.setattr(budget, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    share, spent = budget.Budget(0.02, free_seconds=5), 0.0
+    while clock.now < 10000:
+        clock.now += 0.5
+        if share.has_room:
+            with share.spending():
+                clock.now += 2
+            spent += 2
+    assert 200 <= spent <= 200 + 5 + 2
+
+
+def test_a_log_that_is_too_large_ends_until_the_next_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(store, "LOG_BYTES_MAX", 250)
+    files, result = Store(tmp_path, 0), {"seconds": 1.0}
+    for first in (0, 5):
+        files.write_snapshot(first, dict, result)
+        for cycle in range(first + 1, first + 6):
+            files.append(cycle, result, 100)
+        assert Store(tmp_path, 0).find_trail() == store.Trail(first, first + 2, 2.0)
+
+
+def test_a_restored_optimizer_owns_its_state(tmp_path: Path) -> None:
+    weights = torch.ones(1 << 19, requires_grad=True)
+    optimizer = torch.optim.Adam([weights])
+    weights.grad = torch.rand(1 << 19)
+    optimizer.step()
+    expected = optimizer.state[weights]["exp_avg"]
+    write_state(tmp_path / "state", optimizer.state_dict(), flush=False)
+    saved = mapped.read(tmp_path / "state")
+    loaded = mapped.load_optimizer(optimizer, saved)
+    optimizer.load_state_dict(loaded)
+    found = optimizer.state[weights]["exp_avg"]
+    assert torch.equal(found, expected) and torch.equal(saved["state"][0]["exp_avg"], expected)
+    assert found.data_ptr() == loaded["state"][0]["exp_avg"].data_ptr() != saved["state"][0]["exp_avg"].data_ptr()
