@@ -903,6 +903,7 @@ static void test_mixed_versions (void **state)
     start (&f);
     take_pushes (&f, PUSH_CONTRIBUTE);
     assert_false (f.pushes[1].has_base);
+    assert_true (f.pushes[1].terms.step <= 11); /* no chunk skips an update */
     tear_down (&f);
 }
 

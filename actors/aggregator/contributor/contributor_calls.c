@@ -49,13 +49,13 @@ static void succeed (exchange_t *self, context_t *ctx, open_t *open)
     contributor_call_t *call = open->call;
     series_t *series = open->series;
     if (call->terms.operation == OPERATION_UPDATE) {
-        if (call->terms.timeline)
+        /*  With a quorum, chunks may have different versions. If ranks went on from the highest one, a
+            chunk whose contributors were lost would never get its next update. */
+        if (call->terms.timeline || !call->reads)
             series->version = open->oldest;
-        else if (!call->reads)
-            series->version = open->newest;
         series->has_version = true;
         series->base.is_read = series->base.data != NULL;
-        call->version = series->version;
+        call->version = call->terms.timeline || call->reads ? series->version : open->newest;
     }
     if (series->last_step < call->terms.step + 1)
         series->last_step = call->terms.step + 1;
