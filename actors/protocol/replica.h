@@ -52,7 +52,8 @@ RECORD_DECLARE (replica_state, REPLICA_STATE)
 RECORD_DECLARE (replica_probe, REPLICA_PROBE)
 
 #define REPLICA_COMPLETE(F) \
-    F (RECORD, head, replica_head, .doc = "The receiver.")
+    F (RECORD, head, replica_head, .doc = "The receiver.") \
+    F (UINT, start, _, .since = 2, .doc = "Of the receiver, as in its results: after a restart it has nothing. 0: not known.")
 RECORD_DECLARE (replica_complete, REPLICA_COMPLETE)
 
 #define REPLICA_RESULT(F) \

@@ -14,7 +14,7 @@
 
     Each contribution *marks* an element of its own in each chunk, so the parameters show when it has
     counted, and how much. Encoded contributions are noise instead.
-    NEXUS_SEEDS sets the number of seeds, NEXUS_SEED selects one. */
+    NEXUS_SEEDS sets the number of seeds, NEXUS_SEED selects one, and NEXUS_TEST a test. */
 #include "find_planted.h"
 #include "merge_world.h"
 
@@ -236,9 +236,10 @@ static void watch (simulator_t *sim, void *context, unsigned node, bool received
         if (result->status != CHUNK_DONE || result->ticket != flight->ticket ||
             result->shard != flight->shard || result->generation != flight->generation)
             continue;
-        if (self->at == AT_MERGE && result->step < *version)
+        if (result->step < flight->base_version)
             fault (trial, "rank %zu: version %llu of chunk %zu after %llu", self->rank,
-                   (unsigned long long)result->step, chunk, (unsigned long long)*version);
+                   (unsigned long long)result->step, chunk,
+                   (unsigned long long)flight->base_version);
         *version = result->step;
         flight->ticket = 0;
         seen.catch_ups += result->changes > 1;
@@ -614,6 +615,9 @@ static bool has_ended (const trial_t *trial)
             process->timeline < trial->timeline)
             return false;
     }
+    for (unsigned w = 0; w < WORKERS; w++)
+        if (trial->world.workers[w].tell_at)
+            return false; /* it may still run a shard that was replaced */
     return trial->is_ending;
 }
 
@@ -825,6 +829,7 @@ static int run_all (void)
 
 int main (void)
 {
+    cmocka_set_test_filter (getenv ("NEXUS_TEST"));
     if (run_all ())
         return 1;
     setenv ("CMOCKA_TEST_ABORT", "1", 1); /* the first failure is enough for a planted bug */

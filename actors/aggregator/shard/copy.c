@@ -90,6 +90,8 @@ static bool is_valid (const part_t *part, const replica_message_t *body)
     if (body->kind == &replica_late_record)
         return part->view.aggregation.quorum && body->late.step && body->late.codec != CODEC_AUTO &&
                body->late.chunk % part->view.aggregation.shards == part->number;
+    if (body->kind == &replica_complete_record)
+        return !body->complete.start || body->complete.start == part->start;
     return body->kind;
 }
 

@@ -16,7 +16,7 @@ replica_message_t legacy_read (const chunk_push_t *push)
         return (replica_message_t){&replica_probe_record,
                                    .probe = {head, push->terms, push->chunk}};
     case PUSH_COMPLETE:
-        return (replica_message_t){&replica_complete_record, .complete = {head}};
+        return (replica_message_t){&replica_complete_record, .complete = {head, 0}};
     case PUSH_HOLD:
     case PUSH_RESULT:
         return (replica_message_t){

@@ -202,7 +202,8 @@ void replication_send (part_t *self, context_t *ctx, const address_t *to,
         return;
     }
     if (transfer->kind == REPLICATION_COMPLETE)
-        message = (replica_message_t){&replica_complete_record, .complete = {head}};
+        message = (replica_message_t){&replica_complete_record,
+                                      .complete = {head, part_peer (self)->start}};
     else if (transfer->kind == REPLICATION_CLAIM)
         message = (replica_message_t){&replica_claim_record, .claim = {head, about->terms.step}};
     else if (transfer->kind == REPLICATION_RESULT)

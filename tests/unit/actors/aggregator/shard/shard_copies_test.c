@@ -297,6 +297,27 @@ static void test_wrong_messages (void **state)
     tear_down_pair (&p);
 }
 
+/*  A copy that was restarted has nothing, whatever its earlier process was told. */
+static void test_complete_for_earlier_start (void **state)
+{
+    (void)state;
+    fixture_t f;
+    prepare_copies (&f, 1);
+    start (&f);
+    address_t from = address_remote (&f.shards[0].node, "shard", shard_instance ("job-1", 0));
+    replica_complete_t complete = {.head = {"job-1", 1, 5, 77}, .start = 2};
+    harness_set_role (f.h, ROLE_WORKER);
+    harness_deliver (f.h, &from, &replica_complete_record, &complete);
+    const chunk_result_t *result = harness_expect (f.h, chunk_result);
+    assert_non_null (result);
+    assert_int_equal (result->status, CHUNK_STALE);
+    complete.start = result->start;
+    assert_true (harness_quiet (f.h));
+    harness_deliver (f.h, &from, &replica_complete_record, &complete);
+    assert_non_null (harness_find (f.h, shard_ready_note));
+    tear_down (&f);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -308,6 +329,7 @@ int main (void)
         cmocka_unit_test (test_older_release),
         cmocka_unit_test (test_result_is_handed_over),
         cmocka_unit_test (test_wrong_messages),
+        cmocka_unit_test (test_complete_for_earlier_start),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
