@@ -42,7 +42,7 @@ def lines(cycles):
 
 
 def test_on_a_fast_link_cycles_and_momentum_grow_from_a_plain_mean_after_each_step():
-    found = choices(0.1)
+    found = choices(0.1, total=5000)
     assert found[:100] == [Choice(1, 0, 1, 0)] * 100
     assert all(a.every <= b.every and a.outer_momentum <= b.outer_momentum for a, b in pairwise(found))
     assert found[-1] == Choice(20, 0, 0.8, 0.8)
@@ -84,7 +84,11 @@ def test_momentum_needs_steps_and_exchanges():
 
 def test_momentum_rises_earlier_in_a_training_that_is_known_to_be_short():
     assert choices(2, 300, total=300)[-1].outer_momentum == 0.8 > 2 * choices(2, 300)[-1].outer_momentum
-    assert choices(2, total=100000) == choices(2)
+    assert choices(2, total=100000) == choices(2, total=5000)
+
+
+def test_momentum_stays_lower_without_a_known_end():
+    assert choices(2)[-1].outer_momentum == 0.7
 
 
 def test_every_holds_from_the_start_whatever_the_times():
@@ -110,7 +114,7 @@ def test_a_given_outer_optimizer_is_constant(wishes, expected):
 def test_the_log_has_few_lines_although_times_vary(cost):
     found = lines(train(cost, 100000, noise=0.4))
     assert 1 <= len(found) <= 6
-    assert found[-1].endswith("with outer rate 0.8 and momentum 0.8")
+    assert found[-1].endswith("and momentum 0.7")
 
 
 def test_a_line_says_what_was_measured_and_chosen():

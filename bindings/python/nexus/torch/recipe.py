@@ -25,9 +25,9 @@ BACKGROUND_MAX = 0.25
 START_GROWTH, START_WAITING_MAX, START_STEPS_MAX = 50, 0.2, 30
 #: A cycle is at most so many times as long as all before it. The first times include the opening of connections.
 LEAP_MAX = 4
-#: The outer momentum rises from 0 to MOMENTUM between these steps of a training with at least RISE_TOTAL, and
-#: earlier in a shorter one. It needs at least RISE_CYCLES.
-MOMENTUM, RISE_STEPS, RISE_TOTAL, RISE_CYCLES = 0.8, (100, 700), 1500, 12
+#: The outer momentum rises between these steps of a training with at least RISE_TOTAL, and earlier in a shorter one.
+#: It needs at least RISE_CYCLES.
+RISE_STEPS, RISE_TOTAL, RISE_CYCLES = (100, 700), 1500, 12
 #: The outer rate and momentum, if the script gives only the other one.
 OUTER_LR, OUTER_MOMENTUM = 0.8, 0.5
 
@@ -90,6 +90,11 @@ def _cycle(wishes: Wishes, situation: Situation) -> tuple[int, int]:
     return max(every, 1), overlap if every == steady and wishes.overlap is None else 0
 
 
+def _full_momentum(situation: Situation) -> float:
+    """Without a known end the inner rate may never fall. Then the noise that momentum adds stays in the result."""
+    return 0.8 if situation.total else 0.7
+
+
 def _outer(wishes: Wishes, situation: Situation, every: int) -> tuple[float, float]:
     """Returns the outer rate and momentum."""
     if wishes.outer_lr is not None or wishes.outer_momentum is not None:
@@ -99,7 +104,7 @@ def _outer(wishes: Wishes, situation: Situation, every: int) -> tuple[float, flo
     steps = situation.steps * max(1, RISE_TOTAL / (situation.total or RISE_TOTAL))
     risen = max(0, min(1, (steps - first) / (last - first), situation.steps / every / RISE_CYCLES))
     # In cycles of a few steps it would add to the momentum of the inner optimizer, and the model would oscillate.
-    momentum = min(MOMENTUM * risen, every / (every + 2))
+    momentum = min(_full_momentum(situation) * risen, every / (every + 2))
     return 1 - momentum / 4, momentum
 
 
@@ -116,7 +121,7 @@ def _duration(seconds: float) -> str:
 def describe(choice: Choice, before: Choice | None, situation: Situation) -> str | None:
     """Returns a line for the log, if the choice differs enough from ``before``: the last choice that got a line."""
     is_similar = (before is not None and before.every / 4 < choice.every < before.every * 4
-                  and not before.outer_momentum < MOMENTUM <= choice.outer_momentum)
+                  and not before.outer_momentum < _full_momentum(situation) <= choice.outer_momentum)
     if is_similar or not situation.exchange_seconds:
         return None
     often = "after each step" if choice.every == 1 else f"every {choice.every} steps"
