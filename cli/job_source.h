@@ -12,11 +12,11 @@
 /*  The options that set fields of the job: lines of the command's table. */
 /* clang-format off */
 #define JOB_FIELD_OPTIONS \
-    {"ranks", 'r', "N|MIN:MAX", .doc = "Start N processes (ranks) together. With MIN:MAX the job is elastic: it starts with at least MIN ranks, grows when workers appear, and shrinks when they go. Default: 1."}, \
+    {"ranks", 'r', "N[:MAX]", .doc = "Start N processes (ranks) together. With N:MAX the job is elastic: it starts with at least N ranks, grows up to MAX when workers appear, and shrinks when they go. Default: 1."}, \
     {"cpu", 0, "CORES", .doc = "Reserve this many CPU cores for each rank. Default: 1."}, \
     {"gpus", 0, "N", .doc = "Reserve N GPUs for each rank."}, \
     {"memory", 0, "SIZE", .doc = "Reserve this much memory for each rank: 4GiB"}, \
-    {"shards", 0, "N", .doc = "Start N aggregators, which exchange gradients between ranks. Default for a program that uses nexus: one for each core or GPU of its ranks, at most 16. An elastic job counts as many ranks as the square root of MIN times MAX."}, \
+    {"shards", 0, "N", .doc = "Start N aggregators, which exchange gradients between ranks. Default for a program that uses nexus: one for each core or GPU of its ranks, at most 16. An elastic job counts as many ranks as the square root of N times MAX of --ranks."}, \
     {"launch", 0, "STYLE", .doc = "torchrun: start the ranks as PyTorch's torchrun does. Default for a program that uses init_process_group without nexus, or with the backend nexus. plain: only start them."}, \
     {"site", 0, "SITE", .doc = "Use only workers of this site. Repeat the option for several sites."}, \
     {"name", 0, "NAME", .doc = "Set the job's name. Default for a program: the name of FILE."}, \

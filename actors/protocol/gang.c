@@ -6,6 +6,8 @@
 #include <inttypes.h>
 #include <string.h>
 
+enum { CHUNK_BYTES_MAX = 2 << 20 }; /* the whole state of a merged chunk must fit into a message */
+
 bool job_is_elastic (const job_t *job)
 {
     return job->spec.gang.elastic;
@@ -73,6 +75,9 @@ void gang_check (const job_spec_t *spec, arena_t *arena, record_faults_t *faults
                       " ranks complete a round, but this elastic job may run with %" PRIu64
                       " (gang.min): lower the quorum, or raise gang.min",
                       spec->aggregation.quorum, spec->gang.min);
+    if (spec->aggregation.chunk_bytes > CHUNK_BYTES_MAX)
+        record_fault (faults, arena, "aggregation.chunk_size", 0,
+                      "an elastic job (gang.elastic) needs chunks of at most 2MiB: lower it");
     if (spec->aggregation.verify)
         record_fault (faults, arena, "aggregation.verify", 0,
                       "the ranks of an elastic job (gang.elastic) are not in step, so their "

@@ -150,6 +150,7 @@ static void test_what_cannot_be_elastic_is_refused (void **state)
         {"launch: torchrun", "3: launch: a job with launch: torchrun cannot be elastic"},
         {"labels: {backend: nexus}", "3: labels: a job on the backend nexus cannot be elastic"},
         {"aggregation: {quorum: 3}", "3: aggregation.quorum: 3 ranks complete a round"},
+        {"aggregation: {chunk_size: 4MiB}", "3: aggregation.chunk_size: an elastic job"},
         {"aggregation: {verify: 5}", "3: aggregation.verify: "},
         {"restart: {replace_lost: false}", "3: restart.replace_lost: "}};
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
