@@ -135,6 +135,28 @@ def test_a_restart_changes_no_bit_with_other_data(cluster, method, stream):
     check_restart(cluster, accumulate, method, stream)
 
 
+def overlap(kill):
+    """A pass has 16 batches. Rank 1 fails after a snapshot of its last one, and then after a merge inside a batch."""
+    model, optimizer, loader = make(shuffle=True)
+    run = nexus.torch.diloco(model, optimizer, loader, every=7, overlap=2)
+    Store.has_time_for_snapshot = property(lambda _: run.version in (1, 4))
+    scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.9)
+    for epoch in range(3):
+        for number, batch in enumerate(loader):
+            step(model, optimizer, batch)
+            if (epoch, number) == (1, 10):
+                run.merge()
+            scheduler.step()
+            if kill and RANK == 1 and (epoch, number, run.attempt) in ((1, 3, 0), (2, 3, 1)):
+                os.kill(os.getpid(), 9)
+        scheduler.step()
+    show(model)
+
+
+def test_a_restart_replays_the_exchanges_since_its_snapshot(cluster):
+    check_restart(cluster, overlap)
+
+
 def draw_batches(kill):
     """Has no loader. It loads weights and makes its scheduler after the call of diloco."""
     model, optimizer, _ = make()

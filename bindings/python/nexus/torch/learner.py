@@ -56,6 +56,7 @@ class Learner(JobRun):
     clean_up: is called when this rank will not be restarted.
     defers_saving: the loop calls ``save_state`` after an exchange, at a moment at which it can continue.
     on_deferred: is called after an exchange whose state is saved in that way.
+    is_in_batch: tells that the script has merged in the body of its loop, where a restarted rank could not continue.
     """
 
     _exchange: Exchange  # from join on
@@ -69,6 +70,7 @@ class Learner(JobRun):
         self.read_loop: Callable[[], State] = dict
         self.on_step: Callable[[], None] = lambda: None
         self.on_deferred: Callable[[], None] = lambda: None
+        self.is_in_batch: Callable[[], bool] = lambda: False
         self.resume: Callable[[], None] = lambda: None
         self.clean_up: Callable[[], None] = lambda: None
         self._options = options
@@ -185,6 +187,10 @@ class Learner(JobRun):
         Batches decide about exchanges, because their number is equal on all ranks. Steps are not: a
         GradScaler skips some.
         """
+        self._count_batch()
+        self._offer_state()
+
+    def _count_batch(self) -> None:
         self._since += 1
         self.steps += self._stepped
         self._stepped = False
@@ -192,25 +198,27 @@ class Learner(JobRun):
             return
         if self._since >= self._exchange.every and not self._travels:
             self._begin(is_closing=False)
-        if self._travels and self._advance(hurry=False):
-            self._offer_state()
+        if self._travels:
+            self._advance(hurry=False)
 
     def merge(self) -> None:
         self._raise_postponed()
         self.resume()
+        version = self.version
         if self._stepped:  # the loop was left in this batch
-            self.after_batch()
-        ended = self._travels and self._advance(hurry=True)
+            self._count_batch()
+        if self._travels:
+            self._advance(hurry=True)
         if self.returning or self._finished:
             return
         if self._since:
             self._begin(is_closing=True)
-            ended = self._advance(hurry=True)
+            self._advance(hurry=True)
         elif self._has_rest and not self._watch.loads:
             self._exchange.write_model()
             self._watch.begin(True)
             self._has_rest = False
-        if ended:
+        if self.version > version and not self.is_in_batch():
             self._offer_state()
 
     def leave_pass(self) -> None:
@@ -254,15 +262,15 @@ class Learner(JobRun):
         self._since, self._learned = 0, False
         self._travels, self._finished = True, False
 
-    def _advance(self, hurry: bool) -> bool:
-        """Does what is due of the exchange. Returns whether it has ended."""
+    def _advance(self, hurry: bool) -> None:
+        """Does what is due of the exchange."""
         exchange, applies = self._exchange, not self._watch.loads  # otherwise the script has loaded other weights
         finished, self._travels, self._finished = self._finished, False, True  # if this fails
         self._travels, self._finished = not exchange.advance(self._since, hurry, applies), finished
         if self._travels:
             if not self._since:
                 self._watch.begin(False)
-            return False
+            return
         self._has_rest, self._unsaved = not exchange.is_common, exchange.wants_state
         if applies:
             self._watch.begin(exchange.is_common)
@@ -271,7 +279,6 @@ class Learner(JobRun):
             if not self.rank:
                 log.warning("all ranks have learned the same: they train on the same data. Give diloco the "
                             "loader, or divide the data by run.rank and run.world")
-        return True
 
     def _check_signs(self, signs: dict[int, Signs]) -> None:
         """Checks what the ranks say in an exchange."""
@@ -314,7 +321,7 @@ class Learner(JobRun):
             self._exchange.save(self._read_state, can_continue)
 
     def _offer_state(self) -> None:
-        """An exchange has ended."""
+        """Saves the state after the last exchange, or lets the loop do that soon."""
         if self._unsaved and self.defers_saving:
             self.on_deferred()
         else:

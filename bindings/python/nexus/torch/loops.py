@@ -30,12 +30,14 @@ class LoaderLoop:
         learner.seed()
         before = len(loader) if can_divide(loader) else 0
         share = learner.divide(loader)
+        self._batches = len(loader) if share else 0  # of a pass
         target = Position(*learner.saved["position"]) if learner.returning else None
         self._script = Script(learner.group, learner.models)
         self._script.expect(learner.saved.get("script", {}))
         learner.clean_up = self._script.history.delete
         self._passes = Passes(loader, share, self, target, self._script)
         learner.read_loop, learner.on_step = self._read, self._after_step
+        learner.is_in_batch = lambda: not self._passes.position.ended
         for optimizer in self._optimizers:
             call_after_step(optimizer, self._after_step, learner.before_step)
         if target:
@@ -73,9 +75,12 @@ class LoaderLoop:
         if not self.returning:
             self._learner.save_state(first=True)
             return
-        self._passes.position = Position(*self._learner.saved["position"])
+        position = self._passes.position = Position(*self._learner.saved["position"])
         write_gradients(self._optimizers, self._learner.saved.get("gradients"))
         self._learner.restore()
+        if position.ended or self._passes.share and position.given >= self._batches:
+            position.ended = True
+            self._learner.leave_pass()  # the state may be from before the last exchange of the pass
 
 
 def _call_before_forward(function: Callable[[], None]) -> Callable[[], None]:
