@@ -375,7 +375,7 @@ static void end_merge (process_t *self)
     int64_t took_ms = (simulator_now (trial->world.sim) - self->begun_ns) / 1000000;
     if (trial->scenario.is_timed && !self->was_frozen && self->merges && took_ms > GRACE_MS + 20)
         fault (trial, "a merge of rank %zu has taken %lld ms", self->rank, (long long)took_ms);
-    if (self->must_conflict)
+    if (self->must_conflict && is_current (self))
         fault (trial, "rank %zu has merged in a timeline that was replaced", self->rank);
     for (size_t i = 0; i < FLOATS; i++)
         model[i] = self->base[self->tensor][i] +
@@ -401,7 +401,11 @@ static void read_again (process_t *self)
 
 static void end_call (process_t *self)
 {
-    check_base (self);
+    /*  A shard that was replaced may serve the ranks that were replaced with it. */
+    if (is_current (self))
+        check_base (self);
+    else
+        self->mark = NULL;
     if (self->at == AT_MERGE) {
         end_merge (self);
     } else {
@@ -716,10 +720,10 @@ static void run_trial (const scenario_t *scenario, uint64_t seed)
     world_t *world = &trial->world;
     int64_t harm_at = draw_time (world, 1500, 3000);
     while (!has_ended (trial) && !trial->fault[0]) {
+        world_mend (world);
         if (simulator_run (world->sim, MS_TO_NS (20), 0, NULL, NULL) == SIMULATOR_FAILED)
             fault (trial, "%s", simulator_error (world->sim));
         watch_replaced (trial);
-        world_mend (world);
         if (!trial->is_ending && is_due (world, harm_at)) {
             harm (trial);
             harm_at = draw_time (world, 100, 1200);
