@@ -12,6 +12,7 @@ enum {
     FAULTS_MS = 400000,
     REST_MS = 8000000,
     SOON_MS = 15000, /* in which the masters do what is due, also with changes of the leader */
+    SEEDS = 24,      /* enough for each rare event, and for each planted bug */
     RANKS_MAX = 16
 };
 
@@ -356,15 +357,15 @@ static void jobs_follow_their_workers_and_end (void **state)
 {
     (void)state;
     const uint64_t first = read_number ("SEED", 1);
-    const uint64_t count = read_number ("SEEDS", getenv ("SEED") ? 1 : 24);
+    const uint64_t count = read_number ("SEEDS", getenv ("SEED") ? 1 : SEEDS);
     for (seed = first; seed < first + count; seed++)
         run_seed ();
     print_message ("ranks: %u joined later, %u made room, %u gave way to rank 0, %u had no restart "
                    "left; jobs: %u recovered, %u succeeded\n",
                    seen.grown, seen.preempted, seen.handed_over, seen.exhausted, seen.recovered,
                    seen.succeeded);
-    assert_true (count == 1 || (seen.grown && seen.preempted && seen.handed_over &&
-                                seen.exhausted && seen.recovered && seen.succeeded));
+    assert_true (count < SEEDS || (seen.grown && seen.preempted && seen.handed_over &&
+                                   seen.exhausted && seen.recovered && seen.succeeded));
 }
 
 static void whole_masters_and_workers_agree (void **state)
