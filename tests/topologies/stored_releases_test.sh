@@ -13,6 +13,7 @@ unpack() {
     rm -rf cluster backup said
     tar --extract --touch --no-same-owner --file "$archive"
     sed -i "s|@DIR@|$dir|" cluster/*.yaml cluster/*/*.yaml
+    rm -f cluster/w1/unpack/*@* # these name another boot, so the worker would expect a power failure and delete directories
 }
 start() {
     start_cluster --masters 1 >/dev/null
