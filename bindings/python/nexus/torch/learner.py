@@ -96,6 +96,12 @@ class Learner(JobRun):
         return self._exchange.version if self._joined else 0
 
     @property
+    def progress(self) -> int:
+        if self.returning:  # a loop without a loader begins at the saved step
+            return int(self.saved.get("batches", self.steps) + self.saved["since"]) * self.world
+        return (self._batches + self._since) * self.world
+
+    @property
     def is_asked(self) -> bool:
         """Whether a rank that has moved waits for the state."""
         return self._exchange.is_asked
