@@ -97,7 +97,8 @@ NEXUS_EXPORT void nexus_elastic_destroy (nexus_elastic_t **elastic_p);
 NEXUS_EXPORT int nexus_elastic_status (nexus_elastic_t *elastic, nexus_elastic_status_t *ret_status,
                                        nexus_error_t *error);
 /*  Waits until the status, the leases or the rounds differ from the status with these changes, at most
-    timeout_ms. The end of a merge does not end the wait. ret_changed may be NULL. */
+    timeout_ms. Read that status before you ask for leases and rounds. The end of a merge does not end
+    the wait. ret_changed may be NULL. */
 NEXUS_EXPORT int nexus_elastic_wait (nexus_group_t *group, uint64_t changes, int64_t timeout_ms,
                                      int *ret_changed, nexus_error_t *error);
 /*  Says that this rank has the base of a timeline, and takes part: rounds expect it, and it counts for

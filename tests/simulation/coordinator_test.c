@@ -252,14 +252,16 @@ static void a_rank_of_a_lost_timeline_changes_nothing (void **state)
 {
     (void)state;
     world_t *world = new_world (1, &usual);
-    run_for (world, SECONDS (20));
+    run_for (world, SECONDS (10));
+    world->saves_no_more = true;
+    run_for (world, SECONDS (10));
     freeze (world, 1, true);
     lose_parameters (world);
     place (world, 0);
-    run_for (world, SECONDS (1));
+    run_for (world, SECONDS (3));
     freeze (world, 1, false);
     const outcome_t outcome = complete (world, 200);
-    assert_true (outcome.is_complete && outcome.repeats < 0.1);
+    assert_true (outcome.is_complete && outcome.repeats < 0.3); /* 10 s and two cycles */
     assert_int_equal (outcome.timelines, 2);
 }
 
@@ -268,6 +270,7 @@ static void no_leases_below_min_unless_a_rank_has_finished (void **state)
     (void)state;
     plan_t plan = {1, 300, 1, 30, 2, .step_ms = {50, 50}, .test_ms = {10000}, .delay_ms = 1};
     world_t *world = new_world (1, &plan);
+    world->saves_no_more = true;
     vacate (world, 1, true);
     run_for (world, SECONDS (5));
     assert_int_equal (world->trained, 0);

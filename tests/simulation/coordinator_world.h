@@ -106,7 +106,7 @@ struct world {
     buffer_t saved;
     base_t saved_bases[FRAGMENTS_MAX];
     uint64_t saved_cycle;
-    bool skips; /* a pass was cut short */
+    bool saves_no_more;
 
     uint64_t trained, rejected, timelines, checkpoints, passes, cycles;
     double capacity; /* batches that the live ranks could have trained */
@@ -248,7 +248,7 @@ static participant_status_t read_status (process_t *self)
                     now.cycle >= before->cycle,
                 "invariant 6: progress, passes or cycles decrease");
     expect (self, now.progress <= (now.passes + 1) * plan->batches, "a batch counts twice");
-    expect (self, self->world->skips || now.progress >= now.passes * plan->batches,
+    expect (self, now.progress >= now.passes * plan->batches,
             "invariant 4: a pass has ended with untrained batches");
     self->world->passes = now.timeline == self->world->timeline ? now.passes : self->world->passes;
     self->world->cycles = most_of (self->world->cycles, now.cycle);
@@ -258,7 +258,7 @@ static participant_status_t read_status (process_t *self)
 static void check_merged (process_t *self)
 {
     const world_t *world = self->world;
-    for (size_t i = 0; !world->skips && reaches_shards (self) && i < world->plan.fragments; i++)
+    for (size_t i = 0; reaches_shards (self) && i < world->plan.fragments; i++)
         expect (self,
                 covers (&world->plan, &world->shards[i].accepted,
                         &participant_of (self)->position.done),
@@ -270,12 +270,12 @@ static void write_checkpoint (process_t *self)
     world_t *world = self->world;
     const buffer_t *saved = &participant_of (self)->stint.restore.ready;
     position_t position = {0};
-    if (!self->seen.is_leader || !saved->size || self->seen.cycle == world->saved_cycle ||
-        !reaches_shards (self))
+    if (world->saves_no_more || !self->seen.is_leader || !saved->size ||
+        self->seen.cycle == world->saved_cycle || !reaches_shards (self))
         return;
     expect (self, position_restore (&position, saved->data, saved->size, NULL) == 0,
             "a damaged state");
-    for (size_t i = 0; !world->skips && i < world->plan.fragments; i++)
+    for (size_t i = 0; i < world->plan.fragments; i++)
         expect (self, covers (&world->plan, &self->bases[i].batches, &position.done),
                 "invariant 6: a checkpoint lacks a batch that it calls merged");
     position_free (&position);
@@ -712,12 +712,24 @@ static void free_world (world_t *world)
     free (world);
 }
 
+/*  Reports share the link with the pushes, and wait behind them. */
+static void clog_busy_links (world_t *world)
+{
+    for (size_t rank = 0; rank < RANKS; rank++) {
+        const process_t *process = world->current[rank];
+        const int64_t busy_ns = process ? process->link_ns - simulator_now (world->sim) : 0;
+        for (unsigned worker = 0; busy_ns > 0 && worker < WORKERS; worker++)
+            simulator_clog (world->sim, process->node, worker, busy_ns);
+    }
+}
+
 /*  Runs for this time, or until rank 0 has finished or an invariant is broken. */
 static void run_for (world_t *world, int64_t duration_ns)
 {
     const int64_t slice_ns = world->plan.step_ms[0] < 1000 ? MS_TO_NS (50) : SECONDS (1);
     for (; duration_ns > 0 && !world->is_done[0] && !world->fault[0]; duration_ns -= slice_ns) {
         send_views (world);
+        clog_busy_links (world);
         if (simulator_run (world->sim, slice_ns, 0, NULL, NULL) == SIMULATOR_FAILED)
             snprintf (world->fault, sizeof (world->fault), "%s", simulator_error (world->sim));
         for (size_t rank = 0; rank < RANKS; rank++) {

@@ -61,7 +61,8 @@ static uint64_t choose_size (const peers_t *peers, const peer_t *peer, uint64_t 
                              uint64_t untrained)
 {
     const double time_ns =
-        fmax ((double)every * peers->batch_ns / 4, LEASE_NS_MIN + 2 * (double)peer->state.trip_ns);
+        fmax ((double)every * peers->batch_ns / 4,
+              LEASE_NS_MIN + (double)(2 * peer->state.trip_ns + peer->state.delivery_ns));
     const double usual = fmax (LEASE_BATCHES_MIN, time_ns / peer->batch_ns);
     const double share = (double)untrained / (peer->batch_ns * peers->speed);
     /*  All would wait for a last batch of a slow rank. */

@@ -52,7 +52,7 @@ void machine_set_view (machine_t *self, const group_view_t *view, bool decides)
             peer_reset (peer);
             peer->key = key;
             peer->is_old = is_first && !record_key_is_zero (&key);
-            peer->serial = self->serial;
+            peer->serial = self->serial += UINT32_MAX; /* a process may return to the view */
         }
         self->is_first_start &= member->attempt == 0;
         peer->is_placed = !member->done && !record_key_is_zero (&member->node);

@@ -34,7 +34,7 @@ typedef struct {
     rounds_t rounds;
     timelines_t timelines;
     headline_t headline;
-    uint64_t serial; /* of the first directive of each rank, minus 1 */
+    uint64_t serial; /* before the first directive of the newest peer */
     int64_t start_ns;
     bool decides;
     size_t min_ranks; /* 0 once a rank has succeeded */

@@ -6,13 +6,11 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define MS_NS(ms)           (UINT64_C (1000000) * (ms))
-#define STALL_NS_MIN        MS_NS (2000)
-#define UNKNOWN_DELIVERY_NS MS_NS (10000)
-#define SETS_PERIOD_NS      MS_NS (2000)
-#define PIECE_NS            MS_NS (50)  /* of work that the program gets at once */
-#define QUEUE_NS_MIN        MS_NS (100) /* of work in the queue, besides the time for a request */
-#define SAMPLE_NS_MIN       1000000     /* the batches of one step may be reported one by one */
+#define MS_NS(ms)      (UINT64_C (1000000) * (ms))
+#define SETS_PERIOD_NS MS_NS (2000)
+#define PIECE_NS       MS_NS (50)  /* of work that the program gets at once */
+#define QUEUE_NS_MIN   MS_NS (100) /* of work in the queue, besides the time for a request */
+#define UNANSWERED_NS  MS_NS (10000)
 
 enum {
     QUEUE_BATCHES_MIN = 16,
@@ -29,8 +27,7 @@ static void end_stint (participant_t *self)
     stint_t *stint = &self->stint;
     free ((void *)stint->pass.note.data);
     holdings_free (&stint->holdings);
-    buffer_free (&stint->restore.ready);
-    buffer_free (&stint->restore.waiting);
+    restore_point_free (&stint->restore);
     array_free (&stint->expected[0]);
     array_free (&stint->expected[1]);
     *stint = (stint_t){.base_round = self->position.counters.opened};
@@ -171,7 +168,7 @@ void participant_train (participant_t *self, uint64_t timeline, int64_t now_ns)
     stint->holdings.queued.count = stint->holdings.issued.count = 0;
     stint->holdings.unmerged.count = 0;
     if (trains)
-        self->active_ns = self->step_ns = now_ns;
+        self->timing.active_ns = self->timing.step_ns = now_ns;
     else
         stint->base_round = self->position.counters.opened;
     sends_init (&stint->sends, trains ? self->fragments : 0, stint->base_round, self->batches);
@@ -186,7 +183,7 @@ void participant_propose (participant_t *self, const merge_pace_t *pace)
 
 void participant_touch (participant_t *self, int64_t now_ns)
 {
-    self->active_ns = now_ns;
+    self->timing.active_ns = now_ns;
     self->is_due |= self->seems_stalled;
     self->seems_stalled = false;
 }
@@ -224,8 +221,8 @@ static bool is_stale (const participant_t *self)
 static bool wants_lease (const participant_t *self)
 {
     const holdings_t *holdings = &self->stint.holdings;
-    const uint64_t ahead_ns = QUEUE_NS_MIN + 2 * self->trips.high_ns;
-    const uint64_t ahead = self->steps.unit_ns ? ahead_ns / self->steps.unit_ns : 0;
+    const uint64_t ahead_ns = QUEUE_NS_MIN + timing_request_ns (&self->timing);
+    const uint64_t ahead = self->timing.steps.unit_ns ? ahead_ns / self->timing.steps.unit_ns : 0;
     return self->stint.trains && self->stint.pass.batches &&
            self->stint.pass.begun > most_of (self->position.counters.passes, self->stint.ends) &&
            holdings->unmerged.count < UNMERGED_MAX && !is_stale (self) &&
@@ -267,29 +264,16 @@ participant_lease_t participant_next_lease (participant_t *self, int64_t now_ns)
     if (!holdings->queued.count || holdings->issued.count >= ISSUED_MAX || is_stale (self))
         return (participant_lease_t){0};
     if (!holdings->issued.count)
-        self->step_ns = now_ns;
+        self->timing.step_ns = now_ns;
     const bool wanted = wants_lease (self);
     /*  The first samples may be far too short. */
-    const uint64_t size = self->steps.count > 2 ? PIECE_NS / self->steps.unit_ns : 1;
+    const uint64_t size = self->timing.steps.count > 2 ? PIECE_NS / self->timing.steps.unit_ns : 1;
     const interval_t range = holdings_issue (holdings, most_of (1, size));
     const uint64_t start = range.start & COORDINATION_BATCHES_MAX;
     self->is_due |= wants_lease (self) != wanted;
     return (participant_lease_t){self->position.counters.passes,
                                  range.start >> COORDINATION_PASS_SHIFT, start,
                                  start + range.stop - range.start};
-}
-
-static void measure_step (participant_t *self, uint64_t batches, int64_t now_ns)
-{
-    self->short_ns += now_ns - self->step_ns;
-    self->short_batches += batches;
-    self->step_ns = now_ns;
-    if (self->short_ns < SAMPLE_NS_MIN)
-        return;
-    samples_add (&self->steps, self->short_ns, self->short_batches);
-    self->short_ns = 0;
-    self->short_batches = 0;
-    self->is_due |= self->steps.count <= 2;
 }
 
 static issued_t *find_issued (const participant_t *self, const participant_lease_t *lease)
@@ -315,7 +299,8 @@ int participant_trained (participant_t *self, const participant_lease_t *lease, 
     participant_touch (self, now_ns);
     if (!stint->trains || !batches)
         return 0;
-    measure_step (self, batches, now_ns);
+    timing_end_step (&self->timing, batches, now_ns);
+    self->is_due |= self->timing.steps.count - 1 < 2; /* the first times */
     self->batches += batches;
     const uint64_t every = current_pace (self).every;
     /*  Rounds that could not open in time are not made up for. */
@@ -441,21 +426,6 @@ uint64_t participant_send (participant_t *self, uint64_t round, int64_t now_ns)
     return self->batches - fragment->ended.batches;
 }
 
-/*  A round that has closed after the position was taken contains all pushes that were late then. */
-static void cover_restore_point (participant_t *self, const send_t *send, bool is_late)
-{
-    restore_point_t *point = &self->stint.restore;
-    if ((send->serial > point->serial && !is_late) ||
-        send->round > point->opened + MERGE_AGE_MAX * self->fragments)
-        point->covered |= UINT64_C (1) << (send->round - 1) % self->fragments;
-    if (point->waiting.size &&
-        (point->covered == UINT64_MAX >> (64 - self->fragments) || PLANTED (SAVE_TOO_EARLY))) {
-        buffer_free (&point->ready);
-        point->ready = point->waiting;
-        point->waiting = (buffer_t){0};
-    }
-}
-
 void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bool is_late,
                        int64_t now_ns)
 {
@@ -465,13 +435,9 @@ void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bo
         stint->trains && round ? sends_of_round (&stint->sends, round) : NULL;
     if (!fragment || !sends_is_flying (fragment) || fragment->begun.round != round)
         return;
-    /*  The grace follows these samples, so they must not follow the grace. */
-    const int64_t took_ns = now_ns - fragment->begun_ns, grace_ns = (int64_t)fragment->grace_ns;
-    samples_add (&self->deliveries, took_ns - (took_ns > grace_ns && !is_late ? grace_ns : 0), 1);
-    if (fragment->waits)
-        self->step_ns = now_ns;
+    timing_end_merge (&self->timing, fragment, is_late, now_ns);
     if (is_accepted)
-        cover_restore_point (self, &fragment->begun, is_late);
+        restore_point_cover (&stint->restore, &fragment->begun, self->fragments, is_late);
     else if (!PLANTED (REJECTED_IS_MERGED))
         holdings_reject (&stint->holdings, fragment->ended.serial, fragment->begun.serial);
     fragment->ended = fragment->begun;
@@ -535,41 +501,16 @@ int64_t participant_period_ns (const participant_t *self)
     return (int64_t)MS_NS (most_of (200, self->running));
 }
 
-/*  Returns for how long the rank should count as healthy if no further report arrives. */
-static uint64_t find_patience (const participant_t *self, int64_t now_ns)
-{
-    const sends_t *sends = &self->stint.sends;
-    const uint64_t delivery_ns = !sends->flying           ? 0
-                                 : self->deliveries.count ? self->deliveries.high_ns
-                                                          : UNKNOWN_DELIVERY_NS;
-    const uint64_t limit_ns = most_of (STALL_NS_MIN, 3 * (self->steps.high_ns + delivery_ns));
-    const uint64_t quiet_ns = now_ns > self->active_ns ? (uint64_t)(now_ns - self->active_ns) : 0;
-    uint64_t grace_ns = 0;
-    for (uint64_t i = 0; i < sends->count; i++)
-        if (sends_is_flying (&sends->fragments[i]))
-            grace_ns = most_of (grace_ns, sends->fragments[i].grace_ns);
-    if (quiet_ns >= limit_ns + grace_ns && !PLANTED (STALL_UNNOTICED))
-        return 0;
-    return least_of (limit_ns, limit_ns + grace_ns - quiet_ns) +
-           2 * (uint64_t)participant_period_ns (self) + 2 * self->trips.high_ns;
-}
-
-/*  Returns the duration of the current step if that is far above the usual one; else 0. */
-static uint64_t find_overrun (const participant_t *self, int64_t now_ns)
-{
-    const stint_t *stint = &self->stint;
-    const bool is_in_step =
-        stint->holdings.issued.count || (stint->is_working && !stint->pass.batches);
-    if (!is_in_step || (stint->sends.flying && current_pace (self).waits) || now_ns < self->step_ns)
-        return 0;
-    const uint64_t busy_ns = least_of ((uint64_t)(now_ns - self->step_ns), COORDINATION_COUNT_MAX);
-    return busy_ns > (self->steps.count ? 3 * self->steps.high_ns : STALL_NS_MIN) ? busy_ns : 0;
-}
-
 static rank_state_t describe (const participant_t *self, int64_t now_ns)
 {
     const stint_t *stint = &self->stint;
-    const uint64_t overrun_ns = find_overrun (self, now_ns);
+    const bool is_in_step =
+        (stint->holdings.issued.count || (stint->is_working && !stint->pass.batches)) &&
+        !(stint->sends.flying && current_pace (self).waits);
+    const uint64_t overrun_ns = is_in_step ? timing_overrun_ns (&self->timing, now_ns) : 0;
+    const uint64_t patience_ns = timing_patience_ns (&self->timing, &stint->sends, now_ns);
+    const uint64_t next_report_ns =
+        (uint64_t)participant_period_ns (self) + self->timing.trips.high_ns;
     return (rank_state_t){.trains = stint->trains && !self->failure.code,
                           .contributes = stint->is_working || has_unmerged (self),
                           .has_left = self->has_left,
@@ -582,11 +523,11 @@ static rank_state_t describe (const participant_t *self, int64_t now_ns)
                           .batches = least_of (self->batches, COORDINATION_COUNT_MAX),
                           .streamed = least_of (self->streamed, COORDINATION_COUNT_MAX),
                           .fresh = least_of (self->fresh, COORDINATION_COUNT_MAX),
-                          .patience_ns = find_patience (self, now_ns),
-                          .batch_ns = most_of (self->steps.unit_ns, overrun_ns),
-                          .step_ns = most_of (self->steps.mean_ns, overrun_ns),
-                          .delivery_ns = self->deliveries.mean_ns,
-                          .trip_ns = self->trips.mean_ns,
+                          .patience_ns = patience_ns ? patience_ns + 2 * next_report_ns : 0,
+                          .batch_ns = most_of (self->timing.steps.unit_ns, overrun_ns),
+                          .step_ns = most_of (self->timing.steps.mean_ns, overrun_ns),
+                          .delivery_ns = self->timing.deliveries.mean_ns,
+                          .trip_ns = self->timing.trips.mean_ns,
                           .proposal = self->proposal};
 }
 
@@ -627,7 +568,7 @@ rank_report_t participant_report (participant_t *self, int64_t now_ns, arena_t *
     self->has_new_sets &= !with_sets;
     self->seems_stalled = !report.state.patience_ns;
     self->is_unanswered =
-        sequence - self->answered_sequence > 5 * STALL_NS_MIN + 3 * self->trips.high_ns;
+        sequence - self->answered_sequence > UNANSWERED_NS + 3 * self->timing.trips.high_ns;
     self->is_due = self->sends_position = false;
     return report;
 }
@@ -661,17 +602,6 @@ static void take_position (participant_t *self, const group_position_t *other)
             want_cycle (self);
 }
 
-static void take_restore_point (participant_t *self)
-{
-    restore_point_t *point = &self->stint.restore;
-    if (point->waiting.size && point->serial != self->stint.sends.serial)
-        return;
-    position_save (&self->position, &point->waiting);
-    point->serial = self->stint.sends.serial;
-    point->opened = self->position.counters.opened;
-    point->covered = 0;
-}
-
 /*  Takes what a directive says about the rank's timeline. */
 static void take_orders (participant_t *self, const rank_directive_t *directive)
 {
@@ -695,7 +625,7 @@ static void take_orders (participant_t *self, const rank_directive_t *directive)
     stint->dropped = directive->dropped;
     self->counted = most_of (self->counted, least_of (directive->fresh, self->fresh));
     if (directive->position.has_sets)
-        take_restore_point (self);
+        restore_point_offer (&stint->restore, &self->position, &stint->sends);
     if (takes_leases (self))
         holdings_set_queue (&stint->holdings, &directive->leased, &self->position.done);
     if (intervals_size (&stint->holdings.queued) != queued) {
@@ -728,7 +658,7 @@ void participant_receive (participant_t *self, const rank_directive_t *directive
     const participant_status_t before = participant_status (self);
     const uint64_t opened = self->position.counters.opened;
     if (directive->sequence > self->answered_sequence)
-        samples_add (&self->trips, now_ns - (int64_t)directive->sequence, 1);
+        timing_add_trip (&self->timing, now_ns - (int64_t)directive->sequence);
     self->answered_sequence = directive->sequence;
     self->is_unanswered = false;
     self->directive = directive->serial;

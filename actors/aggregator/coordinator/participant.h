@@ -4,26 +4,18 @@
     calls. The actor (participant_actor.h) takes its reports and gives it directives. It answers the
     program from its own state, so no call waits for the network.
 
-        holdings    its batches
-        sends       its rounds
-        samples     its times
+        holdings        its batches
+        sends           its rounds
+        timing          its times
+        restore_point   its position for checkpoints
 
     Pure functions. The caller serialises them.
 */
 #pragma once
 
 #include "actors/aggregator/coordinator/holdings.h"
-#include "actors/aggregator/coordinator/position.h"
-#include "actors/aggregator/coordinator/samples.h"
-#include "actors/aggregator/coordinator/sends.h"
-
-/*  A position for checkpoints. It must wait until the base contains all that it calls merged: a push
-    that came late is merged, but changes the parameters only in the next round. */
-typedef struct {
-    buffer_t ready, waiting;
-    uint64_t serial, opened; /* the last send and round when waiting was taken */
-    uint64_t covered;        /* a bit for each fragment whose base has caught up since */
-} restore_point_t;
+#include "actors/aggregator/coordinator/restore_point.h"
+#include "actors/aggregator/coordinator/timing.h"
 
 /*  What a rank forgets when the timeline changes. */
 typedef struct {
@@ -59,13 +51,7 @@ typedef struct {
     position_t position;
     stint_t stint;
     uint64_t changes; /* grows when a directive changes what the program can see */
-
-    /*  Times. */
-    samples_t steps, deliveries, trips;
-    int64_t active_ns; /* the last call of the program */
-    int64_t step_ns;   /* when the current step began */
-    int64_t short_ns;  /* of steps that were too short for a sample */
-    uint64_t short_batches;
+    timing_t timing;
 
     /*  Reports and directives. */
     bool is_due; /* a report should leave now */

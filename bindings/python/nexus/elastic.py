@@ -152,6 +152,7 @@ class Coordinator:
         self._lock = threading.Lock()  # of the handle, and of the round that it returns
         self._group = group
         self._raw = _Status()  # the last one that the program has seen
+        self._changes = 0  # at the end of the last wait
         self._note = (0, 0, b"")  # timeline, passes begun, bytes
         self._handle.value = _library.call("nexus_elastic_new", group._live(), _unsigned("model", model),
                                            _unsigned("seed", seed), _unsigned("fragments", fragments, 31))
@@ -176,6 +177,9 @@ class Coordinator:
 
     def status(self) -> Status:
         """Returns what this rank knows now."""
+        return self._read(waited=False)
+
+    def _read(self, waited: bool) -> Status:
         raw = _Status()
         with self._lock:
             self._call("nexus_elastic_status", c.byref(raw))
@@ -185,21 +189,23 @@ class Coordinator:
                 self._note = (*before, c.string_at(room, size.value))
                 self._call("nexus_elastic_status", c.byref(raw))  # the next pass may have begun meanwhile
             self._raw, note = raw, self._note[2]
+            if waited:
+                self._changes = raw.changes
         return Status(raw.timeline, bool(raw.is_founder), bool(raw.is_leader), raw.seed, raw.cycle, raw.passes, note,
                       raw.begun - 1, raw.progress, raw.pass_progress, raw.repeated, raw.dropped, raw.ranks,
                       bool(raw.is_merged), raw.waits_for.decode("utf-8", "replace"))
 
     def wait(self, timeout: float) -> Status:
-        """Waits until the status, the leases or the rounds differ from the last :meth:`status`, at most ``timeout``
-        seconds. The end of a ``group.merge`` does not end the wait."""
+        """Waits until the status, the leases or the rounds have changed since the last call of this method, at most
+        ``timeout`` seconds. The end of a ``group.merge`` does not end the wait."""
         deadline, changed = time.monotonic() + timeout, c.c_int()
         while True:
             left = max(deadline - time.monotonic(), 0.0)
             # Without the lock, so that other threads can call. The group keeps what this call uses.
-            _library.call("nexus_elastic_wait", self._group._live(), self._raw.changes,
+            _library.call("nexus_elastic_wait", self._group._live(), self._changes,
                           math.ceil(1000 * min(left, _SLICE)), c.byref(changed))
             if changed.value or left <= _SLICE:
-                return self.status()
+                return self._read(waited=True)
 
     # ---- timelines -------------------------------------------------------------------------------------
 

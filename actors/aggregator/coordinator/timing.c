@@ -1,0 +1,88 @@
+#include "actors/aggregator/coordinator/timing.h"
+
+#include "runtime/planted.h"
+
+#define DAY_NS              UINT64_C (86400000000000)
+#define STALL_NS_MIN        UINT64_C (2000000000)
+#define UNKNOWN_DELIVERY_NS UINT64_C (10000000000)
+#define SAMPLE_NS_MIN       1000000 /* the batches of one step may be reported one by one */
+
+static uint64_t to_duration (int64_t ns)
+{
+    return ns > 0 ? least_of ((uint64_t)ns, DAY_NS) : 1;
+}
+
+static void add_sample (samples_t *self, int64_t ns, uint64_t units)
+{
+    self->ns[self->count % TIMING_SAMPLES] = to_duration (ns);
+    self->units[self->count++ % TIMING_SAMPLES] = units;
+    const size_t count = least_of (self->count, TIMING_SAMPLES);
+    size_t longest = 0;
+    uint64_t sum_ns = 0, sum_units = 0;
+    for (size_t i = 1; i < count; i++)
+        if (self->ns[i] > self->ns[longest])
+            longest = i;
+    self->high_ns = 0;
+    for (size_t i = 0; i < count; i++)
+        if (i != longest || count == 1) {
+            sum_ns += self->ns[i];
+            sum_units += self->units[i];
+            self->high_ns = most_of (self->high_ns, self->ns[i]);
+        }
+    self->mean_ns = sum_ns / (count > 1 ? count - 1 : 1);
+    self->unit_ns = most_of (1, sum_ns / most_of (1, sum_units));
+}
+
+void timing_end_step (timing_t *self, uint64_t batches, int64_t now_ns)
+{
+    self->short_ns += now_ns - self->step_ns;
+    self->short_batches += batches;
+    self->step_ns = now_ns;
+    if (self->short_ns < SAMPLE_NS_MIN)
+        return;
+    add_sample (&self->steps, self->short_ns, self->short_batches);
+    self->short_ns = 0;
+    self->short_batches = 0;
+}
+
+void timing_end_merge (timing_t *self, const fragment_sends_t *fragment, bool is_late,
+                       int64_t now_ns)
+{
+    /*  The grace follows these samples, so they must not follow the grace. */
+    const int64_t took_ns = now_ns - fragment->begun_ns, grace_ns = (int64_t)fragment->grace_ns;
+    add_sample (&self->deliveries, took_ns - (took_ns > grace_ns && !is_late ? grace_ns : 0), 1);
+    if (fragment->waits)
+        self->step_ns = now_ns;
+}
+
+void timing_add_trip (timing_t *self, int64_t ns)
+{
+    add_sample (&self->trips, ns, 1);
+}
+
+uint64_t timing_request_ns (const timing_t *self)
+{
+    return 2 * self->trips.high_ns + self->deliveries.high_ns;
+}
+
+uint64_t timing_patience_ns (const timing_t *self, const sends_t *sends, int64_t now_ns)
+{
+    const uint64_t delivery_ns = !sends->flying           ? 0
+                                 : self->deliveries.count ? self->deliveries.high_ns
+                                                          : UNKNOWN_DELIVERY_NS;
+    const uint64_t limit_ns = most_of (STALL_NS_MIN, 3 * (self->steps.high_ns + delivery_ns));
+    const uint64_t quiet_ns =
+        PLANTED (STALL_UNNOTICED) ? 0 : to_duration (now_ns - self->active_ns);
+    uint64_t grace_ns = 0;
+    for (uint64_t i = 0; i < sends->count; i++)
+        if (sends_is_flying (&sends->fragments[i]))
+            grace_ns = most_of (grace_ns, sends->fragments[i].grace_ns);
+    /*  The program may wait for the grace, but others must not wait so long if the process freezes. */
+    return quiet_ns < limit_ns + grace_ns ? least_of (limit_ns, limit_ns + grace_ns - quiet_ns) : 0;
+}
+
+uint64_t timing_overrun_ns (const timing_t *self, int64_t now_ns)
+{
+    const uint64_t busy_ns = to_duration (now_ns - self->step_ns);
+    return busy_ns > (self->steps.count ? 3 * self->steps.high_ns : STALL_NS_MIN) ? busy_ns : 0;
+}

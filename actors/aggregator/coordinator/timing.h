@@ -1,0 +1,38 @@
+/*  timing - how long the steps, merges and reports of one rank take, and whether it is stalled
+
+    All zero knows no times. Pure functions.
+*/
+#pragma once
+
+#include "actors/aggregator/coordinator/sends.h"
+
+enum { TIMING_SAMPLES = 16 };
+
+/*  The last durations of something. The results leave out the longest one, because it may be a
+    compilation, a test of the model or a checkpoint. They are 0 without samples. */
+typedef struct {
+    uint64_t ns[TIMING_SAMPLES], units[TIMING_SAMPLES];
+    size_t count; /* of all that were added */
+    uint64_t mean_ns, unit_ns, high_ns;
+} samples_t;
+
+typedef struct {
+    samples_t steps; /* their units are batches */
+    samples_t deliveries, trips;
+    int64_t active_ns; /* the last call of the program */
+    int64_t step_ns;   /* when the current step began */
+    int64_t short_ns;  /* of steps that were too short for a sample */
+    uint64_t short_batches;
+} timing_t;
+
+void timing_end_step (timing_t *self, uint64_t batches, int64_t now_ns);
+void timing_end_merge (timing_t *self, const fragment_sends_t *fragment, bool is_late,
+                       int64_t now_ns);
+void timing_add_trip (timing_t *self, int64_t ns);
+
+/*  Returns how long a request for a lease may take. It can wait behind a merge on a slow link. */
+uint64_t timing_request_ns (const timing_t *self);
+/*  Returns for how long the program may stay without a call; 0: it is stalled. */
+uint64_t timing_patience_ns (const timing_t *self, const sends_t *sends, int64_t now_ns);
+/*  Returns the duration of the current step if that is far above the usual one; else 0. */
+uint64_t timing_overrun_ns (const timing_t *self, int64_t now_ns);

@@ -1,0 +1,364 @@
+/*  coordinator_machine_test - the state machines of a coordinator and of ranks, without actors
+
+    tests/simulation/coordinator_test.c has the failures and the timing. */
+#include "actors/aggregator/coordinator/machine.h"
+#include "actors/aggregator/coordinator/participant.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <cmocka.h>
+
+enum { FRAGMENTS = 2, STEP_NS = 10000000 };
+
+typedef struct {
+    machine_t machine;
+    participant_t *ranks;
+    group_view_t view;
+    int64_t now_ns;
+    size_t report_bytes, directive_bytes; /* of the last exchange */
+} job_model_t;
+
+static size_t size_of (const record_t *record, const void *value)
+{
+    buffer_t bytes = {0};
+    record_encode (record, value, &bytes);
+    const size_t size = bytes.size;
+    buffer_free (&bytes);
+    return size;
+}
+
+static record_key_t key_of (size_t rank)
+{
+    return (record_key_t){{(uint8_t)rank, (uint8_t)(rank >> 8), 1}};
+}
+
+static void deliver (void *context, const record_key_t *key, const rank_directive_t *directive)
+{
+    job_model_t *job = context;
+    job->directive_bytes += size_of (&rank_directive_record, directive);
+    participant_receive (&job->ranks[key->bytes[0] | key->bytes[1] << 8], directive, job->now_ns);
+}
+
+/*  Lets time pass, in which each rank reports and gets its directive. */
+static void exchange (job_model_t *job, int times)
+{
+    for (; times > 0; times--) {
+        job->now_ns += STEP_NS;
+        job->report_bytes = job->directive_bytes = 0;
+        for (size_t rank = 0; rank < job->view.members.count; rank++) {
+            arena_t arena;
+            arena_init (&arena, 0, NULL, 0);
+            const rank_report_t report =
+                participant_report (&job->ranks[rank], job->now_ns, &arena);
+            job->report_bytes += size_of (&rank_report_record, &report);
+            assert_true (machine_receive (&job->machine, &job->view.members.items[rank].key,
+                                          &report, job->now_ns));
+            arena_reset (&arena);
+        }
+        machine_decide (&job->machine, job->now_ns, deliver, job);
+    }
+}
+
+static void train_all (job_model_t *job, uint64_t timeline)
+{
+    for (size_t rank = 0; rank < job->view.members.count; rank++) {
+        participant_train (&job->ranks[rank], timeline, job->now_ns);
+        participant_propose (&job->ranks[rank], &(merge_pace_t){4, false, 1, (double)rank / 4096});
+    }
+    exchange (job, 1);
+}
+
+static uint64_t found (job_model_t *job, const buffer_t *saved)
+{
+    uint64_t timeline = 0;
+    exchange (job, 1);
+    assert_int_equal (
+        participant_begin_timeline (job->ranks, saved->data, saved->size, &timeline, NULL), 0);
+    assert_int_equal (participant_publish_timeline (job->ranks, NULL), 0);
+    exchange (job, 1);
+    train_all (job, timeline);
+    return timeline;
+}
+
+static job_model_t *new_job (size_t ranks)
+{
+    job_model_t *job = memory_new (sizeof (*job));
+    job->ranks = memory_new (ranks * sizeof (participant_t));
+    job->view = (group_view_t){.members = {memory_new (ranks * sizeof (group_member_t)), ranks},
+                               .min_ranks = 1};
+    for (size_t rank = 0; rank < ranks; rank++) {
+        job->view.members.items[rank] = (group_member_t){rank, .key = key_of (rank)};
+        participant_init (&job->ranks[rank], rank, ranks);
+        participant_open (&job->ranks[rank], 7, 100 + rank, FRAGMENTS);
+    }
+    machine_init (&job->machine, 12345, job->now_ns = 1);
+    machine_set_view (&job->machine, &job->view, true);
+    found (job, &(buffer_t){0});
+    return job;
+}
+
+static void free_job (job_model_t *job)
+{
+    for (size_t rank = 0; rank < job->view.members.count; rank++)
+        participant_free (&job->ranks[rank]);
+    machine_free (&job->machine);
+    free (job->view.members.items);
+    free (job->ranks);
+    free (job);
+}
+
+static void begin (job_model_t *job, size_t rank, uint64_t pass, uint64_t batches, const char *note)
+{
+    const pass_opening_t opening = {
+        pass + 1, batches, true, {(const uint8_t *)note, strlen (note)}};
+    participant_begin_pass (&job->ranks[rank], &opening, job->now_ns);
+}
+
+/*  Trains the next lease, and returns it. */
+static participant_lease_t train (job_model_t *job, size_t rank)
+{
+    const participant_lease_t lease = participant_next_lease (&job->ranks[rank], job->now_ns);
+    assert_true (lease.stop > lease.start);
+    assert_int_equal (participant_trained (&job->ranks[rank], &lease, lease.stop - lease.start,
+                                           job->now_ns, NULL),
+                      0);
+    return lease;
+}
+
+/*  Merges all rounds that a rank owes, and returns the sum of their weights. */
+static uint64_t merge (job_model_t *job, size_t rank, bool is_accepted)
+{
+    participant_t *self = &job->ranks[rank];
+    uint64_t weight = 0;
+    for (uint64_t round; (round = participant_next_round (self, job->now_ns).number);) {
+        weight += participant_send (self, round, job->now_ns);
+        participant_sent (self, round, is_accepted, false, job->now_ns);
+    }
+    return weight;
+}
+
+static void merge_cycle (job_model_t *job, size_t rank, bool is_accepted)
+{
+    participant_request_cycle (&job->ranks[rank], job->now_ns);
+    assert_false (participant_status (&job->ranks[rank]).is_merged);
+    exchange (job, 1);
+    merge (job, rank, is_accepted);
+    assert_true (participant_status (&job->ranks[rank]).is_merged);
+    exchange (job, 1);
+}
+
+/*  ---- tests ---------------------------------------------------------------------------------- */
+
+static void the_seed_and_pace_of_the_lowest_rank_and_the_first_note_count (void **state)
+{
+    (void)state;
+    static char large[COORDINATION_NOTE_MAX + 1];
+    job_model_t *job = new_job (2);
+    memset (large, 'n', COORDINATION_NOTE_MAX);
+    begin (job, 1, 0, 100, large);
+    exchange (job, 1);
+    begin (job, 0, 0, 100, "later");
+    exchange (job, 2);
+    assert_true (job->directive_bytes + job->report_bytes < 1000);
+    for (size_t rank = 0; rank < 2; rank++) {
+        const participant_status_t status = participant_status (&job->ranks[rank]);
+        assert_true (status.seed == 100 && status.ranks == 2 && status.is_leader == !rank);
+        assert_int_equal (job->ranks[rank].position.opening.note.size, COORDINATION_NOTE_MAX);
+        train (job, rank);
+        train (job, rank);
+        assert_true (participant_next_round (&job->ranks[rank], job->now_ns).pace.momentum == 0);
+    }
+    free_job (job);
+}
+
+static void another_model_or_length_is_an_error (void **state)
+{
+    (void)state;
+    job_model_t *job = new_job (2);
+    begin (job, 0, 0, 100, "");
+    begin (job, 1, 0, 120, "");
+    exchange (job, 1);
+    assert_int_equal (job->ranks[0].failure.code, NEXUS_OK);
+    assert_non_null (
+        strstr (job->ranks[1].failure.text, "120 batches on rank 1 and 100 on another"));
+    participant_close (&job->ranks[0]);
+    participant_open (&job->ranks[0], 7, 0, FRAGMENTS + 1);
+    assert_non_null (strstr (job->ranks[0].failure.text, "another model"));
+    free_job (job);
+}
+
+static void a_break_skips_the_rest_but_not_what_a_lost_rank_has_trained (void **state)
+{
+    (void)state;
+    job_model_t *job = new_job (2);
+    begin (job, 0, 0, 100, "");
+    begin (job, 1, 0, 100, "");
+    exchange (job, 1);
+    train (job, 0);
+    const participant_lease_t lost = train (job, 1);
+    participant_end_pass (&job->ranks[0], 0, job->now_ns);
+    exchange (job, 1);
+    assert_true (participant_next_round (&job->ranks[0], job->now_ns).is_closing);
+    assert_int_equal (merge (job, 0, true), FRAGMENTS);
+    participant_train (&job->ranks[1], 0, job->now_ns);
+    exchange (job, 1);
+    participant_status_t status = participant_status (&job->ranks[0]);
+    assert_true (status.passes == 1 && status.progress == 2 && status.dropped == 1 &&
+                 status.is_merged);
+    begin (job, 0, 1, 100, "");
+    exchange (job, 1);
+    const participant_lease_t again = train (job, 0);
+    assert_true (again.number == 1 && again.origin == 0 && again.start == lost.start);
+    exchange (job, 1);
+    status = participant_status (&job->ranks[0]);
+    assert_true (status.progress == 2 && status.repeated == 1 && status.dropped == 0);
+    free_job (job);
+}
+
+static void rejected_batches_are_leased_again (void **state)
+{
+    (void)state;
+    job_model_t *job = new_job (1);
+    begin (job, 0, 0, 2, "");
+    exchange (job, 1);
+    train (job, 0);
+    merge_cycle (job, 0, false);
+    assert_int_equal (train (job, 0).start, 0);
+    assert_int_equal (train (job, 0).start, 1);
+    free_job (job);
+}
+
+static void a_stream_gets_new_notes_without_a_closing_cycle (void **state)
+{
+    (void)state;
+    job_model_t *job = new_job (2);
+    for (uint64_t pass = 0; pass < 3; pass++) {
+        begin (job, 0, pass, 0, "note");
+        participant_trained (&job->ranks[1], NULL, 5, job->now_ns, NULL);
+        assert_int_equal (participant_status (&job->ranks[1]).progress, 5 * (pass + 1));
+        exchange (job, 1);
+    }
+    const participant_status_t status = participant_status (&job->ranks[0]);
+    assert_true (status.progress == 15 && status.begun == 3 && status.cycle == 0 &&
+                 !status.repeated);
+    assert_int_equal (merge (job, 1, true), FRAGMENTS * 15);
+    participant_end_pass (&job->ranks[0], 2, job->now_ns);
+    exchange (job, 1);
+    assert_true (participant_next_round (&job->ranks[1], job->now_ns).is_closing);
+    free_job (job);
+}
+
+static void a_restore_repeats_what_was_not_merged (void **state)
+{
+    (void)state;
+    job_model_t *job = new_job (1);
+    buffer_t saved = {0};
+    const uint64_t first = participant_status (job->ranks).timeline;
+    begin (job, 0, 0, 100, "note");
+    exchange (job, 1);
+    train (job, 0);
+    merge_cycle (job, 0, true);
+    train (job, 0);
+    merge_cycle (job, 0, true);
+    buffer_append (&saved, job->ranks->stint.restore.ready.data,
+                   job->ranks->stint.restore.ready.size);
+    participant_lose_timeline (job->ranks, first);
+    assert_true (found (job, &saved) > first);
+    assert_int_equal (participant_status (job->ranks).progress, 1);
+    assert_memory_equal (job->ranks->position.opening.note.data, "note", 4);
+    begin (job, 0, 0, 100, "");
+    exchange (job, 1);
+    assert_int_equal (train (job, 0).start, 1);
+
+    nexus_error_t error;
+    position_t position = {0};
+    for (size_t size = 0; size < saved.size; size++) {
+        assert_int_equal (position_restore (&position, saved.data, size, &error), -1);
+        assert_int_equal (error.code, NEXUS_CORRUPT);
+    }
+    saved.data[1] = 2;
+    assert_int_equal (position_restore (&position, saved.data, saved.size, &error), -1);
+    assert_non_null (strstr (error.text, "has format 2"));
+    buffer_free (&saved);
+    free_job (job);
+}
+
+static void timelines_grow_and_differ (void **state)
+{
+    (void)state;
+    const uint64_t first = timelines_next (0, 1, 3, 4);
+    assert_int_not_equal (timelines_next (0, 1, 2, 4), first);
+    assert_true (timelines_next (first, 1, 0, 4) > first);
+    assert_true (timelines_next (0, 2, 0, 4) > timelines_next (first, 1, 3, 4));
+}
+
+static void only_the_process_in_the_view_is_heard (void **state)
+{
+    (void)state;
+    job_model_t *job = new_job (2);
+    const record_key_t own = key_of (1), other = key_of (0), zero = {{0}};
+    rank_report_t report = {.rank = 1, .sequence = UINT64_MAX, .position.counters.lost = 1000};
+    assert_false (machine_receive (&job->machine, &other, &report, job->now_ns));
+    report.rank = 2;
+    assert_false (machine_receive (&job->machine, &own, &report, job->now_ns));
+    report.rank = 1;
+    report.merged = (record_ints_t){(int64_t[]){0, -5}, 2};
+    assert_false (machine_receive (&job->machine, &own, &report, job->now_ns));
+    report.merged.count = 0;
+    job->view.members.items[1].key = zero;
+    machine_set_view (&job->machine, &job->view, true);
+    assert_false (machine_receive (&job->machine, &own, &report, job->now_ns));
+    assert_false (machine_receive (&job->machine, &zero, &report, job->now_ns));
+    assert_int_not_equal (position_timeline (&job->machine.position), 0);
+
+    /*  Its worker returns. */
+    job->view.members.items[1].key = own;
+    machine_set_view (&job->machine, &job->view, true);
+    begin (job, 1, 0, 100, "");
+    exchange (job, 2);
+    train (job, 1);
+    free_job (job);
+}
+
+static void messages_stay_small_with_1000_ranks_and_a_billion_batches (void **state)
+{
+    (void)state;
+    const size_t ranks = 1000;
+    job_model_t *job = new_job (ranks);
+    intervals_t trained = {0};
+    uint64_t batches = 0;
+    for (size_t rank = 0; rank < ranks; rank++)
+        begin (job, rank, 0, 1000000000, "note");
+    exchange (job, 1);
+    for (int step = 0; step < 8; step++) {
+        for (size_t rank = 0; rank < ranks; rank++) {
+            const participant_lease_t lease = train (job, rank);
+            intervals_add (&trained, lease.start, lease.stop);
+            batches += lease.stop - lease.start;
+            merge (job, rank, true);
+        }
+        exchange (job, 1);
+        assert_true (job->report_bytes / ranks < 200 && job->directive_bytes / ranks < 200);
+    }
+    assert_int_equal (intervals_size (&trained), batches);
+    assert_int_equal (participant_status (&job->ranks[ranks - 1]).progress, batches);
+    assert_true (job->machine.position.done.count >= ranks);
+    array_free (&trained);
+    free_job (job);
+}
+
+int main (void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test (the_seed_and_pace_of_the_lowest_rank_and_the_first_note_count),
+        cmocka_unit_test (another_model_or_length_is_an_error),
+        cmocka_unit_test (a_break_skips_the_rest_but_not_what_a_lost_rank_has_trained),
+        cmocka_unit_test (rejected_batches_are_leased_again),
+        cmocka_unit_test (a_stream_gets_new_notes_without_a_closing_cycle),
+        cmocka_unit_test (a_restore_repeats_what_was_not_merged),
+        cmocka_unit_test (timelines_grow_and_differ),
+        cmocka_unit_test (only_the_process_in_the_view_is_heard),
+        cmocka_unit_test (messages_stay_small_with_1000_ranks_and_a_billion_batches),
+    };
+    return cmocka_run_group_tests (tests, NULL, NULL);
+}
