@@ -1,8 +1,9 @@
 /*  coordinator_test - an elastic job trains each batch about once, whatever happens to its ranks
 
-    coordinator_world.h checks invariants 4 and 6 of docs/internals/elastic.md all the time. The tests
-    here add faults, and check invariant 5 and the end of the job. NEXUS_SEEDS sets the number of seeds,
-    NEXUS_SEED selects one, and NEXUS_VERBOSE prints the figures of each run. */
+    coordinator_world.h checks the invariants "batches" and "no way back" of docs/internals/elastic.md
+    all the time. The tests here add faults, and check "no waiting" and "the end".
+    NEXUS_SEEDS sets the number of seeds, NEXUS_SEED selects one, and NEXUS_VERBOSE prints the
+    figures of each run. */
 #include "coordinator_world.h"
 #include "runtime/planted.h"
 #include "find_planted.h"
@@ -132,7 +133,7 @@ static void a_first_step_of_a_minute_loses_nothing (void **state)
     assert_true (outcome.seconds < 60 + 60 && outcome.repeats < 0.02);
 }
 
-/*  ---- slow links and absent ranks (invariant 5) ---------------------------------------------- */
+/*  ---- slow links and absent ranks ------------------------------------------------------------ */
 
 static void a_slow_link_stretches_the_cycle_and_loses_nothing (void **state)
 {
@@ -389,7 +390,7 @@ static void run_seed (uint64_t seed)
     const bool is_spared = spares_end && world->passes < plan.passes - 1;
     stop_faults (world);
     if (!complete (world, 1000).is_complete && is_spared)
-        fail_msg ("seed %d: invariant 4: the parameters lack a batch", (int)seed);
+        fail_msg ("seed %d: the parameters lack a batch", (int)seed);
 }
 
 static void the_job_ends_when_the_faults_stop (void **state)

@@ -246,10 +246,10 @@ static participant_status_t read_status (process_t *self)
         expect (self,
                 now.progress >= before->progress && now.passes >= before->passes &&
                     now.cycle >= before->cycle,
-                "invariant 6: progress, passes or cycles decrease");
+                "progress, passes or cycles decrease");
     expect (self, now.progress <= (now.passes + 1) * plan->batches, "a batch counts twice");
     expect (self, now.progress >= now.passes * plan->batches,
-            "invariant 4: a pass has ended with untrained batches");
+            "a pass has ended with untrained batches");
     self->world->passes = now.timeline == self->world->timeline ? now.passes : self->world->passes;
     self->world->cycles = most_of (self->world->cycles, now.cycle);
     return self->seen = now;
@@ -262,7 +262,7 @@ static void check_merged (process_t *self)
         expect (self,
                 covers (&world->plan, &world->shards[i].accepted,
                         &participant_of (self)->position.done),
-                "invariant 4: a batch is merged, and a fragment has not accepted it");
+                "a batch is merged, and a fragment has not accepted it");
 }
 
 static void write_checkpoint (process_t *self)
@@ -277,7 +277,7 @@ static void write_checkpoint (process_t *self)
             "a damaged state");
     for (size_t i = 0; i < world->plan.fragments; i++)
         expect (self, covers (&world->plan, &self->bases[i].batches, &position.done),
-                "invariant 6: a checkpoint lacks a batch that it calls merged");
+                "a checkpoint lacks a batch that it calls merged");
     position_free (&position);
     buffer_clear (&world->saved);
     buffer_append (&world->saved, saved->data, saved->size);
@@ -296,7 +296,7 @@ static void found_timeline (process_t *self, int64_t now_ns)
                 !other || !other->timeline || !reaches_shards (other) || other->is_frozen ||
                     (other->disturbed_ns && now_ns - other->disturbed_ns < SECONDS (2)) ||
                     !position_timeline (&participant_of (other)->position),
-                "invariant 6: a restore, although a healthy rank has the parameters");
+                "a restore, although a healthy rank has the parameters");
     }
     expect (self,
             participant_begin_timeline (participant, world->saved.data, world->saved.size,
@@ -373,8 +373,7 @@ static size_t merge (process_t *self, context_t *ctx)
         flight_t *flight = &self->flights[i];
         check_round (self->world, i, now_ns);
         if (flight->phase == FLIGHT_ANSWERED && flight->at_ns <= now_ns) {
-            expect (self, flight->result.version >= self->bases[i].version,
-                    "invariant 6: an older version");
+            expect (self, flight->result.version >= self->bases[i].version, "an older version");
             self->bases[i] = flight->result;
             flight->phase = FLIGHT_NONE;
             participant_sent (participant_of (self), flight->round.number, !flight->is_rejected,
@@ -422,7 +421,7 @@ static int64_t begin_step (process_t *self, int64_t now_ns)
         if (!lease.stop)
             break;
         const bool is_valid = lease.stop <= plan->batches && lease.origin <= self->pass;
-        expect (self, is_valid, "invariant 4: a lease of batches that do not exist");
+        expect (self, is_valid, "a lease of batches that do not exist");
         if (!is_valid)
             return 0;
         *array_add (&self->leases) = lease;
