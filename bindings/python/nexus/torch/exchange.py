@@ -44,6 +44,7 @@ class Exchange(Protocol):
     is_common: bool  # the last exchange has left the common parameters in the model
     learned_the_same: bool  # all ranks had equal weights before it
     pace_state: Any  # belongs into the saved state
+    has_old_ranks: bool  # some may run release 0.1.0, which compares models in another way, and loaders not at all
 
     @property
     def every(self) -> int:

@@ -125,7 +125,7 @@ class Learner(JobRun):
         saved, self._joined = self._exchange.join(self._compare), True
         self._exchange.write_model()
         self._watch = Watch(self._models, self._tensors.trained)
-        if saved:
+        if saved or self._exchange.has_old_ranks:
             self._division = Division(*saved.get("division") or [self._exchange.seed])
         self.returning = bool(saved) and self.version > 0  # otherwise the script reaches that state itself
         self.saved = saved if self.returning else {}
@@ -137,11 +137,16 @@ class Learner(JobRun):
 
     def _compare(self) -> None:
         """Raises :class:`Invalid` on all ranks if their models differ."""
-        numbers = [int(self._tensors.frozen_checksum()), *map(_same_model.checksum, self._models)]
-        frozen, *layouts = zip(*gather_once(self.group, "models", numbers))
-        for model, layout in zip(self._models, layouts):
-            if len(set(layout)) > 1:
+        if self._exchange.has_old_ranks:
+            for model in self._models:
                 _same_model.compare(self.group, model)
+            frozen = self.group.all_gather(self._tensors.frozen_checksum()).tolist()
+        else:
+            numbers = [int(self._tensors.frozen_checksum()), *map(_same_model.checksum, self._models)]
+            frozen, *layouts = zip(*gather_once(self.group, "models", numbers))
+            for model, layout in zip(self._models, layouts):
+                if len(set(layout)) > 1:
+                    _same_model.compare(self.group, model)
         if len(set(frozen)) > 1:
             raise Invalid("the ranks have different frozen parameters, which are not exchanged: call "
                           "torch.manual_seed before the model is made")

@@ -20,7 +20,7 @@ class Alone:
     """An :class:`Exchange`."""
 
     waited_seconds = 0.0
-    is_asked = False
+    is_asked = has_old_ranks = False
 
     def __init__(self, group: Group, store: Store, wishes: Wishes):
         self._store, self._checkpoint = store, GroupCheckpoint(group)

@@ -29,20 +29,16 @@ def _exists(group: Group, name: str, length: int) -> bool:
         group.release_base(name)
 
 
-def _has_begun_as_legacy(group: Group, tensors: Tensors) -> bool:
-    """Answers for a rank without files."""
-    world = group.world_size
-    if world == 1 or group.attempt and _exists(group, notes.NAME, len(notes.new_table(world))):
-        return False
-    return group.has_old_worker or group.attempt > 0 and _exists(group, *describe_notes(world, tensors))
-
-
 def choose_exchange(group: Group, tensors: Tensors, wishes: Wishes, codec: str) -> Exchange:
-    store = Store(task_path(group, "state"), group.rank)
-    if not store.folder.exists():
-        snapshot = Snapshots(group).newest() if group.attempt else None
-        if snapshot or _has_begun_as_legacy(group, tensors):
-            return LegacyExchange(group, tensors, wishes, codec, snapshot)
-    if group.world_size == 1:
+    world, store = group.world_size, Store(task_path(group, "state"), group.rank)
+    has_files = store.folder.exists()
+    snapshot = Snapshots(group).newest() if group.attempt and not has_files else None
+    if snapshot:
+        return LegacyExchange(group, tensors, wishes, codec, snapshot, True)
+    if world > 1 and not (has_files or group.attempt and _exists(group, notes.NAME, len(notes.new_table(world)))):
+        has_begun = group.attempt > 0 and _exists(group, *describe_notes(world, tensors))
+        if has_begun or group.has_old_worker:
+            return LegacyExchange(group, tensors, wishes, codec, None, has_begun)
+    if world == 1:
         return Alone(group, store, wishes)
     return Streaming(group, store, tensors, wishes, codec)

@@ -33,6 +33,8 @@ from nexus.torch.tensors import Tensors
 class Streaming:
     """An :class:`Exchange`."""
 
+    has_old_ranks = False
+
     def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes, codec: str):
         self._group, self._store, self._codec = group, store, codec
         self._fragments = Fragments(tensors.trained, tensors.averaged)

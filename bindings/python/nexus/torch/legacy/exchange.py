@@ -6,7 +6,6 @@ from collections.abc import Callable
 
 import torch
 
-from nexus.errors import Invalid
 from nexus.group import Group
 from nexus.torch import generators
 from nexus.torch.exchange import Check, Cycle, Signs, State
@@ -28,12 +27,13 @@ def describe_notes(world: int, tensors: Tensors) -> tuple[str, int]:
 
 
 class LegacyExchange:
-    """An :class:`Exchange`. snapshot: the newest one of this rank."""
+    """An :class:`Exchange`. snapshot: the newest one of this rank. has_begun: the aggregators have its parameters."""
 
-    wants_state = True
+    wants_state = has_old_ranks = True
 
-    def __init__(self, group: Group, tensors: Tensors, wishes: Wishes, codec: str, snapshot: Snapshot | None):
-        self._group, self._found = group, snapshot
+    def __init__(self, group: Group, tensors: Tensors, wishes: Wishes, codec: str, snapshot: Snapshot | None,
+                 has_begun: bool):
+        self._group, self._found, self._has_begun = group, snapshot, has_begun
         self._agreed = Agreed(group, tensors.trained, tensors.averaged,
                               _OUTER_LR if wishes.outer_lr is None else wishes.outer_lr,
                               _OUTER_MOMENTUM if wishes.outer_momentum is None else wishes.outer_momentum, codec)
@@ -82,20 +82,16 @@ class LegacyExchange:
         snapshot, self._found = self._found, None
         if snapshot:
             self.version, self._agreed.state = snapshot.version, snapshot.agreed
-        if self._group.world_size > 1 and not self._catch_up(snapshot, compare_models):
+        elif not self._has_begun:
+            compare_models()
+        if self._group.world_size > 1 and not self._catch_up(snapshot):
             return self._ask()
         return unpack(snapshot.progress) if snapshot else {}
 
-    def _catch_up(self, snapshot: Snapshot | None, compare_models: Callable[[], None]) -> bool:
+    def _catch_up(self, snapshot: Snapshot | None) -> bool:
         """Returns whether this rank has seen the exchanges of the group."""
-        try:
-            missed = self._agreed.fetch(Note(self.version, self.seed), snapshot is not None)
-        except Invalid:
-            compare_models()  # says better what differs
-            raise
+        missed = self._agreed.fetch(Note(self.version, self.seed), snapshot is not None)
         self.version += missed
-        if not snapshot and not self.version and not self._agreed.is_ahead:
-            compare_models()
         self.seed = self._agreed.notes.seed
         if missed or not snapshot and (self.version or self._agreed.is_ahead):
             return False
