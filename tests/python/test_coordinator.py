@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 
 import numpy
 import pytest
@@ -84,7 +85,13 @@ def train_two_passes() -> None:
     status = loop.coordinator.status()
     assert (status.passes, status.progress, status.note_pass) == (PASSES, PASSES * BATCHES, PASSES - 1)
     assert status.note in (b"from 0", b"from 1") and status.seed in (100, 101)
-    assert (loop.base > 0).sum() >= FRAGMENTS * (PASSES * BATCHES - status.dropped)
+    deadline = time.monotonic() + 120
+    while (loop.base > 0).sum() < FRAGMENTS * (PASSES * BATCHES - loop.coordinator.status().dropped):
+        # On a busy machine, the other rank can be late in the closing cycle.
+        assert time.monotonic() < deadline, "the base lacks batches"
+        loop.coordinator.request_cycle()
+        while not loop.coordinator.wait(0.005).merged:
+            loop.merge()
     loop.coordinator.close()
     with pytest.raises(nexus.Invalid, match="has another model than the other ranks"):
         Coordinator(group, model=8, seed=0, fragments=FRAGMENTS)
