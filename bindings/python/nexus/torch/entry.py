@@ -11,6 +11,7 @@ from torch.utils.data import DataLoader
 from nexus.errors import Invalid
 from nexus.group import CODECS, choose, in_job, join
 from nexus.torch import elastic, trainers
+from nexus.torch.alone import LoopRun, TrainerRun
 from nexus.torch.learner import Learner, Options
 from nexus.torch.loops import LoaderLoop, StepLoop
 from nexus.torch.messages import show_log
@@ -89,7 +90,7 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
     choose("codec", CODECS, codec)
     choose("buffers", ("mean", "local"), buffers)
     if not in_job():
-        return Run([] if trainer else models)
+        return TrainerRun(model) if trainer else LoopRun(models, optimizers, loader)
     if _learners:
         raise Invalid("diloco was called before: pass models and optimizers that train together as lists")
     show_log()

@@ -65,6 +65,17 @@ def _samplers(loader: Any) -> Iterator[Any]:
         sampler = getattr(sampler, "batch_sampler", getattr(sampler, "sampler", None))
 
 
+def replace_iteration(loader: Any, iterate: Callable[[Any], Iterator[Any]]) -> None:
+    """Lets a loop over the loader call a function with it. Only a subclass can change what a for loop calls, and
+    Accelerate hides the attribute ``__class__``."""
+    def method(self: Any) -> Iterator[Any]:
+        return iterate(self)
+
+    kind = type(loader)
+    watched = type(kind.__name__, (kind,), {"__iter__": method, "__module__": kind.__module__})
+    vars(object)["__class__"].__set__(loader, watched)
+
+
 def can_divide(loader: Any) -> bool:
     """Returns whether the loader has a sampler with a length."""
     if not hasattr(loader, "batch_sampler") or isinstance(loader.dataset, IterableDataset):
