@@ -160,6 +160,19 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
     assert (torch.load(path), best, bad) == (("better", 0.2, 1) if has_files else ("newest", 0.3, 1))
 
 
+def test_outside_a_job_a_run_counts_its_steps_and_batches():
+    model, optimizer, loader = make()
+    run = nexus.torch.diloco(model, optimizer, loader)
+    assert len(list(loader)) == len(loader) == BATCHES  # a test
+    while run.progress < 40:
+        for index, _ in enumerate(loader):
+            if index % 2:
+                optimizer.step()
+            if run.progress >= 40:
+                break
+    assert (run.progress, run.steps) == (40, 20)
+
+
 # ---- scripts -------------------------------------------------------------------------------------------------
 
 
@@ -331,19 +344,14 @@ def test_nobody_waits_for_a_slow_rank(cluster, tmp_path, accumulation, workers):
 def stroll(folder, moment):
     """The training is slow until the test has seen enough."""
     if isinstance(moment, tuple) and not Path(folder, "hurry").exists():
-        time.sleep(0.1)
-
-
-def workers_of(cluster, job):
-    tasks = json.loads(cluster.nexus("job", "show", job, "--json"))["tasks"]
-    return [task["runs"][-1]["worker_name"] for task in tasks if task.get("runs")]
+        time.sleep(0.2)
 
 
 @nightly
 def test_the_job_grows_with_a_worker_and_a_drained_rank_sends_what_it_has_learned(cluster, tmp_path):
     cluster.nexus("worker", "drain", "w2")
     try:
-        job = submit(cluster, train, str(tmp_path), "stroll", 60, resources={"cpu": 3}, stop={"grace": "60s"})
+        job = submit(cluster, train, str(tmp_path), "stroll", 30, resources={"cpu": 3}, stop={"grace": "60s"})
         cluster.wait_for(job, 0, "tested 0")
         cluster.nexus("worker", "undrain", "w2")
         cluster.wait_for(job, 1, "step [")
@@ -353,8 +361,32 @@ def test_the_job_grows_with_a_worker_and_a_drained_rank_sends_what_it_has_learne
         logs = finish(cluster, job, attempts=1)
     finally:
         cluster.nexus("worker", "undrain", "w2")
-    check_samples(logs, 60, repeats=4)
+    check_samples(logs, 30, repeats=4)
     check_schedule(logs)
+
+
+def loss_of_all(folder, moment):
+    """The model is lost twice: in the pass of the last checkpoint, and then after it."""
+    if ATTEMPT or moment not in ((1, 20), (3, 2)) or Path(folder, str(moment)).exists():
+        time.sleep(0.1 if isinstance(moment, tuple) and moment[0] == 1 and not ATTEMPT else 0)
+        return
+    mark(folder, str(moment))
+    run = nexus.torch.entry._learners[0]
+    if moment == (1, 20):
+        run.merge()
+        run._timeline.save(run.update())
+        run._timeline.checkpoint.is_due = lambda: False
+    run.coordinator.report_lost()
+
+
+@nightly
+def test_after_the_loss_of_the_model_the_training_continues_from_a_checkpoint(cluster, tmp_path):
+    logs = finish(cluster, submit(cluster, train, str(tmp_path), "loss_of_all", ranks=(1, 1)), ranks=1)
+    assert logs[0, 0].count("continues from the checkpoint") == 2 and "the rank must start again" in logs[0, 0], logs
+    assert steps(logs[0, 1])[0][0] == 1 and lines(logs[0, 1], "final")[0].endswith(f" {6 * BATCHES} 6"), logs
+    check_samples(logs, 6, repeats=3 * BATCHES)
+    check_schedule({key: text for key, text in logs.items() if key[1]})
+    assert f"has trained {6 * BATCHES} batches" in logs[0, 1]
 
 
 def limited(folder, how):
@@ -417,7 +449,7 @@ def test_a_late_rank_does_not_prolong_a_loop_over_steps(cluster, tmp_path, how):
     assert 50 <= len(late) <= 130 and 170 <= late[-1] <= 230 and len(last) <= 40, logs
     for key in ((1, 0), (0, 1)):
         model, average = json.loads(lines(logs[key], "result")[0])
-        assert model < 0.05 and (average < 0.1 or how == "progress"), logs
+        assert model < 0.05 and average < 0.1, logs
 
 
 def refused(how):

@@ -37,7 +37,7 @@ class Epoch:
 
     def __init__(self, learner: Learner, batches: Batches | StreamBatches, number: int, size: int):
         self._learner, self._size = learner, size
-        is_new = learner.returning or not learner.timeline
+        is_new = learner.returning or not learner.rates.batches
         self.current = Pass(learner, batches, number)
         self.current.open()
         self.joined = learner.status.progress if is_new and not learner.returning else None

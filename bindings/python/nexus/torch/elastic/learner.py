@@ -13,6 +13,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from itertools import groupby
 from typing import Any, NoReturn
@@ -40,6 +41,7 @@ from nexus.torch.weights import Loads, differ, sample
 
 #: So many steps may happen without a batch of the loader.
 _STEPS_OUTSIDE_MAX = 20
+_AGE_MAX = 2  # cycles
 
 
 class Learner(JobRun):
@@ -47,6 +49,7 @@ class Learner(JobRun):
 
     status: of the coordinator, as last seen. note: the newest one in it.
     total: the batches of the whole training, if a trainer tells them.
+    is_finished: the script may do with its model what it wants.
     has_batch: the loop has a batch. seed: of the order of the data, if this rank founds the timeline.
     on_position: is called with "steps" or "progress" before the script reads that. replayed: the progress that a
     replaying script sees. on_step: is called before each step. on_stepped: after the step of the last optimizer.
@@ -67,18 +70,19 @@ class Learner(JobRun):
         self.has_stepped = False  # in the present batch
         self._options, self._seed = options, torch.initial_seed()
         self.seed = self._seed & 0xffffff
-        self._wishes = recipe.Wishes(options.every, None, options.outer_lr, options.outer_momentum)
+        self._wishes = replace(options.wishes, overlap=None)
         self._described: recipe.Choice | None = None
         self._proposed = -1  # for this cycle
+        self._entered = 0  # in this cycle
         self._note_of = (0, -1)  # timeline and pass
         self._pending: list[Lease | None] = []  # batches whose gradients wait for a step
         self._trained = self._steps_outside = 0
         self._step_seconds: deque[float] = deque(maxlen=15)
         self._batch_began: float | None = None
         self._common: torch.Tensor | None = None  # a sample of the weights, as the last pass has left them
-        self._has_joined = self._trains = self._unmerged = self.has_batch = self._drained = self._finished = False
+        self._has_joined = self._trains = self._unmerged = self.has_batch = self._drained = self.is_finished = False
         self._error: BaseException | None = None  # that the script has not got yet
-        self._stop = StopSignal(lambda: self._unmerged)
+        self.stop_signal = StopSignal(lambda: self._unmerged)
 
     # ---- what the script sees ----------------------------------------------------------------------
 
@@ -102,20 +106,19 @@ class Learner(JobRun):
 
     @property
     def stopping(self) -> bool:
-        return self._stop.has_come or self.group.stopping
+        return self.stop_signal.has_come or self.group.stopping
 
     def report(self, **values: float) -> None:
         if not self.returning:
             self.group.report(self.status.progress if self.timeline else 0, **values)
 
     def step(self) -> None:
-        self.before_step(None)
-        self.after_step()
-        self.on_stepped()
+        self._before_step(None)
+        self._after_step(True)
 
     def merge(self) -> None:
         self.raise_postponed()
-        if self._unmerged and not self._finished:
+        if self._unmerged and not self.is_finished:
             self.settle(request=True)
 
     def finish(self) -> None:
@@ -161,10 +164,10 @@ class Learner(JobRun):
         if self.returning:
             self.replay.spare_files()
         for optimizer in optimizers:
-            call_after_step(optimizer, partial(self._after_step_of, optimizer is optimizers[-1]),
-                            partial(self.before_step, optimizer))
+            call_after_step(optimizer, partial(self._after_step, optimizer is optimizers[-1]),
+                            partial(self._before_step, optimizer))
         self._seed_generators()
-        ending.call_at_exit(self.group, self._finish_at_exit)
+        ending.call_at_exit(self.group, self._finish_at_exit, self._clean_up)
         atexit.register(self._drain_at_exit, os.getpid())
 
     def _seed_generators(self) -> None:
@@ -183,6 +186,7 @@ class Learner(JobRun):
             return False
         self._tensors.refresh(self._models, self.holders.optimizers)
         before = sample(self._tensors.trained.values())
+        self._entered = self.coordinator.status().cycle
         self._merger.timeline = self._timeline.enter()
         self.status, self._trains, self._proposed = self.coordinator.status(), False, -1
         self._pending, self._unmerged = [], False
@@ -201,6 +205,13 @@ class Learner(JobRun):
             self._trains = True
             self.coordinator.train(True)
             self._propose()
+
+    def catch_up(self) -> None:
+        """The same, for a rank that will train now. Its base has aged while it was read, and while the script replayed
+        passes, so the aggregators might reject what it learns first."""
+        if not self._trains and self.update().cycle > self._entered + _AGE_MAX:
+            self.settle(request=True)
+        self.train()
 
     def arrive(self, note: Note | None) -> None:
         """The script is where the group is. note: whose variables it gets."""
@@ -231,7 +242,7 @@ class Learner(JobRun):
     def require_timeline(self, timeline: int) -> None:
         """Raises :class:`Unavailable` if there is a newer one. The script cannot go back, but the next attempt can."""
         if self.timeline != timeline:
-            self._finished = True
+            self.is_finished = True
             raise Unavailable(f"the group has returned to a checkpoint, and the script of rank {self.rank} is further: "
                               "the rank must start again")
 
@@ -285,7 +296,9 @@ class Learner(JobRun):
     def leave_batch(self) -> None:
         self.has_batch, self._batch_began = False, None
 
-    def before_step(self, optimizer: Any) -> None:
+    def _before_step(self, optimizer: Any) -> None:
+        if self.is_finished:
+            return
         self.raise_postponed()
         self.on_step()
         if not self.has_batch:
@@ -305,18 +318,17 @@ class Learner(JobRun):
             self._refuse_weights()
         self.rates.before_step(optimizer)
 
-    def after_step(self) -> None:
+    def _after_step(self, is_last: bool) -> None:
+        """is_last: of the optimizers."""
+        if self.is_finished:
+            return
         self.rates.after_step()
         self.has_stepped = True
         if not self.rates.is_void and self.timeline:
             self.report_trained()
-            self.status = self.coordinator.status()
-            self._common = None
-
-    def _after_step_of(self, is_last: bool) -> None:
-        self.after_step()
+            self.status, self._common = self.coordinator.status(), None
+            self.own_steps += is_last
         if is_last:
-            self.own_steps += not self.rates.is_void
             self.on_stepped()
 
     def report_trained(self) -> None:
@@ -367,11 +379,13 @@ class Learner(JobRun):
                 return  # the base must stand still
             timeline.save(status)
         self._propose()
+        cycle_end = sum(merger.sends) + len(merger.sends)  # faster ranks may open rounds without end
         merger.start()
         while merger.must_wait:
             merger.wait()
             merger.collect()
-            merger.start()
+            if sum(merger.sends) < cycle_end:
+                merger.start()
 
     def _pause(self, wait: Waiting) -> None:
         if self._merger.is_idle:
@@ -395,7 +409,10 @@ class Learner(JobRun):
         situation = recipe.Situation(status.progress / ranks, total and total / ranks, ranks, *seconds,
                                      len(self._merger.sends))
         choice = recipe.choose(self._wishes, situation)
-        waits = self._wishes.every is None and not choice.overlap and choice.every < recipe.INTERVALS[0]
+        # Ranks wait only during the start. Later, exchanges without overlap are so short that they may run in the background.
+        is_start = choice.every < recipe.INTERVALS[0] or seconds[1] > recipe.WAITING_MAX * choice.every * seconds[0]
+        waits = self._wishes.every is None and not choice.overlap and is_start
+        choice = replace(choice, overlap=0 if waits else max(choice.overlap, 1))
         self.coordinator.propose(Pace(choice.every, waits, choice.outer_lr, choice.outer_momentum))
         if status.is_leader and (line := recipe.describe(choice, self._described, situation)):
             self._described = choice
@@ -406,6 +423,8 @@ class Learner(JobRun):
 
         request: opens a cycle for that. A rank that has not taken part always does: its base may be old.
         """
+        if self._loads and self._unmerged:
+            self._refuse_weights()
         if request or not self._trains:
             self.train()
             self.coordinator.request_cycle()
@@ -422,7 +441,7 @@ class Learner(JobRun):
         if self._timeline.is_unsaved(self.update()) and self._timeline.checkpoint.is_due():
             self._timeline.save(self.status)
         if not self._drained:
-            self._stop.obey()
+            self.stop_signal.obey()
 
     def write_model(self) -> None:
         self._land()
@@ -452,29 +471,29 @@ class Learner(JobRun):
             log.info("rank %d stops, and has sent all that it has learned", self.rank)
             if self._timeline.is_unsaved(self.status):
                 self._timeline.save(self.status)
-        if self._stop.is_fatal:
+        if self.stop_signal.is_fatal:
             self.coordinator.close()
-            self._stop.obey()
+            self.stop_signal.obey()
 
     def _drain_at_exit(self, process: int) -> None:
         """The stop signal also ends the workers of a loader, and that ends the script with an exception."""
-        if process == os.getpid() and self.stopping and not self._finished:
+        if process == os.getpid() and self.stopping and not self.is_finished:
             with suppress(Error):
                 self._drain()
 
     def _finish_at_exit(self) -> None:
         if self._error:
             raise Invalid(f"the last exchange has failed: {self._error!r}")
-        if self._unmerged and not self._finished and not self._loads:
+        if self._unmerged and not self.is_finished and not self._loads:
             log.warning("the script has ended between two exchanges, so the model that it has saved lacks the last steps "
                         "of other ranks: call run.merge() before the model is saved")
             self.merge()
         self._end()
 
     def _end(self) -> None:
-        if self._finished or self.stopping:
+        if self.is_finished or self.stopping:
             return
-        self._finished = True
+        self.is_finished = True
         status = self.status = self.coordinator.status()
         if status.note:
             Note.decode(status.note)
@@ -483,7 +502,9 @@ class Learner(JobRun):
                           "where the group is. With gang.elastic a script must not skip epochs to resume, and must not "
                           "stop early while run.replaying is true")
         self._land()
-        self.coordinator.close()
-        self._timeline.checkpoint.remove()
         log.info("the group has trained %d batches, and rank %d has trained %d since it started. %d batches were trained "
                  "twice, and %d were dropped", status.progress, self.rank, self._trained, status.repeated, status.dropped)
+
+    def _clean_up(self) -> None:
+        self.coordinator.close()
+        self._timeline.checkpoint.remove()

@@ -29,16 +29,6 @@ def _nothing() -> None:
     pass
 
 
-def replace_iteration(loader: Any, iterate: Callable[[Any], Iterator[Any]]) -> None:
-    """Only a subclass can change what a for loop calls. Accelerate hides the attribute ``__class__``."""
-    def method(self: Any) -> Iterator[Any]:
-        return iterate(self)
-
-    kind = type(loader)
-    watched = type(kind.__name__, (kind,), {"__iter__": method, "__module__": kind.__module__})
-    vars(object)["__class__"].__set__(loader, watched)
-
-
 class LoaderLoop:
     """A loop over a loader with a sampler.
 
@@ -51,7 +41,7 @@ class LoaderLoop:
         self._learner, self._batches = learner, Batches(loader, learner.world)
         self._lines: set[Any] = set()  # that have trained
         self._pass: Pass | None = None
-        replace_iteration(loader, lambda _: self._iterate())
+        share.replace_iteration(loader, lambda _: self._iterate())
 
     def _find_line(self) -> Any:
         frame: FrameType | None = sys._getframe(1)
@@ -63,6 +53,7 @@ class LoaderLoop:
     def _begin_pass(self, variables: Any) -> tuple[Pass, bool]:
         if self._pass:
             self._pass.close()  # the script has kept its iterator
+        self._learner.stop_signal.install()
         self._pass = Pass(self._learner, self._batches, self._pass.number + 1 if self._pass else 0, variables)
         return self._pass, self._pass.open()
 
@@ -83,7 +74,7 @@ class LoaderLoop:
             own.keep(given, not changed)
 
         try:
-            if line in self._lines:
+            if line in self._lines and not learner.is_finished:
                 own, _ = self._begin_pass(variables)
             else:
                 number, status = self._pass.number + 1 if self._pass else 0, learner.coordinator.status()
@@ -125,7 +116,7 @@ class FreeLoop:
 
     def __init__(self, learner: Learner, loader: Any):
         self._learner, self._has_loader = learner, loader is not None
-        self._number = self._given = self._first_batch = self._timeline = 0
+        self._number = self._given = self._skipped = self._first_batch = self._timeline = 0
         self._has_begun = self._is_in_pass = self._follows = False
         self._due = 0.0  # the next note
         self._start: Note | None = None  # from which the script has got run.steps
@@ -134,7 +125,7 @@ class FreeLoop:
             learner.on_stepped = learner.end_batch
         else:
             check_loader(learner, loader)
-            replace_iteration(loader, partial(self._iterate, type(loader).__iter__))
+            share.replace_iteration(loader, partial(self._iterate, type(loader).__iter__))
 
     @property
     def _is_over(self) -> bool:
@@ -150,17 +141,18 @@ class FreeLoop:
         learner.enter()
         if learner.update().progress:
             learner.settle(request=True)  # the loop may be over, and then the script saves this model
-        learner.arrive(None)
         self._start = learner.note
-        learner.own_steps = learner.note.steps if learner.note else 0
+        learner.replay.begin()
+        learner.arrive(self._start)
 
     def _begin_pass(self) -> None:
         """The first step of a pass shows that it trains."""
         learner, is_first, pending = self._learner, not self._has_begun, self._learner.take_pending()
-        if is_first and not self._has_loader:
+        if not learner.timeline and not self._has_loader:
             learner.replay.begin()
         if learner.timeline and not learner.returning:
             learner.check_weights()
+        learner.stop_signal.install()
         changed = learner.enter()
         learner.update()
         self._has_begun, self._is_in_pass, self._timeline = True, True, self._timeline or learner.timeline
@@ -169,7 +161,7 @@ class FreeLoop:
         else:
             learner.count(pending)
         if not self._is_over:
-            learner.train()
+            learner.catch_up()
             note = self._start or learner.note
             self._continue_at(note if note and note.number == self._number else None, is_first)
 
@@ -179,13 +171,15 @@ class FreeLoop:
         learner.rates.search()
         if note:
             learner.rates.write(note.rates)
+            if (is_first or learner.returning) and note.rank == learner.rank and note.order == self._first_batch != 0:
+                self._skipped = max(note.given - self._given, 0)  # the stream repeats what an earlier attempt has trained
             learner.own_steps, self._given = note.steps, max(self._given, note.given)
             if is_first and note.steps and not (self._start or self._has_loader or note.variables.get("numbers")):
                 log.warning("rank %d joins at step %d, but its loop begins anew: begin it at run.steps", learner.rank,
                             note.steps)
         learner.arrive(note if is_first or learner.returning else None)
         if self._follows:
-            learner.rates.follow(note.progress if note else learner.status.progress)
+            learner.rates.follow(note.progress if note else learner.status.progress if is_first else learner.rates.position)
 
     def _compare_data(self, note: Note) -> None:
         rank = self._learner.rank
@@ -221,7 +215,7 @@ class FreeLoop:
     def _iterate(self, iterate: Callable[[Any], Iterator[Any]], stream: Any) -> Iterator[Any]:
         learner = self._learner
         learner.raise_postponed()
-        if self._is_in_pass and not torch.is_grad_enabled():  # a test within the pass
+        if learner.is_finished or self._is_in_pass and not torch.is_grad_enabled():  # the second: a test within the pass
             yield from iterate(stream)
             return
         self._end_pass()
@@ -229,9 +223,12 @@ class FreeLoop:
             learner.replay.begin()
         if hasattr(stream, "iteration"):  # Accelerate passes it on to data that shuffles itself
             stream.set_epoch(hash((self._number, learner.rank, learner.attempt)) % 2**31)
-        self._given, length = 0, share.find_length(stream)
+        self._given, self._skipped, length = 0, 0, share.find_length(stream)
         try:
             for batch in iterate(stream):
+                if self._skipped:
+                    self._skipped -= 1
+                    continue
                 if not self._given:
                     self._first_batch = share.identify(batch)
                 self._given += 1

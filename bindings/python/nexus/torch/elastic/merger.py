@@ -26,6 +26,10 @@ class _Flight:
     round: Round
     began: float
     parts: list[tuple[Fragment, torch.Tensor, Any]]
+    ended: float = 0.0  # the rank itself notices that only after its next step
+
+    def end(self, _: Any) -> None:
+        self.ended = time.monotonic()
 
 
 class Merger:
@@ -52,8 +56,9 @@ class Merger:
 
     @property
     def exchange_seconds(self) -> float:
-        """The time of all exchanges of a cycle; 0: unknown. The shortest recent one has waited least for other ranks."""
-        return min(self._seconds, default=0.0) * len(self.sends)
+        """The time of all exchanges of a cycle; 0: unknown. The shortest recent one has waited least for other ranks.
+        The first one opens connections."""
+        return min(self._seconds) * len(self.sends) if len(self._seconds) > 1 else 0.0
 
     def start(self) -> None:
         """Sends the fragments of open rounds, as far as buffers are free."""
@@ -70,12 +75,14 @@ class Merger:
                 flight.parts.append((fragment, sent, self._group.merge(
                     fragment.base, sent, name=fragment.name, learning_rate=rate, momentum=momentum, weight=weight,
                     codec=codec, timeline=self.timeline, round=round.number, grace=round.grace, expected=round.expected)))
+            if not round.waits:
+                flight.parts[0][2].add_done_callback(flight.end)
 
     def collect(self) -> None:
         """Gives the model the results that have arrived."""
         for flight in [one for one in self._flights if all(call.done() for _, _, call in one.parts)]:
             results = [call.wait() for _, _, call in flight.parts]
-            self._seconds.append(time.monotonic() - flight.began)
+            self._seconds.append((flight.ended or time.monotonic()) - flight.began)
             self._flights.remove(flight)
             for fragment, sent, _ in flight.parts:
                 self._fragments.apply(fragment, sent)

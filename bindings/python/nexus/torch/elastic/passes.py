@@ -87,7 +87,7 @@ class Pass:
             self._own = Note(self.number, learner.status.progress, learner.own_steps, learner.rates.read(),
                              self._variables or {}, batches.identity, order)
         if not self.is_over:
-            learner.train()
+            learner.catch_up()
             learner.coordinator.begin_pass(self.number, len(batches), self._own.encode())
             learner.wait_until(lambda status: status.note_pass >= self.number, "the coordinator has not begun the pass")
 

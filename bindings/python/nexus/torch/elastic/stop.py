@@ -8,6 +8,7 @@ import sys
 import threading
 from collections.abc import Callable
 from types import FrameType
+from typing import Any
 
 
 class StopSignal:
@@ -19,16 +20,27 @@ class StopSignal:
     def __init__(self, has_work: Callable[[], bool]):
         self.has_come = False
         self._has_work, self._process = has_work, os.getpid()
-        self._former = signal.getsignal(signal.SIGTERM)
-        if self._former not in (signal.SIG_IGN, None) and threading.current_thread() is threading.main_thread():
-            signal.signal(signal.SIGTERM, self._handle)
+        self._former: Any = None
+        self._is_handling = False
+        self.install()
+
+    def install(self) -> None:
+        """Call it again if the script may have set a handler: its ``break`` after the signal must not end the pass."""
+        present = signal.getsignal(signal.SIGTERM)
+        if present not in (signal.SIG_IGN, None, self._handle) and threading.current_thread() is threading.main_thread():
+            self._former = signal.signal(signal.SIGTERM, self._handle)
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
         self.has_come = True
-        if callable(self._former):
-            self._former(number, frame)
-        elif os.getpid() != self._process or not self._has_work():
-            self.obey()
+        if not callable(self._former):
+            if os.getpid() != self._process or not self._has_work():
+                self.obey()
+        elif not self._is_handling:  # the script's handler may call the one before it
+            self._is_handling = True
+            try:
+                self._former(number, frame)
+            finally:
+                self._is_handling = False
 
     @property
     def is_fatal(self) -> bool:

@@ -1,0 +1,209 @@
+"""Trainers in elastic jobs: their steps, schedules, tests and checkpoints follow the progress of the group."""
+
+import json
+import time
+from collections import Counter
+from pathlib import Path
+
+import pytest
+import torch
+from test_assumptions import INPUTS, RANK, loss, make, show
+from test_elastic import ATTEMPT, NUMBERED, TARGETS, die, finish, linear, lines, mark, submit, wait_for
+from test_trainers import needs
+from torch.utils.data import DataLoader, IterableDataset
+
+import nexus.torch
+
+EPOCHS, ACCUMULATION = 4, 3
+STEPS = 22  # of an epoch: 64 batches
+
+
+class Story:
+    """Rank 1 joins in the second epoch, and trains beside rank 0. That is killed, and returns after the end."""
+
+    def __init__(self, folder, how):
+        self.folder, self.is_alone, self.steps, self.samples = folder, how == "alone", 0, []
+
+    def begin(self):
+        if RANK or ATTEMPT:
+            wait_for(self.folder, "middle" if RANK else "finished")
+
+    def step(self, step, trains, rate):
+        """The optimizer is about to make a step."""
+        samples, self.samples = self.samples, []
+        if not trains:
+            return
+        print("step", json.dumps([step, rate, samples]))
+        self.steps += 1
+        if self.is_alone:
+            return
+        time.sleep(0.05)
+        if RANK:
+            mark(self.folder, "joined")
+            if step > 45:
+                wait_for(self.folder, "killed")
+        elif self.steps == 27:
+            mark(self.folder, "middle")
+            wait_for(self.folder, "joined")
+        elif step > 55:
+            mark(self.folder, "killed")
+            die()
+
+    def end(self, model, *more):
+        print("result", json.dumps([float(loss(model.eval(), INPUTS, TARGETS)), *more]))
+        show(model)
+        mark(self.folder, "finished")
+
+
+class Stream(IterableDataset):
+    def __init__(self, samples):
+        self.samples = samples
+
+    def __iter__(self):
+        return iter(self.samples)
+
+
+def hugging_face(folder, how):
+    import transformers
+
+    story = Story(folder, how)
+
+    class Model(torch.nn.Module):
+        def __init__(self):
+            super().__init__()
+            self.net = make()[0]
+
+        def forward(self, x, labels, numbers):
+            story.samples += numbers.tolist() if self.training else []
+            return {"loss": loss(self.net, x, labels)}
+
+    class Watcher(transformers.TrainerCallback):
+        def on_optimizer_step(self, args, state, control, model, optimizer, **_):
+            story.step(state.global_step, next(model.parameters()).grad is not None, optimizer.param_groups[0]["lr"])
+
+    samples = [{"x": x, "labels": y, "numbers": number} for x, y, number in NUMBERED]
+    arguments = transformers.TrainingArguments(
+        f"{folder}/trainer", per_device_train_batch_size=4, gradient_accumulation_steps=ACCUMULATION, learning_rate=0.01,
+        num_train_epochs=EPOCHS, max_steps={"stream": 80, "steps": 80}.get(how, -1), logging_steps=5, save_steps=20,
+        eval_strategy="steps" if how == "steps" else "epoch", eval_steps=16, disable_tqdm=True, use_cpu=True)
+    trainer = transformers.Trainer(Model(), arguments, train_dataset=Stream(samples) if how == "stream" else samples,
+                                   eval_dataset=samples[:32], callbacks=[Watcher()])
+    story.begin()
+    nexus.torch.diloco(trainer, every=4)
+    trainer.train()
+    history = trainer.state.log_history
+    assert all(0 < one["loss"] < 3 for one in history if "loss" in one), history
+    story.end(trainer.model.net, trainer.state.global_step, [one["step"] for one in history if "eval_loss" in one],
+              sorted(int(path.name.split("-")[1]) for path in Path(folder).glob("trainer/checkpoint-*")))
+
+
+def lightning(folder, how):
+    import lightning
+
+    story, tested = Story(folder, how), []
+
+    class Module(lightning.LightningModule):
+        def __init__(self):
+            super().__init__()
+            self.net = make()[0]
+
+        def training_step(self, batch, number):
+            story.samples += batch[2].tolist()
+            return loss(self.net, *batch[:2])
+
+        def on_before_optimizer_step(self, optimizer):
+            story.step(self.global_step, next(self.parameters()).grad is not None, self.lr_schedulers()[0].get_last_lr()[0])
+
+        def validation_step(self, batch, number):
+            self.log("val/loss", loss(self.net, *batch[:2]))
+            tested.extend([] if trainer.sanity_checking else [self.global_step])
+
+        def configure_optimizers(self):
+            optimizer = torch.optim.AdamW(self.parameters(), 0.01)
+            return [optimizer], [{"scheduler": linear(optimizer, trainer.estimated_stepping_batches), "interval": "step"},
+                                 torch.optim.lr_scheduler.StepLR(optimizer, 1, 1.0)]
+
+    saver = lightning.pytorch.callbacks.ModelCheckpoint(f"{folder}/lightning", "{step}", save_top_k=-1, every_n_train_steps=20)
+    limits = {"max_steps": 80} if how in ("stream", "steps") else {"max_epochs": EPOCHS}
+    module = Module()
+    trainer = lightning.Trainer(**limits, accumulate_grad_batches=ACCUMULATION, accelerator="cpu", logger=False,
+                                enable_progress_bar=False, enable_model_summary=False, callbacks=[saver])
+    story.begin()
+    nexus.torch.diloco(trainer, every=4)
+    loader = DataLoader(Stream(NUMBERED), 4) if how == "stream" else DataLoader(NUMBERED, 4, shuffle=True)
+    trainer.fit(module, loader, DataLoader(NUMBERED, 256))
+    assert how in ("stream", "steps") or module.lr_schedulers()[1].last_epoch == trainer.current_epoch == EPOCHS
+    saved = {int(path.stem.split("=")[1].split("-")[0]) for path in Path(folder).glob("lightning/*")}
+    story.end(module.net, trainer.global_step, tested, sorted(saved))
+
+
+def accelerate(folder, how):
+    import accelerate
+
+    story, accelerator = Story(folder, how), accelerate.Accelerator(cpu=True, gradient_accumulation_steps=ACCUMULATION)
+    model, optimizer, _ = make()
+    model, optimizer, loader = accelerator.prepare(model, optimizer, DataLoader(NUMBERED, 4, shuffle=True))
+    story.begin()
+    nexus.torch.diloco(model, optimizer, loader, every=12)
+    scheduler = accelerator.prepare(linear(optimizer, EPOCHS * STEPS))
+    for _ in range(EPOCHS):
+        for x, y, numbers in loader:
+            with accelerator.accumulate(model):
+                story.samples += numbers.tolist()
+                accelerator.backward(loss(model, x, y))
+                optimizer.step()
+                if accelerator.sync_gradients:
+                    story.step(scheduler.scheduler.last_epoch, next(model.parameters()).grad is not None,
+                               scheduler.get_last_lr()[0])
+                scheduler.step()
+                optimizer.zero_grad()
+    story.end(model, scheduler.scheduler.last_epoch, [], [])
+
+
+TRAINERS = [pytest.param(hugging_face, marks=needs("transformers")), pytest.param(lightning, marks=needs("lightning"))]
+ACCELERATE = pytest.param(accelerate, marks=needs("accelerate"))
+
+
+def read(text, word):
+    return [json.loads(line) for line in lines(text, word)]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("function", [*TRAINERS, ACCELERATE])
+def test_one_rank_trains_as_without_nexus(cluster, tmp_path, function):
+    text = finish(cluster, submit(cluster, function, str(tmp_path), "alone", ranks=(1, 1)))[0, 0]
+    steps, total = read(text, "step"), EPOCHS * STEPS
+    assert [step for step, *_ in steps] == list(range(total))
+    assert [rate for _, rate, _ in steps] == pytest.approx([0.01 * (1 - step / total) for step in range(total)])
+    assert Counter(sample for *_, samples in steps for sample in samples) == dict.fromkeys(range(len(INPUTS)), EPOCHS)
+    _, step, tested, saved = read(text, "result")[0]
+    assert step == total and (function is accelerate or tested == [22, 44, 66, 88] and saved[:4] == [20, 40, 60, 80])
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("how", ["epochs", "steps", "stream"])
+@pytest.mark.parametrize("function", TRAINERS)
+def test_ranks_join_and_leave(cluster, tmp_path, function, how):
+    logs = finish(cluster, submit(cluster, function, str(tmp_path), how))
+    total = EPOCHS * STEPS if how == "epochs" else 80
+    steps = read(logs[0, 0], "step") + read(logs[1, 0], "step")
+    assert total <= len(steps) <= total + 15 and not read(logs[0, 1], "step"), logs
+    assert all(abs(rate - 0.01 * (1 - step / total)) < 0.001 for step, rate, _ in steps[:27] + steps[-15:]), steps
+    assert len({sample for *_, samples in steps for sample in samples}) == len(INPUTS)
+    assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final")
+    (error, step, tested, _), (_, last, _, saved) = read(logs[1, 0], "result")[0], read(logs[0, 1], "result")[0]
+    assert error < 0.1 and step == last == total and saved[:2] == [20, 40], logs
+    assert function is lightning or saved[-1] == total
+    if how == "epochs":
+        assert len(tested) == 3 and tested[-1] == total, tested
+    elif function is hugging_face and how == "steps":
+        assert tested[-3:] == [48, 64, 80], tested
+
+
+@pytest.mark.nightly
+@needs("accelerate")
+def test_ranks_with_accelerate_join_and_leave(cluster, tmp_path):
+    logs = finish(cluster, submit(cluster, accelerate, str(tmp_path), "epochs"))
+    assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final")
+    error, step, *_ = read(logs[1, 0], "result")[0]
+    assert error < 0.1 and abs(step - EPOCHS * STEPS) <= EPOCHS, logs
