@@ -156,6 +156,9 @@ add_custom_target (accuracy_bench)
 add_dependencies (accuracy_bench nexus-fashion-mnist)
 add_dependencies (accuracy_bench wan_emulator)
 
+add_custom_target (diloco_bench)
+add_dependencies (diloco_bench wan_emulator)
+
 # aggregation_bench.py runs ranks of several systems: a program for each. Those whose packages are missing are
 # left out.
 add_custom_target (aggregation_bench)
