@@ -1,0 +1,53 @@
+#!/usr/bin/env bash
+# `nexus job show`, `nexus job top` and the dashboard show the size of an elastic job, who came and went, and the shares
+# of its ranks. All vacant ranks take one line.
+# shellcheck source=tests/topologies/lib.sh
+. "$(dirname "$0")/lib.sh"
+start_cluster --masters 1 --workers 3 --sites 1 --cpu 1 >/dev/null
+cd "$work"
+cat >rank.py <<'PY'
+import os, sys, time, nexus
+from nexus.elastic import Coordinator
+group = nexus.join()
+coordinator = Coordinator(group, model=1, seed=1, fragments=1)
+while not (status := coordinator.wait(1)).timeline:
+    if status.is_founder:
+        coordinator.begin_timeline(None)
+        coordinator.publish_timeline()
+coordinator.train(True)
+coordinator.trained(None, 100 * (group.rank + 1))
+while not os.path.exists(sys.argv[1]) and not group.stopping:
+    time.sleep(0.1)
+    if group.rank == 0 and os.path.exists(sys.argv[1] + "-soon"):
+        coordinator.trained(None)
+coordinator.close()
+sys.exit(group.stopping)
+PY
+job=$("$nexus" job submit rank.py --ranks 2:200 --cpu 1 -- "$work/end")
+shows() { expect 0 "$2" "$nexus" job "$1" "$job"; }
+until_true 60 "three ranks have trained" shows show "^Shares of 600 batches"
+shows show "^Size +3 of 2 to 200 ranks$"
+shows top "^$job running, 3 of 2 to 200 ranks"
+expect 0 " 2 to 200 " "$nexus" job list
+"$nexus" job metrics "$job" --json | (! grep batches) || fail "the counts are listed as metrics"
+
+worker=$("$nexus" job top "$job" | awk '/^ +2 .* 50.0 % +300 / { print $2 }')
+"$nexus" worker drain "$worker" >/dev/null
+until_true 60 "rank 2 has left" shows show "^  and 198 vacant$"
+for view in show top; do
+    shows $view "^ +2 +$worker +50.0 % +300 +-$"
+    shows $view ":[0-9]{2} +2 +joined +worker $worker"
+    shows $view ":[0-9]{2} +2 +left +worker $worker.*; 2 ranks run$"
+    [ "$("$nexus" job $view "$job" | wc -l)" -lt 100 ] || fail "job $view is too long"
+done
+
+chromium=$(command -v chromium || command -v google-chrome || true)
+if [ -n "$chromium" ] && grep -q NEXUS_DASHBOARD "$build/build.ninja"; then
+    node "$root/tests/topologies/elastic_views.mjs" "$chromium" "$nexus" "$job"
+fi
+
+touch end-soon
+until_true 60 "the speed" shows top "^Rank 0 trains [0-9.]+ batches a second\.$"
+touch end
+"$nexus" job watch "$job" >/dev/null
+shows show "^ +2 +$worker +[0-9.]+ % +300$"
