@@ -37,4 +37,4 @@ typedef struct {
     const void *owner;
 } task_files_args_t;
 
-extern const behaviour_t task_files_behaviour; /* "chunks" */
+extern const behaviour_t task_files_behaviour;

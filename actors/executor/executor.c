@@ -18,7 +18,7 @@ enum {
     START_TIMEOUT_MS = 60000,
     KILL_TIMEOUT_MS = 10000,
     PREPARER_GRACE_MS = 2000, /* it has nothing to save */
-    /*  Only requests need a limit: "chunks" itself ends a fetch that makes no progress, and outputs
+    /*  Only requests need a limit: "task_files" itself ends a fetch that makes no progress, and outputs
         wait for masters that are away. */
     FILES_TIMEOUT_MS = 7 * 24 * 3600000,
     OUTPUTS_TIMEOUT_MS = FILES_TIMEOUT_MS,
@@ -250,7 +250,7 @@ static uint64_t sum_copies (const task_order_t *order)
 
 static void ask_for_files (context_t *ctx, run_t *run, const task_order_t *order)
 {
-    address_t chunks = address_local ("chunks", 0);
+    address_t files = address_local ("task_files", 0);
     bundle_unpack_t unpack = {.bundle = order->spec.bundle,
                               .job_id = order->job_id,
                               .rank = order->rank,
@@ -267,7 +267,7 @@ static void ask_for_files (context_t *ctx, run_t *run, const task_order_t *order
     }
     run->asked_copies = sum_copies (order);
     run->files_request =
-        context_request (ctx, &chunks, &bundle_unpack_record, &unpack, FILES_TIMEOUT_MS);
+        context_request (ctx, &files, &bundle_unpack_record, &unpack, FILES_TIMEOUT_MS);
 }
 
 static void begin (executor_t *self, context_t *ctx, run_t *run, const task_order_t *order)
@@ -414,8 +414,8 @@ static void copy_later (context_t *ctx, const run_t *run, int64_t delay_ns)
 /*  Copies the newest checkpoint to the masters, if there is a new one. Returns the request. */
 static uint64_t ask_to_copy (context_t *ctx, const run_t *run, int64_t timeout_ms)
 {
-    address_t chunks = address_local ("chunks", 0);
-    return context_request (ctx, &chunks, &bundle_pack_record, &run->copies, timeout_ms);
+    address_t files = address_local ("task_files", 0);
+    return context_request (ctx, &files, &bundle_pack_record, &run->copies, timeout_ms);
 }
 
 /*  Looks again later. A pause that is as long as the last copy took leaves half of the bandwidth to
@@ -561,11 +561,11 @@ static void store_outputs (executor_t *self, context_t *ctx, run_t *run, const c
         end_run (self, ctx, run, reason);
         return;
     }
-    address_t chunks = address_local ("chunks", 0);
+    address_t files = address_local ("task_files", 0);
     set_phase (self, run, TASK_RUNNING, reason);
     run->state.finishing = run->ending == TASK_SUCCEEDED;
     run->store_request =
-        context_request (ctx, &chunks, &bundle_pack_record, &run->outputs, OUTPUTS_TIMEOUT_MS);
+        context_request (ctx, &files, &bundle_pack_record, &run->outputs, OUTPUTS_TIMEOUT_MS);
 }
 
 enum { REASON_START = 91 }; /* what is kept of a reason when a remark follows it */

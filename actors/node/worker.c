@@ -325,7 +325,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
          .args = &self->process,
          .thread = true},
         {.behaviour = &task_files_behaviour,
-         .name = "chunks",
+         .name = "task_files",
          .args = &self->files,
          .thread = true},
         {.behaviour = &executor_behaviour, .name = "executor", .thread = true},

@@ -193,7 +193,7 @@ RECORD_DECLARE (bundle_check, BUNDLE_CHECK)
     F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on the worker. With them, bundle may be zero.")
 RECORD_DECLARE (run_files, RUN_FILES)
 
-/*  ---- messages to "chunks" on the same worker ------------------------------------------------ */
+/*  ---- messages to "task_files" on the same worker -------------------------------------------- */
 
 /*  The checkpoints that one rank has written, as the masters have them. */
 #define RANK_COPY(F) \

@@ -25,7 +25,7 @@
 
 /* clang-format off */
 
-/*  Reads a chunk of kept outputs. A request of a master to "chunks" on the worker. The reply is a
+/*  Reads a chunk of kept outputs. A request of a master to "task_files" on the worker. The reply is a
     kept_chunk, or the failure NEXUS_NOT_FOUND: the file is deleted or changed. */
 #define KEPT_CHUNK_GET(F) \
     F (STRING, job_id, _, .min = 1, .max = 63, .doc = "The run's job.") \
@@ -36,7 +36,7 @@ RECORD_DECLARE (kept_chunk_get, KEPT_CHUNK_GET)
 #define KEPT_CHUNK(F) F (BYTES, data, _, .max = 262144, .doc = "The chunk.")
 RECORD_DECLARE (kept_chunk, KEPT_CHUNK)
 
-/*  From "chunks" on a worker to the sender of a bundle_pack that takes long. */
+/*  From "task_files" on a worker to the sender of a bundle_pack that takes long. */
 #define PACK_PROGRESS(F) \
     F (UINT, request, _, .doc = "The correlation of the bundle_pack.") \
     F (STRING, text, _, .max = 100, .doc = "How far it is.")

@@ -264,7 +264,7 @@ static void files_receive (void *state, context_t *ctx, const message_t *message
         context_reply (ctx, message, &bundle_packed_record, &(bundle_packed_t){0});
 }
 
-static const behaviour_t files_behaviour = {.name = "chunks", .receive = files_receive};
+static const behaviour_t files_behaviour = {.name = "task_files", .receive = files_receive};
 
 /*  ---- workers ------------------------------------------------------------------------ */
 
@@ -281,7 +281,7 @@ static int boot_worker (simulator_t *sim, unsigned node, void *context, nexus_er
                                  .resources = {.cpu = WORKER_CPU}};
     self->children[0] =
         (child_t){.behaviour = &processes_behaviour, .name = "process", .args = self};
-    self->children[1] = (child_t){.behaviour = &files_behaviour, .name = "chunks"};
+    self->children[1] = (child_t){.behaviour = &files_behaviour, .name = "task_files"};
     self->children[2] = (child_t){.behaviour = &executor_behaviour, .name = "executor"};
     self->children[3] = (child_t){.behaviour = &aggregator_behaviour, .name = "aggregator"};
     self->children[4] =

@@ -185,7 +185,7 @@ static void task_files_timer (void *state, context_t *ctx, uint64_t id, uint64_t
 }
 
 const behaviour_t task_files_behaviour = {
-    .name = "chunks",
+    .name = "task_files",
     .state_size = sizeof (task_files_t),
     .start = task_files_start,
     .receive = task_files_receive,

@@ -149,7 +149,7 @@ static int get_kept_chunk (call_t *call, const chunk_query_t *query, const recor
         return nexus_error_set (&call->error, NEXUS_CONFLICT,
                                 "worker %s is %s: fetch again when it is back", worker.name,
                                 record_choice_name (&worker_state_choices, worker.state));
-    address_t to = address_remote (&worker.key, "chunks", 0);
+    address_t to = address_remote (&worker.key, "task_files", 0);
     kept_chunk_get_t get = {.job_id = query->job, .rank = query->rank, .name = *name};
     call->state = arena_strdup (&call->arena, worker.name);
     return call_ask (call, &to, &kept_chunk_get_record, &get, CHUNK_MS, show_kept_chunk);
