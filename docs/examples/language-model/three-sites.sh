@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Trains train.py as an elastic job across three sites behind NAT, while workers leave and join. The sites are network
-# namespaces on this machine, so it needs no root and reaches no real network. It takes about five minutes.
+# namespaces on this machine, so it needs no root and reaches no real network. It takes some minutes.
 #
 #   docs/examples/language-model/three-sites.sh build/dev
 #
@@ -16,7 +16,7 @@ PATH=$(dirname "$python"):$PATH
 export OMP_NUM_THREADS=1
 cd "$work" || exit
 
-LOSS_MAX=1.7 # untrained: 5.5; after the 500 batches below: about 2.3
+LOSS_MAX=1.7 # untrained: 5.5; after the 500 batches below: 2.5
 say() { printf '%3d s  %s\n' $SECONDS "$*"; }
 
 # ---- how long the training is: it must outlast the comings and goings, also on a fast machine

@@ -1,6 +1,7 @@
 """A training whose only weight grows with each batch, so its value tells how far the training is. It is slow until the
 file of the first argument exists."""
 
+import itertools
 import sys
 import time
 from pathlib import Path
@@ -16,14 +17,13 @@ optimizer = torch.optim.SGD(model.parameters(), 1.0)
 loader = DataLoader(range(int(sys.argv[2])), 1, shuffle=True)
 nexus.torch.diloco(model, optimizer, loader, every=20, outer_lr=1.0, outer_momentum=0.0)
 
-batches = 0
+batches = itertools.count()  # of this attempt: Nexus would restore a number
 for _ in loader:
     optimizer.zero_grad()
     (-model.weight).sum().backward()
     optimizer.step()
-    if batches % 20 == 0:
+    if next(batches) % 20 == 0:
         print(f"weight {model.weight.item():.0f}", flush=True)
-    batches += 1
     if not Path(sys.argv[1]).exists():
         time.sleep(0.05)
-print(f"ends with {model.weight.item():.0f} after {batches} batches", flush=True)
+print(f"ends with {model.weight.item():.0f} after {next(batches)} batches", flush=True)

@@ -7,7 +7,7 @@
 python=${TORCH_PYTHON:-/usr/bin/python3}
 "$python" -c 'import torch' 2>/dev/null || { echo "SKIPPED: $python has no torch (python3-torch)"; exit 77; }
 PATH=$(dirname "$python"):$PATH
-SAMPLES=12000
+SAMPLES=20000
 start_cluster --masters 3 --workers 4 --sites 1 --cpu 1.5 >/dev/null
 for name in w3 w4; do "$nexus" worker drain $name >/dev/null; done
 
@@ -80,6 +80,7 @@ for job in "${jobs[@]}"; do
     "$nexus" job watch "$job" --timeout 10m >/dev/null 2>&1 || fail "$(explain "$job")"
     "$nexus" job logs "$job" | grep -oE 'ends with .*' >"$work/ends"
     [ "$(cut -d ' ' -f 3 "$work/ends" | sort -u | wc -l)" = 1 ] || fail "the ranks of $job differ: $(cat "$work/ends")"
+    [[ $job != fixed-* ]] || expect 0 "with $((SAMPLES / 2)) " cat "$work/ends" # each step counts once
     # The last attempts have not begun the data again.
     batches=$(awk '{ sum += $5 } END { print sum }' "$work/ends")
     echo "$job has succeeded; its last attempts have trained $batches of $SAMPLES batches"
