@@ -20,6 +20,7 @@ from nexus.torch.fixed.store import Store
 def measure(layers: int, overlap: int, fails: bool) -> None:
     """Prints the copies that the rank needs beyond a training without Nexus. If it fails, it replays and then moves."""
     attempt = int(os.environ["NEXUS_ATTEMPT"])
+    torch.manual_seed(0)
     model = torch.nn.Sequential(*[torch.nn.Linear(1024, 1024, bias=False) for _ in range(layers)])
     optimizer = torch.optim.AdamW(model.parameters(), foreach=False)
     loader = DataLoader(torch.randn(12, 1024))

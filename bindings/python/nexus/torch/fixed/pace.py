@@ -50,6 +50,7 @@ class Pace:
     def __init__(self, wishes: Wishes, ranks: int, fragments: int):
         self._wishes, self._ranks, self._fragments = wishes, ranks, fragments
         self.choice = choose(wishes, Situation(0, None, ranks, 0.0, 0.0, fragments))
+        self.is_fixed = wishes.every is not None
         self.batches = 0  # before the last exchange
         self._times: list[tuple[float, float]] = []  # of a step and of an exchange, in the last cycles
         self._described: Choice | None = None

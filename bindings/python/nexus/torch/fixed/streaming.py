@@ -29,6 +29,9 @@ from nexus.torch.recipe import Wishes
 from nexus.torch.state_file import write_state
 from nexus.torch.tensors import Tensors
 
+#: The short cycles at the start of a training get no log. They follow measured times, so no bits are promised.
+_LOGGED_STEPS_MIN = 4
+
 
 class Streaming:
     """An :class:`Exchange`."""
@@ -164,7 +167,8 @@ class Streaming:
         self._ahead = None
         self._base.version = notes.first.version + bool(notes.training)
         self._has_momentum = bool(notes.training) and not notes.is_set
-        self._store.append(self.version, self._result(), 4 * sum(len(fragment.base) for fragment in self._fragments))
+        if self._pace.is_fixed or self.every >= _LOGGED_STEPS_MIN:
+            self._store.append(self.version, self._result(), 4 * sum(len(part.base) for part in self._fragments))
 
     def _result(self) -> State:
         return {**self._base.as_result(), "notes": self._notes.data, "seconds": self._cycle_seconds}
