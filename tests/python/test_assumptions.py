@@ -153,6 +153,7 @@ def overlap(kill):
     show(model)
 
 
+@pytest.mark.nightly
 def test_a_restart_replays_the_exchanges_since_its_snapshot(cluster):
     check_restart(cluster, overlap)
 
