@@ -135,7 +135,7 @@ static void prepare (exchange_t *self, flight_t *flight, const float *base, floa
     uint8_t *out;
     uint64_t seed = payloads_seed (self, flight) ^ flight->series->base.sequence << 25;
     flight->payload = payloads_new (codec_bound (codec, count), &out);
-    flight->payload->size = base_encode (base, sent, factor ? factor : 1, count, codec, seed, out);
+    flight->payload->size = base_encode (base, sent, factor != 0 ? factor : 1, count, codec, seed, out);
 }
 
 payload_t *merges_load (exchange_t *self, flight_t *flight, chunk_push_t *push)

@@ -45,9 +45,9 @@ interval_t holdings_train (holdings_t *self, issued_t *issued, uint64_t batches,
 {
     const interval_t range = {issued->next, issued->next + batches};
     const size_t count = self->unmerged.count;
-    unmerged_t *last = count ? &self->unmerged.items[count - 1] : NULL;
-    if (last && last->sends == sends && last->range.stop == range.start)
-        last->range.stop = range.stop;
+    unmerged_t *items = self->unmerged.items;
+    if (count && items[count - 1].sends == sends && items[count - 1].range.stop == range.start)
+        items[count - 1].range.stop = range.stop;
     else
         *array_add (&self->unmerged) = (unmerged_t){range, sends};
     issued->next = range.stop;
