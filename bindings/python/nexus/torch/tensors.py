@@ -14,8 +14,14 @@ from nexus.torch import mapped
 Named = dict[str, torch.Tensor]
 
 
-def _name(model: int, name: str) -> str:
-    return f"{model}.{name}" if model else name
+def _name(models: Sequence[torch.nn.Module], index: int, name: str) -> str:
+    """If the first model is a ``Sequential``, "1.weight" may be one of its own names."""
+    if not index:
+        return name
+    twin: Any = models[0]
+    for part in f"{index}.{name}".split("."):
+        twin = getattr(twin, part, None)
+    return f"{index}.{name}" if twin is None else f"{index}:{name}"
 
 
 def optimized(optimizers: Sequence[Any]) -> Named:
@@ -49,7 +55,7 @@ class Tensors:
             for name, tensor in model.state_dict(keep_vars=True).items():
                 if isinstance(tensor, torch.Tensor) and id(tensor) not in seen:
                     seen.add(id(tensor))
-                    found._place(_name(index, name), tensor, isinstance(tensor, torch.nn.Parameter), average_buffers)
+                    found._place(_name(models, index, name), tensor, isinstance(tensor, torch.nn.Parameter), average_buffers)
         for name, tensor in optimized(optimizers).items():
             if id(tensor) not in seen:
                 seen.add(id(tensor))
@@ -78,7 +84,7 @@ class Tensors:
     def refresh(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
         """Follows tensors that the script has replaced, for example with ``model.to(device)``. Raises
         :class:`Invalid` if it trains parameters that are not exchanged: their changes would stay here."""
-        present = {_name(index, name): tensor for index, model in enumerate(models)
+        present = {_name(models, index, name): tensor for index, model in enumerate(models)
                    for name, tensor in (*model.named_parameters(), *model.named_buffers())}
         kinds = self.trained, self.averaged, self.own, self.frozen
         for tensors in kinds:
