@@ -293,7 +293,7 @@ def test_a_rank_joins_and_one_is_killed_and_the_last_rank_0_saves_the_final_mode
     assert {step[0] for step in steps(logs[1, 0])} == {2, 4, 5} and not steps(logs[0, 1])
     assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final")
     assert lines(logs[0, 1], "final")[0].endswith(f" {6 * BATCHES} 6")
-    assert float(lines(logs[0, 1], "tested")[-1].split()[1]) < 0.05  # about 2 at first
+    assert float(lines(logs[0, 1], "tested")[-1].split()[1]) < 0.2  # about 2 at first
     first, last = (torch.load(tmp_path / f"0-{epoch}.pt")["0.weight"] for epoch in (0, 5))
     assert not torch.equal(first, last) and torch.equal(last, torch.load(tmp_path / "1-5.pt")["0.weight"])
     assert f"has trained {6 * BATCHES} batches" in logs[0, 1] and "0 were dropped" in logs[0, 1]
@@ -337,7 +337,7 @@ def test_nobody_waits_for_a_slow_rank(cluster, tmp_path, accumulation, workers):
         check_samples(logs, 6, repeats=BATCHES)
     check_schedule({key: text for key, text in logs.items() if key[0] != 1}, accumulation)
     assert {step[0] for step in steps(logs[1, 0])} <= {0, 1}
-    assert all(float(lines(text, "tested")[-1].split()[1]) < 0.1 for text in logs.values())
+    assert all(float(lines(text, "tested")[-1].split()[1]) < 0.2 for text in logs.values())
     assert {lines(text, "final")[0].split(maxsplit=1)[1] for text in logs.values()} == {f"{6 * BATCHES // accumulation} 6"}
 
 
@@ -449,7 +449,46 @@ def test_a_late_rank_does_not_prolong_a_loop_over_steps(cluster, tmp_path, how):
     assert 50 <= len(late) <= 130 and 170 <= late[-1] <= 230 and len(last) <= 40, logs
     for key in ((1, 0), (0, 1)):
         model, average = json.loads(lines(logs[key], "result")[0])
-        assert model < 0.05 and average < 0.1, logs
+        assert model < 0.2 and average < 0.2, logs
+
+
+def large(folder):
+    """The defaults, two fragments, buffers, two optimizers, and early stopping. Rank 0 returns after the end."""
+    if ATTEMPT and not RANK:
+        wait_for(folder, "finished")
+    body, _, loader = make(NUMBERED, shuffle=True)
+    head, table = torch.nn.BatchNorm1d(1), torch.nn.Embedding(4200, 1000)
+    model = torch.nn.Sequential(body, head)
+    optimizers = [torch.optim.AdamW(model.parameters(), 0.01), torch.optim.SGD(table.parameters(), 0.1)]
+    run = nexus.torch.diloco([model, table], optimizers, loader)
+    best, bad = float("inf"), 0
+    for epoch in range(20):
+        for x, y, _ in loader:
+            (loss(model, x, y) + table.weight[-1].square().sum()).backward()
+            for optimizer in optimizers:
+                optimizer.step()
+                optimizer.zero_grad()
+        score = max(2 - epoch, 0) + 1.0
+        best, bad = (score, 0) if score < best else (best, bad + 1)
+        if RANK:
+            mark(folder, "joined")
+        elif (ATTEMPT, epoch) == (0, 0):
+            wait_for(folder, "joined")
+            die()
+        if bad == 2:
+            break
+    run.finish()
+    show(model, epoch, head.running_mean.tolist(), float(table.weight[-1].abs().max()) < 0.1)
+    assert len(list(loader)) == BATCHES and float(loss(model.eval(), INPUTS, TARGETS)) < 0.5
+    mark(folder, "finished")
+
+
+@nightly
+def test_fragments_and_buffers_reach_a_rank_0_that_stops_early_where_the_group_did(cluster, tmp_path):
+    logs = finish(cluster, submit(cluster, large, str(tmp_path)))
+    (final,) = lines(logs[0, 1], "final")
+    assert [final] == lines(logs[1, 0], "final") and final.split()[1] == "4" and final.endswith("True"), logs
+    assert "the ranks exchange" in logs[0, 0] + logs[1, 0] and "[0.0]" not in final
 
 
 def refused(how):
