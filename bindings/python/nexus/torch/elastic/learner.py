@@ -429,9 +429,10 @@ class Learner(JobRun):
             self.train()
             self.coordinator.request_cycle()
         merger, timeline, before = self._merger, self.timeline, list(self._merger.sends)
-        wait = Waiting(self.coordinator, self.rank, "the coordinator has not opened the rounds that merge the model")
-        # Other ranks may train on and open rounds faster than this link takes them.
-        while not self.update().merged and self.timeline == timeline and any(map(int.__eq__, before, merger.sends)):
+        wait = Waiting(self.coordinator, self.rank, "the rounds that merge the model are not complete")
+        # While a pass is open, other ranks may open rounds faster than this link takes them.
+        while not self.update().merged and self.timeline == timeline and (
+                0 <= self.status.note_pass < self.status.passes or any(map(int.__eq__, before, merger.sends))):
             self._guard(merger.start)
             self._pause(wait)
             self._guard(merger.collect)
