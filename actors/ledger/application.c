@@ -149,9 +149,12 @@ void application_explain (application_t *self, job_t *job, const char *reason, c
     job->message = application_clip (self, message, 500);
 }
 
-void application_place_task (application_t *self, const job_t *job, task_t *task,
+void application_place_task (application_t *self, const job_state_t *state, task_t *task,
                              const worker_t *worker)
 {
+    const job_t *job = &state->job;
+    if (job_is_elastic (job))
+        task->local_rank = gang_find_local_rank (state->tasks, state->task_count, &worker->key);
     if (job_restarts_together (job))
         task->attempt = job->restarts;
     else {
@@ -183,14 +186,14 @@ void application_place_task (application_t *self, const job_t *job, task_t *task
                      &rank_claim_record, &claim);
 }
 
-void application_place_again (application_t *self, const job_t *job, task_t *task,
+void application_place_again (application_t *self, const job_state_t *state, task_t *task,
                               const record_key_t *key)
 {
     worker_t worker;
     record_ints_t gpus;
     if (application_get (self, LEDGER_WORKERS, ledger_key_node (key), &worker) &&
-        application_choose_gpus (self, &worker, job->spec.resources.gpus, &gpus))
-        application_place_task (self, job, task, &worker);
+        application_choose_gpus (self, &worker, state->job.spec.resources.gpus, &gpus))
+        application_place_task (self, state, task, &worker);
 }
 
 void application_end_run (application_t *self, const job_state_t *state, task_t *task,

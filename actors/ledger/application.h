@@ -74,11 +74,11 @@ void application_explain (application_t *self, job_t *job, const char *reason, c
 
 /*  Gives a worker to a waiting rank, or starts another attempt of a failed rank on the same
     worker. */
-void application_place_task (application_t *self, const job_t *job, task_t *task,
+void application_place_task (application_t *self, const job_state_t *state, task_t *task,
                              const worker_t *worker);
 /*  Puts a waiting rank on its last worker again. If a GPU there is broken now, the rank continues
     to wait, for any worker. */
-void application_place_again (application_t *self, const job_t *job, task_t *task,
+void application_place_again (application_t *self, const job_state_t *state, task_t *task,
                               const record_key_t *key);
 /*  Chooses free GPUs of a worker, and returns true if it has enough (gpus.c). */
 bool application_choose_gpus (application_t *self, const worker_t *worker, uint64_t count,

@@ -370,7 +370,7 @@ int apply_place_job (application_t *self, const void *body)
             application_restart_together (self, &state, 0);
             application_end_run (self, &state, task, TASK_WAITING, task->reason);
         }
-        application_place_task (self, job, task, &worker);
+        application_place_task (self, &state, task, &worker);
         application_put_task (self, task);
     }
     for (size_t i = 0; i < plan->shards.count; i++) {

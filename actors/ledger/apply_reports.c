@@ -130,7 +130,7 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     }
     if (forgiven &&
         !(is_optional && gang_count (&state->job, state->tasks, state->task_count).is_finished)) {
-        application_place_again (self, &state->job, task, &key);
+        application_place_again (self, state, task, &key);
         task->not_before_ms = not_before_ms;
     }
     state->job.epoch++;

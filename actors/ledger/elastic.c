@@ -66,7 +66,7 @@ void application_leave (application_t *self, job_state_t *state, task_t *task)
     state->job.epoch++;
     if (!hands_over)
         return;
-    application_place_again (self, &state->job, first, &worker.key);
+    application_place_again (self, state, first, &worker.key);
     application_put_task (self, first);
 }
 

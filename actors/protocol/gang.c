@@ -6,6 +6,7 @@
 #include <inttypes.h>
 #include <string.h>
 
+enum { RANKS_MAX = 4096 };
 enum { CHUNK_BYTES_MAX = 2 << 20 }; /* the whole state of a merged chunk must fit into a message */
 
 bool job_is_elastic (const job_t *job)
@@ -48,6 +49,18 @@ gang_counts_t gang_count (const job_t *job, const task_t *tasks, size_t count)
     counts.is_delayed = delayed && present - delayed < counts.needed;
     counts.is_running = running >= counts.needed;
     return counts;
+}
+
+uint64_t gang_find_local_rank (const task_t *tasks, size_t count, const record_key_t *worker)
+{
+    bool is_taken[RANKS_MAX] = {false};
+    uint64_t number = 0;
+    for (const task_t *task = tasks; task < tasks + count; task++)
+        if (task_is_placed (task) && record_key_equal (&task->worker, worker))
+            is_taken[task->local_rank % RANKS_MAX] = true;
+    while (number + 1 < RANKS_MAX && is_taken[number])
+        number++;
+    return number;
 }
 
 void gang_check (const job_spec_t *spec, arena_t *arena, record_faults_t *faults)

@@ -46,6 +46,8 @@ gang_counts_t gang_count (const job_t *job, const task_t *tasks, size_t count);
 bool gang_may_place (const gang_counts_t *counts, uint64_t rank);
 /*  Returns true if this rank counts for counts->needed. */
 bool gang_counts_rank (const gang_counts_t *counts, const task_t *task);
+/*  Returns the lowest local rank that no rank on this worker has. */
+uint64_t gang_find_local_rank (const task_t *tasks, size_t count, const record_key_t *worker);
 
 /*  Adds what a job file with gang.elastic must not have to faults. */
 void gang_check (const job_spec_t *spec, arena_t *arena, record_faults_t *faults);

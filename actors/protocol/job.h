@@ -235,7 +235,8 @@ RECORD_DECLARE (checkpoint_copy, CHECKPOINT_COPY)
     F (BOOL, prepared, _, .since = 2, .doc = "It starts as soon as the other ranks are prepared, too.") \
     F (BOOL, vacant, _, .since = 2, .doc = "It is a rank of an elastic job that has no place now. Its phase is waiting; failed if it has no restart left; stopped when the job ends.") \
     F (STRING, yields_to, _, .since = 2, .max = 63, .doc = "With leaving: the job of a higher priority that gets its resources, or its own job if rank 0 gets them. Empty: its worker is drained.") \
-    F (INT, changed_clock_ms, _, .since = 2, .unit = "ms of the cluster clock", .doc = "In an elastic job: when it last joined, was lost, returned or ended; 0: never.")
+    F (INT, changed_clock_ms, _, .since = 2, .unit = "ms of the cluster clock", .doc = "In an elastic job: when it last joined, was lost, returned or ended; 0: never.") \
+    F (UINT, local_rank, _, .since = 2, .max = 4095, .doc = "In an elastic job: the lowest number that no other rank on its worker had when it was placed.")
 RECORD_DECLARE (task, TASK)
 
 /*  Returns true if the rank uses resources of a worker: it is assigned or running. */

@@ -87,7 +87,7 @@ static record_ints_t list_gpus (const cluster_job_t *job, const record_key_t *wo
     return gpus;
 }
 
-/*  Fills in where a rank is. local_rank counts the ranks of the job on this worker before it. */
+/*  Fills in where a rank is. In a fixed job, local_rank counts the ranks on this worker before it. */
 static rank_place_t find_place (const cluster_state_t *cluster, const cluster_job_t *job,
                                 size_t rank, size_t local_rank, size_t local_world)
 {
@@ -148,7 +148,7 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
         const task_t *task = &job->tasks[i];
         if (!is_at (task, &worker->worker.key))
             continue;
-        size_t local_rank = local++;
+        size_t local_rank = job_is_elastic (&job->job) ? (size_t)task->local_rank : local++;
         bool stop =
             job->job.phase == JOB_STOPPING || task_is_restarting (&job->job, task) || task->leaving;
         if (!task_is_placed (task) || (!stop && !may_start))

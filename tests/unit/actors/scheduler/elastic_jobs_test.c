@@ -123,6 +123,19 @@ static void test_a_job_starts_with_min_and_grows_to_max (void **state)
     assert_string_equal (events (job, 2), "joined: worker w3; 3 ranks run\n");
 }
 
+static void test_a_rank_that_joins_gets_a_free_local_rank (void **state)
+{
+    (void)state;
+    world_job_t *job = start (2, 1, 3);
+    world_add_worker (&world, 2);
+    world_run (&world, 5);
+    world_hear (&world, &w[1], WORKER_LOST);
+    world_run (&world, 40);
+    EXPECT (job, "022", "running");
+    assert_int_equal (job->state.tasks[1].local_rank, 1);
+    assert_int_equal (job->state.tasks[2].local_rank, 0);
+}
+
 static void test_max_alone_fixes_the_size_at_the_start (void **state)
 {
     (void)state;
@@ -493,6 +506,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         TEST (test_a_job_starts_with_min_and_grows_to_max),
+        TEST (test_a_rank_that_joins_gets_a_free_local_rank),
         TEST (test_max_alone_fixes_the_size_at_the_start),
         TEST (test_a_rank_survives_a_short_silence_but_not_a_long_one),
         TEST (test_below_min_a_job_recovers_and_keeps_its_lost_ranks),
