@@ -229,23 +229,55 @@ static void answer_probe (harness_t *gateway, uint64_t version)
                    &(gateway_state_t){.version = version});
 }
 
-/*  Calls setSecret. Returns the refusal, or NULL if the call waits. */
-static const api_answer_t *call_set (harness_t *gateway)
+/*  Returns the refusal, or NULL if the call waits. */
+static const api_answer_t *call_api (harness_t *gateway, const char *operation,
+                                     const record_t *kind, const void *body)
 {
     buffer_t input = {0};
-    record_encode (&secret_request_record, &(secret_request_t){"TOKEN", "hf_value"}, &input);
-    api_call_t call = {.operation = "setSecret",
+    record_encode (kind, body, &input);
+    api_call_t call = {.operation = operation,
                        .input = {input.data, input.size},
                        .user = "alice",
                        .role = API_SUBMITTER,
                        .idempotency_key = "key"};
     uint64_t asked = harness_ask (gateway, NULL, &api_call_record, &call);
     buffer_free (&input);
-    assert_non_null (harness_find (gateway, read_barrier));
-    harness_reply (gateway, harness_message (gateway), &done_record, &(done_t){0});
+    if (harness_count (gateway, &read_barrier_record)) {
+        assert_non_null (harness_find (gateway, read_barrier));
+        harness_reply (gateway, harness_message (gateway), &done_record, &(done_t){0});
+    }
     return harness_count (gateway, &api_answer_record)
                ? harness_expect_reply (gateway, asked, api_answer)
                : NULL;
+}
+
+static const api_answer_t *call_set (harness_t *gateway)
+{
+    return call_api (gateway, "setSecret", &secret_request_record,
+                     &(secret_request_t){"TOKEN", "hf_value"});
+}
+
+static void test_only_elastic_jobs_wait_for_all_masters (void **state)
+{
+    (void)state;
+    const char *command[] = {"true"};
+    job_spec_t spec;
+    record_init (&job_spec_record, &spec);
+    spec.name = "job";
+    spec.command = (record_strings_t){command, 1};
+    spec.gang.max = 2;
+    for (int i = 0; i < 4; i++) {
+        harness_t *gateway = start_gateway (&root);
+        const bool is_older = i % 2;
+        spec.gang.elastic = i / 2;
+        answer_probe (gateway, CLUSTER_VERSION - is_older);
+        const api_answer_t *refusal = call_api (gateway, "submitJob", &job_spec_record, &spec);
+        if (is_older && spec.gang.elastic)
+            expect_text (refusal->text, "elastic jobs need this release on all masters, and m2");
+        else
+            assert_true (!refusal && harness_find (gateway, propose));
+        harness_destroy (&gateway);
+    }
 }
 
 static void test_waits_for_all_masters (void **state)
@@ -305,6 +337,7 @@ int main (void)
         TEST (no_later_holder_inherits),
         TEST (jobs),
         TEST (waits_for_all_masters),
+        TEST (only_elastic_jobs_wait_for_all_masters),
         TEST (command_tells_nothing),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
