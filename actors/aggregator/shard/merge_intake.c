@@ -8,7 +8,8 @@
 #include <math.h>
 #include <stdio.h>
 
-/*  So long after an offer, readers wait for the chunks of a tensor that are missing. */
+/*  So long after any offer, readers wait for the missing chunks of a tensor that was offered. On a slow
+    link, its turn may come minutes later. */
 enum { OFFER_MS = 30000 };
 /*  The state of a chunk has up to six arrays, and must fit in one message of 16 MiB. */
 enum { MERGED_CHUNK_BYTES_MAX = 2 << 20 };
@@ -98,10 +99,10 @@ static void take_set (const merge_arrival_t *in)
 
 static void take_read (const merge_arrival_t *in)
 {
-    int64_t offered_ns = in->tensor ? in->tensor->offered_ns : 0;
+    bool is_offered = in->tensor && in->tensor->is_offered;
     if (in->chunk)
         deliver (in, in->chunk);
-    else if (offered_ns && context_now (in->ctx) - offered_ns < MS_TO_NS (OFFER_MS))
+    else if (is_offered && context_now (in->ctx) - in->merges->offered_ns < MS_TO_NS (OFFER_MS))
         reply (in, CHUNK_PENDING, "the parameters that another rank sends to a new aggregator");
     else
         reply (in, CHUNK_MISSING, NULL);
@@ -117,8 +118,9 @@ static bool is_ahead (const merge_arrival_t *in)
 static void take_offer (const merge_arrival_t *in)
 {
     bool is_wanted = is_ahead (in);
+    in->tensor->is_offered |= is_wanted;
     if (is_wanted)
-        in->tensor->offered_ns = context_now (in->ctx);
+        in->merges->offered_ns = context_now (in->ctx);
     if (is_wanted && in->push->mode != PUSH_RESULT)
         reply (in, CHUNK_WANTED, NULL);
     else if (!is_wanted || adopt (in, in->push->base_version))

@@ -85,7 +85,7 @@ struct merged_tensor {
     int64_t shape;
     round_terms_t terms;   /* name, size and timeline; the codec of the last contribution */
     message_order_t order; /* of the message that has brought this timeline */
-    int64_t offered_ns;    /* when a rank has offered a chunk last; 0: never */
+    bool is_offered;       /* a rank has offered a chunk that was wanted */
     absences_t absences;
     tensor_rounds_t rounds;
     size_t count;

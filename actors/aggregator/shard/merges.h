@@ -12,6 +12,7 @@ typedef struct {
     bool serves;            /* this copy is in use, and has the state of its part */
     const roster_t *roster; /* of the last view */
     int64_t wake_ns;        /* of the earliest timer; 0: none is set */
+    int64_t offered_ns;     /* when a rank has last offered a wanted chunk of any tensor */
 } merges_t;
 
 /*  It must not move afterwards. */

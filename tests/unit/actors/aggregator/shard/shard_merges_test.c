@@ -210,6 +210,29 @@ static void test_version_of_a_rank (void **state)
     tear_down (&f);
 }
 
+/*  A reader that gets "missing" returns the job to its checkpoint. */
+static void test_reader_waits_for_slow_offers (void **state)
+{
+    (void)state;
+    fixture_t f;
+    prepare_merges (&f);
+    start (&f);
+    f.push.terms.step = 0;
+    for (int i = 0; i < 3; i++) {
+        f.push.terms.tensor = i ? "other" : "first";
+        push (&f, 0, PUSH_HOLD, NULL);
+        expect (&f, 0, CHUNK_WANTED);
+        wait_ms (&f, 20000);
+    }
+    f.push.terms.tensor = "first";
+    push (&f, 1, PUSH_READ, NULL);
+    expect (&f, 1, CHUNK_PENDING);
+    wait_ms (&f, 20000);
+    push (&f, 1, PUSH_READ, NULL);
+    expect (&f, 1, CHUNK_MISSING);
+    tear_down (&f);
+}
+
 /*  Seven changes in int4 are smaller than the parameters, and eight are not. */
 static void test_changes (void **state)
 {
@@ -291,11 +314,16 @@ static void test_saved_state (void **state)
 int main (void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test (test_weighted_mean),     cmocka_unit_test (test_grace),
-        cmocka_unit_test (test_refusals),          cmocka_unit_test (test_memory_is_limited),
-        cmocka_unit_test (test_memory_of_ranks),   cmocka_unit_test (test_timelines),
-        cmocka_unit_test (test_version_of_a_rank), cmocka_unit_test (test_changes),
+        cmocka_unit_test (test_weighted_mean),
+        cmocka_unit_test (test_grace),
+        cmocka_unit_test (test_refusals),
+        cmocka_unit_test (test_memory_is_limited),
+        cmocka_unit_test (test_memory_of_ranks),
+        cmocka_unit_test (test_timelines),
+        cmocka_unit_test (test_version_of_a_rank),
+        cmocka_unit_test (test_changes),
         cmocka_unit_test (test_saved_state),
+        cmocka_unit_test (test_reader_waits_for_slow_offers),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
