@@ -125,7 +125,7 @@ RECORD_DECLARE (update_terms, UPDATE_TERMS)
     F (ENUM, codec, data_codec, .doc = "How contributions and results may be encoded between workers.") \
     F (RECORD, update, update_terms, .doc = "Of an update.") \
     F (UINT, group, _, .since = 2, .max = 4096, .doc = "Who takes part. Group n has the ranks below n; 0: the ranks of the view in which the step begins.") \
-    F (UINT, timeline, _, .since = 2, .doc = "Of a merge in an elastic job: 1 at first, and higher after each restore. 0: any other round.")
+    F (UINT, timeline, _, .since = 2, .doc = "Of a merge in an elastic job: at least 1, and higher after each restore. 0: any other round.")
 RECORD_DECLARE (round_terms, ROUND_TERMS)
 
 #define PUSH_MODES(E) \

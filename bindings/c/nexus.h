@@ -337,8 +337,9 @@ NEXUS_EXPORT int nexus_fd (const nexus_group_t *group);
     them, also between calls. So do not change or free the base's buffer until nexus_reclaim has
     returned for it, or nexus_leave. Read it only between calls. A base has one open call at most.
 
-    In an elastic job, timeline is 1 at first, and higher after each restore from a checkpoint. A call
-    with a lower one than the aggregators have fails with NEXUS_CONFLICT. Otherwise timeline is 0. */
+    In an elastic job, timeline is the coordinator's (nexus_elastic.h): at least 1, and higher after each
+    restore from a checkpoint. A call with a lower one than the aggregators have fails with
+    NEXUS_CONFLICT. Otherwise timeline is 0. */
 
 /*  Starts to read the parameters of this name into a tensor, which becomes their base. The outcome has
     their version. If the aggregators have none and create is 1, they take those of rank 0; in an

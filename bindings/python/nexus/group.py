@@ -306,7 +306,7 @@ class Group:
         on the array is the rank's only copy of them: do not change it before :meth:`release_base`, and read it only
         between calls.
 
-        timeline: in an elastic job 1 at first, and higher after each restore from a checkpoint. Otherwise 0.
+        timeline: in an elastic job the coordinator's: at least 1, and higher after each restore. Otherwise 0.
         create: if the aggregators have no parameters, they take those of rank 0; in an elastic job those of the caller.
         False: raises :class:`NotFound` unless a rank offers them within 5 s.
         version: reads this one of the last two versions, so that a rank that has restarted can repeat its last merge.
