@@ -52,7 +52,8 @@ typedef struct {
     int is_answered;        /* the coordinator has answered at least once */
     int is_founder;         /* this rank must begin a timeline */
     int is_leader;          /* it is the lowest rank that trains */
-    int is_merged;          /* all that it has trained is merged, and it owes no round */
+    int is_merged;          /* all that it has trained is merged, it owes no round, and after
+                               a pass no healthy rank is late */
     char waits_for[200];    /* why there are no leases; or empty */
 } nexus_elastic_status_t;
 
@@ -158,7 +159,7 @@ NEXUS_EXPORT int nexus_lease_trained (nexus_elastic_t *elastic, const nexus_leas
 NEXUS_EXPORT int nexus_round_next (nexus_elastic_t *elastic, nexus_round_t *ret_round,
                                    nexus_error_t *error);
 /*  Says that the fragment is copied now. *ret_weight gets the batches since its last send. A rank with
-    weight 0 merges too, to get the result. */
+    weight 0 merges too, to get the result. In a repeated closing cycle it gets the weight of the first. */
 NEXUS_EXPORT int nexus_round_send (nexus_elastic_t *elastic, uint64_t round, uint64_t *ret_weight,
                                    nexus_error_t *error);
 /*  Says how the merge has ended. A late push is accepted. The batches in a rejected one become free, and

@@ -16,7 +16,7 @@ typedef struct {
     double seconds, speed,
         repeats; /* speed: distinct batches, as a share of the live ranks' capacity */
     uint64_t rejected, timelines, cycles;
-    bool is_complete; /* the parameters contain all batches */
+    bool is_complete; /* the last model of rank 0 contains all batches */
 } outcome_t;
 
 static const plan_t usual = {.passes = 2,
@@ -44,7 +44,7 @@ static outcome_t complete (world_t *world, int64_t limit_s)
                          .cycles = world->cycles,
                          .is_complete = true};
     for (size_t i = 0; i < plan->fragments; i++)
-        outcome.is_complete &= covers (plan, &world->shards[i].base.batches, &all);
+        outcome.is_complete &= covers (plan, &world->results[i].batches, &all);
     if (getenv ("NEXUS_VERBOSE"))
         printf ("seed %d: %.1f s, speed %.3f, repeats %.3f, %d cycles, %d rejected, %d timelines, "
                 "%zu processes, %d checkpoints\n",
@@ -145,6 +145,27 @@ static void a_slow_link_stretches_the_cycle_and_loses_nothing (void **state)
     const outcome_t outcome = run_plan (&plan, 200);
     assert_int_equal (outcome.rejected, 0);
     assert_true (outcome.repeats < 0.005 && outcome.seconds < 111 + 2 * 12);
+}
+
+static void a_first_merge_of_a_minute_is_not_rejected (void **state)
+{
+    (void)state;
+    const plan_t plan = {
+        1, 2000, 1, 10, 1, .step_ms = {100, 100}, .link_ms = {40, 60000}, .delay_ms = 20};
+    assert_int_equal (run_plan (&plan, 600).rejected, 0);
+}
+
+/*  Its first merge is the closing one, and takes longer than the grace. */
+static void a_late_push_after_the_last_pass_reaches_the_model (void **state)
+{
+    (void)state;
+    const plan_t plan = {
+        1, 100, 2, 500, 1, .step_ms = {100, 100}, .link_ms = {40, 40000}, .delay_ms = 20};
+    world_t *world = new_world (1, &plan);
+    run_for (world, SECONDS (600));
+    assert_int_equal (world->shards[0].last_weight, world->trained);
+    const outcome_t outcome = complete (world, 0);
+    assert_true (outcome.is_complete && outcome.cycles == 2);
 }
 
 static void ranks_that_wait_for_each_round_do_not_wait_for_slow_ranks (void **state)
@@ -418,6 +439,8 @@ static const struct CMUnitTest tests[] = {
     cmocka_unit_test (the_second_coordinator_keeps_the_position_when_all_ranks_are_lost),
     cmocka_unit_test (a_kill_every_ten_cycles_costs_few_repeats),
     cmocka_unit_test (quick_steps_do_not_wait_for_a_far_coordinator),
+    cmocka_unit_test (a_first_merge_of_a_minute_is_not_rejected),
+    cmocka_unit_test (a_late_push_after_the_last_pass_reaches_the_model),
     cmocka_unit_test (steps_of_minutes_are_no_stall),
     cmocka_unit_test (passes_of_three_batches_have_no_repeats),
     cmocka_unit_test (a_first_step_of_a_minute_loses_nothing),

@@ -84,7 +84,7 @@ typedef struct {
     uint64_t closed, open; /* rounds; open 0: none */
     int64_t deadline_ns;
     unsigned missing; /* expected ranks */
-    bool has_weight;
+    uint64_t weight, last_weight; /* for the open round; of the last one */
 } tensor_model_t;
 
 struct world {
@@ -107,6 +107,7 @@ struct world {
     base_t saved_bases[FRAGMENTS_MAX];
     uint64_t saved_cycle;
     bool saves_no_more;
+    base_t results[FRAGMENTS_MAX]; /* the model that rank 0 ends with */
 
     uint64_t trained, rejected, timelines, checkpoints, passes, cycles;
     double capacity; /* batches that the live ranks could have trained */
@@ -176,10 +177,11 @@ static void close_round (world_t *world, size_t fragment, int64_t now_ns)
 {
     tensor_model_t *shard = &world->shards[fragment];
     shard->base.batches = shard->accepted;
-    shard->base.version += shard->has_weight;
+    shard->base.version += shard->weight > 0;
     shard->closed = shard->open;
     shard->open = 0;
-    shard->has_weight = false;
+    shard->last_weight = shard->weight;
+    shard->weight = 0;
     for (size_t i = 0; i < world->count; i++)
         if (world->processes[i]->flights[fragment].phase == FLIGHT_IN_ROUND &&
             world->processes[i]->timeline == world->timeline)
@@ -208,7 +210,7 @@ static void take_push (process_t *self, size_t fragment, int64_t now_ns)
     world->rejected += flight->is_rejected;
     if (!flight->is_rejected) {
         add_batches (&shard->accepted, &flight->batches);
-        shard->has_weight |= flight->weight > 0;
+        shard->weight += flight->weight;
     }
     if (flight->is_late || flight->is_rejected) {
         answer (world, flight, shard, now_ns);
@@ -343,6 +345,15 @@ static bool join_timeline (process_t *self, int64_t now_ns)
     return true;
 }
 
+/*  Reports share the link with the pushes, and wait behind them. */
+static void clog_link (const process_t *self)
+{
+    simulator_t *sim = self->world->sim;
+    const int64_t busy_ns = self->link_ns - simulator_now (sim);
+    for (unsigned worker = 0; busy_ns > 0 && worker < WORKERS; worker++)
+        simulator_clog (sim, self->node, worker, busy_ns);
+}
+
 static void start_flight (process_t *self, context_t *ctx, const participant_round_t *round)
 {
     const plan_t *plan = &self->world->plan;
@@ -360,6 +371,7 @@ static void start_flight (process_t *self, context_t *ctx, const participant_rou
     self->unsent[round->fragment] = (batches_t){0};
     self->link_ns =
         (self->link_ns > now_ns ? self->link_ns : now_ns) + to_ns (plan->link_ms[self->rank]);
+    clog_link (self);
     flight->at_ns = self->link_ns + to_ns (plan->delay_ms);
     context_after (ctx, flight->at_ns - now_ns, 1 + round->fragment);
 }
@@ -438,6 +450,8 @@ static int64_t begin_step (process_t *self, int64_t now_ns)
 
 static void finish (process_t *self)
 {
+    if (!self->rank && !self->drains)
+        memcpy (self->world->results, self->bases, sizeof (self->bases));
     participant_close (participant_of (self));
     self->has_finished = true;
 }
@@ -633,6 +647,7 @@ static void place (world_t *world, size_t rank)
     self->attempt = world->attempts[rank]++;
     self->is_alive = true;
     self->key.bytes[0] = (uint8_t)(100 + world->count++);
+    self->counters.base_bytes = (uint64_t)(world->plan.link_ms[rank] * 2500); /* 20 Mbit/s */
     self->shared = participant_shared_new (
         &(contributor_args_t){.rank = rank, .world = RANKS, .shared = &self->counters});
     self->node = simulator_add_node (
@@ -711,24 +726,12 @@ static void free_world (world_t *world)
     free (world);
 }
 
-/*  Reports share the link with the pushes, and wait behind them. */
-static void clog_busy_links (world_t *world)
-{
-    for (size_t rank = 0; rank < RANKS; rank++) {
-        const process_t *process = world->current[rank];
-        const int64_t busy_ns = process ? process->link_ns - simulator_now (world->sim) : 0;
-        for (unsigned worker = 0; busy_ns > 0 && worker < WORKERS; worker++)
-            simulator_clog (world->sim, process->node, worker, busy_ns);
-    }
-}
-
 /*  Runs for this time, or until rank 0 has finished or an invariant is broken. */
 static void run_for (world_t *world, int64_t duration_ns)
 {
     const int64_t slice_ns = world->plan.step_ms[0] < 1000 ? MS_TO_NS (50) : SECONDS (1);
     for (; duration_ns > 0 && !world->is_done[0] && !world->fault[0]; duration_ns -= slice_ns) {
         send_views (world);
-        clog_busy_links (world);
         if (simulator_run (world->sim, slice_ns, 0, NULL, NULL) == SIMULATOR_FAILED)
             snprintf (world->fault, sizeof (world->fault), "%s", simulator_error (world->sim));
         for (size_t rank = 0; rank < RANKS; rank++) {

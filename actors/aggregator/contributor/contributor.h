@@ -39,6 +39,7 @@ typedef struct {
     _Atomic uint64_t pushed; /* bytes; the communicator adds its own to these two */
     _Atomic uint64_t pulled;
     _Atomic uint64_t batches; /* that this process has trained in an elastic job */
+    _Atomic uint64_t base_bytes; /* of its largest base */
     _Atomic int stopping;
     _Atomic int quorum; /* aggregation.quorum of the job */
     _Atomic int min_ranks;       /* of an elastic job; 0: it is not elastic */

@@ -8,6 +8,8 @@
 #include "actors/aggregator/contributor/contributor_payloads.h"
 #include "actors/aggregator/kernels/codec.h"
 
+#include <stdatomic.h>
+
 /*  A shard repeats its request while a chunk is on its way. After this time, the chunk is lost. */
 enum { GIVEN_MS = 8000 };
 /*  The window of reads does not grow: they share the shard's link with results that ranks wait for. */
@@ -80,6 +82,8 @@ void merges_begin (exchange_t *self, open_t *open)
         series_begin_base (&self->series, series, call->output, &call->terms,
                            self->view.aggregation.chunk_bytes);
         open->reading = call->merge.version;
+        if (call->terms.count * sizeof (float) > atomic_load (&self->args->shared->base_bytes))
+            atomic_store (&self->args->shared->base_bytes, call->terms.count * sizeof (float));
     } else if (call->terms.timeline) {
         call->terms.step = 1;
         series->base.sequence++;

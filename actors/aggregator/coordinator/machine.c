@@ -221,6 +221,7 @@ static void decide (machine_t *self, int64_t now_ns)
     char *text = self->waits_for;
     const size_t room = sizeof (self->waits_for);
     text[0] = '\0';
+    self->is_closed = false;
     count (self, now_ns);
     timelines_choose (&self->timelines, &self->peers, &self->position, self->is_first_start,
                       now_ns);
@@ -235,6 +236,7 @@ static void decide (machine_t *self, int64_t now_ns)
             rounds_open_requested (&self->rounds, &self->peers, &self->position);
         if (begin_pass (self) || has_ended)
             count (self, now_ns);
+        self->is_closed = rounds_close (&self->rounds, &self->peers, &self->position);
         if (self->peers.training + self->peers.left < self->min_ranks)
             snprintf (text, room, "%zu of the job's ranks can train, and gang.min is %zu",
                       self->peers.training, self->min_ranks);
@@ -297,7 +299,8 @@ static rank_directive_t make_common_directive (const machine_t *self, arena_t *a
                               .round_limit = self->rounds.limit,
                               .plan = encode_plan (&self->rounds.ordinary, arena),
                               .closing_plan = encode_plan (&self->rounds.closing, arena),
-                              .waits_for = self->waits_for};
+                              .waits_for = self->waits_for,
+                              .is_closed = self->is_closed};
 }
 
 /*  Decides, and returns whether all ranks must learn the result now. */
@@ -312,6 +315,7 @@ static bool decide_for_all (machine_t *self, int64_t now_ns)
                                   .begun = self->position.opening.begun,
                                   .opened = counters->opened,
                                   .training = self->peers.training,
+                                  .is_closed = self->is_closed,
                                   .founder = self->timelines.founder,
                                   .leader = self->peers.leader};
     return memcmp (&before, &self->headline, sizeof (before)) != 0 ||

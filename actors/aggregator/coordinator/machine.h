@@ -22,7 +22,7 @@
 
 /*  What all ranks learn at once when it changes. */
 typedef struct {
-    uint64_t timeline, passes, begun, opened, training;
+    uint64_t timeline, passes, begun, opened, training, is_closed;
     int64_t founder, leader;
 } headline_t;
 
@@ -39,6 +39,7 @@ typedef struct {
     bool decides;
     size_t min_ranks; /* 0 once a rank has succeeded */
     bool is_first_start;
+    bool is_closed; /* as in a directive */
     char waits_for[200];
 } machine_t;
 

@@ -164,7 +164,7 @@ void participant_train (participant_t *self, uint64_t timeline, int64_t now_ns)
         return;
     stint->trains = trains;
     stint->is_working = stint->is_leader = false;
-    stint->credit = stint->wants_round = 0;
+    stint->credit = stint->wants_round = stint->lates = 0;
     stint->holdings.queued.count = stint->holdings.issued.count = 0;
     stint->holdings.unmerged.count = 0;
     if (trains)
@@ -338,6 +338,20 @@ static bool has_unmerged (const participant_t *self)
     return self->stint.trains && sends_lowest_ended (&self->stint.sends).batches < self->batches;
 }
 
+/*  A late push changes the parameters in the next round. After the last pass there would be none. */
+static bool is_late_at_end (const participant_t *self)
+{
+    return self->stint.lates && self->position.counters.closing &&
+           !position_is_open (&self->position);
+}
+
+/*  Returns whether the closing cycle may be repeated for a late rank, which may be this one. */
+static bool awaits_closing (const participant_t *self)
+{
+    return is_late_at_end (self) || (self->stint.trains && !position_is_open (&self->position) &&
+                                     self->stint.closed < self->position.counters.closing);
+}
+
 static void want_cycle (participant_t *self)
 {
     self->stint.wants_round =
@@ -407,6 +421,20 @@ participant_round_t participant_next_round (participant_t *self, int64_t now_ns)
                                      sends_last_round (&stint->sends, fragment, duties.closing)};
 }
 
+/*  In a repeated closing cycle, the ranks that were in time push no difference, but their weight again.
+    Otherwise the late push would count as if it were the mean of all. */
+static uint64_t weigh (const participant_t *self, fragment_sends_t *fragment)
+{
+    const uint64_t passes = self->position.counters.passes;
+    const bool closes = is_closing (self, fragment->begun.round);
+    uint64_t weight = self->batches - fragment->ended.batches;
+    if (!weight && closes && fragment->passes == passes)
+        weight = fragment->closing_weight;
+    fragment->closing_weight = closes ? weight : 0;
+    fragment->passes = passes;
+    return weight;
+}
+
 uint64_t participant_send (participant_t *self, uint64_t round, int64_t now_ns)
 {
     stint_t *stint = &self->stint;
@@ -423,7 +451,7 @@ uint64_t participant_send (participant_t *self, uint64_t round, int64_t now_ns)
     fragment->waits = pace.waits;
     stint->sends.flying++;
     stint->credit -= least_of (stint->credit, pace.every);
-    return self->batches - fragment->ended.batches;
+    return weigh (self, fragment);
 }
 
 void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bool is_late,
@@ -435,6 +463,13 @@ void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bo
         stint->trains && round ? sends_of_round (&stint->sends, round) : NULL;
     if (!fragment || !sends_is_flying (fragment) || fragment->begun.round != round)
         return;
+    const uint64_t bit = UINT64_C (1) << (round - 1) % self->fragments;
+    if (!is_late)
+        stint->lates &= ~bit;
+    else if (is_accepted && fragment->begun.batches > fragment->ended.batches)
+        stint->lates |= bit;
+    if (is_late || !is_accepted)
+        fragment->closing_weight = 0;
     timing_end_merge (&self->timing, fragment, is_late, now_ns);
     if (is_accepted)
         restore_point_cover (&stint->restore, &fragment->begun, self->fragments, is_late);
@@ -471,7 +506,7 @@ participant_status_t participant_status (participant_t *self)
         .seed = self->seed,
         .is_answered = self->answered_sequence,
         .is_founder = self->is_founder,
-        .is_merged = !has_unmerged (self) && !stint->sends.flying &&
+        .is_merged = !has_unmerged (self) && !stint->sends.flying && !awaits_closing (self) &&
                      !sends_owes (&stint->sends, &duties) && stint->wants_round <= counters->opened,
         .waits_for = self->answered_sequence && !self->is_unanswered
                          ? self->waits_for
@@ -509,10 +544,11 @@ static rank_state_t describe (const participant_t *self, int64_t now_ns)
         !(stint->sends.flying && current_pace (self).waits);
     const uint64_t overrun_ns = is_in_step ? timing_overrun_ns (&self->timing, now_ns) : 0;
     const uint64_t patience_ns = timing_patience_ns (&self->timing, &stint->sends, now_ns);
-    const uint64_t next_report_ns =
-        (uint64_t)participant_period_ns (self) + self->timing.trips.high_ns;
+    const uint64_t silence_ns = 2 * (uint64_t)participant_period_ns (self) +
+                                timing_silence_ns (&self->timing, &stint->sends);
     return (rank_state_t){.trains = stint->trains && !self->failure.code,
-                          .contributes = stint->is_working || has_unmerged (self),
+                          .contributes =
+                              stint->is_working || has_unmerged (self) || is_late_at_end (self),
                           .has_left = self->has_left,
                           .wants_lease = wants_lease (self),
                           .founding = self->founding.counters.timeline,
@@ -523,12 +559,13 @@ static rank_state_t describe (const participant_t *self, int64_t now_ns)
                           .batches = least_of (self->batches, COORDINATION_COUNT_MAX),
                           .streamed = least_of (self->streamed, COORDINATION_COUNT_MAX),
                           .fresh = least_of (self->fresh, COORDINATION_COUNT_MAX),
-                          .patience_ns = patience_ns ? patience_ns + 2 * next_report_ns : 0,
+                          .patience_ns = patience_ns ? patience_ns + silence_ns : 0,
                           .batch_ns = most_of (self->timing.steps.unit_ns, overrun_ns),
                           .step_ns = most_of (self->timing.steps.mean_ns, overrun_ns),
                           .delivery_ns = self->timing.deliveries.mean_ns,
                           .trip_ns = self->timing.trips.mean_ns,
-                          .proposal = self->proposal};
+                          .proposal = self->proposal,
+                          .is_late = is_late_at_end (self)};
 }
 
 static record_ints_t encode_and_clear (intervals_t *places, arena_t *arena)
@@ -619,6 +656,8 @@ static void take_orders (participant_t *self, const rank_directive_t *directive)
     stint->round_limit = directive->round_limit;
     stint->is_leader = directive->is_leader && stint->trains;
     stint->ranks = directive->ranks;
+    if (directive->is_closed)
+        stint->closed = most_of (stint->closed, directive->position.counters.closing);
     holdings_confirm (&stint->holdings, directive->sequence);
     if (directive->position.counters.passes != self->position.counters.passes)
         return;

@@ -24,6 +24,8 @@ typedef struct {
     uint64_t base_round; /* its base, if it reads one now, has at least this round */
     pass_opening_t pass; /* that the program has entered; owns its note */
     uint64_t ends, wants_round;
+    uint64_t lates;    /* a bit for each fragment: a late push of it may still wait for a round */
+    uint64_t closed;   /* the last closing round of which the coordinator has said is_closed */
     uint64_t credit;   /* batches times fragments since its last sends */
     uint64_t progress; /* the highest that the program has seen */
     holdings_t holdings;

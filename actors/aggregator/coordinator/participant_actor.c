@@ -124,6 +124,7 @@ static void send_report (participant_actor_t *self, context_t *ctx)
     if (traffic != self->traffic && participant->stint.sends.flying)
         participant_touch (participant, context_now (ctx));
     self->traffic = traffic;
+    participant->timing.fragment_bytes = atomic_load (&counters->base_bytes);
     atomic_store (&counters->batches, participant->batches);
     arena_init (&arena, 0, NULL, 0);
     const rank_report_t report = participant_report (participant, context_now (ctx), &arena);

@@ -95,7 +95,7 @@ void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *positi
         if (is_expected (state, &times, waits) || PLANTED (EXPECT_SLOW_RANKS))
             expect (&self->ordinary, rank,
                     GRACE_NS_MIN + 2 * times.delivery_ns + trip_ns + (waits ? 0.5 : 1.5) * step_ns);
-        /*  No round may follow the last pass, so a late push would be lost. */
+        /*  A late push would cost all ranks another closing cycle. */
         expect (&self->closing, rank,
                 CLOSING_NS_MIN + 2 * step_ns + 2 * trip_ns +
                     3 * (state->delivery_ns ? (double)state->delivery_ns + times.delivery_ns
@@ -114,6 +114,22 @@ void rounds_open_requested (const rounds_t *self, const peers_t *peers, position
     for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
         if (self->may_open_cycle && peer->trains)
             counters->opened = most_of (counters->opened, least_of (peer->state.wants_round, most));
+}
+
+bool rounds_close (const rounds_t *self, const peers_t *peers, position_t *position)
+{
+    group_counters_t *counters = &position->counters;
+    bool is_sent = true, is_late = false;
+    if (position_is_open (position)) /* its own closing cycle follows */
+        return true;
+    for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
+        const bool has_sent = peer->state.completed + counters->fragments > counters->closing;
+        is_sent &= has_sent || !contributes (peer);
+        is_late |= has_sent && peer->trains && peer->state.is_late;
+    }
+    if (is_sent && is_late && self->may_open_cycle)
+        counters->closing = counters->opened += counters->fragments;
+    return is_sent && !is_late;
 }
 
 void rounds_free (rounds_t *self)

@@ -19,6 +19,8 @@ typedef struct {
     int64_t begun_ns;
     uint64_t grace_ns;
     bool waits;
+    uint64_t closing_weight,
+        passes; /* of its last push, if that was in time to close that many passes */
 } fragment_sends_t;
 
 typedef struct {

@@ -5,6 +5,7 @@
 #define DAY_NS              UINT64_C (86400000000000)
 #define STALL_NS_MIN        UINT64_C (2000000000)
 #define UNKNOWN_DELIVERY_NS UINT64_C (10000000000)
+#define UNKNOWN_BYTE_NS     2000    /* 4 Mbit/s */
 #define SAMPLE_NS_MIN       1000000 /* the batches of one step may be reported one by one */
 
 static uint64_t to_duration (int64_t ns)
@@ -65,11 +66,21 @@ uint64_t timing_request_ns (const timing_t *self)
     return 2 * self->trips.high_ns + self->deliveries.high_ns;
 }
 
+static uint64_t expect_delivery (const timing_t *self)
+{
+    return self->deliveries.count
+               ? self->deliveries.high_ns
+               : most_of (UNKNOWN_DELIVERY_NS, self->fragment_bytes * UNKNOWN_BYTE_NS);
+}
+
+uint64_t timing_silence_ns (const timing_t *self, const sends_t *sends)
+{
+    return 2 * self->trips.high_ns + (sends->flying ? 0 : 3 * expect_delivery (self));
+}
+
 uint64_t timing_patience_ns (const timing_t *self, const sends_t *sends, int64_t now_ns)
 {
-    const uint64_t delivery_ns = !sends->flying           ? 0
-                                 : self->deliveries.count ? self->deliveries.high_ns
-                                                          : UNKNOWN_DELIVERY_NS;
+    const uint64_t delivery_ns = sends->flying ? expect_delivery (self) : 0;
     const uint64_t limit_ns = most_of (STALL_NS_MIN, 3 * (self->steps.high_ns + delivery_ns));
     const uint64_t quiet_ns =
         PLANTED (STALL_UNNOTICED) ? 0 : to_duration (now_ns - self->active_ns);

@@ -23,6 +23,7 @@ typedef struct {
     int64_t step_ns;   /* when the current step began */
     int64_t short_ns;  /* of steps that were too short for a sample */
     uint64_t short_batches;
+    uint64_t fragment_bytes; /* the actor sets it; it serves until a merge is measured */
 } timing_t;
 
 void timing_end_step (timing_t *self, uint64_t batches, int64_t now_ns);
@@ -32,6 +33,9 @@ void timing_add_trip (timing_t *self, int64_t ns);
 
 /*  Returns how long a request for a lease may take. It can wait behind a merge on a slow link. */
 uint64_t timing_request_ns (const timing_t *self);
+/*  Returns by how much reports may be delayed, besides the patience. The next one may wait behind a merge
+    that has not begun yet. */
+uint64_t timing_silence_ns (const timing_t *self, const sends_t *sends);
 /*  Returns for how long the program may stay without a call; 0: it is stalled. */
 uint64_t timing_patience_ns (const timing_t *self, const sends_t *sends, int64_t now_ns);
 /*  Returns the duration of the current step if that is far above the usual one; else 0. */

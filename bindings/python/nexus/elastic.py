@@ -94,7 +94,7 @@ class Status(NamedTuple):
     ranks: int
     """Ranks that train."""
     merged: bool
-    """All that this rank has trained is merged, and it owes no round."""
+    """All that this rank has trained is merged, it owes no round, and after a pass no healthy rank is late."""
     waits_for: str
     """Why there are no leases, for example fewer than ``gang.min`` ranks; or empty."""
 
@@ -286,16 +286,16 @@ class Coordinator:
 
     def send(self, round: Round) -> int:
         """Says that the fragment is copied now. Returns the batches trained since its last send: the weight. A rank
-        with weight 0 merges too, to get the result."""
+        with weight 0 merges too, to get the result. In a repeated closing cycle it is the weight of the first one."""
         weight = c.c_uint64()
         self._locked("nexus_round_send", round.number, c.byref(weight))
         return weight.value
 
-    def sent(self, round: Round, accepted: bool, late: bool = True) -> None:
+    def sent(self, round: Round, accepted: bool, late: bool) -> None:
         """Says that the merge has ended. A late push is accepted. After a rejected one, the batches in it become free,
         and the rank simply trains on from the new base.
 
-        late: as the merge says. Without it, :meth:`state` is older and rounds get more grace than they need."""
+        late: as the merge says."""
         self._locked("nexus_round_sent", round.number, bool(accepted), bool(late))
 
     def request_cycle(self) -> None:
