@@ -741,6 +741,9 @@ class Task(Record):
     changed_clock_ms: int = 0
     """In an elastic job: when it last joined, was lost, returned or ended; 0: never. (ms of the
     cluster clock)"""
+    local_rank: int = 0
+    """In an elastic job: the lowest number that no other rank on its worker had when it was
+    placed."""
 
     _converters = dict(runs=TaskRun.from_json, checkpoint=CheckpointCopy.from_json)
 
