@@ -278,6 +278,8 @@ static void a_rank_of_a_lost_timeline_changes_nothing (void **state)
     world->saves_no_more = true;
     run_for (world, SECONDS (10));
     freeze (world, 1, true);
+    for (unsigned worker = 0; worker < WORKERS; worker++) /* it reports before it hears the news */
+        simulator_clog (world->sim, worker, world->current[1]->node, SECONDS (6));
     lose_parameters (world);
     place (world, 0);
     run_for (world, SECONDS (3));
