@@ -54,10 +54,12 @@ static const bundle_file_t *find_newest (const bundle_file_t *entries, size_t co
     return newest;
 }
 
+/*  One slow copy may have met a busy master. Only two show a slow uplink. */
 static int64_t choose_pause_ms (const task_memory_t *memory)
 {
     int64_t busy_ms = memory->group_busy_ms;
-    int64_t pause_ms = 50 * busy_ms < PAUSE_MS ? 50 * busy_ms : PAUSE_MS;
+    int64_t usual_ms = busy_ms < memory->group_before_ms ? busy_ms : memory->group_before_ms;
+    int64_t pause_ms = 50 * usual_ms < PAUSE_MS ? 50 * usual_ms : PAUSE_MS;
     pause_ms = pause_ms > 10 * busy_ms ? pause_ms : 10 * busy_ms;
     return memory->group_refused && pause_ms < REFUSED_MS ? REFUSED_MS : pause_ms;
 }
@@ -104,6 +106,7 @@ int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_e
 void group_files_note (task_memory_t *memory, int64_t now_ms, int64_t busy_ms, bool refused)
 {
     memory->group_sent_ms = now_ms;
+    memory->group_before_ms = memory->group_busy_ms;
     memory->group_busy_ms = busy_ms;
     memory->group_refused = refused;
 }

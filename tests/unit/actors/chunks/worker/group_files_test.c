@@ -105,8 +105,9 @@ static void test_a_slow_uplink_skips_files (void **state)
     (void)state;
     static const struct {
         int64_t busy_ms, pause_ms;
-    } cases[] = {{100, 5000}, {20000, 600000}, {200000, 2000000}};
-    for (size_t i = 0; i < 3; i++) {
+    } cases[] = {{100, 1000},     {100, 5000},     {1000, 10000}, /* one slow copy */
+                 {20000, 200000}, {20000, 600000}, {200000, 2000000}};
+    for (size_t i = 0; i < 6; i++) {
         group_files_note (&memory, now_ms, cases[i].busy_ms, false);
         save (arena_printf (&arena, "%zu-1.state", i));
         now_ms += cases[i].pause_ms - 1;
@@ -114,7 +115,7 @@ static void test_a_slow_uplink_skips_files (void **state)
         now_ms++;
         assert_non_null (strchr (copy (false), '+'));
     }
-    save ("5-1.state");
+    save ("7-1.state");
     assert_null (strchr (copy (true), '+')); /* a drain does not wait for minutes */
     group_files_note (&memory, now_ms, 5000, false);
     assert_non_null (strchr (copy (true), '+'));
