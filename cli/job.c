@@ -283,7 +283,7 @@ static void print_job (const void *value)
     if (!job_phase_ended ((job_phase_t)job->phase))
         print_lost_workers (detail);
     if (job->spec.gang.elastic && !job_phase_ended ((job_phase_t)job->phase))
-        printf ("%-11s%s ranks\n", "Size", membership_name_size (&detail->membership).text);
+        printf ("%-11s%s\n", "Size", membership_name_size (&detail->membership).text);
     print_command ("Command", &job->spec.command);
     if (job->spec.requirements && *job->spec.requirements)
         printable_print (stdout, "%-11s%s\n", "Packages", job->spec.requirements);

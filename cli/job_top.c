@@ -151,7 +151,7 @@ static void print_some (const job_profile_t *profile, const event_list_t *change
     printf ("%s\n\n%s %s", bold ? "\033[0m" : "", profile->job_id,
             record_choice_name (&job_phase_choices, profile->phase));
     if (profile->membership.min && !job_phase_ended ((job_phase_t)profile->phase))
-        printf (", %s ranks", membership_name_size (&profile->membership).text);
+        printf (", size %s", membership_name_size (&profile->membership).text);
     if (profile->round_ms > 0)
         printf (", %s rounds a minute", figure_count (60000 / profile->round_ms).text);
     putchar ('\n');

@@ -19,8 +19,9 @@ figure_t membership_name_range (const gang_t *gang)
 figure_t membership_name_size (const job_membership_t *membership)
 {
     figure_t out;
-    snprintf (out.text, sizeof (out.text), "%hu of %hu to %hu", (unsigned short)membership->running,
-              (unsigned short)membership->min, (unsigned short)membership->max);
+    snprintf (out.text, sizeof (out.text), "%hu (min %hu, max %hu)",
+              (unsigned short)membership->running, (unsigned short)membership->min,
+              (unsigned short)membership->max);
     return out;
 }
 
@@ -41,7 +42,7 @@ void membership_print_shares (const job_membership_t *membership, size_t most)
     memcpy (shares, membership->shares.items, count * sizeof (*shares));
     qsort (shares, count, sizeof (*shares), compare_shares);
     table_t *table = table_new ("");
-    table_headers (table, ">rank,worker,>share,>batches");
+    table_headers (table, ">rank,last worker,>share,>batches");
     if (membership->running)
         table_headers (table, ">batches/s");
     for (size_t i = 0; i < count && i < most; i++) {
@@ -55,7 +56,7 @@ void membership_print_shares (const job_membership_t *membership, size_t most)
         else if (membership->running)
             table_cell (table, "%s", "");
     }
-    printf ("Shares of %s batches\n", figure_count ((double)membership->batches).text);
+    printf ("Shares in all %s batches\n", figure_count ((double)membership->batches).text);
     table_show (&table, 2);
     if (count > most)
         printf ("  and %zu more ranks: --once prints all\n", count - most);

@@ -7,7 +7,7 @@
 
 /*  Returns "4", or for an elastic job "2 to 16". */
 figure_t membership_name_range (const gang_t *gang);
-/*  Returns "5 of 2 to 16". */
+/*  Returns "5 (min 2, max 16)". */
 figure_t membership_name_size (const job_membership_t *membership);
 
 /*  Prints at most so many ranks, those with the largest share first. */

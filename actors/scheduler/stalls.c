@@ -166,8 +166,11 @@ static void explain_silence (const signs_t *signs, char text[MESSAGE_MAX])
         snprintf (others, sizeof (others), " and %zu more", signs->silent_count - 1);
     snprintf (text, MESSAGE_MAX,
               "the masters cannot reach worker %s (site %s)%s. Check the network of that site. "
-              "Ranks that need these workers wait; none is moved before unreachable_timeout",
-              signs->silent->name, signs->silent->site, others);
+              "Ranks that need these workers wait; none is moved before unreachable_timeout "
+              "(default: 15 minutes). If a worker is gone for good, move its ranks now: nexus "
+              "worker remove %s%s",
+              signs->silent->name, signs->silent->site, others, signs->silent->name,
+              *others ? "; nexus worker list names the others" : "");
 }
 
 static void explain_path (const signs_t *signs, char text[MESSAGE_MAX])

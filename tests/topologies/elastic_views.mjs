@@ -16,7 +16,7 @@ try {
   const page = await browser.open(link);
   await page.shows("2 to 200 ranks", ".card");
   await page.click(job, ".card");
-  await page.shows("2 of 2 to 200", ".facts");
+  await page.shows("2 (min 2, max 200)", ".facts");
   await page.shows("50.0 %", '[aria-label="Shares of the ranks"]');
   await page.shows("2 running, 198 vacant");
   const count = (place) => page.run((p) => document.querySelectorAll(p).length, place);

@@ -25,9 +25,9 @@ sys.exit(group.stopping)
 PY
 job=$("$nexus" job submit rank.py --ranks 2:200 --cpu 1 -- "$work/end")
 shows() { expect 0 "$2" "$nexus" job "$1" "$job"; }
-until_true 60 "three ranks have trained" shows show "^Shares of 600 batches"
-shows show "^Size +3 of 2 to 200 ranks$"
-shows top "^$job running, 3 of 2 to 200 ranks"
+until_true 60 "three ranks have trained" shows show "^Shares in all 600 batches"
+shows show "^Size +3 \(min 2, max 200\)$"
+shows top "^$job running, size 3 \(min 2, max 200\)"
 expect 0 " 2 to 200 " "$nexus" job list
 "$nexus" job metrics "$job" --json | (! grep batches) || fail "the counts are listed as metrics"
 

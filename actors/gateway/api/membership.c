@@ -66,12 +66,34 @@ static int read_points (tables_txn_t *txn, const job_t *job, const char *name, a
     return rc;
 }
 
+/*  Returns a copy of the tasks, in which those on unreachable workers are lost, or NULL. They may
+    still train, but nobody knows. */
+static const task_t *doubt_silent (tables_txn_t *txn, const task_t *tasks, size_t count,
+                                   arena_t *arena, nexus_error_t *error)
+{
+    worker_t *workers;
+    size_t worker_count;
+    if (ledger_list_workers (txn, arena, &workers, &worker_count, error))
+        return NULL;
+    task_t *copy = arena_copy (arena, tasks, count * sizeof (*tasks));
+    if (!copy) {
+        nexus_error_set (error, NEXUS_EXHAUSTED, "the job does not fit into memory");
+        return NULL;
+    }
+    for (const worker_t *worker = workers; worker < workers + worker_count; worker++)
+        for (size_t i = 0; worker_is_silent (worker) && i < count; i++)
+            copy[i].lost |= record_key_equal (&copy[i].worker, &worker->key);
+    return copy;
+}
+
 int membership_read (tables_txn_t *txn, const job_t *job, const task_t *tasks, size_t count,
                      arena_t *arena, job_membership_t *out, nexus_error_t *error)
 {
     batch_points_t points;
     if (!job_is_elastic (job))
         return 0;
+    if (count && !(tasks = doubt_silent (txn, tasks, count, arena, error)))
+        return -1;
     if (read_points (txn, job, METRIC_BATCHES, arena, &points.batches, &points.batch_count,
                      error) ||
         read_points (txn, job, METRIC_BATCHES_PER_S, arena, &points.speeds, &points.speed_count,

@@ -14,6 +14,7 @@ typedef struct {
 int membership_count (const job_t *job, const task_t *tasks, size_t count,
                       const batch_points_t *points, arena_t *arena, job_membership_t *out);
 
-/*  Does the same with the points of the ledger. Leaves *out as it is if the job is not elastic. */
+/*  Does the same with the points of the ledger; ranks on unreachable workers do not count as running.
+    Leaves *out as it is if the job is not elastic. */
 int membership_read (tables_txn_t *txn, const job_t *job, const task_t *tasks, size_t count,
                      arena_t *arena, job_membership_t *out, nexus_error_t *error);

@@ -5,7 +5,7 @@ import { Chart } from "./chart.js";
 import { bytes, clock, date, duration, plural, words } from "./format.js";
 import { useResource } from "./live.js";
 import { Log } from "./log.js";
-import { hasRun, range, ranksOf, Shares } from "./membership.js";
+import { hasRun, ranksOf, Shares } from "./membership.js";
 import { useCurves } from "./metrics.js";
 import { Paths } from "./paths.js";
 import { Profile } from "./profile.js";
@@ -76,7 +76,7 @@ function summary(tasks) {
 function describeSize({ job, tasks, membership }) {
   const { gang } = job.spec;
   if (!gang.elastic) return plural(tasks.length || gang.min, "rank");
-  return ended(job.phase) ? ranksOf(gang) : `${membership.running} of ${range(gang)}`;
+  return ended(job.phase) ? ranksOf(gang) : `${membership.running} (min ${gang.min}, max ${gang.max})`;
 }
 
 function Events({ job }) {

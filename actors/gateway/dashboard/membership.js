@@ -13,7 +13,7 @@ export function Shares({ membership }) {
   const largest = Math.max(...shares.map((share) => share.percent));
   const columns = [
     { title: "Rank", class: "slim", show: (share) => share.rank },
-    { title: "Worker", class: "slim", show: (share) => share.worker },
+    { title: "Last worker", class: "slim", show: (share) => share.worker },
     { title: "Batches", class: "slim right wide", show: (share) => count(share.batches) },
     {
       title: "A second",

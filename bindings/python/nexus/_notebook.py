@@ -56,7 +56,7 @@ def job(job: SubmittedJob) -> str:
               task.attempt, task.reason)
              for task in detail.tasks if not task.vacant or task.phase == "failed")
     group = detail.membership
-    size = f"<p>{group.running} of {group.min} to {group.max} ranks run</p>" if group.min else ""
+    size = f"<p>Ranks that run: {group.running} (min {group.min}, max {group.max})</p>" if group.min else ""
     shares = ((share.rank, share.worker, f"{share.percent:.1f} %", share.batches) for share in group.shares)
     return (f"<p>{escape(job.id)} {_state(detail.job.phase)} {escape(detail.job.message)}</p>{size}"
             + _table(("rank", "phase*", "worker", "attempt", ""), ranks)
