@@ -211,6 +211,15 @@ static void test_nobody_waits_for_a_rank_of_an_elastic_job (void **state)
     ranks[0].stalled_ms = 9000;
     expect ("2 ranks train 40 batches a second, each at its own speed: rank 0 does 75 % of them, "
             "and rank 1 25 %.");
+    for (size_t i = 0; i < 2; i++) { /* the data travels in the background */
+        spend (i, 0, 600);
+        ranks[i].computing_ms = ranks[i].round_ms = profile.round_ms;
+    }
+    path_profile_t path = {.worker = "a", .other = "b"};
+    profile.paths.items = &path;
+    profile.paths.count = 1;
+    expect ("2 ranks train 40 batches a second, each at its own speed: rank 0 does 75 % of them, "
+            "and rank 1 25 %.");
     ranks[1].stalled_ms = 7000;
     expect ("All ranks have waited for the aggregators for 7s.");
     tasks[1] = tasks[2] = tasks[3];

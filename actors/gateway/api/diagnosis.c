@@ -299,10 +299,14 @@ static void explain_elastic (const job_profile_t *profile, char text[DIAGNOSIS_M
     uint64_t stalled_ms = profile->ranks.count ? UINT64_MAX : 0;
     bool all_wait = profile->round_ms > 0 && profile->paths.count;
     for (size_t i = 0; i < profile->ranks.count; i++) {
-        const rank_profile_t *rank = &profile->ranks.items[i];
-        add_rank (&all, rank);
-        stalled_ms = rank->stalled_ms < stalled_ms ? rank->stalled_ms : stalled_ms;
-        all_wait &= rank->transfer_ms >= SHARE_MIN * rank->round_ms;
+        rank_profile_t rank = profile->ranks.items[i];
+        /*  Data also travels while the rank computes. */
+        double idle_ms = fmax (rank.round_ms - rank.computing_ms, 0);
+        rank.transfer_ms = fmin (rank.transfer_ms, idle_ms);
+        rank.waiting_ms = fmin (rank.waiting_ms, idle_ms - rank.transfer_ms);
+        add_rank (&all, &rank);
+        stalled_ms = rank.stalled_ms < stalled_ms ? rank.stalled_ms : stalled_ms;
+        all_wait &= rank.transfer_ms >= SHARE_MIN * rank.round_ms;
     }
     if (stalled_ms && (double)stalled_ms >= 3 * profile->round_ms)
         say (text, "All ranks have waited for the aggregators for %s.",
