@@ -98,7 +98,9 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
         error. Later, a fault of the network must not end a long job. */
     bool is_optional = job_is_elastic (&state->job) && task->rank;
     bool is_hopeless = report->setup_failed && !report->excused && !is_optional && !has_run (state);
-    bool forgiven = failures <= policy->attempts && !is_hopeless;
+    bool is_refused = job_is_elastic (&state->job) && !report->setup_failed &&
+                      report->exit_code == GANG_EXIT_REFUSED;
+    bool forgiven = failures <= policy->attempts && !is_hopeless && !is_refused;
     int64_t not_before_ms = clock_ms + job_backoff_ms (policy, task->consecutive_failures);
     if (task->runs.count)
         task->runs.items[task->runs.count - 1].counted = !report->excused;
@@ -118,7 +120,7 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
                                               ", restart.attempts: %" PRIu64,
                                               task->rank, *task->reason ? task->reason : "failed",
                                               failures, policy->attempts);
-    if (report->excused)
+    if (report->excused || is_refused)
         message = arena_printf (&self->arena, "rank %" PRIu64 ": %s", task->rank, ending);
     else if (report->setup_failed && task->runs.count)
         message = arena_printf (&self->arena, "rank %" PRIu64 " on worker %s: %s", task->rank,

@@ -23,15 +23,18 @@ void application_note_member (application_t *self, const job_state_t *state, tas
     size_t running = count_gang (state).running;
     const char *name = task->runs.count ? task->runs.items[task->runs.count - 1].worker_name : "";
     const char *worker = arena_printf (&self->arena, "worker %s", name);
+    bool has_silent =
+        job_is_stalled (&state->job) && !strcmp (state->job.stall.reason, "WorkerUnreachable");
+    const char *doubt = has_silent && running ? ", counting those on unreachable workers" : "";
     if (!worker)
         return;
     if (!strncmp (why, worker, strlen (worker)) && why[strlen (worker)] == ':')
         worker = "";
     task->changed_clock_ms = application_clock (self, 0);
     application_add_event (self, EVENT_RANK, task->job_id, (int64_t)task->rank, what,
-                           arena_printf (&self->arena, "%s%s%s; %zu %s", worker,
+                           arena_printf (&self->arena, "%s%s%s; %zu %s%s", worker,
                                          *worker && *why ? ": " : "", why, running,
-                                         running == 1 ? "rank runs" : "ranks run"));
+                                         running == 1 ? "rank runs" : "ranks run", doubt));
 }
 
 /*  ---- ranks that leave -------------------------------------------------------------- */
@@ -57,9 +60,12 @@ void application_leave (application_t *self, job_state_t *state, task_t *task)
     bool hands_over = yields_to_rank_0 (task) && first->phase == TASK_WAITING &&
                       worker.state == WORKER_ACTIVE && !PLANTED (NO_HANDOVER);
     task->failures += *task->yields_to && PLANTED (LEAVING_COSTS);
-    const char *why =
-        *task->yields_to ? describe_yield (self, task)
-                         : arena_printf (&self->arena, "worker %s: %s", worker.name, worker.reason);
+    bool hides_drain = job_is_elastic (&state->job) && strncmp (worker.reason, "drained", 7) != 0 &&
+                       worker.state == WORKER_DRAINING;
+    const char *why = *task->yields_to
+                          ? describe_yield (self, task)
+                          : arena_printf (&self->arena, "worker %s: %s%s", worker.name,
+                                          hides_drain ? "drained: " : "", worker.reason);
     if (job_is_elastic (&state->job))
         task->reason = application_clip (self, why, 200);
     application_end_run (self, state, task, TASK_WAITING, why);

@@ -40,6 +40,7 @@ typedef struct {
     bool is_silent;      /* it gets and sends nothing, but its processes continue */
     bool cannot_start;   /* ranks */
     bool breaks_ranks;   /* each fails at once */
+    int exit_code;       /* of those */
     bool keeps_ranks;    /* of elastic jobs: only rank 0 ends when the work is done */
     unsigned cut_from;   /* bit n: it has no path to worker n ... */
     int64_t cut_ms;      /* ... since then */
@@ -337,6 +338,7 @@ static inline void world_report (world_t *self, const machine_t *machine)
                 .key =
                     key_of (process->phase == TASK_RUNNING ? 1000 + (unsigned)process->number : 0),
                 .reason = process->phase == TASK_FAILED ? "exited with code 1" : "",
+                .exit_code = process->phase == TASK_FAILED ? machine->exit_code : 0,
                 .not_started = process->not_started,
                 .preparing = is_assigned && self->now_ms < process->due_ms,
                 .prepared = is_assigned && self->now_ms >= process->due_ms};

@@ -198,7 +198,7 @@ static void test_a_drained_rank_stops_first_and_uses_no_attempt (void **state)
     world_run (&world, 10);
     EXPECT (job, "01-", "running");
     assert_int_equal (job->state.tasks[2].failures, 0);
-    assert_non_null (strstr (events (job, 2), "left: worker w3: new disk; 2 ranks run"));
+    assert_non_null (strstr (events (job, 2), "left: worker w3: drained: new disk; 2 ranks run"));
 }
 
 static void test_rank_0_takes_the_place_of_the_highest_rank (void **state)
@@ -346,6 +346,32 @@ static void test_a_broken_worker_uses_up_two_ranks_at_most (void **state)
     job->work_s = 0;
     world_run (&world, 5);
     EXPECT (job, "ssffxx", "succeeded");
+}
+
+static void test_a_rank_that_refuses_is_not_restarted (void **state)
+{
+    (void)state;
+    world_job_t *job = start (2, 1, 2);
+    w[0].breaks_ranks = true;
+    w[0].exit_code = GANG_EXIT_REFUSED;
+    world_run (&world, 20);
+    EXPECT (job, "fx", "failed");
+    assert_int_equal (job->state.tasks[0].runs.count, 1);
+}
+
+static void test_events_say_that_ranks_may_be_unreachable (void **state)
+{
+    (void)state;
+    world_job_t *job = start (2, 2, 4);
+    world_hear (&world, &w[0], WORKER_UNREACHABLE);
+    world_hear (&world, &w[1], WORKER_UNREACHABLE);
+    world_run (&world, 30);
+    assert_non_null (
+        strstr (job->state.job.message, "now: nexus worker remove w1; nexus worker list"));
+    world_add_worker (&world, 1);
+    world_run (&world, 10);
+    assert_non_null (
+        strstr (events (job, 2), "3 ranks run, counting those on unreachable workers"));
 }
 
 static void test_the_job_fails_with_rank_0 (void **state)
@@ -520,6 +546,8 @@ int main (void)
         TEST (test_a_rank_of_a_fixed_training_prefers_a_new_worker),
         TEST (test_the_ledger_never_shrinks_a_job_below_min),
         TEST (test_a_broken_worker_uses_up_two_ranks_at_most),
+        TEST (test_a_rank_that_refuses_is_not_restarted),
+        TEST (test_events_say_that_ranks_may_be_unreachable),
         TEST (test_the_job_fails_with_rank_0),
         TEST (test_the_job_fails_when_min_is_out_of_reach),
         TEST (test_a_worker_that_could_not_start_a_rank_tries_again_later),
