@@ -1,4 +1,4 @@
-"""The exchange of a fixed job survives failures at any moment. The job runs in this process: see fake_job.py."""
+"""The exchange of a fixed job survives failures at any moment. The job is simulated: see fake_job.py."""
 
 from __future__ import annotations
 
@@ -275,6 +275,18 @@ def test_a_log_that_is_too_large_ends_until_the_next_snapshot(tmp_path: Path, mo
         for cycle in range(first + 1, first + 6):
             files.append(cycle, result, 100)
         assert Store(tmp_path, 0).find_trail() == store.Trail(first, first + 2, 2.0)
+
+
+def test_a_state_from_a_file_is_written_without_staying_in_memory(tmp_path: Path) -> None:
+    def resident() -> int:
+        return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE")
+
+    weights = torch.arange(8 << 20, dtype=torch.float32)
+    write_state(tmp_path / "first", {"weights": weights}, flush=False)
+    state, before = mapped.read(tmp_path / "first"), resident()
+    write_state(tmp_path / "second", state, flush=False)
+    assert resident() - before < 16 << 20
+    assert torch.equal(state["weights"], weights) and torch.equal(mapped.read(tmp_path / "second")["weights"], weights)
 
 
 def test_a_restored_optimizer_owns_its_state(tmp_path: Path) -> None:

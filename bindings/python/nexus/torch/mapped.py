@@ -5,20 +5,16 @@ They are a mapping of the file. Each page that was read would count as memory of
 
 from __future__ import annotations
 
-import ctypes
-import mmap
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import torch
 
-from nexus.torch.state_file import read_state
+from nexus.torch.state_file import drop_pages, is_mapped, read_state
 
 _SMALL_BYTES = 1 << 16
 _PIECE = 1 << 18  # elements
-_madvise = ctypes.CDLL(None).madvise
-_madvise.argtypes = ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int
 
 
 def _convert(value: Any, function: Callable[[torch.Tensor], torch.Tensor]) -> Any:
@@ -46,18 +42,11 @@ def read(path: Path) -> dict[str, Any]:
     return mark(read_state(path))
 
 
-def _drop_pages(tensor: torch.Tensor) -> None:
-    start = -(-tensor.data_ptr() // mmap.PAGESIZE) * mmap.PAGESIZE
-    end = (tensor.data_ptr() + tensor.numel() * tensor.element_size()) // mmap.PAGESIZE * mmap.PAGESIZE
-    if start < end:
-        _madvise(start, end - start, mmap.MADV_DONTNEED)
-
-
 def release(state: Any) -> None:
     """Frees the memory of the marked tensors in a state, or of one. They keep their values."""
     def drop(tensor: torch.Tensor) -> torch.Tensor:
-        if vars(tensor).get("is_mapped"):
-            _drop_pages(tensor)
+        if is_mapped(tensor):
+            drop_pages(tensor)
         return tensor
 
     _convert(state, drop)
@@ -65,10 +54,10 @@ def release(state: Any) -> None:
 
 def copy(target: torch.Tensor, source: torch.Tensor) -> torch.Tensor:
     """Copies a tensor that may be marked. Returns the target."""
-    if vars(source).get("is_mapped") and target.is_contiguous() and target.shape == source.shape:
+    if is_mapped(source) and target.is_contiguous() and target.shape == source.shape:
         for into, piece in zip(torch.split(target.detach().view(-1), _PIECE), torch.split(source.view(-1), _PIECE)):
             into.copy_(piece)
-            _drop_pages(piece)
+            drop_pages(piece)
     else:
         target.detach().copy_(source)
     release(source)
@@ -78,7 +67,7 @@ def copy(target: torch.Tensor, source: torch.Tensor) -> torch.Tensor:
 def load(state: Any, device: torch.device | str = "cpu") -> Any:
     """Returns a part of a state with its large tensors in memory, for ``load_state_dict``."""
     def take(tensor: torch.Tensor) -> torch.Tensor:
-        if not vars(tensor).get("is_mapped"):
+        if not is_mapped(tensor):
             return tensor
         loaded = copy(torch.empty_like(tensor, device=device), tensor)
         alias = loaded.detach()

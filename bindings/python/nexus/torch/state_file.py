@@ -4,6 +4,7 @@ docs/internals/disk-format.md describes the format."""
 
 from __future__ import annotations
 
+import ctypes
 import io
 import math
 import mmap
@@ -29,6 +30,8 @@ _HEADER = struct.Struct("<8sIIQQ")  # magic, version, CRC-32 of the rest, bytes 
 _ALIGNMENT = 64
 _PIECE_BYTES = 1 << 20
 
+_madvise = ctypes.CDLL(None).madvise
+_madvise.argtypes = ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int
 _CONSTANTS = (torch.dtype, torch.device, Enum, range, PurePath)
 _warned: set[str] = set()  # of these kinds of values
 
@@ -52,6 +55,19 @@ def plain(value: Any) -> Any:
         log.warning("a state contains an object of type %s, which is not saved: a restarted rank has it as the script "
                     "has made it", kind)
     return plain
+
+
+def is_mapped(tensor: torch.Tensor) -> bool:
+    """Returns whether mapped.py has marked the tensor: it is an unchanged part of a file."""
+    return bool(vars(tensor).get("is_mapped"))
+
+
+def drop_pages(tensor: torch.Tensor) -> None:
+    """Frees the memory of such a tensor, or of a part of it. It keeps its values."""
+    start = -(-tensor.data_ptr() // mmap.PAGESIZE) * mmap.PAGESIZE
+    end = (tensor.data_ptr() + tensor.numel() * tensor.element_size()) // mmap.PAGESIZE * mmap.PAGESIZE
+    if start < end:
+        _madvise(start, end - start, mmap.MADV_DONTNEED)
 
 
 def _pad(size: int) -> int:
@@ -81,7 +97,7 @@ class _Describer(pickle.Pickler):
             return "sparse", thing.to_dense()
         offset, size = self._size, thing.numel() * thing.element_size()
         self._size += size + _pad(size)
-        self.tensors.append(thing.detach())
+        self.tensors.append(thing if is_mapped(thing) else thing.detach())
         return "tensor", str(thing.dtype).split(".")[1], tuple(thing.shape), offset
 
 
@@ -108,6 +124,10 @@ def _encode(description: bytes, tensors: list[torch.Tensor]) -> Iterator[bytes |
         for piece in _cut(tensor) if tensor.numel() else ():
             torch.frombuffer(buffer, dtype=piece.dtype, count=piece.numel()).view(piece.shape).copy_(piece)
             yield memoryview(buffer)[:piece.numel() * piece.element_size()]
+            if is_mapped(tensor):
+                drop_pages(piece)
+        if is_mapped(tensor):
+            drop_pages(tensor)  # the kernel has also mapped pages around each piece
         yield bytes(_pad(tensor.numel() * tensor.element_size()))
 
 
