@@ -169,3 +169,4 @@ def test_a_disk_that_refuses_causes_a_warning(tmp_path: Path, monkeypatch: pytes
 def test_writing_takes_a_bounded_share_of_the_time() -> None:
     assert [choose_pause(seconds) for seconds in (0.01, 1, 30, 100)] == [5, 50, 600, 1000]
     assert [choose_pause(2, before) for before in (0.01, 1, 30)] == [20, 50, 100]
+    assert [choose_pause(2, 2, age) for age in (4, 44, 500)] == [20, 44, 100]

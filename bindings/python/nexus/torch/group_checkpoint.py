@@ -30,10 +30,10 @@ _OLD_WORKER_S = 5.0  # a worker of an older release never answers
 _NOTICE_S = 30.0
 
 
-def choose_pause(writing_s: float, before_s: float = math.inf) -> float:
+def choose_pause(writing_s: float, before_s: float = math.inf, age_s: float = math.inf) -> float:
     """Returns the seconds until the next checkpoint. Writing takes 2 % of the time, or up to 10 % if the checkpoints
-    would be more than ten minutes apart, or if the one before took less time (before_s)."""
-    return max(_PAUSE_MIN_S, min(50 * writing_s, 50 * before_s, _PAUSE_MAX_S), 10 * writing_s)
+    would be more than ten minutes or age_s apart, or if the one before took less time (before_s)."""
+    return max(_PAUSE_MIN_S, min(50 * writing_s, 50 * before_s, age_s, _PAUSE_MAX_S), 10 * writing_s)
 
 
 def checkpoint_folder() -> Path:
@@ -51,7 +51,8 @@ class GroupCheckpoint:
         own, named = Path(os.environ["NEXUS_TASK_FILE"]).parent, checkpoint_folder()
         self._is_shared = named.parent.resolve() != own.resolve()
         self._folder = (named if self._is_shared else own) / _FOLDER
-        self._due, self._writing_s = time.monotonic() + _FIRST_S, 0.0
+        self._began = time.monotonic()
+        self._due, self._writing_s = self._began + _FIRST_S, 0.0
         # The ranks of an elastic job can begin late, but never before rank 0.
         self._is_beginning = group.attempt == 0 and (group.rank == 0 or not getattr(group, "min_ranks", 0))
 
@@ -73,7 +74,9 @@ class GroupCheckpoint:
             log.warning("cannot write the checkpoint %s: %s. After a failure of all ranks, the training continues "
                         "from an older one, or begins again", path, error.strerror or error)
         now = time.monotonic()
-        self._due, self._writing_s = now + choose_pause(now - began, self._writing_s), now - began
+        # An elastic job has no snapshots. So it pauses no longer than it has trained, and loses at most half of its work.
+        age_s = now - self._began if getattr(self._group, "min_ranks", 0) else math.inf
+        self._due, self._writing_s = now + choose_pause(now - began, self._writing_s, age_s), now - began
 
     def newest(self) -> tuple[int, dict[str, Any]] | None:
         """Returns the progress and the state of the newest whole checkpoint of any rank; see :func:`read_state` for
