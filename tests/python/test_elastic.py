@@ -5,9 +5,11 @@ import json
 import os
 import re
 import signal
+import sys
 import time
 from collections import Counter
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -24,6 +26,7 @@ from nexus.torch.elastic.rates import Rates
 from nexus.torch.elastic.replay import Replay
 from nexus.torch.holders import Holders
 from nexus.torch.share import find_divider
+from nexus.torch.trainers.meter import Meter
 
 ATTEMPT = int(os.environ.get("NEXUS_ATTEMPT", "0"))
 TARGETS = INPUTS[:, :1] - INPUTS[:, 1:2]
@@ -158,6 +161,17 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
         replay.end()
     replay.arrive(note, [])
     assert (torch.load(path), best, bad) == (("better", 0.2, 1) if has_files else ("newest", 0.3, 1))
+
+
+def test_a_void_step_adds_nothing_to_the_mean_loss():
+    reports = []
+    learner = SimpleNamespace(is_void=False, report=lambda **values: reports.append(float(values["loss"])))
+    meter = Meter(learner)
+    for learner.is_void, value in [(True, 9.0), (False, 2.0), (True, 9.0)]:
+        meter.add(torch.tensor(value), 0)
+        meter.count()
+    meter.report_loss(now=True)
+    assert reports == [2.0]
 
 
 def test_outside_a_job_a_run_counts_its_steps_and_batches():
@@ -510,11 +524,31 @@ def refused(how):
             model[0].reset_parameters()
 
 
+def interrupted():
+    model, optimizer, loader = make(NUMBERED)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    nexus.torch.diloco(model, optimizer, loader)
+    for x, y, _ in loader:
+        loss(model, x, y).backward()
+        optimizer.step()
+        signal.raise_signal(signal.SIGTERM)
+
+
+@nightly
+def test_a_script_that_ends_well_after_a_foreign_signal_has_not_finished(cluster):
+    job = submit(cluster, interrupted, ranks=(1, 1), restart={"attempts": 0})
+    finish(cluster, job, "failed", ranks=1, attempts=1)
+    assert "a SIGTERM that Nexus has not sent" in cluster.nexus("job", "show", job)
+
+
 @nightly
 @pytest.mark.parametrize(("how", "reason"), [
     ("ddp", "needs all ranks in every step"), ("sampler", "DistributedSampler divides the data by rank"),
     ("data", "has other data"), ("stream", "read the same batches"), ("weights", "has loaded or set weights"),
     ("buffers", 'buffers="local"')])
 def test_what_cannot_be_elastic_is_refused(cluster, how, reason):
-    logs = finish(cluster, submit(cluster, refused, how, restart={"attempts": 0}), "failed", attempts=1)
+    job = submit(cluster, refused, how)
+    logs = finish(cluster, job, "failed", attempts=1)
     assert reason in logs[0, 0] and "gang.elastic" in logs[0, 0], logs
+    shown = json.loads(cluster.nexus("job", "show", job, "--json"))
+    assert len(shown["tasks"][0]["runs"]) == 1 and "exited with code 78: " in shown["job"]["message"], shown

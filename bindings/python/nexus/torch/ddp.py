@@ -164,8 +164,9 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             self._group = None
             return
         if group.min_ranks:
-            raise Invalid("DistributedDataParallel needs all ranks in every step, so it cannot run with gang.elastic: "
-                          "submit the job with a fixed number of ranks, or train with nexus.torch.diloco")
+            ending.show_errors()
+            raise ending.Refusal("DistributedDataParallel needs all ranks in every step, but the job is elastic "
+                                 "(gang.elastic, --ranks MIN:MAX): use --ranks N, or nexus.torch.diloco")
         show_log()
         self._loans = loans.Loans(group, 4 * sum(parameter.numel() for parameter in trained) >= loans.BYTES_MIN)
         rounds = _make_rounds(group, module, optimizer, loader, also, self._loans)

@@ -17,14 +17,26 @@ from nexus.group import Group
 from nexus.torch.messages import log
 from nexus.torch.task_files import task_path
 
+_EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/gang.h
+
 
 class Disagreement(Invalid):
     """The training is over, and the ranks have different models. A restart does not change that."""
 
 
+class Refusal(Invalid):
+    """The script cannot run in an elastic job. If this ends the script, the rank is not restarted."""
+
+
+@functools.lru_cache(maxsize=None)
+def show_errors() -> None:
+    """If an error of Nexus ends the script, ``nexus job show`` will have its text."""
+    atexit.register(_show_exception, os.getpid())
+
+
 def check_group(group: Group) -> None:
     """Raises :class:`Invalid` if the ranks of this job cannot end with one model."""
-    atexit.register(_show_exception)
+    show_errors()
     if group.quorum < group.world_size:
         raise Invalid(f"the job has aggregation.quorum {group.quorum}, so slow ranks would end with another model: "
                       "remove the quorum from the job file")
@@ -81,9 +93,11 @@ def _show(error: Error) -> None:
         Path(os.environ["NEXUS_TASK_FILE"] + ".error").write_text(json.dumps({"message": str(error)}))
 
 
-def _show_exception() -> None:
-    error = getattr(sys, "last_value", None)
-    if isinstance(error, Error):
+def _show_exception(process: int) -> None:
+    error = getattr(sys, "last_value", None) if os.getpid() == process else None
+    if isinstance(error, Refusal):
+        _fail(error)
+    elif isinstance(error, Error):
         _show(error)
 
 
@@ -93,4 +107,4 @@ def _fail(error: Error) -> None:
     _show(error)
     for stream in (sys.stdout, sys.stderr):
         stream.flush()
-    os._exit(exit_code(error))
+    os._exit(_EXIT_REFUSED if isinstance(error, Refusal) else exit_code(error))

@@ -10,7 +10,7 @@ from torch.utils.data import DataLoader
 
 from nexus.errors import Invalid
 from nexus.group import CODECS, choose, in_job, join
-from nexus.torch import elastic, trainers
+from nexus.torch import elastic, ending, trainers
 from nexus.torch.alone import LoopRun, TrainerRun
 from nexus.torch.learner import Learner, Options
 from nexus.torch.loops import LoaderLoop, StepLoop
@@ -94,6 +94,7 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
     if _learners:
         raise Invalid("diloco was called before: pass models and optimizers that train together as lists")
     show_log()
+    ending.show_errors()
     group, options = join(), Options(every, overlap, outer_lr, outer_momentum, codec, buffers == "mean", list(also))
     if group.min_ranks:
         _learners.append(elastic.start(group, options, models, optimizers, loader))

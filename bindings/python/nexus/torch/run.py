@@ -116,6 +116,11 @@ class JobRun(Run):
         return self.returning
 
     @property
+    def is_void(self) -> bool:
+        """Whether the present batch does not train, so that its loss says nothing."""
+        return self.returning
+
+    @property
     def models(self) -> list[torch.nn.Module]:
         return self._models
 

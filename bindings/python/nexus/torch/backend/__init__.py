@@ -20,6 +20,7 @@ from urllib.parse import parse_qs, urlparse
 
 from nexus import group as groups
 from nexus.errors import Invalid, Unavailable
+from nexus.torch import ending
 from nexus.torch.backend import compiler, fallback, store
 from nexus.torch.backend.base import DEVICES, NAME, BaseGroup, kept
 from nexus.torch.backend.group import ProcessGroup
@@ -38,8 +39,9 @@ def _check_size(size: int, group: groups.Group) -> None:
 def _join_fixed() -> groups.Group:
     group = groups.join()
     if group.min_ranks:
-        raise Invalid("torch.distributed needs all ranks, but the job has gang.elastic, so ranks come and go. Use "
-                      "nexus.torch.diloco, or give the job a fixed number of ranks (--ranks N)")
+        ending.show_errors()
+        raise ending.Refusal("torch.distributed needs all ranks, but the job is elastic (gang.elastic, --ranks MIN:MAX): "
+                             "use --ranks N, or nexus.torch.diloco")
     return group
 
 

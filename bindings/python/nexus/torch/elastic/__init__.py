@@ -25,6 +25,7 @@ def start(group: Group, options: Options, models: Sequence[torch.nn.Module], opt
     """Connects a learner with the script's loop. models: or a trainer alone."""
     learner = Learner(group, options)
     if trainer := trainers.find(models[0]):
+        learner.has_trainer = True
         _CONNECTORS[trainer](learner, models[0])
         return learner
     if loader is not None and share.can_divide(loader):

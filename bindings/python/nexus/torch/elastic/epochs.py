@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable
 from typing import Any
 
-from nexus.errors import Invalid
 from nexus.torch import share
 from nexus.torch.elastic.batches import Batches, StreamBatches
 from nexus.torch.elastic.learner import Learner
 from nexus.torch.elastic.passes import Pass, check_loader
+from nexus.torch.ending import Refusal
 
 
 def find_step(old: int, reached: int, intervals: Iterable[float]) -> int:
@@ -22,7 +22,7 @@ def find_step(old: int, reached: int, intervals: Iterable[float]) -> int:
 def refuse_resuming(learner: Learner, argument: str) -> None:
     """A rank that comes later ignores the argument: scripts pass it if an earlier attempt has left a checkpoint."""
     if not learner.rank and not learner.attempt:
-        raise Invalid(f"with gang.elastic the group knows the position of the training, so {argument} cannot set it: load "
+        raise Refusal(f"with gang.elastic the group knows the position of the training, so {argument} cannot set it: load "
                       "the weights into the model and remove the argument; or remove gang.elastic")
 
 

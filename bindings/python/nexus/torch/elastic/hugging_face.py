@@ -9,10 +9,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from nexus.errors import Invalid
 from nexus.torch import share
 from nexus.torch.elastic.epochs import Epoch, find_step, make_batches, refuse_resuming
 from nexus.torch.elastic.learner import Learner
+from nexus.torch.ending import Refusal
 from nexus.torch.trainers.hugging_face import check
 from nexus.torch.trainers.meter import Meter
 
@@ -33,7 +33,7 @@ class _Hooks:
 
     def train(self, train: Any, resume_from_checkpoint: Any = None, *arguments: Any, **options: Any) -> Any:
         if self._called:
-            raise Invalid("trainer.train was called before: with diloco, a job trains once")
+            raise Refusal("trainer.train was called before: with diloco, a job trains once")
         if resume_from_checkpoint:
             refuse_resuming(self._learner, "resume_from_checkpoint")
         self._called = True
@@ -137,7 +137,10 @@ class _Hooks:
             self._learner.merge()
 
     def on_log(self, args: Any, state: Any, control: Any, logs: dict[str, Any], **_: Any) -> None:
-        self._meter.report({name: value for name, value in logs.items() if name != "loss"})
+        """A rank that starts only to save the model knows nothing of the training, but it can test."""
+        is_test = not logs.keys() & {"loss", "train_loss"}
+        if is_test or self._learner.has_trained:
+            self._meter.report({name: value for name, value in logs.items() if name != "loss"})
 
     def on_train_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         self._meter.report_loss(now=True)

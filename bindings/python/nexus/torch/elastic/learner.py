@@ -30,6 +30,7 @@ from nexus.torch.elastic.rates import Rates
 from nexus.torch.elastic.replay import Replay
 from nexus.torch.elastic.stop import StopSignal
 from nexus.torch.elastic.timeline import Timeline, Waiting
+from nexus.torch.ending import Refusal
 from nexus.torch.fragments import Fragments
 from nexus.torch.learner import Options
 from nexus.torch.messages import log
@@ -59,7 +60,7 @@ class Learner(JobRun):
         self.on_position: Callable[[str], None] = lambda name: None
         super().__init__(group, options.also)
         if not options.average_buffers:
-            raise Invalid('with gang.elastic a rank can be replaced at any time, so it cannot keep buffers="local": '
+            raise Refusal('with gang.elastic a rank can be replaced at any time, so it cannot keep buffers="local": '
                           "remove one of the two")
         self.on_step: Callable[[], None] = lambda: None
         self.on_stepped: Callable[[], None] = lambda: None
@@ -67,6 +68,7 @@ class Learner(JobRun):
         self.replayed = 0
         self.note: Note | None = None
         self.rates = Rates(self.holders, lambda: self.status.progress)
+        self.has_trainer = False
         self.has_stepped = False  # in the present batch
         self._options, self._seed = options, torch.initial_seed()
         self.seed = self._seed & 0xffffff
@@ -108,8 +110,16 @@ class Learner(JobRun):
     def stopping(self) -> bool:
         return self.stop_signal.has_come or self.group.stopping
 
+    @property
+    def is_void(self) -> bool:
+        return self.returning or self.has_batch and self.rates.is_void
+
+    @property
+    def has_trained(self) -> bool:
+        return self._trained > 0
+
     def report(self, **values: float) -> None:
-        if not self.returning:
+        if not (self.returning if self.has_trainer else self.is_void):  # trainers also test within a batch
             self.group.report(self.status.progress if self.timeline else 0, **values)
 
     def step(self) -> None:
@@ -262,7 +272,7 @@ class Learner(JobRun):
         deadline = time.monotonic() + 10
         while self.coordinator.wait(0.1).note_pass < number and time.monotonic() < deadline:
             pass
-        raise Invalid(reason)
+        raise Refusal(reason)
 
     # ---- steps -------------------------------------------------------------------------------------
 
@@ -305,7 +315,7 @@ class Learner(JobRun):
             self.rates.is_void = self.returning
             self._steps_outside += 1
             if self._steps_outside > _STEPS_OUTSIDE_MAX * max(len(self.holders.optimizers), 1):
-                raise Invalid("the optimizer makes steps without batches of the loader that Nexus has got, so the ranks "
+                raise Refusal("the optimizer makes steps without batches of the loader that Nexus has got, so the ranks "
                               "cannot train together. Give Nexus the loader that the loop uses; with Accelerate, call it "
                               "after accelerator.prepare. Instead of itertools.cycle or a list of batches, iterate over "
                               "the loader again")
@@ -485,6 +495,9 @@ class Learner(JobRun):
     def _finish_at_exit(self) -> None:
         if self._error:
             raise Invalid(f"the last exchange has failed: {self._error!r}")
+        if self.stop_signal.has_come and not self.is_finished:  # exit code 0 would end the training of all ranks
+            raise Invalid(f"the script of rank {self.rank} has ended after a SIGTERM that Nexus has not sent, so its "
+                          "training does not count as finished")
         if self._unmerged and not self.is_finished and not self._loads:
             log.warning("the script has ended between two exchanges, so the model that it has saved lacks the last steps "
                         "of other ranks: call run.merge() before the model is saved")

@@ -11,11 +11,11 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from nexus.errors import Invalid
 from nexus.torch import share
 from nexus.torch.elastic.batches import Batches, StreamBatches
 from nexus.torch.elastic.epochs import Epoch, find_step, make_batches, refuse_resuming
 from nexus.torch.elastic.learner import Learner
+from nexus.torch.ending import Refusal
 from nexus.torch.trainers.lightning import check
 from nexus.torch.trainers.meter import Meter
 
@@ -58,7 +58,7 @@ class _Hooks:
 
     def fit(self, fit: Any, *arguments: Any, **options: Any) -> Any:
         if self._called:
-            raise Invalid("trainer.fit was called before: with diloco, a job trains once")
+            raise Refusal("trainer.fit was called before: with diloco, a job trains once")
         self._called = True
         if options.pop("ckpt_path", None) or any(arguments[4:5]):
             refuse_resuming(self._learner, "ckpt_path")
@@ -73,7 +73,7 @@ class _Hooks:
             limit = trainer.limit_train_batches
             length = limit if isinstance(limit, int) else trainer.max_steps * trainer.accumulate_grad_batches
         if length < 0:
-            raise Invalid("with gang.elastic the ranks must know where a stream ends: give the trainer max_steps or an "
+            raise Refusal("with gang.elastic the ranks must know where a stream ends: give the trainer max_steps or an "
                           "integer in limit_train_batches, or give the dataset a length")
         return _Leased(loader, length, self._iterate)
 
@@ -86,7 +86,7 @@ class _Hooks:
     def _iterate(self, loader: Any) -> Iterator[Any]:
         trainer, learner = self._trainer, self._learner
         if len(trainer.fit_loop._combined_loader.flattened) > 1:
-            raise Invalid("with gang.elastic the ranks share the batches of one loader, but the trainer has several: join "
+            raise Refusal("with gang.elastic the ranks share the batches of one loader, but the trainer has several: join "
                           "their datasets, or remove gang.elastic")
         size, length = trainer.accumulate_grad_batches, trainer.num_training_batches
         if not self._data or self._data[0] != (loader, size, length):
@@ -138,7 +138,7 @@ class _Hooks:
             loop.update_lr_schedulers("epoch", update_plateau_schedulers=False)
         self._move(trainer, epoch, before, intervals)
         self._meter.report_loss()
-        if trainer.log_every_n_steps and trainer.global_step % trainer.log_every_n_steps == 0:
+        if self._learner.has_trained and trainer.log_every_n_steps and trainer.global_step % trainer.log_every_n_steps == 0:
             self._report(trainer)
         if trainer.global_step > before and any(steps and trainer.global_step % steps == 0 for steps in intervals):
             self._learner.merge()

@@ -14,12 +14,12 @@ from typing import Any
 import torch
 
 from nexus.elastic import Status
-from nexus.errors import Invalid
 from nexus.torch import frames, share
 from nexus.torch.elastic.batches import Batches
 from nexus.torch.elastic.learner import Learner
 from nexus.torch.elastic.notes import Note
 from nexus.torch.elastic.passes import Pass, check_loader
+from nexus.torch.ending import Refusal
 from nexus.torch.messages import log
 
 _NOTE_S = 1.0  # without leases, the furthest rank says so often where it is
@@ -93,7 +93,7 @@ class LoaderLoop:
                     learner.on_step = _nothing
                     yield batch
                     if own.is_closed:
-                        raise Invalid("the script trains with two iterators of the loader at the same time, but with "
+                        raise Refusal("the script trains with two iterators of the loader at the same time, but with "
                                       "gang.elastic each one is a pass of the group: make a second loader for one of them")
         except GeneratorExit:
             if own and frames.left_on_purpose() and not learner.stopping:

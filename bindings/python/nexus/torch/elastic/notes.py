@@ -6,7 +6,7 @@ import zlib
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from nexus.errors import Invalid
+from nexus.torch.ending import Refusal
 from nexus.torch.snapshots import pack, unpack
 
 _BYTES_MAX = 64 << 10
@@ -32,14 +32,14 @@ class Note:
             return data
         if self.variables:
             return replace(self, variables={}).encode()
-        raise Invalid(f"the states of the schedulers take {len(data)} bytes, and the ranks of an elastic job share at most "
+        raise Refusal(f"the states of the schedulers take {len(data)} bytes, and the ranks of an elastic job share at most "
                       f"{_BYTES_MAX}: compute the rates with a function instead of a table, or remove gang.elastic")
 
     @staticmethod
     def decode(data: bytes) -> Note:
-        """Raises :class:`Invalid` if the note is a refusal."""
+        """Raises :class:`Refusal` if the note is a refusal."""
         fields = unpack(zlib.decompress(data))
         note = Note(**{name: value for name, value in fields.items() if name in vars(Note())})
         if note.refusal:
-            raise Invalid(note.refusal)
+            raise Refusal(note.refusal)
         return note

@@ -11,11 +11,11 @@ from collections.abc import Generator
 from contextlib import closing
 from typing import Any
 
-from nexus.errors import Invalid
 from nexus.torch import share
 from nexus.torch.elastic.batches import Batches, Leases, StreamBatches
 from nexus.torch.elastic.learner import Learner
 from nexus.torch.elastic.notes import Note
+from nexus.torch.ending import Refusal
 from nexus.torch.messages import log
 from nexus.torch.variables import Values
 
@@ -24,10 +24,10 @@ _VOID_STEPS_MAX = 3
 
 
 def check_loader(learner: Learner, loader: Any) -> None:
-    """Raises :class:`Invalid` if the loader gives only this rank's part of the data."""
+    """Raises :class:`Refusal` if the loader gives only this rank's part of the data."""
     divider = share.find_divider(loader, learner.rank, learner.world)
     if divider:
-        raise Invalid(f"the loader's {divider} divides the data by rank. With gang.elastic the parts of missing ranks "
+        raise Refusal(f"the loader's {divider} divides the data by rank. With gang.elastic the parts of missing ranks "
                       f"would not be trained: {_REMEDY}")
 
 

@@ -8,8 +8,9 @@ from __future__ import annotations
 import time
 
 from nexus.elastic import Coordinator, Status
-from nexus.errors import Conflict, Invalid, NotFound
+from nexus.errors import Conflict, NotFound
 from nexus.group import Group
+from nexus.torch.ending import Refusal
 from nexus.torch.fragments import Fragments
 from nexus.torch.group_checkpoint import GroupCheckpoint
 from nexus.torch.messages import log
@@ -73,11 +74,10 @@ class Timeline:
         self._saved, state = self.checkpoint.newest() or (0, {})
         if state:
             if state.get("model") != self._model:
-                raise Invalid("the checkpoint of this job is of another model: give the job another checkpoint.dir")
+                raise Refusal("the checkpoint of this job is of another model: give the job another checkpoint.dir")
             position = state["position"]
             fragments.base.copy_(state["base"])
             fragments.buffers.base.copy_(state["buffers"])
-            log.info("the training continues from the checkpoint after %d batches", self._saved)
         else:
             for fragment in fragments:
                 fragment.read(fragment.base)
@@ -86,6 +86,9 @@ class Timeline:
         number = self._coordinator.begin_timeline(position)
         self._transfer(number, create=True)
         self._coordinator.publish_timeline()
+        if state:  # the number in the file's name also counts batches that were not merged
+            log.warning("the training continues from the checkpoint after batch %d, which is %d s old; the group trains "
+                        "all later batches again", self._coordinator.status().progress, max(time.time() - state["time"], 0))
         return number
 
     def is_unsaved(self, status: Status) -> bool:
@@ -98,4 +101,4 @@ class Timeline:
         if position:
             self._saved = status.progress
             self.checkpoint.write(status.progress, {"model": self._model, "position": position, "base": self._fragments.base,
-                                                    "buffers": self._fragments.buffers.base})
+                                                    "buffers": self._fragments.buffers.base, "time": time.time()})

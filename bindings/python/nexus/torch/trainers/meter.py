@@ -25,13 +25,13 @@ class Meter:
 
     def add(self, loss: Any, weight: float = 1.0) -> None:
         """Takes a loss. weight: how many steps it stands for; 0 if it is a part of a sum."""
-        if isinstance(loss, torch.Tensor) and not self._learner.returning:
+        if isinstance(loss, torch.Tensor) and not self._learner.is_void:
             self._total = self._total + loss.detach().float().mean()
             self._count += weight
 
     def count(self) -> None:
         """The parts that were added are the loss of a step."""
-        self._count += 1
+        self._count += not self._learner.is_void
 
     def report_loss(self, now: bool = False) -> None:
         """Reports the mean since the last report, if it is time or ``now`` is set."""
