@@ -647,8 +647,8 @@ static void check_memory (trial_t *trial)
     for (unsigned w = 0; w < WORKERS; w++)
         held += metric_value (metrics_gauge (simulator_metrics (world->sim, world->workers[w].node),
                                              "nexus_aggregator_held_bytes", "", NULL));
-    double arrays =
-        held / (double)(world->copies / world->parts * TENSORS * FLOATS * sizeof (float));
+    const size_t bytes = world->copies / world->parts * TENSORS * FLOATS * sizeof (float);
+    double arrays = held / (double)bytes;
     if (arrays < 1 || arrays > 5.5)
         fault (trial, "each copy holds %.1f times the parameters", arrays);
 }
