@@ -41,7 +41,7 @@ def main(epochs: int, seed: int) -> None:
     model = make_model()
     optimizer = torch.optim.SGD(model.parameters(), RATE, momentum=0.9, weight_decay=1e-4)
     loader = DataLoader(read("train"), BATCH, shuffle=True, drop_last=True)
-    nexus.torch.diloco(model, optimizer, loader, every=EVERY)
+    nexus.torch.diloco(model, optimizer, loader, every=EVERY, outer_lr=0.8, outer_momentum=0.5)
     rise, total = len(loader) // 2 + 1, len(loader) * epochs
     scheduler = LambdaLR(optimizer, lambda step: (step + 1) / rise if step < rise else
                          0.5 + 0.5 * math.cos(math.pi * (step - rise) / (total - rise)))

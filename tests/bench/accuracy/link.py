@@ -13,11 +13,19 @@ import sys
 from pathlib import Path
 
 from accuracy.cluster import BUILD, HERE
-from accuracy.language import LARGE, from_random
+from accuracy.language import SMALL, from_random
 from accuracy.picture import draw_curves
-from accuracy.trainings import WAYS, Results, read_result
+from accuracy.trainings import ALONE, BATCH, WAYS, Result, Results, Training, read_result
 
-ROW, STEP_SECONDS, POINTS = "20 Mbit/s", 0.1, 20
+ROW, STEP_SECONDS, POINTS = "20 Mbit/s", 0.05, 20
+
+
+def run(training: Training) -> Result:
+    if training.way != ALONE:
+        return read_result(training._replace(step_seconds=(STEP_SECONDS,)).submit())
+    result = read_result(training.submit())  # it waits for nothing, so its time follows from its steps
+    between = training.samples / BATCH / POINTS * STEP_SECONDS
+    return {**result, "curve": [(point * between, loss) for point, (_, loss) in enumerate(result["curve"], 1)]}
 
 
 def measure(options: argparse.Namespace) -> None:
@@ -27,8 +35,7 @@ def measure(options: argparse.Namespace) -> None:
         return
     results = Results(options)
     for way in WAYS:
-        training = from_random(LARGE, way, 1, options.quick)._replace(step_seconds=(STEP_SECONDS,), points=POINTS)
-        results.measure(ROW, training, lambda training: read_result(training.submit()))
+        results.measure(ROW, from_random(SMALL, way, 1, options.quick)._replace(points=POINTS), run)
     curves = {way: result["curve"] for way in WAYS for result in results.find(ROW, way).values()}
     print("\n| 20 Mbit/s | time | test loss |\n| --- | --- | --- |")
     for way, curve in curves.items():

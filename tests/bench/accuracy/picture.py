@@ -85,6 +85,7 @@ def draw_curves(title: str, curves: dict[str, list[tuple[float, float]]]) -> str
     step = next(step for step in (10, 20, 50, 100, 200, 500, 1000) if longest / step < 10)
     out += [f'<text x="{x_of(seconds)}" y="{bottom + 20}" text-anchor="middle">{seconds}</text>'
             for seconds in range(0, math.ceil(longest), step)]
+    out.append(f'<rect class="paper" x="{right - 260}" y="{top + 2}" width="260" height="{20 * len(curves) + 6}"/>')
     for i, (name, curve) in enumerate(curves.items()):
         line = " ".join(f"{x_of(seconds)},{y_of(loss)}" for seconds, loss in curve)
         seconds, loss = curve[-1]
