@@ -538,7 +538,7 @@ def interrupted():
 def test_a_script_that_ends_well_after_a_foreign_signal_has_not_finished(cluster):
     job = submit(cluster, interrupted, ranks=(1, 1), restart={"attempts": 0})
     finish(cluster, job, "failed", ranks=1, attempts=1)
-    assert "a SIGTERM that Nexus has not sent" in cluster.nexus("job", "show", job)
+    assert "has ended after SIGTERM" in cluster.nexus("job", "show", job)
 
 
 @nightly

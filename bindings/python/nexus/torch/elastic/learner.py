@@ -267,11 +267,13 @@ class Learner(JobRun):
     def refuse(self, reason: str) -> NoReturn:
         """Fails on all ranks: those that stay would end with a wrong model."""
         self.train()
-        number = self.update().note_pass + 1
-        self.coordinator.begin_pass(number, 0, Note(refusal=reason).encode())
-        deadline = time.monotonic() + 10
-        while self.coordinator.wait(0.1).note_pass < number and time.monotonic() < deadline:
-            pass
+        number, deadline = -1, time.monotonic() + 10
+        with suppress(Refusal):  # update raises it when the group has the note
+            while time.monotonic() < deadline:
+                if self.update().note_pass >= number:  # at first, or the note of another rank has come first
+                    number = self.status.note_pass + 1
+                    self.coordinator.begin_pass(number, 0, Note(refusal=reason).encode())
+                self.coordinator.wait(0.1)
         raise Refusal(reason)
 
     # ---- steps -------------------------------------------------------------------------------------
@@ -496,8 +498,8 @@ class Learner(JobRun):
         if self._error:
             raise Invalid(f"the last exchange has failed: {self._error!r}")
         if self.stop_signal.has_come and not self.is_finished:  # exit code 0 would end the training of all ranks
-            raise Invalid(f"the script of rank {self.rank} has ended after a SIGTERM that Nexus has not sent, so its "
-                          "training does not count as finished")
+            raise Invalid(f"the script of rank {self.rank} has ended after SIGTERM, so the training does not count as "
+                          "finished")
         if self._unmerged and not self.is_finished and not self._loads:
             log.warning("the script has ended between two exchanges, so the model that it has saved lacks the last steps "
                         "of other ranks: call run.merge() before the model is saved")
