@@ -163,6 +163,13 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
     assert (torch.load(path), best, bad) == (("better", 0.2, 1) if has_files else ("newest", 0.3, 1))
 
 
+def test_a_replaying_script_is_warned_of_each_file_that_it_creates(tmp_path, caplog):
+    replay = Replay([], tmp_path / "trained")
+    (tmp_path / "old.pt").touch()
+    assert [replay.is_spared(tmp_path / name) for name in ("old.pt", "new.pt", "new.pt")] == [True, False, False]
+    assert caplog.text.count("new.pt on its way") == 1 and "old.pt" not in caplog.text
+
+
 def test_a_void_step_adds_nothing_to_the_mean_loss():
     reports = []
     learner = SimpleNamespace(is_void=False, report=lambda **values: reports.append(float(values["loss"])))

@@ -15,6 +15,7 @@ from typing import Any
 import torch
 
 from nexus.torch.elastic.notes import Note
+from nexus.torch.messages import log
 from nexus.torch.variables import Values, Variables
 
 
@@ -53,6 +54,9 @@ class Replay:
         if os.path.isfile(path) and os.path.abspath(path) not in self._written:
             self._has_files = True
             return True
+        if os.path.abspath(path) not in self._written:
+            log.warning("the script saves %s on its way to where the group is, so a model in it is not that of an earlier "
+                        "pass: guard the call with `if not run.replaying`", os.fspath(path))
         self._written.add(os.path.abspath(path))
         return False
 
