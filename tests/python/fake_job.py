@@ -1,6 +1,12 @@
-"""A fixed job in one process: aggregators, communicators and the checkpoint of the group, without a cluster.
+"""A simulation of a fixed job, which chooses the moment of a failure. A real cluster cannot do that.
 
-Each rank is a thread, and only one runs at a time. A seed chooses the order, so each run can be repeated.
+The code of nexus.torch.fixed is real. The aggregators, the communicators and the checkpoint of the group are not: this
+file imitates them, so it proves nothing about them. Each rank is a thread, and only one runs at a time. A seed chooses
+the order, so each run can be repeated.
+
+A kind of failure that is simulated here also needs a test on a real cluster: in test_diloco_failures.py or
+topologies/nightly/total_loss_test.sh. Two have none: aggregators that return with an old state, and a
+replay for which the other ranks would not wait.
 """
 
 from __future__ import annotations

@@ -6,7 +6,9 @@ import json
 import os
 import random
 import resource
+import signal
 import time
+from pathlib import Path
 
 import pytest
 import torch
@@ -125,3 +127,97 @@ def test_memory_of_a_rank(cluster: Cluster) -> None:
     assert max(copies) <= 1.5
     for pattern in ("state-*", "history-*", ".nexus-group/*.state"):
         assert not list(cluster.glob(f"w*/tasks/{job}.*/{pattern}"))
+
+
+# ---- the kinds of losses that test_diloco_recovery.py simulates, each at one moment ----------------------------
+
+STEPS = 48
+#: By rank and attempt: the step, and what happens then. The rank ends with each of these.
+Faults = dict[tuple[int, int], tuple[int, str]]
+
+
+def strike(fault: str) -> None:
+    if fault == "move":
+        lose_files()
+    elif fault == "cut":
+        for path in Path(os.environ["NEXUS_TASK_FILE"]).parent.glob("state-*/result-[56]"):
+            path.write_bytes(path.read_bytes()[:-1])
+    elif fault == "wait":
+        print("waits", flush=True)
+        time.sleep(300)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def count(faults: Faults) -> None:
+    """Each step adds 1 to each weight, so the model shows a step that is lost or counts twice."""
+    model = torch.nn.Linear(256, 256, bias=False)
+    torch.nn.init.zeros_(model.weight)
+    optimizer = torch.optim.SGD(model.parameters(), 1.0)
+    run = nexus.torch.diloco(model, optimizer, every=3, overlap=2, outer_lr=1.0, outer_momentum=0.0, codec="none")
+    Store.has_time_for_snapshot = property(lambda _: run.version % 4 == 0)  # type: ignore[method-assign]
+    moment, fault = faults.get((RANK, run.attempt), (-1, ""))
+    print("first", run.steps, flush=True)
+    for step in range(run.steps, STEPS):
+        if 0 <= moment <= step:
+            strike(fault)
+        optimizer.zero_grad()
+        (-model.weight.sum()).backward()
+        optimizer.step()
+        time.sleep(0.02)  # the files are written in the background
+    run.finish()
+    if moment == STEPS:
+        strike(fault)
+    print("weights", *model.weight.detach().round(decimals=3).unique().tolist(), flush=True)
+
+
+def check(cluster: Cluster, job: str, lowest: int = 9) -> list[str]:
+    """Waits for the job. lowest: no restarted rank may begin before this step."""
+    phase = cluster.wait(job)
+    logs = [cluster.logs(job, rank) for rank in range(2)]
+    assert phase == "succeeded" and all(f"weights {STEPS}.0\n" in text for text in logs), logs
+    tasks = json.loads(cluster.nexus("job", "show", job, "--json"))["tasks"]
+    firsts = [int(text.rsplit("first ", 1)[1].split()[0]) for task, text in zip(tasks, logs) if task["attempt"]]
+    assert firsts and min(firsts) >= lowest, logs
+    return logs
+
+
+FAULTS: dict[str, Faults] = {
+    "all killed": {(0, 0): (20, "kill"), (1, 0): (20, "kill")},
+    "moved twice": {(1, 0): (20, "move"), (1, 1): (32, "move")},
+    "moved, and the helper fails": {(1, 0): (20, "move"), (0, 0): (23, "kill")},
+    "cut log": {(1, 0): (20, "cut")},
+    "killed after the end": {(1, 0): (STEPS, "kill")},
+}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("name", FAULTS)
+def test_each_step_counts_once(cluster: Cluster, name: str) -> None:
+    check(cluster, cluster.submit(count, FAULTS[name], restart=RESTART))
+
+
+@pytest.mark.nightly
+def test_all_ranks_move_and_the_aggregators_stay(cluster: Cluster) -> None:
+    """The masters may have no checkpoint yet. Then the training begins again, without the aggregators' parameters."""
+    check(cluster, cluster.submit(count, {(0, 0): (20, "move"), (1, 0): (20, "move")}, restart=RESTART), lowest=0)
+
+
+@pytest.mark.nightly
+def test_a_part_of_the_aggregators_is_lost_with_all_ranks(cluster: Cluster) -> None:
+    job = cluster.submit(count, {(0, 0): (20, "wait"), (1, 0): (20, "wait")}, restart=RESTART,
+                         aggregation={"shards": 2, "replicas": 1, "chunk_size": "64KiB"})
+    for rank in range(2):
+        cluster.wait_for(job, rank, "waits")
+    detail = json.loads(cluster.nexus("job", "show", job, "--json"))
+    name = next(worker["name"] for worker in detail["workers"] if worker["key"] == detail["shards"][0]["worker"])
+    for rank in range(2):
+        cluster.kill(job, rank)
+    os.kill(int((cluster / name / "node.lock").read_text()), signal.SIGKILL)  # the supervisor starts it again
+    assert any("the ranks continue after exchange" in text for text in check(cluster, job))
+
+
+@pytest.mark.nightly
+def test_a_rank_that_moves_after_the_end_says_that_nobody_can_help(cluster: Cluster) -> None:
+    job = cluster.submit(count, {(1, 0): (STEPS, "move")}, restart={**RESTART, "attempts": 1})
+    assert cluster.wait(job) == "failed"
+    assert "rank 1 was restarted after the end of the training" in cluster.logs(job, 1)
