@@ -121,6 +121,7 @@ def _duration(seconds: float) -> str:
 def describe(choice: Choice, before: Choice | None, situation: Situation) -> str | None:
     """Returns a line for the log, if the choice differs enough from ``before``: the last choice that got a line."""
     is_similar = (before is not None and before.every / 4 < choice.every < before.every * 4
+                  and (before.overlap or not choice.overlap)
                   and not before.outer_momentum < _full_momentum(situation) <= choice.outer_momentum)
     if is_similar or not situation.exchange_seconds:
         return None
