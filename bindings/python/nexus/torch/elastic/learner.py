@@ -302,6 +302,7 @@ class Learner(JobRun):
             self._step_seconds.append(now - self._batch_began)
         self.has_batch = False
         if self.has_stepped and not self.rates.is_void:
+            self._merger.count_step()
             self.serve()
         self._batch_began = time.monotonic()
 

@@ -16,6 +16,7 @@ from nexus.group import Group
 from nexus.torch.fragments import Fragment, Fragments
 
 BUFFERS = 2  # fragments that travel at the same time
+_AHEAD = 2  # steps that a rank makes before it waits for a result; a larger delay would cost quality
 _POLL_S = 0.02  # while this rank waits for a result, it looks for new rounds so often
 
 
@@ -27,6 +28,7 @@ class _Flight:
     began: float
     parts: list[tuple[Fragment, torch.Tensor, Any]]
     ended: float = 0.0  # the rank itself notices that only after its next step
+    steps: int = 0  # since it began
 
     def end(self, _: Any) -> None:
         self.ended = time.monotonic()
@@ -52,7 +54,13 @@ class Merger:
 
     @property
     def must_wait(self) -> bool:
-        return any(flight.round.waits for flight in self._flights)
+        """Whether a result is needed now. A model with more fragments than buffers would delay the other fragments."""
+        ahead = _AHEAD if len(self.sends) <= BUFFERS else 0
+        return any(flight.round.waits and flight.steps >= ahead for flight in self._flights)
+
+    def count_step(self) -> None:
+        for flight in self._flights:
+            flight.steps += 1
 
     @property
     def exchange_seconds(self) -> float:
@@ -75,8 +83,7 @@ class Merger:
                 flight.parts.append((fragment, sent, self._group.merge(
                     fragment.base, sent, name=fragment.name, learning_rate=rate, momentum=momentum, weight=weight,
                     codec=codec, timeline=self.timeline, round=round.number, grace=round.grace, expected=round.expected)))
-            if not round.waits:
-                flight.parts[0][2].add_done_callback(flight.end)
+            flight.parts[0][2].add_done_callback(flight.end)
 
     def collect(self) -> None:
         """Gives the model the results that have arrived."""
