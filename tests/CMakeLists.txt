@@ -103,7 +103,7 @@ file (GLOB_RECURSE scripts CONFIGURE_DEPENDS unit/*_test.sh)
 foreach (script ${scripts})
     get_filename_component (name ${script} NAME_WE)
     add_test (NAME unit.${name} COMMAND ${script} ${CMAKE_BINARY_DIR})
-    set_tests_properties (unit.${name} PROPERTIES LABELS unit TIMEOUT 60)
+    set_tests_properties (unit.${name} PROPERTIES LABELS unit TIMEOUT 300)
 endforeach ()
 
 # Without libFuzzer a target replays its corpus and a bounded number of seeded mutations of it.

@@ -177,6 +177,7 @@ static int decode_saved (const void *saved, size_t size, arena_t *arena, saved_p
                                 (unsigned long long)record->version, SAVED_VERSION);
     if (rc < 0 || !record->version || !position_is_valid (position) ||
         !position->counters.timeline || !position->has_sets || !position->opening.has_note ||
+        (position->trained.count && !PLANTED (SAVE_UNMERGED)) ||
         position->opening.begun > position->counters.passes + 1)
         return nexus_error_set (error, NEXUS_CORRUPT, "the saved position is damaged: %s",
                                 why.text);
