@@ -168,7 +168,6 @@ def read(text, word):
     return [json.loads(line) for line in lines(text, word)]
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize("function", [*TRAINERS, ACCELERATE])
 def test_one_rank_trains_as_without_nexus(cluster, tmp_path, function):
     text = finish(cluster, submit(cluster, function, str(tmp_path), "alone", ranks=(1, 1)))[0, 0]
