@@ -53,6 +53,7 @@ join() { # NAME OPTIONS: runs a worker that must fail
 start() { # NAME OPTIONS: runs a worker that must join
     local name=$1
     shift
+    : >"$work/$name.log" # the shell in the background may empty it later than grep reads it
     env -u NEXUS_DIR "$nexus" worker --name "$name" --dir "$work/$name" "$@" >"$work/$name.log" 2>&1 &
     workers+=($!)
     until_true 30 "$name is ready" grep -q "this worker is ready for work" "$work/$name.log"
