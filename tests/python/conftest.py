@@ -75,8 +75,8 @@ class Cluster(PosixPath):
             time.sleep(0.1)
         return phase
 
-    def logs(self, job: str, rank: int) -> str:
-        return self.nexus("job", "logs", job, "--rank", str(rank), check=False)
+    def logs(self, job: str, rank: int, *options: str) -> str:
+        return self.nexus("job", "logs", job, "--rank", str(rank), *options, check=False)
 
     def wait_for(self, job: str, rank: int, text: str) -> None:
         """Waits until a rank has printed a text."""

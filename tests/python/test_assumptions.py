@@ -72,10 +72,11 @@ def finals(printed):
 
 
 def failure(cluster, function, *arguments, **fields):
-    """Runs a job that must fail. Returns what its ranks have printed."""
+    """Runs a job that must fail. Returns what its ranks have printed in their first and their latest run, which the
+    end of the job may have cut short."""
     job = cluster.submit(function, *arguments, **fields)
     phase = cluster.wait(job)
-    printed = cluster.logs(job, 0) + cluster.logs(job, 1)
+    printed = "".join(cluster.logs(job, rank, *run) for rank in (0, 1) for run in (("--attempt", "0"), ()))
     assert phase == "failed", printed
     return printed
 
