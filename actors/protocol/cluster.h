@@ -35,6 +35,8 @@ enum {
     WORKER_FEATURE_SECRETS = 2,
     WORKER_FEATURE_PARCELS = 4,
     WORKER_FEATURE_MERGE = 8, /* fragments of DiLoCo, and elastic jobs */
+    WORKER_FEATURE_ROTATION = 16, /* of its own key and of the root, and peers with a new key */
+    WORKER_FEATURE_DRILLS = 32,
 };
 
 #define WORKER(F) \
