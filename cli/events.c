@@ -5,6 +5,7 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <string.h>
 #include <time.h>
 
 enum { WAIT_MS = 20000 };
@@ -15,9 +16,9 @@ static const option_t events_options[] = {
     {"after", 0, "INDEX", .max = INT64_MAX,
      .doc = "Begin after this index, as --json shows it, instead of --tail."},
     {"topic", 't', "TOPICS", .def = "",
-     .doc = "Show only events of these topics: job, rank, worker, master. Separate several with "
-            "commas."},
-    {"name", 0, "NAME", .def = "", .doc = "Show only events of this job, worker or master."},
+     .doc = "Show only events of these topics: job, rank, worker, master, anomaly, site. "
+            "Separate several with commas."},
+    {"name", 0, "NAME", .def = "", .doc = "Show only events of this job, worker, master or site."},
     {"json", 'j', .doc = "Print each event as a line of JSON."},
     CLUSTER_OPTIONS,
     {0},
@@ -46,17 +47,17 @@ static void print_event (const event_t *event, bool json)
 }
 
 /*  Reads the next events, and sets *next to where to continue. */
-static int print_next (client_t *client, const options_t *options, bool first, uint64_t *next,
-                       nexus_error_t *error)
+static int print_some (client_t *client, const options_t *options, bool first, bool all_topics,
+                       uint64_t *next, nexus_error_t *error)
 {
     char path[400];
     arena_t arena;
     event_list_t list;
     bool tail = first && !options_text (options, "after");
     snprintf (path, sizeof (path),
-              "/api/v1/events?%s=%" PRIu64 "&wait=%d&limit=1000&topic={}&name={}",
+              "/api/v1/events?%s=%" PRIu64 "&wait=%d&limit=1000&topic={}&name={}%s",
               tail ? "tail" : "after", tail ? options_number (options, "tail") : *next,
-              first ? 0 : WAIT_MS);
+              first ? 0 : WAIT_MS, all_topics ? "&all_topics=true" : "");
     arena_init (&arena, 64 << 20, NULL, 0);
     client_set_wait (client, WAIT_MS);
     const char *query =
@@ -68,6 +69,16 @@ static int print_next (client_t *client, const options_t *options, bool first, u
         *next = list.next;
     arena_reset (&arena);
     fflush (stdout);
+    return rc;
+}
+
+/*  A master of release 7317fe0 refuses all_topics. Each request may go to another master. */
+static int print_next (client_t *client, const options_t *options, bool first, uint64_t *next,
+                       nexus_error_t *error)
+{
+    int rc = print_some (client, options, first, true, next, error);
+    if (rc && error->code == NEXUS_INVALID && strstr (error->text, "all_topics"))
+        rc = print_some (client, options, first, false, next, error);
     return rc;
 }
 
@@ -87,9 +98,9 @@ static int run_events (options_t *options)
 const command_t command_events = {
     .name = "events",
     .summary = "Show what happens in the cluster",
-    .details = "Shows when jobs, ranks, workers and masters change their state, and why. The "
-               "masters keep the\n"
-               "last 50,000 events.",
+    .details = "Shows when jobs, ranks, workers, masters and sites change their state, and why, "
+               "and anomalies.\n"
+               "The masters keep the last 50,000 events.",
     .example = "nexus events --follow\n"
                "nexus events --topic worker --tail 100\n"
                "nexus events --name mnist-1 --json",

@@ -188,7 +188,8 @@ RECORD_DECLARE (job_list, JOB_LIST)
     F (UINT, limit, _, .def = "100", .min = 1, .max = 1000, .doc = "How many at most. Events with the same index come together, so there can be more.") \
     F (STRING, topic, _, .max = 200, .doc = "Only events with these topics, separated by commas.") \
     F (STRING, name, _, .max = 63, .doc = "Only events of this job or worker.") \
-    F (UINT, wait_ms, _, .name = "wait", .max = 30000, .unit = "ms", .doc = "If there are none, wait this long for one.")
+    F (UINT, wait_ms, _, .name = "wait", .max = 30000, .unit = "ms", .doc = "If there are none, wait this long for one.") \
+    F (BOOL, all_topics, _, .since = 2, .doc = "Without topic: also anomaly, site and the topics of later releases. The Python client sets it unless you do.")
 RECORD_DECLARE (event_query, EVENT_QUERY)
 #define EVENT_LIST(F) \
     F (RECORDS, events, event, .max = 50000, .doc = "In the order in which they happened.") \

@@ -11,18 +11,19 @@ typedef struct {
     bool failed;
 } reading_t;
 
-static int read_topics (call_t *call, const char *text, unsigned *ret_topics)
+static int read_topics (call_t *call, const event_query_t *query, unsigned *ret_topics)
 {
-    *ret_topics = 0;
+    const char *text = query->topic;
+    *ret_topics = *text ? 0 : query->all_topics ? ~0u : EVENT_FIRST_TOPICS;
     while (*text) {
         char name[32];
         size_t size = strcspn (text, ",");
         snprintf (name, sizeof (name), "%.*s", (int)size, text);
         int topic = record_choice_value (&event_topic_choices, name);
         if (topic < 0)
-            return nexus_error_set (&call->error, NEXUS_INVALID,
-                                    "topic: expected job, rank, worker or master, found \"%s\"",
-                                    name);
+            return nexus_error_set (
+                &call->error, NEXUS_INVALID,
+                "topic: expected job, rank, worker, master, anomaly or site, found \"%s\"", name);
         *ret_topics |= 1u << topic;
         text += size + (text[size] == ',');
     }
@@ -56,7 +57,7 @@ static bool read_event (void *context, slice_t key, slice_t value)
                          event.index != list->next))
         return false;
     list->next = event.index;
-    if ((self->topics && !(self->topics & 1u << event.topic)) ||
+    if (!(self->topics & 1u << event.topic) ||
         (*self->query->name && strcmp (self->query->name, event.name) != 0))
         return true;
     event_t *added = add_event (self);
@@ -72,7 +73,7 @@ static int show_events (call_t *call)
     event_list_t *list = call->output;
     reading_t reading = {.call = call, .query = query, .room = 64};
     uint64_t oldest = ledger_oldest_event (call->txn);
-    if (read_topics (call, query->topic, &reading.topics))
+    if (read_topics (call, query, &reading.topics))
         return -1;
     if (query->tail < 0 && query->after && query->after + 1 < oldest)
         return nexus_error_set (&call->error, NEXUS_REMOVED,

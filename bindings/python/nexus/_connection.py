@@ -329,6 +329,13 @@ class Connection(AsyncOperations):
                     stale: bool | None = None, if_version: int | None = None,
                     data: bytes | None = None, **values: Any) -> T:
         """Runs an operation. Its values travel in the query of a GET, else as a JSON body."""
+        if values.get("all_topics", False) is None:
+            try:
+                return await self._call(read, method, path, stale=stale,
+                                        **{**values, "all_topics": True})
+            except errors.Invalid as error:
+                if "all_topics" not in str(error):  # a master of release 7317fe0 refuses it
+                    raise
         values = {name: value for name, value in values.items() if value is not None}
         params, headers, content = {}, {}, data
         if stale is not None:

@@ -46,7 +46,8 @@ class Operations:
 
     def read_events(self, *, stale: bool | None = None, after: int | None = None,
                     tail: int | None = None, limit: int | None = None, topic: str | None = None,
-                    name: str | None = None, wait: int | str | None = None) -> EventList:
+                    name: str | None = None, wait: int | str | None = None,
+                    all_topics: bool | None = None) -> EventList:
         """Read what has happened to jobs, ranks, workers and masters; with wait: as soon as
         something happens.
 
@@ -58,9 +59,12 @@ class Operations:
         topic: Only events with these topics, separated by commas.
         name: Only events of this job or worker.
         wait: If there are none, wait this long for one. (ms)
+        all_topics: Without topic: also anomaly, site and the topics of later releases. The Python
+            client sets it unless you do.
         """
         return self._call(EventList.read, "GET", "/api/v1/events", stale=stale, after=after,
-                          tail=tail, limit=limit, topic=topic, name=name, wait=wait)
+                          tail=tail, limit=limit, topic=topic, name=name, wait=wait,
+                          all_topics=all_topics)
 
     def read_audit(self, *, stale: bool | None = None, after: int | None = None,
                    tail: int | None = None, limit: int | None = None, user: str | None = None,
@@ -628,7 +632,8 @@ class AsyncOperations:
     async def read_events(self, *, stale: bool | None = None, after: int | None = None,
                           tail: int | None = None, limit: int | None = None,
                           topic: str | None = None, name: str | None = None,
-                          wait: int | str | None = None) -> EventList:
+                          wait: int | str | None = None,
+                          all_topics: bool | None = None) -> EventList:
         """Read what has happened to jobs, ranks, workers and masters; with wait: as soon as
         something happens.
 
@@ -640,9 +645,12 @@ class AsyncOperations:
         topic: Only events with these topics, separated by commas.
         name: Only events of this job or worker.
         wait: If there are none, wait this long for one. (ms)
+        all_topics: Without topic: also anomaly, site and the topics of later releases. The Python
+            client sets it unless you do.
         """
         return await self._call(EventList.read, "GET", "/api/v1/events", stale=stale, after=after,
-                                tail=tail, limit=limit, topic=topic, name=name, wait=wait)
+                                tail=tail, limit=limit, topic=topic, name=name, wait=wait,
+                                all_topics=all_topics)
 
     async def read_audit(self, *, stale: bool | None = None, after: int | None = None,
                          tail: int | None = None, limit: int | None = None, user: str | None = None,

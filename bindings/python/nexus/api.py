@@ -14,7 +14,7 @@ from nexus._records import Content, Record
 MasterStatusRole = Literal["unknown", "follower", "leader", "refused"]
 RaftPeerViewState = Literal["probe", "replicate", "snapshot"]
 RaftViewRole = Literal["follower", "pre-candidate", "candidate", "leader"]
-EventTopic = Literal["job", "rank", "worker", "master"]
+EventTopic = Literal["job", "rank", "worker", "master", "anomaly", "site"]
 AggregationCodec = Literal["auto", "none", "bfloat16", "float16", "int8", "int4", "top_k"]
 AggregationOptimizer = Literal["sgd", "nesterov", "adam", "adamw"]
 AggregationNonFinite = Literal["pass", "zero", "reject"]
@@ -271,11 +271,11 @@ class Event(Record):
     topic: EventTopic = "job"
     """What the event is about."""
     name: str = ""
-    """The job, the worker or the master."""
+    """The job, the worker, the master or the site; of an anomaly, its subject."""
     rank: int = 0
     """The rank; -1: it is not about a rank."""
     state: str = ""
-    """The new phase or state."""
+    """The new phase or state; of an anomaly, its rule."""
     message: str = ""
     """Why."""
 
