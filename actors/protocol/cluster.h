@@ -81,7 +81,8 @@ RECORD_ENUM (suffrage, SUFFRAGES)
     F (STRING, endpoint, _, .max = 200, .doc = "tcp://ADDRESS:PORT of its link.") \
     F (STRING, api, _, .flags = RECORD_COLUMN, .max = 200, .doc = "https://ADDRESS:PORT of its API.") \
     F (ENUM, role, suffrage, .flags = RECORD_COLUMN | RECORD_READONLY, .since = 1, .doc = "Whether it votes.") \
-    F (UINT, incarnation, _, .flags = RECORD_READONLY, .since = 1, .doc = "Identifies its Raft log: a random number, drawn when the log was created. Another number means another disk. 0: unknown.")
+    F (UINT, incarnation, _, .flags = RECORD_READONLY, .since = 1, .doc = "Identifies its Raft log: a random number, drawn when the log was created. Another number means another disk. 0: unknown.") \
+    F (STRING, site, _, .flags = RECORD_READONLY, .since = 2, .max = 63, .doc = "Its site; empty: it has not said so yet, or some master has an older release.")
 RECORD_DECLARE (master, MASTER)
 
 /*  The configuration of the masters' Raft group. While it is joint (some members are outgoing),

@@ -2,6 +2,7 @@
 #include "actors/protocol/ledger.h"
 
 #include "actors/protocol/secret.h"
+#include "actors/protocol/site.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -28,6 +29,9 @@ const char *const ledger_table_names[LEDGER_TABLES] = {
     [LEDGER_AUDIT_HASHES] = "audit_hashes",
     [LEDGER_API_TOKENS] = "api_tokens",
     [LEDGER_SECRETS] = "secrets",
+    [LEDGER_SITES] = "sites",
+    [LEDGER_SITE_PATHS] = "site_paths",
+    [LEDGER_COSTS] = "costs",
 };
 
 const record_t *ledger_table_record (ledger_table_t table)
@@ -46,6 +50,9 @@ const record_t *ledger_table_record (ledger_table_t table)
         [LEDGER_AUDIT] = &audit_entry_record,
         [LEDGER_API_TOKENS] = &api_token_record,
         [LEDGER_SECRETS] = &secret_record,
+        [LEDGER_SITES] = &site_record,
+        [LEDGER_SITE_PATHS] = &site_path_record,
+        [LEDGER_COSTS] = &job_cost_record,
     };
     return records[table];
 }

@@ -24,6 +24,9 @@
         audit_hashes  level (1), number (8)       hash of a subtree of "audit" (32): audit.h
         api_tokens a token's name                 api_token
         secrets    a user's name, 0, name         secret (secret.h)
+        sites      a site's name                  site (site.h)
+        site_paths a site's name, 0, another      site_path
+        costs      job id                         job_cost
 
     Sizes in bytes are in parentheses. Numbers are big endian, so that rows sort by them. Numbers in
     values have 8 bytes.
@@ -60,6 +63,9 @@ typedef enum {
     LEDGER_AUDIT_HASHES,
     LEDGER_API_TOKENS,
     LEDGER_SECRETS,
+    LEDGER_SITES,
+    LEDGER_SITE_PATHS,
+    LEDGER_COSTS,
     LEDGER_TABLES
 } ledger_table_t;
 

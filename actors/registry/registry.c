@@ -2,6 +2,7 @@
 #include "actors/registry/registry.h"
 
 #include "actors/protocol/cluster_clock.h"
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/known_masters.h"
 #include "actors/registry/join_requests.h"
 #include "actors/registry/worker_monitor.h"
@@ -16,6 +17,7 @@ enum {
     TICK_MS = 100,
     REVOKE_MS = 1000,    /* a removed master stays connected this long, for its last replies */
     REJECTED_MS = 10000, /* until a rejected proposal of this master's record is repeated */
+    VERSION_MS = 500,    /* between looks at the version of a cluster that is being upgraded */
     MEMORY_MAX = 256 << 20
 };
 
@@ -37,6 +39,8 @@ typedef struct {
     int64_t removal_ns;      /* when it takes effect here */
     log_repeat_t other_root; /* see compare_roots */
 
+    master_t own;            /* this master's record, as far as all masters know its fields */
+    int64_t own_check_ns;    /* when to look again whether they know all; 0: they do */
     bool master_known;       /* the ledger has this master's record as it is, or will have it */
     uint64_t master_request; /* proposal of that record in flight; 0: none */
     uint64_t master_index;   /* log index at which it was accepted */
@@ -52,7 +56,7 @@ typedef struct {
     size_t worker_count, token_count, master_count, plugin_count;
     removed_workers_t removed;
     cluster_conf_t conf;
-    uint64_t applied;
+    uint64_t applied, version;
 } nodes_t;
 
 /*  ---- which keys may connect ------------------------------------------------------------ */
@@ -181,11 +185,20 @@ static bool may_use_masters (registry_t *self, context_t *ctx, const nodes_t *no
 
 /*  ---- this master's own record ---------------------------------------------------------- */
 
+/*  An older master would drop the site, and its ledger would differ from the others. */
+static void choose_own_record (registry_t *self, const context_t *ctx, const nodes_t *nodes)
+{
+    self->own = self->args->self;
+    bool waits = self->own.site && nodes->version < CLUSTER_VERSION;
+    self->own.site = waits ? "" : self->own.site;
+    self->own_check_ns = waits ? context_now (ctx) + MS_TO_NS (VERSION_MS) : 0;
+}
+
 /*  Returns true if the ledger has this master's record as it is. Others set its name, its role and
     its log. A master that is not a member (yet) proposes nothing. */
 static bool is_own_record_known (const registry_t *self, const nodes_t *nodes)
 {
-    const master_t *wanted = &self->args->self;
+    const master_t *wanted = &self->own;
     for (size_t i = 0; i < nodes->master_count; i++) {
         master_t master = nodes->masters[i];
         if (!record_key_equal (&master.key, &wanted->key))
@@ -204,7 +217,7 @@ static void propose_own_record (registry_t *self, context_t *ctx)
         context_now (ctx) >= self->master_retry_ns &&
         !record_key_is_zero (&self->leadership.leader))
         self->master_request =
-            command_propose (ctx, &set_master_record, &(set_master_t){.master = self->args->self});
+            command_propose (ctx, &set_master_record, &(set_master_t){.master = self->own});
 }
 
 static void take_own_record_reply (registry_t *self, context_t *ctx, const message_t *reply)
@@ -244,6 +257,7 @@ static int read_nodes (registry_t *self, const context_t *ctx, nodes_t *nodes, n
         ledger_get_removed (txn, &self->arena, &nodes->removed, error) ||
         ledger_get_conf (txn, &self->arena, &nodes->conf, error);
     nodes->applied = ledger_number (txn, LEDGER_APPLIED);
+    nodes->version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
     tables_abort (&txn);
     return rc ? -1 : 0;
 }
@@ -258,6 +272,7 @@ static int follow_ledger (registry_t *self, context_t *ctx, nexus_error_t *error
     self->token_count = nodes.token_count;
     self->plugins = nodes.plugins;
     self->plugin_count = nodes.plugin_count;
+    choose_own_record (self, ctx, &nodes);
     self->master_known = is_own_record_known (self, &nodes) || nodes.applied < self->master_index;
     worker_monitor_set_workers (self->monitor, nodes.workers, nodes.worker_count);
     bool changed = nodes.conf.members.count && may_use_masters (self, ctx, &nodes) &&
@@ -374,6 +389,7 @@ static void registry_timer (void *state, context_t *ctx, uint64_t id, uint64_t d
     (void)data;
     cluster_clock_follow (&self->clock, ctx, NULL);
     self->stale |= self->removal && context_now (ctx) >= self->removal_ns;
+    self->stale |= self->own_check_ns && context_now (ctx) >= self->own_check_ns;
     propose_own_record (self, ctx);
     worker_monitor_check (self->monitor, ctx);
     context_after (ctx, MS_TO_NS (TICK_MS), 0);

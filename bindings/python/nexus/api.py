@@ -1247,6 +1247,8 @@ class Master(Record):
     incarnation: int = 0
     """Identifies its Raft log: a random number, drawn when the log was created. Another number
     means another disk. 0: unknown."""
+    site: str = ""
+    """Its site; empty: it has not said so yet, or some master has an older release."""
 
 
 @dataclass
