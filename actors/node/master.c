@@ -28,6 +28,7 @@
 #include "transport/listener.h"
 #include "transport/paths/probe.h"
 #include "transport/resolve.h"
+#include "transport/roots.h"
 #include "transport/secret_file.h"
 #include "transport/door/tunnel_host.h"
 #include "transport/zap.h"
@@ -53,6 +54,7 @@ struct master_node {
     int lock;
     keypair_t key;
     cluster_root_t root;
+    roots_t *roots;
     raft_log_t *raft_log;
     tables_t *tables;
     snapshot_files_t *snapshot_files;
@@ -177,6 +179,7 @@ static int open_files (master_node_t *self, log_t *log, nexus_error_t *error)
         keypair_load_or_generate (&self->key, path_in (self, "node.key"), error) ||
         cluster_root_load (&self->root, config->root, error))
         return -1;
+    self->roots = roots_new (&self->root);
     self->raft_log = raft_log_open (path_in (self, "log"), LOG_MAP_SIZE, error);
     if (!self->raft_log ||
         raft_log_set_durability (self->raft_log, (raft_log_durability_t)config->durability, error))
@@ -554,6 +557,7 @@ void master_node_destroy (master_node_t **self_p)
     tables_close (&self->tables);
     raft_log_close (&self->raft_log);
     cluster_root_wipe (&self->root);
+    roots_destroy (&self->roots);
     keypair_wipe (&self->key);
     if (self->lock >= 0)
         close (self->lock);
