@@ -4,6 +4,9 @@
     key can neither send nor receive from that moment, even on open connections. Each ZAP domain
     has its own table (a worker's masters, a worker's own tasks). Thread-safe; shared by
     reference count.
+
+    A node's first public key is its ID for good. The key with which it authenticates, its
+    credential, can be replaced. Actors and the functions here name nodes by their IDs.
 */
 #pragma once
 
@@ -15,10 +18,12 @@ typedef struct keyring keyring_t;
 #define KEYRING_ENTRIES_MAX 65536 /* in each domain */
 
 typedef struct {
-    record_key_t key;
+    record_key_t key; /* the ID of the node */
     role_t role;
     char name[64];
     int64_t not_after_ms; /* expiry on the monotonic clock of this process; 0: never */
+    record_key_t credential;      /* zero: the ID */
+    record_key_t next_credential; /* accepted too, while it replaces that one; zero: none */
 } keyring_entry_t;
 
 keyring_t *keyring_new (void);

@@ -41,6 +41,9 @@ RECORD_DEFINE (link_piece, 305, 0, "A part of a frame on a channel.", LINK_PIECE
 #define RECORD_SELF link_status_t
 RECORD_DEFINE (link_status, 22, 0, "The status of a link.", LINK_STATUS)
 #undef RECORD_SELF
+#define RECORD_SELF link_rekey_t
+RECORD_DEFINE (link_rekey, 0, 0, "Replaces the key pair of a link.", LINK_REKEY)
+#undef RECORD_SELF
 
 /*  A hangup overtakes the data in the mailbox. So a data lane sends itself this, which does not. */
 RECORD_DECLARE (late_hangup, LINK_HANGUP)

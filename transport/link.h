@@ -138,6 +138,14 @@ RECORD_DECLARE (peer_event, PEER_EVENT)
     F (UINT,   sent,        _, .unit = "bytes", .doc = "What they have carried, each second.")
 RECORD_DECLARE (link_load, LINK_LOAD)
 
+/*  Replaces the key pair with which this node authenticates; its ID stays. Peers must accept the new
+    key first (keyring.h). The link ends all connections of the old key and opens them again, so
+    messages in flight may be lost. The reply is done; after it, no message leaves with the old key. A
+    request for the key that is in use changes nothing. */
+#define LINK_REKEY(F)                                                                                  \
+    F (KEY, secret_key, _, .flags = RECORD_REQUIRED | RECORD_SECRET, .doc = "The secret half of the new key pair.")
+RECORD_DECLARE (link_rekey, LINK_REKEY)
+
 /*  Asks for the status: send an empty record. The reply is a complete one. */
 #define LINK_STATUS(F)                                                                                 \
     F (STRINGS, endpoints, _, .max = 64, .doc = "The bound endpoints, with their port numbers.")       \

@@ -40,7 +40,7 @@ enum {
 };
 
 #define WORKER(F) \
-    F (KEY, key, _, .doc = "Its CURVE public key: its identity.") \
+    F (KEY, key, _, .doc = "Its identity: its first CURVE public key.") \
     F (STRING, name, _, .flags = RECORD_COLUMN, .min = 1, .max = 63, .doc = "Unique in the cluster.") \
     F (STRING, site, _, .flags = RECORD_COLUMN, .max = 63, .doc = "The site of this node.") \
     F (ENUM, state, worker_state, .flags = RECORD_COLUMN, .doc = "Its state.") \
@@ -56,7 +56,13 @@ enum {
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
-    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs.")
+    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs.") \
+    F (KEY, credential, _, .since = 2, .doc = "The public key with which it authenticates; zero: its first one.") \
+    F (KEY, next_credential, _, .since = 2, .doc = "During a rotation: the key that replaces that one, and is accepted too; else zero.") \
+    F (INT, rotated_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When its key was last replaced; 0: never.") \
+    F (UINT, rotations, _, .since = 2, .doc = "How often its key was replaced.") \
+    F (UINT, rotations_wanted, _, .since = 2, .doc = "A rotation is pending while this is above rotations.") \
+    F (STRING, rotation_waits, _, .since = 2, .max = 300, .doc = "Why a pending rotation waits; empty: it does not.")
 RECORD_DECLARE (worker, WORKER)
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
@@ -128,7 +134,9 @@ enum { REMOVED_WORKERS_MAX = 1024 };
     F (RECORDS, workers, removed_worker, .max = 1024, .doc = "The newest, oldest first.")
 #define REMOVED_WORKER(F) \
     F (KEY, key, _, .doc = "Its public key.") \
-    F (STRING, name, _, .max = 63, .doc = "The name that it had.")
+    F (STRING, name, _, .max = 63, .doc = "The name that it had.") \
+    F (KEY, credential, _, .since = 2, .doc = "As of a worker.") \
+    F (KEY, next_credential, _, .since = 2, .doc = "As of a worker.")
 RECORD_DECLARE (removed_worker, REMOVED_WORKER)
 RECORD_DECLARE (removed_workers, REMOVED_WORKERS)
 
@@ -368,7 +376,9 @@ RECORD_DECLARE (group_shard, GROUP_SHARD)
     F (STRING, name, _, .since = 2, .max = 63, .doc = "Its name.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
-    F (UINT, features, _, .since = 2, .doc = "As of a worker.")
+    F (UINT, features, _, .since = 2, .doc = "As of a worker.") \
+    F (KEY, credential, _, .since = 2, .doc = "As of a worker.") \
+    F (KEY, next_credential, _, .since = 2, .doc = "As of a worker.")
 RECORD_DECLARE (group_host, GROUP_HOST)
 #define GROUP_VIEW(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

@@ -81,8 +81,11 @@ static int update_keyring (registry_t *self, const context_t *ctx, const nodes_t
     for (size_t i = 0; i < self->masters.count; i++)
         add_key (&keys[n++], &self->masters.items[i].key, ROLE_MASTER, self->masters.items[i].name,
                  0);
-    for (size_t i = 0; i < nodes->worker_count; i++)
-        add_key (&keys[n++], &nodes->workers[i].key, ROLE_WORKER, nodes->workers[i].name, 0);
+    for (size_t i = 0; i < nodes->worker_count; i++, n++) {
+        add_key (&keys[n], &nodes->workers[i].key, ROLE_WORKER, nodes->workers[i].name, 0);
+        keys[n].credential = nodes->workers[i].credential;
+        keys[n].next_credential = nodes->workers[i].next_credential;
+    }
     for (size_t i = 0; i < nodes->token_count; i++) {
         int64_t end_ms = nodes->tokens[i].not_after_clock_ms;
         if (!end_ms || end_ms > clock_ms)
@@ -92,8 +95,11 @@ static int update_keyring (registry_t *self, const context_t *ctx, const nodes_t
     for (size_t i = 0; i < nodes->plugin_count; i++)
         add_key (&keys[n++], &nodes->plugins[i].key, ROLE_PLUGIN, nodes->plugins[i].name, 0);
     /*  A removed worker may connect, to learn that it is removed. */
-    for (size_t i = 0; i < nodes->removed.workers.count; i++)
-        add_key (&keys[n++], &removed[i].key, ROLE_REMOVED, removed[i].name, 0);
+    for (size_t i = 0; i < nodes->removed.workers.count; i++, n++) {
+        add_key (&keys[n], &removed[i].key, ROLE_REMOVED, removed[i].name, 0);
+        keys[n].credential = removed[i].credential;
+        keys[n].next_credential = removed[i].next_credential;
+    }
     int rc = keyring_replace (self->args->keyring, self->args->domain, keys, n, error);
     free (keys);
     return rc;

@@ -1035,7 +1035,7 @@ class Worker(Record):
     """A worker, as the ledger keeps it."""
 
     key: str = ""
-    """Its CURVE public key: its identity."""
+    """Its identity: its first CURVE public key."""
     name: str = ""
     """Unique in the cluster."""
     site: str = ""
@@ -1070,6 +1070,18 @@ class Worker(Record):
     features: int = 0
     """What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels
     between ranks. 8: merges and elastic jobs."""
+    credential: str = ""
+    """The public key with which it authenticates; zero: its first one."""
+    next_credential: str = ""
+    """During a rotation: the key that replaces that one, and is accepted too; else zero."""
+    rotated_ms: int = 0
+    """When its key was last replaced; 0: never. (ms since 1970)"""
+    rotations: int = 0
+    """How often its key was replaced."""
+    rotations_wanted: int = 0
+    """A rotation is pending while this is above rotations."""
+    rotation_waits: str = ""
+    """Why a pending rotation waits; empty: it does not."""
 
     _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json)
 
