@@ -252,6 +252,8 @@ static void link_receive (void *state, context_t *ctx, const message_t *message)
         subscribers_send (&self->subscribers, ctx, SUBSCRIBE_ALL, message->kind, message->body);
     else if (message_body (message, link_status))
         on_status (self, message);
+    else if (message_body (message, cut_order))
+        cut_take (&self->cut, message->body);
     else if ((down = message_body (message, down)))
         on_down (self, down);
     else
@@ -291,6 +293,7 @@ static void tick (link_t *self)
     /*  Control connections also have heartbeats, and a master has thousands of them. */
     bool probe = ++self->ticks % ((self->config->data ? 2U : 5U) * WATCH_TICKS) == 0;
     accept_read_events (self); /* a descriptor may belong to another connection now */
+    link_cut_tick (self);
     for (peer_t *peer = self->peers, *next; peer; peer = next) {
         next = peer->next;
         if (peer->permitted && peer->entry.not_after_ms && !peer_is_permitted (self, peer))
@@ -476,6 +479,7 @@ static void link_stop (void *state, context_t *ctx)
     array_free (&self->due_bundles);
     array_free (&self->subscribers);
     accept_stop (self);
+    cut_free (&self->cut);
     buffer_free (&self->frame);
     link_budget_destroy (&self->budget);
 }

@@ -112,6 +112,8 @@ attempt_t attempt_start (link_t *self, dial_t *dial, way_t *way)
     char host[256], port[16];
     way->state = WAY_CONNECTING;
     way->started_ms = link_now_ms (self);
+    if (link_cut_blocks (self, dial->peer))
+        return (attempt_t){ATTEMPT_FAILED, CUT_REASON};
     resolve_split_dialled (*name->address ? name->address : name->endpoint, host, port);
     if (needs_lookup (way))
         return ask (self, way, attempt_resolver (self), &resolve_record,

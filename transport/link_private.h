@@ -15,6 +15,7 @@
     - link_duplicates.c: rejects the second process with one key
     - link_deliver.c: how frames become messages
     - link_receive.c: reads the sockets, and handles the link's own records
+    - link_cut.c: drops the traffic with other sites during a drill
     - link.c: the actor
 
     The comments in the structs name the file that changes a group of fields.
@@ -26,6 +27,7 @@
 #include "runtime/log_repeat.h"
 #include "runtime/memory.h"
 #include "runtime/subscribers.h"
+#include "transport/cut.h"
 #include "transport/link.h"
 #include "transport/link_anonymous.h"
 #include "transport/link_budget.h"
@@ -291,6 +293,8 @@ struct link_state {
     /* link_flows.c */
     ARRAY (bundle_t *) bundles, due_bundles;
 
+    cut_t cut; /* link_cut.c */
+
     /* link_accept.c */
     link_socket_t server;
     char bound[ENDPOINTS_MAX][256];
@@ -496,3 +500,10 @@ poll_fn receive_client, receive_client_events; /* for link_dial.c */
 poll_fn receive_flow;                          /* for link_flows_dial.c */
 /*  Ends connections with too many bytes in flight. */
 void receive_check_budgets (link_t *self);
+
+/*  ---- link_cut.c ----------------------------------------------------------- */
+
+/*  Returns whether a drill has cut the way to this peer. */
+bool link_cut_blocks (const link_t *self, const peer_t *peer);
+/*  Mutes and mends connections. Call it in each tick, after accept_read_events. */
+void link_cut_tick (link_t *self);

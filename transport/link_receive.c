@@ -350,7 +350,9 @@ static void server_hello (link_t *self, peer_t *peer, parts_t *parts, bool curre
 {
     link_hello_t hello;
     connection_t connection = connection_of (&parts->parts[0], &parts->parts[1]);
-    if (!read_hello (self, peer, connection.address, envelope, arena, &hello)) {
+    if (!current && link_cut_blocks (self, peer))
+        cut_refuse (&self->cut, connection.fd);
+    else if (!read_hello (self, peer, connection.address, envelope, arena, &hello)) {
         if (hello.version) /* so that the peer can log the versions, too */
             connection_send_hello (self, peer, &connection, HELLO_FIRST);
     } else if (current)

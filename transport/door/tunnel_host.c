@@ -2,6 +2,7 @@
 #include "transport/door/tunnel_host.h"
 
 #include "transport/bridge.h"
+#include "transport/cut.h"
 #include "transport/door/door.h"
 #include "transport/door/door_waiting.h"
 #include "transport/handover.h"
@@ -35,9 +36,9 @@ RECORD_DEFINE (tunnel_usage, 244, 0, "What the tunnels of a host carry.", TUNNEL
 #undef RECORD_SELF
 /* clang-format on */
 
-enum { TICK_MS = 1000, FILL_MS = 10 };
+enum { TICK_MS = 1000, FILL_MS = 10, CUT_MS = 100 };
 
-typedef enum { TIMER_TICK, TIMER_FILL } timer_kind_t;
+typedef enum { TIMER_TICK, TIMER_FILL, TIMER_CUT } timer_kind_t;
 
 typedef struct {
     record_key_t node, ticket;
@@ -62,6 +63,7 @@ typedef struct {
     bridges_t *bridges;
     tunnel_shares_t shares;
     uint64_t fill; /* the timer; 0: all buckets are full */
+    cut_t cut;
     struct {
         metric_t *open, *joined, *bytes, *denied, *limited;
     } metrics;
@@ -294,6 +296,29 @@ static void tell_usage (const tunnel_host_t *self, const message_t *request)
     free (jobs);
 }
 
+/*  During a drill, this mutes the legs that lead to the other side. */
+static void follow_cut (tunnel_host_t *self)
+{
+    int64_t now_ns = context_now (self->ctx);
+    bool is_cut = cut_update (&self->cut, now_ns);
+    for (size_t i = 0; is_cut && i < self->tunnels.count; i++) {
+        const tunnel_t *tunnel = self->tunnels.items[i];
+        for (int side = 0; tunnel->bridge && side < 2; side++)
+            if (cut_blocks (&self->cut, &tunnel->ends[side].node, now_ns))
+                cut_mute (&self->cut, bridge_socket (tunnel->bridge, side));
+    }
+    if (self->cut.end_ns)
+        context_after (self->ctx, MS_TO_NS (CUT_MS), TIMER_CUT);
+}
+
+static void take_cut (tunnel_host_t *self, const cut_order_t *order)
+{
+    bool has_timer = self->cut.end_ns != 0;
+    cut_take (&self->cut, order);
+    if (!has_timer)
+        follow_cut (self);
+}
+
 static void tunnel_host_receive (void *state, context_t *ctx, const message_t *message)
 {
     tunnel_host_t *self = enter (state, ctx);
@@ -304,6 +329,8 @@ static void tunnel_host_receive (void *state, context_t *ctx, const message_t *m
     }
     if (message_body (message, tunnel_attach))
         take_end (self, message);
+    else if (message_body (message, cut_order))
+        take_cut (self, message->body);
     else if (message_body (message, tunnel_end))
         end_tunnels (self, message->body);
     else if (message_body (message, tunnel_expect) && expect_tunnel (self, message->body, &error)) {
@@ -348,6 +375,10 @@ static void tunnel_host_timer (void *state, context_t *ctx, uint64_t timer, uint
     tunnel_host_t *self = enter (state, ctx);
     if (data == TIMER_TICK) {
         tick (self, context_now (ctx));
+        return;
+    }
+    if (data == TIMER_CUT) {
+        follow_cut (self);
         return;
     }
     self->fill = 0;
@@ -400,6 +431,7 @@ static void tunnel_host_stop (void *state, context_t *ctx)
     while (self->tunnels.count)
         remove_tunnel (self, self->tunnels.items[self->tunnels.count - 1]);
     array_free (&self->tunnels);
+    cut_free (&self->cut);
     door_waiting_free (&self->early);
     context_poll (ctx, NULL, bridges_fd (self->bridges), 0, NULL);
     bridges_destroy (&self->bridges);

@@ -2,6 +2,7 @@
 
 #include "runtime/array.h"
 #include "transport/connect/connector.h"
+#include "transport/cut.h"
 #include "transport/handover.h"
 #include "transport/resolve.h"
 
@@ -57,6 +58,7 @@ typedef struct {
     ARRAY (attempt_t) attempts;
     address_t connector;
     bool has_connector, ticks;
+    cut_t cut;
 } probe_t;
 
 /*  ---- the handshake ---------------------------------------------------------- */
@@ -184,6 +186,10 @@ static void take_request (probe_t *self, context_t *ctx, const message_t *reques
 {
     const probe_ask_t *ask = request->body;
     size_t before = self->attempts.count;
+    if (cut_blocks (&self->cut, &ask->node, context_now (ctx))) {
+        context_reply_failure (ctx, request, NEXUS_UNAVAILABLE, CUT_REASON);
+        return;
+    }
     if (before + ask->endpoints.count > ATTEMPTS_MAX || !start_connector (self, ctx)) {
         context_reply_failure (ctx, request, NEXUS_EXHAUSTED, "too many probes are under way");
         return;
@@ -215,6 +221,8 @@ static void probe_receive (void *state, context_t *ctx, const message_t *message
         take_socket (self, ctx, message);
     else if (message_body (message, probe_ask))
         take_request (self, ctx, message);
+    else if (message_body (message, cut_order))
+        cut_take (&self->cut, message->body);
     else if (message_body (message, down))
         self->has_connector = false;
 }
@@ -237,6 +245,7 @@ static void probe_stop (void *state, context_t *ctx)
     while (self->attempts.count)
         remove_attempt (self, ctx, 0);
     array_free (&self->attempts);
+    cut_free (&self->cut);
 }
 
 const behaviour_t probe_behaviour = {
