@@ -14,6 +14,7 @@ static const planted_bug_t bugs[PLANTED_COUNT + 1] = {
     PLANTED_COORDINATOR_BUGS (PLANTED_BUG)
     PLANTED_GANG_BUGS (PLANTED_BUG)
     PLANTED_MERGE_BUGS (PLANTED_BUG)
+    PLANTED_ROTATION_BUGS (PLANTED_BUG)
 };
 /* clang-format on */
 

@@ -191,7 +191,9 @@ int simulation_run (const simulation_options_t *options, simulation_report_t *re
         return -1;
     simulation_t *self = memory_new (sizeof *self);
     self->options = checked;
-    self->scenario = checked.workers ? &job_scenario : &key_value_scenario;
+    self->scenario = checked.scenario  ? checked.scenario
+                     : checked.workers ? &job_scenario
+                                       : &key_value_scenario;
     build (self);
     int rc = run (self, error);
     fill_report (self, ret_report);

@@ -47,6 +47,8 @@ typedef struct {
     int64_t faults_ms;
     int64_t rest_ms; /* virtual time for the recovery; 0: 160,000 */
     FILE *trace;     /* gets a line for each event; or NULL */
+    /* A test's own clients and checks (simulation_private.h); NULL: those above. */
+    const struct scenario *scenario;
 
     /* Without workers: */
     unsigned clients; /* 0: drawn from the seed */

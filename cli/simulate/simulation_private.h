@@ -28,7 +28,7 @@ typedef struct simulated_master simulated_master_t;
 
 /*  ---- scenarios ----------------------------------------------------------------------- */
 
-typedef struct {
+typedef struct scenario {
     const char *without; /* kinds of faults to disable: fault_kinds.h */
     /*  Adds its nodes and clients. */
     void (*begin) (simulation_t *self);
