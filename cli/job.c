@@ -6,6 +6,7 @@
 #include "cli/kept.h"
 #include "cli/membership.h"
 #include "cli/printable.h"
+#include "cli/site.h"
 #include "cli/table.h"
 #include "cli/waiting_ranks.h"
 #include "cli/watch.h"
@@ -301,6 +302,7 @@ static void print_job (const void *value)
     print_time ("Ended", job->ended_ms);
     printf ("%-11s%s pushed, ", "Traffic", figure_bytes (detail->bytes_pushed).text);
     printf ("%s pulled\n", figure_bytes (detail->bytes_pulled).text);
+    site_print_cost (&detail->cost, job_phase_ended ((job_phase_t)job->phase));
     if (!job_phase_ended ((job_phase_t)job->phase))
         print_checkpoints (detail);
     puts ("Ranks");

@@ -6,6 +6,7 @@
 #include "cli/cluster_access.h"
 #include "cli/command.h"
 #include "cli/help.h"
+#include "cli/site.h"
 #include "cli/suggest.h"
 #include "cli/table.h"
 #include "nexus_version.h"
@@ -78,6 +79,8 @@ const command_t *const commands[] = {
     &command_worker_undrain,
     &command_worker_remove,
     &command_worker_token,
+    &command_site_list,
+    &command_site_set,
     &command_master_list,
     &command_master_invite,
     &command_master_add,

@@ -1,6 +1,7 @@
 /*  application - what the commands share while they are applied */
 #include "actors/ledger/application.h"
 
+#include "actors/ledger/apply_sites.h"
 #include "actors/protocol/cluster_clock.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/ledger_check.h"
@@ -356,6 +357,7 @@ void application_update_phase (application_t *self, job_state_t *state, int64_t 
     job->phase = (int)phase;
     note_preparation (self, state);
     application_put_job (self, job);
+    application_price_job (self, state);
     if (job->phase != self->phase_before)
         application_note_job (self, job);
     self->phase_before = job->phase;

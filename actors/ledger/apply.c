@@ -1,5 +1,6 @@
 /*  apply - finds the function that applies a command */
 #include "actors/ledger/application.h"
+#include "actors/ledger/apply_sites.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/secret.h"
 
@@ -37,6 +38,9 @@ static const struct {
     {&set_secret_record, apply_set_secret},
     {&remove_secret_record, apply_remove_secret},
     {&set_cluster_version_record, apply_set_cluster_version},
+    {&set_site_record, apply_set_site},
+    {&measure_sites_record, apply_measure_sites},
+    {&charge_traffic_record, apply_charge_traffic},
 };
 
 /*  The arenas have no limit: a limit that is reached halfway would leave half a change. The size of

@@ -5,6 +5,7 @@
 */
 #pragma once
 
+#include "actors/protocol/api_cost.h"
 #include "actors/protocol/api_token.h"
 #include "actors/protocol/cluster.h"
 #include "actors/protocol/event.h"
@@ -266,7 +267,8 @@ RECORD_DECLARE (job_membership, JOB_MEMBERSHIP)
     F (UINT, bytes_pushed, _, .unit = "bytes", .doc = "Sum of the traffic to the aggregators.") \
     F (UINT, bytes_pulled, _, .unit = "bytes", .doc = "Sum of the traffic from the aggregators.") \
     F (UINT, index, _, .since = 1, .doc = "Log index of this state. To wait for the next one, ask again with this index and wait.") \
-    F (RECORD, membership, job_membership, .since = 2, .doc = "Of an elastic job. The events of its ranks tell who joined and who left.")
+    F (RECORD, membership, job_membership, .since = 2, .doc = "Of an elastic job. The events of its ranks tell who joined and who left.") \
+    F (RECORD, cost, cost_info, .since = 2, .doc = "What it has cost so far.")
 RECORD_DECLARE (job_detail, JOB_DETAIL)
 
 #define LOG_QUERY(F) \

@@ -15,6 +15,7 @@
 #include "actors/protocol/replica.h"
 #include "actors/protocol/api.h"
 #include "actors/protocol/secret.h"
+#include "actors/protocol/site.h"
 #include "actors/protocol/snapshot.h"
 #include "transport/pace/pacer.h"
 #include "transport/paths/path.h"
@@ -150,6 +151,7 @@ static const catalog_entry_t command_entries[] = {
     {&add_plugin_record, 0},          {&remove_plugin_record, 0},    {&report_masters_record, 0},
     {&set_stall_record, 0},           {&set_secret_record, 0},       {&remove_secret_record, 0},
     {&set_cluster_version_record, 0}, {&shrink_job_record, 0},
+    {&set_site_record, 0},            {&measure_sites_record, 0},    {&charge_traffic_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

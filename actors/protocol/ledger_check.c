@@ -2,6 +2,7 @@
 #include "actors/protocol/ledger_check.h"
 
 #include "actors/protocol/secret.h"
+#include "actors/protocol/site.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -240,6 +241,42 @@ static int check_secret (void *context, slice_t key, slice_t value)
                : VIOLATION (self->error, "table secrets: a row has another key than its record");
 }
 
+static int check_site (void *context, slice_t key, slice_t value)
+{
+    check_t *self = context;
+    site_t site;
+    if (read_row (self, LEDGER_SITES, value, &site))
+        return -1;
+    return slice_equal (key, SLICE (site.name))
+               ? 0
+               : VIOLATION (self->error, "table sites: a row has another key than its name");
+}
+
+static int check_site_path (void *context, slice_t key, slice_t value)
+{
+    check_t *self = context;
+    site_path_t path;
+    if (read_row (self, LEDGER_SITE_PATHS, value, &path))
+        return -1;
+    ledger_key_t expected = site_path_key (path.from, path.to);
+    return slice_equal (key, ledger_slice (&expected))
+               ? 0
+               : VIOLATION (self->error, "table site_paths: a row has another key than its record");
+}
+
+static int check_cost (void *context, slice_t key, slice_t value)
+{
+    check_t *self = context;
+    job_cost_t cost;
+    if (read_row (self, LEDGER_COSTS, value, &cost))
+        return -1;
+    return tables_get (self->txn, LEDGER_JOBS, key, NULL) &&
+                   (cost.per_hour <= 0 || tables_get (self->txn, LEDGER_ACTIVE, key, NULL))
+               ? 0
+               : VIOLATION (self->error, "table costs: job %.*s is missing, or costs after its end",
+                            (int)key.size, (const char *)key.data);
+}
+
 typedef struct {
     arena_t *arena;
     bool used[GPUS_MAX], shared;
@@ -327,6 +364,8 @@ static int check_nodes (check_t *self)
                    check_rows (self, LEDGER_PLUGINS, "", check_plugin) ||
                    check_rows (self, LEDGER_API_TOKENS, "", check_api_token) ||
                    check_rows (self, LEDGER_SECRETS, "", check_secret) ||
+                   check_rows (self, LEDGER_SITES, "", check_site) ||
+                   check_rows (self, LEDGER_SITE_PATHS, "", check_site_path) ||
                    check_rows (self, LEDGER_WORKERS, "", check_worker) ||
                    ledger_list_workers (self->txn, &self->arena, &self->workers,
                                         &self->worker_count, self->error) ||
@@ -460,6 +499,7 @@ static int check_jobs (check_t *self)
         return nexus_error_set (self->error, NEXUS_EXHAUSTED, "no memory for the check");
     return check_rows (self, LEDGER_JOBS, "", check_job) ||
                    check_rows (self, LEDGER_META, LEDGER_PORTS "/", count_port) ||
+                   check_rows (self, LEDGER_COSTS, "", check_cost) ||
                    check_count (self, LEDGER_ACTIVE, self->active) ||
                    check_count (self, LEDGER_TASKS, self->tasks) ||
                    check_count (self, LEDGER_SHARDS, self->shards) ||

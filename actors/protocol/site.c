@@ -24,7 +24,27 @@ RECORD_DEFINE (set_site, 600, 0, "Change the prices of a site.", SET_SITE)
 #define RECORD_SELF measure_sites_t
 RECORD_DEFINE (measure_sites, 601, 0, "Record round trips and rates between sites.", MEASURE_SITES)
 #undef RECORD_SELF
+#define RECORD_SELF traffic_charge_t
+RECORD_DEFINE (traffic_charge, 0, 0, "Bytes that a job has sent out of a site.", TRAFFIC_CHARGE)
+#undef RECORD_SELF
+#define RECORD_SELF charge_traffic_t
+RECORD_DEFINE (charge_traffic, 602, 0, "Add bytes between sites to the costs of jobs.", CHARGE_TRAFFIC)
+#undef RECORD_SELF
 /* clang-format on */
+
+/*  The product is a statement of its own, so that no compiler fuses it with the sum: masters on
+    different processors must store the same bits. */
+double job_cost_of_ranks (const job_cost_t *cost, int64_t clock_ms)
+{
+    double hours = clock_ms > cost->clock_ms ? (double)(clock_ms - cost->clock_ms) / 3600000 : 0;
+    double since = cost->per_hour * hours;
+    return cost->ranks + since;
+}
+
+bool site_path_is_empty (const site_path_t *path)
+{
+    return !path->round_trip_us && !path->bytes_per_s && path->kind == PATH_NONE;
+}
 
 ledger_key_t site_path_key (const char *from, const char *to)
 {

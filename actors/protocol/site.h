@@ -15,6 +15,9 @@ enum {
     SITE_PATHS_MAX = 4096 /* in the ledger */
 };
 
+/*  In the table meta: 1 once an operator has set a price. Until then, jobs are not priced. */
+#define LEDGER_PRICES "prices"
+
 /* clang-format off */
 
 #define MASTER_TRIP(F) \
@@ -33,8 +36,8 @@ RECORD_DECLARE (site, SITE)
 
 /*  A row of LEDGER_SITE_PATHS. With from equal to to, it is the path within a site. */
 #define SITE_PATH(F) \
-    F (STRING, from, _, .flags = RECORD_COLUMN, .max = 63, .doc = "The site that sends.") \
-    F (STRING, to, _, .flags = RECORD_COLUMN, .max = 63, .doc = "The site that receives; the same one for the path between its own workers.") \
+    F (STRING, from, _, .name = "source", .flags = RECORD_COLUMN, .max = 63, .doc = "The site that sends.") \
+    F (STRING, to, _, .name = "target", .flags = RECORD_COLUMN, .max = 63, .doc = "The site that receives; the same one for the path between its own workers.") \
     F (UINT, round_trip_us, _, .unit = "us", .doc = "There and back; 0: unknown.") \
     F (BOOL, estimated, _, .doc = "The round trip is not measured: it is the sum of both sites' round trips to a master.") \
     F (UINT, bytes_per_s, _, .unit = "bytes", .doc = "The rate that transfers of jobs have reached in this direction; 0: unknown.") \
@@ -60,15 +63,30 @@ RECORD_DECLARE (job_cost, JOB_COST)
     F (REAL, price_hour, _, .doc = "As of a site; negative: unchanged.") \
     F (REAL, price_gb, _, .doc = "As of a site; negative: unchanged.") \
     F (BOOL, clear, _, .doc = "Remove both prices instead.") \
-    F (INT, clock_ms, _, .unit = "ms of the cluster clock", .doc = "From when the prices apply.")
+    F (INT, clock_ms, _, .unit = "ms of the cluster clock", .doc = "From when the prices apply.") \
+    F (INT, time_ms, _, .unit = "ms since 1970", .doc = "The same, for the event.")
 RECORD_DECLARE (set_site, SET_SITE)
 
 #define MEASURE_SITES(F) \
-    F (RECORDS, sites, site, .max = 1024, .doc = "New round trips to the masters. Prices stay as they are.") \
-    F (RECORDS, paths, site_path, .max = 1024, .doc = "New paths. One without a round trip and a rate is removed.")
+    F (RECORDS, sites, site, .max = 1024, .doc = "New round trips to the masters; they replace all earlier ones of the site. Prices stay as they are.") \
+    F (RECORDS, paths, site_path, .max = 1024, .doc = "New paths. One of which nothing is known is removed.")
 RECORD_DECLARE (measure_sites, MEASURE_SITES)
 
+#define TRAFFIC_CHARGE(F) \
+    F (STRING, job_id, _, .max = 63, .doc = "Job.") \
+    F (STRING, site, _, .max = 63, .doc = "The site that the bytes have left.") \
+    F (UINT, bytes, _, .unit = "bytes", .doc = "Since the last charge.")
+RECORD_DECLARE (traffic_charge, TRAFFIC_CHARGE)
+#define CHARGE_TRAFFIC(F) F (RECORDS, charges, traffic_charge, .max = 4096, .doc = "Those of unknown jobs are ignored.")
+RECORD_DECLARE (charge_traffic, CHARGE_TRAFFIC)
+
 /* clang-format on */
+
+/*  Returns the cost of the time of a job's ranks until this time of the cluster clock. */
+double job_cost_of_ranks (const job_cost_t *cost, int64_t clock_ms);
+
+/*  Returns true if nothing is known of a path, so that it has no row. */
+bool site_path_is_empty (const site_path_t *path);
 
 /*  Returns the key of a row in LEDGER_SITE_PATHS. Such keys sort by from, then by to. */
 ledger_key_t site_path_key (const char *from, const char *to);

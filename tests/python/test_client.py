@@ -60,6 +60,8 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
     ("drain_worker", lambda _: dict(worker_id="w2", reason="new disk"), lambda a, _: a.name == "w2"),
     ("undrain_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.name == "w2"),
     ("remove_worker", lambda _: dict(worker_id="w9"), nexus.NotFound),
+    ("set_site", lambda _: dict(name="site-1", price_gb=0.5), lambda a, _: (a.price_hour, a.price_gb) == (0, 0.5)),
+    ("list_sites", lambda _: {}, lambda a, _: a.sites[0].name == "site-1" and a.sites[0].priced),
     ("list_masters", lambda _: {}, lambda a, _: [m.role for m in a.masters] == ["voter"] * 3),
     ("transfer_leadership", lambda _: {}, lambda a, _: a.term > 1),
     ("add_master", lambda _: dict(name="m9", key=secrets.token_hex(32), endpoint="tcp://127.0.0.1:9"),

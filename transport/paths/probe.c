@@ -5,6 +5,7 @@
 #include "transport/cut.h"
 #include "transport/handover.h"
 #include "transport/resolve.h"
+#include "transport/tcp_state.h"
 
 #include <errno.h>
 #include <sodium.h>
@@ -106,6 +107,11 @@ static void succeed (probe_t *self, context_t *ctx, const attempt_t *attempt)
     message_t *request = message_retain (attempt->request);
     probe_answer_t answer = {attempt->endpoint,
                              (uint64_t)(context_now (ctx) - attempt->sent_ns) / 1000};
+    tcp_state_t tcp;
+    /*  The kernel's measurement leaves out the time that a busy machine needs to answer. */
+    if (tcp_state_read (attempt->fd, &tcp) && tcp.base_us > 0 &&
+        (uint64_t)tcp.base_us < answer.round_trip_us)
+        answer.round_trip_us = (uint64_t)tcp.base_us;
     context_reply (ctx, request, &probe_answer_record, &answer);
     for (size_t i = self->attempts.count; i > 0; i--)
         if (self->attempts.items[i - 1].request == request)

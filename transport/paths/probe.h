@@ -22,7 +22,7 @@ RECORD_DECLARE (probe_ask, PROBE_ASK)
 
 #define PROBE_ANSWER(F) \
     F (STRING, endpoint, _, .max = 255, .doc = "Where it has answered first.") \
-    F (UINT, round_trip_us, _, .unit = "us", .doc = "How long that took, without connecting.")
+    F (UINT, round_trip_us, _, .unit = "us", .doc = "The shortest round trip of that connection.")
 RECORD_DECLARE (probe_answer, PROBE_ANSWER)
 
 /* clang-format on */

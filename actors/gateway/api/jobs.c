@@ -3,6 +3,7 @@
 
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/membership.h"
+#include "actors/gateway/api/sites.h"
 #include "actors/protocol/batch_counts.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/job_input.h"
@@ -163,7 +164,8 @@ static int show_job (call_t *call)
     const job_query_t *request = call->input;
     const cluster_view_t *view = call_reply (call, cluster_view);
     job_detail_t *detail = call->output;
-    if (call_find_job (call, request->job_id, &detail->job) || read_detail (call, detail))
+    if (call_find_job (call, request->job_id, &detail->job) || read_detail (call, detail) ||
+        api_read_cost (call, detail->job.id, &detail->cost))
         return -1;
     api_hide_files (call, &detail->job);
     detail->index = ledger_number (call->txn, LEDGER_APPLIED);

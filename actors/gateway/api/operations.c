@@ -2,6 +2,7 @@
 #include "actors/gateway/api/operations.h"
 
 #include "actors/gateway/api/handlers.h"
+#include "actors/gateway/api/sites.h"
 #include "actors/protocol/api_paths.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/chunk_batch.h"
@@ -71,6 +72,11 @@ const operation_t operations[] = {
       &worker_name_record, &worker_record, CONTINUES | AT_SITES, "Return a worker to service" },
     { "removeWorker", "POST /api/v1/workers/{worker_id}/remove", "workers", API_OPERATOR, api_remove_worker,
       &remove_request_record, &worker_record, AT_SITES, "Remove a worker and revoke its key: its work moves to other workers, its name becomes free" },
+
+    { "listSites", "GET /api/v1/sites", "sites", API_VIEWER, api_list_sites,
+      &site_query_record, &site_list_record, READS, "List the sites with their prices, and the round trips and rates between them" },
+    { "setSite", "POST /api/v1/sites/{name}", "sites", API_OPERATOR, api_set_site,
+      &site_request_record, &site_info_record, AT_SITES, "Change the given prices of a site" },
 
     { "listMasters", "GET /api/v1/masters", "masters", API_VIEWER, api_list_masters,
       NULL, &master_info_list_record, READS, "List all masters: which ones vote, which one leads, which ones lag" },

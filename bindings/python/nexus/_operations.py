@@ -14,8 +14,8 @@ from nexus.api import (ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Ba
                        JobDetail, JobInfo, JobLines, JobList, JobLogs, JobProfile, JobSpecLaunch,
                        JobSpecPlacement, JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList,
                        MasterJoinResult, MetricList, MissingChunks, NewApiToken, PluginAdmission,
-                       PluginKey, PluginList, RaftOverview, SecretInfo, SecretList, TransferResult,
-                       Worker, WorkerList, WorkerPaths, WorkerStatus)
+                       PluginKey, PluginList, RaftOverview, SecretInfo, SecretList, SiteInfo,
+                       SiteList, TransferResult, Worker, WorkerList, WorkerPaths, WorkerStatus)
 
 T = TypeVar("T")
 
@@ -312,6 +312,26 @@ class Operations:
         """
         return self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/remove",
                           force=force)
+
+    def list_sites(self, *, stale: bool | None = None, site: str | None = None) -> SiteList:
+        """List the sites with their prices, and the round trips and rates between them.
+
+        stale: Answer with what this master has, even if other masters know more.
+        site: Only the paths from, to and within this site.
+        """
+        return self._call(SiteList.read, "GET", "/api/v1/sites", stale=stale, site=site)
+
+    def set_site(self, name: str, *, price_hour: float | None = None, price_gb: float | None = None,
+                 clear: bool | None = None) -> SiteInfo:
+        """Change the given prices of a site.
+
+        price_hour: Of one worker for an hour, 0 or more, in any currency. The default keeps the
+            present price.
+        price_gb: Of 10^9 bytes that leave the site, 0 or more. The default keeps the present price.
+        clear: Remove both prices.
+        """
+        return self._call(SiteInfo.read, "POST", f"/api/v1/sites/{quote(name)}",
+                          price_hour=price_hour, price_gb=price_gb, clear=clear)
 
     def list_masters(self, *, stale: bool | None = None) -> MasterInfoList:
         """List all masters: which ones vote, which one leads, which ones lag.
@@ -907,6 +927,26 @@ class AsyncOperations:
         """
         return await self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/remove",
                                 force=force)
+
+    async def list_sites(self, *, stale: bool | None = None, site: str | None = None) -> SiteList:
+        """List the sites with their prices, and the round trips and rates between them.
+
+        stale: Answer with what this master has, even if other masters know more.
+        site: Only the paths from, to and within this site.
+        """
+        return await self._call(SiteList.read, "GET", "/api/v1/sites", stale=stale, site=site)
+
+    async def set_site(self, name: str, *, price_hour: float | None = None,
+                       price_gb: float | None = None, clear: bool | None = None) -> SiteInfo:
+        """Change the given prices of a site.
+
+        price_hour: Of one worker for an hour, 0 or more, in any currency. The default keeps the
+            present price.
+        price_gb: Of 10^9 bytes that leave the site, 0 or more. The default keeps the present price.
+        clear: Remove both prices.
+        """
+        return await self._call(SiteInfo.read, "POST", f"/api/v1/sites/{quote(name)}",
+                                price_hour=price_hour, price_gb=price_gb, clear=clear)
 
     async def list_masters(self, *, stale: bool | None = None) -> MasterInfoList:
         """List all masters: which ones vote, which one leads, which ones lag.

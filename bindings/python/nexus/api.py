@@ -841,6 +841,24 @@ class JobMembership(Record):
 
 
 @dataclass
+class CostInfo(Record):
+    """What a job has cost so far, at the prices of each moment."""
+
+    priced: bool = False
+    """The job has used a site with a price. Otherwise all costs are 0."""
+    total: float = 0.0
+    """The sum of ranks and traffic."""
+    ranks: float = 0.0
+    """The cost of the time in which its ranks had workers."""
+    traffic: float = 0.0
+    """The cost of its bytes between sites."""
+    bytes: int = 0
+    """What it has sent between sites. (bytes)"""
+    per_hour: float = 0.0
+    """What its ranks cost now."""
+
+
+@dataclass
 class JobDetail(Record):
     """A job with its ranks and aggregators."""
 
@@ -862,10 +880,12 @@ class JobDetail(Record):
     """Log index of this state. To wait for the next one, ask again with this index and wait."""
     membership: JobMembership = field(default_factory=JobMembership)
     """Of an elastic job. The events of its ranks tell who joined and who left."""
+    cost: CostInfo = field(default_factory=CostInfo)
+    """What it has cost so far."""
 
     _converters = dict(job=JobInfo.from_json, tasks=Task.from_json, shards=Shard.from_json,
                        workers=WorkerRef.from_json, traffic=TaskTraffic.from_json,
-                       membership=JobMembership.from_json)
+                       membership=JobMembership.from_json, cost=CostInfo.from_json)
 
 
 @dataclass
@@ -1182,6 +1202,98 @@ class RemoveRequest(Record):
 
     force: bool = False
     """Remove it even if a job loses its training: without, that is refused with 409."""
+
+
+@dataclass
+class SiteResources(Record):
+    """Resources of several workers together."""
+
+    cpu: float = 0.0
+    """CPU cores."""
+    memory: int = 0
+    """Memory. (bytes)"""
+    gpus: int = 0
+    """GPUs."""
+
+
+@dataclass
+class SiteInfo(Record):
+    """A site, with its prices and its nodes."""
+
+    name: str = ""
+    """The site."""
+    priced: bool = False
+    """It has prices. Without them, it costs 0."""
+    price_hour: float = 0.0
+    """Of one worker for an hour. A rank costs its largest share of the worker's cores, memory
+    and GPUs."""
+    price_gb: float = 0.0
+    """Of 10^9 bytes that leave the site."""
+    workers: int = 0
+    """Its workers, in any state."""
+    active: int = 0
+    """Those that can get ranks."""
+    masters: list[str] = field(default_factory=list)
+    """Names of its masters."""
+    resources: SiteResources = field(default_factory=SiteResources)
+    """What its active workers offer."""
+    free: SiteResources = field(default_factory=SiteResources)
+    """What no rank claims of that."""
+    nearest_master: str = ""
+    """The master with the shortest round trip; empty: unknown."""
+    master_round_trip_us: int = 0
+    """That round trip; 0: unknown. (us)"""
+
+    _converters = dict(resources=SiteResources.from_json, free=SiteResources.from_json)
+
+
+@dataclass
+class SitePath(Record):
+    """The path from one site to another, or within a site."""
+
+    source: str = ""
+    """The site that sends."""
+    target: str = ""
+    """The site that receives; the same one for the path between its own workers."""
+    round_trip_us: int = 0
+    """There and back; 0: unknown. (us)"""
+    estimated: bool = False
+    """The round trip is not measured: it is the sum of both sites' round trips to a master."""
+    bytes_per_s: int = 0
+    """The rate that transfers of jobs have reached in this direction; 0: unknown. (bytes)"""
+    kind: WorkerPathKind = "none"
+    """The worst way that the last job or test has used; none: unknown."""
+    tunnels: int = 0
+    """Pairs of workers that use a tunnel now."""
+    via: str = ""
+    """The host of such a tunnel, or the master of an estimate."""
+
+
+@dataclass
+class SiteList(Record):
+    """The sites, and the paths between them."""
+
+    sites: list[SiteInfo] = field(default_factory=list)
+    """Each site that a worker, a master, a join token or a price names, by name."""
+    paths: list[SitePath] = field(default_factory=list)
+    """Each path of which something is known, in both directions, by source and target."""
+    note: str = ""
+    """Why paths are missing; else empty."""
+
+    _converters = dict(sites=SiteInfo.from_json, paths=SitePath.from_json)
+
+
+@dataclass
+class SiteRequest(Record):
+    """New prices of a site."""
+
+    price_hour: float = 0.0
+    """Of one worker for an hour, 0 or more, in any currency. The default keeps the present
+    price."""
+    price_gb: float = 0.0
+    """Of 10^9 bytes that leave the site, 0 or more. The default keeps the present price."""
+    clear: bool = False
+    """Remove both prices."""
 
 
 @dataclass

@@ -1,0 +1,185 @@
+/*  apply_sites - commands that change prices and measurements of sites, and the costs of jobs
+
+    A job's row in "costs" changes only when its price for an hour does. Readers add the time since
+    then. So the time of ranks needs no command of its own, and a change of leader loses none of it. */
+#include "actors/ledger/apply_sites.h"
+
+static site_t get_site (application_t *self, const char *name)
+{
+    site_t site;
+    return *name && application_get (self, LEDGER_SITES, ledger_key_text (name), &site)
+               ? site
+               : (site_t){.name = name};
+}
+
+static void put_site (application_t *self, const site_t *site)
+{
+    if (site->priced || site->trips.count)
+        application_put (self, LEDGER_SITES, ledger_key_text (site->name), &site_record, site);
+    else if (application_has (self, LEDGER_SITES, ledger_key_text (site->name)))
+        application_erase (self, LEDGER_SITES, ledger_key_text (site->name));
+}
+
+static job_cost_t get_cost (application_t *self, const char *job_id)
+{
+    job_cost_t cost;
+    return application_get (self, LEDGER_COSTS, ledger_key_text (job_id), &cost) ? cost
+                                                                                 : (job_cost_t){0};
+}
+
+/*  ---- the time of ranks -------------------------------------------------------------------- */
+
+/*  Returns the cluster clock, or the command's if that is later. Not every command that carries the
+    clock advances it. */
+static int64_t find_clock (application_t *self)
+{
+    int64_t known_ms = application_clock (self, 0), carried_ms = 0;
+    for (size_t i = 0; i < self->record->field_count; i++)
+        if (strcmp (self->record->fields[i].name, "clock_ms") == 0)
+            memcpy (&carried_ms, (const char *)self->command + self->record->fields[i].offset,
+                    sizeof (carried_ms));
+    return carried_ms > known_ms ? carried_ms : known_ms;
+}
+
+/*  Sets per_hour, and priced if a rank is at a site with a price. Lost ranks cost nothing. */
+static void price_ranks (application_t *self, const job_state_t *state, job_cost_t *cost)
+{
+    worker_t worker = {.site = ""};
+    double price = 0;
+    cost->per_hour = 0;
+    for (size_t i = 0; i < state->task_count; i++) {
+        const task_t *task = &state->tasks[i];
+        if (!task_is_placed (task) || task->lost)
+            continue;
+        if (!record_key_equal (&worker.key, &task->worker)) {
+            if (!application_get (self, LEDGER_WORKERS, ledger_key_node (&task->worker), &worker))
+                continue;
+            site_t site = get_site (self, worker.site);
+            price = site.price_hour * site_share (&state->job.spec.resources, &worker.resources);
+            cost->priced |= site.priced;
+        }
+        cost->per_hour += price;
+    }
+}
+
+void application_price_job (application_t *self, const job_state_t *state)
+{
+    if (!application_number (self, ledger_key_text (LEDGER_PRICES)))
+        return;
+    const job_cost_t before = get_cost (self, state->job.id);
+    job_cost_t cost = before;
+    price_ranks (self, state, &cost);
+    if (record_equal (&job_cost_record, &cost, &before))
+        return;
+    int64_t clock_ms = find_clock (self);
+    cost.ranks = job_cost_of_ranks (&before, clock_ms);
+    cost.clock_ms = clock_ms > before.clock_ms ? clock_ms : before.clock_ms;
+    application_put (self, LEDGER_COSTS, ledger_key_text (state->job.id), &job_cost_record, &cost);
+}
+
+typedef struct {
+    char id[64];
+    bool found;
+} next_job_t;
+
+static bool take_next_job (void *context, slice_t key, slice_t value)
+{
+    next_job_t *next = context;
+    (void)value;
+    if (key.size >= sizeof (next->id) ||
+        (key.size == strlen (next->id) && memcmp (key.data, next->id, key.size) == 0))
+        return true;
+    memcpy (next->id, key.data, key.size);
+    next->id[key.size] = 0;
+    next->found = true;
+    return false;
+}
+
+static void price_active_jobs (application_t *self)
+{
+    for (next_job_t next = {.found = true}; next.found && !self->fatal;) {
+        const ledger_key_t after = ledger_key_text (next.id);
+        job_state_t state;
+        next.found = false;
+        tables_each (self->txn, LEDGER_ACTIVE, (slice_t){NULL, 0}, ledger_slice (&after),
+                     take_next_job, &next);
+        if (next.found && application_load (self, next.id, &state))
+            application_price_job (self, &state);
+    }
+}
+
+/*  ---- commands ------------------------------------------------------------------------------ */
+
+int apply_set_site (application_t *self, const void *body)
+{
+    const set_site_t *command = body;
+    if (site_check_known (self->txn, command->name, self->error)) {
+        self->fatal |= self->error->code != NEXUS_NOT_FOUND;
+        return -1;
+    }
+    site_t site = get_site (self, command->name);
+    if (command->clear)
+        site.price_hour = site.price_gb = 0;
+    if (!command->clear && command->price_hour >= 0)
+        site.price_hour = command->price_hour;
+    if (!command->clear && command->price_gb >= 0)
+        site.price_gb = command->price_gb;
+    site.priced = !command->clear;
+    put_site (self, &site);
+    const char *message = site.priced ? arena_printf (&self->arena,
+                                                      "a worker costs %g an hour, and a GB that "
+                                                      "leaves the site %g",
+                                                      site.price_hour, site.price_gb)
+                                      : "the site has no price any more";
+    application_add_event (self, EVENT_SITE, command->name, -1, "priced", message);
+    application_put_number (self, ledger_key_text (LEDGER_PRICES), 1);
+    application_clock (self, command->clock_ms);
+    price_active_jobs (self);
+    return 0;
+}
+
+static void put_path (application_t *self, const site_path_t *path)
+{
+    const ledger_key_t key = site_path_key (path->from, path->to);
+    bool known = application_has (self, LEDGER_SITE_PATHS, key);
+    if (site_path_is_empty (path)) {
+        if (known)
+            application_erase (self, LEDGER_SITE_PATHS, key);
+    } else if (known || tables_count (self->txn, LEDGER_SITE_PATHS) < SITE_PATHS_MAX)
+        application_put (self, LEDGER_SITE_PATHS, key, &site_path_record, path);
+}
+
+int apply_measure_sites (application_t *self, const void *body)
+{
+    const measure_sites_t *command = body;
+    for (size_t i = 0; i < command->sites.count; i++) {
+        const site_t *measured = &command->sites.items[i];
+        if (!*measured->name)
+            continue;
+        site_t site = get_site (self, measured->name);
+        site.trips = measured->trips;
+        put_site (self, &site);
+    }
+    for (size_t i = 0; i < command->paths.count; i++)
+        put_path (self, &command->paths.items[i]);
+    return 0;
+}
+
+int apply_charge_traffic (application_t *self, const void *body)
+{
+    const charge_traffic_t *command = body;
+    for (size_t i = 0; i < command->charges.count; i++) {
+        const traffic_charge_t *charge = &command->charges.items[i];
+        const ledger_key_t key = ledger_key_text (charge->job_id);
+        if (!key.size || !application_has (self, LEDGER_JOBS, key))
+            continue;
+        const site_t site = get_site (self, charge->site);
+        job_cost_t cost = get_cost (self, charge->job_id);
+        double price = site.price_gb * ((double)charge->bytes / 1e9);
+        cost.traffic += price;
+        cost.bytes += charge->bytes;
+        cost.priced |= site.priced;
+        application_put (self, LEDGER_COSTS, key, &job_cost_record, &cost);
+    }
+    return 0;
+}
