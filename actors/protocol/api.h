@@ -451,11 +451,12 @@ RECORD_DECLARE (join_token_request, JOIN_TOKEN_REQUEST)
     F (STRING, name, _, .flags = RECORD_REQUIRED, .max = 63, .doc = "Unique in the cluster: letters, digits and . _ @ + -.") \
     F (ENUM, role, api_role, .def = "viewer", .doc = "What it may do.") \
     F (STRINGS, sites, _, .max = 32, .doc = "It may submit jobs only for these sites, and manage only their workers; empty: all sites.") \
-    F (UINT, valid_ms, _, .name = "valid", .def = "90d", .max = 315360000000, .unit = "ms", .doc = "How long it is valid; 0: forever.")
+    F (UINT, valid_ms, _, .name = "valid", .def = "90d", .max = 315360000000, .unit = "ms", .doc = "How long it is valid; 0: forever.") \
+    F (BOOL, certificate, _, .since = 2, .doc = "Create no text: give the role to the client certificate of api.user_authority whose common name or e-mail address is this name.")
 RECORD_DECLARE (api_token_request, API_TOKEN_REQUEST)
 #define NEW_API_TOKEN(F) \
     F (STRING, name, _, .max = 63, .doc = "Its name.") \
-    F (STRING, token, _, .flags = RECORD_SECRET, .max = 200, .doc = "The token. The cluster does not store it, and never shows it again.") \
+    F (STRING, token, _, .flags = RECORD_SECRET, .max = 200, .doc = "The token. The cluster does not store it, and never shows it again. Empty: its user has a client certificate.") \
     F (INT, not_after_ms, _, .unit = "ms since 1970", .doc = "When it expires; 0: never.")
 RECORD_DECLARE (new_api_token, NEW_API_TOKEN)
 #define API_TOKEN_QUERY(F) \

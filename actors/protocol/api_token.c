@@ -64,6 +64,11 @@ int api_token_check (const api_token_t *self, const record_key_t *hash, int64_t 
     bool old = sodium_memcmp (hash->bytes, self->old_hash.bytes, sizeof (hash->bytes)) == 0;
     if (!now && !old)
         return nexus_error_set (error, NEXUS_DENIED, "the cluster does not know this token");
+    if (now && self->certificate && has_passed (self->not_after_clock_ms, clock_ms))
+        return nexus_error_set (error, NEXUS_DENIED,
+                                "the role of \"%s\" has expired: an admin renews it with nexus "
+                                "token rotate %s",
+                                self->name, self->name);
     if (now ? has_passed (self->not_after_clock_ms, clock_ms)
             : has_passed (self->old_not_after_clock_ms, clock_ms))
         return nexus_error_set (error, NEXUS_DENIED, "the token \"%s\" %s", self->name,

@@ -3,6 +3,9 @@
     A token is a text: nexus-api-NAME-SECRET, where SECRET has 64 random hex digits. The ledger
     stores only its hash. The name identifies the token and its user: it is in the log, in the audit
     log, and it owns the jobs that were submitted with the token.
+
+    A token without a text gives its role to the client certificate that has its name. It has a hash
+    too, by which running calls notice that it was revoked.
 */
 #pragma once
 
@@ -14,6 +17,9 @@ enum {
     API_TOKEN_SITES_MAX = 32,
     API_TOKEN_TEXT_MAX = 200
 };
+
+/*  A bearer token that begins with this text means: my client certificate says who I am. */
+#define API_TOKEN_CERTIFICATE "certificate"
 
 /* clang-format off */
 
@@ -40,7 +46,8 @@ RECORD_ENUM (api_role, API_ROLES)
     F (INT, not_after_clock_ms, _, .unit = "ms of the cluster clock", .doc = "When it expires; 0: never.") \
     F (KEY, hash, _, .doc = "BLAKE2b-256 of its text. Not in answers of the API.") \
     F (KEY, old_hash, _, .doc = "The same of the text before the last rotation.") \
-    F (INT, old_not_after_clock_ms, _, .unit = "ms of the cluster clock", .doc = "When that text expires.")
+    F (INT, old_not_after_clock_ms, _, .unit = "ms of the cluster clock", .doc = "When that text expires.") \
+    F (BOOL, certificate, _, .since = 2, .doc = "It has no text: its user logs in with a client certificate that has this name.")
 RECORD_DECLARE (api_token, API_TOKEN)
 
 /* clang-format on */

@@ -32,9 +32,10 @@ RECORD_DECLARE (peer_config, PEER_CONFIG)
     F (STRING, certificate, _, .max = 1024, .doc = "PEM file. Created and renewed by the master if it does not exist. Empty: api-cert.pem in the directory of the node.") \
     F (STRING, key, _, .max = 1024, .doc = "PEM file; empty: api-key.pem in the node's directory.") \
     F (STRING, tokens, _, .max = 1024, .doc = "File of the first administrators' tokens, which are valid on this master only: one BLAKE2b-256 hash (hex), a name and a role (viewer, submitter, operator, admin or joiner) a line. Empty: api-tokens in the node's directory.") \
-    F (STRING, client_authority, _, .max = 1024, .doc = "PEM file of the authorities whose client certificates let workers join, and of their revocation lists (CRL). Empty: client certificates are not used.") \
+    F (STRING, client_authority, _, .max = 1024, .doc = "PEM file of the authorities whose client certificates let workers join, and of their revocation lists (CRL). Empty: workers need a join token.") \
     F (UINT, grpc_port, _, .def = "7444", .max = 65535, .doc = "Port of the gRPC API; 0: any free one.") \
-    F (STRINGS, names, _, .since = 2, .max = 16, .doc = "Further DNS names or addresses for the certificate, such as one name for all masters.")
+    F (STRINGS, names, _, .since = 2, .max = 16, .doc = "Further DNS names or addresses for the certificate, such as one name for all masters.") \
+    F (STRING, user_authority, _, .since = 2, .max = 1024, .doc = "PEM file of the authorities whose client certificates let users log in, and of their revocation lists (CRL). Empty: users need a token.")
 RECORD_DECLARE (api_config, API_CONFIG)
 
 /*  The output of ranks, on a worker or a master. */
@@ -127,7 +128,9 @@ RECORD_DECLARE (worker_config, WORKER_CONFIG)
     F (STRINGS, endpoints, _, .flags = RECORD_REQUIRED, .min = 1, .max = 32, .doc = "https://HOST:PORT of the masters' APIs; any of them will do.") \
     F (STRING, token, _, .flags = RECORD_SECRET, .max = 200, .doc = "Bearer token.") \
     F (STRING, authority, _, .max = 1024, .doc = "PEM file of the certificates to trust.") \
-    F (BOOL, system_authorities, _, .doc = "Trust every authority of this machine's certificate store, too.")
+    F (BOOL, system_authorities, _, .doc = "Trust every authority of this machine's certificate store, too.") \
+    F (STRING, certificate, _, .since = 2, .max = 1024, .doc = "PEM file of a client certificate, instead of a token.") \
+    F (STRING, key, _, .since = 2, .max = 1024, .doc = "PEM file of its private key. Empty: the file of the certificate has it.")
 RECORD_DECLARE (client_config, CLIENT_CONFIG)
 
 /* clang-format on */

@@ -54,26 +54,28 @@ const char *access_bearer (const char *authorization)
     return strncasecmp (authorization, "Bearer ", 7) == 0 ? authorization + 7 : "";
 }
 
-/*  Checks a token of the ledger. */
-static int check_ledger (const access_t *self, const char *name, const char *token,
+/*  Checks a token of the ledger. text: NULL if a certificate has this name. Returns 1 if it is valid,
+    0 if the ledger has no such token, or -1. */
+static int check_ledger (const access_t *self, const char *name, const char *text,
                          access_caller_t *caller, nexus_error_t *error)
 {
     char memory[1024];
     arena_t arena;
     api_token_t found;
-    record_key_t hash = api_token_hash (token);
     tables_txn_t *txn = tables_begin (self->tables, false, error);
     if (!txn)
         return -1;
     arena_init (&arena, 1 << 20, memory, sizeof (memory));
     int rc = ledger_get (txn, LEDGER_API_TOKENS, ledger_key_text (name), &arena, &found, error);
-    if (rc == 0)
-        nexus_error_set (error, NEXUS_DENIED, "the cluster does not know this token");
-    rc = rc > 0 ? api_token_check (&found, &hash, self->clock_ms, error) : -1;
-    if (rc == 0) {
-        caller->role = (api_role_t)found.role;
-        caller->token = hash;
-        snprintf (caller->name, sizeof (caller->name), "%s", name);
+    if (rc > 0 && found.certificate != !text)
+        rc = 0;
+    if (rc > 0) {
+        record_key_t hash = text ? api_token_hash (text) : found.hash;
+        rc = api_token_check (&found, &hash, self->clock_ms, error) ? -1 : 1;
+        if (rc > 0) {
+            *caller = (access_caller_t){.role = (api_role_t)found.role, .token = hash};
+            snprintf (caller->name, sizeof (caller->name), "%s", name);
+        }
     }
     arena_reset (&arena);
     tables_abort (&txn);
@@ -87,8 +89,12 @@ static int check_token (const access_t *self, const char *token, access_caller_t
     const char *name = "";
     if (strlen (token) >= API_TOKEN_TEXT_MAX)
         return nexus_error_set (error, NEXUS_DENIED, "this is no token: it is too long");
-    if (self->tables && api_token_read_name (token, ledger_name))
-        return check_ledger (self, ledger_name, token, caller, error);
+    if (self->tables && api_token_read_name (token, ledger_name)) {
+        int found = check_ledger (self, ledger_name, token, caller, error);
+        if (!found)
+            nexus_error_set (error, NEXUS_DENIED, "the cluster does not know this token");
+        return found > 0 ? 0 : -1;
+    }
     caller->role = token_file_find (self->file, token, &name);
     snprintf (caller->name, sizeof (caller->name), "%s", name);
     if (caller->role != API_NO_ROLE)
@@ -98,17 +104,47 @@ static int check_token (const access_t *self, const char *token, access_caller_t
                             "api-tokens of this master");
 }
 
-int access_check (const access_t *self, const char *token, const char *certificate,
+static int check_certificate (const access_t *self, const access_certificate_t *certificate,
+                              access_caller_t *caller, nexus_error_t *error)
+{
+    const char *usable = NULL;
+    for (size_t i = 0; certificate->of_user && self->tables && i < certificate->name_count; i++) {
+        const char *name = certificate->names[i];
+        if (!api_token_name_valid (name))
+            continue;
+        int found = check_ledger (self, name, NULL, caller, error);
+        if (found)
+            return found > 0 ? 0 : -1;
+        usable = usable ? usable : name;
+    }
+    if (certificate->of_worker) {
+        caller->role = API_JOINER;
+        snprintf (caller->name, sizeof (caller->name), "%s",
+                  certificate->name_count ? certificate->names[0] : "client certificate");
+        return 0;
+    }
+    if (!usable)
+        return nexus_error_set (
+            error, NEXUS_DENIED,
+            "the client certificate has no user name: its common name \"%s\" or "
+            "an e-mail address in it must have 1 to 63 letters, digits and "
+            ". _ @ + -",
+            certificate->names[0]);
+    return nexus_error_set (
+        error, NEXUS_DENIED,
+        "the client certificate of \"%s\" has no role, or the role was revoked: "
+        "an admin gives it one with nexus token create %s --certificate --role "
+        "ROLE",
+        usable, usable);
+}
+
+int access_check (const access_t *self, const char *token, const access_certificate_t *certificate,
                   access_caller_t *ret_caller, nexus_error_t *error)
 {
     *ret_caller = (access_caller_t){.role = API_NO_ROLE};
     if (token)
         return check_token (self, token, ret_caller, error);
-    if (certificate) {
-        ret_caller->role = API_JOINER;
-        snprintf (ret_caller->name, sizeof (ret_caller->name), "%s", certificate);
-    }
-    return 0;
+    return certificate ? check_certificate (self, certificate, ret_caller, error) : 0;
 }
 
 void access_report_refusal (context_t *ctx, const access_caller_t *caller, const char *address,

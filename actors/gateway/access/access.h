@@ -11,7 +11,8 @@
 
     Most tokens are in the ledger (actors/protocol/api_token.h). The file api-tokens of the master
     (token_file.h) has those of the first administrators. They are valid also if the masters have no
-    quorum. For I/O actors only.
+    quorum. A user with a client certificate has a token in the ledger that has no text. For I/O
+    actors only.
 */
 #pragma once
 
@@ -28,6 +29,15 @@ typedef struct {
     record_key_t token; /* hash of the token if it is in the ledger; or zero */
 } access_caller_t;
 
+enum { ACCESS_NAMES_MAX = 4 };
+
+/*  A valid client certificate. */
+typedef struct {
+    char names[ACCESS_NAMES_MAX][64]; /* its common name, then its e-mail addresses */
+    size_t name_count;
+    bool of_user, of_worker; /* whose authority has signed it; at least one is true */
+} access_certificate_t;
+
 /*  dir: the directory of the node, for files that the configuration does not name. tables: of the
     ledger; NULL: only the file has tokens. */
 access_t *access_new (const api_config_t *config, const char *dir, tables_t *tables);
@@ -41,10 +51,10 @@ int access_refresh (access_t *self, const context_t *ctx, nexus_error_t *error);
     if the text is NULL or empty. */
 const char *access_bearer (const char *authorization);
 
-/*  Identifies the caller. token: as the caller sent it, or NULL. certificate: the name in the
-    caller's valid client certificate (client_certificate_check), or NULL. The token counts if both
-    are given. Returns -1 with NEXUS_DENIED and an empty *ret_caller if the token is not valid. */
-int access_check (const access_t *self, const char *token, const char *certificate,
+/*  Identifies the caller. token: as the caller sent it, or NULL. certificate: from
+    client_certificate_check, or NULL. The token counts if both are given. Returns -1 with
+    NEXUS_DENIED and an empty *ret_caller if they name no caller. */
+int access_check (const access_t *self, const char *token, const access_certificate_t *certificate,
                   access_caller_t *ret_caller, nexus_error_t *error);
 
 /*  Reports a request that is refused before it is a call of an operation, for the audit. address:

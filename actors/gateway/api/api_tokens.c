@@ -1,4 +1,5 @@
 /*  api_tokens - the operations on the tokens for the API */
+#include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/handlers.h"
 
 #include <sodium.h>
@@ -51,8 +52,9 @@ static int show_new (call_t *call, const char *name)
                                 "this request was done before, and the token \"%.63s\" was revoked "
                                 "or rotated since then: use another Idempotency-Key",
                                 name);
-    *output =
-        (new_api_token_t){.name = name, .token = created->text, .not_after_ms = token.not_after_ms};
+    *output = (new_api_token_t){.name = name,
+                                .token = token.certificate ? "" : created->text,
+                                .not_after_ms = token.not_after_ms};
     return 0;
 }
 
@@ -71,6 +73,7 @@ int api_create_token (call_t *call)
         .token = {.name = request->name,
                   .role = request->role,
                   .sites = request->sites,
+                  .certificate = request->certificate,
                   .created_by = call->request->user,
                   .created_ms = now_ms,
                   .valid_ms = request->valid_ms,
@@ -87,6 +90,8 @@ int api_create_token (call_t *call)
                                 request->role == API_NO_ROLE
                                     ? "role: expected viewer, submitter, operator, admin or joiner"
                                     : "sites: an admin cannot be limited to sites");
+    if (request->certificate && cluster_version_require (call, "certificates of users"))
+        return -1;
     command.token.hash = api_token_hash (make_text (call, request->name));
     return call_propose (call, &add_api_token_record, &command, show_created);
 }

@@ -238,7 +238,7 @@ static grpc_code_t authenticate (const grpc_service_t *self, grpc_call_t *call,
     access_caller_t *caller = &call->exchange.caller;
     const operation_t *operation = call->exchange.method.operation;
     int rc = api_server_identify (self->server, &call->client->base,
-                                  call->stream->metadata[GRPC_AUTHORIZATION], caller, error);
+                                  call->stream->metadata[GRPC_AUTHORIZATION], false, caller, error);
     if (operation ? operation->role == API_NO_ROLE : call->kind != CALL_REFLECTION)
         return GRPC_OK;
     if (caller->role == API_NO_ROLE) {

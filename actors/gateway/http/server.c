@@ -242,13 +242,16 @@ static request_t *begin_request (http_t *self, http_client_t *client)
 }
 
 /*  Identifies the caller. Returns 0 if there is a role, or if the operation needs none. */
-static int authenticate (const http_t *self, request_t *request, const char *authorization,
+static int authenticate (const http_t *self, request_t *request, const http_head_t *head,
                          nexus_error_t *error)
 {
+    const char *site = http_head_header (head, "sec-fetch-site");
+    bool from_page = *http_head_header (head, "origin") || (*site && strcmp (site, "none") != 0);
     const operation_t *operation = request->operation;
     access_caller_t *caller = &request->caller;
     int rc =
-        api_server_identify (&self->server, &request->client->base, authorization, caller, error);
+        api_server_identify (&self->server, &request->client->base,
+                             http_head_header (head, "authorization"), from_page, caller, error);
     request->http.user = caller->name;
     request->http.role = caller->role;
     request->http.token = caller->token;
@@ -320,7 +323,6 @@ static void upgrade (http_t *self, request_t *request)
 static void take_head (http_t *self, http_client_t *client)
 {
     const http_head_t *head = &client->connection.head;
-    const char *authorization = http_head_header (head, "authorization");
     nexus_error_t error;
     request_t *request = begin_request (self, client);
     if (!request) {
@@ -338,7 +340,7 @@ static void take_head (http_t *self, http_client_t *client)
     else {
         request->operation = routes_find (http->method, http->path, NULL, NULL);
         request->page = pages_find (http->method, http->path);
-        if (authenticate (self, request, authorization, &error))
+        if (authenticate (self, request, head, &error))
             refuse (self, request, 401, "denied", error.text);
         else
             admit (self, request, head);

@@ -1,7 +1,6 @@
 /*  api_server - what the HTTPS server and the gRPC server have in common */
 #include "actors/gateway/server/api_server.h"
 
-#include "actors/gateway/tls/client_certificate.h"
 #include "transport/door/door.h"
 #include "transport/handover.h"
 #include "transport/listener.h"
@@ -98,16 +97,30 @@ void api_server_stop (api_server_t *self)
 }
 
 int api_server_identify (const api_server_t *self, const client_t *client,
-                         const char *authorization, access_caller_t *ret_caller,
+                         const char *authorization, bool from_page, access_caller_t *ret_caller,
                          nexus_error_t *error)
 {
-    char certificate[64];
+    access_certificate_t certificate;
     const char *token = access_bearer (authorization);
-    int found = token ? 0 : client_certificate_check (client->stream.session, certificate, error);
+    bool chosen = token && !strncmp (token, API_TOKEN_CERTIFICATE, strlen (API_TOKEN_CERTIFICATE));
+    int found = (token || from_page) && !chosen
+                    ? 0
+                    : client_certificate_check (&self->identity.authorities, client->stream.session,
+                                                &certificate, error);
     *ret_caller = (access_caller_t){.role = API_NO_ROLE};
-    return found < 0
-               ? -1
-               : access_check (self->access, token, found ? certificate : NULL, ret_caller, error);
+    if (found < 0)
+        return -1;
+    if (found)
+        return access_check (self->access, NULL, &certificate, ret_caller, error);
+    /*  A token of the file api-tokens may be any text. */
+    int rc = access_check (self->access, token, NULL, ret_caller, error);
+    if (rc && chosen)
+        nexus_error_set (error, NEXUS_DENIED, "%s",
+                         self->identity.authorities.users
+                             ? "no client certificate was sent"
+                             : "this master accepts no certificates of users: an admin must set "
+                               "api.user_authority in its configuration");
+    return rc;
 }
 
 static void take_connection (api_server_t *self, const message_t *message)

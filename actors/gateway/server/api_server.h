@@ -59,9 +59,13 @@ void api_server_stop (api_server_t *self);
 
 /*  Identifies the caller of a request by its token, or else by the certificate of the client.
     authorization: the header, or "". Returns -1 with NEXUS_DENIED and an empty *ret_caller if these
-    are not valid. */
+    are not valid.
+
+    from_page: a browser sends the request for a web page. It shows its certificate for any site's
+    page, so then the certificate counts only with API_TOKEN_CERTIFICATE: other sites cannot set
+    that header. */
 int api_server_identify (const api_server_t *self, const client_t *client,
-                         const char *authorization, access_caller_t *ret_caller,
+                         const char *authorization, bool from_page, access_caller_t *ret_caller,
                          nexus_error_t *error);
 
 /*  Handles an http_endpoint_get, and the messages of the door. Returns false for other messages. */

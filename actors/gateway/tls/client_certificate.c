@@ -1,71 +1,184 @@
-/*  client_certificate - lets workers join with a TLS client certificate instead of a bearer
-    token */
+/*  client_certificate - checks the TLS certificates of users and of workers that join */
 #include "actors/gateway/tls/client_certificate.h"
 
 #include "actors/gateway/tls/tls_files.h"
 #include "runtime/record/record.h"
 
-#include <gnutls/x509.h>
 #include <stdio.h>
 #include <string.h>
+#include <time.h>
 
-int client_certificate_load (gnutls_certificate_credentials_t credentials, const char *path,
-                             nexus_error_t *error)
+enum { CHAIN_MAX = 8 };
+
+/*  ---- the authorities --------------------------------------------------------------- */
+
+/*  Returns what is missing in the text, or NULL. */
+static const char *add_text (gnutls_x509_trust_list_t list, const buffer_t *file,
+                             gnutls_certificate_credentials_t credentials)
+{
+    gnutls_datum_t text = {file->data, (unsigned)file->size};
+    if (gnutls_x509_trust_list_add_trust_mem (list, &text, NULL, GNUTLS_X509_FMT_PEM, 0, 0) <= 0 ||
+        gnutls_certificate_set_x509_trust_mem (credentials, &text, GNUTLS_X509_FMT_PEM) < 0)
+        return "certificate";
+    if (strstr ((const char *)file->data, "BEGIN X509 CRL") &&
+        gnutls_x509_trust_list_add_trust_mem (list, NULL, &text, GNUTLS_X509_FMT_PEM, 0, 0) <= 0)
+        return "revocation list";
+    return NULL;
+}
+
+static int load_list (gnutls_x509_trust_list_t *list, const char *setting, const char *path,
+                      gnutls_certificate_credentials_t credentials, nexus_error_t *error)
 {
     buffer_t file = {0};
-    if (tls_files_read (path, &file, error))
-        return nexus_error_prefix (error, "api.client_authority: ");
-    gnutls_datum_t text = {file.data, (unsigned)file.size};
-    bool revokes = strstr ((const char *)file.data, "-----BEGIN X509 CRL-----") != NULL;
-    int authorities =
-        gnutls_certificate_set_x509_trust_mem (credentials, &text, GNUTLS_X509_FMT_PEM);
-    int lists =
-        revokes ? gnutls_certificate_set_x509_crl_mem (credentials, &text, GNUTLS_X509_FMT_PEM) : 0;
+    if (!path || !*path)
+        return 0;
+    if (gnutls_x509_trust_list_init (list, 0) < 0)
+        return nexus_error_set (error, NEXUS_EXHAUSTED, "GnuTLS has no memory for the API");
+    int rc = tls_files_read (path, &file, error);
+    const char *missing = rc ? NULL : add_text (*list, &file, credentials);
     buffer_free (&file);
-    if (authorities > 0 && lists >= 0)
-        return 0;
-    return nexus_error_set (error, NEXUS_INVALID,
-                            "api.client_authority: %s has no valid %s in PEM form", path,
-                            authorities > 0 ? "revocation list" : "certificate");
+    if (missing)
+        rc =
+            nexus_error_set (error, NEXUS_INVALID, "%s has no valid %s in PEM form", path, missing);
+    return rc ? nexus_error_prefix (error, "api.%s: ", setting) : 0;
 }
 
-static int refuse (unsigned status, nexus_error_t *error)
+int client_authorities_load (client_authorities_t *ret_self, const api_config_t *config,
+                             gnutls_certificate_credentials_t credentials, nexus_error_t *error)
 {
-    gnutls_datum_t text = {0};
-    (void)gnutls_certificate_verification_status_print (status, GNUTLS_CRT_X509, &text, 0);
-    nexus_error_set (error, NEXUS_DENIED, "the client certificate is not accepted: %s",
-                     text.data ? (const char *)text.data : "it cannot be checked");
-    gnutls_free (text.data);
-    return -1;
+    client_authorities_t self = {0};
+    if (load_list (&self.users, "user_authority", config->user_authority, credentials, error) ||
+        load_list (&self.workers, "client_authority", config->client_authority, credentials,
+                   error)) {
+        client_authorities_free (&self);
+        return -1;
+    }
+    *ret_self = self;
+    return 0;
 }
 
-static void read_name (const gnutls_datum_t *certificate, char ret_name[64])
+void client_authorities_free (client_authorities_t *self)
 {
-    gnutls_x509_crt_t parsed = NULL;
-    size_t size = 64;
-    snprintf (ret_name, 64, "client certificate");
-    if (gnutls_x509_crt_init (&parsed) < 0)
-        return;
-    char name[64] = "";
-    if (gnutls_x509_crt_import (parsed, certificate, GNUTLS_X509_FMT_DER) >= 0 &&
-        gnutls_x509_crt_get_dn_by_oid (parsed, GNUTLS_OID_X520_COMMON_NAME, 0, 0, name, &size) >=
-            0 &&
-        record_text_valid (name, strlen (name)))
-        snprintf (ret_name, 64, "%s", name);
-    gnutls_x509_crt_deinit (parsed);
+    if (self->users)
+        gnutls_x509_trust_list_deinit (self->users, 1);
+    if (self->workers)
+        gnutls_x509_trust_list_deinit (self->workers, 1);
+    *self = (client_authorities_t){0};
 }
 
-int client_certificate_check (gnutls_session_t tls, char ret_name[64], nexus_error_t *error)
+/*  ---- a certificate ----------------------------------------------------------------- */
+
+typedef struct {
+    gnutls_x509_crt_t items[CHAIN_MAX];
+    unsigned count;
+} chain_t;
+
+static bool read_chain (chain_t *self, const gnutls_datum_t *sent, unsigned count)
 {
-    unsigned count = 0, status = 0;
-    const gnutls_datum_t *certificates = gnutls_certificate_get_peers (tls, &count);
-    gnutls_typed_vdata_st purpose = {GNUTLS_DT_KEY_PURPOSE_OID,
-                                     (unsigned char *)(uintptr_t)GNUTLS_KP_TLS_WWW_CLIENT, 0};
-    if (!certificates || !count)
-        return 0;
-    int rc = gnutls_certificate_verify_peers (tls, &purpose, 1, &status);
-    if (rc < 0 || status)
-        return refuse (status, error);
-    read_name (&certificates[0], ret_name);
+    for (unsigned i = 0; i < count && i < CHAIN_MAX; i++) {
+        if (gnutls_x509_crt_init (&self->items[i]) < 0)
+            return false;
+        self->count++;
+        if (gnutls_x509_crt_import (self->items[i], &sent[i], GNUTLS_X509_FMT_DER) < 0)
+            return false;
+    }
+    return true;
+}
+
+/*  Returns the reasons against the chain (gnutls_certificate_status_t); 0: it is valid. */
+static unsigned verify (gnutls_x509_trust_list_t list, chain_t *chain)
+{
+    char usage[] = GNUTLS_KP_TLS_WWW_CLIENT;
+    gnutls_typed_vdata_st purpose = {GNUTLS_DT_KEY_PURPOSE_OID, (unsigned char *)usage, 0};
+    unsigned status = 0;
+    if (!list)
+        return GNUTLS_CERT_INVALID | GNUTLS_CERT_SIGNER_NOT_FOUND;
+    int rc = gnutls_x509_trust_list_verify_crt2 (list, chain->items, chain->count, &purpose, 1, 0,
+                                                 &status, NULL);
+    return rc < 0 ? GNUTLS_CERT_INVALID : status;
+}
+
+static int refuse (unsigned status, gnutls_x509_crt_t certificate, nexus_error_t *error)
+{
+    static const struct {
+        unsigned status;
+        const char *text;
+    } reasons[] = {
+        {GNUTLS_CERT_SIGNER_NOT_FOUND,
+         "its issuer is neither in api.user_authority nor in api.client_authority of this master; "
+         "if an intermediate authority has signed it, append that to the certificate's file"},
+        {GNUTLS_CERT_REVOKED, "its authority has revoked it; ask for a new one"},
+        {GNUTLS_CERT_EXPIRED, "it or its authority has expired; ask for a new one"},
+        {GNUTLS_CERT_NOT_ACTIVATED, "it is not valid yet; check the clocks"},
+        {GNUTLS_CERT_PURPOSE_MISMATCH,
+         "its purpose is not client authentication (extendedKeyUsage=clientAuth)"},
+        {GNUTLS_CERT_INSECURE_ALGORITHM, "its signature uses an insecure algorithm"},
+        {~0U, "its signature or its chain is not valid"}};
+    char end[48] = "";
+    struct tm day;
+    time_t end_s = gnutls_x509_crt_get_expiration_time (certificate);
+    size_t i = 0;
+    while (!(status & reasons[i].status))
+        i++;
+    if (reasons[i].status == GNUTLS_CERT_EXPIRED && gmtime_r (&end_s, &day))
+        (void)strftime (end, sizeof (end), " (its end: %F %R UTC)", &day);
+    return nexus_error_set (error, NEXUS_DENIED, "the client certificate is not accepted: %s%s",
+                            reasons[i].text, end);
+}
+
+static void add_name (access_certificate_t *self, const char *name, size_t size)
+{
+    if (size && self->name_count < ACCESS_NAMES_MAX && strlen (name) == size &&
+        record_text_valid (name, size))
+        snprintf (self->names[self->name_count++], sizeof (self->names[0]), "%s", name);
+}
+
+/*  A name that does not fit is left out, because its beginning could be another user's name. */
+static void read_names (gnutls_x509_crt_t certificate, access_certificate_t *found)
+{
+    char name[sizeof (found->names[0])] = "";
+    size_t size = sizeof (name);
+    if (gnutls_x509_crt_get_dn_by_oid (certificate, GNUTLS_OID_X520_COMMON_NAME, 0, 0, name,
+                                       &size) >= 0)
+        add_name (found, name, size);
+    int type = 0;
+    for (unsigned i = 0; type >= 0 || type == GNUTLS_E_SHORT_MEMORY_BUFFER; i++) {
+        size = sizeof (name) - 1;
+        memset (name, 0, sizeof (name));
+        type = gnutls_x509_crt_get_subject_alt_name (certificate, i, name, &size, NULL);
+        if (type == GNUTLS_SAN_RFC822NAME)
+            add_name (found, name, size);
+    }
+}
+
+static int check_chain (const client_authorities_t *authorities, chain_t *chain,
+                        access_certificate_t *ret_certificate, nexus_error_t *error)
+{
+    unsigned user = verify (authorities->users, chain);
+    unsigned worker = verify (authorities->workers, chain);
+    /*  If both files have the authority, a revocation in one of them counts. */
+    if ((user | worker) & GNUTLS_CERT_REVOKED)
+        return refuse (GNUTLS_CERT_REVOKED, chain->items[0], error);
+    if (user && worker)
+        return refuse (user & GNUTLS_CERT_SIGNER_NOT_FOUND ? worker : user, chain->items[0], error);
+    *ret_certificate = (access_certificate_t){.of_user = !user, .of_worker = !worker};
+    read_names (chain->items[0], ret_certificate);
     return 1;
+}
+
+int client_certificate_check (const client_authorities_t *authorities, gnutls_session_t tls,
+                              access_certificate_t *ret_certificate, nexus_error_t *error)
+{
+    chain_t chain = {.count = 0};
+    unsigned count = 0;
+    const gnutls_datum_t *sent = gnutls_certificate_get_peers (tls, &count);
+    if (!sent || !count)
+        return 0;
+    int rc = read_chain (&chain, sent, count)
+                 ? check_chain (authorities, &chain, ret_certificate, error)
+                 : nexus_error_set (error, NEXUS_DENIED,
+                                    "the client certificate is not accepted: it cannot be read");
+    for (unsigned i = 0; i < chain.count; i++)
+        gnutls_x509_crt_deinit (chain.items[i]);
+    return rc;
 }

@@ -1,19 +1,28 @@
-/*  client_certificate - lets workers join with a TLS client certificate instead of a bearer token
+/*  client_certificate - checks the TLS certificates of users and of workers that join
 
-    The file api.client_authority contains the authorities whose certificates are accepted. It may
-    also contain their revocation lists (CRL). Everything is in PEM form. The file is read at the
-    start. Without it the server asks for no certificate.
+    The files api.user_authority and api.client_authority contain the authorities of users and of
+    workers. They may also contain their revocation lists (CRL). Everything is in PEM form. The two
+    are apart, so that a machine cannot get a certificate with the name of a user. Without these
+    files the server asks for no certificate.
 */
 #pragma once
 
-#include "runtime/error.h"
+#include "actors/gateway/access/access.h"
 
-#include <gnutls/gnutls.h>
+#include <gnutls/x509.h>
 
-/*  Loads the file. Returns -1 with an error that names the file. */
-int client_certificate_load (gnutls_certificate_credentials_t credentials, const char *path,
-                             nexus_error_t *error);
+typedef struct {
+    gnutls_x509_trust_list_t users, workers; /* NULL: not configured */
+} client_authorities_t;
 
-/*  Checks the certificate of the client of this session. Returns 1 and its common name if it is
-    valid, 0 if there is none, or -1 with NEXUS_DENIED and the reason. */
-int client_certificate_check (gnutls_session_t tls, char ret_name[64], nexus_error_t *error);
+/*  Loads the files that config names. The credentials get the names of the authorities, by which a
+    client chooses its certificate. Returns -1 with an error that names the file; then *ret_self is
+    unchanged. */
+int client_authorities_load (client_authorities_t *ret_self, const api_config_t *config,
+                             gnutls_certificate_credentials_t credentials, nexus_error_t *error);
+void client_authorities_free (client_authorities_t *self);
+
+/*  Checks the certificate of the client of this session. Returns 1 if it is valid, 0 if there is
+    none, or -1 with NEXUS_DENIED and the reason. */
+int client_certificate_check (const client_authorities_t *authorities, gnutls_session_t tls,
+                              access_certificate_t *ret_certificate, nexus_error_t *error);

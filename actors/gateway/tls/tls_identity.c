@@ -1,8 +1,6 @@
 /*  tls_identity - what the servers of a master need for TLS */
 #include "actors/gateway/tls/tls_identity.h"
 
-#include "actors/gateway/tls/client_certificate.h"
-
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -69,12 +67,13 @@ static int load_key (const tls_identity_t *self, gnutls_certificate_credentials_
 /*  Returns a number that changes when one of the files changes. */
 static uint64_t find_version (const tls_identity_t *self)
 {
-    const char *const paths[] = {self->certificate_path, self->key_path,
-                                 self->asks_certificate ? self->args.config->client_authority : ""};
+    const api_config_t *config = self->args.config;
+    const char *const paths[] = {self->certificate_path, self->key_path, config->client_authority,
+                                 config->user_authority};
     uint64_t version = 0;
     for (size_t i = 0; i < sizeof (paths) / sizeof (paths[0]); i++) {
         struct stat file = {0};
-        (void)stat (paths[i], &file);
+        (void)stat (paths[i] ? paths[i] : "", &file);
         const uint64_t numbers[] = {file.st_ino, (uint64_t)file.st_size,
                                     (uint64_t)file.st_mtim.tv_sec, (uint64_t)file.st_mtim.tv_nsec};
         for (size_t j = 0; j < 4; j++)
@@ -87,28 +86,27 @@ static uint64_t find_version (const tls_identity_t *self)
 static int load_files (tls_identity_t *self, nexus_error_t *error)
 {
     gnutls_certificate_credentials_t credentials = NULL;
+    client_authorities_t authorities;
     self->version = find_version (self);
     if (gnutls_certificate_allocate_credentials (&credentials) < 0)
         return nexus_error_set (error, NEXUS_EXHAUSTED, "GnuTLS has no memory for the API");
     if (load_key (self, credentials, error) ||
-        (self->asks_certificate &&
-         client_certificate_load (credentials, self->args.config->client_authority, error))) {
+        client_authorities_load (&authorities, self->args.config, credentials, error)) {
         gnutls_certificate_free_credentials (credentials);
         return -1;
     }
     if (self->credentials)
         *array_add (&self->replaced) = self->credentials;
     self->credentials = credentials;
+    client_authorities_free (&self->authorities);
+    self->authorities = authorities;
     return 0;
 }
 
 int tls_identity_load (tls_identity_t *self, const tls_identity_args_t *args, nexus_error_t *error)
 {
     const api_config_t *config = args->config;
-    *self =
-        (tls_identity_t){.args = *args,
-                         .asks_certificate = config->client_authority && *config->client_authority,
-                         .names = {config->bind}};
+    *self = (tls_identity_t){.args = *args, .names = {config->bind}};
     size_t count = 1;
     for (size_t i = 0; args->names && args->names[i] && count < TLS_NAMES_MAX; i++)
         self->names[count++] = args->names[i];
@@ -141,6 +139,7 @@ void tls_identity_free (tls_identity_t *self)
     for (size_t i = 0; i < self->replaced.count; i++)
         gnutls_certificate_free_credentials (self->replaced.items[i]);
     array_free (&self->replaced);
+    client_authorities_free (&self->authorities);
     if (self->priorities)
         gnutls_priority_deinit (self->priorities);
     *self = (tls_identity_t){0};
@@ -155,7 +154,7 @@ gnutls_session_t tls_identity_accept (const tls_identity_t *self, int fd, const 
         return NULL;
     (void)gnutls_priority_set (tls, self->priorities);
     (void)gnutls_credentials_set (tls, GNUTLS_CRD_CERTIFICATE, self->credentials);
-    if (self->asks_certificate)
+    if (self->authorities.users || self->authorities.workers)
         gnutls_certificate_server_set_request (tls, GNUTLS_CERT_REQUEST);
     if (protocol)
         (void)gnutls_alpn_set_protocols (tls, &name, 1, GNUTLS_ALPN_MANDATORY);

@@ -6,6 +6,7 @@
 */
 #pragma once
 
+#include "actors/gateway/tls/client_certificate.h"
 #include "actors/gateway/tls/tls_files.h"
 #include "actors/protocol/config.h"
 #include "runtime/array.h"
@@ -22,7 +23,7 @@ typedef struct {
 typedef struct {
     gnutls_certificate_credentials_t credentials;
     gnutls_priority_t priorities;
-    bool asks_certificate; /* of the client, which need not have one */
+    client_authorities_t authorities; /* of clients, which need not have a certificate */
     char certificate_path[1200], key_path[1200];
     tls_identity_args_t args;
     const char *names[TLS_NAMES_MAX + 1];

@@ -430,8 +430,8 @@ class Operations:
                           limit=limit)
 
     def create_token(self, *, name: str, role: CallerInfoRole | None = None,
-                     sites: Sequence[str] | None = None,
-                     valid: int | str | None = None) -> NewApiToken:
+                     sites: Sequence[str] | None = None, valid: int | str | None = None,
+                     certificate: bool | None = None) -> NewApiToken:
         """Create a token for the API. Only this answer has its text.
 
         name: Unique in the cluster: letters, digits and . _ @ + -.
@@ -439,9 +439,11 @@ class Operations:
         sites: It may submit jobs only for these sites, and manage only their workers; empty: all
             sites.
         valid: How long it is valid; 0: forever. (ms)
+        certificate: Create no text: give the role to the client certificate of api.user_authority
+            whose common name or e-mail address is this name.
         """
         return self._call(NewApiToken.read, "POST", "/api/v1/tokens", name=name, role=role,
-                          sites=sites, valid=valid)
+                          sites=sites, valid=valid, certificate=certificate)
 
     def revoke_token(self, name: str) -> str:
         """Revoke a token on all masters, also for open connections, and delete the secrets of
@@ -1047,8 +1049,8 @@ class AsyncOperations:
                                 after=after, limit=limit)
 
     async def create_token(self, *, name: str, role: CallerInfoRole | None = None,
-                           sites: Sequence[str] | None = None,
-                           valid: int | str | None = None) -> NewApiToken:
+                           sites: Sequence[str] | None = None, valid: int | str | None = None,
+                           certificate: bool | None = None) -> NewApiToken:
         """Create a token for the API. Only this answer has its text.
 
         name: Unique in the cluster: letters, digits and . _ @ + -.
@@ -1056,9 +1058,11 @@ class AsyncOperations:
         sites: It may submit jobs only for these sites, and manage only their workers; empty: all
             sites.
         valid: How long it is valid; 0: forever. (ms)
+        certificate: Create no text: give the role to the client certificate of api.user_authority
+            whose common name or e-mail address is this name.
         """
         return await self._call(NewApiToken.read, "POST", "/api/v1/tokens", name=name, role=role,
-                                sites=sites, valid=valid)
+                                sites=sites, valid=valid, certificate=certificate)
 
     async def revoke_token(self, name: str) -> str:
         """Revoke a token on all masters, also for open connections, and delete the secrets of

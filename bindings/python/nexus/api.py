@@ -1562,6 +1562,8 @@ class ApiToken(Record):
     """The same of the text before the last rotation."""
     old_not_after_clock_ms: int = 0
     """When that text expires. (ms of the cluster clock)"""
+    certificate: bool = False
+    """It has no text: its user logs in with a client certificate that has this name."""
 
 
 @dataclass
@@ -1588,6 +1590,9 @@ class ApiTokenRequest(Record):
     """It may submit jobs only for these sites, and manage only their workers; empty: all sites."""
     valid: int = 0
     """How long it is valid; 0: forever. (ms)"""
+    certificate: bool = False
+    """Create no text: give the role to the client certificate of api.user_authority whose common
+    name or e-mail address is this name."""
 
 
 @dataclass
@@ -1597,7 +1602,8 @@ class NewApiToken(Record):
     name: str = ""
     """Its name."""
     token: str = ""
-    """The token. The cluster does not store it, and never shows it again."""
+    """The token. The cluster does not store it, and never shows it again. Empty: its user has a
+    client certificate."""
     not_after_ms: int = 0
     """When it expires; 0: never. (ms since 1970)"""
 
