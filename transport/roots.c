@@ -1,20 +1,16 @@
 /*  roots - the root keys that a master has, and which of them the cluster trusts */
 #include "transport/roots.h"
 
+#include "runtime/array.h"
 #include "runtime/memory.h"
 
 #include <assert.h>
 #include <pthread.h>
 #include <stdlib.h>
 
-typedef struct entry {
-    cluster_root_t root;
-    struct entry *next;
-} entry_t;
-
 struct roots {
     pthread_mutex_t *lock; /* a pointer, so that readers can take a const object */
-    entry_t *entries;
+    ARRAY (cluster_root_t *) all; /* each has memory of its own, so that it never moves */
     const cluster_root_t *trusted[ROOTS_TRUSTED_MAX];
     size_t trusted_count;
     uint64_t generation;
@@ -22,9 +18,9 @@ struct roots {
 
 static const cluster_root_t *find_locked (const roots_t *self, const record_key_t *public_key)
 {
-    for (const entry_t *entry = self->entries; entry; entry = entry->next)
-        if (record_key_equal (&entry->root.public_key, public_key))
-            return &entry->root;
+    for (size_t i = 0; i < self->all.count; i++)
+        if (record_key_equal (&self->all.items[i]->public_key, public_key))
+            return self->all.items[i];
     return NULL;
 }
 
@@ -44,12 +40,11 @@ void roots_destroy (roots_t **self_p)
     if (!self)
         return;
     *self_p = NULL;
-    while (self->entries) {
-        entry_t *entry = self->entries;
-        self->entries = entry->next;
-        cluster_root_wipe (&entry->root);
-        free (entry);
+    for (size_t i = 0; i < self->all.count; i++) {
+        cluster_root_wipe (self->all.items[i]);
+        free (self->all.items[i]);
     }
+    array_free (&self->all);
     pthread_mutex_destroy (self->lock);
     free (self->lock);
     free (self);
@@ -80,6 +75,14 @@ const cluster_root_t *roots_find (const roots_t *self, const record_key_t *publi
     return root;
 }
 
+const cluster_root_t *roots_at (const roots_t *self, size_t i)
+{
+    pthread_mutex_lock (self->lock);
+    const cluster_root_t *root = i < self->all.count ? self->all.items[i] : NULL;
+    pthread_mutex_unlock (self->lock);
+    return root;
+}
+
 uint64_t roots_generation (const roots_t *self)
 {
     pthread_mutex_lock (self->lock);
@@ -92,10 +95,9 @@ void roots_add (roots_t *self, const cluster_root_t *root)
 {
     pthread_mutex_lock (self->lock);
     if (!find_locked (self, &root->public_key)) {
-        entry_t *entry = memory_new (sizeof (*entry));
-        entry->root = *root;
-        entry->next = self->entries;
-        self->entries = entry;
+        cluster_root_t *copy = memory_new (sizeof (*copy));
+        *copy = *root;
+        *array_add (&self->all) = copy;
     }
     pthread_mutex_unlock (self->lock);
 }

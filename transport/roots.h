@@ -28,7 +28,11 @@ const cluster_root_t *roots_current (const roots_t *self);
 size_t roots_trusted (const roots_t *self, const cluster_root_t *ret_roots[ROOTS_TRUSTED_MAX]);
 /*  Finds a root by its public key, also a retired one. Returns NULL if this master lacks it. */
 const cluster_root_t *roots_find (const roots_t *self, const record_key_t *public_key);
-/*  Returns a number that grows whenever the result of roots_trusted changes. Read it first. */
+/*  Returns one of all roots that this master has, in the order in which it got them; NULL after the
+    last one. */
+const cluster_root_t *roots_at (const roots_t *self, size_t i);
+/*  Returns a number that grows whenever the result of roots_trusted changes. It begins at 1. Read it
+    first. */
 uint64_t roots_generation (const roots_t *self);
 
 /*  Copies a root, unless it is known. It is not trusted yet. */

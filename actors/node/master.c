@@ -387,7 +387,7 @@ static void compose (master_node_t *self, size_t me)
     self->broker = (broker_args_t){.tables = self->tables, .name = config->name};
     self->prober = (prober_args_t){.tables = self->tables};
     self->gateway = (gateway_args_t){.tables = self->tables,
-                                     .root = &self->root,
+                                     .roots = self->roots,
                                      .api_names = config->api.names,
                                      .name = config->name,
                                      .masters = self->masters,

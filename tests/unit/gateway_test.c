@@ -1479,7 +1479,8 @@ static void test_enrol (void **state)
     cluster_root_t root, other;
     cluster_root_generate (&root);
     cluster_root_generate (&other);
-    fixture->args.root = &root;
+    roots_t *roots = roots_new (&root);
+    fixture->args.roots = roots;
     harness_destroy (&fixture->harness);
     fixture->harness = harness_new (&gateway_behaviour, &fixture->args, &masters[0].key, NULL);
     harness_clear (fixture->harness);
@@ -1523,6 +1524,7 @@ static void test_enrol (void **state)
     assert_int_equal (enrolment_verify (&enrolment, &request, &error), -1);
     assert_int_equal (error.code, NEXUS_DENIED);
     arena_reset (&fixture->arena);
+    roots_destroy (&roots);
 }
 
 /*  A client certificate lets workers join, one at a time, and nothing else. */

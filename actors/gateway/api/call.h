@@ -18,7 +18,7 @@
 #include "actors/gateway/api/operations.h"
 #include "actors/protocol/ledger.h"
 #include "runtime/array.h"
-#include "transport/identity.h"
+#include "transport/roots.h"
 
 enum { CALL_WAITS = 1 };
 
@@ -46,7 +46,8 @@ struct call {
     const master_states_t *masters;
     const char *master; /* this master's name */
     const char *value;  /* after call_propose: what the command returned */
-    const cluster_root_t *root;
+    const roots_t *roots;
+    const cluster_root_t *root; /* roots_current when the call began */
     record_strings_t api_names; /* api.names of this master */
     record_strings_t sites;     /* to which the caller is limited; empty: all */
     int64_t clock_ms;           /* the cluster clock */

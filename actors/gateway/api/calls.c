@@ -144,7 +144,8 @@ void calls_start (calls_t *self, context_t *ctx, const message_t *message)
     call->request = message->body;
     call->masters = self->masters;
     call->master = self->master;
-    call->root = self->root;
+    call->roots = self->roots;
+    call->root = self->roots ? roots_current (self->roots) : NULL;
     call->api_names = self->api_names;
     call->jobs = &self->jobs;
     arena_init (&call->arena, CALL_BYTES_MAX, NULL, 0);

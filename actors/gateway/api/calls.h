@@ -19,7 +19,7 @@ typedef struct {
     tables_t *tables;
     const char *master; /* this master's name */
     const master_states_t *masters;
-    const cluster_root_t *root;
+    const roots_t *roots;
     record_strings_t api_names;
     recorder_t *recorder;
     callers_t callers;

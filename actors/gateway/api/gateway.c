@@ -117,7 +117,7 @@ static int gateway_start (void *state, context_t *ctx, const void *args, nexus_e
     self->calls.tables = self->args->tables;
     self->calls.master = self->args->name;
     self->calls.masters = &self->masters;
-    self->calls.root = self->args->root;
+    self->calls.roots = self->args->roots;
     self->calls.api_names = self->args->api_names;
     self->calls.recorder = &self->recorder;
     gateway_timer (self, ctx, 0, 0);

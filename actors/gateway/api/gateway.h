@@ -16,14 +16,14 @@
 #include "actors/protocol/cluster.h"
 #include "runtime/behaviour.h"
 #include "storage/tables.h"
-#include "transport/identity.h"
+#include "transport/roots.h"
 
 typedef struct {
     tables_t *tables;        /* tables of the ledger; read only */
     const char *name;        /* of this master */
     const master_t *masters; /* as configured: used until the ledger lists them */
     size_t master_count;
-    const cluster_root_t *root; /* signs what workers get that join */
+    const roots_t *roots;       /* sign what workers get that join, and encrypt secrets */
     record_strings_t api_names; /* api.names, which further masters inherit */
 } gateway_args_t;
 

@@ -17,6 +17,14 @@
 static ledger_fixture_t ledger;
 static const cluster_root_t root = {{{1}}, {1}}, other_root = {{{2}}, {2}};
 
+/*  Returns a holder of this root, which is valid until the next call. */
+static const roots_t *hold (const cluster_root_t *with)
+{
+    static roots_t *roots;
+    roots_destroy (&roots);
+    return roots = roots_new (with);
+}
+
 static int setup (void **state)
 {
     (void)state;
@@ -218,7 +226,7 @@ static const master_t masters[] = {{{{1}}, "m1", "", ""}, {{{2}}, "m2", "", ""}}
 static harness_t *start_gateway (const cluster_root_t *with)
 {
     static gateway_args_t args;
-    args = (gateway_args_t){ledger.tables, "m1", masters, 2, with};
+    args = (gateway_args_t){ledger.tables, "m1", masters, 2, hold (with)};
     return harness_new (&gateway_behaviour, &args, &masters[0].key, NULL);
 }
 
