@@ -19,6 +19,7 @@
 #include "actors/registry/registry.h"
 #include "actors/scheduler/scheduler.h"
 #include "actors/snapshots/snapshot_files.h"
+#include "actors/survey/survey.h"
 #include "runtime/claim.h"
 #include "runtime/memory.h"
 #include "runtime/supervisor.h"
@@ -80,6 +81,7 @@ struct master_node {
     registry_args_t registry;
     scheduler_args_t scheduler;
     prober_args_t prober;
+    survey_args_t survey;
     broker_args_t broker;
     gateway_args_t gateway;
     plugins_args_t plugins;
@@ -386,6 +388,7 @@ static void compose (master_node_t *self, size_t me)
     self->scheduler = (scheduler_args_t){.tables = self->tables, .root = &self->root};
     self->broker = (broker_args_t){.tables = self->tables, .name = config->name};
     self->prober = (prober_args_t){.tables = self->tables};
+    self->survey = (survey_args_t){.tables = self->tables};
     self->gateway = (gateway_args_t){.tables = self->tables,
                                      .roots = self->roots,
                                      .api_names = config->api.names,
@@ -424,6 +427,7 @@ static void compose (master_node_t *self, size_t me)
         {.behaviour = &probe_behaviour, .name = "probe"},
         {.behaviour = &broker_behaviour, .name = "broker", .args = &self->broker},
         {.behaviour = &prober_behaviour, .name = "prober", .args = &self->prober},
+        {.behaviour = &survey_behaviour, .name = "survey", .args = &self->survey},
         {.behaviour = &chunks_behaviour, .name = "chunks", .args = &self->chunks},
         {.behaviour = &chunks_behaviour, .name = "checkpoints", .args = &self->checkpoints},
         {.behaviour = &logs_behaviour, .name = "logs", .args = &self->logs},

@@ -1,0 +1,136 @@
+/*  survey - the actor of a master that measures the paths between sites */
+#include "actors/survey/survey.h"
+
+#include "actors/protocol/cluster_version.h"
+#include "actors/survey/path_poll.h"
+#include "actors/survey/round_trips.h"
+#include "actors/survey/site_metrics.h"
+
+#define TABLES (1U << LEDGER_WORKERS | 1U << LEDGER_MASTERS | SITE_MAP_TABLES)
+
+enum { TICK_MS = 500 };
+
+typedef struct {
+    tables_t *tables;
+    survey_nodes_t nodes;
+    bool leading;
+    bool stale; /* the ledger has changed since nodes was read */
+    routes_t routes;
+    path_poll_t poll;
+    bool has_news;     /* routes and nodes may differ */
+    uint64_t proposal; /* of measure_sites; 0: none is open */
+    uint64_t proposed; /* log index of the last one */
+} survey_t;
+
+static int follow_ledger (survey_t *self, context_t *ctx, tables_txn_t *txn, nexus_error_t *error)
+{
+    survey_nodes_t nodes = {0};
+    if (survey_nodes_read (&nodes, txn, error)) {
+        arena_reset (&nodes.arena);
+        return -1;
+    }
+    site_metrics_update (context_metrics (ctx), &self->nodes.map, &nodes.map);
+    arena_reset (&self->nodes.arena);
+    self->nodes = nodes;
+    self->stale = false;
+    self->has_news = true;
+    if (self->leading)
+        routes_follow (&self->routes, &self->nodes);
+    return 0;
+}
+
+static void propose_news (survey_t *self, context_t *ctx)
+{
+    arena_t arena = {0};
+    measure_sites_t command = routes_compare (&self->routes, &self->nodes, &arena);
+    if (command.sites.count || command.paths.count)
+        self->proposal = command_propose (ctx, &measure_sites_record, &command);
+    self->has_news = false;
+    arena_reset (&arena);
+}
+
+static void lead (survey_t *self, context_t *ctx, tables_txn_t *txn)
+{
+    round_trips_test (&self->routes, ctx, &self->nodes);
+    self->has_news |= path_poll_start (&self->poll, ctx, txn, &self->nodes, &self->routes);
+    if (self->has_news && !self->proposal && ledger_number (txn, LEDGER_APPLIED) >= self->proposed)
+        propose_news (self, ctx);
+}
+
+static void forget (survey_t *self)
+{
+    routes_clear (&self->routes);
+    path_poll_clear (&self->poll);
+}
+
+static void take_reply (survey_t *self, const context_t *ctx, const message_t *reply)
+{
+    const proposed_t *proposed = message_body (reply, proposed);
+    self->has_news = true;
+    if (reply->correlation == self->proposal) {
+        self->proposal = 0;
+        self->proposed = proposed ? proposed->index : 0;
+        self->stale = true;
+    } else if (!path_poll_take_reply (&self->poll, reply, &self->nodes, &self->routes))
+        round_trips_take_reply (&self->routes, ctx, reply);
+}
+
+static void survey_receive (void *state, context_t *ctx, const message_t *message)
+{
+    survey_t *self = state;
+    const leadership_t *leadership = message_body (message, leadership);
+    if (message->flags & MESSAGE_REPLY)
+        take_reply (self, ctx, message);
+    else if (message->role == ROLE_LOCAL && message_body (message, ledger_changed))
+        self->stale = true;
+    else if (message->role == ROLE_LOCAL && leadership && leadership->leading != self->leading) {
+        self->leading = leadership->leading;
+        self->stale = true;
+        forget (self);
+    }
+}
+
+static void survey_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
+{
+    (void)timer, (void)data;
+    survey_t *self = state;
+    nexus_error_t error;
+    tables_txn_t *txn = tables_begin (self->tables, false, &error);
+    if (!txn || (self->stale && follow_ledger (self, ctx, txn, &error)))
+        context_fail (ctx, &error);
+    else if (self->leading && ledger_number (txn, LEDGER_CLUSTER_VERSION) >= CLUSTER_VERSION)
+        lead (self, ctx, txn);
+    tables_abort (&txn);
+    context_after (ctx, MS_TO_NS (TICK_MS), 0);
+}
+
+static int survey_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
+{
+    (void)error;
+    survey_t *self = state;
+    address_t election = address_local ("election", 0), ledger = address_local ("ledger", 0);
+    self->tables = ((const survey_args_t *)args)->tables;
+    self->stale = true;
+    context_send (ctx, &election, &leadership_subscribe_record, &(leadership_subscribe_t){true});
+    context_send (ctx, &ledger, &ledger_subscribe_record,
+                  &(ledger_subscribe_t){.on = true, .tables = TABLES});
+    context_after (ctx, MS_TO_NS (TICK_MS), 0);
+    return 0;
+}
+
+static void survey_stop (void *state, context_t *ctx)
+{
+    (void)ctx;
+    survey_t *self = state;
+    forget (self);
+    arena_reset (&self->nodes.arena);
+}
+
+const behaviour_t survey_behaviour = {
+    .name = "survey",
+    .state_size = sizeof (survey_t),
+    .start = survey_start,
+    .receive = survey_receive,
+    .timer = survey_timer,
+    .stop = survey_stop,
+};

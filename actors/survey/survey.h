@@ -1,0 +1,19 @@
+/*  survey - the actor of a master that measures the paths between sites
+
+    On the leader it has round trips tested, asks workers which ways their jobs use, and writes what has
+    changed into the ledger (actors/protocol/site.h). On every master it shows the ledger's prices and
+    paths as metrics.
+
+    Sends: probe_ask and paths_get to workers; the command measure_sites.
+    Takes: leadership, ledger_changed.
+*/
+#pragma once
+
+#include "runtime/behaviour.h"
+#include "storage/tables.h"
+
+typedef struct {
+    tables_t *tables;
+} survey_args_t;
+
+extern const behaviour_t survey_behaviour; /* "survey" */
