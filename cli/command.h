@@ -60,6 +60,7 @@ extern const command_t command_worker_show;
 extern const command_t command_worker_paths;
 extern const command_t command_worker_drain;
 extern const command_t command_worker_undrain;
+extern const command_t command_worker_rotate;
 extern const command_t command_worker_remove;
 extern const command_t command_worker_token;
 extern const command_t command_former_token; /* not in the list of commands: "token" is a group */

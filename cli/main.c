@@ -77,6 +77,7 @@ const command_t *const commands[] = {
     &command_worker_paths,
     &command_worker_drain,
     &command_worker_undrain,
+    &command_worker_rotate,
     &command_worker_remove,
     &command_worker_token,
     &command_site_list,

@@ -1,8 +1,11 @@
 /*  worker - nexus worker list, drain, undrain, remove */
+#include "actors/protocol/rotation.h"
 #include "cli/client.h"
 #include "cli/command.h"
 #include "cli/printable.h"
 #include "cli/table.h"
+#include "runtime/clock.h"
+#include "transport/identity.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -96,6 +99,22 @@ static void print_gpus (const worker_t *worker)
                     worker->gpus.items[i].index, worker->gpus.items[i].lacks);
 }
 
+static void print_key (const worker_t *worker)
+{
+    int64_t since_ms = rotation_key_since_ms (worker);
+    int64_t days = (clock_wall_ms () - since_ms) / 86400000;
+    char key[65];
+    key_to_hex (rotation_credential (worker), key);
+    printf ("%-11s%s\n%-11ssince %s (%" PRId64 " day%s)\n", "Key", key, "",
+            figure_date (since_ms).text, days, days == 1 ? "" : "s");
+    if (rotation_is_pending (worker))
+        printable_print (stdout, "%-11sit gets a new one%s%s\n", "",
+                         worker_is_silent (worker) ? " when it returns"
+                         : *worker->rotation_waits ? ", but waits: "
+                                                   : " now",
+                         worker_is_silent (worker) ? "" : worker->rotation_waits);
+}
+
 static void print_worker (const void *value)
 {
     const worker_status_t *status = value;
@@ -115,6 +134,7 @@ static void print_worker (const void *value)
             status->shards, status->load);
     for (size_t i = 0; i < status->keeps.count; i++)
         printable_print (stdout, "%-11s%s\n", i ? "" : "Outputs", status->keeps.items[i]);
+    print_key (worker);
     print_gpus (worker);
 }
 

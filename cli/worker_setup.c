@@ -1,6 +1,7 @@
 /*  worker_setup - sets up a worker that is started without a configuration file */
 #include "cli/worker_setup.h"
 
+#include "actors/node/key_file.h"
 #include "actors/node/node.h"
 #include "actors/protocol/invitation.h"
 #include "cli/command.h"
@@ -227,16 +228,17 @@ static int continue_membership (setup_t *self, nexus_error_t *error)
 {
     const worker_config_t *last = &self->last;
     keypair_t key;
+    record_key_t id;
     enrolment_t unused;
     nexus_error_t answer = {0};
-    if (keypair_load (&key, path_in (self, "node.key"), error))
+    if (key_file_load (path_in (self, "node.key"), &key, &id, error))
         return -1;
+    keypair_wipe (&key);
     self->config.masters.items = last->masters.items;
     self->config.masters.count = last->masters.count;
     self->config.token = last->token;
     self->config.site = last->site; /* its membership contains it */
-    int rc = ask_masters (self, &key.public_key, CHECK_PATIENCE_MS, &self->arena, &unused, &answer);
-    keypair_wipe (&key);
+    int rc = ask_masters (self, &id, CHECK_PATIENCE_MS, &self->arena, &unused, &answer);
     if (rc && answer.code == NEXUS_DENIED)
         return nexus_error_set (
             error, NEXUS_DENIED,

@@ -161,7 +161,8 @@ static bool send_report (agent_t *self, context_t *ctx)
                            .resources = find_resources (self),
                            .labels = args->labels,
                            .features = WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS |
-                                       WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE,
+                                       WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE |
+                                       WORKER_FEATURE_ROTATION,
                            .load = args->load ? args->load () : 0};
     const gpu_states_t *gpus = self->gpus ? self->gpus->body : NULL;
     out.gpus.items = gpus ? gpus->gpus.items : NULL;

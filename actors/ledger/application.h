@@ -145,6 +145,11 @@ size_t application_erase_secrets (application_t *self, const char *owner);
 int application_check_secrets (application_t *self, const char *owner,
                                const record_strings_t *names);
 
+/*  ---- the keys of workers (apply_rotation.c) ------------------------------------ */
+
+/*  Returns true if a worker, also a removed one, got this key by a rotation and has not left it. */
+bool application_is_credential (application_t *self, const record_key_t *key);
+
 /*  ---- the commands ----------------------------------------------------------- */
 
 int apply_submit_job (application_t *self, const void *body);
@@ -160,6 +165,10 @@ int apply_add_metrics (application_t *self, const void *body);
 int apply_add_worker (application_t *self, const void *body);
 int apply_set_worker (application_t *self, const void *body);
 int apply_remove_worker (application_t *self, const void *body);
+int apply_ask_rotation (application_t *self, const void *body);
+int apply_offer_key (application_t *self, const void *body);
+int apply_retire_key (application_t *self, const void *body);
+int apply_explain_rotation (application_t *self, const void *body);
 int apply_set_master (application_t *self, const void *body);
 int apply_change_masters (application_t *self, const void *body);
 int apply_add_join_token (application_t *self, const void *body);

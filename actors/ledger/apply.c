@@ -2,6 +2,7 @@
 #include "actors/ledger/application.h"
 #include "actors/ledger/apply_sites.h"
 #include "actors/protocol/cluster_version.h"
+#include "actors/protocol/rotation.h"
 #include "actors/protocol/secret.h"
 
 static const struct {
@@ -20,6 +21,10 @@ static const struct {
     {&add_worker_record, apply_add_worker},
     {&set_worker_record, apply_set_worker},
     {&remove_worker_record, apply_remove_worker},
+    {&ask_rotation_record, apply_ask_rotation},
+    {&offer_key_record, apply_offer_key},
+    {&retire_key_record, apply_retire_key},
+    {&explain_rotation_record, apply_explain_rotation},
     {&set_master_record, apply_set_master},
     {&add_join_token_record, apply_add_join_token},
     {&kv_put_record, apply_kv_put, true},

@@ -44,7 +44,8 @@ static int check_master (application_t *self, const master_t *master, const mast
 {
     ledger_key_t key = ledger_key_node (&master->key);
     if (record_key_is_zero (&master->key) || application_has (self, LEDGER_WORKERS, key) ||
-        application_has (self, LEDGER_TOKENS, key) || application_has (self, LEDGER_PLUGINS, key))
+        application_has (self, LEDGER_TOKENS, key) || application_has (self, LEDGER_PLUGINS, key) ||
+        application_is_credential (self, &master->key))
         return nexus_error_set (self->error, NEXUS_DENIED, "this key can't be a master's");
     if (!worker_name_check (master->name))
         return nexus_error_set (self->error, NEXUS_INVALID,

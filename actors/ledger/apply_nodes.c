@@ -286,7 +286,8 @@ static int check_identity (application_t *self, const worker_t *worker, bool *re
                                 worker->name);
     /*  A request may contain any public key: it must not take another node's role away. */
     if (record_key_is_zero (&worker->key) || application_has (self, LEDGER_MASTERS, key) ||
-        application_has (self, LEDGER_TOKENS, key) || application_has (self, LEDGER_PLUGINS, key))
+        application_has (self, LEDGER_TOKENS, key) || application_has (self, LEDGER_PLUGINS, key) ||
+        application_is_credential (self, &worker->key))
         return nexus_error_set (self->error, NEXUS_DENIED, "this key can't be a worker's");
     removed_workers_t removed;
     if (ledger_get_removed (self->txn, &self->scratch, &removed, self->error)) {
@@ -503,7 +504,10 @@ static void remember_removed (application_t *self, const worker_t *worker)
         return;
     if (keep)
         memcpy (items, removed.workers.items + count - keep, keep * sizeof (*items));
-    items[keep] = (removed_worker_t){.key = worker->key, .name = worker->name};
+    items[keep] = (removed_worker_t){.key = worker->key,
+                                     .name = worker->name,
+                                     .credential = worker->credential,
+                                     .next_credential = worker->next_credential};
     removed.workers.items = items;
     removed.workers.count = keep + 1;
     application_put (self, LEDGER_META, ledger_key_text (LEDGER_REMOVED), &removed_workers_record,
@@ -557,7 +561,9 @@ int apply_add_join_token (application_t *self, const void *body)
         return nexus_error_set (self->error, NEXUS_INVALID,
                                 "a join token needs a key and at least one use");
     if (application_has (self, LEDGER_MASTERS, key) ||
-        application_has (self, LEDGER_WORKERS, key) || application_has (self, LEDGER_PLUGINS, key))
+        application_has (self, LEDGER_WORKERS, key) ||
+        application_has (self, LEDGER_PLUGINS, key) ||
+        application_is_credential (self, &command->token.key))
         return nexus_error_set (self->error, NEXUS_DENIED, "this key can't be a join token's");
     delete_old_tokens (self);
     application_put (self, LEDGER_TOKENS, key, &join_token_entry_record, &command->token);

@@ -14,7 +14,8 @@ int apply_add_plugin (application_t *self, const void *body)
                                 "a letter first; found \"%s\"",
                                 PLUGIN_NAME_MAX, plugin->name);
     if (record_key_is_zero (&plugin->key) || application_has (self, LEDGER_MASTERS, key) ||
-        application_has (self, LEDGER_WORKERS, key) || application_has (self, LEDGER_TOKENS, key))
+        application_has (self, LEDGER_WORKERS, key) || application_has (self, LEDGER_TOKENS, key) ||
+        application_is_credential (self, &plugin->key))
         return nexus_error_set (self->error, NEXUS_DENIED, "this key can't be a plugin's");
     if (application_get (self, LEDGER_PLUGINS, key, &known))
         return strcmp (known.name, plugin->name)

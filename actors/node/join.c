@@ -128,12 +128,12 @@ static int ask (const worker_config_t *config, runtime_t *runtime, const join_to
     }
 }
 
-int node_join (const worker_config_t *config, const keypair_t *node_key, const char *certificate,
+int node_join (const worker_config_t *config, const record_key_t *id, const char *certificate,
                log_t *log, nexus_error_t *error)
 {
     nexus_error_t own;
     error = error ? error : &own;
-    if (has_certificate (certificate, &node_key->public_key))
+    if (has_certificate (certificate, id))
         return 0;
     join_token_t token;
     if (read_token (config->token, &token, error))
@@ -163,7 +163,7 @@ int node_join (const worker_config_t *config, const keypair_t *node_key, const c
                          &(child_t){.behaviour = &node_behaviour, .name = "node", .args = &node},
                          error);
         if (host)
-            rc = ask (config, runtime, &token, &node_key->public_key, certificate, error);
+            rc = ask (config, runtime, &token, id, certificate, error);
     }
     zactor_destroy (&host);
     runtime_destroy (&runtime);

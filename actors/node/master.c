@@ -17,6 +17,7 @@
 #include "actors/protocol/known_masters.h"
 #include "actors/registry/prober.h"
 #include "actors/registry/registry.h"
+#include "actors/rotation/rotator.h"
 #include "actors/scheduler/scheduler.h"
 #include "actors/snapshots/snapshot_files.h"
 #include "actors/survey/survey.h"
@@ -81,6 +82,7 @@ struct master_node {
     registry_args_t registry;
     scheduler_args_t scheduler;
     prober_args_t prober;
+    rotator_args_t rotator;
     survey_args_t survey;
     broker_args_t broker;
     gateway_args_t gateway;
@@ -89,7 +91,7 @@ struct master_node {
     chunks_args_t chunks, checkpoints;
     logs_args_t logs;
     const char *api_names[2]; /* host name for the API's certificate; NULL-terminated */
-    child_t services[20];
+    child_t services[24];
     supervisor_spec_t supervisor;
     child_t children[7];
     node_args_t node;
@@ -389,6 +391,8 @@ static void compose (master_node_t *self, size_t me)
     self->broker = (broker_args_t){.tables = self->tables, .name = config->name};
     self->prober = (prober_args_t){.tables = self->tables};
     self->survey = (survey_args_t){.tables = self->tables};
+    self->rotator =
+        (rotator_args_t){.tables = self->tables, .lifetime_ms = (int64_t)config->worker_key_ms};
     self->gateway = (gateway_args_t){.tables = self->tables,
                                      .roots = self->roots,
                                      .api_names = config->api.names,
@@ -427,6 +431,7 @@ static void compose (master_node_t *self, size_t me)
         {.behaviour = &probe_behaviour, .name = "probe"},
         {.behaviour = &broker_behaviour, .name = "broker", .args = &self->broker},
         {.behaviour = &prober_behaviour, .name = "prober", .args = &self->prober},
+        {.behaviour = &rotator_behaviour, .name = "rotator", .args = &self->rotator},
         {.behaviour = &survey_behaviour, .name = "survey", .args = &self->survey},
         {.behaviour = &chunks_behaviour, .name = "chunks", .args = &self->chunks},
         {.behaviour = &chunks_behaviour, .name = "checkpoints", .args = &self->checkpoints},

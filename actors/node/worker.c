@@ -15,11 +15,13 @@
 #include "actors/node/capacity.h"
 #include "actors/node/former_checkpoints.h"
 #include "actors/node/join.h"
+#include "actors/node/key_file.h"
 #include "actors/node/lane_plan.h"
 #include "actors/node/masters_file.h"
 #include "actors/node/program_dir.h"
 #include "actors/paths/paths.h"
 #include "actors/protocol/catalog.h"
+#include "actors/rotation/keys.h"
 #include "runtime/memory.h"
 #include "runtime/supervisor.h"
 #include "storage/state_store.h"
@@ -51,7 +53,9 @@ struct worker_node {
     const worker_config_t *config;
     arena_t arena;
     int lock;
-    keypair_t key;
+    const char *key_path;
+    keypair_t key;   /* as it was at the start */
+    record_key_t id; /* its first public key */
     keyring_t *keyring;
     runtime_t *runtime;
     zactor_t *links; /* zap, link and lane are started first and stopped last */
@@ -83,7 +87,8 @@ struct worker_node {
     logs_args_t logs;
     task_files_args_t files;
     auditor_args_t auditor;
-    child_t service_children[20];
+    keys_args_t keys;
+    child_t service_children[24];
     node_args_t service_node;
 };
 
@@ -117,8 +122,8 @@ static void know_masters (worker_node_t *self, log_t *log)
             node_configured_masters (config->masters.items, config->masters.count, &self->arena);
         self->masters.masters.count = config->masters.count;
     }
-    node_plan_dials (self->masters.masters.items, self->masters.masters.count,
-                     &self->key.public_key, &self->arena, &self->peers);
+    node_plan_dials (self->masters.masters.items, self->masters.masters.count, &self->id,
+                     &self->arena, &self->peers);
 }
 
 static void compose_links (worker_node_t *self)
@@ -221,6 +226,18 @@ static int give_to_tasks (const void *sandbox, int fd)
     return sandbox_give (sandbox, fd);
 }
 
+static void generate_key (const void *worker, keypair_t *ret_key)
+{
+    (void)worker;
+    keypair_generate (ret_key);
+}
+
+static int save_key (const void *worker, const keypair_t *key, nexus_error_t *error)
+{
+    const worker_node_t *self = worker;
+    return key_file_replace (self->key_path, key, &self->id, error);
+}
+
 /*  Returns the program nexus. If another program embeds this worker, it may be only on the PATH. */
 static const char *find_nexus (worker_node_t *self, const char *program_dir)
 {
@@ -313,6 +330,10 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                       .config = &config->files,
                                       .give = give_to_tasks,
                                       .owner = self->sandbox};
+    self->keys = (keys_args_t){.credential = self->key.public_key,
+                               .generate = generate_key,
+                               .save = save_key,
+                               .store = self};
     self->auditor = (auditor_args_t){.path = path_in (self, "audit"),
                                      .masters = self->masters.masters.items,
                                      .master_count = self->masters.masters.count};
@@ -345,6 +366,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
          .name = "auditor",
          .args = &self->auditor,
          .thread = true},
+        {.behaviour = &keys_behaviour, .name = "keys", .args = &self->keys, .thread = true},
         {.behaviour = &probe_behaviour, .name = "probe", .thread = true},
         {.behaviour = &torchrun_check_behaviour, .name = "torchrun", .thread = true},
         /*  The agent starts last, because the others must run when it sends the first orders. */
@@ -375,9 +397,9 @@ static int start (worker_node_t *self, log_t *log, nexus_error_t *error)
 {
     const worker_config_t *config = self->config;
     self->lock = node_lock_dir (config->dir, error);
-    if (self->lock < 0 ||
-        keypair_load_or_generate (&self->key, path_in (self, "node.key"), error) ||
-        node_join (config, &self->key, path_in (self, "membership"), log, error))
+    self->key_path = path_in (self, "node.key");
+    if (self->lock < 0 || key_file_open (self->key_path, &self->key, &self->id, error) ||
+        node_join (config, &self->id, path_in (self, "membership"), log, error))
         return -1;
     former_checkpoints_move (config->dir, log);
     know_masters (self, log);
@@ -385,7 +407,7 @@ static int start (worker_node_t *self, log_t *log, nexus_error_t *error)
     self->memory = shared_memory_new ();
     runtime_config_t runtime = {
         .name = config->name,
-        .key = self->key.public_key,
+        .key = self->id,
         .log = log,
         .io_threads = capacity_io_threads (capacity_find (""), CAPACITY_WORKER_THREADS)};
     self->runtime = runtime_new (&runtime, error);

@@ -13,6 +13,7 @@
 #include "actors/protocol/plugin.h"
 #include "actors/protocol/profile.h"
 #include "actors/protocol/replica.h"
+#include "actors/protocol/rotation.h"
 #include "actors/protocol/api.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
@@ -135,6 +136,8 @@ static const catalog_entry_t entries[] = {
     {&rank_directive_record, WORKER},
     {&rank_copies_get_record, WORKER},
     {&rank_copies_record, MASTER},
+    {&key_order_record, MASTER},
+    {&key_state_record, WORKER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};
@@ -152,6 +155,8 @@ static const catalog_entry_t command_entries[] = {
     {&set_stall_record, 0},           {&set_secret_record, 0},       {&remove_secret_record, 0},
     {&set_cluster_version_record, 0}, {&shrink_job_record, 0},
     {&set_site_record, 0},            {&measure_sites_record, 0},    {&charge_traffic_record, 0},
+    {&ask_rotation_record, 0},        {&offer_key_record, 0},        {&retire_key_record, 0},
+    {&explain_rotation_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

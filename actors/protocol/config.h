@@ -81,7 +81,8 @@ RECORD_DECLARE (tunnel_config, TUNNEL_CONFIG)
     F (UINT, workers_max, _, .name = "max_workers", .max = 1000000, .doc = "No more workers than this may join. Use the same value on all masters. 0: no limit.") \
     F (RECORD, log, log_config, .doc = "Log.") \
     F (RECORD, output, output_config, .doc = "The output of ranks.") \
-    F (RECORD, tunnel, tunnel_config, .since = 2, .doc = "Tunnels through this master.")
+    F (RECORD, tunnel, tunnel_config, .since = 2, .doc = "Tunnels through this master.") \
+    F (UINT, worker_key_ms, _, .name = "worker_key_lifetime", .since = 2, .def = "30d", .max = 315360000000, .unit = "ms", .doc = "The leader replaces the key of each worker before it is so old. 0: only on request. Use the same value on all masters.")
 RECORD_DECLARE (master_config, MASTER_CONFIG)
 
 #define LANE_CONFIG(F) \

@@ -6,6 +6,7 @@
 #include "nexus.h"
 
 #include "actors/gateway/api/operations.h"
+#include "actors/node/key_file.h"
 #include "actors/node/master.h"
 #include "actors/node/worker.h"
 #include "runtime/clock.h"
@@ -369,7 +370,11 @@ void nexus_worker (zsock_t *pipe, void *args)
 int nexus_key_file (const char *path, char hex[65], nexus_error_t *error)
 {
     keypair_t key;
-    if (keypair_load_or_generate (&key, path, error))
+    record_key_t id;
+    nexus_error_t why;
+    if (key_file_load (path, &key, &id, &why) &&
+        (why.code == NEXUS_NOT_FOUND ? keypair_load_or_generate (&key, path, error)
+                                     : nexus_error_set (error, why.code, "%s", why.text)))
         return -1;
     if (hex)
         key_to_hex (&key.public_key, hex);

@@ -9,6 +9,7 @@
 #include "actors/protocol/command.h"
 #include "actors/protocol/invitation.h"
 #include "actors/protocol/plugin.h"
+#include "actors/protocol/rotation.h"
 #include "actors/protocol/secret.h"
 
 #include <stdlib.h>
@@ -70,6 +71,10 @@ const operation_t operations[] = {
       &drain_request_record, &worker_record, CONTINUES | AT_SITES, "Take a worker out of service: its work moves to other workers" },
     { "undrainWorker", "POST /api/v1/workers/{worker_id}/undrain", "workers", API_OPERATOR, api_undrain_worker,
       &worker_name_record, &worker_record, CONTINUES | AT_SITES, "Return a worker to service" },
+    { "rotateWorker", "POST /api/v1/workers/{worker_id}/rotate", "workers", API_OPERATOR, api_rotate_worker,
+      &rotation_request_record, &worker_record, CONTINUES | AT_SITES, "Ask a worker for a new key; it has one when rotations has reached this rotations_wanted" },
+    { "rotateWorkers", "POST /api/v1/workers/rotate", "workers", API_OPERATOR, api_rotate_workers,
+      NULL, &rotation_list_record, CONTINUES | AT_SITES, "Ask all workers of your sites for new keys" },
     { "removeWorker", "POST /api/v1/workers/{worker_id}/remove", "workers", API_OPERATOR, api_remove_worker,
       &remove_request_record, &worker_record, AT_SITES, "Remove a worker and revoke its key: its work moves to other workers, its name becomes free" },
 

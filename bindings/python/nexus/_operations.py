@@ -14,8 +14,9 @@ from nexus.api import (ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Ba
                        JobDetail, JobInfo, JobLines, JobList, JobLogs, JobProfile, JobSpecLaunch,
                        JobSpecPlacement, JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList,
                        MasterJoinResult, MetricList, MissingChunks, NewApiToken, PluginAdmission,
-                       PluginKey, PluginList, RaftOverview, SecretInfo, SecretList, SiteInfo,
-                       SiteList, TransferResult, Worker, WorkerList, WorkerPaths, WorkerStatus)
+                       PluginKey, PluginList, RaftOverview, RotationList, SecretInfo, SecretList,
+                       SiteInfo, SiteList, TransferResult, Worker, WorkerList, WorkerPaths,
+                       WorkerStatus)
 
 T = TypeVar("T")
 
@@ -303,6 +304,19 @@ class Operations:
     def undrain_worker(self, worker_id: str) -> Worker:
         """Return a worker to service."""
         return self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/undrain")
+
+    def rotate_worker(self, worker_id: str, *, key: str | None = None) -> Worker:
+        """Ask a worker for a new key; it has one when rotations has reached this rotations_wanted.
+
+        key: For a worker that the masters refuse: the public key that it has now (nexus key
+            DIR/node.key). Only an admin may set it.
+        """
+        return self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/rotate",
+                          key=key)
+
+    def rotate_workers(self) -> RotationList:
+        """Ask all workers of your sites for new keys."""
+        return self._call(RotationList.read, "POST", "/api/v1/workers/rotate")
 
     def remove_worker(self, worker_id: str, *, force: bool | None = None) -> Worker:
         """Remove a worker and revoke its key: its work moves to other workers, its name becomes
@@ -920,6 +934,19 @@ class AsyncOperations:
     async def undrain_worker(self, worker_id: str) -> Worker:
         """Return a worker to service."""
         return await self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/undrain")
+
+    async def rotate_worker(self, worker_id: str, *, key: str | None = None) -> Worker:
+        """Ask a worker for a new key; it has one when rotations has reached this rotations_wanted.
+
+        key: For a worker that the masters refuse: the public key that it has now (nexus key
+            DIR/node.key). Only an admin may set it.
+        """
+        return await self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/rotate",
+                                key=key)
+
+    async def rotate_workers(self) -> RotationList:
+        """Ask all workers of your sites for new keys."""
+        return await self._call(RotationList.read, "POST", "/api/v1/workers/rotate")
 
     async def remove_worker(self, worker_id: str, *, force: bool | None = None) -> Worker:
         """Remove a worker and revoke its key: its work moves to other workers, its name becomes

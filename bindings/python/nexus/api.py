@@ -1197,6 +1197,25 @@ class DrainRequest(Record):
 
 
 @dataclass
+class RotationRequest(Record):
+    """Asks for a new key of a worker."""
+
+    key: str = ""
+    """For a worker that the masters refuse: the public key that it has now (nexus key
+    DIR/node.key). Only an admin may set it."""
+
+
+@dataclass
+class RotationList(Record):
+    """Workers that were asked for new keys."""
+
+    workers: list[Worker] = field(default_factory=list)
+    """By name. Each has its new key when rotations has reached this rotations_wanted."""
+
+    _converters = dict(workers=Worker.from_json)
+
+
+@dataclass
 class RemoveRequest(Record):
     """Remove a worker."""
 

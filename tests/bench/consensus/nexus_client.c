@@ -238,7 +238,7 @@ static int join (client_t *self, nexus_error_t *error)
     if (keypair_load_or_generate (&self->key, path, error))
         return -1;
     snprintf (path, sizeof (path), "%s/membership", self->worker->dir);
-    return node_join (self->worker, &self->key, path, self->log, error);
+    return node_join (self->worker, &self->key.public_key, path, self->log, error);
 }
 
 static int run (client_t *self, nexus_error_t *error)

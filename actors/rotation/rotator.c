@@ -1,0 +1,228 @@
+/*  rotator - the actor that leads workers through the rotation of their keys */
+#include "actors/rotation/rotator.h"
+
+#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/rotation.h"
+#include "actors/rotation/obstacles.h"
+#include "runtime/log_repeat.h"
+#include "runtime/planted.h"
+
+#include <stdio.h>
+#include <string.h>
+
+enum {
+    TICK_MS = 1000,
+    ORDER_TIMEOUT_MS = 10000,
+    STEPS_MAX = 16, /* workers at a time: each opens all its connections again */
+    VERSION_OF_ROTATION = 3
+};
+
+/*  One step of a worker's rotation: an order, and the command that follows from the answer. */
+typedef struct {
+    record_key_t worker; /* zero: the slot is free */
+    uint64_t request;    /* 0: the step has led nowhere, and the worker rests until the next tick */
+    record_key_t credential, next; /* as the ledger had them at the time of the order */
+    char waits[301];               /* likewise */
+    char obstacle[301];            /* why the worker must not switch; "": it may */
+} step_t;
+
+typedef struct {
+    const rotator_args_t *args;
+    bool leading;
+    bool due;    /* it is time to look at the ledger */
+    bool ticked; /* ... and at the age of keys */
+    step_t steps[STEPS_MAX];
+    log_repeat_t refusals;
+} rotator_t;
+
+/*  ---- steps ----------------------------------------------------------------------------- */
+
+/*  Returns a free slot, or NULL if there is none or the worker has one already. */
+static step_t *find_slot (rotator_t *self, const record_key_t *worker)
+{
+    step_t *slot = NULL;
+    for (size_t i = 0; i < STEPS_MAX; i++) {
+        if (record_key_equal (&self->steps[i].worker, worker))
+            return NULL;
+        if (record_key_is_zero (&self->steps[i].worker))
+            slot = &self->steps[i];
+    }
+    return slot;
+}
+
+/*  Returns the request, or 0 if the ledger has this reason already. */
+static uint64_t explain (context_t *ctx, const step_t *step, const char *reason)
+{
+    explain_rotation_t command = {
+        .worker = step->worker, .reason = reason, .time_ms = context_wall_ms (ctx)};
+    return strcmp (reason, step->waits) != 0
+               ? command_propose (ctx, &explain_rotation_record, &command)
+               : 0;
+}
+
+static void begin_step (context_t *ctx, step_t *step, const worker_t *worker, const char *obstacle)
+{
+    *step = (step_t){.worker = worker->key,
+                     .credential = *rotation_credential (worker),
+                     .next = worker->next_credential};
+    (void)snprintf (step->waits, sizeof (step->waits), "%s", worker->rotation_waits);
+    (void)snprintf (step->obstacle, sizeof (step->obstacle), "%s", obstacle);
+    /*  A worker with a next key is asked in any case: it may have switched already. */
+    if (*obstacle && record_key_is_zero (&step->next)) {
+        step->request = explain (ctx, step, obstacle);
+        if (!step->request)
+            step->worker = (record_key_t){{0}};
+        return;
+    }
+    key_order_t order = {.credential = step->credential};
+    if (!*obstacle)
+        order.next = step->next;
+    address_t to = address_remote (&worker->key, "keys", 0);
+    step->request = context_request (ctx, &to, &key_order_record, &order, ORDER_TIMEOUT_MS);
+}
+
+/*  Proposes what follows from a worker's answer. Returns the request, or 0. */
+static uint64_t choose_step (context_t *ctx, const step_t *step, const key_state_t *state)
+{
+    int64_t time_ms = context_wall_ms (ctx);
+    bool offers_next = record_key_equal (&state->next, &step->next);
+    if (!record_key_is_zero (&step->next) && (record_key_equal (&state->credential, &step->next) ||
+                                              (offers_next && PLANTED (RETIRE_OFFERED))))
+        return command_propose (
+            ctx, &retire_key_record,
+            &(retire_key_t){.worker = step->worker, .next = step->next, .time_ms = time_ms});
+    if (!*step->obstacle && !offers_next && !record_key_is_zero (&state->next) &&
+        record_key_equal (&state->credential, &step->credential))
+        return command_propose (ctx, &offer_key_record,
+                                &(offer_key_t){.worker = step->worker,
+                                               .credential = step->credential,
+                                               .replaces = step->next,
+                                               .next = state->next,
+                                               .time_ms = time_ms});
+    return explain (ctx, step, *step->obstacle ? step->obstacle : state->problem);
+}
+
+static void take_reply (rotator_t *self, context_t *ctx, const message_t *reply)
+{
+    step_t *step = self->steps;
+    while (step < self->steps + STEPS_MAX && step->request != reply->correlation)
+        step++;
+    if (step == self->steps + STEPS_MAX || !step->request)
+        return;
+    const key_state_t *state = message_body (reply, key_state);
+    const failure_t *failure = message_body (reply, failure);
+    step->request = state ? choose_step (ctx, step, state) : 0;
+    if (message_body (reply, proposed))
+        step->worker = (record_key_t){{0}}; /* ledger_changed starts the next step */
+    else if (failure && failure->code == NEXUS_EXISTS &&
+             log_repeat_due (&self->refusals, context_now (ctx)))
+        log_warning (context_log (ctx), "a worker offers a key that is not its own",
+                     LOG_NODE ("worker", &step->worker), LOG_TEXT ("reason", failure->text));
+}
+
+/*  ---- the ledger ------------------------------------------------------------------------ */
+
+static void ask_for_oldest (const rotator_t *self, context_t *ctx, obstacles_t *obstacles)
+{
+    const worker_t *oldest = NULL;
+    int64_t time_ms = context_wall_ms (ctx);
+    for (size_t i = 0; i < obstacles->count; i++) {
+        const worker_t *worker = &obstacles->workers[i];
+        if (!rotation_is_pending (worker) &&
+            rotation_is_due (worker, self->args->lifetime_ms, time_ms) &&
+            (!oldest || rotation_key_since_ms (worker) < rotation_key_since_ms (oldest)) &&
+            obstacles_is_good_time (obstacles, worker))
+            oldest = worker;
+    }
+    if (oldest)
+        command_propose (ctx, &ask_rotation_record,
+                         &(ask_rotation_t){.worker = oldest->key,
+                                           .expired = *rotation_credential (oldest),
+                                           .time_ms = time_ms});
+}
+
+/*  Begins at a random worker, so that those that cannot finish do not keep all slots. */
+static void begin_steps (rotator_t *self, context_t *ctx, obstacles_t *obstacles)
+{
+    size_t first = obstacles->count ? (size_t)(context_random (ctx) % obstacles->count) : 0;
+    for (size_t i = 0; i < obstacles->count; i++) {
+        const worker_t *worker = &obstacles->workers[(first + i) % obstacles->count];
+        step_t *slot = rotation_is_pending (worker) && !worker_is_silent (worker)
+                           ? find_slot (self, &worker->key)
+                           : NULL;
+        if (slot)
+            begin_step (ctx, slot, worker, obstacles_explain (obstacles, worker));
+    }
+}
+
+static int follow_ledger (rotator_t *self, context_t *ctx, nexus_error_t *error)
+{
+    tables_txn_t *txn = tables_begin (self->args->tables, false, error);
+    if (!txn)
+        return -1;
+    obstacles_t obstacles;
+    int rc = obstacles_read (&obstacles, txn, error);
+    if (rc == 0)
+        begin_steps (self, ctx, &obstacles);
+    if (rc == 0 && self->ticked &&
+        ledger_number (txn, LEDGER_CLUSTER_VERSION) >= VERSION_OF_ROTATION)
+        ask_for_oldest (self, ctx, &obstacles);
+    obstacles_free (&obstacles);
+    tables_abort (&txn);
+    return rc;
+}
+
+/*  ---- the actor ------------------------------------------------------------------------- */
+
+static void rotator_receive (void *state, context_t *ctx, const message_t *message)
+{
+    rotator_t *self = state;
+    if (message->flags & MESSAGE_REPLY)
+        take_reply (self, ctx, message);
+    else if (message->role == ROLE_LOCAL && message_body (message, leadership))
+        self->leading = ((const leadership_t *)message->body)->leading;
+    else if (message->role == ROLE_LOCAL && message_body (message, ledger_changed))
+        self->due = true;
+}
+
+static void rotator_end_turn (void *state, context_t *ctx)
+{
+    rotator_t *self = state;
+    nexus_error_t error;
+    if (self->leading && self->due && follow_ledger (self, ctx, &error))
+        context_fail (ctx, &error);
+    self->due = self->ticked = false;
+}
+
+static void rotator_timer (void *state, context_t *ctx, uint64_t id, uint64_t data)
+{
+    rotator_t *self = state;
+    (void)id, (void)data;
+    for (size_t i = 0; i < STEPS_MAX; i++)
+        if (!self->steps[i].request)
+            self->steps[i].worker = (record_key_t){{0}};
+    self->due = self->ticked = true;
+    context_after (ctx, MS_TO_NS (TICK_MS), 0);
+}
+
+static int rotator_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
+{
+    rotator_t *self = state;
+    address_t election = address_local ("election", 0), ledger = address_local ("ledger", 0);
+    (void)error;
+    self->args = args;
+    context_send (ctx, &election, &leadership_subscribe_record, &(leadership_subscribe_t){true});
+    context_send (ctx, &ledger, &ledger_subscribe_record,
+                  &(ledger_subscribe_t){.on = true, .tables = UINT64_C (1) << LEDGER_WORKERS});
+    context_after (ctx, MS_TO_NS (TICK_MS), 0);
+    return 0;
+}
+
+const behaviour_t rotator_behaviour = {
+    .name = "rotator",
+    .state_size = sizeof (rotator_t),
+    .start = rotator_start,
+    .receive = rotator_receive,
+    .timer = rotator_timer,
+    .end_turn = rotator_end_turn,
+};
