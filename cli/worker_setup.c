@@ -8,6 +8,8 @@
 #include "cli/enrol.h"
 #include "cli/files.h"
 #include "cli/setup/master_address.h"
+#include "cli/printable.h"
+#include "cli/site_choice.h"
 #include "runtime/first_word.h"
 #include "runtime/record/units.h"
 #include "transport/resolve.h"
@@ -196,9 +198,22 @@ static int save_token (setup_t *self, const join_token_t *token, nexus_error_t *
 
 /*  ---- joining ------------------------------------------------------------------------------- */
 
-static int join (setup_t *self, nexus_error_t *error)
+static void choose_site (setup_t *self, const enrolment_t *enrolment)
 {
     const char *site = options_text (self->options, "site");
+    if (site || *enrolment->site)
+        self->config.site = site ? site : enrolment->site;
+    else if (*enrolment->hint.site) {
+        self->config.site = site_choose (&enrolment->hint);
+        printable_print (stderr,
+                         "nexus: this worker joins the site %s, because of its network; --site "
+                         "chooses another one\n",
+                         self->config.site);
+    }
+}
+
+static int join (setup_t *self, nexus_error_t *error)
+{
     join_token_t token;
     enrolment_t enrolment;
     if (self->token ? read_token (self->token, &token, error) : create_token (self, &token, error))
@@ -214,8 +229,7 @@ static int join (setup_t *self, nexus_error_t *error)
     if (!rc) {
         self->config.masters.items = enrolment.masters.items;
         self->config.masters.count = enrolment.masters.count;
-        if (site || *enrolment.site)
-            self->config.site = site ? site : enrolment.site;
+        choose_site (self, &enrolment);
         rc = save_token (self, &token, error);
     }
     join_token_wipe (&token);

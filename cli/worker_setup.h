@@ -20,7 +20,7 @@
     {"authority", 0, "FILE", {"NEXUS_AUTHORITY"}, .group = "Without a configuration file", \
      .doc = "Connect only to a master whose certificate, or its authority, is in this PEM file."}, \
     {"name", 'n', "NAME", .group = "Without a configuration file", .doc = "Name the worker. Default: the name of this machine."}, \
-    {"site", 's', "SITE", .group = "Without a configuration file", .doc = "Put a new worker into this site. Default: that of the token."}, \
+    {"site", 's', "SITE", .group = "Without a configuration file", .doc = "Put a new worker into this site. Default: that of the token, else one for its network."}, \
     {"dir", 'd', "DIR", .group = "Without a configuration file", \
      .doc = "Keep its files in DIR. Default: ~/.local/share/nexus/NAME."}, \
     {"cpu", 0, "CORES", .group = "Without a configuration file", .doc = "Offer this many CPU cores. Default: all."}, \

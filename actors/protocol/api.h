@@ -12,6 +12,7 @@
 #include "actors/protocol/config.h"
 #include "actors/protocol/consensus.h"
 #include "actors/protocol/profile.h"
+#include "actors/protocol/site_hint.h"
 
 /* clang-format off */
 
@@ -489,7 +490,8 @@ RECORD_DECLARE (enrol_request, ENROL_REQUEST)
     F (RECORDS, masters, peer_config, .max = 32, .doc = "The masters, with their keys and endpoints.") \
     F (STRING, site, _, .max = 63, .doc = "Site that the token is for; empty: any.") \
     F (KEY, root, _, .doc = "Public key of the cluster's root.") \
-    F (BYTES, signature, _, .max = 64, .doc = "The root's Ed25519 signature of key, nonce, site and masters.")
+    F (BYTES, signature, _, .max = 64, .doc = "The root's Ed25519 signature of key, nonce, site and masters.") \
+    F (RECORD, hint, site_hint, .since = 2, .doc = "For a token without a site. The signature does not cover it.")
 RECORD_DECLARE (enrolment, ENROLMENT)
 
 /*  ---- the key-value store -------------------------------------------------------- */

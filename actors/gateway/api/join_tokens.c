@@ -1,5 +1,6 @@
 /*  join_tokens - the operations with which workers join the cluster */
 #include "actors/gateway/api/handlers.h"
+#include "actors/gateway/api/site_hints.h"
 #include "actors/protocol/enrolment.h"
 
 enum { JOINER_VALID_MS = 3600000, MASTERS_MAX = 32 };
@@ -96,7 +97,11 @@ static int check_token (call_t *call)
         return call_reply_failed (call);
     bool expired = found && token.not_after_clock_ms && token.not_after_clock_ms < view->clock_ms;
     if (found && token.uses && !expired) {
-        ((enrolment_t *)call->output)->site = token.site;
+        enrolment_t *enrolment = call->output;
+        enrolment->site = token.site;
+        if (!*token.site && site_hint_make (&enrolment->hint, call->request->address, call->txn,
+                                            &call->arena, &call->error))
+            return -1;
         return describe_cluster (call);
     }
     return nexus_error_set (&call->error, NEXUS_DENIED,

@@ -1521,6 +1521,30 @@ class EnrolRequest(Record):
 
 
 @dataclass
+class Neighbour(Record):
+    """A node to which a joining worker measures its distance."""
+
+    site: str = ""
+    """Its site."""
+    host: str = ""
+    """Its public address, or its name."""
+    port: int = 0
+    """A port at which it listens."""
+
+
+@dataclass
+class SiteHint(Record):
+    """How a joining worker finds its site."""
+
+    site: str = ""
+    """The site of the worker's public address; empty: it has none, and keeps the default."""
+    neighbours: list[Neighbour] = field(default_factory=list)
+    """The worker takes the site of the first of these that is under 2 ms away instead."""
+
+    _converters = dict(neighbours=Neighbour.from_json)
+
+
+@dataclass
 class Enrolment(Record):
     """What a worker needs to join."""
 
@@ -1532,8 +1556,10 @@ class Enrolment(Record):
     """Public key of the cluster's root."""
     signature: bytes = b""
     """The root's Ed25519 signature of key, nonce, site and masters."""
+    hint: SiteHint = field(default_factory=SiteHint)
+    """For a token without a site. The signature does not cover it."""
 
-    _converters = dict(masters=PeerConfig.from_json, signature=b64decode)
+    _converters = dict(masters=PeerConfig.from_json, signature=b64decode, hint=SiteHint.from_json)
 
 
 @dataclass
