@@ -78,6 +78,9 @@ RECORD_DECLARE (checkpoint_policy, CHECKPOINT)
 #define PLACEMENT_STYLES(E) E (PLACE_PACK, "pack") E (PLACE_SPREAD, "spread")
 RECORD_ENUM (placement_style, PLACEMENT_STYLES)
 
+#define SITE_PREFERENCES(E) E (PREFER_FAST, "fast") E (PREFER_CHEAP, "cheap")
+RECORD_ENUM (site_preference, SITE_PREFERENCES)
+
 #define LAUNCH_STYLES(E) \
     E (LAUNCH_PLAIN, "plain") \
     E (LAUNCH_TORCHRUN, "torchrun") /* as PyTorch's torchrun starts its workers */
@@ -93,7 +96,7 @@ RECORD_ENUM (launch_style, LAUNCH_STYLES)
     F (RECORD, gang, gang, .doc = "How many ranks.") \
     F (INT, priority, _, .min = -1000, .max = 1000, .flags = RECORD_COLUMN, .doc = "Higher goes first. A job that waits gains one point a minute, 100 at most.") \
     F (STRINGS, sites, _, .max = 64, .doc = "Sites that may be used; empty: all.") \
-    F (ENUM, placement, placement_style, .def = "spread", .doc = "Ranks close together or apart.") \
+    F (ENUM, placement, placement_style, .def = "spread", .doc = "Ranks on few workers or on many. A job that itself says spread is also spread over sites.") \
     F (RECORD, restart, restart_policy, .doc = "What happens when a rank fails.") \
     F (RECORD, stop, stop_policy, .doc = "How a rank is stopped.") \
     F (UINT, max_runtime_ms, _, .name = "max_runtime", .unit = "ms", .former = "max_runtime_ms", .doc = "The job is stopped after running this long; 0: never.") \
@@ -106,7 +109,10 @@ RECORD_ENUM (launch_style, LAUNCH_STYLES)
     F (ENUM, launch, launch_style, .def = "plain", .since = 1, .doc = "torchrun: the ranks get the variables of PyTorch's torchrun, and restart together. They run at one site, unless the label backend is nexus.") \
     F (STRING, requirements, _, .since = 2, .max = 1024, .doc = "A requirements.txt or pyproject.toml among the files. Each worker builds a virtual environment from it, in which the ranks run.") \
     F (STRINGS, setup, _, .flags = RECORD_COMMAND, .since = 2, .max = 256, .doc = "A command that each worker runs once before the ranks, for example a download. Written as command is.") \
-    F (STRINGS, secrets, _, .since = 2, .max = 64, .doc = "Names of secrets of the job's owner. Each becomes an environment variable.")
+    F (STRINGS, secrets, _, .since = 2, .max = 64, .doc = "Names of secrets of the job's owner. Each becomes an environment variable.") \
+    F (ENUM, prefer, site_preference, .def = "fast", .since = 2, .doc = "Which site the job gets: the one with the shortest round trips, or the one where its ranks cost least.") \
+    F (STRING, near, _, .since = 2, .max = 63, .doc = "A site. The job runs there, or else at the site with the shortest round trip to it. It counts before prefer.") \
+    F (BOOL, across_sites, _, .def = "false", .implied_by = "placement", .since = 2, .doc = "true: the ranks are spread over sites, although they fit into one. It is true if the job itself says placement: spread and leaves this field out.")
 RECORD_DECLARE (job_spec, JOB_SPEC)
 
 /*  Returns how long a rank waits before its next start, in milliseconds. failures counts the

@@ -48,11 +48,14 @@ int job_input_accept (job_spec_t *spec, arena_t *arena, record_faults_t *faults)
         spec->requirements = find_place (spec->requirements, arena);
     normalize_paths (&spec->outputs, arena);
     normalize_paths (&spec->checkpoint.copy, arena);
-    int rc = job_spec_check (spec, arena, faults);
-    if (!spec->resources.memory || spec->resources.memory >= 1 << 20)
-        return rc;
-    record_fault (faults, arena, "resources.memory", 0,
-                  "%" PRIu64 " bytes are too few for a program: add a unit, for example 4GiB",
-                  spec->resources.memory);
-    return -1;
+    size_t before = faults->count;
+    (void)job_spec_check (spec, arena, faults);
+    if (spec->resources.memory && spec->resources.memory < 1 << 20)
+        record_fault (faults, arena, "resources.memory", 0,
+                      "%" PRIu64 " bytes are too few for a program: add a unit, for example 4GiB",
+                      spec->resources.memory);
+    if (spec->across_sites && spec->placement == PLACE_PACK)
+        record_fault (faults, arena, "across_sites", 0,
+                      "placement: pack keeps the ranks together; remove one of the two");
+    return faults->count == before ? 0 : -1;
 }

@@ -590,6 +590,15 @@ static void load_member (record_loader_t *self, const record_t *record, const re
         load_again (self, record, field, node, &step, value);
 }
 
+/*  Returns whether the document gives the field with this name its default. */
+static bool spells_default (const record_t *record, const char *name, const given_t *given,
+                            const void *value)
+{
+    const record_field_t *field = record_find_field (record, name);
+    return has_value (given[field - record->fields].present) &&
+           record_field_is_default (field, record_member (field, value));
+}
+
 static void load_record (record_loader_t *self, const record_t *record, const record_node_t *node,
                          const record_path_t *path, void *value)
 {
@@ -609,10 +618,13 @@ static void load_record (record_loader_t *self, const record_t *record, const re
         load_member (self, record, child, path, given, value);
     for (size_t i = 0; i < record->field_count; i++) {
         const record_field_t *field = &record->fields[i];
-        if (!has_value (given[i].present) && !has_value (given[i].former))
-            load_missing (self, field, given[i].present ? given[i].present->line : node->line,
-                          &(record_path_t){path, field->name, 0},
-                          record_member_mutable (field, value));
+        void *member = record_member_mutable (field, value);
+        if (has_value (given[i].present) || has_value (given[i].former))
+            continue;
+        load_missing (self, field, given[i].present ? given[i].present->line : node->line,
+                      &(record_path_t){path, field->name, 0}, member);
+        if (field->implied_by)
+            *(bool *)member = spells_default (record, field->implied_by, given, value);
     }
 }
 

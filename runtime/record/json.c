@@ -128,6 +128,16 @@ static bool is_too_new (const record_field_t *field, const void *member, unsigne
             (flags & RECORD_REQUEST && record_field_is_default (field, member)));
 }
 
+/*  Says a BOOL with .implied_by by writing the other field, or by leaving it out. */
+static void imply (const record_t *record, const record_field_t *field, const void *value,
+                   json_t *object)
+{
+    const record_field_t *other = record_find_field (record, field->implied_by);
+    if (record_field_is_default (other, record_member (other, value)))
+        json_object_del (object,
+                         *(const bool *)record_member (field, value) ? field->name : other->name);
+}
+
 json_t *record_to_json (const record_t *record, const void *value, unsigned flags)
 {
     json_t *object = json_object ();
@@ -143,6 +153,9 @@ json_t *record_to_json (const record_t *record, const void *value, unsigned flag
             json_object_set (object, field->former, json);
         json_decref (json);
     }
+    for (size_t i = 0; flags & RECORD_REQUEST && i < record->field_count; i++)
+        if (record->fields[i].implied_by)
+            imply (record, &record->fields[i], value, object);
     return object;
 }
 

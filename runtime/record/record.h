@@ -71,6 +71,12 @@
 
     Documents may use either name, or both with the same value. Under the former name, a number
     needs no unit. JSON output has both names.
+
+    A default that a document writes out can mean more than one that it leaves out. A BOOL keeps that:
+
+        F (BOOL, across_sites, _, .def = "false", .implied_by = "placement", .doc = "...")
+
+    If a document lacks the BOOL, and gives the other field its default, the BOOL is true.
 */
 #pragma once
 
@@ -161,6 +167,7 @@ typedef struct {
     int since;          /* the record's version that added the field; 0 = the first */
     const char *former; /* its name in an earlier release; NULL: the same */
     const char *former_unit; /* "s", "MiB": of a number under that name, if not .unit. Input only */
+    const char *implied_by;  /* BOOL: the field whose default, if it is written out, sets it */
     const record_t *record;  /* RECORD, RECORDS */
     const record_choices_t *choices; /* ENUM */
 } record_field_t;
@@ -341,7 +348,7 @@ enum {
         with .since >= 2. */
     RECORD_VERSION_1 = 8,
     /*  To JSON, for a server that may be older: leave out former names, and fields with .since >= 2
-        that have their default. */
+        that have their default. A BOOL with .implied_by is said through the other field. */
     RECORD_REQUEST = 16
 };
 

@@ -12,7 +12,7 @@ from nexus._records import Response, quote, read_bytes, read_json, read_text
 from nexus.api import (ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Backup, CallerInfo,
                        CallerInfoRole, ClusterStatus, Enrolment, Entry, EventList, InviteResult,
                        JobDetail, JobInfo, JobLines, JobList, JobLogs, JobProfile, JobSpecLaunch,
-                       JobSpecPlacement, JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList,
+                       JobSpecPlacement, JobSpecPrefer, JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList,
                        MasterJoinResult, MetricList, MissingChunks, NewApiToken, PluginAdmission,
                        PluginKey, PluginList, RaftOverview, RotationList, SecretInfo, SecretList,
                        SiteInfo, SiteList, TransferResult, Worker, WorkerList, WorkerPaths,
@@ -121,8 +121,9 @@ class Operations:
                    labels: Mapping[str, str] | None = None, files: Sequence[str] | None = None,
                    bundle: str | None = None, outputs: Sequence[str] | None = None,
                    launch: JobSpecLaunch | None = None, requirements: str | None = None,
-                   setup: Sequence[str] | None = None,
-                   secrets: Sequence[str] | None = None) -> JobInfo:
+                   setup: Sequence[str] | None = None, secrets: Sequence[str] | None = None,
+                   prefer: JobSpecPrefer | None = None, near: str | None = None,
+                   across_sites: bool | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -134,7 +135,8 @@ class Operations:
         gang: How many ranks.
         priority: Higher goes first. A job that waits gains one point a minute, 100 at most.
         sites: Sites that may be used; empty: all.
-        placement: Ranks close together or apart.
+        placement: Ranks on few workers or on many. A job that itself says spread is also spread
+            over sites.
         restart: What happens when a rank fails.
         stop: How a rank is stopped.
         max_runtime: The job is stopped after running this long; 0: never. (ms)
@@ -154,13 +156,20 @@ class Operations:
         setup: A command that each worker runs once before the ranks, for example a download.
             Written as command is.
         secrets: Names of secrets of the job's owner. Each becomes an environment variable.
+        prefer: Which site the job gets: the one with the shortest round trips, or the one where its
+            ranks cost least.
+        near: A site. The job runs there, or else at the site with the shortest round trip to it. It
+            counts before prefer.
+        across_sites: true: the ranks are spread over sites, although they fit into one. It is true
+            if the job itself says placement: spread and leaves this field out.
         """
         return self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command, env=env,
                           workdir=workdir, resources=resources, gang=gang, priority=priority,
                           sites=sites, placement=placement, restart=restart, stop=stop,
                           max_runtime=max_runtime, aggregation=aggregation, checkpoint=checkpoint,
                           labels=labels, files=files, bundle=bundle, outputs=outputs, launch=launch,
-                          requirements=requirements, setup=setup, secrets=secrets)
+                          requirements=requirements, setup=setup, secrets=secrets, prefer=prefer,
+                          near=near, across_sites=across_sites)
 
     def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                   cursor: str | None = None, phase: str | None = None, reverse: bool | None = None,
@@ -748,7 +757,8 @@ class AsyncOperations:
                          files: Sequence[str] | None = None, bundle: str | None = None,
                          outputs: Sequence[str] | None = None, launch: JobSpecLaunch | None = None,
                          requirements: str | None = None, setup: Sequence[str] | None = None,
-                         secrets: Sequence[str] | None = None) -> JobInfo:
+                         secrets: Sequence[str] | None = None, prefer: JobSpecPrefer | None = None,
+                         near: str | None = None, across_sites: bool | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -760,7 +770,8 @@ class AsyncOperations:
         gang: How many ranks.
         priority: Higher goes first. A job that waits gains one point a minute, 100 at most.
         sites: Sites that may be used; empty: all.
-        placement: Ranks close together or apart.
+        placement: Ranks on few workers or on many. A job that itself says spread is also spread
+            over sites.
         restart: What happens when a rank fails.
         stop: How a rank is stopped.
         max_runtime: The job is stopped after running this long; 0: never. (ms)
@@ -780,6 +791,12 @@ class AsyncOperations:
         setup: A command that each worker runs once before the ranks, for example a download.
             Written as command is.
         secrets: Names of secrets of the job's owner. Each becomes an environment variable.
+        prefer: Which site the job gets: the one with the shortest round trips, or the one where its
+            ranks cost least.
+        near: A site. The job runs there, or else at the site with the shortest round trip to it. It
+            counts before prefer.
+        across_sites: true: the ranks are spread over sites, although they fit into one. It is true
+            if the job itself says placement: spread and leaves this field out.
         """
         return await self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command,
                                 env=env, workdir=workdir, resources=resources, gang=gang,
@@ -787,7 +804,8 @@ class AsyncOperations:
                                 restart=restart, stop=stop, max_runtime=max_runtime,
                                 aggregation=aggregation, checkpoint=checkpoint, labels=labels,
                                 files=files, bundle=bundle, outputs=outputs, launch=launch,
-                                requirements=requirements, setup=setup, secrets=secrets)
+                                requirements=requirements, setup=setup, secrets=secrets,
+                                prefer=prefer, near=near, across_sites=across_sites)
 
     async def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                         cursor: str | None = None, phase: str | None = None,

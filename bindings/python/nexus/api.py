@@ -20,6 +20,7 @@ AggregationOptimizer = Literal["sgd", "nesterov", "adam", "adamw"]
 AggregationNonFinite = Literal["pass", "zero", "reject"]
 JobSpecPlacement = Literal["pack", "spread"]
 JobSpecLaunch = Literal["plain", "torchrun"]
+JobSpecPrefer = Literal["fast", "cheap"]
 JobInfoPhase = Literal["queued", "running", "restarting", "recovering", "stopping", "succeeded",
                        "failed", "cancelled", "timed_out"]
 TaskPhase = Literal["waiting", "assigned", "running", "succeeded", "failed", "stopped"]
@@ -509,7 +510,7 @@ class JobSpec(Record):
     sites: list[str] = field(default_factory=list)
     """Sites that may be used; empty: all."""
     placement: JobSpecPlacement = "spread"
-    """Ranks close together or apart."""
+    """Ranks on few workers or on many. A job that itself says spread is also spread over sites."""
     restart: RestartPolicy = field(default_factory=RestartPolicy)
     """What happens when a rank fails."""
     stop: StopPolicy = field(default_factory=StopPolicy)
@@ -542,6 +543,15 @@ class JobSpec(Record):
     command is."""
     secrets: list[str] = field(default_factory=list)
     """Names of secrets of the job's owner. Each becomes an environment variable."""
+    prefer: JobSpecPrefer = "fast"
+    """Which site the job gets: the one with the shortest round trips, or the one where its ranks
+    cost least."""
+    near: str = ""
+    """A site. The job runs there, or else at the site with the shortest round trip to it. It
+    counts before prefer."""
+    across_sites: bool = False
+    """true: the ranks are spread over sites, although they fit into one. It is true if the job
+    itself says placement: spread and leaves this field out."""
 
     _converters = dict(resources=Resources.from_json, gang=Gang.from_json,
                        restart=RestartPolicy.from_json, stop=StopPolicy.from_json,
