@@ -37,6 +37,7 @@ enum {
     WORKER_FEATURE_MERGE = 8, /* fragments of DiLoCo, and elastic jobs */
     WORKER_FEATURE_ROTATION = 16, /* of its own key and of the root, and peers with a new key */
     WORKER_FEATURE_DRILLS = 32,
+    WORKER_FEATURE_METER = 64, /* it answers meter_get */
 };
 
 #define WORKER(F) \

@@ -1,6 +1,7 @@
 /*  ledger - reads the tables that hold the cluster's state */
 #include "actors/protocol/ledger.h"
 
+#include "actors/protocol/anomaly.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
 
@@ -32,6 +33,8 @@ const char *const ledger_table_names[LEDGER_TABLES] = {
     [LEDGER_SITES] = "sites",
     [LEDGER_SITE_PATHS] = "site_paths",
     [LEDGER_COSTS] = "costs",
+    [LEDGER_ANOMALIES] = "anomalies",
+    [LEDGER_NETWORKS] = "networks",
 };
 
 const record_t *ledger_table_record (ledger_table_t table)
@@ -53,6 +56,8 @@ const record_t *ledger_table_record (ledger_table_t table)
         [LEDGER_SITES] = &site_record,
         [LEDGER_SITE_PATHS] = &site_path_record,
         [LEDGER_COSTS] = &job_cost_record,
+        [LEDGER_ANOMALIES] = &finding_record,
+        [LEDGER_NETWORKS] = &known_networks_record,
     };
     return records[table];
 }

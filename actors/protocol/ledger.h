@@ -27,6 +27,8 @@
         sites      a site's name                  site (site.h)
         site_paths a site's name, 0, another      site_path
         costs      job id                         job_cost
+        anomalies  log index (8), number (4)      finding (anomaly.h)
+        networks   public key                     known_networks
 
     Sizes in bytes are in parentheses. Numbers are big endian, so that rows sort by them. Numbers in
     values have 8 bytes.
@@ -66,6 +68,8 @@ typedef enum {
     LEDGER_SITES,
     LEDGER_SITE_PATHS,
     LEDGER_COSTS,
+    LEDGER_ANOMALIES,
+    LEDGER_NETWORKS,
     LEDGER_TABLES
 } ledger_table_t;
 

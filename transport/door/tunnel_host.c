@@ -123,7 +123,7 @@ static void join_ends (tunnel_host_t *self, tunnel_t *tunnel)
         /*  If this fails, the socket has ended, and the bridge notices that. */
         (void)send (fds[i], &joined, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
         if (self->args->paced)
-            pacer_watch (self->ctx, fds[i], &tunnel->ends[i].node, PACE_TUNNEL);
+            pacer_watch_hosted (self->ctx, fds[i], &tunnel->ends[i].node, tunnel->job_id);
         else
             pace_socket_use_bbr (fds[i]);
         tunnel->ends[i].fd = -1;

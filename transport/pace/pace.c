@@ -119,6 +119,7 @@ void pace_free (pace_t *self)
     while (self->paths.count)
         remove_path (self, self->paths.count - 1);
     key_table_free (&self->paths);
+    tally_free (&self->rates);
 }
 
 /*  ---- what one path shows ------------------------------------------------------------------- */
@@ -377,6 +378,9 @@ static void count_load (pace_t *self)
                 pace_load_merge (&tensors, sample);
         }
         pace_load_add (&self->load, &path->speed, &tensors);
+        tally_row_t row = {.peer = self->paths.items[i].key, .counts = pace_load_rates (&tensors)};
+        if (row.counts.burst_us)
+            tally_add (&self->rates, &row);
     }
     self->sent[PACE_TENSORS] += pace_load_step (&self->load);
 }

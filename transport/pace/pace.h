@@ -33,6 +33,7 @@ typedef struct {
     pace_load_t load;
     double
         sent[PACE_CONTROL]; /* bytes by kind, since the start; tensors only on slow connections */
+    tally_t rates; /* of the paths; the owner takes the rows */
 } pace_t;
 
 /*  Takes a measurement. owner is the process that has the socket. It counts for a few steps, or until

@@ -5,6 +5,7 @@
 
 #include <linux/tcp.h> /* the C library's struct tcp_info lacks the minimum of round trips */
 #include <netinet/in.h>
+#include <stdio.h>
 #include <sys/socket.h>
 
 enum {
@@ -59,6 +60,8 @@ pace_socket_t pace_socket_make (const pace_watch_t *watch, int64_t now_ms)
                                      .loopback = is_loopback ((int)watch->fd)},
                           .broken_ms = now_ms - BREAK_MS};
     origin_t origin;
+    snprintf (self.hosted_job, sizeof self.hosted_job, "%s",
+              watch->hosted_job ? watch->hosted_job : "");
     if (origin_of (self.fd, &origin))
         self.sample.address = origin_hash (&origin);
     pace_socket_measure (&self, now_ms); /* where the counters begin */
@@ -105,6 +108,8 @@ bool pace_socket_measure (pace_socket_t *self, int64_t now_ms)
         self->far = pace_socket_use_bbr (self->fd);
     bool held = info.tcpi_rwnd_limited != self->receiver_us;
     self->receiver_us = info.tcpi_rwnd_limited;
+    self->sent =
+        info.tcpi_bytes_sent ? info.tcpi_bytes_sent : info.tcpi_bytes_acked; /* Linux < 4.19 */
     sample->base_us = info.tcpi_min_rtt;
     sample->sending_percent = count_sending (self, &info, now_ms);
     sample->bytes_per_s = count_arrived (self, &info, now_ms);

@@ -8,6 +8,9 @@ typedef struct {
     pace_sample_t sample; /* the last one */
     bool far;             /* BBR was asked for */
     uint64_t limit;       /* in force; 0: none */
+    char hosted_job[64];  /* as in pace_watch */
+    uint64_t sent;        /* bytes since its start, with retransmissions */
+    uint64_t counted;     /* the part of them that is in the tally */
     uint64_t arrived;     /* bytes since its start */
     uint64_t receiver_us; /* how long it has waited for its receiver */
     uint64_t sending_us;  /* how long it has had data that had not arrived */

@@ -44,6 +44,7 @@ typedef struct {
     link_load_t load;
     bool has_master;        /* this is a worker, and it has a connection to a master */
     pace_traffic_t traffic; /* as told last */
+    tally_t tally;          /* for the meter; in a rank, for the next report */
 
     /*  In a rank. */
     int64_t led_until_ms; /* the worker decides */
@@ -52,13 +53,37 @@ typedef struct {
     bool active;      /* data has moved in the last step */
 } pacer_t;
 
-void pacer_watch (context_t *ctx, int fd, const record_key_t *peer, pace_kind_t kind)
+static void send_watch (context_t *ctx, int fd, pace_watch_t watch)
 {
     address_t pacer = address_local ("pacer", 0);
-    pace_watch_t watch = {
-        .fd = (uint64_t)fd, .cookie = pace_socket_id (fd), .peer = *peer, .kind = (int)kind};
+    watch.fd = (uint64_t)fd;
+    watch.cookie = pace_socket_id (fd);
     if (watch.cookie)
         context_send (ctx, &pacer, &pace_watch_record, &watch);
+}
+
+void pacer_watch (context_t *ctx, int fd, const record_key_t *peer, pace_kind_t kind)
+{
+    send_watch (ctx, fd, (pace_watch_t){.peer = *peer, .kind = (int)kind});
+}
+
+void pacer_watch_hosted (context_t *ctx, int fd, const record_key_t *peer, const char *job_id)
+{
+    send_watch (ctx, fd, (pace_watch_t){.peer = *peer, .kind = PACE_TUNNEL, .hosted_job = job_id});
+}
+
+static void send_tally (context_t *ctx, const char *actor, tally_t *tally)
+{
+    address_t to = address_local (actor, 0);
+    tally_rows_t rows = tally_list (tally);
+    if (rows.rows.count)
+        context_send (ctx, &to, &tally_rows_record, &rows);
+    tally_clear (tally);
+}
+
+void pacer_take_tally (context_t *ctx, tally_t *tally)
+{
+    send_tally (ctx, "pacer", tally);
 }
 
 static pace_socket_t *find_socket (const pacer_t *self, uint64_t id, size_t likely)
@@ -81,6 +106,26 @@ static void take_watch (pacer_t *self, const pace_watch_t *watch, int64_t now_ms
         socket->sample.kind = PACE_TUNNEL;
 }
 
+/*  What a rank sends to its own worker stays on the machine. */
+static void take_rows (pacer_t *self, const tally_rows_t *rows)
+{
+    for (size_t i = 0; i < rows->rows.count; i++)
+        if (!record_key_equal (&rows->rows.items[i].peer, &self->args->worker))
+            tally_add (&self->tally, &rows->rows.items[i]);
+}
+
+static void count_sent (pacer_t *self, pace_socket_t *socket)
+{
+    uint64_t bytes = socket->sent - socket->counted;
+    socket->counted = socket->sent;
+    if (bytes)
+        tally_add (
+            &self->tally,
+            &(tally_row_t){.peer = socket->sample.peer,
+                           .job_id = socket->hosted_job,
+                           .counts = {.sent = bytes, .tunnels = *socket->hosted_job ? bytes : 0}});
+}
+
 /*  ---- in a worker --------------------------------------------------------------------------- */
 
 /*  If a rank uses a tunnel, it sees only loopback, and the slow socket is the worker's. */
@@ -99,6 +144,14 @@ static void take_report (pacer_t *self, context_t *ctx, const message_t *message
         if (pace_is_slow (&self->pace, &sample.peer))
             rates.carries = self->load.bytes_per_s;
     }
+    for (size_t i = 0; i < report->rows.count; i++) {
+        const tally_row_t *row = &report->rows.items[i];
+        tally_add (&self->tally, &(tally_row_t){.peer = row->peer,
+                                                .task = *rank,
+                                                .counts = {.sent = row->counts.sent,
+                                                           .rounds = row->counts.rounds,
+                                                           .repeated = row->counts.repeated}});
+    }
     context_send (ctx, &message->from, &pace_rates_record, &rates);
     free (rates.rates.items);
 }
@@ -109,7 +162,7 @@ static void take_report (pacer_t *self, context_t *ctx, const message_t *message
 static void report (pacer_t *self, context_t *ctx, int64_t now_ms)
 {
     bool was_active = self->active, led = now_ms < self->led_until_ms, remote = false;
-    self->active = false;
+    self->active = self->tally.rows.count > 0;
     for (size_t i = 0; i < self->sockets.count; i++) {
         const pace_sample_t *sample = &self->sockets.items[i].sample;
         self->active |= sample->busy || sample->bytes_per_s;
@@ -122,11 +175,14 @@ static void report (pacer_t *self, context_t *ctx, int64_t now_ms)
         return;
     address_t to = address_remote (&self->args->worker, "pacer", 0);
     size_t count = self->sockets.count < SAMPLES_MAX ? self->sockets.count : SAMPLES_MAX;
-    pace_report_t body = {{memory_new (count * sizeof (pace_sample_t)), count}};
+    size_t rows = self->tally.rows.count < SAMPLES_MAX ? self->tally.rows.count : SAMPLES_MAX;
+    pace_report_t body = {{memory_new (count * sizeof (pace_sample_t)), count},
+                          {self->tally.rows.items, rows}};
     for (size_t i = 0; i < count; i++)
         body.samples.items[i] = self->sockets.items[i].sample;
     context_send (ctx, &to, &pace_report_record, &body);
     free (body.samples.items);
+    tally_clear (&self->tally);
     self->reported_ms = now_ms;
     if (!led && self->pause_ms < ASK_MS_MAX)
         self->pause_ms = 2 * self->pause_ms + 1000;
@@ -183,9 +239,10 @@ static void pacer_timer (void *state, context_t *ctx, uint64_t timer, uint64_t d
     int64_t now_ms = NS_TO_MS (context_now (ctx));
     bool led = now_ms < self->led_until_ms;
     for (size_t i = self->sockets.count; i-- > 0;)
-        if (pace_socket_measure (&self->sockets.items[i], now_ms))
+        if (pace_socket_measure (&self->sockets.items[i], now_ms)) {
             pace_note (&self->pace, &own, &self->sockets.items[i].sample, now_ms);
-        else
+            count_sent (self, &self->sockets.items[i]);
+        } else
             array_remove (&self->sockets, i);
     pace_decide (&self->pace, now_ms);
     for (size_t i = 0; !led && i < self->sockets.count; i++) {
@@ -197,6 +254,10 @@ static void pacer_timer (void *state, context_t *ctx, uint64_t timer, uint64_t d
     if (++self->steps % LOAD_STEPS == 0) {
         tell_load (self, ctx, led);
         tell_traffic (self, ctx, now_ms);
+    }
+    if (self->has_master && self->steps % PACE_STEPS == 0) {
+        send_tally (ctx, "meter", &self->tally);
+        send_tally (ctx, "meter", &self->pace.rates);
     }
     context_after (ctx, MS_TO_NS (PACE_STEP_MS), 0);
 }
@@ -218,6 +279,8 @@ static void pacer_receive (void *state, context_t *ctx, const message_t *message
     int64_t now_ms = NS_TO_MS (context_now (ctx));
     if (message->role == ROLE_LOCAL && message_body (message, pace_watch))
         take_watch (self, message->body, now_ms);
+    else if (message->role == ROLE_LOCAL && message_body (message, tally_rows))
+        take_rows (self, message->body);
     else if (message->role == ROLE_TASK && message_body (message, pace_report))
         take_report (self, ctx, message, now_ms);
     else if (message->role == ROLE_WORKER && message_body (message, pace_rates) &&
@@ -231,6 +294,7 @@ static void pacer_stop (void *state, context_t *ctx)
     pacer_t *self = state;
     array_free (&self->sockets);
     pace_free (&self->pace);
+    tally_free (&self->tally);
 }
 
 const behaviour_t pacer_behaviour = {

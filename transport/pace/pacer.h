@@ -7,6 +7,9 @@
     Where the kernel allows BBR, a connection over a distance uses it: it keeps its speed when
     packets are lost.
 
+    It also counts what each socket has sent, and passes that to the worker's "meter", together with
+    what links have counted (tally.h).
+
     The lane starts the pacer, and links tell it about their connections, also about bridged ones.
     An actor that opens the end of a tunnel tells it about the outer socket:
 
@@ -15,6 +18,7 @@
 #pragma once
 
 #include "runtime/behaviour.h"
+#include "transport/pace/tally.h"
 
 /*  The arguments of pacer_behaviour. */
 typedef struct {
@@ -42,6 +46,10 @@ RECORD_ENUM (pace_kind, PACE_KINDS)
     it at any time. peer is the node at the far end of the path, not the host of a tunnel. A socket
     may be named more than once. Call it only in a process that has a lane: not on a master. */
 void pacer_watch (context_t *ctx, int fd, const record_key_t *peer, pace_kind_t kind);
+/*  Does the same for an end of a tunnel that this worker hosts for a job. */
+void pacer_watch_hosted (context_t *ctx, int fd, const record_key_t *peer, const char *job_id);
+/*  Sends the rows of a link's tally to the pacer, and clears it. */
+void pacer_take_tally (context_t *ctx, tally_t *tally);
 
 /* clang-format off */
 
@@ -50,7 +58,8 @@ void pacer_watch (context_t *ctx, int fd, const record_key_t *peer, pace_kind_t 
     F (UINT, fd, _, .doc = "The descriptor.") \
     F (UINT, cookie, _, .doc = "The kernel's number of its socket.") \
     F (KEY, peer, _, .doc = "The node at the far end.") \
-    F (ENUM, kind, pace_kind, .doc = "What it carries.")
+    F (ENUM, kind, pace_kind, .doc = "What it carries.") \
+    F (STRING, hosted_job, _, .since = 2, .max = 63, .doc = "The job for which this worker hosts the tunnel; empty: it is no such socket.")
 RECORD_DECLARE (pace_watch, PACE_WATCH)
 
 /*  What the kernel measured on a socket in one step. */
@@ -71,7 +80,9 @@ RECORD_DECLARE (pace_watch, PACE_WATCH)
 RECORD_DECLARE (pace_sample, PACE_SAMPLE)
 
 /*  From the pacer of a rank to that of its worker: in each step while data moves, else every 2 s. */
-#define PACE_REPORT(F) F (RECORDS, samples, pace_sample, .max = 4096, .doc = "Of its sockets.")
+#define PACE_REPORT(F) \
+    F (RECORDS, samples, pace_sample, .max = 4096, .doc = "Of its sockets.") \
+    F (RECORDS, rows, tally_row, .since = 2, .max = 4096, .doc = "What it has sent since its last report.")
 RECORD_DECLARE (pace_report, PACE_REPORT)
 
 /*  The answer. */
