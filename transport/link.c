@@ -64,18 +64,6 @@ const size_t link_own_record_count = sizeof link_own_records / sizeof link_own_r
 #define TIMER_TICK 0
 #define TIMER_STEP 1
 
-/*  Disconnects a peer whose key is not permitted any more. */
-static void cut_off (link_t *self, peer_t *peer)
-{
-    accept_read_events (self);
-    connection_shut (peer->in.fd, peer->in.address);
-    dial_stop (self, peer);
-    connection_end_bundle (&peer->in);
-    peer->in.open = false;
-    peer_update (self, peer);
-    send_drop_all (self, peer, DROP_REVOKED);
-}
-
 /*  ---- messages from local actors ------------------------------------------- */
 
 static void reply_done (context_t *ctx, const message_t *message)
@@ -189,9 +177,11 @@ static void on_subscribe (link_t *self, const message_t *message, const link_sub
 static void on_status (link_t *self, const message_t *message)
 {
     const char *items[ENDPOINTS_MAX];
-    for (size_t i = 0; i < self->bound_count; i++)
+    size_t count = self->config->endpoint_count;
+    for (size_t i = 0; i < count; i++)
         items[i] = self->bound[i];
-    link_status_t status = {.endpoints = {items, self->bound_count}, .peers = self->up_count};
+    link_status_t status = {
+        .endpoints = {items, count}, .peers = self->up_count, .local = self->bound[count]};
     context_reply (self->ctx, message, &link_status_record, &status);
 }
 
@@ -219,6 +209,7 @@ static bool is_from_directory (const link_t *self, const message_t *message)
 static void link_receive (void *state, context_t *ctx, const message_t *message)
 {
     link_t *self = state;
+    keys_check (self);
     if (!record_key_is_zero (&message->to.node) &&
         !record_key_equal (&message->to.node, context_node (ctx))) {
         peer_t *peer = peer_find_or_add (self, &message->to.node);
@@ -250,6 +241,8 @@ static void link_receive (void *state, context_t *ctx, const message_t *message)
         on_subscribe (self, message, subscribe);
     else if (message_body (message, link_load))
         subscribers_send (&self->subscribers, ctx, SUBSCRIBE_ALL, message->kind, message->body);
+    else if (message_body (message, link_rekey))
+        keys_rekey (self, message);
     else if (message_body (message, link_status))
         on_status (self, message);
     else if (message_body (message, cut_order))
@@ -263,23 +256,12 @@ static void link_receive (void *state, context_t *ctx, const message_t *message)
 
 /*  ---- turns and timers ------------------------------------------------------ */
 
-static void check_keys (link_t *self)
-{
-    uint64_t generation = keyring_generation (self->config->keyring);
-    if (generation == self->generation)
-        return;
-    self->generation = generation;
-    for (peer_t *peer = self->peers; peer; peer = peer->next) {
-        if (!peer_is_permitted (self, peer))
-            cut_off (self, peer);
-    }
-}
-
 static void link_end_turn (void *state, context_t *ctx)
 {
     (void)ctx;
     link_t *self = state;
-    check_keys (self);
+    keys_check (self);
+    keys_step (self);
     peer_t *next;
     for (peer_t *peer = self->waiting; peer; peer = next) {
         next = peer->waiting_next;
@@ -297,7 +279,7 @@ static void tick (link_t *self)
     for (peer_t *peer = self->peers, *next; peer; peer = next) {
         next = peer->next;
         if (peer->permitted && peer->entry.not_after_ms && !peer_is_permitted (self, peer))
-            cut_off (self, peer);
+            keys_cut_off (self, peer);
         if (peer->waiting)
             send_expire (self, peer);
         if (self->ticks % WATCH_TICKS == peer->key.bytes[2] % WATCH_TICKS)
@@ -314,7 +296,7 @@ static void tick (link_t *self)
             for the budget until a message follows: see link_budget.h. */
         if (probe && peer->out.open)
             connection_send_credit (self, peer, &peer->out);
-        if (peer_is_unused (peer))
+        if (peer_is_unused (peer) && !(peer->pins_key && peer->permitted))
             peer_forget (self, peer);
     }
 }
@@ -438,7 +420,7 @@ static int link_start (void *state, context_t *ctx, const void *args, nexus_erro
     self->wait.began_ns = context_now (ctx);
     self->window = (uint64_t)(config->data ? 32 * MIB : 8 * MIB);
     self->profile = (link_profile_t){
-        .key = config->key,
+        .key = &self->key,
         .domain = config->domain,
         .data = config->data,
         .frame_max = config->data ? 16 * MIB : 4 * MIB,
@@ -447,11 +429,12 @@ static int link_start (void *state, context_t *ctx, const void *args, nexus_erro
     };
     /*  The rest is for other messages in the frame, and for CURVE. */
     self->message_max = (size_t)self->profile.frame_max - 2 * COALESCE_SIZE;
-    self->generation = keyring_generation (config->keyring);
+    keys_start (self);
     self->budget = link_budget_new ();
     start_metrics (self);
     if ((config->data && start_pacer (self, error) == -1) || accept_start (self, error) == -1) {
         link_budget_destroy (&self->budget);
+        keys_stop (self);
         return -1;
     }
     context_after (ctx, MS_TO_NS (TICK_MS), TIMER_TICK);
@@ -479,6 +462,7 @@ static void link_stop (void *state, context_t *ctx)
     array_free (&self->due_bundles);
     array_free (&self->subscribers);
     accept_stop (self);
+    keys_stop (self);
     cut_free (&self->cut);
     buffer_free (&self->frame);
     link_budget_destroy (&self->budget);

@@ -36,6 +36,10 @@
     receive from that moment. If two processes have the same key, all nodes accept the same one
     (runtime/claim.h). The other one fails with NEXUS_DUPLICATE.
 
+    New keys. Actors name a node by its ID, which is its first public key. With link_rekey a node
+    replaces the key with which it authenticates. A peer is dialled with each credential that the
+    keyring has for it, and a connection ends when its credential is retired.
+
     Delivery. Messages between two actors arrive in order while a connection lasts, and at most
     once. While there is no connection, or the peer is slow, messages wait: up to queue_count_max
     messages and queue_bytes_max bytes for each peer, and up to queue_ms; on a lane that time does not
@@ -64,9 +68,16 @@
 /*  The arguments of link_behaviour. Everything that it points to must live longer than the link. */
 typedef struct {
     const char *name; /* of this node, at most 63 bytes; peers show it in their logs */
-    const keypair_t *key;
+    const keypair_t *key; /* at the start */
+    keypair_t *rekeyed;   /* keeps the pair of a link_rekey for a restart of the link; or NULL */
     const char *const *endpoints; /* to bind: "tcp://0.0.0.0:7400", "tcp://[::]:*" */
     size_t endpoint_count;
+    /*  A further endpoint on 127.0.0.1, for the tasks of this machine; or NULL. It keeps the key of
+        the start, which is all that a task knows. */
+    const char *local_endpoint;
+    /*  A peer of an earlier release that sends this kind would stand still after a link_rekey, so
+        that fails until the keyring has lost the peer. May be NULL. */
+    const record_t *pinning_kind;
     const char *domain; /* of the keyring */
     keyring_t *keyring;
     const catalog_t *catalog;
@@ -141,7 +152,8 @@ RECORD_DECLARE (link_load, LINK_LOAD)
 /*  Replaces the key pair with which this node authenticates; its ID stays. Peers must accept the new
     key first (keyring.h). The link ends all connections of the old key and opens them again, so
     messages in flight may be lost. The reply is done; after it, no message leaves with the old key. A
-    request for the key that is in use changes nothing. */
+    request for the key that is in use changes nothing. A data lane first announces the key to its peers,
+    for up to 3 s; it may also refuse (pinning_kind). */
 #define LINK_REKEY(F)                                                                                  \
     F (KEY, secret_key, _, .flags = RECORD_REQUIRED | RECORD_SECRET, .doc = "The secret half of the new key pair.")
 RECORD_DECLARE (link_rekey, LINK_REKEY)
@@ -149,7 +161,8 @@ RECORD_DECLARE (link_rekey, LINK_REKEY)
 /*  Asks for the status: send an empty record. The reply is a complete one. */
 #define LINK_STATUS(F)                                                                                 \
     F (STRINGS, endpoints, _, .max = 64, .doc = "The bound endpoints, with their port numbers.")       \
-    F (UINT,    peers,     _, .doc = "The number of connected peers.")
+    F (UINT,    peers,     _, .doc = "The number of connected peers.")                              \
+    F (STRING,  local,     _, .since = 2, .max = 255, .doc = "The endpoint for tasks of this machine; empty: none.")
 RECORD_DECLARE (link_status, LINK_STATUS)
 
 /*  ---- messages between links --------------------------------------------- */
@@ -171,7 +184,9 @@ RECORD_DECLARE (link_status, LINK_STATUS)
     F (UINT,   channel,     _, .since = 2, .max = 2, .doc = "This connection is a channel: 1 for files, 2 for logs.") \
     F (UINT,   flows,       _, .since = 2, .doc = "From the caller of a lane: a number by which further flows name this connection. The answer repeats it. 0: no flows.") \
     F (BOOL,   far,         _, .since = 2, .doc = "The caller has found that the connection crosses a distance.") \
-    F (UINT,   threads,     _, .since = 2, .max = 65535, .doc = "How many threads of the sender encrypt for this link.")
+    F (UINT,   threads,     _, .since = 2, .max = 65535, .doc = "How many threads of the sender encrypt for this link.") \
+    F (BOOL,   follows_keys, _, .since = 2, .doc = "The sender can follow a peer that replaces its key.") \
+    F (KEY,    next_credential, _, .since = 2, .doc = "The key with which the sender is about to authenticate; zero: it keeps its key.")
 RECORD_DECLARE (link_hello, LINK_HELLO)
 
 #define LINK_REFUSAL(F)                                                                                \

@@ -82,7 +82,9 @@ static attempt_t open_socket (link_t *self, const dial_t *dial, way_t *way, cons
     void *zmq = runtime_zmq (context_runtime (self->ctx));
     link_profile_t profile = self->profile;
     profile.flow = way->flow;
-    if (link_socket_client (&way->socket, zmq, &profile, &dial->peer->key, NULL) == -1 ||
+    const record_key_t *server =
+        way->flow ? &dial->connection->credential : &dial->credentials.items[way->candidate];
+    if (link_socket_client (&way->socket, zmq, &profile, server, NULL) == -1 ||
         zmq_connect (way->socket.socket, address) == -1) {
         const char *reason = zmq_strerror (errno);
         link_socket_close (&way->socket);

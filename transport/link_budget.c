@@ -108,6 +108,12 @@ void link_budget_forget_socket (link_budget_t *self, int fd, const uint64_t *rou
         link_budget_forget (self, fd);
 }
 
+void link_budget_forget_all (link_budget_t *self, const uint64_t *rounds)
+{
+    for (size_t fd = 0; fd < self->by_fd.count; fd++)
+        link_budget_forget_socket (self, (int)fd, rounds);
+}
+
 /*  A part is a MESSAGE command of CurveZMQ: its name (8 bytes), a nonce (8), the box's
     authentication (16), flags (1), the data. Its frame's header has 2 bytes, or 9 (RFC 23, 26). */
 size_t link_budget_wire_size (size_t part)

@@ -35,6 +35,8 @@ void link_budget_share (link_budget_t *self, int fd, int first);
 void link_budget_forget (link_budget_t *self, int fd);
 /*  The same, unless the descriptor belongs to a connection of another socket by now. */
 void link_budget_forget_socket (link_budget_t *self, int fd, const uint64_t *rounds);
+/*  Forgets all connections of a socket. */
+void link_budget_forget_all (link_budget_t *self, const uint64_t *rounds);
 
 /*  Bytes that a part of that size takes on the wire. */
 size_t link_budget_wire_size (size_t part);

@@ -134,6 +134,8 @@ void connection_send_hello (link_t *self, peer_t *peer, connection_t *connection
         .flows = connection->flows.id,
         .far = connection->flows.far,
         .threads = link_socket_threads (&self->profile),
+        .follows_keys = true,
+        .next_credential = connection->local ? (record_key_t){{0}} : self->rekey.key.public_key,
     };
     int rc = connection_send_record (self, peer, connection, &link_hello_record, &hello);
     connection->service_sent = rc == 0 && hello.service;

@@ -44,6 +44,7 @@ static void use_winner (link_t *self, dial_t *dial, const way_t *winner)
     dial->way = winner->name;
     dial->won_ns = context_now (self->ctx);
     connection->fd = socket->fd;
+    connection->credential = dial->credentials.items[winner->candidate];
     connection->watch = (connection_watch_t){.small_segments = dial->small_segments};
     snprintf (connection->address, sizeof connection->address, "%s",
               *dial->way.address ? dial->way.address : dial->way.endpoint);
@@ -160,6 +161,31 @@ void dial_again (link_t *self, peer_t *peer)
     race_start (self, dial, dial->agains++ < AGAIN_MAX ? AGAIN_MS : AGAIN_LATER_MS);
 }
 
+void dial_renew (link_t *self, dial_t *dial)
+{
+    if (dial->socket.socket) /* nothing more may leave on it */
+        zmq_setsockopt (dial->socket.socket, ZMQ_LINGER, &(int){0}, sizeof (int));
+    race_stop (self, dial);
+    close_socket (self, dial);
+    dial->race.rounds = 0;
+    race_start (self, dial, 0);
+}
+
+void dial_follow_credentials (link_t *self, dial_t *dial)
+{
+    const keyring_entry_t *entry = &dial->peer->entry;
+    credentials_t credentials = keyring_entry_credentials (entry);
+    if (credentials.count == dial->credentials.count &&
+        !memcmp (credentials.items, dial->credentials.items, sizeof credentials.items))
+        return;
+    race_stop (self, dial); /* its attempts use the former list */
+    dial->credentials = credentials;
+    if (!dial->socket.socket || !keyring_entry_accepts (entry, &dial->connection->credential))
+        dial_renew (self, dial);
+    else if (dial->stalled)
+        race_start (self, dial, 0);
+}
+
 bool dial_read_events (link_t *self, peer_t *peer, link_event_t *ret_end)
 {
     (void)self;
@@ -261,6 +287,7 @@ static dial_t *upsert_dial (link_t *self, peer_t *peer)
         peer->dial->peer = peer;
         peer->dial->connection = &peer->out;
         peer->dial->socket.fd = -1;
+        peer->dial->credentials = keyring_entry_credentials (&peer->entry);
         peer->dial->next = self->dialled;
         self->dialled = peer;
     }

@@ -106,5 +106,9 @@ poll_fn dial_attempt_events; /* for link_attempt.c */
 /*  Dials anew beside a connection that makes no progress, or stops that. */
 void dial_stalled (link_t *self, dial_t *dial, const char *reason);
 void dial_recovered (link_t *self, dial_t *dial);
+/*  Closes the connection, and opens another one at once. */
+void dial_renew (link_t *self, dial_t *dial);
+/*  Follows a change of the peer's entry in the keyring. */
+void dial_follow_credentials (link_t *self, dial_t *dial);
 /*  Handles deadlines and reports. Call it every STALL_STEP_MS. */
 void dial_tick (link_t *self, dial_t *dial);

@@ -118,13 +118,23 @@ void failures_log_rejection (link_t *self, dial_t *dial, const way_name_t *way)
     if (!dial->rejected_ns)
         dial->rejected_ns = now;
     bool has_accepted = *dial->way.endpoint;
-    if (!has_accepted && now - dial->rejected_ns < MS_TO_NS (NEWCOMER_MS))
+    int64_t new_ns = has_accepted ? self->rekey.switched_ns : dial->rejected_ns;
+    if (new_ns && now - new_ns < MS_TO_NS (NEWCOMER_MS))
         return;
     uint64_t times = log_repeat_due (&dial->rejected, now);
-    if (times)
-        log_warning (context_log (self->ctx),
-                     "a peer rejects the key of this node: check that this node belongs to the "
-                     "cluster and was not removed",
-                     LOG_PEER (dial->peer), LOG_TEXT ("address", way->endpoint),
-                     LOG_UINT ("times", times));
+    if (!times)
+        return;
+    char key[65], advice[300] = "", text[400];
+    key_to_hex (&self->key.public_key, key);
+    if (self->config->rekeyed && dial->peer->entry.role == ROLE_MASTER)
+        snprintf (advice, sizeof advice,
+                  ". If the key was replaced since this directory was copied, or the masters were "
+                  "restored from an older backup, run: nexus worker rotate %.63s --key %s",
+                  self->config->name, key);
+    snprintf (text, sizeof text,
+              "a peer rejects the key of this node: check that this node belongs to the cluster and "
+              "was not removed%s",
+              advice);
+    log_warning (context_log (self->ctx), text, LOG_PEER (dial->peer),
+                 LOG_TEXT ("address", way->endpoint), LOG_UINT ("times", times));
 }

@@ -12,6 +12,7 @@
     - link_channels.c: the connections for files and logs
     - the files of link_flows.h: further flows of a connection
     - link_accept.c: connections that peers open
+    - link_keys.c: follows the keyring, and replaces this node's key
     - link_duplicates.c: rejects the second process with one key
     - link_deliver.c: how frames become messages
     - link_receive.c: reads the sockets, and handles the link's own records
@@ -100,6 +101,9 @@ typedef struct {
     bool service_sent;         /* the last hello on it had this process's service number */
     uint8_t route[ROUTE_SIZE]; /* of the ROUTER, if the peer opened it */
     int fd;                    /* -1: unknown */
+    record_key_t credential;   /* with which the peer has authenticated */
+    bool local;                /* it was accepted at config->local_endpoint */
+    bool owes_answer;          /* to the announcement of this node's next key */
     char address[256];
     uint64_t window;             /* bytes that may be in flight to the peer */
     uint64_t sent, acknowledged; /* cost of frames to the peer */
@@ -138,6 +142,7 @@ typedef struct {
     endpoints_t given;
 
     /* link_dial.c */
+    credentials_t credentials; /* of the peer; each way tries them in this order */
     way_name_t way;   /* of the connection, or the last one that led to the peer */
     int64_t hello_us; /* from our hello to that of the peer */
     int64_t won_ns;   /* when its handshake ended */
@@ -216,6 +221,12 @@ struct link_peer {
     /* link_flows.c */
     size_t flows_learned; /* by earlier connections; 0: nothing */
 
+    /* link_keys.c */
+    bool follows_keys; /* as in its hello */
+
+    /* link_deliver.c */
+    bool pins_key; /* see config->pinning_kind */
+
     /* link_service.c */
     bool accepts_us; /* this peer has accepted this process */
 
@@ -269,8 +280,17 @@ struct link_state {
     peer_t *peers;
     peer_t unknown; /* stands for connections whose peer is not known */
     size_t up_count;
-    uint64_t generation; /* of the keyring, when all peers were checked */
     subscribers_t subscribers;
+
+    /* link_keys.c */
+    keypair_t key;       /* with which this node authenticates */
+    uint64_t generation; /* of the keyring, when all peers were checked */
+    struct {
+        message_t *request; /* retained while its key is announced; else NULL */
+        keypair_t key;
+        int64_t until_ms;
+        int64_t switched_ns; /* when the last one was done; 0: never */
+    } rekey;
 
     /* link_connection.c */
     buffer_t frame;
@@ -297,7 +317,7 @@ struct link_state {
 
     /* link_accept.c */
     link_socket_t server;
-    char bound[ENDPOINTS_MAX][256];
+    char bound[ENDPOINTS_MAX + 1][256]; /* config->endpoints, then the local one */
     size_t bound_count;
     size_t connections;
     link_anonymous_t *anonymous;
@@ -460,6 +480,10 @@ peer_t *channel_of_route (peer_t *peer, const uint8_t route[ROUTE_SIZE]);
 /*  Binds the endpoints of the configuration. */
 int accept_start (link_t *self, nexus_error_t *error);
 void accept_stop (link_t *self);
+/*  Ends all accepted connections, and serves the same ports with self->key. */
+int accept_renew (link_t *self, nexus_error_t *error);
+/*  Returns whether a connection was accepted at config->local_endpoint. */
+bool accept_is_local (const link_t *self, int fd);
 /*  Reads which connections peers have opened and closed. */
 void accept_read_events (link_t *self);
 /*  The same, up to the start of this connection. Its descriptor may have belonged to one whose end was
@@ -467,6 +491,22 @@ void accept_read_events (link_t *self);
 void accept_catch_up (link_t *self, int fd);
 /*  Counts a connection as one of an unknown peer. If there are too many, one of them ends. */
 void accept_count_anonymous (link_t *self, int fd);
+
+/*  ---- link_keys.c ---------------------------------------------------------- */
+
+void keys_start (link_t *self);
+void keys_stop (link_t *self);
+/*  Disconnects a peer that is not permitted any more. */
+void keys_cut_off (link_t *self, peer_t *peer);
+/*  Does that, and ends the connections of retired credentials, if the keyring has changed. */
+void keys_check (link_t *self);
+/*  Handles what a hello says about keys. */
+void keys_read_hello (link_t *self, peer_t *peer, connection_t *connection,
+                      const link_hello_t *hello);
+/*  Handles a link_rekey. */
+void keys_rekey (link_t *self, const message_t *request);
+/*  Completes it when the peers have answered. Call it at the end of each turn. */
+void keys_step (link_t *self);
 
 /*  ---- link_duplicates.c ---------------------------------------------------- */
 

@@ -316,6 +316,12 @@ bool race_read_events (link_t *self, dial_t *dial, way_t *way, way_t *ret_winner
         win (self, dial, way, ret_winner);
         return true;
     }
+    if (attempt.end == ATTEMPT_STRANGER && way->candidate + 1 < dial->credentials.count) {
+        /*  The peer may not have switched yet. A worse way must not win for that reason. */
+        attempt_close (self, way);
+        way->candidate++;
+        attempt = attempt_start (self, dial, way);
+    }
     size_t index = (size_t)(way - dial->race.ways.items);
     way_name_t name = way->name;
     if (way->state == WAY_HANDSHAKE && attempt.end != ATTEMPT_REJECTED)

@@ -2,6 +2,7 @@
     sender. No memory is allocated for a message before that. */
 #include "transport/link_flows.h"
 #include "transport/origin.h"
+#include "transport/zap.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -259,6 +260,7 @@ static void open_connection (link_t *self, peer_t *peer, connection_t *connectio
     service_note_known (self, peer, hello->known);
     snprintf (peer->name, sizeof peer->name, "%s", hello->name ? hello->name : "");
     peer->offers_channels = hello->channels && peer->entry.role == ROLE_MASTER;
+    keys_read_hello (self, peer, connection, hello);
     channel_watch (self, peer, connection->fd);
     connection->flows.threads = (size_t)hello->threads;
     if (hello->flows != connection->flows.id)
@@ -271,13 +273,20 @@ static void open_connection (link_t *self, peer_t *peer, connection_t *connectio
     peer_update (self, peer);
 }
 
+static void repeat_hello (link_t *self, peer_t *peer, connection_t *connection,
+                          const link_hello_t *hello)
+{
+    keys_read_hello (self, peer, connection, hello); /* before the answer confirms it */
+    duplicate_hello_repeated (self, peer, connection, hello);
+}
+
 /*  ---- connections that peers have opened ---------------------------------------------- */
 
-/*  Reads the key that ZAP has attached to the connection. */
-static int authenticated_key (zmq_msg_t *head, record_key_t *key)
+/*  Reads the keys that ZAP has attached to the connection. */
+static int authenticated_user (zmq_msg_t *head, zap_user_t *ret_user)
 {
-    const char *user = zmq_msg_gets (head, "User-Id");
-    return user ? key_from_hex (key, user) : -1;
+    const char *text = zmq_msg_gets (head, "User-Id");
+    return text ? zap_read_user (text, ret_user) : -1;
 }
 
 static int descriptor_of (zmq_msg_t *head)
@@ -293,6 +302,9 @@ static connection_t connection_of (zmq_msg_t *route, zmq_msg_t *head)
     connection_t connection = {.fd = descriptor_of (head)};
     const char *address = zmq_msg_gets (head, "Peer-Address");
     origin_t origin;
+    zap_user_t user;
+    if (authenticated_user (head, &user) == 0)
+        connection.credential = user.credential;
     memcpy (connection.route, zmq_msg_data (route), ROUTE_SIZE);
     if (address && origin_of_host (address, &origin))
         origin_host (&origin, connection.address);
@@ -311,6 +323,7 @@ static void accept_hello (link_t *self, peer_t *peer, connection_t *connection,
         accept_count_anonymous (self, in->fd);
     connection_end_bundle (in);
     *in = *connection;
+    in->local = accept_is_local (self, in->fd);
     if (self->config->data && peer->entry.role != ROLE_JOINER)
         in->flows = (flows_offer_t){.id = hello->flows, .far = hello->far};
     if (peer->entry.role != ROLE_JOINER) {
@@ -356,7 +369,7 @@ static void server_hello (link_t *self, peer_t *peer, parts_t *parts, bool curre
         if (hello.version) /* so that the peer can log the versions, too */
             connection_send_hello (self, peer, &connection, HELLO_FIRST);
     } else if (current)
-        duplicate_hello_repeated (self, peer, &peer->in, &hello);
+        repeat_hello (self, peer, &peer->in, &hello);
     else if (!hello.channel)
         accept_hello (self, peer, &connection, &hello);
     else
@@ -418,7 +431,7 @@ static void server_frame (link_t *self, peer_t *peer, parts_t *parts)
 
 static void server_message (link_t *self, parts_t *parts)
 {
-    record_key_t key;
+    zap_user_t user;
     zmq_msg_t *route = &parts->parts[0], *head = &parts->parts[1];
     if (parts->count >= 2)
         link_budget_taken (self->budget, descriptor_of (head), parts->wire_size);
@@ -426,13 +439,13 @@ static void server_message (link_t *self, parts_t *parts)
         link_drop (self, NULL, DROP_MALFORMED, "wrong number of frames");
         return;
     }
-    if (authenticated_key (head, &key) == -1) {
+    if (authenticated_user (head, &user) == -1) {
         link_drop (self, NULL, DROP_UNAUTHENTICATED, "");
         return;
     }
-    peer_t *peer = peer_find_or_add (self, &key);
-    if (!peer) {
-        link_drop (self, peer_find (self, &key), DROP_REVOKED, "");
+    peer_t *peer = peer_find_or_add (self, &user.node);
+    if (!peer || !keyring_entry_accepts (&peer->entry, &user.credential)) {
+        link_drop (self, peer_find (self, &user.node), DROP_REVOKED, "");
         return;
     }
     /*  The ids that a ROUTER makes start with a zero byte. */
@@ -476,10 +489,16 @@ void receive_server_events (void *state, context_t *ctx, void *socket, int fd, s
 
 /*  ---- connections that this node has opened -------------------------------------------- */
 
+static bool is_dialled_key_permitted (link_t *self, peer_t *peer)
+{
+    return peer_is_permitted (self, peer) &&
+           keyring_entry_accepts (&peer->entry, &peer->out.credential);
+}
+
 static void client_hello (link_t *self, peer_t *peer, const link_hello_t *hello)
 {
     if (peer->out.open)
-        duplicate_hello_repeated (self, peer, &peer->out, hello);
+        repeat_hello (self, peer, &peer->out, hello);
     else if (accepts (self, peer, &peer->out, hello)) {
         open_connection (self, peer, &peer->out, hello);
         dial_hello_received (self, peer);
@@ -511,7 +530,7 @@ static void client_message (link_t *self, peer_t *peer, parts_t *parts)
     link_envelope_t envelope;
     zmq_msg_t *head = &parts->parts[0], *bulk = parts->count == 2 ? &parts->parts[1] : NULL;
     frame_kind_t kind = classify (head, bulk, &envelope);
-    if (!peer_is_permitted (self, peer))
+    if (!is_dialled_key_permitted (self, peer))
         link_drop (self, peer, DROP_REVOKED, "");
     else if (parts->excess)
         link_drop (self, peer, DROP_MALFORMED, "wrong number of frames");
@@ -581,7 +600,7 @@ static void flow_message (link_t *self, bundle_t *bundle, size_t slot, parts_t *
     const link_flow_t *flow = &bundle->slots[slot];
     zmq_msg_t *head = &parts->parts[0], *bulk = parts->count == 2 ? &parts->parts[1] : NULL;
     flow_open_t open;
-    if (!peer_is_permitted (self, bundle->peer))
+    if (!is_dialled_key_permitted (self, bundle->peer))
         link_drop (self, bundle->peer, DROP_REVOKED, "");
     else if (flow->open && !parts->excess)
         read_flow_piece (self, bundle->peer, bundle->connection, slot, head, bulk);

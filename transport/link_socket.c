@@ -7,6 +7,7 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/socket.h>
 #include <zmq.h>
 
 /*  A draft option that every libzmq since 4.3 honours by number: without it a
@@ -35,13 +36,18 @@ static uint64_t thread_of_flow (const link_profile_t *profile, const record_key_
     return threads & -threads;
 }
 
+static bool set_key (void *socket, const keypair_t *key)
+{
+    return zmq_setsockopt (socket, ZMQ_CURVE_SECRETKEY, key->secret_key.bytes, 32) == 0 &&
+           zmq_setsockopt (socket, ZMQ_CURVE_PUBLICKEY, key->public_key.bytes, 32) == 0;
+}
+
 static bool set_common (void *socket, const link_profile_t *profile, uint64_t affinity)
 {
     /*  For each frame, CURVE allocates twice its size to send it, and once to receive it. */
     if (profile->data)
         memory_keep_freed ();
-    return zmq_setsockopt (socket, ZMQ_CURVE_SECRETKEY, profile->key->secret_key.bytes, 32) == 0 &&
-           zmq_setsockopt (socket, ZMQ_CURVE_PUBLICKEY, profile->key->public_key.bytes, 32) == 0 &&
+    return set_key (socket, profile->key) &&
            /*  Before any handshake a header of 9 bytes could claim 4 GiB. */
            zmq_setsockopt (socket, ZMQ_MAXMSGSIZE, &profile->frame_max, sizeof (int64_t)) == 0 &&
            zmq_setsockopt (socket, ZMQ_AFFINITY, &affinity, sizeof affinity) == 0 &&
@@ -149,6 +155,16 @@ int link_socket_server (link_socket_t *self, void *zmq, const link_profile_t *pr
     return 0;
 }
 
+/*  libzmq copies the options of the socket for each endpoint, when it binds that. */
+int link_socket_bind (link_socket_t *self, const char *endpoint, const keypair_t *key, int listener)
+{
+    /*  A door connects for many peers at once, and libzmq's default is 100. */
+    if (!set_int (self->socket, ZMQ_BACKLOG, SOMAXCONN) || !set_key (self->socket, key) ||
+        !set_int (self->socket, ZMQ_USE_FD, listener))
+        return -1;
+    return zmq_bind (self->socket, endpoint);
+}
+
 int link_socket_client (link_socket_t *self, void *zmq, const link_profile_t *profile,
                         const record_key_t *server, nexus_error_t *error)
 {
@@ -171,6 +187,7 @@ void link_socket_close (link_socket_t *self)
     if (self->socket)
         zmq_close (self->socket);
     event_order_destroy (&self->order);
+    array_free (&self->listeners);
     *self = (link_socket_t){.fd = -1};
 }
 
@@ -243,12 +260,15 @@ bool link_socket_event (link_socket_t *self, link_event_t *ret_event, int *ret_v
 {
     uint16_t event = 0;
     int32_t value = 0;
-    while (read_event (self, &event, &value))
+    while (read_event (self, &event, &value)) {
+        if (event == ZMQ_EVENT_LISTENING)
+            *array_add (&self->listeners) = value;
         if (passes (self->order, event, value)) {
             *ret_event = translate (event);
             *ret_value = value;
             return true;
         }
+    }
     return false;
 }
 

@@ -6,6 +6,7 @@
 */
 #pragma once
 
+#include "runtime/array.h"
 #include "transport/event_order.h"
 #include "transport/identity.h"
 
@@ -28,6 +29,7 @@ typedef struct {
     uint64_t rounds;      /* how often it was read until nothing was left */
     int fd;               /* a client's: of its connection; -1: none yet */
     event_order_t *order; /* of a server with several I/O threads; else NULL */
+    ARRAY (int) listeners; /* of a server, in the order of binding, once its events were read */
 } link_socket_t;
 
 /*  A ROUTER that takes only CURVE connections that ZAP lets in. libzmq gives each to the I/O thread
@@ -35,6 +37,10 @@ typedef struct {
     evenly only if they come one after another. */
 int link_socket_server (link_socket_t *self, void *zmq, const link_profile_t *profile,
                         nexus_error_t *error);
+/*  Binds a server with this key. With a listener other than -1, it takes over that descriptor instead
+    of opening the port. Returns -1 with errno on failure. */
+int link_socket_bind (link_socket_t *self, const char *endpoint, const keypair_t *key,
+                      int listener);
 /*  A DEALER for one connection to the node of that key; it never reconnects: its
     owner opens another one, to an address that was looked up again. Consecutive flows to a node
     get consecutive I/O threads. */

@@ -30,6 +30,7 @@ typedef struct {
     /*  For link_attempt.c. */
     uint64_t query; /* a request to the resolver or the connector; 0: none */
     link_socket_t socket;
+    size_t candidate; /* which credential of the peer it tries */
     unsigned flow; /* the slot of a further flow; else 0 */
 } way_t;
 

@@ -14,6 +14,7 @@
 #define ENDPOINT  "inproc://zeromq.zap.01"
 #define TEXT_MAX  255 /* maximum size of an address, a domain or a request ID */
 #define BATCH_MAX 256
+#define KEY_DIGITS 64
 
 /*  The frames of a request, starting with the ROUTER's routing ID. */
 enum {
@@ -136,11 +137,12 @@ static status_t judge (zap_t *self, context_t *ctx, size_t count, keyring_entry_
     record_key_t key;
     memcpy (key.bytes, f[CREDENTIALS].data, sizeof key.bytes);
     bool known = frame_is (&f[MECHANISM], "CURVE") && f[CREDENTIALS].size == sizeof key.bytes &&
-                 keyring_find (self->config->keyring, (const char *)f[DOMAIN].data, &key,
-                               NS_TO_MS (context_now (ctx)), ret_entry);
+                 keyring_authenticate (self->config->keyring, (const char *)f[DOMAIN].data, &key,
+                                       NS_TO_MS (context_now (ctx)), ret_entry);
     /*  All ranks of a site may have one address. The flows of some must not keep the others out. */
-    uint64_t sender = known && frame_is (&f[DOMAIN], "lane") ? hash (key.bytes, sizeof key.bytes)
-                                                             : hash_address (&f[ADDRESS]);
+    uint64_t sender = known && frame_is (&f[DOMAIN], "lane")
+                          ? hash (ret_entry->key.bytes, sizeof ret_entry->key.bytes)
+                          : hash_address (&f[ADDRESS]);
     if (!take_token (self, sender, context_now (ctx)))
         return THROTTLED;
     return known ? GRANTED : REFUSED;
@@ -166,6 +168,28 @@ static void answer (zap_t *self, status_t status, const char *user)
     reply_part (self, NULL, 0, false);
 }
 
+static void write_user (const record_key_t *node, const frame_t *credentials,
+                        char text[2 * KEY_DIGITS + 1])
+{
+    record_key_t credential;
+    memcpy (credential.bytes, credentials->data, sizeof credential.bytes);
+    key_to_hex (node, text);
+    if (!record_key_equal (node, &credential))
+        key_to_hex (&credential, text + KEY_DIGITS);
+}
+
+int zap_read_user (const char *text, zap_user_t *ret_user)
+{
+    char node[KEY_DIGITS + 1] = "";
+    if (strlen (text) < KEY_DIGITS)
+        return -1;
+    memcpy (node, text, KEY_DIGITS);
+    if (key_from_hex (&ret_user->node, node) == -1)
+        return -1;
+    ret_user->credential = ret_user->node;
+    return text[KEY_DIGITS] ? key_from_hex (&ret_user->credential, text + KEY_DIGITS) : 0;
+}
+
 static void ready (void *state, context_t *ctx, void *socket, int fd, short events)
 {
     (void)socket, (void)fd, (void)events;
@@ -180,9 +204,9 @@ static void ready (void *state, context_t *ctx, void *socket, int fd, short even
         bool answerable = count > REQUEST_ID && self->frames[ROUTE].size <= TEXT_MAX &&
                           self->frames[DELIMITER].size == 0 &&
                           self->frames[REQUEST_ID].size <= TEXT_MAX;
-        char user[65] = "";
+        char user[2 * KEY_DIGITS + 1] = "";
         if (status == GRANTED)
-            key_to_hex (&entry.key, user);
+            write_user (&entry.key, &self->frames[CREDENTIALS], user);
         if (answerable)
             answer (self, status, user);
     }
