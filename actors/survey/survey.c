@@ -5,6 +5,7 @@
 #include "actors/survey/path_poll.h"
 #include "actors/survey/round_trips.h"
 #include "actors/survey/site_metrics.h"
+#include "actors/survey/transfers.h"
 
 #define TABLES (1U << LEDGER_WORKERS | 1U << LEDGER_MASTERS | SITE_MAP_TABLES)
 
@@ -17,6 +18,7 @@ typedef struct {
     bool stale; /* the ledger has changed since nodes was read */
     routes_t routes;
     path_poll_t poll;
+    transfers_t transfers;
     bool has_news;     /* routes and nodes may differ */
     uint64_t proposal; /* of measure_sites; 0: none is open */
     uint64_t proposed; /* log index of the last one */
@@ -71,7 +73,8 @@ static void take_reply (survey_t *self, const context_t *ctx, const message_t *r
         self->proposal = 0;
         self->proposed = proposed ? proposed->index : 0;
         self->stale = true;
-    } else if (!path_poll_take_reply (&self->poll, reply, &self->nodes, &self->routes))
+    } else if (!transfers_take_reply (&self->transfers, reply) &&
+               !path_poll_take_reply (&self->poll, reply, &self->nodes, &self->routes))
         round_trips_take_reply (&self->routes, ctx, reply);
 }
 
@@ -83,7 +86,10 @@ static void survey_receive (void *state, context_t *ctx, const message_t *messag
         take_reply (self, ctx, message);
     else if (message->role == ROLE_LOCAL && message_body (message, ledger_changed))
         self->stale = true;
-    else if (message->role == ROLE_LOCAL && leadership && leadership->leading != self->leading) {
+    else if (message->role == ROLE_LOCAL && message_body (message, site_traffic)) {
+        transfers_take (&self->transfers, message->body, &self->nodes, &self->routes);
+        self->has_news = true;
+    } else if (message->role == ROLE_LOCAL && leadership && leadership->leading != self->leading) {
         self->leading = leadership->leading;
         self->stale = true;
         forget (self);
@@ -98,8 +104,12 @@ static void survey_timer (void *state, context_t *ctx, uint64_t timer, uint64_t 
     tables_txn_t *txn = tables_begin (self->tables, false, &error);
     if (!txn || (self->stale && follow_ledger (self, ctx, txn, &error)))
         context_fail (ctx, &error);
-    else if (self->leading && ledger_number (txn, LEDGER_CLUSTER_VERSION) >= CLUSTER_VERSION)
-        lead (self, ctx, txn);
+    else if (ledger_number (txn, LEDGER_CLUSTER_VERSION) >= CLUSTER_VERSION) {
+        /*  A former leader still has charges. */
+        transfers_charge (&self->transfers, ctx, ledger_number (txn, LEDGER_APPLIED));
+        if (self->leading)
+            lead (self, ctx, txn);
+    }
     tables_abort (&txn);
     context_after (ctx, MS_TO_NS (TICK_MS), 0);
 }
@@ -123,6 +133,7 @@ static void survey_stop (void *state, context_t *ctx)
     (void)ctx;
     survey_t *self = state;
     forget (self);
+    transfers_clear (&self->transfers);
     arena_reset (&self->nodes.arena);
 }
 
