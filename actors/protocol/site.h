@@ -22,7 +22,8 @@ enum {
 
 #define MASTER_TRIP(F) \
     F (STRING, master, _, .max = 63, .doc = "Name of the master.") \
-    F (UINT, round_trip_us, _, .unit = "us", .doc = "Between it and the nearest worker of the site.")
+    F (UINT, round_trip_us, _, .unit = "us", .doc = "Between it and a worker of the site.") \
+    F (STRING, site, _, .max = 63, .doc = "The master's own site.")
 RECORD_DECLARE (master_trip, MASTER_TRIP)
 
 /*  A row of LEDGER_SITES. A site without prices and measurements has none. */

@@ -58,6 +58,17 @@ static void estimate (const site_t *from, const site_t *to, site_path_t *path)
         }
 }
 
+/*  A site that has only masters is as far from another site as the nearest of them. */
+static void reach_masters (const site_t *from, const char *to, site_path_t *path)
+{
+    for (size_t i = 0; i < from->trips.count; i++) {
+        const master_trip_t *trip = &from->trips.items[i];
+        if (trip->site && strcmp (trip->site, to) == 0 &&
+            (!path->round_trip_us || trip->round_trip_us < path->round_trip_us))
+            path->round_trip_us = trip->round_trip_us;
+    }
+}
+
 site_path_t site_map_path (const site_map_t *self, const char *from, const char *to)
 {
     const site_path_t *row = site_map_find_path (self, from, to);
@@ -68,8 +79,15 @@ site_path_t site_map_path (const site_map_t *self, const char *from, const char 
         path.round_trip_us = back->round_trip_us;
     if (back && path.kind == PATH_NONE)
         path.kind = back->kind;
-    if (!path.round_trip_us && strcmp (from, to) != 0)
-        estimate (site_map_find (self, from), site_map_find (self, to), &path);
+    if (path.round_trip_us || strcmp (from, to) == 0)
+        return path;
+    const site_t *a = site_map_find (self, from), *b = site_map_find (self, to);
+    if (!a->trips.count)
+        reach_masters (b, from, &path);
+    else if (!b->trips.count)
+        reach_masters (a, to, &path);
+    else
+        estimate (a, b, &path);
     return path;
 }
 

@@ -29,7 +29,7 @@ const site_path_t *site_map_find_path (const site_map_t *self, const char *from,
 
 /*  Returns what is known of a path; its texts belong to the map or to the caller. The round trip is the
     same in both directions. If it was not measured between two sites, it is estimated through the
-    master with the lowest sum. Within a site it is never estimated: 0 also means a single worker. */
+    master with the lowest sum. A site without workers is as far as its nearest master. Within a site it is never estimated: 0 also means a single worker. */
 site_path_t site_map_path (const site_map_t *self, const char *from, const char *to);
 
 /*  Returns the round trip of a site to its nearest master; never NULL. 0 and "": unknown. */

@@ -182,12 +182,12 @@ static void compare_paths (const routes_t *self, const survey_nodes_t *nodes, me
     }
 }
 
-static uint64_t find_stored_trip (const site_t *row, const char *master)
+static master_trip_t find_stored_trip (const site_t *row, const char *master)
 {
     for (size_t i = 0; i < row->trips.count; i++)
         if (strcmp (row->trips.items[i].master, master) == 0)
-            return row->trips.items[i].round_trip_us;
-    return 0;
+            return row->trips.items[i];
+    return (master_trip_t){.master = master};
 }
 
 static void compare_trips (const routes_t *self, const survey_nodes_t *nodes, const char *name,
@@ -199,12 +199,13 @@ static void compare_trips (const routes_t *self, const survey_nodes_t *nodes, co
     bool changed = false;
     for (size_t i = 0; i < nodes->master_count && count < TRIPS_MAX; i++) {
         const char *master = nodes->masters[i].name;
-        uint64_t stored = find_stored_trip (row, master);
+        const master_trip_t stored = find_stored_trip (row, master);
         uint64_t found =
             search (self, name, true, master, &at) ? self->list.items[at].round_trip_us : 0;
-        trips[count] = (master_trip_t){master, settle_round_trip (stored, found)};
-        changed |= trips[count].round_trip_us != stored;
-        count += trips[count].round_trip_us > 0;
+        trips[count] = (master_trip_t){master, settle_round_trip (stored.round_trip_us, found),
+                                       nodes->masters[i].site};
+        if (trips[count].round_trip_us)
+            changed |= !record_equal (&master_trip_record, &trips[count++], &stored);
     }
     if (!changed && count == row->trips.count)
         return;

@@ -144,28 +144,12 @@ static int list_sites (call_t *call, nodes_t *nodes, site_list_t *list)
 
 /*  ---- paths ---------------------------------------------------------------------------------- */
 
-/*  A site that has only masters is as far from another site as the nearest of them. */
-static void reach_masters (const site_map_t *map, const site_info_t *masters, const char *other,
-                           site_path_t *path)
-{
-    const site_t *site = site_map_find (map, other);
-    for (size_t i = 0; !masters->workers && i < masters->masters.count; i++)
-        for (size_t k = 0; k < site->trips.count; k++) {
-            const master_trip_t *trip = &site->trips.items[k];
-            if (strcmp (trip->master, masters->masters.items[i]) == 0 &&
-                (!path->round_trip_us || trip->round_trip_us < path->round_trip_us))
-                path->round_trip_us = trip->round_trip_us;
-        }
-}
-
 static void add_path (const site_map_t *map, const site_info_t *from, const site_info_t *to,
                       site_list_t *list)
 {
     if (!from || !to)
         return;
     site_path_t path = site_map_path (map, from->name, to->name);
-    reach_masters (map, from, to->name, &path);
-    reach_masters (map, to, from->name, &path);
     if (!site_path_is_empty (&path))
         list->paths.items[list->paths.count++] = path;
 }

@@ -12,11 +12,11 @@ from nexus._records import Response, quote, read_bytes, read_json, read_text
 from nexus.api import (ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Backup, CallerInfo,
                        CallerInfoRole, ClusterStatus, Enrolment, Entry, EventList, InviteResult,
                        JobDetail, JobInfo, JobLines, JobList, JobLogs, JobProfile, JobSpecLaunch,
-                       JobSpecPlacement, JobSpecPrefer, JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList,
-                       MasterJoinResult, MetricList, MissingChunks, NewApiToken, PluginAdmission,
-                       PluginKey, PluginList, RaftOverview, RotationList, SecretInfo, SecretList,
-                       SiteInfo, SiteList, TransferResult, Worker, WorkerList, WorkerPaths,
-                       WorkerStatus)
+                       JobSpecPlacement, JobSpecPrefer, JoinTokenEntry, KvList, KvWritten, Master,
+                       MasterInfoList, MasterJoinResult, MetricList, MissingChunks, NewApiToken,
+                       PluginAdmission, PluginKey, PluginList, RaftOverview, RotationList,
+                       SecretInfo, SecretList, SiteInfo, SiteList, TransferResult, Worker,
+                       WorkerList, WorkerPaths, WorkerStatus)
 
 T = TypeVar("T")
 

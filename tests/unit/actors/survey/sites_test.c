@@ -256,6 +256,7 @@ static void test_measures_without_jobs (void **state)
     assert_int_equal (read_path ("a", "b").round_trip_us, 30000);
     assert_int_equal (read_path ("b", "a").round_trip_us, 30000);
     assert_false (read_path ("a", "b").estimated);
+    assert_int_equal (read_path ("hq", "b").round_trip_us, 40000); /* hq has only a master */
 
     /*  Neither noise nor a new leader writes anything. A longer way does. */
     world.commands = 0;
