@@ -7,7 +7,7 @@
 
 const exit_code_t exit_codes[] = {
     {EXIT_JOB_SUCCEEDED, "The command succeeded. With a job's outcome: the job succeeded."},
-    {EXIT_JOB_FAILED, "The job failed."},
+    {EXIT_JOB_FAILED, "The job failed. `nexus drill`: something has not recovered."},
     {EXIT_JOB_NOT_PLACED, "The job was accepted, but did not start within `--timeout`."},
     {EXIT_JOB_CANCELLED, "The job was cancelled."},
     {EXIT_JOB_TIMED_OUT, "The job ran longer than its `max_runtime`."},

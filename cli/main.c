@@ -5,6 +5,7 @@
 #include "actors/node/program_dir.h"
 #include "cli/cluster_access.h"
 #include "cli/command.h"
+#include "cli/drill.h"
 #include "cli/help.h"
 #include "cli/site.h"
 #include "cli/suggest.h"
@@ -82,6 +83,9 @@ const command_t *const commands[] = {
     &command_worker_token,
     &command_site_list,
     &command_site_set,
+    &command_drill_cut,
+    &command_drill_show,
+    &command_drill_list,
     &command_master_list,
     &command_master_invite,
     &command_master_add,

@@ -90,6 +90,13 @@ static void tell_paths (const agent_t *self, context_t *ctx, const record_t *kin
         context_send (ctx, &paths, kind, body);
 }
 
+static void tell_drill (const agent_t *self, context_t *ctx, const record_t *kind, const void *body)
+{
+    address_t drill = address_local ("drill", 0);
+    if (self->args->tells_paths)
+        context_send (ctx, &drill, kind, body);
+}
+
 static const assignment_t *get_assignment (const agent_t *self)
 {
     return self->assignment ? self->assignment->body : NULL;
@@ -162,7 +169,7 @@ static bool send_report (agent_t *self, context_t *ctx)
                            .labels = args->labels,
                            .features = WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS |
                                        WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE |
-                                       WORKER_FEATURE_ROTATION,
+                                       WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS,
                            .load = args->load ? args->load () : 0};
     const gpu_states_t *gpus = self->gpus ? self->gpus->body : NULL;
     out.gpus.items = gpus ? gpus->gpus.items : NULL;
@@ -414,11 +421,16 @@ static void take_shard_profile (agent_t *self, context_t *ctx, const message_t *
     self->profiles.items[i].received_ns = context_now (ctx);
 }
 
-static void take_task_profile (agent_t *self, const message_t *message)
+static void take_task_profile (agent_t *self, context_t *ctx, const message_t *message)
 {
     client_t *client = find_or_add_client (self, message);
-    if (client)
-        retain (&client->profile, message);
+    if (!client)
+        return;
+    retain (&client->profile, message);
+    const exchange_profile_t *profile = message->body;
+    tell_drill (self, ctx, &exchange_profile_record,
+                &(exchange_profile_t){
+                    .job_id = client->job_id, .rank = client->rank, .stalled_ms = profile->stalled_ms});
 }
 
 static void reply_profiles (agent_t *self, context_t *ctx, const message_t *query)
@@ -459,6 +471,8 @@ static void take_assignment (agent_t *self, context_t *ctx, const message_t *mes
         return;
     retain (&self->assignment, message);
     tell_paths (self, ctx, &assignment_record,
+                &(assignment_t){.groups = {assignment->groups.items, assignment->groups.count}});
+    tell_drill (self, ctx, &assignment_record,
                 &(assignment_t){.groups = {assignment->groups.items, assignment->groups.count}});
     address_t torchrun = address_local ("torchrun", 0);
     if (self->args->tells_paths)
@@ -598,7 +612,7 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
         } else if (message_body (message, task_metrics))
             take_metrics (self, ctx, message);
         else if (message_body (message, exchange_profile))
-            take_task_profile (self, message);
+            take_task_profile (self, ctx, message);
         else if (message_body (message, memory_ask))
             offer_memory (self, ctx, message);
     } else if (message->role == ROLE_LOCAL) {

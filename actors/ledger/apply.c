@@ -1,5 +1,6 @@
 /*  apply - finds the function that applies a command */
 #include "actors/ledger/application.h"
+#include "actors/ledger/apply_drills.h"
 #include "actors/ledger/apply_sites.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/rotation.h"
@@ -46,6 +47,8 @@ static const struct {
     {&set_site_record, apply_set_site},
     {&measure_sites_record, apply_measure_sites},
     {&charge_traffic_record, apply_charge_traffic},
+    {&start_drill_record, apply_start_drill},
+    {&advance_drill_record, apply_advance_drill},
 };
 
 /*  The arenas have no limit: a limit that is reached halfway would leave half a change. The size of

@@ -3,6 +3,8 @@
 
 #include "actors/broker/broker.h"
 #include "actors/chunks/chunks.h"
+#include "actors/drills/drills.h"
+#include "actors/drills/participant.h"
 #include "actors/executor/logs.h"
 #include "actors/election/election.h"
 #include "actors/election/log_reader.h"
@@ -85,13 +87,15 @@ struct master_node {
     rotator_args_t rotator;
     survey_args_t survey;
     broker_args_t broker;
+    drills_args_t drills;
+    drill_participant_args_t drill;
     gateway_args_t gateway;
     plugins_args_t plugins;
     api_server_args_t api;
     chunks_args_t chunks, checkpoints;
     logs_args_t logs;
     const char *api_names[2]; /* host name for the API's certificate; NULL-terminated */
-    child_t services[24];
+    child_t services[26];
     supervisor_spec_t supervisor;
     child_t children[7];
     node_args_t node;
@@ -389,6 +393,8 @@ static void compose (master_node_t *self, size_t me)
         .unreachable_ms = (int64_t)config->unreachable_ms};
     self->scheduler = (scheduler_args_t){.tables = self->tables, .root = &self->root};
     self->broker = (broker_args_t){.tables = self->tables, .name = config->name};
+    self->drills = (drills_args_t){.tables = self->tables};
+    self->drill = (drill_participant_args_t){.tables = self->tables, .has_tunnels = true};
     self->prober = (prober_args_t){.tables = self->tables};
     self->survey = (survey_args_t){.tables = self->tables};
     self->rotator =
@@ -433,6 +439,8 @@ static void compose (master_node_t *self, size_t me)
         {.behaviour = &prober_behaviour, .name = "prober", .args = &self->prober},
         {.behaviour = &rotator_behaviour, .name = "rotator", .args = &self->rotator},
         {.behaviour = &survey_behaviour, .name = "survey", .args = &self->survey},
+        {.behaviour = &drill_participant_behaviour, .name = "drill", .args = &self->drill},
+        {.behaviour = &drills_behaviour, .name = "drills", .args = &self->drills},
         {.behaviour = &chunks_behaviour, .name = "chunks", .args = &self->chunks},
         {.behaviour = &chunks_behaviour, .name = "checkpoints", .args = &self->checkpoints},
         {.behaviour = &logs_behaviour, .name = "logs", .args = &self->logs},

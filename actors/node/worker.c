@@ -8,6 +8,7 @@
 #include "actors/aggregator/aggregator.h"
 #include "actors/chunks/task_files.h"
 #include "actors/collective/p2p/forwarder.h"
+#include "actors/drills/participant.h"
 #include "actors/executor/executor.h"
 #include "actors/executor/logs.h"
 #include "actors/executor/process.h"
@@ -87,8 +88,9 @@ struct worker_node {
     logs_args_t logs;
     task_files_args_t files;
     auditor_args_t auditor;
+    drill_participant_args_t drill;
     keys_args_t keys;
-    child_t service_children[24];
+    child_t service_children[25];
     node_args_t service_node;
 };
 
@@ -334,6 +336,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                .generate = generate_key,
                                .save = save_key,
                                .store = self};
+    self->drill = (drill_participant_args_t){.has_tunnels = self->lane_plan.count > 0};
     self->auditor = (auditor_args_t){.path = path_in (self, "audit"),
                                      .masters = self->masters.masters.items,
                                      .master_count = self->masters.masters.count};
@@ -369,6 +372,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         {.behaviour = &keys_behaviour, .name = "keys", .args = &self->keys, .thread = true},
         {.behaviour = &probe_behaviour, .name = "probe", .thread = true},
         {.behaviour = &torchrun_check_behaviour, .name = "torchrun", .thread = true},
+        {.behaviour = &drill_participant_behaviour, .name = "drill", .args = &self->drill},
         /*  The agent starts last, because the others must run when it sends the first orders. */
         {.behaviour = &agent_behaviour, .name = "agent", .args = &self->agent, .thread = true},
         {.behaviour = &gpus_behaviour, .name = "gpus", .args = &self->gpus, .thread = true},

@@ -8,6 +8,7 @@
 #include "actors/protocol/consensus.h"
 #include "actors/protocol/coordination.h"
 #include "actors/protocol/data.h"
+#include "actors/protocol/drill.h"
 #include "actors/protocol/kept.h"
 #include "actors/protocol/parcel.h"
 #include "actors/protocol/plugin.h"
@@ -138,6 +139,9 @@ static const catalog_entry_t entries[] = {
     {&rank_copies_record, MASTER},
     {&key_order_record, MASTER},
     {&key_state_record, WORKER},
+    {&drill_order_record, MASTER},
+    {&drill_ask_record, MASTER},
+    {&drill_observation_record, MASTER | WORKER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};
@@ -157,6 +161,7 @@ static const catalog_entry_t command_entries[] = {
     {&set_site_record, 0},            {&measure_sites_record, 0},    {&charge_traffic_record, 0},
     {&ask_rotation_record, 0},        {&offer_key_record, 0},        {&retire_key_record, 0},
     {&explain_rotation_record, 0},
+    {&start_drill_record, 0},         {&advance_drill_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

@@ -2,6 +2,7 @@
 #include "actors/protocol/ledger.h"
 
 #include "actors/protocol/anomaly.h"
+#include "actors/protocol/drill.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
 
@@ -35,6 +36,7 @@ const char *const ledger_table_names[LEDGER_TABLES] = {
     [LEDGER_COSTS] = "costs",
     [LEDGER_ANOMALIES] = "anomalies",
     [LEDGER_NETWORKS] = "networks",
+    [LEDGER_DRILLS] = "drills",
 };
 
 const record_t *ledger_table_record (ledger_table_t table)
@@ -58,6 +60,7 @@ const record_t *ledger_table_record (ledger_table_t table)
         [LEDGER_COSTS] = &job_cost_record,
         [LEDGER_ANOMALIES] = &finding_record,
         [LEDGER_NETWORKS] = &known_networks_record,
+        [LEDGER_DRILLS] = &drill_entry_record,
     };
     return records[table];
 }

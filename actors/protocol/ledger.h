@@ -29,6 +29,7 @@
         costs      job id                         job_cost
         anomalies  log index (8), number (4)      finding (anomaly.h)
         networks   public key                     known_networks
+        drills     0, number (4)                  drill_entry (drill.h)
 
     Sizes in bytes are in parentheses. Numbers are big endian, so that rows sort by them. Numbers in
     values have 8 bytes.
@@ -70,6 +71,7 @@ typedef enum {
     LEDGER_COSTS,
     LEDGER_ANOMALIES,
     LEDGER_NETWORKS,
+    LEDGER_DRILLS,
     LEDGER_TABLES
 } ledger_table_t;
 

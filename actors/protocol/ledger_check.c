@@ -1,6 +1,7 @@
 /*  ledger_check - checks that the ledger's tables agree with each other */
 #include "actors/protocol/ledger_check.h"
 
+#include "actors/protocol/drill.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
 
@@ -241,6 +242,18 @@ static int check_secret (void *context, slice_t key, slice_t value)
                : VIOLATION (self->error, "table secrets: a row has another key than its record");
 }
 
+static int check_drill (void *context, slice_t key, slice_t value)
+{
+    check_t *self = context;
+    drill_entry_t entry;
+    if (read_row (self, LEDGER_DRILLS, value, &entry))
+        return -1;
+    ledger_key_t expected = drill_key (entry.drill.id);
+    return slice_equal (key, ledger_slice (&expected))
+               ? 0
+               : VIOLATION (self->error, "table drills: a row has another key than its record");
+}
+
 static int check_site (void *context, slice_t key, slice_t value)
 {
     check_t *self = context;
@@ -364,6 +377,7 @@ static int check_nodes (check_t *self)
                    check_rows (self, LEDGER_PLUGINS, "", check_plugin) ||
                    check_rows (self, LEDGER_API_TOKENS, "", check_api_token) ||
                    check_rows (self, LEDGER_SECRETS, "", check_secret) ||
+                   check_rows (self, LEDGER_DRILLS, "", check_drill) ||
                    check_rows (self, LEDGER_SITES, "", check_site) ||
                    check_rows (self, LEDGER_SITE_PATHS, "", check_site_path) ||
                    check_rows (self, LEDGER_WORKERS, "", check_worker) ||

@@ -1,6 +1,7 @@
 /*  operations - the table of operations that a program or a user can call */
 #include "actors/gateway/api/operations.h"
 
+#include "actors/gateway/api/drills.h"
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/sites.h"
 #include "actors/protocol/api_paths.h"
@@ -82,6 +83,13 @@ const operation_t operations[] = {
       &site_query_record, &site_list_record, READS, "List the sites with their prices, and the round trips and rates between them" },
     { "setSite", "POST /api/v1/sites/{name}", "sites", API_OPERATOR, api_set_site,
       &site_request_record, &site_info_record, AT_SITES, "Change the given prices of a site" },
+
+    { "startDrill", "POST /api/v1/drills", "drills", API_ADMIN, api_start_drill,
+      &drill_request_record, &drill_record, CONTINUES, "Cut a site off from all others for a time. The cut begins 2 s later, and ends by itself" },
+    { "listDrills", "GET /api/v1/drills", "drills", API_VIEWER, api_list_drills,
+      NULL, &drill_list_record, READS, "List the last drills with their reports" },
+    { "getDrill", "GET /api/v1/drills/{drill_id}", "drills", API_VIEWER, api_get_drill,
+      &drill_query_record, &drill_record, READS, "Read the report of a drill, or wait for its next phase" },
 
     { "listMasters", "GET /api/v1/masters", "masters", API_VIEWER, api_list_masters,
       NULL, &master_info_list_record, READS, "List all masters: which ones vote, which one leads, which ones lag" },

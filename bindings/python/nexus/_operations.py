@@ -10,13 +10,13 @@ from typing import Any, TypeVar
 
 from nexus._records import Response, quote, read_bytes, read_json, read_text
 from nexus.api import (ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Backup, CallerInfo,
-                       CallerInfoRole, ClusterStatus, Enrolment, Entry, EventList, InviteResult,
-                       JobDetail, JobInfo, JobLines, JobList, JobLogs, JobProfile, JobSpecLaunch,
-                       JobSpecPlacement, JobSpecPrefer, JoinTokenEntry, KvList, KvWritten, Master,
-                       MasterInfoList, MasterJoinResult, MetricList, MissingChunks, NewApiToken,
-                       PluginAdmission, PluginKey, PluginList, RaftOverview, RotationList,
-                       SecretInfo, SecretList, SiteInfo, SiteList, TransferResult, Worker,
-                       WorkerList, WorkerPaths, WorkerStatus)
+                       CallerInfoRole, ClusterStatus, Drill, DrillList, Enrolment, Entry, EventList,
+                       InviteResult, JobDetail, JobInfo, JobLines, JobList, JobLogs, JobProfile,
+                       JobSpecLaunch, JobSpecPlacement, JobSpecPrefer, JoinTokenEntry, KvList,
+                       KvWritten, Master, MasterInfoList, MasterJoinResult, MetricList,
+                       MissingChunks, NewApiToken, PluginAdmission, PluginKey, PluginList,
+                       RaftOverview, RotationList, SecretInfo, SecretList, SiteInfo, SiteList,
+                       TransferResult, Worker, WorkerList, WorkerPaths, WorkerStatus)
 
 T = TypeVar("T")
 
@@ -355,6 +355,35 @@ class Operations:
         """
         return self._call(SiteInfo.read, "POST", f"/api/v1/sites/{quote(name)}",
                           price_hour=price_hour, price_gb=price_gb, clear=clear)
+
+    def start_drill(self, *, site: str, duration: int | str | None = None,
+                    timeout: int | str | None = None, force: bool | None = None) -> Drill:
+        """Cut a site off from all others for a time. The cut begins 2 s later, and ends by itself.
+
+        site: The site to cut off from all others.
+        duration: How long the cut lasts. Nothing can end it earlier. (ms)
+        timeout: How long to wait afterwards until all has recovered. (ms)
+        force: Cut even if no side has a majority of the masters.
+        """
+        return self._call(Drill.read, "POST", "/api/v1/drills", site=site, duration=duration,
+                          timeout=timeout, force=force)
+
+    def list_drills(self, *, stale: bool | None = None) -> DrillList:
+        """List the last drills with their reports.
+
+        stale: Answer with what this master has, even if other masters know more.
+        """
+        return self._call(DrillList.read, "GET", "/api/v1/drills", stale=stale)
+
+    def get_drill(self, drill_id: str, *, stale: bool | None = None,
+                  wait: int | str | None = None) -> Drill:
+        """Read the report of a drill, or wait for its next phase.
+
+        stale: Answer with what this master has, even if other masters know more.
+        wait: If the drill runs: how long to wait for its next phase. (ms)
+        """
+        return self._call(Drill.read, "GET", f"/api/v1/drills/{quote(drill_id)}", stale=stale,
+                          wait=wait)
 
     def list_masters(self, *, stale: bool | None = None) -> MasterInfoList:
         """List all masters: which ones vote, which one leads, which ones lag.
@@ -994,6 +1023,35 @@ class AsyncOperations:
         """
         return await self._call(SiteInfo.read, "POST", f"/api/v1/sites/{quote(name)}",
                                 price_hour=price_hour, price_gb=price_gb, clear=clear)
+
+    async def start_drill(self, *, site: str, duration: int | str | None = None,
+                          timeout: int | str | None = None, force: bool | None = None) -> Drill:
+        """Cut a site off from all others for a time. The cut begins 2 s later, and ends by itself.
+
+        site: The site to cut off from all others.
+        duration: How long the cut lasts. Nothing can end it earlier. (ms)
+        timeout: How long to wait afterwards until all has recovered. (ms)
+        force: Cut even if no side has a majority of the masters.
+        """
+        return await self._call(Drill.read, "POST", "/api/v1/drills", site=site, duration=duration,
+                                timeout=timeout, force=force)
+
+    async def list_drills(self, *, stale: bool | None = None) -> DrillList:
+        """List the last drills with their reports.
+
+        stale: Answer with what this master has, even if other masters know more.
+        """
+        return await self._call(DrillList.read, "GET", "/api/v1/drills", stale=stale)
+
+    async def get_drill(self, drill_id: str, *, stale: bool | None = None,
+                        wait: int | str | None = None) -> Drill:
+        """Read the report of a drill, or wait for its next phase.
+
+        stale: Answer with what this master has, even if other masters know more.
+        wait: If the drill runs: how long to wait for its next phase. (ms)
+        """
+        return await self._call(Drill.read, "GET", f"/api/v1/drills/{quote(drill_id)}", stale=stale,
+                                wait=wait)
 
     async def list_masters(self, *, stale: bool | None = None) -> MasterInfoList:
         """List all masters: which ones vote, which one leads, which ones lag.

@@ -28,6 +28,7 @@ ShardPhase = Literal["waiting", "assigned", "ready"]
 WorkerRefState = Literal["active", "draining", "lost", "unreachable"]
 HopTrafficHop = Literal["within_worker", "between_workers"]
 WorkerPathKind = Literal["none", "direct", "proxy", "dialled_back", "via_worker", "via_master"]
+DrillPhase = Literal["cutting", "recovering", "recovered", "failed"]
 MasterInfoRole = Literal["voter", "learner"]
 CallerInfoRole = Literal["none", "joiner", "viewer", "submitter", "operator", "admin"]
 
@@ -1323,6 +1324,89 @@ class SiteRequest(Record):
     """Of 10^9 bytes that leave the site, 0 or more. The default keeps the present price."""
     clear: bool = False
     """Remove both prices."""
+
+
+@dataclass
+class DrillRequest(Record):
+    """Which site to cut off, and for how long."""
+
+    site: str = ""
+    """The site to cut off from all others."""
+    duration: int = 0
+    """How long the cut lasts. Nothing can end it earlier. (ms)"""
+    timeout: int = 0
+    """How long to wait afterwards until all has recovered. (ms)"""
+    force: bool = False
+    """Cut even if no side has a majority of the masters."""
+
+
+@dataclass
+class DrillJob(Record):
+    """What a drill has done to a job."""
+
+    id: str = ""
+    """The job."""
+    phase: JobInfoPhase = "queued"
+    """Its phase at the end of the drill; until then, at the start."""
+    measured: bool = False
+    """Its ranks exchange data through Nexus, so its pause is known."""
+    pause_ms: int = 0
+    """How long the calls of one rank made no progress, for the rank that waited longest. Waits
+    of under 3 s do not count. (ms)"""
+    paused_ranks: int = 0
+    """How many ranks have waited."""
+    restarts: int = 0
+    """How many times one of its ranks was started again."""
+
+
+@dataclass
+class Drill(Record):
+    """A drill, and its report."""
+
+    id: str = ""
+    """Its number, from 1."""
+    site: str = ""
+    """The site that is cut off."""
+    phase: DrillPhase = "cutting"
+    """With recovered and failed, the drill has ended and its figures are set."""
+    user: str = ""
+    """Who has started it."""
+    duration_ms: int = 0
+    """Of the cut. (ms)"""
+    timeout_ms: int = 0
+    """How long the recovery may take. (ms)"""
+    started_ms: int = 0
+    """When the cut begins. (ms since 1970)"""
+    ended_ms: int = 0
+    """When the report was written; 0: not yet. (ms since 1970)"""
+    leader_before: str = ""
+    """The master that led at the start."""
+    leader_after: str = ""
+    """The master that led at the end."""
+    leaderless_ms: int = 0
+    """How long no master had a leader with a majority; -1: not measured. (ms)"""
+    recovery_ms: int = 0
+    """With recovered: the time from the end of the cut until all worked again. (ms)"""
+    restarts: int = 0
+    """Of the ranks of all jobs."""
+    jobs: list[DrillJob] = field(default_factory=list)
+    """The jobs that had workers at the start, by id."""
+    problems: list[str] = field(default_factory=list)
+    """What has not recovered."""
+    notes: list[str] = field(default_factory=list)
+    """What the figures do not cover."""
+
+    _converters = dict(jobs=DrillJob.from_json)
+
+
+@dataclass
+class DrillList(Record):
+    """The last drills."""
+
+    drills: list[Drill] = field(default_factory=list)
+    """The last 32, newest first."""
+
+    _converters = dict(drills=Drill.from_json)
 
 
 @dataclass
