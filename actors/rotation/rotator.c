@@ -20,7 +20,8 @@ enum {
 /*  One step of a worker's rotation: an order, and the command that follows from the answer. */
 typedef struct {
     record_key_t worker; /* zero: the slot is free */
-    uint64_t request;    /* 0: the step has led nowhere, and the worker rests until the next tick */
+    uint64_t request; /* 0: the step has ended; without an index, the worker rests until a tick */
+    uint64_t index;   /* of its command; the next step begins when readers see that. 0: none */
     record_key_t credential, next; /* as the ledger had them at the time of the order */
     char waits[301];               /* likewise */
     char obstacle[301];            /* why the worker must not switch; "": it may */
@@ -111,11 +112,12 @@ static void take_reply (rotator_t *self, context_t *ctx, const message_t *reply)
         return;
     const key_state_t *state = message_body (reply, key_state);
     const failure_t *failure = message_body (reply, failure);
+    const proposed_t *proposed = message_body (reply, proposed);
     step->request = state ? choose_step (ctx, step, state) : 0;
-    if (message_body (reply, proposed))
-        step->worker = (record_key_t){{0}}; /* ledger_changed starts the next step */
-    else if (failure && failure->code == NEXUS_EXISTS &&
-             log_repeat_due (&self->refusals, context_now (ctx)))
+    step->index = proposed ? proposed->index : 0;
+    self->due |= proposed != NULL;
+    if (failure && failure->code == NEXUS_EXISTS &&
+        log_repeat_due (&self->refusals, context_now (ctx)))
         log_warning (context_log (ctx), "a worker offers a key that is not its own",
                      LOG_NODE ("worker", &step->worker), LOG_TEXT ("reason", failure->text));
 }
@@ -160,6 +162,10 @@ static int follow_ledger (rotator_t *self, context_t *ctx, nexus_error_t *error)
     tables_txn_t *txn = tables_begin (self->args->tables, false, error);
     if (!txn)
         return -1;
+    uint64_t applied = ledger_number (txn, LEDGER_APPLIED);
+    for (size_t i = 0; i < STEPS_MAX; i++)
+        if (self->steps[i].index && self->steps[i].index <= applied)
+            self->steps[i] = (step_t){.request = 0};
     obstacles_t obstacles;
     int rc = obstacles_read (&obstacles, txn, error);
     if (rc == 0)

@@ -59,7 +59,7 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
     ("list_paths", lambda _: dict(worker="w2"), lambda a, _: a.paths == [] and a.note),
     ("drain_worker", lambda _: dict(worker_id="w2", reason="new disk"), lambda a, _: a.name == "w2"),
     ("undrain_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.name == "w2"),
-    ("rotate_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.rotations_wanted == 1),
+    ("rotate_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.name == "w2" and a.rotations_wanted > 0),
     ("rotate_workers", lambda _: {}, lambda a, _: [w.name for w in a.workers if w.rotations_wanted] == ["w1", "w2"]),
     ("remove_worker", lambda _: dict(worker_id="w9"), nexus.NotFound),
     ("set_site", lambda _: dict(name="site-1", price_gb=0.5), lambda a, _: (a.price_hour, a.price_gb) == (0, 0.5)),
