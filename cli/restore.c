@@ -397,7 +397,9 @@ static void print_warnings (const restore_t *restore)
         "  nexus token list     nexus token revoke NAME, nexus token rotate NAME\n"
         "  nexus plugin list    nexus plugin remove NAME\n"
         "  nexus worker list    nexus worker remove NAME; check again until the join tokens have "
-        "expired\n",
+        "expired\n"
+        "A worker whose key was replaced since the backup stays lost, and its former key is valid "
+        "again. Its log shows its key: run nexus worker rotate NAME --key HEX.\n",
         stderr);
     if (restore->gap < restore->safe_gap)
         fprintf (stderr,
