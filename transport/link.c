@@ -276,6 +276,7 @@ static void tick (link_t *self)
     bool probe = ++self->ticks % ((self->config->data ? 2U : 5U) * WATCH_TICKS) == 0;
     accept_read_events (self); /* a descriptor may belong to another connection now */
     link_cut_tick (self);
+    pacer_take_tally (self->ctx, &self->tally);
     for (peer_t *peer = self->peers, *next; peer; peer = next) {
         next = peer->next;
         if (peer->permitted && peer->entry.not_after_ms && !peer_is_permitted (self, peer))
@@ -464,6 +465,7 @@ static void link_stop (void *state, context_t *ctx)
     accept_stop (self);
     keys_stop (self);
     cut_free (&self->cut);
+    tally_free (&self->tally);
     buffer_free (&self->frame);
     link_budget_destroy (&self->budget);
 }

@@ -269,6 +269,7 @@ struct link_state {
     link_budget_t *budget;
     unsigned ticks;
     pacer_args_t pacer; /* a child of the lane */
+    tally_t tally;      /* what was sent since the last tick */
     struct {
         metric_t *messages_in, *messages_out, *bytes_in, *bytes_out, *frames_in, *frames_out;
         metric_t *peers, *connections, *refused, *failed, *exceeded, *dropped[DROPS];

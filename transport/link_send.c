@@ -156,8 +156,14 @@ static size_t pack (link_t *self, peer_t *peer, payload_t **ret_payload)
 
 static void sent (link_t *self, peer_t *peer, connection_t *connection, size_t count, size_t bytes)
 {
+    const payload_t *payload = link_queue_at (&peer->queue, count - 1)->message->payload;
+    size_t frame_size = bytes - (payload ? payload->size : 0);
     for (size_t i = 0; i < count; i++) {
         message_t *message = link_queue_pop (&peer->queue);
+        if (self->config->data)
+            tally_add_data (&self->tally, &peer->key, message, frame_size / count);
+        else if (self->config->channels)
+            tally_add_control (&self->tally, &peer->key, message, self->config->catalog);
         message_release (&message);
     }
     connection->sent += connection_cost (self, bytes);

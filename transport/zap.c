@@ -1,6 +1,7 @@
 #include "transport/zap.h"
 #include "transport/identity.h"
 #include "transport/origin.h"
+#include "transport/refusal.h"
 
 #include "runtime/host.h"
 
@@ -139,6 +140,8 @@ static status_t judge (zap_t *self, context_t *ctx, size_t count, keyring_entry_
     bool known = frame_is (&f[MECHANISM], "CURVE") && f[CREDENTIALS].size == sizeof key.bytes &&
                  keyring_authenticate (self->config->keyring, (const char *)f[DOMAIN].data, &key,
                                        NS_TO_MS (context_now (ctx)), ret_entry);
+    if (!known && self->config->reports)
+        refusal_report_key (ctx, (const char *)f[ADDRESS].data);
     /*  All ranks of a site may have one address. The flows of some must not keep the others out. */
     uint64_t sender = known && frame_is (&f[DOMAIN], "lane")
                           ? hash (ret_entry->key.bytes, sizeof ret_entry->key.bytes)

@@ -22,6 +22,7 @@ typedef struct {
     keyring_t *keyring; /* borrowed */
     double rate_per_s;  /* average number of handshakes from one address; 0: 100 */
     double burst;       /* most handshakes from one address at once; 0: 1,000 */
+    bool reports;       /* this node is a master: it reports unknown keys (refusal.h) */
 } zap_config_t;
 
 typedef struct {

@@ -12,7 +12,7 @@
 enum {
     ANOMALY_CLUSTER_VERSION = 3,
     ANOMALY_REPEAT_MS = 3600000, /* a cause is raised once in this time */
-    ANOMALIES_PER_RULE_MAX = 50, /* in that time; further ones are only counted */
+    ANOMALIES_PER_RULE_MAX = 50, /* in that time */
     ANOMALIES_MAX = 1000,        /* the newest are kept */
     ANOMALY_BATCH_MAX = 256,
     KNOWN_NETWORKS_MAX = 16 /* of a key; the newest are kept */

@@ -24,9 +24,9 @@ typedef struct {
     unsigned full_steps; /* in a row */
     bool expected;       /* it was full lately, so it will be in the next round */
     int64_t full_ms;
-    double demand;       /* what it would send without the limit of the uplink */
-    double path_limit;   /* its part of the limit of its path */
-    double limit;        /* in force */
+    double demand;     /* what it would send without the limit of the uplink */
+    double path_limit; /* its part of the limit of its path */
+    double limit;      /* in force */
 } paced_socket_t;
 
 typedef struct {
@@ -378,7 +378,8 @@ static void count_load (pace_t *self)
                 pace_load_merge (&tensors, sample);
         }
         pace_load_add (&self->load, &path->speed, &tensors);
-        tally_row_t row = {.peer = self->paths.items[i].key, .counts = pace_load_rates (&tensors)};
+        tally_row_t row = {.peer = self->paths.items[i].key,
+                           .counts = pace_load_rates (&path->speed, &tensors)};
         if (row.counts.burst_us)
             tally_add (&self->rates, &row);
     }

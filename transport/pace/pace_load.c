@@ -65,14 +65,15 @@ void pace_load_add (pace_load_t *self, pace_speed_t *speed, const pace_sample_t 
     self->limited |= sample->limited;
 }
 
-byte_counts_t pace_load_rates (const pace_sample_t *sample)
+byte_counts_t pace_load_rates (const pace_speed_t *speed, const pace_sample_t *sample)
 {
     uint64_t bytes = (uint64_t)bytes_of (sample), us = (uint64_t)(seconds_of (sample) * 1e6);
+    bool steady = speed->waits >= PROOF_STEPS; /* TCP is slow when it begins */
     bool burst = sample->limited || bytes >= MUCH_BYTES;
     return (byte_counts_t){.burst_bytes = burst ? bytes : 0,
                            .burst_us = burst ? us : 0,
-                           .limited_bytes = sample->limited ? bytes : 0,
-                           .limited_us = sample->limited ? us : 0};
+                           .limited_bytes = steady ? bytes : 0,
+                           .limited_us = steady ? us : 0};
 }
 
 static void extend (pace_span_t *span, const pace_span_t *step)

@@ -45,7 +45,8 @@ typedef struct {
 /*  Adds the sample of a flow to that of its connection, which begins as zero. */
 void pace_load_merge (pace_sample_t *sum, const pace_sample_t *flow);
 void pace_load_add (pace_load_t *self, pace_speed_t *speed, const pace_sample_t *sample);
-/*  Returns what the sample of a connection shows of its rate: only the bursts and the limited bytes. */
-byte_counts_t pace_load_rates (const pace_sample_t *sample);
+/*  Returns what a sample shows of the rate: only the bursts and the limited bytes. Call it after
+    pace_load_add. */
+byte_counts_t pace_load_rates (const pace_speed_t *speed, const pace_sample_t *sample);
 /*  Ends a step. Returns the bytes that slow connections have carried in it. */
 double pace_load_step (pace_load_t *self);

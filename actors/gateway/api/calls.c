@@ -2,6 +2,7 @@
 #include "actors/gateway/api/calls.h"
 
 #include "actors/protocol/consensus.h"
+#include "transport/refusal.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -74,6 +75,9 @@ static void record_call (const calls_t *self, call_t *call)
     entry.result = code ? nexus_code_name (code) : "done";
     entry.text = code ? call->error.text : "";
     recorder_add (self->recorder, &entry);
+    if (code == NEXUS_DENIED &&
+        call->operation->role == API_NO_ROLE) /* a join token or an invitation */
+        refusal_report_token (call->ctx, entry.address);
 }
 
 static void end (const calls_t *self, call_t *call)

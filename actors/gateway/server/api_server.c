@@ -4,6 +4,7 @@
 #include "transport/door/door.h"
 #include "transport/handover.h"
 #include "transport/listener.h"
+#include "transport/refusal.h"
 
 #include <errno.h>
 #include <poll.h>
@@ -96,9 +97,8 @@ void api_server_stop (api_server_t *self)
     access_destroy (&self->access);
 }
 
-int api_server_identify (const api_server_t *self, const client_t *client,
-                         const char *authorization, bool from_page, access_caller_t *ret_caller,
-                         nexus_error_t *error)
+static int identify (const api_server_t *self, const client_t *client, const char *authorization,
+                     bool from_page, access_caller_t *ret_caller, nexus_error_t *error)
 {
     access_certificate_t certificate;
     const char *token = access_bearer (authorization);
@@ -120,6 +120,16 @@ int api_server_identify (const api_server_t *self, const client_t *client,
                              ? "no client certificate was sent"
                              : "this master accepts no certificates of users: an admin must set "
                                "api.user_authority in its configuration");
+    return rc;
+}
+
+int api_server_identify (const api_server_t *self, const client_t *client,
+                         const char *authorization, bool from_page, access_caller_t *ret_caller,
+                         nexus_error_t *error)
+{
+    int rc = identify (self, client, authorization, from_page, ret_caller, error);
+    if (rc)
+        refusal_report_token (self->ctx, client->peer);
     return rc;
 }
 
