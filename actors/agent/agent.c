@@ -29,6 +29,8 @@ typedef struct {
     uint64_t rank, attempt;
     uint64_t pushed, pulled;
     bool stop_sent;
+    bool has_joined;
+    bool follows_keys;        /* as in its task_join */
     const message_t *profile; /* its last exchange_profile, retained; or NULL */
 } client_t;
 
@@ -227,11 +229,12 @@ static void update_client (agent_t *self, context_t *ctx, client_t *client)
 {
     const group_view_t *view = find_group (self, client->job_id);
     const task_order_t *order = find_order (self, client);
-    if (view) {
+    if (view && client->has_joined) {
         char text[WAITS_TEXT_MAX];
-        group_view_t own = *view;
+        group_view_t own = rank_view_make (view, &self->args->host, client->follows_keys);
         own.waits_for = waits_explain (&self->waits, view, text);
         context_send (ctx, &client->address, &group_view_record, &own);
+        rank_view_free (&own);
     }
     if ((!order || order->stop) && !client->stop_sent) {
         client->stop_sent = true;
@@ -607,6 +610,8 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
             client_t *client = find_or_add_client (self, message);
             if (client) {
                 client->address = message->from;
+                client->has_joined = true;
+                client->follows_keys = ((const task_join_t *)message->body)->follows_keys;
                 update_client (self, ctx, client);
             }
         } else if (message_body (message, task_metrics))

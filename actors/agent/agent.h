@@ -25,6 +25,7 @@
 #pragma once
 
 #include "actors/agent/addresses.h"
+#include "actors/agent/rank_view.h"
 #include "actors/protocol/cluster.h"
 #include "runtime/behaviour.h"
 #include "transport/shared_memory.h"
@@ -34,6 +35,7 @@ typedef struct {
     resources_t resources; /* that this worker offers, apart from GPUs: gpu_states names them */
     lane_addresses_t addresses; /* at the start; "addresses" sends newer ones */
     uint16_t door;              /* port at which it hosts tunnels; 0: none */
+    rank_host_t host;           /* how its ranks name and reach this worker */
     record_map_t labels;
     const master_t *masters; /* the masters known at the start; masters send newer lists */
     size_t master_count;

@@ -5,6 +5,7 @@
 #include "actors/aggregator/level.h"
 #include "actors/aggregator/shard/shard.h"
 #include "actors/protocol/coordination.h"
+#include "actors/protocol/reach.h"
 #include "runtime/array.h"
 
 #include <stdio.h>
@@ -296,12 +297,8 @@ static void permit_members (const aggregator_t *self, context_t *ctx)
             snprintf (entry->name, sizeof (entry->name), "%.50s/%llu", view->job_id,
                       (unsigned long long)member->rank);
         }
-        for (size_t k = 0; k < view->hosts.count; k++) {
-            const group_host_t *host = &view->hosts.items[k];
-            keyring_entry_t *entry = array_add (&entries);
-            *entry = (keyring_entry_t){.key = host->node, .role = ROLE_WORKER};
-            snprintf (entry->name, sizeof (entry->name), "%s", host->name ? host->name : "");
-        }
+        for (size_t k = 0; k < view->hosts.count; k++)
+            *array_add (&entries) = reach_keyring_entry (&view->hosts.items[k]);
     }
     if (keyring_replace (self->args->keyring, self->args->domain, entries.items, entries.count,
                          &error) < 0)

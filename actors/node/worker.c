@@ -22,6 +22,7 @@
 #include "actors/node/program_dir.h"
 #include "actors/paths/paths.h"
 #include "actors/protocol/catalog.h"
+#include "actors/protocol/parcel.h"
 #include "actors/rotation/keys.h"
 #include "runtime/memory.h"
 #include "runtime/supervisor.h"
@@ -43,10 +44,12 @@
 
 #define CONTROL_DOMAIN "control"
 #define LANE_DOMAIN    "lane"
-/*  Tasks connect to the agent at a free port of this machine, protected by CURVE. This is not a
-    Unix socket, because link_budget needs the kernel's count of received bytes, which exists
-    only for TCP. */
+/*  Tasks connect to the agent and to the lane at free ports of this machine, protected by CURVE.
+    These are not Unix sockets, because link_budget needs the kernel's count of received bytes, which
+    exists only for TCP. */
 #define AGENT_BIND "tcp://127.0.0.1:*"
+
+#define LOCAL_ENDPOINT SIZE_MAX /* as an index: the one for tasks */
 
 enum { STATUS_TIMEOUT_MS = 5000 };
 
@@ -68,6 +71,8 @@ struct worker_node {
     const char *agent_endpoint;
     zap_config_t zap;
     link_config_t link, lane;
+    keypair_t rekeyed[2]; /* of these two */
+    rank_host_t host;
     lane_plan_t lane_plan;
     forwarder_args_t forwarder;
     child_t link_children[4];
@@ -131,12 +136,11 @@ static void know_masters (worker_node_t *self, log_t *log)
 static void compose_links (worker_node_t *self)
 {
     const worker_config_t *config = self->config;
-    self->agent_endpoint = AGENT_BIND;
     self->zap = (zap_config_t){.keyring = self->keyring};
     self->link = (link_config_t){.name = config->name,
                                  .key = &self->key,
-                                 .endpoints = &self->agent_endpoint,
-                                 .endpoint_count = 1,
+                                 .rekeyed = &self->rekeyed[0],
+                                 .local_endpoint = AGENT_BIND,
                                  .domain = CONTROL_DOMAIN,
                                  .keyring = self->keyring,
                                  .catalog = &protocol_catalog,
@@ -148,6 +152,9 @@ static void compose_links (worker_node_t *self)
                                  .key = &self->key,
                                  .endpoints = self->lane_plan.endpoints,
                                  .endpoint_count = self->lane_plan.count,
+                                 .rekeyed = &self->rekeyed[1],
+                                 .local_endpoint = self->lane_plan.count ? AGENT_BIND : NULL,
+                                 .pinning_kind = &parcel_record,
                                  .domain = LANE_DOMAIN,
                                  .keyring = self->keyring,
                                  .catalog = &protocol_catalog,
@@ -179,7 +186,9 @@ static int bound_endpoint (worker_node_t *self, const char *link, size_t index,
         return -1;
     const link_status_t *status = message_body (reply, link_status);
     int rc = 0;
-    if (status && status->endpoints.count > index)
+    if (status && index == LOCAL_ENDPOINT)
+        *ret_endpoint = arena_strdup (&self->arena, status->local);
+    else if (status && status->endpoints.count > index)
         *ret_endpoint = arena_strdup (&self->arena, status->endpoints.items[index]);
     else
         rc =
@@ -251,7 +260,8 @@ static const char *find_nexus (worker_node_t *self, const char *program_dir)
 static int compose_paths (worker_node_t *self, uint16_t *ret_door, nexus_error_t *error)
 {
     const char *loopback;
-    self->paths = (paths_args_t){.masters = self->masters.masters.items,
+    self->paths = (paths_args_t){.host = self->host,
+                                 .masters = self->masters.masters.items,
                                  .master_count = self->masters.masters.count};
     if (!self->lane_plan.count)
         return 0;
@@ -269,8 +279,11 @@ static int compose_paths (worker_node_t *self, uint16_t *ret_door, nexus_error_t
 static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *error)
 {
     const worker_config_t *config = self->config;
+    self->host = (rank_host_t){.node = self->id, .key = self->key.public_key};
     if (find_addresses (self, error) ||
-        bound_endpoint (self, "link", 0, &self->agent_endpoint, error))
+        bound_endpoint (self, "link", LOCAL_ENDPOINT, &self->agent_endpoint, error) ||
+        (self->lane_plan.count &&
+         bound_endpoint (self, "lane", LOCAL_ENDPOINT, &self->host.endpoint, error)))
         return -1;
     self->states = state_store_new (path_in (self, "aggregators"), log, error);
     if (!self->states)
@@ -281,6 +294,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         return -1;
     self->agent = (agent_args_t){.resources = config->resources,
                                  .addresses = addresses_find (&self->addresses, &self->arena),
+                                 .host = self->host,
                                  .labels = config->labels,
                                  .masters = self->masters.masters.items,
                                  .master_count = self->masters.masters.count,
@@ -467,6 +481,8 @@ void worker_node_destroy (worker_node_t **self_p)
     if (self->keyring)
         keyring_release (&self->keyring);
     keypair_wipe (&self->key);
+    keypair_wipe (&self->rekeyed[0]);
+    keypair_wipe (&self->rekeyed[1]);
     if (self->lock >= 0)
         close (self->lock);
     arena_reset (&self->arena);

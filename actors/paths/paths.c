@@ -114,6 +114,16 @@ static bool may_know (const paths_t *self, const message_t *message, const recor
     return task && find_host (find_view (self, task->job_id), node);
 }
 
+/*  Returns the ID of the worker that a lane has named. */
+static record_key_t resolve_name (const paths_t *self, const message_t *message,
+                                  const record_key_t *name)
+{
+    const task_state_t *task = find_task (self, &message->from.node);
+    if (!task || message->role != ROLE_TASK)
+        return *name;
+    return rank_view_resolve (find_view (self, task->job_id), &self->args->host, name);
+}
+
 static bool lane_exists (const void *state, const record_key_t *node)
 {
     return record_key_is_zero (node) || find_task (state, node);
@@ -138,17 +148,20 @@ static uint64_t share_flows (const paths_t *self)
 
 static void answer_find (paths_t *self, context_t *ctx, const message_t *request)
 {
-    const record_key_t *node = &((const path_find_t *)request->body)->node;
+    const record_key_t id =
+        resolve_name (self, request, &((const path_find_t *)request->body)->node);
+    const record_key_t *node = &id;
     directory_peer_t *peer = directory_find (&self->directory, node);
     bool is_own = self->args->lane_port && record_key_equal (node, context_node (ctx));
     char loopback[32];
     snprintf (loopback, sizeof loopback, "tcp://127.0.0.1:%u", self->args->lane_port);
+    const char *own = self->args->host.endpoint ? self->args->host.endpoint : loopback;
     if (!may_know (self, request, node) || (!peer && !is_own))
         context_reply_failure (ctx, request, NEXUS_NOT_FOUND,
                                "this worker has no job with that peer");
     else if (is_own)
         context_reply (ctx, request, &path_found_record,
-                       &(path_found_t){.endpoints = {(const char *[]){loopback}, 1}, .detour = ""});
+                       &(path_found_t){.endpoints = {&own, 1}, .detour = ""});
     else {
         path_found_t found = detours_listen (self->detours, node);
         found.flows_max = share_flows (self);
@@ -161,8 +174,9 @@ static void answer_find (paths_t *self, context_t *ctx, const message_t *request
 static void take_report (paths_t *self, context_t *ctx, const message_t *message)
 {
     const path_report_t *report = message->body;
-    directory_peer_t *peer = directory_find (&self->directory, &report->node);
-    if (!peer || !may_know (self, message, &report->node))
+    const record_key_t node = resolve_name (self, message, &report->node);
+    directory_peer_t *peer = directory_find (&self->directory, &node);
+    if (!peer || !may_know (self, message, &node))
         return;
     directory_take_report (peer, ctx, message);
     note_job (self, peer, message);

@@ -17,6 +17,7 @@
 */
 #pragma once
 
+#include "actors/agent/rank_view.h"
 #include "actors/protocol/cluster.h"
 #include "runtime/behaviour.h"
 
@@ -24,6 +25,7 @@ typedef struct {
     uint16_t lane_port;      /* where the lane listens on 127.0.0.1; 0: nowhere */
     const master_t *masters; /* known at the start; borrowed */
     size_t master_count;
+    rank_host_t host; /* how its ranks name and reach this worker */
 } paths_args_t;
 
 extern const behaviour_t paths_behaviour; /* "paths" */

@@ -614,7 +614,8 @@ RECORD_DECLARE (task_file, TASK_FILE)
 #define TASK_JOIN(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
     F (UINT, rank, _, .doc = "Rank.") \
-    F (UINT, attempt, _, .doc = "Incarnation.")
+    F (UINT, attempt, _, .doc = "Incarnation.") \
+    F (BOOL, follows_keys, _, .since = 2, .doc = "It dials workers by the credentials in the view. If false, the view names them by these.")
 RECORD_DECLARE (task_join, TASK_JOIN)
 /*  Reports new metric values and the traffic so far. A request of a task to "agent". The reply is a
     done. */

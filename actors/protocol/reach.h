@@ -2,6 +2,8 @@
 #pragma once
 
 #include "actors/protocol/cluster.h"
+#include "transport/keyring.h"
+#include "transport/paths/probe.h"
 
 /* clang-format off */
 
@@ -20,3 +22,7 @@ RECORD_DECLARE (worker_reach, WORKER_REACH)
 
 /*  Returns a number that changes when earlier tests of this worker say nothing any more. */
 uint64_t reach_version (const worker_t *worker);
+/*  Returns the request that tests whether the lane of this worker answers at these endpoints. */
+probe_ask_t reach_probe (const worker_t *worker, record_strings_t endpoints, uint64_t timeout_ms);
+/*  Returns the entry by which a lane dials and accepts a worker of a group. */
+keyring_entry_t reach_keyring_entry (const group_host_t *host);

@@ -97,7 +97,8 @@ static void start_round (context_t *ctx, member_t *member)
         for (size_t i = 0; i < addresses->count && i < PATH_ADDRESSES_MAX; i++)
             if (endpoint_for (member->worker, addresses->items[i], test, texts[i]))
                 items[count++] = texts[i];
-        probe_ask_t ask = {member->key, {items, count}, TIMEOUT_MS};
+        probe_ask_t ask =
+            reach_probe (member->worker, (record_strings_t){items, count}, TIMEOUT_MS);
         if (count)
             member->tests[test].request =
                 context_request (ctx, &probe, &probe_ask_record, &ask, 2 * TIMEOUT_MS);

@@ -62,13 +62,16 @@ static void add_group (const cluster_state_t *cluster, const cluster_job_t *job,
     }
     for (size_t i = 0; i < job->host_count; i++) {
         const worker_t *worker = &job->hosts[i]->worker;
-        view->hosts.items[view->hosts.count++] = (group_host_t){.node = worker->key,
-                                                                .site = worker->site,
-                                                                .endpoint = worker->lane,
-                                                                .name = worker->name,
-                                                                .addresses = worker->addresses,
-                                                                .door = worker->door,
-                                                                .features = worker->features};
+        view->hosts.items[view->hosts.count++] =
+            (group_host_t){.node = worker->key,
+                           .site = worker->site,
+                           .endpoint = worker->lane,
+                           .name = worker->name,
+                           .addresses = worker->addresses,
+                           .door = worker->door,
+                           .features = worker->features,
+                           .credential = worker->credential,
+                           .next_credential = worker->next_credential};
     }
 }
 

@@ -206,7 +206,7 @@ static bool test (reach_table_t *self, context_t *ctx, const cluster_worker_t *c
     if (host->tests.count == TESTS_MAX)
         array_remove (&host->tests, 0);
     address_t to = address_remote (&caller->worker.key, "probe", 0);
-    probe_ask_t ask = {worker->worker.key, worker->worker.addresses, REACH_TEST_MS};
+    probe_ask_t ask = reach_probe (&worker->worker, worker->worker.addresses, REACH_TEST_MS);
     *array_add (&host->tests) =
         (test_t){.caller = caller->worker.key,
                  .request = context_request (ctx, &to, &probe_ask_record, &ask, REACH_WAIT_MS),

@@ -303,7 +303,7 @@ static int start_actors (nexus_group_t *self, nexus_error_t *error)
                         .name = "agent"};
     link_config_t config = {.name = self->name,
                             .key = &self->key,
-                            .domain = "group",
+                            .domain = self->args.domain,
                             .keyring = self->keyring,
                             .catalog = &catalog};
     self->link_config = config;
@@ -350,7 +350,8 @@ static int start_group (nexus_group_t *self, nexus_error_t *error)
                                                     .world = self->task.world,
                                                     .timeout_ms = timeout_ms,
                                                     .shared = &self->shared};
-    self->keyring = keyring_new ();
+    self->keyring = self->args.keyring = keyring_new ();
+    self->args.domain = "group";
     /*  Stderr belongs to the program, so only errors are logged, not what Nexus repairs by
         itself. */
     self->log = log_new (STDERR_FILENO, false, LOG_LEVEL_ERROR, self->name);

@@ -4,6 +4,7 @@
 #include "transport/connect/connector.h"
 #include "transport/cut.h"
 #include "transport/handover.h"
+#include "transport/keyring.h"
 #include "transport/resolve.h"
 #include "transport/tcp_state.h"
 
@@ -47,6 +48,7 @@ typedef struct {
 typedef struct {
     message_t *request; /* retained */
     const char *endpoint;
+    record_key_t key; /* that the node must show */
     uint64_t opening; /* the request to the connector; 0: answered */
     int fd;           /* -1: none yet */
     int64_t sent_ns, deadline_ns;
@@ -66,7 +68,6 @@ typedef struct {
 
 static bool make_hello (attempt_t *attempt, hello_t *hello)
 {
-    const probe_ask_t *ask = attempt->request->body;
     const uint8_t zeros[64] = {0}, nonce[24] = "CurveZMQHELLO---\0\0\0\0\0\0\0\1";
     *hello = (hello_t){
         .greeting = {.signature = {0xff, [9] = 0x7f}, .version = {3, 0}, .mechanism = "CURVE"},
@@ -75,18 +76,17 @@ static bool make_hello (attempt_t *attempt, hello_t *hello)
         .version = {1, 0},
         .nonce = {[7] = 1}};
     crypto_box_keypair (hello->key, attempt->secret);
-    return !crypto_box_easy (hello->box, zeros, sizeof zeros, nonce, ask->node.bytes,
+    return !crypto_box_easy (hello->box, zeros, sizeof zeros, nonce, attempt->key.bytes,
                              attempt->secret);
 }
 
 static bool is_welcome (const attempt_t *attempt)
 {
-    const probe_ask_t *ask = attempt->request->body;
     const welcome_t *welcome = &attempt->welcome;
     uint8_t nonce[24] = "WELCOME-", plain[sizeof welcome->box];
     memcpy (nonce + 8, welcome->nonce, sizeof welcome->nonce);
-    return !crypto_box_open_easy (plain, welcome->box, sizeof welcome->box, nonce, ask->node.bytes,
-                                  attempt->secret);
+    return !crypto_box_open_easy (plain, welcome->box, sizeof welcome->box, nonce,
+                                  attempt->key.bytes, attempt->secret);
 }
 
 /*  ---- attempts ----------------------------------------------------------------- */
@@ -191,23 +191,27 @@ static bool start_connector (probe_t *self, context_t *ctx)
 static void take_request (probe_t *self, context_t *ctx, const message_t *request)
 {
     const probe_ask_t *ask = request->body;
-    size_t before = self->attempts.count;
+    credentials_t keys = keyring_entry_credentials (&(keyring_entry_t){
+        .key = ask->node, .credential = ask->credential, .next_credential = ask->next_credential});
+    size_t before = self->attempts.count, count = ask->endpoints.count * keys.count;
     if (cut_blocks (&self->cut, &ask->node, context_now (ctx))) {
         context_reply_failure (ctx, request, NEXUS_UNAVAILABLE, CUT_REASON);
         return;
     }
-    if (before + ask->endpoints.count > ATTEMPTS_MAX || !start_connector (self, ctx)) {
+    if (before + count > ATTEMPTS_MAX || !start_connector (self, ctx)) {
         context_reply_failure (ctx, request, NEXUS_EXHAUSTED, "too many probes are under way");
         return;
     }
-    for (size_t i = 0; i < ask->endpoints.count; i++) {
+    for (size_t i = 0; i < count; i++) {
+        const char *endpoint = ask->endpoints.items[i / keys.count];
         char host[256], port[16];
-        if (resolve_split (ask->endpoints.items[i], host, port) == -1)
+        if (resolve_split (endpoint, host, port) == -1)
             continue;
         connect_open_t open = {.host = host, .port = strtoul (port, NULL, 10), .direct = true};
         *array_add (&self->attempts) =
             (attempt_t){.request = message_retain ((message_t *)request),
-                        .endpoint = ask->endpoints.items[i],
+                        .endpoint = endpoint,
+                        .key = keys.items[i % keys.count],
                         .opening = context_request (ctx, &self->connector, &connect_open_record,
                                                     &open, (int64_t)ask->timeout_ms),
                         .fd = -1,

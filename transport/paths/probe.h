@@ -15,9 +15,11 @@
 /*  A request of a master or a local actor. The reply is a probe_answer, or a failure with the reason
     if the node answers nowhere. */
 #define PROBE_ASK(F) \
-    F (KEY, node, _, .doc = "The public key of the node.") \
+    F (KEY, node, _, .doc = "The ID of the node.") \
     F (STRINGS, endpoints, _, .max = 8, .doc = "tcp://HOST:PORT; all are tried at once.") \
-    F (UINT, timeout_ms, _, .max = 30000, .unit = "ms", .doc = "How long to wait.")
+    F (UINT, timeout_ms, _, .max = 30000, .unit = "ms", .doc = "How long to wait.") \
+    F (KEY, credential, _, .since = 2, .doc = "The key that the node must show; zero: its ID.") \
+    F (KEY, next_credential, _, .since = 2, .doc = "Another key that it may show instead; zero: none.")
 RECORD_DECLARE (probe_ask, PROBE_ASK)
 
 #define PROBE_ANSWER(F) \

@@ -7,6 +7,7 @@
 #include "actors/aggregator/contributor/contributor_sum.h"
 #include "actors/aggregator/level.h"
 #include "actors/protocol/coordination.h"
+#include "actors/protocol/reach.h"
 #include "transport/link.h"
 
 #include <stdio.h>
@@ -65,6 +66,16 @@ static bool is_used (const contributor_t *self, const record_key_t *node)
         if (record_key_equal (&self->exchange.up.peers.items[i].address.node, node))
             return true;
     return false;
+}
+
+/*  The lane must know the credentials of a worker before an actor dials it. */
+static void permit_hosts (const contributor_t *self)
+{
+    const contributor_args_t *args = self->exchange.args;
+    for (size_t i = 0; args->keyring && i < self->exchange.view.hosts.count; i++) {
+        keyring_entry_t entry = reach_keyring_entry (&self->exchange.view.hosts.items[i]);
+        keyring_allow (args->keyring, args->domain, &entry, NULL);
+    }
 }
 
 /*  Connects to the node of a part, and closes the connection to the one before if nothing is left
@@ -212,6 +223,7 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     arena_reset (&self->arena);
     self->arena = arena;
     self->exchange.view = copy;
+    permit_hosts (self);
     if (!self->exchange.has_view)
         self->dialled = memory_new ((copy.aggregation.shards + 1) * sizeof (*self->dialled));
     self->exchange.has_view = true;

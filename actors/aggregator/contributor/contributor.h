@@ -31,6 +31,7 @@
 #include "actors/protocol/cluster.h"
 #include "actors/protocol/data.h"
 #include "runtime/behaviour.h"
+#include "transport/keyring.h"
 #include "transport/shared_memory.h"
 
 /*  What other threads may read at any time. */
@@ -66,6 +67,8 @@ typedef struct {
     /*  A local actor that gets each accepted group_view before the reply to contributor_join, and the same view again
         when only its waits_for changes. NULL: none. */
     const char *communicator;
+    keyring_t *keyring; /* of the lane; it gets the workers of each view. NULL: none */
+    const char *domain; /* in that keyring */
 } contributor_args_t;
 
 extern const behaviour_t contributor_behaviour;

@@ -13,8 +13,10 @@ void exchange_ask_view (exchange_t *self, context_t *ctx)
     int64_t now = context_now (ctx);
     if (self->asked_at && now - self->asked_at < MS_TO_NS (300))
         return;
-    task_join_t join = {
-        .job_id = self->args->job_id, .rank = self->args->rank, .attempt = self->args->attempt};
+    task_join_t join = {.job_id = self->args->job_id,
+                        .rank = self->args->rank,
+                        .attempt = self->args->attempt,
+                        .follows_keys = true};
     self->asked_at = now;
     context_send (ctx, &self->agent, &task_join_record, &join);
 }
