@@ -15,6 +15,7 @@ static const planted_bug_t bugs[PLANTED_COUNT + 1] = {
     PLANTED_GANG_BUGS (PLANTED_BUG)
     PLANTED_MERGE_BUGS (PLANTED_BUG)
     PLANTED_ROTATION_BUGS (PLANTED_BUG)
+    PLANTED_ROOT_BUGS (PLANTED_BUG)
 };
 /* clang-format on */
 

@@ -20,6 +20,7 @@
 #include "runtime/planted/gang.h"
 #include "runtime/planted/merge.h"
 #include "runtime/planted/p2p.h"
+#include "runtime/planted/root.h"
 #include "runtime/planted/rotation.h"
 
 #include <stdbool.h>
@@ -76,6 +77,7 @@ typedef enum {
     PLANTED_GANG,         PLANTED_GANG_BUGS (PLANTED_ID)
     PLANTED_MERGE,        PLANTED_MERGE_BUGS (PLANTED_ID)
     PLANTED_ROTATION,     PLANTED_ROTATION_BUGS (PLANTED_ID)
+    PLANTED_ROOT,         PLANTED_ROOT_BUGS (PLANTED_ID)
     PLANTED_COUNT
 } planted_t;
 /* clang-format on */

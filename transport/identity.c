@@ -7,8 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define KEY_FILE  "nexus-node-key"
-#define ROOT_FILE "nexus-cluster-root"
+#define KEY_FILE "nexus-node-key"
 
 #define RECORD_SELF membership_t
 RECORD_DEFINE (membership, 0, 0,
@@ -112,24 +111,35 @@ void cluster_root_wipe (cluster_root_t *self)
     sodium_memzero (self, sizeof *self);
 }
 
-/*  The file contains only the seed. Both keys are computed from it (RFC 8032). */
+void cluster_root_from_seed (cluster_root_t *self, const record_key_t *seed)
+{
+    sodium_ready ();
+    crypto_sign_seed_keypair (self->public_key.bytes, self->secret_key, seed->bytes);
+}
+
+record_key_t cluster_root_seed (const cluster_root_t *self)
+{
+    record_key_t seed;
+    crypto_sign_ed25519_sk_to_seed (seed.bytes, self->secret_key);
+    return seed;
+}
+
+/*  The file contains only the seed. */
 int cluster_root_load (cluster_root_t *self, const char *path, nexus_error_t *error)
 {
-    uint8_t seed[crypto_sign_SEEDBYTES];
-    if (secret_file_load (path, ROOT_FILE, seed, sizeof seed, error) == -1)
+    record_key_t seed;
+    if (secret_file_load (path, CLUSTER_ROOT_FILE, seed.bytes, sizeof seed.bytes, error) == -1)
         return -1;
-    sodium_ready ();
-    crypto_sign_seed_keypair (self->public_key.bytes, self->secret_key, seed);
-    sodium_memzero (seed, sizeof seed);
+    cluster_root_from_seed (self, &seed);
+    sodium_memzero (&seed, sizeof seed);
     return 0;
 }
 
 int cluster_root_save (const cluster_root_t *self, const char *path, nexus_error_t *error)
 {
-    uint8_t seed[crypto_sign_SEEDBYTES];
-    crypto_sign_ed25519_sk_to_seed (seed, self->secret_key);
-    int rc = secret_file_save (path, ROOT_FILE, seed, sizeof seed, error);
-    sodium_memzero (seed, sizeof seed);
+    record_key_t seed = cluster_root_seed (self);
+    int rc = secret_file_save (path, CLUSTER_ROOT_FILE, seed.bytes, sizeof seed.bytes, error);
+    sodium_memzero (&seed, sizeof seed);
     return rc;
 }
 
@@ -198,6 +208,7 @@ void membership_sign (membership_t *self, const cluster_root_t *root, uint8_t st
     canonical (self, &text);
     cluster_root_sign (root, MEMBERSHIP_PURPOSE, &text, storage);
     self->signature = (record_bytes_t){storage, crypto_sign_BYTES};
+    self->root = root->public_key;
     buffer_free (&text);
 }
 

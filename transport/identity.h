@@ -47,7 +47,12 @@ typedef struct {
     uint8_t secret_key[64];
 } cluster_root_t;
 
+#define CLUSTER_ROOT_FILE "nexus-cluster-root" /* the first word of its file */
+
 void cluster_root_generate (cluster_root_t *self);
+/*  Both keys are computed from a secret seed (RFC 8032). */
+void cluster_root_from_seed (cluster_root_t *self, const record_key_t *seed);
+record_key_t cluster_root_seed (const cluster_root_t *self);
 void cluster_root_wipe (cluster_root_t *self);
 /*  Work as keypair_load and keypair_save. */
 int cluster_root_load (cluster_root_t *self, const char *path, nexus_error_t *error);
@@ -70,7 +75,8 @@ bool cluster_root_signed (const record_key_t *public_key, const char *purpose, c
     F (STRING, name,         _, .max = 63, .doc = "Its name.")                                     \
     F (STRING, site,         _, .max = 63, .doc = "The site of this node.")                              \
     F (INT,    not_after_ms, _, .unit = "ms since 1970", .doc = "End of validity; 0: none.")     \
-    F (BYTES,  signature,    _, .max = 64, .doc = "The cluster root's Ed25519 signature.")
+    F (BYTES,  signature,    _, .max = 64, .doc = "The cluster root's Ed25519 signature.") \
+    F (KEY,    root,         _, .since = 2, .doc = "That root; not signed. Zero: the first one.")
 /* clang-format on */
 RECORD_DECLARE (membership, MEMBERSHIP)
 

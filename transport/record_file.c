@@ -49,20 +49,16 @@ static int flush_directory (const char *path)
     return rc;
 }
 
-int record_file_save (const record_t *kind, const char *path, const void *value,
-                      nexus_error_t *error)
+int file_replace (const char *path, const buffer_t *content, nexus_error_t *error)
 {
     char beside[PATH_MAX_BYTES];
-    buffer_t text = {.limit = SIZE_MAX_BYTES};
     snprintf (beside, sizeof (beside), "%s.part", path);
-    record_to_yaml (kind, value, 0, &text);
-    if (text.size == 0)
-        buffer_append (&text, "{}\n", 3); /* all its fields hold their defaults */
     int fd = open (beside, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    bool written = fd >= 0 && !text.failed &&
-                   write (fd, text.data, text.size) == (ssize_t)text.size && fsync (fd) == 0;
+    errno = fd >= 0 ? ENOSPC : errno; /* a short write sets no reason */
+    bool written = fd >= 0 && !content->failed &&
+                   write (fd, content->data, content->size) == (ssize_t)content->size &&
+                   fsync (fd) == 0;
     int reason = errno;
-    buffer_free (&text);
     if (fd >= 0 && close (fd))
         written = false;
     if (written && rename (beside, path) == 0 && flush_directory (path) == 0)
@@ -70,4 +66,16 @@ int record_file_save (const record_t *kind, const char *path, const void *value,
     if (!written)
         errno = reason;
     return file_failed (path, "write", error);
+}
+
+int record_file_save (const record_t *kind, const char *path, const void *value,
+                      nexus_error_t *error)
+{
+    buffer_t text = {.limit = SIZE_MAX_BYTES};
+    record_to_yaml (kind, value, 0, &text);
+    if (text.size == 0)
+        buffer_append (&text, "{}\n", 3); /* all its fields hold their defaults */
+    int rc = file_replace (path, &text, error);
+    buffer_free (&text);
+    return rc;
 }

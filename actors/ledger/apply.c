@@ -1,5 +1,6 @@
 /*  apply - finds the function that applies a command */
 #include "actors/ledger/application.h"
+#include "actors/ledger/apply_roots.h"
 #include "actors/ledger/apply_drills.h"
 #include "actors/ledger/apply_sites.h"
 #include "actors/protocol/cluster_version.h"
@@ -49,6 +50,10 @@ static const struct {
     {&charge_traffic_record, apply_charge_traffic},
     {&start_drill_record, apply_start_drill},
     {&advance_drill_record, apply_advance_drill},
+    {&set_roots_record, apply_set_roots},
+    {&note_root_holder_record, apply_note_root_holder},
+    {&reseal_secret_record, apply_reseal_secret},
+    {&renew_membership_record, apply_renew_membership},
 };
 
 /*  The arenas have no limit: a limit that is reached halfway would leave half a change. The size of

@@ -1,5 +1,6 @@
 /*  apply_masters - commands that change the masters and their votes */
 #include "actors/ledger/application.h"
+#include "actors/ledger/apply_roots.h"
 #include "actors/protocol/cluster_version.h"
 #include "runtime/planted.h"
 
@@ -190,7 +191,7 @@ int apply_change_masters (application_t *self, const void *body)
             check_name (self, &before, &command->masters.items[i], others, count) ||
             check_master (self, &command->masters.items[i], command->masters.items, i))
             return -1;
-    if (check_conf (self, command))
+    if (check_conf (self, command) || application_check_root_holders (self, &before, &conf))
         return -1;
     for (size_t i = 0; i < command->masters.count; i++)
         if (find_member (&conf, &command->masters.items[i].key))

@@ -1,5 +1,6 @@
 /*  apply_nodes - commands that change workers and join tokens */
 #include "actors/ledger/application.h"
+#include "actors/ledger/apply_roots.h"
 #include "actors/protocol/gang.h"
 
 #include <inttypes.h>
@@ -565,6 +566,8 @@ int apply_add_join_token (application_t *self, const void *body)
         application_has (self, LEDGER_PLUGINS, key) ||
         application_is_credential (self, &command->token.key))
         return nexus_error_set (self->error, NEXUS_DENIED, "this key can't be a join token's");
+    if (application_check_root (self, &command->token.root))
+        return -1;
     delete_old_tokens (self);
     application_put (self, LEDGER_TOKENS, key, &join_token_entry_record, &command->token);
     return 0;

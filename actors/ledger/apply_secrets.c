@@ -2,6 +2,7 @@
 
     The ledger has no key. It sees only encrypted values. */
 #include "actors/ledger/application.h"
+#include "actors/ledger/apply_roots.h"
 #include "actors/protocol/secret.h"
 
 #include <stdio.h>
@@ -21,6 +22,8 @@ int apply_set_secret (application_t *self, const void *body)
     secret_t secret = ((const set_secret_t *)body)->secret, *owned = NULL;
     if (!*secret.owner || !*secret.name)
         return nexus_error_set (self->error, NEXUS_INVALID, "a secret needs an owner and a name");
+    if (application_check_root (self, &secret.root))
+        return -1;
     size_t count = list_owned (self, secret.owner, &owned), others = 0, bytes = secret.sealed.size;
     secret.first_job = application_number (self, ledger_key_text (LEDGER_JOB_COUNT)) + 1;
     for (size_t i = 0; i < count; i++)

@@ -16,6 +16,7 @@
 #include "actors/protocol/replica.h"
 #include "actors/protocol/rotation.h"
 #include "actors/protocol/api.h"
+#include "actors/protocol/root.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
 #include "actors/protocol/snapshot.h"
@@ -139,6 +140,10 @@ static const catalog_entry_t entries[] = {
     {&rank_copies_record, MASTER},
     {&key_order_record, MASTER},
     {&key_state_record, WORKER},
+    {&root_seed_record, MASTER},
+    {&root_offer_record, MASTER},
+    {&root_fetch_record, MASTER},
+    {&membership_renewal_record, MASTER},
     {&drill_order_record, MASTER},
     {&drill_ask_record, MASTER},
     {&drill_observation_record, MASTER | WORKER},
@@ -157,11 +162,11 @@ static const catalog_entry_t command_entries[] = {
     {&use_api_token_record, 0},       {&user_command_record, 0},     {&add_audit_record, 0},
     {&add_plugin_record, 0},          {&remove_plugin_record, 0},    {&report_masters_record, 0},
     {&set_stall_record, 0},           {&set_secret_record, 0},       {&remove_secret_record, 0},
-    {&set_cluster_version_record, 0}, {&shrink_job_record, 0},
-    {&set_site_record, 0},            {&measure_sites_record, 0},    {&charge_traffic_record, 0},
-    {&ask_rotation_record, 0},        {&offer_key_record, 0},        {&retire_key_record, 0},
-    {&explain_rotation_record, 0},
-    {&start_drill_record, 0},         {&advance_drill_record, 0},
+    {&set_cluster_version_record, 0}, {&shrink_job_record, 0},       {&set_site_record, 0},
+    {&measure_sites_record, 0},       {&charge_traffic_record, 0},   {&ask_rotation_record, 0},
+    {&offer_key_record, 0},           {&retire_key_record, 0},       {&explain_rotation_record, 0},
+    {&set_roots_record, 0},           {&note_root_holder_record, 0}, {&reseal_secret_record, 0},
+    {&renew_membership_record, 0},    {&start_drill_record, 0},      {&advance_drill_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

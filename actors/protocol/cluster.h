@@ -125,7 +125,8 @@ RECORD_DECLARE (master_problem, MASTER_PROBLEM)
     F (STRING, site, _, .max = 63, .doc = "Site that its bearer joins; empty: any.") \
     F (UINT, uses, _, .doc = "Nodes that may still join with it.") \
     F (INT, not_after_ms, _, .unit = "ms since 1970", .doc = "When it expires, as time of day for users.") \
-    F (INT, not_after_clock_ms, _, .unit = "ms of the cluster clock", .doc = "When it expires; 0: never.")
+    F (INT, not_after_clock_ms, _, .unit = "ms of the cluster clock", .doc = "When it expires; 0: never.") \
+    F (KEY, root, _, .since = 2, .doc = "Public key of the root that the token's text must have; zero: the cluster's first one.")
 RECORD_DECLARE (join_token_entry, JOIN_TOKEN_ENTRY)
 
 /*  The keys of removed workers. If such a worker connects again, the masters tell it that it was

@@ -3,6 +3,7 @@
 
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/drill.h"
+#include "actors/protocol/root.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
 
@@ -37,6 +38,7 @@ const char *const ledger_table_names[LEDGER_TABLES] = {
     [LEDGER_ANOMALIES] = "anomalies",
     [LEDGER_NETWORKS] = "networks",
     [LEDGER_DRILLS] = "drills",
+    [LEDGER_ROOTS] = "roots",
 };
 
 const record_t *ledger_table_record (ledger_table_t table)
@@ -61,6 +63,7 @@ const record_t *ledger_table_record (ledger_table_t table)
         [LEDGER_ANOMALIES] = &finding_record,
         [LEDGER_NETWORKS] = &known_networks_record,
         [LEDGER_DRILLS] = &drill_entry_record,
+        [LEDGER_ROOTS] = &root_state_record,
     };
     return records[table];
 }

@@ -30,6 +30,7 @@
         anomalies  log index (8), number (4)      finding (anomaly.h)
         networks   public key                     known_networks
         drills     0, number (4)                  drill_entry (drill.h)
+        roots      "roots"                        root_state (root.h)
 
     Sizes in bytes are in parentheses. Numbers are big endian, so that rows sort by them. Numbers in
     values have 8 bytes.
@@ -72,6 +73,7 @@ typedef enum {
     LEDGER_ANOMALIES,
     LEDGER_NETWORKS,
     LEDGER_DRILLS,
+    LEDGER_ROOTS,
     LEDGER_TABLES
 } ledger_table_t;
 

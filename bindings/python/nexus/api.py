@@ -1602,6 +1602,8 @@ class JoinTokenEntry(Record):
     """When it expires, as time of day for users. (ms since 1970)"""
     not_after_clock_ms: int = 0
     """When it expires; 0: never. (ms of the cluster clock)"""
+    root: str = ""
+    """Public key of the root that the token's text must have; zero: the cluster's first one."""
 
 
 @dataclass
