@@ -4,6 +4,7 @@
 #include "actors/protocol/plugin.h"
 
 #include "actors/gateway/http/uri.h"
+#include "cli/authority_file.h"
 #include "cli/command.h"
 #include "cli/proxy.h"
 #include "cli/setup/name_addresses.h"
@@ -53,6 +54,8 @@ struct client {
     int64_t round_trip_us;
     bool json, stale;
     uint64_t index; /* the highest X-Nexus-Index so far */
+    char announced[256],
+        followed[256]; /* X-Nexus-Authorities: the last one; the one that was used */
     CURL *curl;
     proxy_route_t route;
     char curl_error[CURL_ERROR_SIZE];
@@ -71,7 +74,8 @@ client_t *client_new_for (const cluster_access_t *cluster, nexus_error_t *error)
     if (!self->curl) {
         nexus_error_set (error, NEXUS_EXHAUSTED, "cannot initialize libcurl");
         client_destroy (&self);
-    }
+    } else if (!*cluster->token && client_identity_open (&self->cluster.identity, error))
+        client_destroy (&self);
     return self;
 }
 
@@ -107,6 +111,7 @@ client_t *client_new_patient (const client_t *other, const atomic_bool *cancelle
     if (!self)
         return NULL;
     self->target = other->target;
+    memcpy (self->followed, other->followed, sizeof (self->followed));
     self->wait_ms = FILES_WAIT_MS;
     self->patience_ms = other->insists ? other->patience_ms : FILES_PATIENCE_MS;
     self->insists = self->patient = true;
@@ -123,7 +128,7 @@ void client_destroy (client_t **self_p)
         curl_easy_cleanup (self->curl);
     buffer_free (&self->path);
     arena_reset (&self->arena);
-    explicit_bzero (self->cluster.token, sizeof (self->cluster.token));
+    explicit_bzero (&self->cluster, sizeof (self->cluster));
     free (self);
     *self_p = NULL;
 }
@@ -230,6 +235,8 @@ static size_t receive_header (char *data, size_t one, size_t size, void *context
         response->more = strstr (line, "true") != NULL;
     else if (self->patient && strncasecmp (line, "content-length:", 15) == 0)
         (void)buffer_reserve (&response->body, strtoul (line + 15, NULL, 10) % BODY_MAX + 1);
+    else if (strncasecmp (line, "x-nexus-authorities:", 20) == 0)
+        snprintf (self->announced, sizeof (self->announced), "%s", line + 20);
     else if (strncasecmp (line, "etag:", 5) == 0)
         response->version = strtoull (line + 5 + strspn (line + 5, " \""), NULL, 10);
     else if (strncasecmp (line, "x-nexus-index:", 14) == 0) {
@@ -258,8 +265,9 @@ static struct curl_slist *headers_for (const client_t *self, const sending_t *se
     const client_request_t *request = &sending->request;
     struct curl_slist *headers = NULL;
     add_header (&headers, "User-Agent: nexus/%s", NEXUS_VERSION);
-    if (*self->cluster.token)
-        add_header (&headers, "Authorization: Bearer %s", self->cluster.token);
+    const char *bearer = cluster_access_bearer (&self->cluster);
+    if (*bearer)
+        add_header (&headers, "Authorization: Bearer %s", bearer);
     if (!sending->write)
         return headers;
     if (request->body)
@@ -332,6 +340,8 @@ static CURLcode send_once (client_t *self, const target_t *target, int connect_m
     curl_easy_setopt (curl, CURLOPT_HEADERFUNCTION, receive_header);
     curl_easy_setopt (curl, CURLOPT_HEADERDATA, &receiving);
     cluster_access_trust (&self->cluster, curl);
+    if (!*self->cluster.token)
+        client_identity_use (&self->cluster.identity, curl);
     proxy_prepare (curl, target->endpoint, &self->route);
     struct curl_slist *connect_to = name_address_use (&target->address, curl);
     if (request->body) {
@@ -408,6 +418,14 @@ static int describe_failure (const client_t *self, const char *endpoint, CURLcod
     const char *reason = code == CURLE_COULDNT_CONNECT && number ? strerror ((int)number)
                          : *self->curl_error                     ? self->curl_error
                                                                  : curl_easy_strerror (code);
+    if (code == CURLE_PEER_FAILED_VERIFICATION && self->cluster.owns_authority)
+        return nexus_error_set (
+            error, NEXUS_DENIED,
+            "%s is not trusted: %s; if the cluster's root was retired, get the "
+            "new fingerprint from an admin, and run nexus login %s; or use "
+            "--authority FILE with its certificate (api-cert.pem in the master's "
+            "directory)",
+            endpoint, reason, endpoint);
     if (code == CURLE_PEER_FAILED_VERIFICATION || code == CURLE_SSL_CACERT_BADFILE)
         return nexus_error_set (error, NEXUS_DENIED,
                                 "%s is not trusted: %s; use --authority FILE with its certificate "
@@ -508,8 +526,9 @@ static int send_round (client_t *self, bool first, int64_t until_ms, const sendi
     return untrusted && !*answered ? -1 : 0;
 }
 
-int client_send (client_t *self, const client_request_t *request, client_response_t *response,
-                 nexus_error_t *error)
+/*  Returns 0 if a master has answered, with any status. */
+static int send_to_any (client_t *self, const client_request_t *request,
+                        client_response_t *response, nexus_error_t *error)
 {
     sending_t sending = {
         .request = *request, .write = request->method || request->body, .after = self->index};
@@ -540,11 +559,60 @@ int client_send (client_t *self, const client_request_t *request, client_respons
     }
     buffer_append (&response->body, "", 1);
     response->body.size -= response->body.size > 0;
+    return 0;
+}
+
+static int check_status (client_t *self, client_response_t *response, nexus_error_t *error)
+{
     if (response->status >= 200 && response->status < 300)
         return 0;
     (void)read_problem (self, response, error);
     client_response_free (response);
     return -1;
+}
+
+int client_get_authorities (client_t *self, client_response_t *response, nexus_error_t *error)
+{
+    bool stale = self->stale;
+    self->stale = false; /* this operation has no such parameter */
+    int rc =
+        send_to_any (self, &(client_request_t){.path = "/api/v1/authorities"}, response, error);
+    self->stale = stale;
+    return rc ? -1 : check_status (self, response, error);
+}
+
+/*  A failure does not concern the request, so it is only a warning. */
+static void follow_authorities (client_t *self)
+{
+    static atomic_flag warned = ATOMIC_FLAG_INIT;
+    const cluster_access_t *cluster = &self->cluster;
+    client_response_t response = {0};
+    nexus_error_t error = {NEXUS_OK, "this command does not change it"};
+    if (cluster->unchecked || strcmp (self->announced, self->followed) == 0)
+        return;
+    memcpy (self->followed, self->announced, sizeof (self->followed));
+    authorities_state_t state = authority_file_compare (cluster->authority, self->announced);
+    bool done =
+        state == AUTHORITIES_CURRENT ||
+        (cluster->owns_authority && !client_get_authorities (self, &response, &error) &&
+         !authority_file_update (cluster->authority, (const char *)response.body.data, &error));
+    client_response_free (&response);
+    if (!done && !atomic_flag_test_and_set (&warned))
+        (void)fprintf (stderr,
+                       "nexus: warning: %s %s (%s). Update it: nexus authority --output %s\n",
+                       cluster->authority,
+                       state == AUTHORITIES_LACK_NEW ? "lacks the cluster's new authority"
+                                                     : "still trusts a retired authority",
+                       error.text, cluster->authority);
+}
+
+int client_send (client_t *self, const client_request_t *request, client_response_t *response,
+                 nexus_error_t *error)
+{
+    if (send_to_any (self, request, response, error))
+        return -1;
+    follow_authorities (self);
+    return check_status (self, response, error);
 }
 
 void client_response_free (client_response_t *response)

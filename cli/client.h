@@ -4,6 +4,9 @@
     now (502, 503, 504), the request goes to the others, until one answers or the time is up
     (--patience). A write has an Idempotency-Key, so it is applied once even if it is sent twice.
 
+    When the cluster's root rotates, the client updates the authority of a stored login
+    (authority_file.h).
+
     A command that sends one request and prints the response needs only one call of client_run.
 */
 #pragma once
@@ -65,6 +68,9 @@ void client_destroy (client_t **self_p);
 int client_send (client_t *self, const client_request_t *request, client_response_t *response,
                  nexus_error_t *error);
 void client_response_free (client_response_t *response);
+
+/*  Downloads the certificates of the cluster's authorities, in PEM form. */
+int client_get_authorities (client_t *self, client_response_t *response, nexus_error_t *error);
 
 /*  Returns the details of the last error that a master sent; valid until the next request. */
 const problem_t *client_problem (const client_t *self);

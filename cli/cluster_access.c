@@ -78,6 +78,16 @@ int cluster_access_set_token (cluster_access_t *access, const char *text, nexus_
     return 0;
 }
 
+/*  Returns whether the path names DIR/authority.pem, and that is not a link to another one's file. */
+static bool is_beside (const char *path, const char *dir)
+{
+    char beside[PATH_MAX];
+    struct stat named, own;
+    snprintf (beside, sizeof (beside), "%s/" CONTEXT_AUTHORITY, dir);
+    return !stat (path, &named) && !lstat (beside, &own) && named.st_dev == own.st_dev &&
+           named.st_ino == own.st_ino;
+}
+
 int cluster_access_read (const char *dir, cluster_access_t *access, nexus_error_t *error)
 {
     arena_t arena;
@@ -89,12 +99,15 @@ int cluster_access_read (const char *dir, cluster_access_t *access, nexus_error_
         rc = add_endpoints (access, config.endpoints.items[i], error);
     if (rc == 0)
         rc = cluster_access_set_token (access, config.token ? config.token : "", error);
+    if (rc == 0)
+        rc = client_identity_set (&access->identity, dir, config.certificate, config.key, error);
     if (rc == 0) {
         const char *authority = config.authority ? config.authority : "";
         bool relative = *authority && *authority != '/';
         snprintf (access->authority, sizeof (access->authority), "%s%s%s", relative ? dir : "",
                   relative ? "/" : "", authority);
         access->system_authorities = config.system_authorities;
+        access->owns_authority = is_beside (access->authority, dir);
     }
     arena_reset (&arena);
     return rc;
@@ -108,7 +121,9 @@ int cluster_access_write (const char *dir, const cluster_access_t *access, nexus
         endpoints[i] = access->endpoints[i];
     client_config_t config = {.endpoints = {endpoints, access->endpoint_count},
                               .token = access->token,
-                              .authority = CONTEXT_AUTHORITY};
+                              .authority = CONTEXT_AUTHORITY,
+                              .certificate = access->identity.certificate,
+                              .key = access->identity.key};
     snprintf (file, sizeof (file), "%s/client.yaml", dir);
     return file_write_record (&client_config_record, &config, file, error);
 }
@@ -197,11 +212,25 @@ static int find_dir (const options_t *options, char dir[1024], nexus_error_t *er
                                     options_text (options, "context"), dir, error);
 }
 
+/*  An option replaces a variable, and both replace the file. Between equals the token counts. */
+static int choose_caller (const options_t *options, cluster_access_t *access, nexus_error_t *error)
+{
+    const char *token = options_text (options, "token");
+    const char *certificate = options_text (options, "client-certificate");
+    const char *key = options_text (options, "client-key");
+    if (token &&
+        options_source (options, "token") >= options_source (options, "client-certificate"))
+        return cluster_access_set_token (access, token, error);
+    if (!certificate && !key)
+        return 0;
+    explicit_bzero (access->token, sizeof (access->token));
+    return client_identity_set (&access->identity, NULL, certificate, key, error);
+}
+
 int cluster_access_find (const options_t *options, cluster_access_t *access, nexus_error_t *error)
 {
     char dir[1024];
     const char *endpoint = options_text (options, "endpoint");
-    const char *token = options_text (options, "token");
     const char *authority = options_text (options, "authority");
     *access = (cluster_access_t){.endpoint_count = 0};
     if (find_dir (options, dir, error) || (*dir && cluster_access_read (dir, access, error)) ||
@@ -209,10 +238,12 @@ int cluster_access_find (const options_t *options, cluster_access_t *access, nex
         return -1;
     if (*dir && !endpoint && has_file (dir, "cluster.yaml"))
         snprintf (access->local, sizeof (access->local), "%s", dir);
-    if (token && cluster_access_set_token (access, token, error))
+    if (choose_caller (options, access, error))
         return -1;
-    if (authority)
+    if (authority) {
         snprintf (access->authority, sizeof (access->authority), "%s", authority);
+        access->owns_authority = false;
+    }
     access->system_authorities |= options_flag (options, "system-authorities");
     if (!access->endpoint_count)
         return nexus_error_set (error, NEXUS_NOT_FOUND,
@@ -245,11 +276,20 @@ void cluster_access_remember (const options_t *options, const char *url)
         return;
     snprintf (authority, sizeof (authority), "%s/" CONTEXT_AUTHORITY, dir);
     if (!cluster_access_read (dir, &access, &error) && !strcmp (access.authority, authority) &&
-        !access.system_authorities && api_token_read_name (access.token, user)) {
+        !access.system_authorities &&
+        (api_token_read_name (access.token, user) ||
+         (!*access.token && *access.identity.certificate))) {
         cluster_access_add_endpoint (&access, url);
         (void)cluster_access_write (dir, &access, &error); /* the other masters stay */
     }
     explicit_bzero (access.token, sizeof (access.token));
+}
+
+const char *cluster_access_bearer (const cluster_access_t *access)
+{
+    return *access->token || access->enrols || !*access->identity.certificate
+               ? access->token
+               : API_TOKEN_CERTIFICATE;
 }
 
 void cluster_access_trust (const cluster_access_t *access, void *curl)
@@ -257,14 +297,14 @@ void cluster_access_trust (const cluster_access_t *access, void *curl)
     assert (!access->unchecked || !*access->token);
     curl_easy_setopt (curl, CURLOPT_SSL_VERIFYPEER, access->unchecked ? 0L : 1L);
     curl_easy_setopt (curl, CURLOPT_SSL_VERIFYHOST, access->unchecked ? 0L : 2L);
-    curl_easy_setopt (curl, CURLOPT_SSLCERT, access->certificate);
-    curl_easy_setopt (curl, CURLOPT_SSLKEY, access->certificate_key);
     /*  Enrolment sends little, and must also work where large packets are lost. */
-    if (!*access->token)
+    if (!*cluster_access_bearer (access))
         curl_easy_setopt (curl, CURLOPT_SOCKOPTFUNCTION, use_small_segments);
     /*  Both options have a default: the system's certificates. Loading them also takes 0.1 s. */
     if (*access->authority || !access->system_authorities)
         curl_easy_setopt (curl, CURLOPT_CAINFO, access->authority);
-    if (!access->system_authorities)
+    if (!access->system_authorities) {
         curl_easy_setopt (curl, CURLOPT_CAPATH, NULL);
+        curl_easy_setopt (curl, CURLOPT_CA_CACHE_TIMEOUT, 0L); /* the file changes with the root */
+    }
 }

@@ -12,6 +12,7 @@
 */
 #pragma once
 
+#include "cli/client_identity.h"
 #include "cli/options.h"
 
 #define CONTEXT_DEFAULT   "default"
@@ -28,7 +29,10 @@ typedef struct {
     char token[256];
     char authority[2200]; /* a PEM file; "": none */
     bool system_authorities;
-    const char *certificate, *certificate_key; /* PEM files of a client certificate; NULL: none */
+    bool
+        owns_authority; /* it is the CONTEXT_AUTHORITY of a login, which follows the cluster's root */
+    client_identity_t identity; /* counts if there is no token */
+    bool enrols;                /* the client is a worker that joins, not a user */
     char local[1024]; /* the directory of a cluster that nexus up starts; "": another cluster */
     bool unchecked; /* accept any certificate, because the answers are signed; never with a token */
 } cluster_access_t;
@@ -44,6 +48,10 @@ typedef struct {
     {"endpoint", 'e', "URL", {"NEXUS_API_ENDPOINT", "LOOMOS_API_ENDPOINT"}, .group = "Cluster options", \
      .doc = "Connect to this master: https://HOST:PORT. Separate several with commas."}, \
     {"token", 0, "TOKEN", {"NEXUS_TOKEN"}, .group = "Cluster options", .doc = "Send this bearer token.", .is_secret = true}, \
+    {"client-certificate", 0, "FILE", {"NEXUS_CLIENT_CERTIFICATE"}, .group = "Cluster options", \
+     .doc = "Show this client certificate (PEM) instead of a token."}, \
+    {"client-key", 0, "FILE", {"NEXUS_CLIENT_KEY"}, .group = "Cluster options", \
+     .doc = "Read its private key from this file, if that is another one."}, \
     {"authority", 0, "FILE", {"NEXUS_AUTHORITY"}, .group = "Cluster options", \
      .doc = "Trust the certificates in this PEM file."}, \
     {"system-authorities", 0, .group = "Cluster options", \
@@ -65,7 +73,7 @@ int cluster_access_find_dir (const char *named, const char *context, char dir[10
 int cluster_access_context_dir (const char *name, char dir[1024], nexus_error_t *error);
 /*  Reads only DIR/client.yaml. */
 int cluster_access_read (const char *dir, cluster_access_t *access, nexus_error_t *error);
-/*  Writes DIR/client.yaml of a context, with its endpoints and its token. */
+/*  Writes DIR/client.yaml of a context, with its endpoints and its token or certificate. */
 int cluster_access_write (const char *dir, const cluster_access_t *access, nexus_error_t *error);
 /*  Adds a master to the stored login that the options name, if its token is valid on all masters.
     Files that nexus login has not written stay as they are. */
@@ -79,5 +87,8 @@ int cluster_access_set_endpoints (cluster_access_t *access, const char *list, ne
     error does not show it. */
 int cluster_access_set_token (cluster_access_t *access, const char *text, nexus_error_t *error);
 
-/*  Sets which certificates a handle of libcurl (CURL *) accepts, and which one it shows. */
+/*  Returns what follows "Bearer" in a request; "": it has no such header. */
+const char *cluster_access_bearer (const cluster_access_t *access);
+
+/*  Sets which certificates a handle of libcurl (CURL *) accepts. */
 void cluster_access_trust (const cluster_access_t *access, void *curl);

@@ -32,6 +32,7 @@ extern const command_t command_logout;
 extern const command_t command_context;
 extern const command_t command_context_use;
 extern const command_t command_fingerprint;
+extern const command_t command_authority;
 extern const command_t command_token_create;
 extern const command_t command_token_list;
 extern const command_t command_token_revoke;

@@ -13,6 +13,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <sysexits.h>
 #include <unistd.h>
 
@@ -26,6 +27,10 @@ static const option_t login_options[] = {
      .doc = "Accept only the authority with this fingerprint, and do not ask."},
     {"token-file", 0, "FILE",
      .doc = "Read the token from this file. Default: ask for it, or read standard input."},
+    {"certificate", 0, "FILE",
+     .doc =
+         "Log in with this client certificate (PEM) instead of a token. Only its path is stored."},
+    {"key", 0, "FILE", .doc = "Read its private key from this file, if that is another one."},
     CONTEXT_OPTION ("Store the cluster as this context, and use it."),
     {0},
 };
@@ -37,6 +42,7 @@ enum { PATIENCE_MS = 10000, CHECK_MS = 1000 };
 typedef struct {
     const options_t *options;
     cluster_access_t access;
+    cluster_access_t before; /* the context's login to the same cluster; or empty */
     char dir[1024];
     buffer_t authority; /* PEM */
     arena_t arena;
@@ -53,20 +59,31 @@ static bool read_line (char *text, size_t size)
     return true;
 }
 
-/*  Fails if the context has the access to another cluster, which would be lost. */
-static int check_context (const login_t *self, const char *fingerprint, nexus_error_t *error)
+static bool has_endpoint (const cluster_access_t *access, const char *url)
+{
+    for (size_t i = 0; i < access->endpoint_count; i++)
+        if (strcasecmp (access->endpoints[i], url) == 0)
+            return true;
+    return false;
+}
+
+/*  Fails if the context has the access to another cluster, which would be lost. A known master with
+    another authority is the same cluster after a retirement of its root. */
+static int check_context (login_t *self, const char *fingerprint, nexus_error_t *error)
 {
     char stored[FINGERPRINT_SIZE + 1];
-    cluster_access_t access = {.endpoint_count = 0};
-    bool other = !cluster_access_read (self->dir, &access, error) &&
-                 !server_authority_stored (&access, stored, error) &&
-                 strcmp (stored, fingerprint) != 0;
-    explicit_bzero (access.token, sizeof (access.token));
-    return other ? nexus_error_set (error, NEXUS_EXISTS,
-                                    "%s/client.yaml has the access to another cluster, %s: use "
-                                    "--context NAME to have both, or nexus logout first",
-                                    self->dir, access.endpoints[0])
-                 : 0;
+    cluster_access_t *before = &self->before;
+    if (cluster_access_read (self->dir, before, error) ||
+        server_authority_stored (before, stored, error)) {
+        explicit_bzero (before, sizeof (*before));
+        return 0;
+    }
+    if (strcmp (stored, fingerprint) == 0 || has_endpoint (before, self->access.endpoints[0]))
+        return 0;
+    return nexus_error_set (error, NEXUS_EXISTS,
+                            "%s/client.yaml has the access to another cluster, %s: use "
+                            "--context NAME to have both, or nexus logout first",
+                            self->dir, before->endpoints[0]);
 }
 
 /*  Checks the fingerprint, or asks the user to do it. */
@@ -105,7 +122,9 @@ static int read_token (login_t *self, nexus_error_t *error)
     if (path && command_read_file (path, 4096, &file, error))
         return -1;
     bool asks = !path && isatty (STDIN_FILENO);
-    if (asks && prompt_hidden ("Token: ", &file, error)) {
+    if (asks && prompt_hidden (
+                    *self->before.token ? "Token (empty: keep the stored one): " : "Token: ", &file,
+                    error)) {
         buffer_free (&file);
         return -1;
     }
@@ -117,8 +136,40 @@ static int read_token (login_t *self, nexus_error_t *error)
     explicit_bzero (typed, sizeof (typed));
     explicit_bzero (file.data, file.size);
     buffer_free (&file);
-    return rc || *self->access.token ? rc
-                                     : nexus_error_set (error, NEXUS_INVALID, "no token was given");
+    return rc;
+}
+
+/*  A user who logs in again because the root was retired may have no other copy of the token. */
+static int read_caller (login_t *self, nexus_error_t *error)
+{
+    cluster_access_t *access = &self->access;
+    const cluster_access_t *before = &self->before;
+    bool has_file = options_text (self->options, "token-file");
+    if (*access->identity.certificate)
+        return 0;
+    if (!has_file && !*before->token && *before->identity.certificate) {
+        access->identity = before->identity;
+        return client_identity_open (&access->identity, error);
+    }
+    if (read_token (self, error))
+        return -1;
+    if (!has_file && !*access->token)
+        memcpy (access->token, before->token, sizeof (access->token));
+    return *access->token ? 0 : nexus_error_set (error, NEXUS_INVALID, "no token was given");
+}
+
+static int read_identity (login_t *self, nexus_error_t *error)
+{
+    const options_t *options = self->options;
+    const char *certificate = options_text (options, "certificate");
+    if (certificate && options_text (options, "token-file"))
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "use --certificate or --token-file, not both");
+    return client_identity_set (&self->access.identity, NULL, certificate,
+                                options_text (options, "key"), error) ||
+                   client_identity_open (&self->access.identity, error)
+               ? -1
+               : 0;
 }
 
 /*  ---- what is stored ---------------------------------------------------------------------- */
@@ -173,11 +224,11 @@ static int log_in (login_t *self, const char *url, caller_info_t *caller, nexus_
         return nexus_error_set (error, NEXUS_INVALID,
                                 "--fingerprint: expected 64 hex digits, found \"%.100s\"",
                                 expected);
-    if (cluster_access_context_dir (context, self->dir, error) ||
+    if (read_identity (self, error) || cluster_access_context_dir (context, self->dir, error) ||
         cluster_access_set_endpoints (&self->access, url, error) ||
         server_authority_fetch (self->access.endpoints[0], &self->authority, fingerprint, error) ||
         check_context (self, fingerprint, error) ||
-        trust (self, self->access.endpoints[0], fingerprint, error) || read_token (self, error) ||
+        trust (self, self->access.endpoints[0], fingerprint, error) || read_caller (self, error) ||
         file_make_dirs (self->dir, error))
         return -1;
     /*  The file of an earlier login stays until this one has succeeded. */
@@ -185,6 +236,7 @@ static int log_in (login_t *self, const char *url, caller_info_t *caller, nexus_
               self->dir);
     if (file_write (self->access.authority, self->authority.data, self->authority.size - 1, error))
         return -1;
+    self->access.owns_authority = true; /* so it gets a newer authority, if one is waiting */
     client_t *client = client_new_for (&self->access, error);
     if (client)
         client_set_patience (client, PATIENCE_MS);
@@ -209,14 +261,15 @@ static int run_login (options_t *options)
     arena_init (&self.arena, 16 << 20, NULL, 0);
     int rc = log_in (&self, options_argument (options, 0), &caller, &error);
     if (rc == 0)
-        printf ("You are %s (%s). %s/client.yaml has %zu master%s and the token.\n", caller.name,
+        printf ("You are %s (%s). %s/client.yaml has %zu master%s and %s.\n", caller.name,
                 record_choice_name (&api_role_choices, caller.role), self.dir,
-                self.access.endpoint_count, self.access.endpoint_count == 1 ? "" : "s");
+                self.access.endpoint_count, self.access.endpoint_count == 1 ? "" : "s",
+                *self.access.token ? "the token" : "the path of the certificate");
     if (rc == 0)
         context_warn (self.dir);
     buffer_free (&self.authority);
     arena_reset (&self.arena);
-    explicit_bzero (&self.access, sizeof (self.access));
+    explicit_bzero (&self, sizeof (self));
     return rc ? command_fail (&error) : 0;
 }
 
@@ -227,6 +280,10 @@ static int run_logout (options_t *options)
     nexus_error_t error;
     if (cluster_access_context_dir (options_text (options, "context"), dir, &error))
         return command_fail (&error);
+    cluster_access_t access = {.endpoint_count = 0};
+    bool certificate = !cluster_access_read (dir, &access, &error) && !*access.token &&
+                       *access.identity.certificate;
+    explicit_bzero (access.token, sizeof (access.token));
     for (size_t i = 0; i < 2; i++) {
         snprintf (path, sizeof (path), "%s/%s", dir, names[i]);
         if (unlink (path) && errno != ENOENT) {
@@ -235,9 +292,9 @@ static int run_logout (options_t *options)
         }
     }
     (void)rmdir (dir); /* if it has nothing else */
-    printf ("%s no longer has a token. The token is still valid: an admin can revoke it "
+    printf ("%s no longer has a %s is still valid: an admin can revoke it "
             "with nexus token revoke NAME\n",
-            dir);
+            dir, certificate ? "login. The certificate" : "token. The token");
     return 0;
 }
 
@@ -261,15 +318,17 @@ static int run_fingerprint (options_t *options)
 const command_t command_login = {
     .name = "login",
     .arguments = "URL",
-    .summary = "Store the address of a cluster and your token",
+    .summary = "Store the address of a cluster and your token or certificate",
     .details =
         "URL is the address of a master: https://HOST:PORT. The command shows the fingerprint "
         "of the authority that signed the certificate of the master, asks for your token, and "
         "stores both, so that other commands need no options. The token is stored in a file "
         "that only you can read. Your administrator creates tokens with nexus token create. "
-        "To use several clusters, give each one a name with --context.",
+        "To use several clusters, give each one a name with --context. After the cluster's root "
+        "was retired, log in again with the new fingerprint: an empty token keeps the stored one.",
     .example = "nexus login https://m1.example.org:7443\n"
                "nexus login https://lab.example.org:7443 --context lab\n"
+               "nexus login https://m1.example.org:7443 --certificate alice.crt --key alice.key\n"
                "nexus login https://m1.example.org:7443 --fingerprint 5a2f... < token",
     .options = login_options,
     .run = run_login,

@@ -101,6 +101,7 @@ const command_t *const commands[] = {
     &command_context,
     &command_context_use,
     &command_fingerprint,
+    &command_authority,
     &command_secret_set,
     &command_secret_list,
     &command_secret_remove,

@@ -15,6 +15,9 @@ static const option_t create_options[] = {
      .doc = "Let the token expire after this time. 0: never."},
     {"site", 's', "SITE",
      .doc = "Limit the token to jobs and workers of this site. Can be repeated."},
+    {"certificate", 0,
+     .doc = "Print no token: give the role to the client certificate whose common name or e-mail "
+            "address is NAME. Then --expires is 0 by default."},
     JSON_OPTION,
     CLUSTER_OPTIONS,
     {0},
@@ -49,6 +52,13 @@ static void print_new (const void *value)
 {
     const new_api_token_t *token = value;
     char text[32];
+    if (!*token->token) {
+        printf ("%s logs in with a certificate of api.user_authority: nexus login URL "
+                "--certificate FILE "
+                "--key FILE\nThe role expires: %s\n",
+                token->name, day (token->not_after_ms, "never", text));
+        return;
+    }
     command_hide_output ();
     command_created ("a token",
                      "which is lost, because it is secret and not shown here; replace it "
@@ -73,9 +83,15 @@ static json_t *list_sites (const options_t *options)
 
 static int run_create (options_t *options)
 {
-    json_t *json = json_pack ("{s:s, s:s, s:o, s:I}", "name", options_argument (options, 0), "role",
-                              options_text (options, "role"), "sites", list_sites (options),
-                              "valid", (json_int_t)options_time_ms (options, "expires"));
+    bool certificate = options_flag (options, "certificate");
+    /*  A certificate has an end of its own. */
+    bool endless = certificate && options_source (options, "expires") == OPTION_DEFAULT;
+    json_t *json =
+        json_pack ("{s:s, s:s, s:o, s:I}", "name", options_argument (options, 0), "role",
+                   options_text (options, "role"), "sites", list_sites (options), "valid",
+                   (json_int_t)(endless ? 0 : options_time_ms (options, "expires")));
+    if (json && certificate) /* an older master rejects the field */
+        json_object_set_new (json, "certificate", json_true ());
     char *body = json ? json_dumps (json, 0) : NULL;
     int rc = body ? client_run (options, body, &new_api_token_record, print_new, "/api/v1/tokens")
                   : command_fail_usage ("the name, the role or a site is not UTF-8 text");
@@ -107,9 +123,9 @@ static const char *join_sites (const record_strings_t *sites, char text[200])
 static void print_tokens (const void *value)
 {
     const api_token_list_t *list = value;
-    table_t *table = table_new ("created by,sites,last used");
+    table_t *table = table_new ("login,created by,sites,last used");
     table_record_headers (table, &api_token_record);
-    table_headers (table, "sites,expires,last used,created by");
+    table_headers (table, "sites,expires,last used,created by,login");
     for (size_t i = 0; i < list->tokens.count; i++) {
         const api_token_t *token = &list->tokens.items[i];
         char sites[200], expires[32], used[32];
@@ -118,6 +134,7 @@ static void print_tokens (const void *value)
         table_cell (table, "%s", day (token->not_after_ms, "never", expires));
         table_cell (table, "%.10s", day (token->used_ms, "never", used));
         table_cell (table, "%s", token->created_by);
+        table_cell (table, "%s", token->certificate ? "certificate" : "token");
     }
     table_show (&table, 0);
     if (*list->next)
@@ -161,7 +178,8 @@ const command_t command_token_create = {
     .details =
         "Prints the token, which is shown only once. NAME is the name of its user: jobs that are "
         "submitted with the token belong to NAME. The user runs nexus login URL.",
-    .example = "nexus token create alice --role submitter --expires 30d",
+    .example = "nexus token create alice --role submitter --expires 30d\n"
+               "nexus token create bob@example.org --role operator --certificate",
     .options = create_options,
     .run = run_create,
 };
@@ -187,7 +205,8 @@ const command_t command_token_rotate = {
     .arguments = "NAME",
     .summary = "Replace a token by a new one",
     .details = "The role and the user's secrets stay, and the time until it expires begins "
-               "again. This also works after the token has expired.",
+               "again. This also works after the token has expired. For a user with a certificate, "
+               "it only renews the role.",
     .example = "nexus token rotate grafana --keep 7d",
     .options = rotate_options,
     .run = run_rotate,

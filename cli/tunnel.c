@@ -1,6 +1,7 @@
 /*  tunnel - lets a browser on this machine reach the masters without their certificates */
 #include "cli/tunnel.h"
 
+#include "actors/protocol/api_token.h"
 #include "cli/proxy.h"
 #include "cli/setup/name_addresses.h"
 
@@ -11,12 +12,15 @@
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <pthread.h>
+#include <sodium.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
-enum { CONNECT_MS = 3000, BLOCK_SIZE = 16384, PAUSE_MS = 100 };
+enum { CONNECT_MS = 3000, BLOCK_SIZE = 16384, PAUSE_MS = 100, HEAD_MS = 15000 };
 
 typedef struct {
     tunnel_t *tunnel;
@@ -24,7 +28,25 @@ typedef struct {
     CURL *master;
     proxy_route_t route;
     curl_socket_t master_fd;
+    bool shows_certificate;
 } connection_t;
+
+static bool has_certificate (const tunnel_t *self)
+{
+    return !*self->access->token && *self->access->identity.certificate;
+}
+
+static void choose_token (tunnel_t *self)
+{
+    unsigned char secret[16];
+    char hex[2 * sizeof (secret) + 1];
+    snprintf (self->token, sizeof (self->token), "%s", self->access->token);
+    if (!has_certificate (self))
+        return;
+    randombytes_buf (secret, sizeof (secret));
+    snprintf (self->token, sizeof (self->token), API_TOKEN_CERTIFICATE "-%s",
+              sodium_bin2hex (hex, sizeof (hex), secret, sizeof (secret)));
+}
 
 int tunnel_open (tunnel_t *self, const cluster_access_t *access, uint16_t port,
                  nexus_error_t *error)
@@ -40,6 +62,7 @@ int tunnel_open (tunnel_t *self, const cluster_access_t *access, uint16_t port,
         return nexus_error_set (error, errno == EADDRINUSE ? NEXUS_EXISTS : NEXUS_IO,
                                 "cannot listen on 127.0.0.1 port %u: %s; choose another --port",
                                 port, strerror (errno));
+    choose_token (self);
     self->port = ntohs (address.sin_port);
     return 0;
 }
@@ -57,6 +80,8 @@ static bool connect_to (connection_t *self, const char *endpoint, const name_add
     curl_easy_setopt (curl, CURLOPT_CONNECTTIMEOUT_MS, (long)CONNECT_MS);
     curl_easy_setopt (curl, CURLOPT_NOSIGNAL, 1L);
     cluster_access_trust (self->tunnel->access, curl);
+    if (self->shows_certificate)
+        client_identity_use (&self->tunnel->access->identity, curl);
     proxy_prepare (curl, endpoint, &self->route);
     struct curl_slist *list = name_address_use (address, curl);
     CURLcode code = curl_easy_perform (curl);
@@ -136,11 +161,52 @@ static bool copy_response (connection_t *self)
     return code == CURLE_AGAIN;
 }
 
+/*  Reads until the head of the first request is complete. Returns the number of bytes, or 0. */
+static size_t read_head (const connection_t *self, char head[BLOCK_SIZE + 1])
+{
+    struct pollfd ready = {self->browser, POLLIN, 0};
+    for (size_t size = 0; size < BLOCK_SIZE && poll (&ready, 1, HEAD_MS) > 0;) {
+        ssize_t got = recv (self->browser, head + size, BLOCK_SIZE - size, 0);
+        if (got <= 0)
+            break;
+        size += (size_t)got;
+        head[size] = 0;
+        if (strstr (head, "\r\n\r\n"))
+            return size;
+    }
+    return 0;
+}
+
+static bool has_token (const char *head, const char *token)
+{
+    static const char name[] = "\r\nAuthorization: Bearer ";
+    const char *found = strcasestr (head, name), *value = found ? found + strlen (name) : "";
+    size_t size = strlen (token);
+    return strcspn (value, "\r") == size && sodium_memcmp (value, token, size) == 0;
+}
+
+/*  The browser loads the page without the token. That connection ends after one response, because
+    it could not serve the page's requests. */
+static bool begin_with_certificate (connection_t *self)
+{
+    static const char closes[] = "Connection: close\r\n";
+    char head[BLOCK_SIZE + 1];
+    size_t size = read_head (self, head);
+    if (!size)
+        return false;
+    size_t line = (size_t)(strstr (head, "\r\n") - head) + 2;
+    self->shows_certificate = has_token (head, self->tunnel->token);
+    return connect_to_any (self) && send_to_master (self, head, line) &&
+           (self->shows_certificate || send_to_master (self, closes, strlen (closes))) &&
+           send_to_master (self, head + line, size - line);
+}
+
 static void *serve_connection (void *context)
 {
     connection_t *self = context;
     self->master = curl_easy_init ();
-    if (self->master && connect_to_any (self)) {
+    if (self->master &&
+        (has_certificate (self->tunnel) ? begin_with_certificate (self) : connect_to_any (self))) {
         struct pollfd ready[] = {{self->browser, POLLIN, 0}, {self->master_fd, POLLIN, 0}};
         while (copy_request (self) && copy_response (self))
             poll (ready, 2, -1);

@@ -5,7 +5,8 @@
     certificate as every command does. If a master fails, new connections go to another one.
 
     The connections to 127.0.0.1 are not encrypted, and every user of this machine can open them.
-    The API still asks each of them for a token.
+    The API still asks each of them for a token. If the user has a client certificate instead, the
+    tunnel shows it only for connections whose first request has self->token, which is random.
 */
 #pragma once
 
@@ -13,6 +14,7 @@
 
 typedef struct {
     const cluster_access_t *access;
+    char token[256]; /* what the browser must send */
     int fd;
     uint16_t port;
     _Atomic size_t endpoint; /* the master that answered last */

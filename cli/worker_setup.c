@@ -100,11 +100,12 @@ static int find_masters (setup_t *self, nexus_error_t *error)
     for (size_t i = 0; !url && i < admin.endpoint_count; i++)
         memcpy (masters->endpoints[masters->endpoint_count++], admin.endpoints[i], 256);
     snprintf (masters->authority, sizeof (masters->authority), "%s", authority ? authority : "");
-    masters->certificate = options_text (options, "certificate");
-    masters->certificate_key = options_text (options, "key");
+    const char *certificate = options_text (options, "certificate"),
+               *key = options_text (options, "key");
+    masters->enrols = true;
     masters->unchecked = !authority;
-    if (!masters->certificate == !masters->certificate_key && (authority || !masters->certificate))
-        return 0;
+    if (!certificate == !key && (authority || !certificate))
+        return client_identity_set (&masters->identity, NULL, certificate, key, error);
     return nexus_error_set (error, NEXUS_INVALID,
                             "--certificate needs --key FILE and --authority FILE: without a join "
                             "token, only the authority shows that the master is the right one");
@@ -172,13 +173,14 @@ static int read_token (const char *text, join_token_t *token, nexus_error_t *err
 static int create_token (const setup_t *self, join_token_t *token, nexus_error_t *error)
 {
     join_token_request_t request = {.uses = 1, .site = "", .valid_ms = TOKEN_VALID_MS};
-    if (!self->masters.certificate && !*self->admin_dir)
+    if (!*self->masters.identity.certificate && !*self->admin_dir)
         return nexus_error_set (
             error, NEXUS_INVALID,
             "a join token is missing: create one with nexus worker token, and use "
             "--token TOKEN or the variable NEXUS_JOIN_TOKEN");
-    client_t *client = self->masters.certificate ? client_new_for (&self->masters, error)
-                                                 : client_new_for_dir (self->admin_dir, error);
+    client_t *client = *self->masters.identity.certificate
+                           ? client_new_for (&self->masters, error)
+                           : client_new_for_dir (self->admin_dir, error);
     if (!client)
         return -1;
     client_set_patience (client, JOIN_PATIENCE_MS);

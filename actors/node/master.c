@@ -411,7 +411,7 @@ static void compose (master_node_t *self, size_t me)
                                     .tables = self->tables,
                                     .dir = config->dir,
                                     .names = self->api_names,
-                                    .root = &self->root,
+                                    .roots = self->roots,
                                     .door_port = self->api_port};
     self->tunnels = (tunnel_host_args_t){.bytes_per_s = config->tunnel.bytes_per_second};
 

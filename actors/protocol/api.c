@@ -193,6 +193,9 @@ RECORD_DEFINE (rotate_request, 0, 0, "Replace the secret of a token.", ROTATE_RE
 #define RECORD_SELF caller_info_t
 RECORD_DEFINE (caller_info, 0, 0, "The caller of the API.", CALLER_INFO)
 #undef RECORD_SELF
+#define RECORD_SELF authorities_t
+RECORD_DEFINE (authorities, 0, 0, "The authorities that clients of the API must trust.", AUTHORITIES)
+#undef RECORD_SELF
 #define RECORD_SELF enrol_request_t
 RECORD_DEFINE (enrol_request, 0, 0, "Asks for the masters, with a join token.", ENROL_REQUEST)
 #undef RECORD_SELF

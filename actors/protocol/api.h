@@ -480,6 +480,8 @@ RECORD_DECLARE (rotate_request, ROTATE_REQUEST)
     F (STRINGS, sites, _, .max = 32, .doc = "Sites to which it is limited; empty: all.") \
     F (STRINGS, forbidden, _, .max = 1000, .doc = "Operations that it may not call, because of its role or its sites. Those of plugins are not listed.")
 RECORD_DECLARE (caller_info, CALLER_INFO)
+#define AUTHORITIES(F) F (BYTES, pem, _, .max = 65536, .doc = "The certificates. The last one signs those of the masters.")
+RECORD_DECLARE (authorities, AUTHORITIES)
 
 /*  Asks what a worker needs to connect to the masters (enrolment.h). */
 #define ENROL_REQUEST(F) \

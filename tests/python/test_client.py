@@ -84,6 +84,7 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
     ("enrol_worker", lambda seen: dict(key=seen["create_join_token"].key, nonce=secrets.token_hex(32)),
      lambda a, _: len(a.masters) == 3),
     ("get_caller", lambda _: {}, lambda a, _: (a.name, a.role) == ("admin", "admin")),
+    ("get_authorities", lambda _: {}, lambda a, _: a.count("BEGIN CERTIFICATE") == 1),
     ("create_token", lambda _: dict(name="ci", role="submitter", sites=["site-a"]),
      lambda a, _: a.token.startswith("nexus-api-ci-")),
     ("rotate_token", lambda _: dict(name="ci", keep="1h"), lambda a, seen: a.token != seen["create_token"].token),

@@ -202,9 +202,12 @@ static int setup (void **state)
     fixture->ledger_args.tables = fixture->tables;
     fixture->gateway_args = (gateway_args_t){fixture->tables, "m1", masters, 1};
     static cluster_root_t root;
+    static roots_t *roots; /* the next test frees it */
     cluster_root_generate (&root);
+    roots_destroy (&roots);
+    roots = roots_new (&root);
     fixture->http_args =
-        (api_server_args_t){.config = &fixture->config, .dir = fixture->dir, .root = &root};
+        (api_server_args_t){.config = &fixture->config, .dir = fixture->dir, .roots = roots};
     fixture->fakes[0] = (behaviour_t){.name = "election",
                                       .state_size = sizeof (election_t),
                                       .start = no_start,

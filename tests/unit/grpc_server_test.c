@@ -20,6 +20,7 @@
 /*  ---- the fake gateway ---------------------------------------------------------------- */
 
 static cluster_root_t root;
+static roots_t *roots; /* the next test frees it */
 
 typedef struct {
     message_t *held;
@@ -102,7 +103,9 @@ static int setup (void **state)
     record_init (&api_config_record, &self->config);
     self->config.grpc_port = 0;
     cluster_root_generate (&root);
-    self->args = (api_server_args_t){.config = &self->config, .dir = self->dir, .root = &root};
+    roots_destroy (&roots);
+    roots = roots_new (&root);
+    self->args = (api_server_args_t){.config = &self->config, .dir = self->dir, .roots = roots};
     self->log = log_new (2, false, LOG_LEVEL_ERROR, "m1");
     runtime_config_t config = {.name = "m1", .key = {{1}}, .log = self->log};
     self->runtime = runtime_new (&config, &error);
@@ -254,7 +257,7 @@ static void test_stop_with_waiting_calls (void **state)
 static uint64_t start_second (fixture_t *self, uint64_t port, nexus_error_t *error)
 {
     api_config_t config = self->config;
-    api_server_args_t args = {.config = &config, .dir = self->dir, .root = &root};
+    api_server_args_t args = {.config = &config, .dir = self->dir, .roots = roots};
     child_t child = {.behaviour = &grpc_behaviour, .name = "grpc", .instance = 2, .args = &args};
     config.grpc_port = port;
     zactor_t *second = host_new (self->runtime, &child, error);

@@ -134,6 +134,7 @@ typedef struct {
 } fixture_t;
 
 static cluster_root_t root;
+static roots_t *roots; /* the next test frees it */
 static const char admin[] = "admin-token", viewer[] = "viewer-token";
 
 static int fake_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
@@ -154,8 +155,10 @@ static int setup (void **state)
     record_init (&api_config_record, &fixture->config);
     fixture->config.port = 0;
     cluster_root_generate (&root);
+    roots_destroy (&roots);
+    roots = roots_new (&root);
     fixture->args =
-        (api_server_args_t){.config = &fixture->config, .dir = fixture->dir, .root = &root};
+        (api_server_args_t){.config = &fixture->config, .dir = fixture->dir, .roots = roots};
     fixture->log = log_new (2, false, LOG_LEVEL_WARNING, "m1");
     runtime_config_t config = {.name = "m1", .key = {{1}}, .log = fixture->log};
     fixture->runtime = runtime_new (&config, &error);
@@ -683,7 +686,7 @@ static void test_stop_with_waiting_requests (void **state)
 static nexus_error_t start_error (fixture_t *fixture, const api_config_t *config, const char *dir)
 {
     nexus_error_t error = {0};
-    api_server_args_t args = {.config = config, .dir = dir, .root = &root};
+    api_server_args_t args = {.config = config, .dir = dir, .roots = roots};
     child_t child = {.behaviour = &http_behaviour, .name = "http", .instance = 2, .args = &args};
     zactor_t *http = host_new (fixture->runtime, &child, &error);
     assert_null (http);
@@ -734,7 +737,7 @@ static void test_tls_files (void **state)
     snprintf (certificate, sizeof (certificate), "%s/c.pem", dir);
     snprintf (key, sizeof (key), "%s/k.pem", dir);
     const char *const names[] = {"10.1.2.3", "master.example", "0.0.0.0", NULL};
-    const tls_files_t files = {certificate, key, names, &root};
+    const tls_files_t files = {certificate, key, names, roots, false};
     int64_t now_s = time (NULL);
     assert_int_equal (tls_files_ensure (&files, now_s, &error), 0);
     assert_int_equal (stat (key, &status), 0);
@@ -795,8 +798,10 @@ static void test_authority (void **state)
     for (int i = 0; i < 4; i++)
         snprintf (paths[i], sizeof (paths[i]), "%s/%d.pem", dir, i);
     cluster_root_generate (&other);
-    tls_files_t m1 = {paths[0], paths[3], none, &root}, m2 = {paths[1], paths[3], named, &root};
-    tls_files_t m3 = {paths[2], paths[3], none, &other};
+    roots_t *others = roots_new (&other);
+    tls_files_t m1 = {paths[0], paths[3], none, roots, false},
+                m2 = {paths[1], paths[3], named, roots, false};
+    tls_files_t m3 = {paths[2], paths[3], none, others, false};
     assert_int_equal (tls_files_ensure (&m1, now_s, NULL), 0);
     assert_int_equal (tls_files_ensure (&m2, now_s, NULL), 0);
     assert_int_equal (tls_files_ensure (&m3, now_s, NULL), 0);
@@ -822,7 +827,8 @@ static void test_authority (void **state)
     assert_true (gnutls_x509_crt_check_hostname (renewed[0], "m2.example"));
     free_chain (renewed);
     /*  A certificate from elsewhere stays, even if it has expired. */
-    m3.root = &root;
+    m3.roots = roots;
+    roots_destroy (&others);
     assert_int_equal (tls_files_ensure (&m3, now_s + 400 * 86400, NULL), 0);
     read_chain (paths[2], renewed);
     assert_true (gnutls_x509_crt_equals (renewed[0], foreign[0]));
@@ -844,8 +850,10 @@ static void test_replaced_certificate (void **state)
     snprintf (other, sizeof (other), "%s/other.pem", fixture->dir);
     assert_int_equal (fetch (fixture, admin, KV "/x", NULL, 0).status, 200);
     cluster_root_generate (&another);
-    tls_files_t files = {other, key, none, &another};
+    roots_t *others = roots_new (&another);
+    tls_files_t files = {other, key, none, others, false};
     assert_int_equal (tls_files_ensure (&files, time (NULL), NULL), 0);
+    roots_destroy (&others);
     assert_int_equal (rename (other, fixture->authority), 0);
     int tries = 0; /* the client already trusts only the new one */
     while (fetch (fixture, admin, KV "/x", NULL, 0).status != 200 && tries++ < 40)

@@ -48,6 +48,7 @@ int api_remove_master (call_t *call);
 int api_transfer_leadership (call_t *call);
 
 int api_get_caller (call_t *call);
+int api_get_authorities (call_t *call);
 int api_list_tokens (call_t *call);
 int api_create_token (call_t *call);
 int api_revoke_token (call_t *call);

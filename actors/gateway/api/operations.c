@@ -113,6 +113,8 @@ const operation_t operations[] = {
 
     { "getCaller", "GET /api/v1/caller", "access", API_VIEWER, api_get_caller,
       NULL, &caller_info_record, READS | AT_ONCE, "Show the name and the role of your token, and what it may not do" },
+    { "getAuthorities", "GET /api/v1/authorities", "access", API_NO_ROLE, api_get_authorities,
+      NULL, &authorities_record, AT_ONCE, "Read the certificates of the cluster's authority in PEM form; after a rotation of the root, also the new one" },
     { "listTokens", "GET /api/v1/tokens", "access", API_ADMIN, api_list_tokens,
       &api_token_query_record, &api_token_list_record, READS, "List the tokens for the API, without their texts" },
     { "createToken", "POST /api/v1/tokens", "access", API_ADMIN, api_create_token,

@@ -27,6 +27,7 @@ static const route_form_t forms[] = {
     { "getChunk", BINARY, .response_field = "data" },
     { "putChunks", TEXT, .request_field = "data" },
     { "getChunks", BINARY, .response_field = "data" },
+    { "getAuthorities", TEXT, .response_field = "pem" },
     { "readBackup", BINARY, .response_field = "data" },
     { "listScrapeTargets", "application/json", .response_field = "json" },
     { "readWorkerMetrics", "text/plain; version=0.0.4; charset=utf-8", .response_field = "text",

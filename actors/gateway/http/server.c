@@ -113,7 +113,7 @@ static void set_deadline (http_t *self, http_client_t *client, int64_t ms)
 static void respond (http_t *self, request_t *request, http_answer_t *answer, const char *type,
                      const record_map_t *more)
 {
-    enum { HEADERS_MAX = 24 };
+    enum { HEADERS_MAX = 25 };
     char date[40];
     struct tm now;
     time_t seconds = context_wall_ms (self->server.ctx) / 1000;
@@ -124,6 +124,9 @@ static void respond (http_t *self, request_t *request, http_answer_t *answer, co
         {"X-Content-Type-Options", "nosniff"},
         {"Content-Type", type}};
     size_t count = type && *type ? 4 : 3;
+    const char *authorities = api_server_authorities (&self->server);
+    if (*authorities)
+        headers[count++] = (record_pair_t){"X-Nexus-Authorities", authorities};
     for (size_t i = 0; more && i < more->count && count < HEADERS_MAX; i++)
         headers[count++] = more->items[i];
     answer->headers = (record_map_t){headers, count};

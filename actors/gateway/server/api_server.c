@@ -12,9 +12,31 @@
 #include <string.h>
 #include <unistd.h>
 
+static void refresh_identity (api_server_t *self)
+{
+    nexus_error_t error;
+    if (tls_identity_refresh (&self->identity, &error))
+        log_warning (context_log (self->ctx), "the certificate of the API can't be replaced",
+                     LOG_TEXT ("reason", error.text));
+}
+
+/*  A client may have dropped a retired authority already, so this cannot wait for the next tick. */
+static void follow_roots (api_server_t *self)
+{
+    if (tls_identity_is_behind (&self->identity))
+        refresh_identity (self);
+}
+
+const char *api_server_authorities (api_server_t *self)
+{
+    follow_roots (self);
+    return self->identity.announced;
+}
+
 static void serve_group (api_server_t *self, client_group_t group)
 {
     client_t *ready[CLIENTS_READY_MAX];
+    follow_roots (self);
     size_t count = clients_ready (&self->clients, group, ready);
     for (size_t i = 0; i < count; i++)
         self->serve (self, ready[i]);
@@ -48,9 +70,7 @@ static void refresh_files (api_server_t *self)
     if (access_refresh (self->access, self->ctx, &error))
         log_warning (context_log (self->ctx), "tokens can't be read",
                      LOG_TEXT ("reason", error.text));
-    if (tls_identity_refresh (&self->identity, &error))
-        log_warning (context_log (self->ctx), "the certificate of the API can't be replaced",
-                     LOG_TEXT ("reason", error.text));
+    refresh_identity (self);
 }
 
 void api_server_tick (api_server_t *self)
@@ -66,7 +86,7 @@ void api_server_tick (api_server_t *self)
 int api_server_start (api_server_t *self, const clients_config_t *clients, nexus_error_t *error)
 {
     const api_server_args_t *args = self->args;
-    tls_identity_args_t identity = {args->config, args->dir, args->names, args->root};
+    tls_identity_args_t identity = {args->config, args->dir, args->names, args->roots};
     self->access = access_new (args->config, args->dir, args->tables);
     int rc = tls_identity_load (&self->identity, &identity, error);
     if (rc == 0 && clients_init (&self->clients, clients))

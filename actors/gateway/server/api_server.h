@@ -18,11 +18,11 @@
 
 typedef struct {
     const api_config_t *config;
-    tables_t *tables;           /* of the ledger, with the tokens; NULL: only the file has tokens */
-    const char *dir;            /* the node's; for files that the configuration does not name */
-    const char *const *names;   /* further names for the certificate, NULL-terminated; or NULL */
-    const cluster_root_t *root; /* from which the authority of the certificate is derived */
-    uint16_t door_port;         /* the API port, if a door has it; 0: "http" listens itself */
+    tables_t *tables;         /* of the ledger, with the tokens; NULL: only the file has tokens */
+    const char *dir;          /* the node's; for files that the configuration does not name */
+    const char *const *names; /* further names for the certificate, NULL-terminated; or NULL */
+    const roots_t *roots;     /* from which the authority of the certificate is derived */
+    uint16_t door_port;       /* the API port, if a door has it; 0: "http" listens itself */
 } api_server_args_t;
 
 /*  Limits of requests and answers. Bytes are those of an HTTP body or of gRPC messages. */
@@ -67,6 +67,10 @@ void api_server_stop (api_server_t *self);
 int api_server_identify (const api_server_t *self, const client_t *client,
                          const char *authorization, bool from_page, access_caller_t *ret_caller,
                          nexus_error_t *error);
+
+/*  Returns the value of the header X-Nexus-Authorities; "": none. The certificate of new connections
+    agrees with it from now on. */
+const char *api_server_authorities (api_server_t *self);
 
 /*  Handles an http_endpoint_get, and the messages of the door. Returns false for other messages. */
 bool api_server_answer (api_server_t *self, const message_t *message);

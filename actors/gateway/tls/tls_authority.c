@@ -12,6 +12,7 @@
 #define NEVER       ((time_t)253402300799)
 #define BEGIN       ((time_t)1704067200) /* 2024-01-01: before any master has started */
 #define NUMBER_SIZE 32
+#define SUBJECT     "Nexus cluster "
 
 /*  Derives a number from the root key. Another attempt gives another number. */
 static void derive (const cluster_root_t *root, uint8_t attempt, uint8_t number[NUMBER_SIZE])
@@ -75,10 +76,9 @@ static int fill_certificate (gnutls_x509_crt_t certificate, gnutls_x509_privkey_
                              const cluster_root_t *root)
 {
     unsigned char id[20];
-    char name[40], hex[17];
+    char name[40];
     size_t id_size = sizeof (id);
-    sodium_bin2hex (hex, sizeof (hex), root->public_key.bytes, 8);
-    int length = snprintf (name, sizeof (name), "Nexus cluster %s", hex);
+    int length = snprintf (name, sizeof (name), SUBJECT "%s", tls_authority_name (root).text);
     int rc = gnutls_x509_privkey_get_key_id (key, GNUTLS_KEYID_USE_SHA1, id, &id_size);
     if (rc >= 0)
         rc = gnutls_x509_crt_set_version (certificate, 3);
@@ -154,4 +154,59 @@ bool tls_authority_signed (const tls_authority_t *self, gnutls_x509_crt_t certif
     int rc = gnutls_x509_crt_verify (certificate, &self->certificate, 1,
                                      GNUTLS_VERIFY_DISABLE_TIME_CHECKS, &status);
     return rc >= 0 && !status;
+}
+
+tls_authority_name_t tls_authority_name (const cluster_root_t *root)
+{
+    tls_authority_name_t name;
+    sodium_bin2hex (name.text, sizeof (name.text), root->public_key.bytes, sizeof (name.text) / 2);
+    return name;
+}
+
+tls_authority_name_t tls_authority_issuer (gnutls_x509_crt_t certificate)
+{
+    tls_authority_name_t name = {""};
+    char text[64] = "";
+    size_t size = sizeof (text), skip = strlen (SUBJECT);
+    if (gnutls_x509_crt_get_issuer_dn_by_oid (certificate, GNUTLS_OID_X520_COMMON_NAME, 0, 0, text,
+                                              &size) >= 0 &&
+        size == skip + sizeof (name.text) - 1 && strncmp (text, SUBJECT, skip) == 0 &&
+        strspn (text + skip, "0123456789abcdef") == size - skip)
+        memcpy (name.text, text + skip, size - skip);
+    return name;
+}
+
+int tls_authority_fingerprint (const cluster_root_t *root, char ret_hex[65], nexus_error_t *error)
+{
+    tls_authority_t authority;
+    unsigned char id[32];
+    size_t size = sizeof (id);
+    if (tls_authority_init (&authority, root, error))
+        return -1;
+    int rc = gnutls_x509_crt_get_key_id (authority.certificate, GNUTLS_KEYID_USE_SHA256, id, &size);
+    tls_authority_free (&authority);
+    if (rc < 0)
+        return nexus_error_set (error, NEXUS_IO, "cannot compute the authority's fingerprint: %s",
+                                gnutls_strerror (rc));
+    sodium_bin2hex (ret_hex, 2 * sizeof (id) + 1, id, sizeof (id));
+    return 0;
+}
+
+int tls_authority_write_all (const cluster_root_t *const *roots, size_t count, buffer_t *out,
+                             nexus_error_t *error)
+{
+    while (count--) {
+        tls_authority_t authority;
+        gnutls_datum_t text = {0};
+        if (tls_authority_init (&authority, roots[count], error))
+            return -1;
+        int rc = gnutls_x509_crt_export2 (authority.certificate, GNUTLS_X509_FMT_PEM, &text);
+        tls_authority_free (&authority);
+        if (rc < 0)
+            return nexus_error_set (error, NEXUS_IO, "cannot write the authority of the API: %s",
+                                    gnutls_strerror (rc));
+        buffer_append (out, text.data, text.size);
+        gnutls_free (text.data);
+    }
+    return 0;
 }

@@ -224,30 +224,35 @@ static int make (const tls_authority_t *authority, const char *const *names, tim
                                                 key_text);
     if (rc >= 0)
         rc = write_text (certificate, chain);
-    if (rc >= 0)
-        rc = write_text (authority->certificate, chain);
     gnutls_x509_crt_deinit (certificate);
     gnutls_x509_privkey_deinit (key);
     return rc;
 }
 
-static int make_files (const tls_files_t *self, const tls_authority_t *authority, bool have_key,
+/*  The trusted roots at one moment, and the authority of the first, which signs. */
+typedef struct {
+    const cluster_root_t *roots[ROOTS_TRUSTED_MAX];
+    size_t count;
+    tls_authority_t authority;
+} trusted_t;
+
+static int make_files (const tls_files_t *self, const trusted_t *trusted, bool have_key,
                        int64_t now_s, nexus_error_t *error)
 {
     buffer_t old = {.limit = 2 * PEM_MAX}, chain = {0};
     if (have_key && tls_files_read (self->key, &old, error))
         return -1;
     gnutls_datum_t key_text = {old.data, (unsigned)old.size};
-    int rc = make (authority, self->names, (time_t)now_s, &key_text, &chain);
+    int rc = make (&trusted->authority, self->names, (time_t)now_s, &key_text, &chain);
+    int result = tls_authority_write_all (trusted->roots, trusted->count, &chain, error);
     gnutls_datum_t text = {chain.data, (unsigned)chain.size};
-    int result = 0;
     if (rc < 0)
         result = nexus_error_set (error, have_key ? NEXUS_INVALID : NEXUS_IO,
                                   "the API's certificate %s could not be made%s%s: %s",
                                   self->certificate, have_key ? " with the key " : "",
                                   have_key ? self->key : "", gnutls_strerror (rc));
     /*  Write the key first, because a certificate without its key is useless. */
-    else if ((!have_key && write_file (self->key, 0600, &key_text, error)) ||
+    else if (result || (!have_key && write_file (self->key, 0600, &key_text, error)) ||
              write_file (self->certificate, 0644, &text, error))
         result = -1;
     if (key_text.data)
@@ -276,25 +281,51 @@ static bool is_due (const tls_files_t *self, gnutls_x509_crt_t certificate, int6
                                                         &size, NULL) >= 0;
 }
 
-/*  Returns whether the certificate is from this cluster's authority and must be replaced. */
-static bool must_renew (const tls_files_t *self, const tls_authority_t *authority, int64_t now_s)
+typedef enum { KEEP, RENEW, REPLACE /* with a new key, because its authority is retired */ } need_t;
+
+static bool is_from_any_root (const roots_t *roots, gnutls_x509_crt_t certificate)
+{
+    tls_authority_name_t issuer = tls_authority_issuer (certificate);
+    const cluster_root_t *root;
+    for (size_t i = 0; (root = roots_at (roots, i)); i++)
+        if (strcmp (tls_authority_name (root).text, issuer.text) == 0)
+            return true;
+    return false;
+}
+
+static need_t judge (const tls_files_t *self, const trusted_t *trusted,
+                     const gnutls_x509_crt_t *chain, size_t count, int64_t now_s)
+{
+    if (!tls_authority_signed (&trusted->authority, chain[0]))
+        return is_from_any_root (self->roots, chain[0]) ? REPLACE : KEEP;
+    bool same = count == trusted->count + 1;
+    for (size_t i = 0; same && i < trusted->count; i++)
+        same = strcmp (tls_authority_issuer (chain[count - 1 - i]).text,
+                       tls_authority_name (trusted->roots[i]).text) == 0;
+    return !same || is_due (self, chain[0], now_s) ? RENEW : KEEP;
+}
+
+static need_t find_need (const tls_files_t *self, const trusted_t *trusted, int64_t now_s)
 {
     buffer_t file = {0};
-    gnutls_x509_crt_t certificate = NULL;
-    bool read = !tls_files_read (self->certificate, &file, NULL) &&
-                gnutls_x509_crt_init (&certificate) >= 0;
+    gnutls_x509_crt_t *chain = NULL;
+    unsigned count = 0;
+    need_t need = KEEP;
+    bool read = !tls_files_read (self->certificate, &file, NULL);
     gnutls_datum_t text = {file.data, (unsigned)file.size};
-    bool renew = read && gnutls_x509_crt_import (certificate, &text, GNUTLS_X509_FMT_PEM) >= 0 &&
-                 tls_authority_signed (authority, certificate) && is_due (self, certificate, now_s);
-    if (certificate)
-        gnutls_x509_crt_deinit (certificate);
+    if (read && gnutls_x509_crt_list_import2 (&chain, &count, &text, GNUTLS_X509_FMT_PEM, 0) >= 0) {
+        need = count ? judge (self, trusted, chain, count, now_s) : KEEP;
+        for (unsigned i = 0; i < count; i++)
+            gnutls_x509_crt_deinit (chain[i]);
+        gnutls_free (chain);
+    }
     buffer_free (&file);
-    return renew;
+    return need;
 }
 
 int tls_files_ensure (const tls_files_t *self, int64_t now_s, nexus_error_t *error)
 {
-    tls_authority_t authority;
+    trusted_t trusted;
     bool have_certificate = access (self->certificate, F_OK) == 0;
     bool have_key = access (self->key, F_OK) == 0;
     if (have_certificate && !have_key)
@@ -303,11 +334,13 @@ int tls_files_ensure (const tls_files_t *self, int64_t now_s, nexus_error_t *err
             "the API's certificate %s exists, but its key %s does not: provide both files, "
             "or delete the certificate, and both are created",
             self->certificate, self->key);
-    if (tls_authority_init (&authority, self->root, error))
+    trusted.count = roots_trusted (self->roots, trusted.roots);
+    if (tls_authority_init (&trusted.authority, trusted.roots[0], error))
         return -1;
-    int rc = !have_certificate || must_renew (self, &authority, now_s)
-                 ? make_files (self, &authority, have_key, now_s, error)
-                 : 0;
-    tls_authority_free (&authority);
+    /*  After a crash between the new key and its certificate, the need is REPLACE again. */
+    need_t need = have_certificate ? find_need (self, &trusted, now_s) : RENEW;
+    bool same_key = have_key && (need != REPLACE || self->keeps_key);
+    int rc = need == KEEP ? 0 : make_files (self, &trusted, same_key, now_s, error);
+    tls_authority_free (&trusted.authority);
     return rc;
 }

@@ -1,6 +1,9 @@
 /*  tls_identity - what the servers of a master need for TLS */
 #include "actors/gateway/tls/tls_identity.h"
 
+#include "actors/gateway/tls/tls_authority.h"
+
+#include <pthread.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -8,9 +11,13 @@
 
 enum {
     HANDSHAKE_BYTES_MAX =
-        16384,     /* the largest handshake message of a client: a chain of certificates */
-    CHECK_S = 3600 /* between two checks whether the certificate must be renewed */
+        16384,      /* the largest handshake message of a client: a chain of certificates */
+    CHECK_S = 3600, /* between two checks whether the certificate must be renewed */
+    RETRY_S = 30    /* after a renewal has failed */
 };
+
+/*  The servers of a master share the files, and must not read a new key with the old certificate. */
+static pthread_mutex_t files_lock = PTHREAD_MUTEX_INITIALIZER;
 
 /*  Allows only cheap key exchanges. A key exchange in a large finite field costs the server a
     quarter of a second, and a client can request it without any work of its own. */
@@ -29,9 +36,54 @@ static void choose_path (char path[1200], const char *configured, const char *di
 /*  Creates missing files, and renews a certificate of the cluster's authority. */
 static int ensure_files (tls_identity_t *self, int64_t now_s, nexus_error_t *error)
 {
-    tls_files_t files = {self->certificate_path, self->key_path, self->names, self->args.root};
-    self->checked_s = now_s;
-    return tls_files_ensure (&files, now_s, error);
+    const char *key = self->args.config->key;
+    tls_files_t files = {self->certificate_path, self->key_path, self->names, self->args.roots,
+                         key && *key};
+    self->generation = roots_generation (self->args.roots);
+    int rc = tls_files_ensure (&files, now_s, error);
+    self->checked_s = rc ? now_s - CHECK_S + RETRY_S : now_s;
+    return rc;
+}
+
+static void announce (tls_identity_t *self, const char *sign, const cluster_root_t *root)
+{
+    size_t used = strlen (self->announced);
+    snprintf (self->announced + used, sizeof (self->announced) - used, "%s%s%s", used ? " " : "",
+              sign, tls_authority_name (root).text);
+}
+
+static tls_authority_name_t find_issuer (gnutls_certificate_credentials_t credentials)
+{
+    tls_authority_name_t name = {""};
+    gnutls_datum_t raw = {0};
+    gnutls_x509_crt_t certificate = NULL;
+    if (gnutls_x509_crt_init (&certificate) < 0)
+        return name;
+    if (gnutls_certificate_get_crt_raw (credentials, 0, 0, &raw) >= 0 &&
+        gnutls_x509_crt_import (certificate, &raw, GNUTLS_X509_FMT_DER) >= 0)
+        name = tls_authority_issuer (certificate);
+    gnutls_x509_crt_deinit (certificate);
+    return name;
+}
+
+/*  Clients must not drop an authority while this master still uses its certificate. */
+static void announce_all (tls_identity_t *self)
+{
+    const roots_t *roots = self->args.roots;
+    const cluster_root_t *trusted[ROOTS_TRUSTED_MAX];
+    size_t count = roots_trusted (roots, trusted), all = 0;
+    self->announced[0] = 0;
+    if (strcmp (find_issuer (self->credentials).text, tls_authority_name (trusted[0]).text) != 0)
+        return;
+    for (size_t i = 0; i < count; i++)
+        announce (self, "", trusted[i]);
+    while (roots_at (roots, all))
+        all++;
+    for (size_t added = 0; all-- && added < TLS_RETIRED_NAMES_MAX;)
+        if (!strstr (self->announced, tls_authority_name (roots_at (roots, all)).text)) {
+            announce (self, "-", roots_at (roots, all));
+            added++;
+        }
 }
 
 static int set_key (const tls_identity_t *self, gnutls_certificate_credentials_t credentials,
@@ -114,11 +166,9 @@ int tls_identity_load (tls_identity_t *self, const tls_identity_args_t *args, ne
         self->names[count++] = config->names.items[i];
     choose_path (self->certificate_path, config->certificate, args->dir, "api-cert.pem");
     choose_path (self->key_path, config->key, args->dir, "api-key.pem");
-    int rc = ensure_files (self, time (NULL), error);
-    if (rc == 0 && gnutls_priority_init (&self->priorities, PRIORITIES, NULL) < 0)
-        rc = nexus_error_set (error, NEXUS_EXHAUSTED, "GnuTLS has no memory for the API");
-    if (rc == 0)
-        rc = load_files (self, error);
+    int rc = gnutls_priority_init (&self->priorities, PRIORITIES, NULL) < 0
+                 ? nexus_error_set (error, NEXUS_EXHAUSTED, "GnuTLS has no memory for the API")
+                 : tls_identity_refresh (self, error);
     if (rc)
         tls_identity_free (self);
     return rc;
@@ -127,9 +177,22 @@ int tls_identity_load (tls_identity_t *self, const tls_identity_args_t *args, ne
 int tls_identity_refresh (tls_identity_t *self, nexus_error_t *error)
 {
     int64_t now_s = time (NULL), passed_s = now_s - self->checked_s;
-    if ((passed_s < 0 || passed_s >= CHECK_S) && ensure_files (self, now_s, error))
-        return -1;
-    return find_version (self) == self->version ? 0 : load_files (self, error);
+    bool checks =
+        !self->credentials || passed_s < 0 || passed_s >= CHECK_S || tls_identity_is_behind (self);
+    pthread_mutex_lock (&files_lock);
+    int rc = checks ? ensure_files (self, now_s, error) : 0;
+    bool loads = rc == 0 && find_version (self) != self->version;
+    if (loads)
+        rc = load_files (self, error);
+    pthread_mutex_unlock (&files_lock);
+    if (self->credentials && (checks || loads))
+        announce_all (self);
+    return rc;
+}
+
+bool tls_identity_is_behind (const tls_identity_t *self)
+{
+    return roots_generation (self->args.roots) != self->generation;
 }
 
 void tls_identity_free (tls_identity_t *self)

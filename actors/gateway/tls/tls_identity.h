@@ -15,10 +15,12 @@
 
 typedef struct {
     const api_config_t *config;
-    const char *dir;            /* the directory of the node */
-    const char *const *names;   /* more host names and addresses of this master; or NULL */
-    const cluster_root_t *root; /* from which the authority of the cluster is derived */
+    const char *dir;          /* the directory of the node */
+    const char *const *names; /* more host names and addresses of this master; or NULL */
+    const roots_t *roots;     /* from which the authorities of the cluster are derived */
 } tls_identity_args_t;
+
+enum { TLS_RETIRED_NAMES_MAX = 8 };
 
 typedef struct {
     gnutls_certificate_credentials_t credentials;
@@ -27,8 +29,12 @@ typedef struct {
     char certificate_path[1200], key_path[1200];
     tls_identity_args_t args;
     const char *names[TLS_NAMES_MAX + 1];
-    int64_t checked_s; /* when the certificate was last checked for renewal */
-    uint64_t version;  /* of the files that were loaded */
+    int64_t checked_s;   /* when the certificate was last checked for renewal */
+    uint64_t generation; /* of the roots, at that time */
+    /*  For the header X-Nexus-Authorities: the names of the trusted authorities, and with a "-" those
+        of the last ones that are not trusted. "": the certificate is from elsewhere. */
+    char announced[(ROOTS_TRUSTED_MAX + TLS_RETIRED_NAMES_MAX) * 18];
+    uint64_t version;                                  /* of the files that were loaded */
     ARRAY (gnutls_certificate_credentials_t) replaced; /* open sessions may use them */
 } tls_identity_t;
 
@@ -40,6 +46,8 @@ int tls_identity_load (tls_identity_t *self, const tls_identity_args_t *args, ne
     connections continue. Returns -1 with the reason, once for each change, if the new files are
     invalid; then the old ones stay in use. */
 int tls_identity_refresh (tls_identity_t *self, nexus_error_t *error);
+/*  Returns whether the roots have changed, so that tls_identity_refresh should not wait. Cheap. */
+bool tls_identity_is_behind (const tls_identity_t *self);
 void tls_identity_free (tls_identity_t *self);
 
 /*  Returns a session for a connection that a client has opened, or NULL. protocol: what ALPN must

@@ -9,9 +9,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from nexus._documents import Document, read_text
+from nexus._trust import Identity, Trust
 from nexus.errors import Denied, Invalid, NotFound
 
 TRUE = ("true", "yes", "on")
+USE_CERTIFICATE = "certificate"
+"""A bearer token that means: the client certificate says who this is."""
+File = str | os.PathLike[str] | None
 
 
 @dataclass
@@ -22,6 +26,8 @@ class Access:
     """https://HOST:PORT of each master."""
     token: str
     trust: ssl.SSLContext
+    follower: Trust | None = None
+    """Keeps the context up to date, unless the user has made that."""
 
 
 def _variable(name: str) -> str:
@@ -67,28 +73,39 @@ def _clean_token(text: str) -> str:
     return token
 
 
-def _trust(authority: str, system_authorities: bool) -> ssl.SSLContext:
-    """Returns what decides which servers are trusted, because they receive the token."""
-    if not authority and not system_authorities:
-        raise Invalid("no trusted certificates are configured: pass authority=FILE with the "
-                      "masters' api-cert.pem or the authority that signed them, or "
-                      "system_authorities=True")
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # trust a certificate without its issuer
-    if system_authorities:
-        context.load_default_certs()
-    if authority:
-        try:
-            context.load_verify_locations(authority)
-        except OSError as error:
-            raise Invalid(f"cannot read certificates from {authority}: {error}") from None
-    return context
+def _identity(certificate: File, key: File, folder: Path = Path()) -> Identity | None:
+    if key and not certificate:
+        raise Invalid(f"the key {key} has no certificate: name that too")
+    return Identity(str(folder.absolute() / certificate),
+                    str(folder.absolute() / (key or certificate))) if certificate else None
+
+
+def _find_caller(token: str | None, certificate: File, key: File, saved: Document,
+                 folder: Path | None) -> tuple[str, Identity | None]:
+    """An argument replaces a variable, and both replace the file. Between equals the token counts."""
+    places = [(token, certificate, key, Path()),
+              (_variable("NEXUS_TOKEN"), _variable("NEXUS_CLIENT_CERTIFICATE"), _variable("NEXUS_CLIENT_KEY"), Path()),
+              ("".join(saved.texts("token")), "".join(saved.texts("certificate")), "".join(saved.texts("key")),
+               folder or Path())]
+    for text, its_certificate, its_key, base in places:
+        if text:
+            return _clean_token(text), None
+        if identity := _identity(its_certificate, its_key, base):
+            return USE_CERTIFICATE, identity
+    return "", None
+
+
+def _is_stored(authority: str, folder: Path | None) -> bool:
+    """Returns whether this is the authority.pem beside client.yaml, and not a link to another one's file."""
+    try:
+        return folder is not None and os.path.samestat(os.stat(authority), os.lstat(folder / "authority.pem"))
+    except OSError:
+        return False
 
 
 def find(endpoint: str | None, token: str | None, authority: str | os.PathLike[str] | None,
          dir: str | os.PathLike[str] | None, system_authorities: bool,
-         verify: ssl.SSLContext | None) -> Access:
+         verify: ssl.SSLContext | None, certificate: File = None, key: File = None) -> Access:
     """Finds the cluster. Raises :class:`NotFound` if none is configured, and :class:`Invalid` if
     its configuration is wrong."""
     endpoint = endpoint or _variable("NEXUS_API_ENDPOINT") or _variable("LOOMOS_API_ENDPOINT")
@@ -101,10 +118,16 @@ def find(endpoint: str | None, token: str | None, authority: str | os.PathLike[s
     for text in endpoints:
         if not text.lower().startswith("https://"):
             raise Invalid(f'endpoint "{text}": expected https://HOST:PORT')
-    authority = os.fspath(authority or _variable("NEXUS_AUTHORITY") or "")
+    authority = named = os.fspath(authority or _variable("NEXUS_AUTHORITY") or "")
     if not authority and folder and saved.texts("authority"):
         authority = str(folder / saved.texts("authority")[0])  # an absolute path replaces the folder
     system_authorities = system_authorities or "".join(saved.texts("system_authorities")).lower() in TRUE
-    return Access([text.rstrip("/") for text in endpoints],
-                  _clean_token(token or _variable("NEXUS_TOKEN") or "".join(saved.texts("token"))),
-                  verify or _trust(authority, system_authorities))
+    endpoints = [text.rstrip("/") for text in endpoints]
+    token, identity = _find_caller(token, certificate, key, saved, folder)
+    if verify:
+        if identity:
+            identity.load(verify)
+        return Access(endpoints, token, verify)
+    follower = Trust(authority and os.path.abspath(authority), system_authorities, identity,
+                     not named and _is_stored(authority, folder))
+    return Access(endpoints, token, follower.context, follower)

@@ -182,12 +182,14 @@ class _Failure:
     error: errors.Error
 
 
-def _describe(endpoint: str, count: int, error: httpx.TransportError) -> _Failure:
+def _describe(endpoint: str, count: int, error: httpx.TransportError, logged_in: bool) -> _Failure:
     cause: BaseException | None = error
     while cause:
         if isinstance(cause, ssl.SSLCertVerificationError):
+            login = ("if the cluster's root was retired, get the new fingerprint from an admin, and run "
+                     f"nexus login {endpoint}; or " if logged_in else "")
             return _Failure(UNTRUSTED, errors.Denied(
-                f"{endpoint} is not trusted: {cause.verify_message}; pass authority=FILE with its "
+                f"{endpoint} is not trusted: {cause.verify_message}; {login}pass authority=FILE with its "
                 "certificate (api-cert.pem in the master's directory)"))
         cause = cause.__cause__ or cause.__context__
     kind = UNREACHABLE if isinstance(error, NOT_SENT) else BUSY
@@ -231,6 +233,8 @@ class Connection(AsyncOperations):
                                    **_proxy.make_options(access.endpoints))
         self.endpoints = access.endpoints
         self._resolver = Resolver(access.trust)
+        self._trust = access.follower
+        self._followed = ""  # the last X-Nexus-Authorities
         self._targets: list[Target] = []
         self._resolved = False
         self._last = 0  # the master that answered last
@@ -277,9 +281,24 @@ class Connection(AsyncOperations):
                 await self.transport.sleep(PAUSE)
             first = False
         self._index = max(self._index, int(answer.headers.get("X-Nexus-Index") or 0))
+        await self._follow(answer.headers.get("X-Nexus-Authorities", ""))
         if not answer.is_success:
             raise _problem(answer)
         return answer
+
+    async def _follow(self, announced: str) -> None:
+        """Gets the cluster's authorities if they have changed. A failure does not concern the request."""
+        trust = self._trust
+        if not trust or not announced or announced == self._followed:
+            return
+        self._followed = announced
+        if not trust.is_behind(announced):
+            return
+        answer = await self._ask_all(time.monotonic() + self._patience, True, "GET", "/api/v1/authorities", headers={})
+        if isinstance(answer, httpx.Response) and answer.is_success:
+            await self.transport.call(lambda: trust.learn(answer.text))
+        else:
+            self._followed = ""  # the next request tries again
 
     async def _ask_all(self, until: float, first: bool, method: str, path: str, *,
                        headers: Mapping[str, str], wait: float = 0.0,
@@ -304,7 +323,7 @@ class Connection(AsyncOperations):
                 answer = await self.transport.send(method, target.url + path, timeout=timeout,
                                                    headers={**headers, **target.headers()}, **options)
             except httpx.TransportError as error:
-                failures.append(_describe(target.endpoint, count, error))
+                failures.append(_describe(target.endpoint, count, error, bool(self._trust and self._trust.stored)))
                 if once and not isinstance(error, NOT_SENT):
                     raise failures[-1].error from None
                 continue

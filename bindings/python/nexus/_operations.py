@@ -470,6 +470,11 @@ class Operations:
         """
         return self._call(CallerInfo.read, "GET", "/api/v1/caller", stale=stale)
 
+    def get_authorities(self) -> str:
+        """Read the certificates of the cluster's authority in PEM form; after a rotation of the
+        root, also the new one."""
+        return self._call(read_text, "GET", "/api/v1/authorities")
+
     def list_tokens(self, *, stale: bool | None = None, after: str | None = None,
                     limit: int | None = None) -> ApiTokenList:
         """List the tokens for the API, without their texts.
@@ -1139,6 +1144,11 @@ class AsyncOperations:
         stale: Answer with what this master has, even if other masters know more.
         """
         return await self._call(CallerInfo.read, "GET", "/api/v1/caller", stale=stale)
+
+    async def get_authorities(self) -> str:
+        """Read the certificates of the cluster's authority in PEM form; after a rotation of the
+        root, also the new one."""
+        return await self._call(read_text, "GET", "/api/v1/authorities")
 
     async def list_tokens(self, *, stale: bool | None = None, after: str | None = None,
                           limit: int | None = None) -> ApiTokenList:

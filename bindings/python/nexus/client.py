@@ -33,7 +33,8 @@ class AsyncClient(AsyncOperations):
     """A cluster, for asyncio.
 
     Without arguments it is found as the ``nexus`` command finds it: by ``NEXUS_API_ENDPOINT``,
-    ``NEXUS_TOKEN``, ``NEXUS_AUTHORITY``, ``NEXUS_DIR`` and ``NEXUS_CONTEXT``, or in
+    ``NEXUS_TOKEN``, ``NEXUS_CLIENT_CERTIFICATE``, ``NEXUS_CLIENT_KEY``,
+    ``NEXUS_AUTHORITY``, ``NEXUS_DIR`` and ``NEXUS_CONTEXT``, or in
     ``./nexus-cluster``, or as the one that ``nexus context`` shows.
 
     endpoint: ``https://HOST:PORT`` of a master; several are separated by commas.
@@ -43,8 +44,9 @@ class AsyncClient(AsyncOperations):
     system_authorities: Also trust the certificate authorities of this machine.
     patience: Seconds to try until a master answers. Without it: 10, and if all masters refuse
         connections, none.
-    verify: Decides which servers are trusted, instead of ``authority``. It can also contain a
-        client certificate.
+    verify: Decides which servers are trusted, instead of ``authority``.
+    certificate: A PEM file of a client certificate, instead of a token.
+    key: A PEM file of its private key, if that is another file. ``NEXUS_KEY_PASSWORD`` decrypts it.
 
     Raises :class:`NotFound` if no cluster is configured, and :class:`Invalid` if its configuration
     is wrong. Methods raise an :class:`Error` whose class says what kind it is.
@@ -53,8 +55,9 @@ class AsyncClient(AsyncOperations):
     def __init__(self, endpoint: str | None = None, *, token: str | None = None,
                  authority: Path | None = None, dir: Path | None = None,
                  system_authorities: bool = False, patience: float | None = None,
-                 verify: ssl.SSLContext | None = None):
-        access = _access.find(endpoint, token, authority, dir, system_authorities, verify)
+                 verify: ssl.SSLContext | None = None, certificate: Path | None = None,
+                 key: Path | None = None):
+        access = _access.find(endpoint, token, authority, dir, system_authorities, verify, certificate, key)
         self._connection = Connection(access, Asynchronous, patience)
 
     async def __aenter__(self) -> AsyncClient:
@@ -103,8 +106,9 @@ class Client(Operations):
     def __init__(self, endpoint: str | None = None, *, token: str | None = None,
                  authority: Path | None = None, dir: Path | None = None,
                  system_authorities: bool = False, patience: float | None = None,
-                 verify: ssl.SSLContext | None = None):
-        access = _access.find(endpoint, token, authority, dir, system_authorities, verify)
+                 verify: ssl.SSLContext | None = None, certificate: Path | None = None,
+                 key: Path | None = None):
+        access = _access.find(endpoint, token, authority, dir, system_authorities, verify, certificate, key)
         self._connection = Connection(access, Blocking, patience)
 
     def __enter__(self) -> Client:
