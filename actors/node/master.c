@@ -19,6 +19,8 @@
 #include "actors/protocol/known_masters.h"
 #include "actors/registry/prober.h"
 #include "actors/registry/registry.h"
+#include "actors/roots/keeper.h"
+#include "actors/roots/root_file.h"
 #include "actors/rotation/rotator.h"
 #include "actors/scheduler/scheduler.h"
 #include "actors/snapshots/snapshot_files.h"
@@ -57,7 +59,6 @@ struct master_node {
     arena_t arena;
     int lock;
     keypair_t key;
-    cluster_root_t root;
     roots_t *roots;
     raft_log_t *raft_log;
     tables_t *tables;
@@ -81,6 +82,8 @@ struct master_node {
     ledger_args_t ledger;
     election_args_t election;
     snapshots_args_t snapshots;
+    root_files_t root_files;
+    root_keeper_args_t keeper;
     registry_args_t registry;
     scheduler_args_t scheduler;
     prober_args_t prober;
@@ -182,12 +185,14 @@ static int fail_ledger (nexus_error_t *error)
 static int open_files (master_node_t *self, log_t *log, nexus_error_t *error)
 {
     const master_config_t *config = self->config;
+    cluster_root_t root;
     self->lock = node_lock_dir (config->dir, error);
     if (self->lock < 0 ||
         keypair_load_or_generate (&self->key, path_in (self, "node.key"), error) ||
-        cluster_root_load (&self->root, config->root, error))
+        cluster_root_load (&root, config->root, error))
         return -1;
-    self->roots = roots_new (&self->root);
+    self->roots = roots_new (&root);
+    cluster_root_wipe (&root);
     self->raft_log = raft_log_open (path_in (self, "log"), LOG_MAP_SIZE, error);
     if (!self->raft_log ||
         raft_log_set_durability (self->raft_log, (raft_log_durability_t)config->durability, error))
@@ -375,11 +380,14 @@ static void compose (master_node_t *self, size_t me)
                                        .election_ms_min = (int64_t)config->election_ms_min,
                                        .election_ms_max = (int64_t)config->election_ms_max,
                                        .log = election_raft_log (self->raft_log)};
+    self->root_files = (root_files_t){config->root, path_in (self, ROOT_FILE_NAME)};
+    self->keeper =
+        (root_keeper_args_t){self->tables, self->roots, root_files_store (&self->root_files)};
     self->registry = (registry_args_t){
         .tables = self->tables,
         .keyring = self->keyring,
         .domain = DOMAIN,
-        .root = &self->root,
+        .roots = self->roots,
         .self = {.key = self->key.public_key,
                  .name = config->name,
                  .endpoint = own->endpoint,
@@ -391,7 +399,7 @@ static void compose (master_node_t *self, size_t me)
         .lost = {.min_ms = (int64_t)config->lost_ms_min, .max_ms = (int64_t)config->lost_ms_max},
         .workers_max = config->workers_max,
         .unreachable_ms = (int64_t)config->unreachable_ms};
-    self->scheduler = (scheduler_args_t){.tables = self->tables, .root = &self->root};
+    self->scheduler = (scheduler_args_t){.tables = self->tables, .roots = self->roots};
     self->broker = (broker_args_t){.tables = self->tables, .name = config->name};
     self->drills = (drills_args_t){.tables = self->tables};
     self->drill = (drill_participant_args_t){.tables = self->tables, .has_tunnels = true};
@@ -431,6 +439,8 @@ static void compose (master_node_t *self, size_t me)
         .dir = path_in (self, "logs"), .config = &config->output, .tables = self->tables};
 
     const child_t services[] = {
+        /*  First, because the others use the roots that it loads. */
+        {.behaviour = &root_keeper_behaviour, .name = "roots", .args = &self->keeper},
         {.behaviour = &registry_behaviour, .name = "registry", .args = &self->registry},
         {.behaviour = &scheduler_behaviour, .name = "scheduler", .args = &self->scheduler},
         {.behaviour = &connector_behaviour, .name = "connector"},
@@ -573,7 +583,6 @@ void master_node_destroy (master_node_t **self_p)
     snapshot_files_destroy (&self->snapshot_files);
     tables_close (&self->tables);
     raft_log_close (&self->raft_log);
-    cluster_root_wipe (&self->root);
     roots_destroy (&self->roots);
     keypair_wipe (&self->key);
     if (self->lock >= 0)

@@ -23,6 +23,7 @@
 #include "actors/paths/paths.h"
 #include "actors/protocol/catalog.h"
 #include "actors/protocol/parcel.h"
+#include "actors/roots/membership_file.h"
 #include "actors/rotation/keys.h"
 #include "runtime/memory.h"
 #include "runtime/supervisor.h"
@@ -378,6 +379,10 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         {.behaviour = &masters_file_behaviour,
          .name = "masters_file",
          .args = self->masters_path,
+         .thread = true},
+        {.behaviour = &membership_file_behaviour,
+         .name = "membership",
+         .args = path_in (self, "membership"),
          .thread = true},
         {.behaviour = &auditor_behaviour,
          .name = "auditor",

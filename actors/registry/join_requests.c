@@ -1,6 +1,10 @@
 /*  join_requests - decides which nodes may join the cluster */
 #include "actors/registry/join_requests.h"
 
+#include "actors/protocol/root.h"
+
+#include <assert.h>
+
 enum { PENDING_MAX = 256, PENDING_OF_TOKEN_MAX = 32 };
 
 struct join_pending {
@@ -18,28 +22,51 @@ static bool are_too_many (const join_requests_t *self, const record_key_t *token
     return self->pending.count == PENDING_MAX || count == PENDING_OF_TOKEN_MAX;
 }
 
-/*  Checking here keeps requests with a used token out of the Raft log. The uses of a token never
-    grow. */
-static bool is_used_up (const join_rules_t *rules, const record_key_t *token)
+static const join_token_entry_t *find_token (const join_rules_t *rules, const record_key_t *key)
 {
     for (size_t i = 0; i < rules->token_count; i++)
-        if (record_key_equal (&rules->tokens[i].key, token))
-            return rules->tokens[i].uses == 0;
-    return false;
+        if (record_key_equal (&rules->tokens[i].key, key))
+            return &rules->tokens[i];
+    return NULL;
+}
+
+/*  The node checks its membership with the root in its token, which may be a former one. Returns NULL
+    if this master lacks that root. */
+static const cluster_root_t *find_signer (const join_rules_t *rules,
+                                          const join_token_entry_t *token)
+{
+    return token && !record_key_is_zero (&token->root) ? roots_find (rules->roots, &token->root)
+                                                       : roots_current (rules->roots);
+}
+
+static void sign_membership (struct join_pending *pending, const join_request_t *request,
+                             const cluster_root_t *root)
+{
+    arena_t arena = {.limit = 0};
+    record_bytes_t bytes =
+        root_sign_membership (root, &request->key, request->name, request->site, &arena);
+    assert (bytes.size <= sizeof (pending->certificate)); /* the fields have limits */
+    pending->certificate_size = bytes.size;
+    memcpy (pending->certificate, bytes.data, bytes.size);
+    arena_reset (&arena);
 }
 
 /*  The worker may ask again because the first reply was lost. */
-static void reply_known (context_t *ctx, const message_t *message, const worker_t *worker)
+static void reply_known (context_t *ctx, const message_t *message, const worker_t *worker,
+                         const cluster_root_t *root)
 {
     const join_request_t *request = message->body;
+    struct join_pending answer;
+    sign_membership (&answer, request, root);
     if (strcmp (worker->name, request->name) || strcmp (worker->site, request->site))
         context_reply_failure (ctx, message, NEXUS_EXISTS,
                                "this key already belongs to worker \"%s\" of site \"%s\": remove "
                                "that worker first (nexus worker remove)",
                                worker->name, worker->site);
     else
-        context_reply (ctx, message, &join_reply_record,
-                       &(join_reply_t){.certificate = worker->certificate});
+        context_reply (
+            ctx, message, &join_reply_record,
+            &(join_reply_t){.certificate = {answer.certificate, answer.certificate_size}});
 }
 
 /*  Nothing proves that a node owns the key that it sends. So the key of a master or of the token is
@@ -51,26 +78,12 @@ static bool is_acceptable_key (const join_rules_t *rules, const record_key_t *ke
            !record_key_equal (key, token);
 }
 
-static void sign_membership (struct join_pending *pending, const join_request_t *request,
-                             const cluster_root_t *root)
-{
-    membership_t membership = {
-        .node = request->key, .role = ROLE_WORKER, .name = request->name, .site = request->site};
-    uint8_t signature[64];
-    membership_sign (&membership, root, signature);
-    buffer_t bytes = {.limit = sizeof (pending->certificate)};
-    record_encode (&membership_record, &membership, &bytes);
-    pending->certificate_size = bytes.size;
-    memcpy (pending->certificate, bytes.data, bytes.size);
-    buffer_free (&bytes);
-}
-
 static void propose_worker (join_requests_t *self, context_t *ctx, const message_t *message,
-                            const join_rules_t *rules)
+                            const join_rules_t *rules, const cluster_root_t *root)
 {
     const join_request_t *request = message->body;
     struct join_pending *pending = array_add (&self->pending);
-    sign_membership (pending, request, rules->root);
+    sign_membership (pending, request, root);
     add_worker_t command = {
         .worker = {.key = request->key,
                    .name = request->name,
@@ -94,12 +107,17 @@ void join_requests_take (join_requests_t *self, context_t *ctx, const message_t 
 {
     const join_request_t *request = message->body;
     const record_key_t *token = &message->from.node;
+    const join_token_entry_t *entry = find_token (rules, token);
+    const cluster_root_t *root = find_signer (rules, entry);
     if (are_too_many (self, token))
         context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
                                "too many nodes are joining now: try again");
+    else if (!root)
+        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
+                               "this master has not received the cluster's root key yet");
     else if (rules->known)
-        reply_known (ctx, message, rules->known);
-    else if (is_used_up (rules, token))
+        reply_known (ctx, message, rules->known, root);
+    else if (entry && entry->uses == 0) /* the uses of a token never grow */
         context_reply_failure (
             ctx, message, NEXUS_DENIED,
             "the join token is used up: make another one with nexus worker token");
@@ -107,7 +125,7 @@ void join_requests_take (join_requests_t *self, context_t *ctx, const message_t 
         context_reply_failure (ctx, message, NEXUS_INVALID,
                                "join_request: key: expected a key that belongs to this node alone");
     else
-        propose_worker (self, ctx, message, rules);
+        propose_worker (self, ctx, message, rules, root);
 }
 
 bool join_requests_take_reply (join_requests_t *self, context_t *ctx, const message_t *reply)

@@ -12,11 +12,11 @@
 #include "actors/protocol/known_masters.h"
 #include "runtime/array.h"
 #include "runtime/behaviour.h"
-#include "transport/identity.h"
+#include "transport/roots.h"
 
 /*  What the decision depends on. All borrowed. */
 typedef struct {
-    const cluster_root_t *root; /* signs memberships */
+    const roots_t *roots; /* sign memberships */
     const known_masters_t *masters;
     const join_token_entry_t *tokens; /* as the ledger has them */
     size_t token_count;

@@ -107,12 +107,20 @@ static int update_keyring (registry_t *self, const context_t *ctx, const nodes_t
 
 /*  ---- the list of masters --------------------------------------------------------------- */
 
+/*  Returns zeros after a rotation: then the ledger says which root is right, and masters may differ
+    for a moment. */
+static record_key_t configured_root (const registry_t *self)
+{
+    const record_key_t key = roots_current (self->args->roots)->public_key;
+    return roots_generation (self->args->roots) == 1 ? key : (record_key_t){{0}};
+}
+
 static master_list_t list_masters (const registry_t *self)
 {
     return (master_list_t){
         .index = self->masters.index,
         .masters = {(master_t *)(uintptr_t)self->masters.items, self->masters.count},
-        .root = self->args->root->public_key};
+        .root = configured_root (self)};
 }
 
 static void send_masters (const registry_t *self, context_t *ctx, const address_t *to)
@@ -141,7 +149,8 @@ static void send_masters_to_all (const registry_t *self, context_t *ctx)
 static void compare_roots (registry_t *self, context_t *ctx, const address_t *from,
                            const record_key_t *root)
 {
-    if (record_key_is_zero (root) || record_key_equal (root, &self->args->root->public_key) ||
+    const record_key_t own = configured_root (self);
+    if (record_key_is_zero (root) || record_key_is_zero (&own) || record_key_equal (root, &own) ||
         !log_repeat_due (&self->other_root, context_now (ctx)))
         return;
     log_error (context_log (ctx),
@@ -149,7 +158,7 @@ static void compare_roots (registry_t *self, context_t *ctx, const address_t *fr
                "that join through it are rejected by the others. Stop the master that has the "
                "wrong key, give it the cluster's root key, and start it again",
                LOG_NODE ("master", &from->node), LOG_NODE ("its_root", root),
-               LOG_NODE ("our_root", &self->args->root->public_key));
+               LOG_NODE ("our_root", &own));
     send_masters (self, ctx, from);
 }
 
@@ -296,7 +305,7 @@ static int follow_ledger (registry_t *self, context_t *ctx, nexus_error_t *error
 static void take_join_request (registry_t *self, context_t *ctx, const message_t *message)
 {
     const join_request_t *request = message->body;
-    join_rules_t rules = {.root = self->args->root,
+    join_rules_t rules = {.roots = self->args->roots,
                           .masters = &self->masters,
                           .tokens = self->tokens,
                           .token_count = self->token_count,

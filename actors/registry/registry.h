@@ -20,15 +20,15 @@
 #include "actors/protocol/ledger.h"
 #include "actors/registry/liveness.h"
 #include "runtime/behaviour.h"
-#include "transport/identity.h"
 #include "transport/keyring.h"
+#include "transport/roots.h"
 
 /*  All borrowed. */
 typedef struct {
     tables_t *tables; /* read only */
     keyring_t *keyring;
     const char *domain;         /* of the keyring */
-    const cluster_root_t *root; /* signs memberships */
+    const roots_t *roots;       /* sign memberships */
     master_t self;              /* this master, as the ledger must know it */
     const master_t *masters;    /* all masters, this one included, until the ledger has them */
     size_t master_count;

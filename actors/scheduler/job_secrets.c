@@ -1,12 +1,24 @@
 /*  job_secrets - decrypts the secrets of jobs for their workers */
 #include "actors/scheduler/job_secrets.h"
 
-#include "actors/protocol/secret.h"
+#include "actors/protocol/root.h"
+
+enum { PATIENCE_MS = 30000 };
+
+static const char *open_secret (job_secrets_t *self, const secret_t *secret, tables_txn_t *txn,
+                                arena_t *arena, nexus_error_t *error)
+{
+    const cluster_root_t *root = roots_find (self->roots, &secret->root);
+    root_state_t state;
+    if (!root && root_state_read (txn, arena, &state, error) == 0)
+        self->lacks |= root_chain_find (&state.chain, &secret->root) != NULL;
+    return secret_open (secret, root ? root : roots_current (self->roots), arena, error);
+}
 
 /*  Appends NAME=value and a zero byte. Returns 0, or 1 with the reason if the job cannot have this
     secret, or -1 if the ledger cannot be read. */
-static int append_secret (const job_t *job, const char *name, tables_txn_t *txn,
-                          const cluster_root_t *root, buffer_t *out, nexus_error_t *error)
+static int append_secret (job_secrets_t *self, const job_t *job, const char *name,
+                          tables_txn_t *txn, buffer_t *out, nexus_error_t *error)
 {
     arena_t arena = {.limit = 0};
     secret_t secret;
@@ -16,7 +28,7 @@ static int append_secret (const job_t *job, const char *name, tables_txn_t *txn,
     bool exists = found > 0 && job->number >= secret.first_job;
     /*  Thousands of jobs may be queued, and they need no values yet. */
     if (exists)
-        value = job->epoch ? secret_open (&secret, root, &arena, error) : "";
+        value = job->epoch ? open_secret (self, &secret, txn, &arena, error) : "";
     else if (found >= 0)
         nexus_error_set (error, NEXUS_NOT_FOUND,
                          "its secret %s was removed: run nexus secret set %s, and submit the job "
@@ -28,8 +40,8 @@ static int append_secret (const job_t *job, const char *name, tables_txn_t *txn,
     return found < 0 ? -1 : !value;
 }
 
-static int read_job (cluster_job_t *job, tables_txn_t *txn, const cluster_root_t *root,
-                     arena_t *arena, nexus_error_t *error)
+static int read_job (job_secrets_t *self, cluster_job_t *job, tables_txn_t *txn, arena_t *arena,
+                     nexus_error_t *error)
 {
     const record_strings_t *names = &job->job.spec.secrets;
     buffer_t values = {0};
@@ -37,7 +49,7 @@ static int read_job (cluster_job_t *job, tables_txn_t *txn, const cluster_root_t
     job->secrets = (record_bytes_t){NULL, 0};
     job->secrets_problem = NULL;
     for (size_t i = 0; rc == 0 && i < names->count; i++)
-        rc = append_secret (&job->job, names->items[i], txn, root, &values, error);
+        rc = append_secret (self, &job->job, names->items[i], txn, &values, error);
     if (rc > 0)
         job->secrets_problem = arena_strdup (arena, error->text);
     else if (rc == 0 && values.size && job->job.epoch)
@@ -49,18 +61,24 @@ static int read_job (cluster_job_t *job, tables_txn_t *txn, const cluster_root_t
     return rc < 0 ? -1 : 0;
 }
 
-int job_secrets_read (cluster_state_t *cluster, tables_txn_t *txn, const cluster_root_t *root,
-                      nexus_error_t *error)
+int job_secrets_read (job_secrets_t *self, cluster_state_t *cluster, tables_txn_t *txn,
+                      int64_t now_ns, nexus_error_t *error)
 {
+    /*  After a long pause, this master may lead again and lack another key. */
+    if (!self->lacks || now_ns - self->read_ns > MS_TO_NS (PATIENCE_MS))
+        self->since_ns = now_ns;
+    self->read_ns = now_ns;
+    self->lacks = false;
     for (size_t i = 0; i < cluster->job_count; i++)
-        if (read_job (cluster->jobs[i], txn, root, &cluster->arena, error))
+        if (read_job (self, cluster->jobs[i], txn, &cluster->arena, error))
             return -1;
+    self->waits = self->lacks && now_ns - self->since_ns < MS_TO_NS (PATIENCE_MS);
     return 0;
 }
 
-bool job_secrets_end (const cluster_job_t *job, end_job_t *ret_end)
+bool job_secrets_end (const job_secrets_t *self, const cluster_job_t *job, end_job_t *ret_end)
 {
-    if (!job->secrets_problem || job->job.phase == JOB_STOPPING)
+    if (!job->secrets_problem || self->waits || job->job.phase == JOB_STOPPING)
         return false;
     bool starts = job->job.phase == JOB_QUEUED;
     for (size_t i = 0; i < job->task_count; i++)

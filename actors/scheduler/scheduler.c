@@ -20,7 +20,7 @@ enum {
 
 typedef struct {
     tables_t *tables;
-    const cluster_root_t *root;
+    job_secrets_t secrets;
     leadership_t leadership;
     cluster_clock_t clock;
     uint64_t clock_request; /* proposal of the clock in flight; 0: none */
@@ -112,7 +112,7 @@ static void end_without_secrets (scheduler_t *self, context_t *ctx)
 {
     end_job_t end;
     for (size_t i = 0; i < self->cluster.job_count && self->plan_count < PLANS_MAX; i++)
-        if (job_secrets_end (self->cluster.jobs[i], &end)) {
+        if (job_secrets_end (&self->secrets, self->cluster.jobs[i], &end)) {
             end.time_ms = context_wall_ms (ctx);
             propose_plan (self, ctx, &end_job_record, &end);
         }
@@ -173,7 +173,7 @@ static int read_ledger (scheduler_t *self, context_t *ctx, nexus_error_t *error)
     if (!txn)
         return -1;
     int rc = cluster_state_read (&self->cluster, txn, error) ||
-             job_secrets_read (&self->cluster, txn, self->root, error);
+             job_secrets_read (&self->secrets, &self->cluster, txn, context_now (ctx), error);
     self->cluster_index = ledger_number (txn, LEDGER_APPLIED);
     cluster_clock_follow (&self->clock, ctx, txn);
     tables_abort (&txn);
@@ -309,7 +309,7 @@ static void scheduler_timer (void *state, context_t *ctx, uint64_t id, uint64_t 
         return;
     }
     int64_t clock_ms = cluster_clock_ms (&self->clock, ctx);
-    self->stale |= self->rejected || clock_ms >= self->plan_ms;
+    self->stale |= self->rejected || self->secrets.waits || clock_ms >= self->plan_ms;
     self->due |= clock_ms >= self->assign_ms;
     self->rejected = false;
     worker_sync_retry (&self->workers);
@@ -320,7 +320,7 @@ static int scheduler_start (void *state, context_t *ctx, const void *args, nexus
 {
     scheduler_t *self = state;
     self->tables = ((const scheduler_args_t *)args)->tables;
-    self->root = ((const scheduler_args_t *)args)->root;
+    self->secrets.roots = ((const scheduler_args_t *)args)->roots;
     if (keep_clock (self, ctx, error))
         return -1;
     self->stale = true;

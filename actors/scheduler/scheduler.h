@@ -22,11 +22,11 @@
 
 #include "actors/protocol/ledger.h"
 #include "runtime/behaviour.h"
-#include "transport/identity.h"
+#include "transport/roots.h"
 
 typedef struct {
     tables_t *tables;           /* borrowed; read only */
-    const cluster_root_t *root; /* borrowed; decrypts secrets */
+    const roots_t *roots;       /* borrowed; decrypt secrets */
 } scheduler_args_t;
 
 extern const behaviour_t scheduler_behaviour; /* "scheduler" */

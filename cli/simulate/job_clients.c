@@ -8,6 +8,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+static const cluster_root_t simulated_root = {{{1}}, {1}};
+
 enum { ASKED_MAX = 16, DRAIN_MS = 5000 };
 enum { LOST_MS_MIN = 3000, LOST_MS_MAX = 60000, UNREACHABLE_MS = 300000 };
 
@@ -59,12 +61,12 @@ static uint64_t propose_for_user (context_t *ctx, const char *operation, const r
     return id;
 }
 
-static uint64_t set_secret (const workload_t *workload, context_t *ctx)
+static uint64_t set_secret (context_t *ctx)
 {
     arena_t arena = {.limit = 0};
     set_secret_t command = {
         {.owner = "client", .name = SIMULATED_SECRET_NAME, .updated_ms = context_wall_ms (ctx)}};
-    (void)secret_seal (&command.secret, &workload->services[0].root, SIMULATED_SECRET_VALUE, &arena);
+    (void)secret_seal (&command.secret, &simulated_root, SIMULATED_SECRET_VALUE, &arena);
     uint64_t id =
         propose_for_user (ctx, "setSecret", &set_secret_record, &command, &(client_command_t){0});
     arena_reset (&arena);
@@ -158,7 +160,7 @@ static uint64_t ask (const workload_t *workload, context_t *ctx, const wanted_t 
     case ASK_WORKER:
         return add_worker (workload, ctx, wanted->number);
     case ASK_SECRET:
-        return set_secret (workload, ctx);
+        return set_secret (ctx);
     case ASK_JOB:
         return submit_job (workload, ctx, wanted->number);
     case ASK_DRAIN:
@@ -263,17 +265,19 @@ static child_t make_services (simulation_t *simulation, simulated_master_t *mast
     self->workload = workload;
     if (!self->keyring)
         self->keyring = keyring_new ();
+    if (!self->roots)
+        self->roots = roots_new (&simulated_root);
     self->registry =
         (registry_args_t){.tables = master->tables,
                           .keyring = self->keyring,
                           .domain = "control",
-                          .root = &self->root,
+                          .roots = self->roots,
                           .self = {.key = simulation->keys[master->number], .name = master->name},
                           .masters = simulation->records,
                           .master_count = simulation->options.masters,
                           .lost = {LOST_MS_MIN, LOST_MS_MAX},
                           .unreachable_ms = UNREACHABLE_MS};
-    self->scheduler = (scheduler_args_t){.tables = master->tables, .root = &self->root};
+    self->scheduler = (scheduler_args_t){.tables = master->tables, .roots = self->roots};
     self->children[0] =
         (child_t){.behaviour = &registry_behaviour, .name = "registry", .args = &self->registry};
     self->children[1] =
@@ -355,9 +359,11 @@ static void add_workload (simulation_t *simulation)
 static void free_workload (simulation_t *simulation)
 {
     workload_t *self = simulation->clients;
-    for (unsigned i = 0; i < simulation->master_count; i++)
+    for (unsigned i = 0; i < simulation->master_count; i++) {
         if (self->services[i].keyring)
             keyring_release (&self->services[i].keyring);
+        roots_destroy (&self->services[i].roots);
+    }
     array_free (&self->wanted);
     array_free (&self->processes);
     free (self);

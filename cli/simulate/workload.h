@@ -55,7 +55,7 @@ typedef struct {
 typedef struct {
     workload_t *workload;
     keyring_t *keyring;
-    cluster_root_t root;
+    roots_t *roots;
     registry_args_t registry;
     scheduler_args_t scheduler;
     child_t children[3];

@@ -20,6 +20,7 @@ static ledger_fixture_t fixture;
 static registry_args_t args;
 static master_t masters[2];
 static cluster_root_t root;
+static roots_t *roots;
 static keyring_t *keyring;
 static harness_t *harness;
 
@@ -37,13 +38,14 @@ static int setup (void **state)
     (void)state;
     ledger_fixture_init (&fixture);
     cluster_root_generate (&root);
+    roots = roots_new (&root);
     keyring = keyring_new ();
     masters[0] = (master_t){.key = key_of (201), .name = "m1"};
     masters[1] = (master_t){.key = key_of (202), .name = "m2"};
     args = (registry_args_t){.tables = fixture.tables,
                              .keyring = keyring,
                              .domain = DOMAIN,
-                             .root = &root,
+                             .roots = roots,
                              .self = {.key = masters[0].key,
                                       .name = "m1",
                                       .endpoint = "tcp://m1:1",
@@ -63,7 +65,7 @@ static int teardown (void **state)
     ledger_fixture_expect_sound (&fixture);
     ledger_fixture_clear (&fixture);
     keyring_release (&keyring);
-    cluster_root_wipe (&root);
+    roots_destroy (&roots);
     return 0;
 }
 

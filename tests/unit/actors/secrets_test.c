@@ -183,16 +183,18 @@ static const char *schedule (task_phase_t phase, const cluster_root_t *with)
         .job = ledger_fixture_job (&ledger, "job-1"), .tasks = &task, .task_count = 1};
     cluster_job_t *jobs[] = {&job};
     cluster_state_t cluster = {.jobs = jobs, .job_count = 1};
+    job_secrets_t secrets = {.roots = hold (with)};
     end_job_t end;
     if (phase != TASK_WAITING) {
         job.job.phase = JOB_RUNNING;
         job.job.epoch = 1;
     }
     tables_txn_t *txn = tables_begin (ledger.tables, false, NULL);
-    assert_int_equal (job_secrets_read (&cluster, txn, with, &ledger.error), 0);
+    assert_int_equal (job_secrets_read (&secrets, &cluster, txn, 0, &ledger.error), 0);
     tables_abort (&txn);
     const char *found = job.secrets.size ? (const char *)job.secrets.data : "";
-    found = arena_strdup (&ledger.arena, job_secrets_end (&job, &end) ? end.message : found);
+    found =
+        arena_strdup (&ledger.arena, job_secrets_end (&secrets, &job, &end) ? end.message : found);
     arena_reset (&cluster.arena);
     return found;
 }
