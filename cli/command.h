@@ -77,6 +77,7 @@ extern const command_t command_plugin_run;
 extern const command_t command_plugin_list;
 extern const command_t command_plugin_remove;
 extern const command_t command_events;
+extern const command_t command_anomalies;
 extern const command_t command_dashboard;
 extern const command_t command_audit_list;
 extern const command_t command_audit_export;

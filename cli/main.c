@@ -58,6 +58,7 @@ const command_t *const commands[] = {
     &command_status,
     &command_top,
     &command_events,
+    &command_anomalies,
     &command_dashboard,
     &command_backup,
     &command_restore,

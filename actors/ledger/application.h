@@ -185,3 +185,5 @@ int apply_report_masters (application_t *self, const void *body);
 int apply_set_cluster_version (application_t *self, const void *body);
 int apply_set_secret (application_t *self, const void *body);
 int apply_remove_secret (application_t *self, const void *body);
+int apply_raise_anomalies (application_t *self, const void *body);
+int apply_note_networks (application_t *self, const void *body);

@@ -3,6 +3,7 @@
 #include "actors/ledger/apply_roots.h"
 #include "actors/ledger/apply_drills.h"
 #include "actors/ledger/apply_sites.h"
+#include "actors/protocol/anomaly.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/rotation.h"
 #include "actors/protocol/secret.h"
@@ -45,6 +46,8 @@ static const struct {
     {&set_secret_record, apply_set_secret},
     {&remove_secret_record, apply_remove_secret},
     {&set_cluster_version_record, apply_set_cluster_version},
+    {&raise_anomalies_record, apply_raise_anomalies},
+    {&note_networks_record, apply_note_networks},
     {&set_site_record, apply_set_site},
     {&measure_sites_record, apply_measure_sites},
     {&charge_traffic_record, apply_charge_traffic},

@@ -1,6 +1,7 @@
 /*  catalog - every message kind, and which nodes may send it */
 #include "actors/protocol/catalog.h"
 
+#include "actors/protocol/anomaly.h"
 #include "actors/protocol/audit.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/cluster_version.h"
@@ -20,6 +21,7 @@
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
 #include "actors/protocol/snapshot.h"
+#include "actors/protocol/traffic.h"
 #include "transport/pace/pacer.h"
 #include "transport/paths/path.h"
 #include "transport/paths/probe.h"
@@ -138,6 +140,9 @@ static const catalog_entry_t entries[] = {
     {&rank_directive_record, WORKER},
     {&rank_copies_get_record, WORKER},
     {&rank_copies_record, MASTER},
+    {&meter_get_record, MASTER},
+    {&meter_report_record, WORKER},
+    {&refusals_record, MASTER},
     {&key_order_record, MASTER},
     {&key_state_record, WORKER},
     {&root_seed_record, MASTER},
@@ -163,10 +168,11 @@ static const catalog_entry_t command_entries[] = {
     {&add_plugin_record, 0},          {&remove_plugin_record, 0},    {&report_masters_record, 0},
     {&set_stall_record, 0},           {&set_secret_record, 0},       {&remove_secret_record, 0},
     {&set_cluster_version_record, 0}, {&shrink_job_record, 0},       {&set_site_record, 0},
-    {&measure_sites_record, 0},       {&charge_traffic_record, 0},   {&ask_rotation_record, 0},
-    {&offer_key_record, 0},           {&retire_key_record, 0},       {&explain_rotation_record, 0},
-    {&set_roots_record, 0},           {&note_root_holder_record, 0}, {&reseal_secret_record, 0},
-    {&renew_membership_record, 0},    {&start_drill_record, 0},      {&advance_drill_record, 0},
+    {&measure_sites_record, 0},       {&charge_traffic_record, 0},   {&raise_anomalies_record, 0},
+    {&note_networks_record, 0},       {&ask_rotation_record, 0},     {&offer_key_record, 0},
+    {&retire_key_record, 0},          {&explain_rotation_record, 0}, {&set_roots_record, 0},
+    {&note_root_holder_record, 0},    {&reseal_secret_record, 0},    {&renew_membership_record, 0},
+    {&start_drill_record, 0},         {&advance_drill_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

@@ -1,6 +1,7 @@
 /*  ledger_check - checks that the ledger's tables agree with each other */
 #include "actors/protocol/ledger_check.h"
 
+#include "actors/protocol/anomaly.h"
 #include "actors/protocol/drill.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
@@ -242,6 +243,20 @@ static int check_secret (void *context, slice_t key, slice_t value)
                : VIOLATION (self->error, "table secrets: a row has another key than its record");
 }
 
+static int check_finding (void *context, slice_t key, slice_t value)
+{
+    (void)key;
+    return read_row (context, LEDGER_ANOMALIES, value, &(finding_t){.clock_ms = 0});
+}
+
+static int check_networks (void *context, slice_t key, slice_t value)
+{
+    check_t *self = context;
+    return key.size == sizeof (record_key_t)
+               ? read_row (self, LEDGER_NETWORKS, value, &(known_networks_t){.masters.count = 0})
+               : VIOLATION (self->error, "table networks: the key of a row is not that of a node");
+}
+
 static int check_drill (void *context, slice_t key, slice_t value)
 {
     check_t *self = context;
@@ -378,6 +393,8 @@ static int check_nodes (check_t *self)
                    check_rows (self, LEDGER_API_TOKENS, "", check_api_token) ||
                    check_rows (self, LEDGER_SECRETS, "", check_secret) ||
                    check_rows (self, LEDGER_DRILLS, "", check_drill) ||
+                   check_rows (self, LEDGER_ANOMALIES, "", check_finding) ||
+                   check_rows (self, LEDGER_NETWORKS, "", check_networks) ||
                    check_rows (self, LEDGER_SITES, "", check_site) ||
                    check_rows (self, LEDGER_SITE_PATHS, "", check_site_path) ||
                    check_rows (self, LEDGER_WORKERS, "", check_worker) ||

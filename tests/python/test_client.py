@@ -80,6 +80,7 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
                                    endpoint="tcp://127.0.0.1:8"), nexus.Denied),
     ("read_events", lambda _: dict(topic="worker", name="w2", limit=1),
      lambda a, _: (a.events[0].state, a.events[0].rank) == ("joined", -1) and a.next == a.events[0].index),
+    ("list_anomalies", lambda _: dict(rule="new_place", since="1h"), lambda a, _: a.anomalies == []),
     ("create_join_token", lambda _: dict(key=secrets.token_hex(32), valid="5m"), lambda a, _: a.uses == 1),
     ("enrol_worker", lambda seen: dict(key=seen["create_join_token"].key, nonce=secrets.token_hex(32)),
      lambda a, _: len(a.masters) == 3),

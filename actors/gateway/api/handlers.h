@@ -24,6 +24,7 @@ int api_read_job_metrics (call_t *call);
 int api_profile_job (call_t *call);
 
 int api_read_events (call_t *call);
+int api_list_anomalies (call_t *call);
 int api_read_audit (call_t *call);
 int api_get_audit_checkpoints (call_t *call);
 int api_prove_audit (call_t *call);

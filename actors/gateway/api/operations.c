@@ -4,6 +4,7 @@
 #include "actors/gateway/api/drills.h"
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/sites.h"
+#include "actors/protocol/anomaly.h"
 #include "actors/protocol/api_paths.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/chunk_batch.h"
@@ -36,7 +37,9 @@ const operation_t operations[] = {
       NULL, &raft_overview_record, READS | AT_ONCE, "Show the Raft state of each master that answers within a second" },
 
     { "readEvents", "GET /api/v1/events", "cluster", API_VIEWER, api_read_events,
-      &event_query_record, &event_list_record, READS, "Read what has happened to jobs, ranks, workers and masters; with wait: as soon as something happens" },
+      &event_query_record, &event_list_record, READS, "Read what has happened to jobs, ranks, workers, masters and sites; with wait: as soon as something happens" },
+    { "listAnomalies", "GET /api/v1/anomalies", "cluster", API_VIEWER, api_list_anomalies,
+      &anomaly_query_record, &anomaly_list_record, READS, "List unusual traffic and connections, the newest first" },
 
     { "readAudit", "GET /api/v1/audit", "audit", API_ADMIN, api_read_audit,
       &audit_query_record, &audit_list_record, READS, "Read the audit: changes and refused requests, with user, address and result" },

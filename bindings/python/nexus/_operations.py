@@ -9,14 +9,14 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from nexus._records import Response, quote, read_bytes, read_json, read_text
-from nexus.api import (ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Backup, CallerInfo,
-                       CallerInfoRole, ClusterStatus, Drill, DrillList, Enrolment, Entry, EventList,
-                       InviteResult, JobDetail, JobInfo, JobLines, JobList, JobLogs, JobProfile,
-                       JobSpecLaunch, JobSpecPlacement, JobSpecPrefer, JoinTokenEntry, KvList,
-                       KvWritten, Master, MasterInfoList, MasterJoinResult, MetricList,
-                       MissingChunks, NewApiToken, PluginAdmission, PluginKey, PluginList,
-                       RaftOverview, RotationList, SecretInfo, SecretList, SiteInfo, SiteList,
-                       TransferResult, Worker, WorkerList, WorkerPaths, WorkerStatus)
+from nexus.api import (AnomalyList, ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Backup,
+                       CallerInfo, CallerInfoRole, ClusterStatus, Drill, DrillList, Enrolment,
+                       Entry, EventList, InviteResult, JobDetail, JobInfo, JobLines, JobList,
+                       JobLogs, JobProfile, JobSpecLaunch, JobSpecPlacement, JobSpecPrefer,
+                       JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList, MasterJoinResult,
+                       MetricList, MissingChunks, NewApiToken, PluginAdmission, PluginKey,
+                       PluginList, RaftOverview, RotationList, SecretInfo, SecretList, SiteInfo,
+                       SiteList, TransferResult, Worker, WorkerList, WorkerPaths, WorkerStatus)
 
 T = TypeVar("T")
 
@@ -49,7 +49,7 @@ class Operations:
                     tail: int | None = None, limit: int | None = None, topic: str | None = None,
                     name: str | None = None, wait: int | str | None = None,
                     all_topics: bool | None = None) -> EventList:
-        """Read what has happened to jobs, ranks, workers and masters; with wait: as soon as
+        """Read what has happened to jobs, ranks, workers, masters and sites; with wait: as soon as
         something happens.
 
         stale: Answer with what this master has, even if other masters know more.
@@ -66,6 +66,20 @@ class Operations:
         return self._call(EventList.read, "GET", "/api/v1/events", stale=stale, after=after,
                           tail=tail, limit=limit, topic=topic, name=name, wait=wait,
                           all_topics=all_topics)
+
+    def list_anomalies(self, *, stale: bool | None = None, rule: str | None = None,
+                       subject: str | None = None, since: int | str | None = None,
+                       limit: int | None = None) -> AnomalyList:
+        """List unusual traffic and connections, the newest first.
+
+        stale: Answer with what this master has, even if other masters know more.
+        rule: Only anomalies of this rule.
+        subject: Only anomalies of this site, address or node.
+        since: Only anomalies that are at most this old; 0: all. (ms)
+        limit: How many at most.
+        """
+        return self._call(AnomalyList.read, "GET", "/api/v1/anomalies", stale=stale, rule=rule,
+                          subject=subject, since=since, limit=limit)
 
     def read_audit(self, *, stale: bool | None = None, after: int | None = None,
                    tail: int | None = None, limit: int | None = None, user: str | None = None,
@@ -713,7 +727,7 @@ class AsyncOperations:
                           topic: str | None = None, name: str | None = None,
                           wait: int | str | None = None,
                           all_topics: bool | None = None) -> EventList:
-        """Read what has happened to jobs, ranks, workers and masters; with wait: as soon as
+        """Read what has happened to jobs, ranks, workers, masters and sites; with wait: as soon as
         something happens.
 
         stale: Answer with what this master has, even if other masters know more.
@@ -730,6 +744,20 @@ class AsyncOperations:
         return await self._call(EventList.read, "GET", "/api/v1/events", stale=stale, after=after,
                                 tail=tail, limit=limit, topic=topic, name=name, wait=wait,
                                 all_topics=all_topics)
+
+    async def list_anomalies(self, *, stale: bool | None = None, rule: str | None = None,
+                             subject: str | None = None, since: int | str | None = None,
+                             limit: int | None = None) -> AnomalyList:
+        """List unusual traffic and connections, the newest first.
+
+        stale: Answer with what this master has, even if other masters know more.
+        rule: Only anomalies of this rule.
+        subject: Only anomalies of this site, address or node.
+        since: Only anomalies that are at most this old; 0: all. (ms)
+        limit: How many at most.
+        """
+        return await self._call(AnomalyList.read, "GET", "/api/v1/anomalies", stale=stale,
+                                rule=rule, subject=subject, since=since, limit=limit)
 
     async def read_audit(self, *, stale: bool | None = None, after: int | None = None,
                          tail: int | None = None, limit: int | None = None, user: str | None = None,

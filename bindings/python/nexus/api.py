@@ -295,6 +295,33 @@ class EventList(Record):
 
 
 @dataclass
+class Anomaly(Record):
+    """Something unusual in the traffic or the connections of the cluster."""
+
+    rule: str = ""
+    """unexplained_traffic, guessing, new_place, worse_path or flapping. Later releases may have
+    more."""
+    subject: str = ""
+    """The site that sends, the address that guesses, or the node."""
+    time_ms: int = 0
+    """When it was raised. (ms since 1970)"""
+    message: str = ""
+    """What was seen, and what to check."""
+
+
+@dataclass
+class AnomalyList(Record):
+    """Anomalies."""
+
+    anomalies: list[Anomaly] = field(default_factory=list)
+    """The newest first."""
+    note: str = ""
+    """Why the rules do not run; empty: they run."""
+
+    _converters = dict(anomalies=Anomaly.from_json)
+
+
+@dataclass
 class AuditEntry(Record):
     """A change or a refusal."""
 
