@@ -171,7 +171,8 @@ static bool send_report (agent_t *self, context_t *ctx)
                            .labels = args->labels,
                            .features = WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS |
                                        WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE |
-                                       WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS,
+                                       WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS |
+                                       WORKER_FEATURE_METER,
                            .load = args->load ? args->load () : 0};
     const gpu_states_t *gpus = self->gpus ? self->gpus->body : NULL;
     out.gpus.items = gpus ? gpus->gpus.items : NULL;
@@ -477,9 +478,13 @@ static void take_assignment (agent_t *self, context_t *ctx, const message_t *mes
                 &(assignment_t){.groups = {assignment->groups.items, assignment->groups.count}});
     tell_drill (self, ctx, &assignment_record,
                 &(assignment_t){.groups = {assignment->groups.items, assignment->groups.count}});
-    address_t torchrun = address_local ("torchrun", 0);
-    if (self->args->tells_paths)
+    address_t torchrun = address_local ("torchrun", 0), meter = address_local ("meter", 0);
+    if (self->args->tells_paths) {
         context_send (ctx, &torchrun, &assignment_record, assignment);
+        context_send (
+            ctx, &meter, &assignment_record,
+            &(assignment_t){.groups = {assignment->groups.items, assignment->groups.count}});
+    }
     address_t executor = address_local ("executor", 0);
     address_t aggregator = address_local ("aggregator", 0);
     task_orders_t tasks = {.tasks = {assignment->tasks.items, assignment->tasks.count},

@@ -1,6 +1,7 @@
 /*  master - opens the files of a master and runs its actors */
 #include "actors/node/master.h"
 
+#include "actors/anomalies/anomalies.h"
 #include "actors/broker/broker.h"
 #include "actors/chunks/chunks.h"
 #include "actors/drills/drills.h"
@@ -89,6 +90,7 @@ struct master_node {
     prober_args_t prober;
     rotator_args_t rotator;
     survey_args_t survey;
+    anomalies_args_t anomalies;
     broker_args_t broker;
     drills_args_t drills;
     drill_participant_args_t drill;
@@ -350,7 +352,7 @@ static void compose (master_node_t *self, size_t me)
     const peer_config_t *own = &config->masters.items[me];
     raft_log_state_t log;
     raft_log_state (self->raft_log, &log);
-    self->zap = (zap_config_t){.keyring = self->keyring};
+    self->zap = (zap_config_t){.keyring = self->keyring, .reports = true};
     self->endpoints[0] = config->bind;
     self->endpoints[1] = DOOR_BIND;
     self->link = (link_config_t){.name = config->name,
@@ -404,6 +406,7 @@ static void compose (master_node_t *self, size_t me)
     self->drills = (drills_args_t){.tables = self->tables};
     self->drill = (drill_participant_args_t){.tables = self->tables, .has_tunnels = true};
     self->prober = (prober_args_t){.tables = self->tables};
+    self->anomalies = (anomalies_args_t){.tables = self->tables, .name = config->name};
     self->survey = (survey_args_t){.tables = self->tables};
     self->rotator =
         (rotator_args_t){.tables = self->tables, .lifetime_ms = (int64_t)config->worker_key_ms};
@@ -449,6 +452,7 @@ static void compose (master_node_t *self, size_t me)
         {.behaviour = &prober_behaviour, .name = "prober", .args = &self->prober},
         {.behaviour = &rotator_behaviour, .name = "rotator", .args = &self->rotator},
         {.behaviour = &survey_behaviour, .name = "survey", .args = &self->survey},
+        {.behaviour = &anomalies_behaviour, .name = "anomalies", .args = &self->anomalies},
         {.behaviour = &drill_participant_behaviour, .name = "drill", .args = &self->drill},
         {.behaviour = &drills_behaviour, .name = "drills", .args = &self->drills},
         {.behaviour = &chunks_behaviour, .name = "chunks", .args = &self->chunks},

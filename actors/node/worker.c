@@ -13,6 +13,7 @@
 #include "actors/executor/logs.h"
 #include "actors/executor/process.h"
 #include "actors/executor/setup/trimmer.h"
+#include "actors/meter/meter.h"
 #include "actors/node/capacity.h"
 #include "actors/node/former_checkpoints.h"
 #include "actors/node/join.h"
@@ -392,6 +393,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         {.behaviour = &probe_behaviour, .name = "probe", .thread = true},
         {.behaviour = &torchrun_check_behaviour, .name = "torchrun", .thread = true},
         {.behaviour = &drill_participant_behaviour, .name = "drill", .args = &self->drill},
+        {.behaviour = &meter_behaviour, .name = "meter"},
         /*  The agent starts last, because the others must run when it sends the first orders. */
         {.behaviour = &agent_behaviour, .name = "agent", .args = &self->agent, .thread = true},
         {.behaviour = &gpus_behaviour, .name = "gpus", .args = &self->gpus, .thread = true},

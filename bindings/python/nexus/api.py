@@ -1127,7 +1127,7 @@ class Worker(Record):
     """Port at which it hosts tunnels, on the same hosts; 0: none."""
     features: int = 0
     """What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels
-    between ranks. 8: merges and elastic jobs."""
+    between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic."""
     credential: str = ""
     """The public key with which it authenticates; zero: its first one."""
     next_credential: str = ""
