@@ -165,11 +165,13 @@ const command_t command_backup = {
     .name = "backup",
     .arguments = "FILE",
     .summary = "Save the cluster's state in a file",
-    .details = "A backup has all jobs, workers, tokens and the key-value store. The cluster keeps "
-               "running. FILE is written only after the backup is complete and checked. The token "
-               "must have the role admin.\n\n"
-               "nexus restore creates masters from a backup. Also keep root.key and each master's "
-               "node.key: a backup has no private keys, and its secrets are encrypted.",
+    .details =
+        "A backup has all jobs, workers, tokens and the key-value store. The cluster keeps "
+        "running. FILE is written only after the backup is complete and checked. The token "
+        "must have the role admin.\n\n"
+        "nexus restore creates masters from a backup. Also keep root.key (after a rotation: "
+        "roots.key) and each master's node.key: a backup has no private keys, and its secrets "
+        "are encrypted.",
     .example = "nexus backup cluster.backup",
     .options = backup_options,
     .run = run_backup,

@@ -10,6 +10,7 @@
 #include "actors/node/node.h"
 #include "actors/protocol/ledger.h"
 #include "actors/protocol/secret.h"
+#include "actors/roots/root_file.h"
 #include "actors/snapshots/snapshot_files.h"
 #include "cli/command.h"
 #include "storage/raft_log.h"
@@ -293,28 +294,54 @@ static int save_last_restore (const char *dir, const restore_t *restore, arena_t
                              &(last_restore_t){restore->info.index + restore->safe_gap}, error);
 }
 
-/*  Warns if the master cannot decrypt secrets of the backup. All else works without them. */
-static void check_secrets (const master_config_t *config, const char *file, arena_t *arena)
+/*  Returns the roots that the master will have, or NULL with a warning. */
+static roots_t *load_roots (const master_config_t *config, arena_t *arena)
+{
+    root_files_t files = {config->root, arena_printf (arena, "%s/" ROOT_FILE_NAME, config->dir)};
+    const root_store_t store = root_files_store (&files);
+    cluster_root_t root;
+    root_vault_t vault;
+    nexus_error_t error;
+    roots_t *roots = cluster_root_load (&root, config->root, &error) ? NULL : roots_new (&root);
+    cluster_root_wipe (&root);
+    if (roots && root_vault_open (&vault, roots, &store, &error) == 0)
+        root_vault_close (&vault);
+    else {
+        fprintf (stderr, "nexus restore: warning: the master cannot start yet: %s\n", error.text);
+        roots_destroy (&roots);
+    }
+    return roots;
+}
+
+/*  Warns if the master lacks root keys of the backup. All else works without them. */
+static void check_roots (const master_config_t *config, const char *file, arena_t *arena)
 {
     tables_t *tables = tables_open_copy (file, ledger_table_names, LEDGER_TABLES, NULL);
     tables_txn_t *txn = tables ? tables_begin (tables, false, NULL) : NULL;
-    cluster_root_t root = {.public_key = {{0}}};
-    nexus_error_t error;
+    roots_t *roots = load_roots (config, arena);
+    root_state_t state = {0};
     void *rows = NULL;
     size_t count = 0, foreign = 0;
-    if (txn && !ledger_list (txn, LEDGER_SECRETS, NULL, NULL, 0, arena, &rows, &count, &error) &&
-        count)
-        (void)cluster_root_load (&root, config->root, &error);
+    if (txn) {
+        (void)ledger_list (txn, LEDGER_SECRETS, NULL, NULL, 0, arena, &rows, &count, NULL);
+        (void)root_state_read (txn, arena, &state, NULL);
+        tables_abort (&txn);
+    }
     for (size_t i = 0; i < count; i++)
-        foreign += !record_key_equal (&((const secret_t *)rows)[i].root, &root.public_key);
+        foreign += !roots || !roots_find (roots, &((const secret_t *)rows)[i].root);
     if (foreign)
         fprintf (stderr,
                  "nexus restore: warning: %s is not the root key that encrypts %zu of the backup's "
                  "%zu secrets. Put the cluster's root key there, or users must set them again\n",
                  config->root, foreign, count);
-    cluster_root_wipe (&root);
-    if (txn)
-        tables_abort (&txn);
+    const record_key_t *current = root_chain_current (&state.chain);
+    if (roots && current && !roots_find (roots, current))
+        fprintf (stderr,
+                 "nexus restore: warning: the root key was replaced before this backup, and %s "
+                 "lacks the new one. Copy a master's " ROOT_FILE_NAME " to %s/. If all copies are "
+                 "lost, run nexus cluster rotate-root --force as soon as the masters run\n",
+                 config->name, config->dir);
+    roots_destroy (&roots);
     tables_close (&tables);
 }
 
@@ -333,7 +360,7 @@ static int restore_master (const char *file, restore_t *restore, bool really, ne
         rc = check_free (config.dir, error);
     if (rc == 0 && !really) {
         read_last_restore (config.dir, restore, &arena);
-        check_secrets (&config, restore->file, &arena);
+        check_roots (&config, restore->file, &arena);
         restore->all_masters |= config.masters.count == 1;
     }
     if (rc == 0 && really) {
@@ -439,8 +466,8 @@ const command_t command_restore = {
                "an old one again. Restore either all masters from the same backup, or only one "
                "that its configuration lists alone, and add others later (nexus master add).\n\n"
                "A master's directory must not have a log or a ledger. Keep its old node.key and "
-               "the old root key: workers recognize masters by their keys, and the root key "
-               "decrypts secrets. Workers, jobs, tokens, secrets "
+               "the root keys (also roots.key, if it exists): workers recognize masters by their "
+               "keys, and the root keys decrypt secrets. Workers, jobs, tokens, secrets "
                "and the key-value store return to the state of the backup. So tokens that were "
                "revoked since then are valid again. Log indexes jump ahead, "
                "and the IDs of new jobs get a tag (train-k7f2q-18), so that neither is used twice.",

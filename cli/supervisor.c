@@ -3,6 +3,7 @@
 
 #include "cli/children.h"
 #include "cli/client.h"
+#include "cli/enrol.h"
 #include "runtime/clock.h"
 #include "transport/join_token.h"
 
@@ -218,37 +219,28 @@ static int start_nodes (supervisor_t *self, const char *kind, char letter, uint6
 }
 
 /*  Creates a join token for a worker that has not joined yet. */
-static int admit_worker (supervisor_t *self, const cluster_root_t *root, uint64_t worker,
-                         nexus_error_t *error)
+static int admit_worker (supervisor_t *self, uint64_t worker, nexus_error_t *error)
 {
     join_token_t token;
     if (!access (arena_printf (&self->arena, "%s/w%" PRIu64 "/membership", self->dir, worker),
                  F_OK))
         return 0;
-    join_token_generate (&token, &root->public_key);
-    join_token_request_t request = {
-        .key = token.pair.public_key, .uses = 1, .valid_ms = TOKEN_VALID_MS};
-    int rc = client_post (self->client, "/api/v1/workers/tokens", &join_token_request_record,
-                          &request, error);
-    if (!rc) {
-        char *text = join_token_text (&token);
-        rc = local_cluster_write_token (self->dir, worker, text, error);
-        join_token_text_free (&text);
-    }
+    join_token_request_t request = {.site = "", .uses = 1, .valid_ms = TOKEN_VALID_MS};
+    if (enrol_create_join_token (self->client, &request, &token, error))
+        return -1;
+    char *text = join_token_text (&token);
+    int rc = local_cluster_write_token (self->dir, worker, text, error);
+    join_token_text_free (&text);
     join_token_wipe (&token);
     return rc;
 }
 
 static int admit_workers (supervisor_t *self, nexus_error_t *error)
 {
-    cluster_root_t root;
-    if (cluster_root_load (&root, arena_printf (&self->arena, "%s/root.key", self->dir), error))
-        return -1;
-    int rc = 0;
-    for (uint64_t i = 1; i <= self->cluster->workers && !rc; i++)
-        rc = admit_worker (self, &root, i, error);
-    cluster_root_wipe (&root);
-    return rc;
+    for (uint64_t i = 1; i <= self->cluster->workers; i++)
+        if (admit_worker (self, i, error))
+            return -1;
+    return 0;
 }
 
 static int start_all (supervisor_t *self, nexus_error_t *error)

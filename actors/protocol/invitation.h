@@ -10,6 +10,8 @@
     - The first use binds the invitation to the key of that machine. Only this key can use it again,
       so an interrupted join can be repeated.
     - The root key travels in a box that only the owner of that key can open (crypto_box_seal).
+    - It is the oldest root that is not retired, because that one has the authority of the API. The
+      new master gets all others over its link.
 
     Text: "nexus-master-" + NAME + "-" + base64url (secret 32, fingerprint 32, public key of the
     root 32, checksum 3). The checksum only detects typing errors.

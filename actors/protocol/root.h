@@ -42,7 +42,8 @@ RECORD_DECLARE (root_state, ROOT_STATE)
 #define SET_ROOTS(F) \
     F (RECORD, state, root_state, .doc = "Its chain must continue that of the ledger. The holders count only for a rotation.") \
     F (BOOL, rotation, _, .doc = "The last root is new. Otherwise this retires roots, or repeats what a restored ledger has forgotten.") \
-    F (UINT, conf, _, .doc = "Of a rotation: the configuration whose masters were offered the secret.")
+    F (UINT, conf, _, .doc = "Of a rotation: the configuration whose masters were offered the secret.") \
+    F (INT, time_ms, _, .unit = "ms since 1970", .doc = "For its event.")
 RECORD_DECLARE (set_roots, SET_ROOTS)
 #define NOTE_ROOT_HOLDER(F) \
     F (KEY, master, _, .doc = "The master that says so.") \

@@ -101,7 +101,8 @@ static void correct_ledger (keeper_t *self, context_t *ctx)
     bool holds = current && roots_find (self->args->roots, current);
     if (is_ledger_behind (self))
         self->proposal = command_propose (ctx, &set_roots_record,
-                                          &(set_roots_t){.state = {.chain = self->vault.chain}});
+                                          &(set_roots_t){.state = {.chain = self->vault.chain},
+                                                         .time_ms = context_wall_ms (ctx)});
     else if (current && holds != root_is_held_by (&self->state, me))
         self->proposal = command_propose (ctx, &note_root_holder_record,
                                           &(note_root_holder_t){*me, *current, holds});

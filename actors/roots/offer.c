@@ -108,6 +108,7 @@ static int begin (root_offer_round_t *self, context_t *ctx, root_vault_t *vault,
         /*  The vault frees its signatures when the ledger changes. */
         (void)record_clone (&root_chain_record, &chain, &self->arena, &self->command.state.chain);
         self->command.rotation = true;
+        self->command.time_ms = context_wall_ms (ctx);
         self->command.conf = self->conf.index;
         send_offers (self, ctx, &offer);
     }

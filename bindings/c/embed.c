@@ -105,6 +105,8 @@ static int do_token (embedded_t *self, char *const *arguments, arena_t *arena, c
     join_token_entry_t added;
     int rc = call_operation (self, "createJoinToken", &request, arena, &added, error);
     if (!rc) {
+        if (!record_key_is_zero (&added.root)) /* the file has only the first root */
+            token.root_public_key = added.root;
         char *text = join_token_text (&token);
         *ret_text = memory_copy_text (text);
         join_token_text_free (&text);

@@ -1,5 +1,6 @@
 /*  invitations - the operations with which a machine becomes a master (invitation.h) */
 #include "actors/gateway/api/handlers.h"
+#include "actors/gateway/api/roots.h"
 #include "actors/protocol/cluster_clock.h"
 #include "actors/protocol/consensus.h"
 #include "actors/protocol/invitation.h"
@@ -100,9 +101,10 @@ int api_invite_master (call_t *call)
         return nexus_error_set (&call->error, NEXUS_INVALID,
                                 "name: expected letters, digits, '.', '_' and '-'; found \"%s\"",
                                 request->name);
-    if (list_peers (call, &peers))
+    const cluster_root_t *root = call_oldest_root (call);
+    if (!root || list_peers (call, &peers))
         return -1;
-    *result = (invite_result_t){request->name, call->root->public_key, {peers.items, peers.count}};
+    *result = (invite_result_t){request->name, root->public_key, {peers.items, peers.count}};
     /*  The ledger frees the name of an expired token by its own clock, which lags. */
     int64_t ledger_ms = (int64_t)ledger_number (call->txn, LEDGER_CLOCK);
     for (unsigned number = 1;; number++) {
@@ -235,10 +237,11 @@ static int continue_join (call_t *call)
     invitation_state_t state = check_invitation (call);
     int member =
         state == INVITATION_REFUSED || list_peers (call, &peers) ? -1 : check_member (call, &peers);
-    if (member < 0)
+    const cluster_root_t *root = member < 0 ? NULL : call_oldest_root (call);
+    if (!root)
         return -1;
     uint8_t *sealed = arena_alloc (&call->arena, INVITATION_SEALED_ROOT_SIZE);
-    if (!invitation_seal_root (call->root, &request->key, sealed))
+    if (!invitation_seal_root (root, &request->key, sealed))
         return nexus_error_set (&call->error, NEXUS_INVALID,
                                 "key: this is no public key of a node");
     if (!member && *(asked_t *)call->state == ASKED_NOTHING)

@@ -1,6 +1,8 @@
 /*  join_tokens - the operations with which workers join the cluster */
 #include "actors/gateway/api/handlers.h"
+#include "actors/gateway/api/roots.h"
 #include "actors/gateway/api/site_hints.h"
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/enrolment.h"
 
 enum { JOINER_VALID_MS = 3600000, MASTERS_MAX = 32 };
@@ -32,6 +34,12 @@ static int add_join_token (call_t *call)
                                           .uses = request->uses,
                                           .not_after_ms = context_wall_ms (call->ctx) + valid_ms,
                                           .not_after_clock_ms = view->clock_ms + valid_ms}};
+    if (ledger_number (call->txn, LEDGER_CLUSTER_VERSION) >= ROOT_CLUSTER_VERSION) {
+        const cluster_root_t *root = call_current_root (call);
+        if (!root)
+            return -1;
+        command.token.root = root->public_key;
+    }
     return call_propose (call, &add_join_token_record, &command, show_token);
 }
 
@@ -55,8 +63,8 @@ int api_create_join_token (call_t *call)
 
 /*  ---- enrolment --------------------------------------------------------------------- */
 
-/*  Lists the masters that have an address, signed by the root. */
-static int describe_cluster (call_t *call)
+/*  Lists the masters that have an address, signed by this root; zeros: by the current one. */
+static int describe_cluster (call_t *call, const record_key_t *signer)
 {
     enrolment_t *enrolment = call->output;
     void *masters = NULL;
@@ -77,7 +85,10 @@ static int describe_cluster (call_t *call)
         return nexus_error_set (&call->error, NEXUS_UNAVAILABLE,
                                 "this master does not know the masters' addresses yet; ask again "
                                 "in a second");
-    enrolment_sign (enrolment, call->input, call->root, signature);
+    const cluster_root_t *root = call_find_root (call, signer);
+    if (!root)
+        return -1;
+    enrolment_sign (enrolment, call->input, root, signature);
     return 0;
 }
 
@@ -89,7 +100,7 @@ static int check_token (call_t *call)
     join_token_entry_t token;
     worker_t worker;
     if (ledger_get (call->txn, LEDGER_WORKERS, key, &call->arena, &worker, NULL) > 0)
-        return describe_cluster (call);
+        return describe_cluster (call, &(record_key_t){{0}});
     int found = ledger_get (call->txn, LEDGER_TOKENS, key, &call->arena, &token, &call->error);
     if (found < 0)
         return -1;
@@ -102,7 +113,7 @@ static int check_token (call_t *call)
         if (!*token.site && site_hint_make (&enrolment->hint, call->request->address, call->txn,
                                             &call->arena, &call->error))
             return -1;
-        return describe_cluster (call);
+        return describe_cluster (call, &token.root);
     }
     return nexus_error_set (&call->error, NEXUS_DENIED,
                             "%s: create another one with nexus worker token",

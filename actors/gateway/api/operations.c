@@ -3,6 +3,7 @@
 
 #include "actors/gateway/api/drills.h"
 #include "actors/gateway/api/handlers.h"
+#include "actors/gateway/api/roots.h"
 #include "actors/gateway/api/sites.h"
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/api_paths.h"
@@ -35,6 +36,12 @@ const operation_t operations[] = {
       NULL, &cluster_status_record, READS, "Show the leader, the masters, and how many workers and jobs there are" },
     { "getRaft", "GET /api/v1/raft", "cluster", API_VIEWER, api_get_raft,
       NULL, &raft_overview_record, READS | AT_ONCE, "Show the Raft state of each master that answers within a second" },
+    { "getRoots", "GET /api/v1/cluster/roots", "cluster", API_VIEWER, api_get_roots,
+      NULL, &root_status_record, READS, "List the cluster's root keys, and what does not have the current one yet" },
+    { "rotateRoot", "POST /api/v1/cluster/roots/rotate", "cluster", API_ADMIN, api_rotate_root,
+      &root_prepare_record, &root_status_record, 0, "Replace the root key. The former one stays trusted. Secrets and memberships follow after the answer" },
+    { "retireRoot", "POST /api/v1/cluster/roots/retire", "cluster", API_ADMIN, api_retire_root,
+      &root_retirement_record, &root_status_record, 0, "End the former root keys, with their join tokens and invitations; 409 while something has one" },
 
     { "readEvents", "GET /api/v1/events", "cluster", API_VIEWER, api_read_events,
       &event_query_record, &event_list_record, READS, "Read what has happened to jobs, ranks, workers, masters and sites; with wait: as soon as something happens" },

@@ -285,7 +285,8 @@ int api_retire_root (call_t *call)
         return -1;
     if (status->need_count && !((const root_retirement_t *)call->input)->force)
         return refuse_retirement (call);
-    set_roots_t command = {.state.chain = root_chain_retiring (
-                               &state.chain, context_wall_ms (call->ctx), &call->arena)};
+    const int64_t now_ms = context_wall_ms (call->ctx);
+    set_roots_t command = {.state.chain = root_chain_retiring (&state.chain, now_ms, &call->arena),
+                           .time_ms = now_ms};
     return call_propose (call, &set_roots_record, &command, finish);
 }

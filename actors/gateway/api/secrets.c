@@ -1,6 +1,7 @@
 /*  secrets - the operations that set, list and remove the secrets of a user */
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/handlers.h"
+#include "actors/gateway/api/roots.h"
 #include "actors/protocol/secret.h"
 
 /*  Returns the user whose secrets the call is about, or NULL with call->error. named: the user that
@@ -44,7 +45,10 @@ int api_set_secret (call_t *call)
     if (!*request->value)
         return nexus_error_set (&call->error, NEXUS_INVALID, "the value of %s is empty",
                                 request->name);
-    if (secret_seal (&secret, call->root, request->value, &call->arena))
+    const cluster_root_t *root = call_current_root (call);
+    if (!root)
+        return -1;
+    if (secret_seal (&secret, root, request->value, &call->arena))
         return nexus_error_set (&call->error, NEXUS_EXHAUSTED, "no memory to encrypt the secret");
     *(secret_info_t *)call->output = describe (&secret);
     return call_propose (call, &set_secret_record, &(set_secret_t){secret}, finish);

@@ -15,8 +15,9 @@ from nexus.api import (AnomalyList, ApiTokenList, AuditCheckpoints, AuditList, A
                        JobLogs, JobProfile, JobSpecLaunch, JobSpecPlacement, JobSpecPrefer,
                        JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList, MasterJoinResult,
                        MetricList, MissingChunks, NewApiToken, PluginAdmission, PluginKey,
-                       PluginList, RaftOverview, RotationList, SecretInfo, SecretList, SiteInfo,
-                       SiteList, TransferResult, Worker, WorkerList, WorkerPaths, WorkerStatus)
+                       PluginList, RaftOverview, RootStatus, RotationList, SecretInfo, SecretList,
+                       SiteInfo, SiteList, TransferResult, Worker, WorkerList, WorkerPaths,
+                       WorkerStatus)
 
 T = TypeVar("T")
 
@@ -44,6 +45,30 @@ class Operations:
         stale: Answer with what this master has, even if other masters know more.
         """
         return self._call(RaftOverview.read, "GET", "/api/v1/raft", stale=stale)
+
+    def get_roots(self, *, stale: bool | None = None) -> RootStatus:
+        """List the cluster's root keys, and what does not have the current one yet.
+
+        stale: Answer with what this master has, even if other masters know more.
+        """
+        return self._call(RootStatus.read, "GET", "/api/v1/cluster/roots", stale=stale)
+
+    def rotate_root(self, *, force: bool | None = None) -> RootStatus:
+        """Replace the root key. The former one stays trusted. Secrets and memberships follow after
+        the answer.
+
+        force: Also if this master lacks the secret of the current root, because it is lost. Workers
+            cannot check such a root.
+        """
+        return self._call(RootStatus.read, "POST", "/api/v1/cluster/roots/rotate", force=force)
+
+    def retire_root(self, *, force: bool | None = None) -> RootStatus:
+        """End the former root keys, with their join tokens and invitations; 409 while something has
+        one.
+
+        force: Also if something still needs a former root.
+        """
+        return self._call(RootStatus.read, "POST", "/api/v1/cluster/roots/retire", force=force)
 
     def read_events(self, *, stale: bool | None = None, after: int | None = None,
                     tail: int | None = None, limit: int | None = None, topic: str | None = None,
@@ -721,6 +746,32 @@ class AsyncOperations:
         stale: Answer with what this master has, even if other masters know more.
         """
         return await self._call(RaftOverview.read, "GET", "/api/v1/raft", stale=stale)
+
+    async def get_roots(self, *, stale: bool | None = None) -> RootStatus:
+        """List the cluster's root keys, and what does not have the current one yet.
+
+        stale: Answer with what this master has, even if other masters know more.
+        """
+        return await self._call(RootStatus.read, "GET", "/api/v1/cluster/roots", stale=stale)
+
+    async def rotate_root(self, *, force: bool | None = None) -> RootStatus:
+        """Replace the root key. The former one stays trusted. Secrets and memberships follow after
+        the answer.
+
+        force: Also if this master lacks the secret of the current root, because it is lost. Workers
+            cannot check such a root.
+        """
+        return await self._call(RootStatus.read, "POST", "/api/v1/cluster/roots/rotate",
+                                force=force)
+
+    async def retire_root(self, *, force: bool | None = None) -> RootStatus:
+        """End the former root keys, with their join tokens and invitations; 409 while something has
+        one.
+
+        force: Also if something still needs a former root.
+        """
+        return await self._call(RootStatus.read, "POST", "/api/v1/cluster/roots/retire",
+                                force=force)
 
     async def read_events(self, *, stale: bool | None = None, after: int | None = None,
                           tail: int | None = None, limit: int | None = None,

@@ -263,6 +263,67 @@ class RaftOverview(Record):
 
 
 @dataclass
+class RootInfo(Record):
+    """A root key, without its secret."""
+
+    number: int = 0
+    """1 for the cluster's first root."""
+    state: str = ""
+    """current, trusted or retired."""
+    key: str = ""
+    """Its public key."""
+    created_ms: int = 0
+    """When it was created; 0: with the cluster. (ms since 1970)"""
+    retired_ms: int = 0
+    """When it was retired; 0: it is not. (ms since 1970)"""
+
+
+@dataclass
+class RootNeed(Record):
+    """Something that does not have the current root key yet."""
+
+    kind: str = ""
+    """master, worker, secrets, join tokens or invitation."""
+    name: str = ""
+    """Of a node; otherwise how many there are."""
+    reason: str = ""
+    """Why it still has a former root, and what a retirement means for it."""
+    soon: bool = False
+    """This should end by itself within seconds."""
+
+
+@dataclass
+class RootStatus(Record):
+    """The root keys, and what still needs a former one."""
+
+    roots: list[RootInfo] = field(default_factory=list)
+    """Oldest first."""
+    needs: list[RootNeed] = field(default_factory=list)
+    """What does not have the current root yet; at most 1000."""
+    need_count: int = 0
+    """How many there are in all."""
+
+    _converters = dict(roots=RootInfo.from_json, needs=RootNeed.from_json)
+
+
+@dataclass
+class RootPrepare(Record):
+    """How to replace the root key."""
+
+    force: bool = False
+    """Also if this master lacks the secret of the current root, because it is lost. Workers
+    cannot check such a root."""
+
+
+@dataclass
+class RootRetirement(Record):
+    """How to retire former root keys."""
+
+    force: bool = False
+    """Also if something still needs a former root."""
+
+
+@dataclass
 class Event(Record):
     """What has happened."""
 
