@@ -1,17 +1,16 @@
 /*  round_trips - lets one worker of a site dial the other end of each route */
 #include "actors/survey/round_trips.h"
 
+#include "actors/protocol/reach.h"
 #include "transport/paths/probe.h"
 
 #include <stdio.h>
 
 enum { TEST_MS = 3000, ANSWER_MS = 6000, DOUBLINGS_MAX = 6 };
 
-static uint64_t ask_probe (context_t *ctx, const worker_t *caller, const record_key_t *key,
-                           record_strings_t endpoints)
+static uint64_t ask_probe (context_t *ctx, const worker_t *caller, probe_ask_t ask)
 {
     address_t to = address_remote (&caller->key, "probe", 0);
-    probe_ask_t ask = {.node = *key, .endpoints = endpoints, .timeout_ms = TEST_MS};
     return context_request (ctx, &to, &probe_ask_record, &ask, ANSWER_MS);
 }
 
@@ -31,7 +30,7 @@ static void test_master (context_t *ctx, route_tests_t *tests, const worker_t *c
     snprintf (door, sizeof (door), "tcp%s", host ? host : "");
     const char *endpoints[] = {master->endpoint, door};
     tests->request =
-        ask_probe (ctx, caller, &master->key, (record_strings_t){endpoints, host ? 2 : 1});
+        ask_probe (ctx, caller, (probe_ask_t){master->key, {endpoints, host ? 2 : 1}, TEST_MS});
 }
 
 static void test_site (context_t *ctx, route_tests_t *tests, const worker_t *caller,
@@ -41,9 +40,7 @@ static void test_site (context_t *ctx, route_tests_t *tests, const worker_t *cal
         const worker_t *worker = site->workers[(tests->turn + i) % site->count];
         if (worker == caller || !worker->addresses.count)
             continue;
-        const record_key_t *key =
-            record_key_is_zero (&worker->credential) ? &worker->key : &worker->credential;
-        tests->request = ask_probe (ctx, caller, key, worker->addresses);
+        tests->request = ask_probe (ctx, caller, reach_probe (worker, worker->addresses, TEST_MS));
         return;
     }
 }
