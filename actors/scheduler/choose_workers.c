@@ -1,8 +1,11 @@
 /*  choose_workers - which worker runs each rank and each aggregator of a job */
 #include "actors/scheduler/choose_workers.h"
 
+#include "actors/scheduler/host_sites.h"
+#include "actors/scheduler/rank_sites.h"
 #include "actors/scheduler/reach_table.h"
 #include "actors/scheduler/resources.h"
+#include "actors/scheduler/shortlist.h"
 
 #include <string.h>
 
@@ -16,6 +19,8 @@ typedef struct {
     size_t *detours;    /* by worker: how much tunnelling it would need as a host */
     bool *planned;      /* by rank: it has a worker in the plan */
     size_t *hosts;      /* by shard: its worker, or worker_count if it has none */
+    const site_offer_t *offers; /* by site: which ones get its ranks; NULL: all alike */
+    host_sites_t *host_sites;
 } share_t;
 
 /*  With lost, aggregators that may move away from a lost worker count as if they had none. */
@@ -23,7 +28,7 @@ static bool count_share (share_t *self, const cluster_state_t *cluster, const cl
                          bool lost, arena_t *arena)
 {
     size_t size = (cluster->worker_count + 1) * sizeof (size_t);
-    self->ranks = arena_alloc (arena, size);
+    *self = (share_t){.ranks = arena_alloc (arena, size)};
     self->shards = arena_alloc (arena, size);
     self->site_ranks = arena_alloc (arena, size);
     self->detours = arena_alloc (arena, size);
@@ -52,24 +57,38 @@ static bool count_share (share_t *self, const cluster_state_t *cluster, const cl
 
 /*  ---- ranks ----------------------------------------------------------------------------- */
 
+static size_t find_order (const share_t *share, const cluster_worker_t *worker)
+{
+    return share->offers ? share->offers[worker->site].order : 0;
+}
+
 /*  Returns true if worker a is a better choice than b.
-    A training that has begun may not continue on an older release, so newer workers go first.
+    A training that has begun may not continue on an older release, so newer workers go first. Then the
+    sites are filled in their order (rank_sites.h), and within a site:
     spread: the worker with the fewest ranks of this job, then the one with the most free cores.
-    pack: the site, then the worker, with the most ranks of this job, then the fullest worker. */
+    pack: the site, then the worker, with the most ranks of this job, then the fullest worker.
+    A job that is spread over sites takes the worker, then the site, with the fewest ranks. */
 static bool is_better (const cluster_state_t *cluster, const share_t *share,
                        const cluster_job_t *job, size_t a, size_t b)
 {
     const cluster_worker_t *x = &cluster->workers[a], *y = &cluster->workers[b];
+    const size_t at_x = share->site_ranks[x->site], at_y = share->site_ranks[y->site];
     if (job->job.epoch && job->shard_count &&
         (x->worker.features ^ y->worker.features) & WORKER_FEATURE_MERGE)
         return x->worker.features & WORKER_FEATURE_MERGE;
+    if (cluster_spreads_over_sites (job) && share->ranks[a] != share->ranks[b])
+        return share->ranks[a] < share->ranks[b];
+    if (cluster_spreads_over_sites (job) && at_x != at_y)
+        return at_x < at_y;
+    if (find_order (share, x) != find_order (share, y))
+        return find_order (share, x) < find_order (share, y);
     if (job->job.spec.placement == PLACE_SPREAD) {
         if (share->ranks[a] != share->ranks[b])
             return share->ranks[a] < share->ranks[b];
         return x->free.cpu > y->free.cpu;
     }
-    if (share->site_ranks[x->site] != share->site_ranks[y->site])
-        return share->site_ranks[x->site] > share->site_ranks[y->site];
+    if (at_x != at_y)
+        return at_x > at_y;
     if (share->ranks[a] != share->ranks[b])
         return share->ranks[a] > share->ranks[b];
     return x->free.cpu < y->free.cpu;
@@ -80,20 +99,32 @@ static bool can_run (const cluster_state_t *cluster, const share_t *share, const
                      size_t worker)
 {
     return resources_fit (&cluster->workers[worker].free, &job->job.spec.resources) &&
+           !(job->one_site && find_order (share, &cluster->workers[worker]) == SITE_UNCHOSEN) &&
            cluster_worker_is_allowed (cluster, worker, job) &&
            (cluster->workers[worker].gate == GATE_OPEN || !share->ranks[worker]);
 }
 
-/*  Returns the index of the best worker for one more rank, or worker_count if it fits nowhere. */
+/*  Returns the index of the best worker for one more rank, or worker_count if it fits nowhere. With
+    the site NULL, all workers compete. */
 static size_t choose_worker (const cluster_state_t *cluster, const share_t *share,
-                             const cluster_job_t *job)
+                             const cluster_job_t *job, const cluster_site_t *site)
 {
     size_t best = cluster->worker_count;
-    for (size_t i = 0; i < cluster->worker_count; i++)
+    for (size_t k = 0; k < (site ? site->worker_count : cluster->worker_count); k++) {
+        const size_t i = site ? site->workers[k] : k;
         if (can_run (cluster, share, job, i) &&
             (best == cluster->worker_count || is_better (cluster, share, job, i, best)))
             best = i;
+    }
     return best;
+}
+
+static const cluster_worker_t *find_worker_of_last_run (const cluster_state_t *cluster,
+                                                        const task_t *task)
+{
+    return task->runs.count
+               ? cluster_find_worker (cluster, &task->runs.items[task->runs.count - 1].worker)
+               : NULL;
 }
 
 /*  Returns the worker of the rank's last run, or worker_count if it can't run the rank now. That
@@ -101,10 +132,7 @@ static size_t choose_worker (const cluster_state_t *cluster, const share_t *shar
 static size_t find_last_worker (const cluster_state_t *cluster, const share_t *share,
                                 const cluster_job_t *job, const task_t *task)
 {
-    const cluster_worker_t *worker =
-        task->runs.count
-            ? cluster_find_worker (cluster, &task->runs.items[task->runs.count - 1].worker)
-            : NULL;
+    const cluster_worker_t *worker = find_worker_of_last_run (cluster, task);
     size_t i = worker ? (size_t)(worker - cluster->workers) : cluster->worker_count;
     return worker && can_run (cluster, share, job, i) ? i : cluster->worker_count;
 }
@@ -135,7 +163,7 @@ static void place_ranks (cluster_state_t *cluster, const cluster_job_t *job, boo
     for (size_t i = 0; i < job->task_count; i++) {
         if (share->planned[i] || !cluster_rank_waits (job, i, lost))
             continue;
-        size_t best = choose_worker (cluster, share, job);
+        size_t best = choose_worker (cluster, share, job, NULL);
         if (best == cluster->worker_count)
             return;
         place_rank (cluster, job, i, best, share, plan);
@@ -148,7 +176,7 @@ static bool fill_rank (cluster_state_t *cluster, const cluster_job_t *job, size_
 {
     size_t worker = find_last_worker (cluster, share, job, &job->tasks[rank]);
     if (worker == cluster->worker_count)
-        worker = choose_worker (cluster, share, job);
+        worker = choose_worker (cluster, share, job, NULL);
     if (worker < cluster->worker_count)
         place_rank (cluster, job, rank, worker, share, plan);
     return worker < cluster->worker_count;
@@ -168,6 +196,94 @@ static void fill_ranks (cluster_state_t *cluster, const cluster_job_t *job, size
             return;
 }
 
+/*  ---- what the sites offer -------------------------------------------------------------- */
+
+/*  A rank that is placed for a trial, and what its worker had free before. */
+typedef struct {
+    size_t worker;
+    resources_t free;
+} trial_t;
+
+static size_t count_room (const cluster_state_t *cluster, const share_t *share,
+                          const cluster_job_t *job, const cluster_site_t *site)
+{
+    size_t room = 0;
+    for (size_t i = 0; i < site->worker_count; i++) {
+        const cluster_worker_t *worker = &cluster->workers[site->workers[i]];
+        if (can_run (cluster, share, job, site->workers[i]))
+            room += resources_count_fitting (&worker->free, &job->job.spec.resources,
+                                             worker->gate == GATE_OPEN ? UINT16_MAX : 1);
+    }
+    return room;
+}
+
+/*  Returns the mean share of a worker that so many ranks would claim at the site. Workers differ, so it
+    places the ranks for a trial. taken has room for them. */
+static double try_site (cluster_state_t *cluster, share_t *share, const cluster_job_t *job,
+                        const cluster_site_t *site, size_t ranks, trial_t *taken)
+{
+    const resources_t *need = &job->job.spec.resources;
+    double sum = 0;
+    size_t count = 0;
+    for (; count < ranks; count++) {
+        const size_t i = choose_worker (cluster, share, job, site);
+        if (i == cluster->worker_count)
+            break;
+        taken[count] = (trial_t){i, cluster->workers[i].free};
+        sum += site_share (need, &cluster->workers[i].worker.resources);
+        share->ranks[i]++;
+        resources_take (&cluster->workers[i].free, need);
+    }
+    for (size_t k = count; k-- > 0;) {
+        share->ranks[taken[k].worker]--;
+        cluster->workers[taken[k].worker].free = taken[k].free;
+    }
+    return count ? sum / (double)count : 0;
+}
+
+/*  Marks the sites that have ranks of the job, or had those that wait. Returns how many wait. */
+static size_t find_homes (const cluster_state_t *cluster, const share_t *share,
+                          const cluster_job_t *job, bool lost, site_offer_t *offers)
+{
+    size_t waiting = 0;
+    for (size_t site = 0; site < cluster->site_count; site++)
+        offers[site].is_home = share->site_ranks[site] > 0;
+    for (size_t i = 0; i < job->task_count; i++) {
+        if (!cluster_rank_waits (job, i, lost))
+            continue;
+        const cluster_worker_t *last = find_worker_of_last_run (cluster, &job->tasks[i]);
+        if (last)
+            offers[last->site].is_home = true;
+        waiting++;
+    }
+    return waiting;
+}
+
+/*  Chooses the sites for at most so many of the ranks that wait. Returns false if the arena is full. */
+static bool choose_sites (cluster_state_t *cluster, share_t *share, const cluster_job_t *job,
+                          bool lost, size_t most, arena_t *arena)
+{
+    if (cluster->site_count < 2 && !job->choice)
+        return true;
+    rank_sites_t *choice = rank_sites_new (cluster, arena);
+    trial_t *taken = arena_alloc (arena, (job->task_count + 1) * sizeof (*taken));
+    if (!choice || !taken)
+        return false;
+    const size_t waiting = find_homes (cluster, share, job, lost, choice->offers);
+    const size_t ranks = waiting < most ? waiting : most;
+    for (size_t i = 0; ranks && i < cluster->site_count; i++) {
+        const cluster_site_t *site = &cluster->sites[i];
+        const double price = site_map_find (&cluster->map, site->name)->price_hour;
+        choice->offers[i].room = count_room (cluster, share, job, site);
+        if (price > 0)
+            choice->offers[i].cost = price * try_site (cluster, share, job, site, ranks, taken);
+    }
+    share->offers = choice->offers;
+    if (job->choice)
+        *job->choice = choice;
+    return rank_sites_choose (choice, cluster, job, ranks, arena);
+}
+
 /*  ---- aggregators ----------------------------------------------------------------------- */
 
 /*  Returns the worker of the other copy of the shard's part, or worker_count if there is none. */
@@ -185,10 +301,22 @@ static bool can_host (const cluster_state_t *cluster, const share_t *share,
            find_other_host (cluster, share, job, shard) != worker;
 }
 
+/*  Returns -1 if worker a is clearly nearer to the first copy than b, 1 if b is, and else 0. */
+static int compare_distances (const cluster_worker_t *first, const cluster_worker_t *a,
+                              const cluster_worker_t *b, const cluster_state_t *cluster)
+{
+    if (a->site == b->site)
+        return 0;
+    const double to_a = cluster_round_trip (cluster, first->worker.site, a->worker.site);
+    const double to_b = cluster_round_trip (cluster, first->worker.site, b->worker.site);
+    return (to_a > tolerance_limit (&tolerance_of_round_trips, to_b)) -
+           (to_b > tolerance_limit (&tolerance_of_round_trips, to_a));
+}
+
 /*  Returns true if worker a is a better choice than b. The one that more ranks reach directly wins.
-    Else a second copy goes to the site of the first one, and to a worker with ranks of the job, which then need no new connections for it. Apart
-    from that, the worker with the fewest aggregators is the best; of those, the one with the most
-    ranks. */
+    Else a second copy goes to the site of the first one; to a worker with ranks of the job, which then
+    need no new connections for it; and to the nearest site. Apart from that, the worker with the fewest
+    aggregators is the best; of those, the one with the most ranks. */
 static bool is_better_host (const cluster_state_t *cluster, const share_t *share, size_t first,
                             size_t a, size_t b)
 {
@@ -201,6 +329,10 @@ static bool is_better_host (const cluster_state_t *cluster, const share_t *share
             return near_a;
         if (!share->ranks[a] != !share->ranks[b])
             return share->ranks[a] > 0;
+        int order = compare_distances (&cluster->workers[first], &cluster->workers[a],
+                                       &cluster->workers[b], cluster);
+        if (order)
+            return order < 0;
     }
     if (share->shards[a] != share->shards[b])
         return share->shards[a] < share->shards[b];
@@ -213,8 +345,9 @@ static size_t choose_host (const cluster_state_t *cluster, const share_t *share,
 {
     size_t best = cluster->worker_count;
     size_t first = find_other_host (cluster, share, job, shard);
+    const bool *sites = first == cluster->worker_count ? host_sites_choose (share->host_sites) : NULL;
     for (size_t i = 0; i < cluster->worker_count; i++)
-        if (can_host (cluster, share, job, shard, i) &&
+        if ((!sites || sites[cluster->workers[i].site]) && can_host (cluster, share, job, shard, i) &&
             (best == cluster->worker_count || is_better_host (cluster, share, first, i, best)))
             best = i;
     return best;
@@ -223,6 +356,8 @@ static size_t choose_host (const cluster_state_t *cluster, const share_t *share,
 static void place_shard (const cluster_state_t *cluster, const cluster_job_t *job, size_t shard,
                          size_t worker, share_t *share, place_job_t *plan)
 {
+    if (find_other_host (cluster, share, job, shard) == cluster->worker_count)
+        host_sites_add (share->host_sites, cluster->workers[worker].site);
     share->hosts[shard] = worker;
     share->shards[worker]++;
     plan->shards.items[plan->shards.count++] =
@@ -251,13 +386,28 @@ static bool place_copies (const cluster_state_t *cluster, const cluster_job_t *j
     return true;
 }
 
+/*  Prepares the choice of hosts, when all ranks have workers. Returns false if the arena is full. */
+static bool survey_hosts (const cluster_state_t *cluster, const cluster_job_t *job, share_t *share,
+                          arena_t *arena)
+{
+    const size_t none = cluster->worker_count;
+    if (!job->shard_count)
+        return true;
+    reach_table_costs (cluster->reach, cluster, share->ranks, share->detours);
+    share->host_sites = host_sites_new (cluster, job, share->site_ranks, share->detours, arena);
+    for (size_t s = 0; share->host_sites && s < job->job.spec.aggregation.shards; s++) {
+        size_t host = share->hosts[s] < none ? share->hosts[s] : find_other_host (cluster, share, job, s);
+        if (host < none)
+            host_sites_add (share->host_sites, cluster->workers[host].site);
+    }
+    return share->host_sites != NULL;
+}
+
 /*  Shards return to their last workers, which may have stored their state. Then each part gets a
     first copy, and then a second one if there are enough workers. */
 static bool place_shards (const cluster_state_t *cluster, const cluster_job_t *job, share_t *share,
                           place_job_t *plan)
 {
-    if (job->shard_count)
-        reach_table_costs (cluster->reach, cluster, share->ranks, share->detours);
     for (size_t s = 0; s < job->shard_count; s++) {
         const cluster_worker_t *last = cluster_find_worker (cluster, &job->shards[s].last_worker);
         if (share->hosts[s] == cluster->worker_count && last &&
@@ -315,7 +465,8 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
     resources_t most = {.cpu = 0};
     for (size_t i = 0; i < cluster->worker_count; i++) {
         const resources_t *free = &cluster->workers[i].free;
-        if (!cluster_worker_matches (&cluster->workers[i], &job->job.spec))
+        if (!cluster_worker_matches (&cluster->workers[i], &job->job.spec) ||
+            cluster->workers[i].traits & job->avoids)
             continue;
         if (!worker_has_features (&cluster->workers[i].worker, &job->job.spec)) {
             example = outdated++ ? example : cluster->workers[i].worker.name;
@@ -364,6 +515,13 @@ static void close_probes (const cluster_state_t *cluster, const place_job_t *pla
     }
 }
 
+static bool fail_memory (const char **ret_reason, const char **ret_message)
+{
+    *ret_reason = "OutOfMemory";
+    *ret_message = "the leader has not enough memory to choose workers for this job";
+    return false;
+}
+
 static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wish, arena_t *arena,
                    place_job_t *plan, const char **ret_reason, const char **ret_message)
 {
@@ -376,11 +534,10 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
     plan->tasks.items = arena_alloc (arena, (job->task_count + 1) * sizeof (place_t));
     plan->shards.items = arena_alloc (arena, (job->shard_count + 1) * sizeof (place_t));
     if (!count_share (&share, cluster, job, wish.lost, arena) || !before || !plan->tasks.items ||
-        !plan->shards.items) {
-        *ret_reason = "OutOfMemory";
-        *ret_message = "the leader has not enough memory to choose workers for this job";
-        return false;
-    }
+        !plan->shards.items ||
+        !choose_sites (cluster, &share, job, wish.lost,
+                       job_is_elastic (&job->job) ? wish.most : job->task_count, arena))
+        return fail_memory (ret_reason, ret_message);
     for (size_t i = 0; i < count; i++)
         before[i] = cluster->workers[i].free;
     if (job_is_elastic (&job->job))
@@ -388,12 +545,15 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
     else
         place_ranks (cluster, job, wish.lost, &share, plan);
     bool ranks = plan->tasks.count >= wish.least;
-    if (ranks && place_shards (cluster, job, &share, plan)) {
+    bool has_memory = !ranks || survey_hosts (cluster, job, &share, arena);
+    if (ranks && has_memory && place_shards (cluster, job, &share, plan)) {
         close_probes (cluster, plan);
         return plan->tasks.count + plan->shards.count > 0;
     }
     for (size_t i = 0; i < count; i++)
         cluster->workers[i].free = before[i];
+    if (!has_memory)
+        return fail_memory (ret_reason, ret_message);
     if (ranks) {
         *ret_reason = "NoMatchingWorker";
         *ret_message = "no active worker can host its aggregators: start one without --lane none "

@@ -4,6 +4,9 @@
     (aggregation.replicas) get different workers. If there is only one worker, the job runs without
     the second copy.
 
+    rank_sites.h chooses the sites of the ranks, and host_sites.h those of the aggregators. This module
+    chooses within them.
+
     Ranks and aggregators that lost their worker get another one, and the rest of the job stays
     where it is. The ledger checks each plan again when it is applied, so an outdated one is
     rejected and a worker is never given more than it has.

@@ -5,6 +5,7 @@
 #include "actors/scheduler/resources.h"
 #include "runtime/memory.h"
 
+#include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -43,6 +44,24 @@ const cluster_job_t *cluster_find_job (const cluster_state_t *self, const char *
                                                      sizeof (*self->jobs), compare_job)
                                           : NULL;
     return job ? *job : NULL;
+}
+
+static int compare_site (const void *name, const void *site)
+{
+    return strcmp (name, ((const cluster_site_t *)site)->name);
+}
+
+size_t cluster_find_site (const cluster_state_t *self, const char *name)
+{
+    const cluster_site_t *site =
+        bsearch (name, self->sites, self->site_count, sizeof (*self->sites), compare_site);
+    return site ? (size_t)(site - self->sites) : CLUSTER_NO_SITE;
+}
+
+double cluster_round_trip (const cluster_state_t *self, const char *from, const char *to)
+{
+    const uint64_t round_trip_us = site_map_path (&self->map, from, to).round_trip_us;
+    return round_trip_us ? (double)round_trip_us : (double)INFINITY;
 }
 
 /*  ---- what waits ------------------------------------------------------------------------ */
@@ -136,7 +155,7 @@ bool cluster_worker_matches (const cluster_worker_t *worker, const job_spec_t *s
 
 bool cluster_worker_can_host (const cluster_worker_t *worker, const cluster_job_t *job)
 {
-    return cluster_worker_matches (worker, &job->job.spec) &&
+    return cluster_worker_matches (worker, &job->job.spec) && !(worker->traits & job->avoids) &&
            worker_can_host (&worker->worker, &job->job.spec);
 }
 
@@ -144,80 +163,81 @@ bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,
                                 const cluster_job_t *job)
 {
     return self->workers[worker].gate != GATE_CLOSED && !(job->rejected && job->rejected[worker]) &&
-           (!job->one_site || self->workers[worker].site == job->site) &&
+           (job->site == CLUSTER_NO_SITE || self->workers[worker].site == job->site) &&
+           !(self->workers[worker].traits & job->avoids) &&
            worker_has_features (&self->workers[worker].worker, &job->job.spec) &&
            cluster_worker_matches (&self->workers[worker], &job->job.spec);
 }
 
-/*  ---- one site for all ranks ------------------------------------------------------------ */
-
-/*  Returns how many ranks of the job fit at a site: now, or when no other job runs. */
-static size_t count_at_site (const cluster_state_t *self, const cluster_job_t *job, size_t site,
-                             bool now)
+bool cluster_spreads_over_sites (const cluster_job_t *job)
 {
-    size_t ranks = 0;
-    for (size_t i = 0; i < self->worker_count && ranks < job->needed; i++) {
-        const cluster_worker_t *worker = &self->workers[i];
-        if (worker->site == site && cluster_worker_is_allowed (self, i, job))
-            ranks += resources_count_fitting (now ? &worker->free : &worker->worker.resources,
-                                              &job->job.spec.resources, job->needed);
-    }
-    return ranks < job->needed ? ranks : job->needed;
-}
-
-void cluster_choose_site (const cluster_state_t *self, cluster_job_t *job)
-{
-    size_t most = 0, most_now = 0;
-    bool must = job_needs_one_site (&job->job);
-    if (!job_restarts_together (&job->job) || job->one_site ||
-        (!must && job->needed < job->task_count))
-        return;
-    job->site = 0;
-    for (size_t site = 0; site < self->site_count; site++) {
-        size_t ranks = count_at_site (self, job, site, false);
-        size_t now = count_at_site (self, job, site, true);
-        if (ranks > most || (ranks == most && now > most_now)) {
-            job->site = site;
-            most = ranks;
-            most_now = now;
-        }
-    }
-    if (most < job->needed && !must)
-        return;
-    if (most < job->needed && job->rejected) {
-        /*  No site is large enough without the workers that could not start it: they try again. */
-        job->rejected = NULL;
-        cluster_choose_site (self, job);
-    }
-    job->one_site = true;
+    return job->job.spec.across_sites && !job->one_site;
 }
 
 /*  ---- reading workers ------------------------------------------------------------------- */
+
+static unsigned find_traits (const worker_t *worker)
+{
+    if (!record_key_is_zero (&worker->credential) || !record_key_is_zero (&worker->next_credential))
+        return TRAIT_NEW_KEY;
+    return worker->features & WORKER_FEATURE_ROTATION ? 0 : TRAIT_OLDER;
+}
+
+static int by_site (const void *a, const void *b)
+{
+    const cluster_worker_t *x = *(cluster_worker_t *const *)a, *y = *(cluster_worker_t *const *)b;
+    int order = strcmp (x->worker.site, y->worker.site);
+    return order ? order : (x > y) - (x < y);
+}
+
+static int list_sites (cluster_state_t *self)
+{
+    const size_t count = self->worker_count;
+    cluster_worker_t **sorted = arena_alloc (&self->arena, (count + 1) * sizeof (*sorted));
+    size_t *indexes = arena_alloc (&self->arena, (count + 1) * sizeof (*indexes));
+    cluster_site_t *site = NULL;
+    self->sites = arena_alloc (&self->arena, (count + 1) * sizeof (*self->sites));
+    self->site_count = 0;
+    self->largest_site = (resources_t){.cpu = 0};
+    if (!sorted || !indexes || !self->sites)
+        return -1;
+    for (size_t i = 0; i < count; i++)
+        sorted[i] = &self->workers[i];
+    qsort (sorted, count, sizeof (*sorted), by_site);
+    for (size_t i = 0; i < count; i++) {
+        if (!site || strcmp (site->name, sorted[i]->worker.site) != 0) {
+            site = &self->sites[self->site_count++];
+            *site = (cluster_site_t){.name = sorted[i]->worker.site, .workers = indexes + i};
+        }
+        sorted[i]->site = self->site_count - 1;
+        indexes[i] = (size_t)(sorted[i] - self->workers);
+        site->worker_count++;
+        site->resources = resources_add (site->resources, sorted[i]->worker.resources);
+        self->largest_site = resources_max (self->largest_site, site->resources);
+    }
+    return 0;
+}
 
 static int read_workers (cluster_state_t *self, tables_txn_t *txn, nexus_error_t *error)
 {
     arena_t *arena = &self->arena;
     worker_t *workers;
     size_t count;
-    if (ledger_list_workers (txn, arena, &workers, &count, error))
+    if (ledger_list_workers (txn, arena, &workers, &count, error) ||
+        site_map_read (&self->map, txn, arena, error))
         return -1;
     self->workers = arena_alloc (arena, (count + 1) * sizeof (*self->workers));
-    const char **sites = arena_alloc (arena, (count + 1) * sizeof (*sites));
-    size_t site_count = 0;
-    if (!self->workers || !sites)
+    if (!self->workers)
         return fail_memory (error);
+    self->traits = 0;
     for (size_t i = 0; i < count; i++) {
-        size_t site = 0;
-        while (site < site_count && strcmp (sites[site], workers[i].site))
-            site++;
-        if (site == site_count)
-            sites[site_count++] = workers[i].site;
-        self->workers[i] =
-            (cluster_worker_t){.worker = workers[i], .free = workers[i].resources, .site = site};
+        self->workers[i] = (cluster_worker_t){.worker = workers[i],
+                                              .free = workers[i].resources,
+                                              .traits = find_traits (&workers[i])};
+        self->traits |= self->workers[i].traits;
     }
     self->worker_count = count;
-    self->site_count = site_count;
-    return 0;
+    return list_sites (self) ? fail_memory (error) : 0;
 }
 
 /*  ---- reading jobs ---------------------------------------------------------------------- */
@@ -252,6 +272,39 @@ static cluster_job_t *read_job (tables_txn_t *txn, const char *id, uint64_t chan
                          "ledger: job %s is in the table of active jobs, but has no record", id);
     job_destroy (job);
     return NULL;
+}
+
+cluster_job_t *cluster_make_job (const job_spec_t *spec, arena_t *arena)
+{
+    const size_t ranks = (size_t)(spec->gang.max ? spec->gang.max : spec->gang.min);
+    const size_t shard_count = job_count_shards (spec);
+    cluster_job_t *job = arena_alloc (arena, sizeof (*job));
+    task_t *tasks = arena_alloc (arena, ranks * sizeof (*tasks));
+    shard_t *shards = arena_alloc (arena, (shard_count + 1) * sizeof (*shards));
+    if (!job || !tasks || !shards)
+        return NULL;
+    *job = (cluster_job_t){.tasks = tasks,
+                           .task_count = ranks,
+                           .shards = shards,
+                           .shard_count = shard_count,
+                           .site = CLUSTER_NO_SITE};
+    record_init (&job_record, &job->job);
+    job->job.id = "(new)"; /* no real job has it */
+    job->job.spec = *spec;
+    job->job.number = UINT64_MAX;
+    for (size_t i = 0; i < ranks; i++) {
+        record_init (&task_record, &tasks[i]);
+        tasks[i].rank = i;
+        tasks[i].vacant = job_is_elastic (&job->job);
+    }
+    for (size_t i = 0; i < shard_count; i++) {
+        record_init (&shard_record, &shards[i]);
+        shards[i].index = i;
+    }
+    if (job_is_elastic (&job->job))
+        job->counts = gang_count (&job->job, tasks, ranks);
+    count_waiting (job);
+    return job;
 }
 
 /*  Goes through the jobs of the last read and the table of active jobs, both in the order of
@@ -378,11 +431,12 @@ static int take_resources (cluster_state_t *self, size_t index, nexus_error_t *e
 static void note_site (const cluster_state_t *self, cluster_job_t *job)
 {
     job->one_site = false;
+    job->site = CLUSTER_NO_SITE;
     for (size_t i = 0; i < job->task_count && job_needs_one_site (&job->job) && !job->one_site;
          i++) {
         const cluster_worker_t *worker = cluster_worker_of_task (self, &job->tasks[i]);
         job->one_site = worker && !job->tasks[i].lost;
-        job->site = job->one_site ? worker->site : 0;
+        job->site = job->one_site ? worker->site : CLUSTER_NO_SITE;
     }
 }
 

@@ -8,6 +8,24 @@
 
 #include "actors/protocol/gang.h"
 #include "actors/protocol/ledger.h"
+#include "actors/protocol/site_map.h"
+
+#define CLUSTER_NO_SITE SIZE_MAX
+
+/*  Two kinds of workers that cannot reach each other. */
+enum {
+    TRAIT_OLDER = 1,  /* its release knows no rotation of keys */
+    TRAIT_NEW_KEY = 2 /* it has replaced its key, or is about to */
+};
+
+typedef struct {
+    const char *name;
+    const size_t *workers; /* their indexes */
+    size_t worker_count;
+    resources_t resources; /* the sum of what they offer */
+} cluster_site_t;
+
+typedef struct rank_sites rank_sites_t;
 
 typedef struct {
     worker_t worker;
@@ -15,7 +33,8 @@ typedef struct {
     resources_t reserved; /* taken off free for the job that has the reservation (reservation.h) */
     resources_t gap;    /* free without what is lent; used while the reserved resources are lent */
     worker_gate_t gate; /* whether it gets new ranks */
-    size_t site;        /* workers of one site have the same number */
+    size_t site;        /* index in the sites of the cluster */
+    unsigned traits;
     size_t *jobs;       /* indexes of the jobs that it works for, each once */
     size_t job_count, job_room;
 } cluster_worker_t;
@@ -34,8 +53,10 @@ typedef struct {
     bool waits;         /* ... or their worker is lost, or the second copy of a part has none */
     size_t needed;      /* that many ranks must find resources at once */
     int64_t grace_ms;   /* until then, a lost rank that sent its outputs is not replaced; or 0 */
-    bool one_site;      /* its ranks may only run at this site (cluster_choose_site) */
-    size_t site;
+    bool one_site;      /* all its ranks must run at one site (gang_limits.h) */
+    size_t site;        /* that site, if some run there; else CLUSTER_NO_SITE */
+    unsigned avoids;    /* traits of workers that it must not use */
+    const rank_sites_t **choice; /* gets the last choice of sites for its ranks; or NULL */
     size_t *groups; /* by rank: number of its worker among those of the job; or NULL */
     size_t group_count;
     const cluster_worker_t **hosts; /* workers that have ranks or aggregators of the job */
@@ -51,7 +72,11 @@ typedef struct reach_table reach_table_t;
 /*  All zero: empty. */
 typedef struct {
     cluster_worker_t *workers; /* by key */
+    cluster_site_t *sites;     /* that have workers, by name */
     size_t worker_count, site_count;
+    resources_t largest_site; /* no site has more of any resource */
+    unsigned traits;          /* that any worker has */
+    site_map_t map;
     cluster_job_t **jobs; /* by id */
     size_t job_count;
     bool has_elastic_job;
@@ -65,6 +90,14 @@ int cluster_state_read (cluster_state_t *self, tables_txn_t *txn, nexus_error_t 
 /*  Ends each grace_ms that has passed. Returns the next one, or INT64_MAX. */
 int64_t cluster_end_graces (cluster_state_t *self, int64_t clock_ms);
 void cluster_state_clear (cluster_state_t *self);
+
+/*  Returns a job as the ledger would hold it after its submission, or NULL if the arena is full. */
+cluster_job_t *cluster_make_job (const job_spec_t *spec, arena_t *arena);
+
+/*  Returns the index of a site, or CLUSTER_NO_SITE if it has no workers. */
+size_t cluster_find_site (const cluster_state_t *self, const char *name);
+/*  Returns the round trip between two sites in microseconds; INFINITY: unknown. */
+double cluster_round_trip (const cluster_state_t *self, const char *from, const char *to);
 
 /*  Return NULL if there is none. */
 cluster_worker_t *cluster_find_worker (const cluster_state_t *self, const record_key_t *key);
@@ -80,11 +113,8 @@ bool cluster_shard_waits (const cluster_job_t *job, size_t index, bool lost);
 /*  Returns how many ranks must find resources at once. */
 size_t cluster_ranks_needed (const cluster_job_t *job, bool lost);
 
-/*  Ranks that restart together need direct connections, so they run at one site: where some of them
-    run already, or else where most fit. With the backend "nexus" they only begin at one site, if one
-    is large enough. Call it before you place such a job; it does nothing for
-    others. */
-void cluster_choose_site (const cluster_state_t *self, cluster_job_t *job);
+/*  Returns true if the job asks for ranks at many sites, and can run so. */
+bool cluster_spreads_over_sites (const cluster_job_t *job);
 
 /*  Returns true if the worker is active and at one of the job's sites. */
 bool cluster_worker_matches (const cluster_worker_t *worker, const job_spec_t *spec);

@@ -2,6 +2,7 @@
 #include "actors/scheduler/growth.h"
 
 #include "actors/scheduler/choose_workers.h"
+#include "actors/scheduler/gang_limits.h"
 #include "runtime/planted.h"
 
 #include <stdlib.h>
@@ -130,6 +131,7 @@ static bool plan_job (growth_t *self, cluster_job_t *job, queue_decision_t *deci
     decision->shrinks = leave_silent_workers (self, job, &decision->shrink);
     if (decision->shrinks)
         return true;
+    gang_limits_set (self->cluster, job);
     if (job->counts.missing) {
         decision->placed = choose_hosts (self->cluster, job, self->arena, &decision->places);
         return decision->placed;

@@ -163,11 +163,16 @@ static bool is_reserved (const reservation_t *reservation, const cluster_worker_
     return false;
 }
 
-/*  Returns how many ranks of the job fit without any change. */
-static size_t list_offers (const cluster_state_t *cluster, const cluster_job_t *job,
-                           const reservation_t *reservation, offer_t *offers)
+/*  Returns the pool of a worker: the workers whose room adds up. That is its site if the job needs one. */
+static size_t find_pool (const cluster_state_t *cluster, const cluster_job_t *job, size_t worker)
 {
-    size_t ranks = 0;
+    return job->one_site ? cluster->workers[worker].site : 0;
+}
+
+/*  Counts for each pool how many ranks of the job fit without any change. */
+static void list_offers (const cluster_state_t *cluster, const cluster_job_t *job,
+                         const reservation_t *reservation, offer_t *offers, size_t *ranks)
+{
     for (size_t i = 0; i < cluster->worker_count; i++) {
         const cluster_worker_t *worker = &cluster->workers[i];
         if (worker->gate != GATE_OPEN || !cluster_worker_is_allowed (cluster, i, job))
@@ -175,9 +180,26 @@ static size_t list_offers (const cluster_state_t *cluster, const cluster_job_t *
         offers[i] = (offer_t){
             !is_reserved (reservation, worker), worker->free,
             resources_count_fitting (&worker->free, &job->job.spec.resources, job->needed)};
-        ranks += offers[i].ranks;
+        ranks[find_pool (cluster, job, i)] += offers[i].ranks;
     }
-    return ranks;
+}
+
+/*  Takes ranks until the job fits into one pool. Returns that pool, or CLUSTER_NO_SITE. */
+static size_t clear_pool (preemption_t *self, const cluster_job_t *job, offer_t *offers,
+                          size_t *ranks)
+{
+    for (size_t pool = 0; pool < self->cluster->site_count; pool++)
+        if (ranks[pool] >= job->needed)
+            return pool;
+    for (size_t i = 0; i < self->count; i++) {
+        candidate_t *candidate = &self->candidates[i];
+        const size_t pool = find_pool (self->cluster, job, candidate->worker);
+        if (offers[candidate->worker].is_open && may_take (candidate, job))
+            ranks[pool] += clear_place (candidate, job, &offers[candidate->worker]);
+        if (ranks[pool] >= job->needed)
+            return pool;
+    }
+    return CLUSTER_NO_SITE;
 }
 
 /*  Asks the chosen ranks of a job to leave. If out is full, the next plan does that. */
@@ -223,16 +245,14 @@ size_t preemption_make_room (preemption_t *self, const cluster_job_t *job,
     if (self->failures == FAILURES_MAX || !has_candidate (self, job) || !has_host (cluster, job))
         return 0;
     offer_t *offers = arena_alloc (self->arena, (cluster->worker_count + 1) * sizeof (*offers));
-    if (!offers)
+    size_t *ranks = arena_alloc (self->arena, (cluster->site_count + 1) * sizeof (*ranks));
+    if (!offers || !ranks)
         return 0;
-    size_t ranks = list_offers (cluster, job, reservation, offers), leaving = 0;
-    for (size_t i = 0; i < self->count && ranks < job->needed; i++) {
-        candidate_t *candidate = &self->candidates[i];
-        if (offers[candidate->worker].is_open && may_take (candidate, job))
-            ranks += clear_place (candidate, job, &offers[candidate->worker]);
-    }
+    list_offers (cluster, job, reservation, offers, ranks);
+    const size_t pool = clear_pool (self, job, offers, ranks);
+    size_t leaving = 0;
     for (size_t i = 0; i < self->count; i++) {
-        if (ranks < job->needed)
+        if (find_pool (cluster, job, self->candidates[i].worker) != pool)
             give_back (&self->candidates[i], job);
         leaving += self->candidates[i].for_job == job;
     }
@@ -240,7 +260,7 @@ size_t preemption_make_room (preemption_t *self, const cluster_job_t *job,
     for (size_t i = 0; leaving && i < cluster->worker_count; i++) {
         resources_t kept = resources_multiply (&job->job.spec.resources, offers[i].ranks);
         resources_t *free = &cluster->workers[i].free;
-        if (offers[i].ranks)
+        if (offers[i].ranks && find_pool (cluster, job, i) == pool)
             *free = resources_min (*free, resources_subtract (offers[i].room, kept));
     }
     for (size_t i = 0; leaving && i < self->donor_count; i++)

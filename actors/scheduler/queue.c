@@ -2,6 +2,7 @@
 #include "actors/scheduler/queue.h"
 
 #include "actors/scheduler/choose_workers.h"
+#include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/preemption.h"
 #include "actors/scheduler/resources.h"
 
@@ -33,14 +34,15 @@ static int by_priority_then_age (const void *a, const void *b)
     return x->number < y->number ? -1 : x->number > y->number;
 }
 
-static entry_t *waiting_jobs (const cluster_state_t *cluster, int64_t clock_ms, arena_t *arena,
-                              size_t *ret_count)
+/*  extra is a job that is not in the cluster, or NULL. */
+static entry_t *waiting_jobs (const cluster_state_t *cluster, cluster_job_t *extra,
+                              int64_t clock_ms, arena_t *arena, size_t *ret_count)
 {
     entry_t *entries = arena_alloc (arena, (cluster->job_count + 1) * sizeof (*entries));
     size_t count = 0;
-    for (size_t i = 0; entries && i < cluster->job_count; i++) {
-        cluster_job_t *job = cluster->jobs[i];
-        if (job->waits)
+    for (size_t i = 0; entries && i <= cluster->job_count; i++) {
+        cluster_job_t *job = i < cluster->job_count ? cluster->jobs[i] : extra;
+        if (job && job->waits)
             entries[count++] =
                 (entry_t){queue_priority (&job->job, clock_ms), job->job.number, job};
     }
@@ -57,6 +59,7 @@ static entry_t *waiting_jobs (const cluster_state_t *cluster, int64_t clock_ms, 
 typedef struct {
     resources_t need;
     size_t ranks;
+    bool one_site;
 } shape_t;
 
 typedef struct {
@@ -67,12 +70,12 @@ typedef struct {
 static bool needs_as_much (const shape_t *a, const shape_t *b)
 {
     return a->ranks >= b->ranks && a->need.cpu >= b->need.cpu && a->need.memory >= b->need.memory &&
-           a->need.gpus >= b->need.gpus;
+           a->need.gpus >= b->need.gpus && a->one_site >= b->one_site;
 }
 
 static bool is_hopeless (const failures_t *self, const cluster_job_t *job)
 {
-    const shape_t wanted = {job->job.spec.resources, job->needed};
+    const shape_t wanted = {job->job.spec.resources, job->needed, job->one_site};
     for (size_t i = 0; i < self->count; i++)
         if (needs_as_much (&wanted, &self->items[i]))
             return true;
@@ -81,10 +84,10 @@ static bool is_hopeless (const failures_t *self, const cluster_job_t *job)
 
 static void note_failure (failures_t *self, const cluster_job_t *job)
 {
-    const shape_t failure = {job->job.spec.resources, job->needed};
+    const shape_t failure = {job->job.spec.resources, job->needed, job->one_site};
     size_t kept = 0;
     /*  A job that may run on some workers only proves nothing about the others. */
-    if (job->job.epoch || job->one_site || job->job.spec.sites.count ||
+    if (job->job.epoch || job->avoids || job->job.spec.sites.count ||
         job->job.spec.aggregation.shards || job_needed_features (&job->job.spec))
         return;
     for (size_t i = 0; i < self->count; i++)
@@ -93,20 +96,6 @@ static void note_failure (failures_t *self, const cluster_job_t *job)
     self->count = kept;
     if (kept < FAILURES_MAX)
         self->items[self->count++] = failure;
-}
-
-/*  Returns how many of the ranks that the job needs fit: now, or when all other jobs have ended. */
-static size_t count_fitting (const cluster_state_t *cluster, const cluster_job_t *job, bool now)
-{
-    size_t ranks = 0;
-    for (size_t i = 0; i < cluster->worker_count && ranks < job->needed; i++) {
-        const cluster_worker_t *worker = &cluster->workers[i];
-        size_t fitting = resources_count_fitting (now ? &worker->free : &worker->worker.resources,
-                                                  &job->job.spec.resources, job->needed);
-        if (fitting && cluster_worker_is_allowed (cluster, i, job))
-            ranks += fitting;
-    }
-    return ranks < job->needed ? ranks : job->needed;
 }
 
 /*  ---- planning -------------------------------------------------------------------------- */
@@ -134,7 +123,7 @@ static bool try_place (planning_t *self, const cluster_job_t *job, failures_t *f
     /*  The hosts of its aggregators are chosen better if all its workers are known. */
     bool takes_rest = job == self->last && job_is_elastic (&job->job) && !job->job.epoch;
     decision->placed =
-        count_fitting (self->cluster, job, true) >= job->needed &&
+        gang_limits_fit (self->cluster, job, true) &&
         ((takes_rest && choose_more_workers (self->cluster, job, self->arena, &decision->places)) ||
          choose_workers (self->cluster, job, self->arena, &decision->places, &decision->reason,
                          &decision->message));
@@ -182,6 +171,21 @@ static const char *add_rejected (const planning_t *self, const cluster_job_t *jo
     return text;
 }
 
+/*  Returns how the job could use more of the workers, or NULL. */
+static const char *find_advice (const cluster_state_t *cluster, const cluster_job_t *job,
+                                bool possible)
+{
+    if (job->avoids)
+        return "; workers of an older release cannot share a job with workers that have new keys";
+    if (!job->one_site || cluster->site_count < 2)
+        return NULL;
+    if (!job_needs_one_site (&job->job))
+        return "; with placement: spread it would not wait for one site";
+    return possible ? NULL
+                    : ". Only init_process_group(\"nexus\") works across sites: then add labels: "
+                      "{backend: nexus}";
+}
+
 /*  Explains with figures what does not fit. No resources may have been taken off for this job. */
 static void explain_resources (const planning_t *self, const cluster_job_t *job, bool possible,
                                queue_decision_t *decision)
@@ -196,13 +200,10 @@ static void explain_resources (const planning_t *self, const cluster_job_t *job,
             "%s. It would not fit even if no other job ran: add workers, or ask for less",
             decision->message);
     decision->message = add_rejected (self, job, decision->message);
-    /*  A job's message has 500 bytes at most. */
-    if (!possible && job->one_site && self->cluster->site_count > 1 && decision->message &&
-        strlen (decision->message) < 400)
-        decision->message = arena_printf (self->arena,
-                                          "%s. Only init_process_group(\"nexus\") works across "
-                                          "sites: then add labels: {backend: nexus}",
-                                          decision->message);
+    const char *advice = find_advice (self->cluster, job, possible);
+    /*  A job's message has 500 bytes at most, and a reservation adds to it. */
+    if (advice && decision->message && strlen (decision->message) < (possible ? 320 : 400))
+        decision->message = arena_printf (self->arena, "%s%s", decision->message, advice);
 }
 
 static void explain_order (const planning_t *self, const cluster_job_t *job,
@@ -234,7 +235,7 @@ static void reserve (planning_t *self, const cluster_job_t *job, queue_decision_
 static void explain (planning_t *self, const cluster_job_t *job, queue_decision_t *decision)
 {
     const char *known = job->job.reason;
-    bool possible = count_fitting (self->cluster, job, false) >= job->needed;
+    bool possible = gang_limits_fit (self->cluster, job, false);
     if (possible && !decision->reason && !self->reserved)
         reserve (self, job, decision);
     else if (possible && !decision->reason) {
@@ -281,7 +282,7 @@ static void plan_one (planning_t *self, cluster_job_t *job)
 {
     queue_decision_t decision = {.job = job};
     queue_decisions_t *out = self->out;
-    cluster_choose_site (self->cluster, job);
+    gang_limits_set (self->cluster, job);
     if (place (self, job, &decision)) {
         out->items[out->count++] = decision;
         return;
@@ -326,7 +327,7 @@ void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t c
                        .arena = arena,
                        .out = out};
     size_t count;
-    entry_t *entries = waiting_jobs (cluster, clock_ms, arena, &count);
+    entry_t *entries = waiting_jobs (cluster, NULL, clock_ms, arena, &count);
     out->count = out->waiting = 0;
     if (count) {
         self.preemption = preemption_new (cluster, arena);
@@ -338,4 +339,28 @@ void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t c
         reservation_clear (reservation);
     else if (cluster->has_elastic_job)
         keep_from_growth (&self);
+}
+
+queue_decision_t queue_preview (cluster_state_t *cluster, const reservation_t *reservation,
+                                int64_t clock_ms, cluster_job_t *job, arena_t *arena)
+{
+    reservation_t copy = reservation_copy (reservation);
+    queue_decisions_t out = {.count = 0};
+    size_t count;
+    entry_t *entries = waiting_jobs (cluster, job, clock_ms, arena, &count);
+    planning_t self = {.cluster = cluster,
+                       .reservation = &copy,
+                       .preemption = preemption_new (cluster, arena),
+                       .last = count ? entries[count - 1].job : NULL,
+                       .clock_ms = clock_ms,
+                       .arena = arena,
+                       .out = &out,
+                       .explanations = EXPLANATIONS_MAX};
+    /*  The jobs ahead only take their resources. */
+    for (size_t i = 0; i < count && entries[i].job != job; i++, out.count = 0)
+        plan_one (&self, entries[i].job);
+    self.explanations = 0;
+    plan_one (&self, job);
+    reservation_clear (&copy);
+    return out.count ? out.items[out.count - 1] : (queue_decision_t){.job = job};
 }

@@ -24,3 +24,8 @@ int64_t queue_priority (const job_t *job, int64_t clock_ms);
     memory is in the arena. Afterwards, the free resources in cluster are those for growth.h. */
 void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t clock_ms,
                  bool figures, arena_t *arena, queue_decisions_t *out);
+
+/*  Returns what queue_plan would decide on a job that is not in the cluster (cluster_make_job). It uses
+    up cluster as queue_plan does. */
+queue_decision_t queue_preview (cluster_state_t *cluster, const reservation_t *reservation,
+                                int64_t clock_ms, cluster_job_t *job, arena_t *arena);

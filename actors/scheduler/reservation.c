@@ -133,6 +133,21 @@ static int by_worker (const void *a, const void *b)
     return x < y ? -1 : x > y;
 }
 
+/*  Keeps the slots of the site that is the first to have enough. They are sorted by time. */
+static void keep_one_site (slots_t *slots, const cluster_state_t *cluster, size_t needed)
+{
+    size_t *counts = memory_new ((cluster->site_count + 1) * sizeof (*counts));
+    size_t site = CLUSTER_NO_SITE, kept = 0;
+    for (size_t i = 0; i < slots->count && site == CLUSTER_NO_SITE; i++)
+        if (++counts[cluster->workers[slots->items[i].worker].site] == needed)
+            site = cluster->workers[slots->items[i].worker].site;
+    for (size_t i = 0; i < slots->count; i++)
+        if (cluster->workers[slots->items[i].worker].site == site)
+            slots->items[kept++] = slots->items[i];
+    slots->count = kept;
+    free (counts);
+}
+
 /*  Chooses the workers where the job fits first. Returns false if it never fits. */
 static bool choose_places (reservation_t *self, const cluster_state_t *cluster,
                            const cluster_job_t *job, int64_t clock_ms)
@@ -144,11 +159,14 @@ static bool choose_places (reservation_t *self, const cluster_state_t *cluster,
         if (cluster_worker_is_allowed (cluster, i, job))
             add_slots (&slots, cluster, i, job, clock_ms);
     self->places.count = 0;
+    if (slots.count)
+        qsort (slots.items, slots.count, sizeof (slot_t), by_time);
+    if (job->one_site)
+        keep_one_site (&slots, cluster, needed);
     if (!needed || slots.count < needed) {
         array_free (&slots);
         return false;
     }
-    qsort (slots.items, slots.count, sizeof (slot_t), by_time);
     for (size_t i = 0; i < needed; i++)
         certain &= slots.items[i].certain;
     self->start_ms = certain ? slots.items[needed - 1].from_ms : 0;
@@ -186,6 +204,7 @@ static bool is_valid (const reservation_t *self, const cluster_state_t *cluster,
                       const cluster_job_t *job)
 {
     uint64_t ranks = 0;
+    size_t site = CLUSTER_NO_SITE;
     for (size_t i = 0; i < self->places.count; i++) {
         const cluster_worker_t *worker =
             cluster_find_worker (cluster, &self->places.items[i].worker);
@@ -193,8 +212,10 @@ static bool is_valid (const reservation_t *self, const cluster_state_t *cluster,
             resources_multiply (&job->job.spec.resources, self->places.items[i].ranks);
         if (!worker ||
             !cluster_worker_is_allowed (cluster, (size_t)(worker - cluster->workers), job) ||
-            !resources_fit (&worker->worker.resources, &kept))
+            !resources_fit (&worker->worker.resources, &kept) ||
+            (job->one_site && i && worker->site != site))
             return false;
+        site = worker->site;
         ranks += self->places.items[i].ranks;
     }
     return ranks && ranks == job->needed;
@@ -224,6 +245,15 @@ void reservation_clear (reservation_t *self)
 {
     array_free (&self->places);
     *self = (reservation_t){.start_ms = 0};
+}
+
+reservation_t reservation_copy (const reservation_t *self)
+{
+    reservation_t copy = *self;
+    memset (&copy.places, 0, sizeof (copy.places));
+    for (size_t i = 0; i < self->places.count; i++)
+        *array_add (&copy.places) = self->places.items[i];
+    return copy;
 }
 
 bool reservation_make (reservation_t *self, cluster_state_t *cluster, const cluster_job_t *job,

@@ -6,6 +6,8 @@
     that the reserved job does not need, and, if its start is known, those that they return before
     it (EASY backfill: Lifka, "The ANL/IBM SP scheduling system", 1995).
 
+    A job that waits for one site (gang_limits.h) gets them at the site where it will fit first.
+
     The end of a rank is known if its job has a max_runtime. Otherwise we expect that it runs as
     long again as it has run, at least a minute. This estimate decides only on which workers
     resources are kept. As such a rank may run for ever, the workers are chosen again if none of
@@ -38,6 +40,8 @@ typedef struct {
 bool reservation_make (reservation_t *self, cluster_state_t *cluster, const cluster_job_t *job,
                        int64_t clock_ms);
 void reservation_clear (reservation_t *self);
+/*  Returns a copy. Clear it. */
+reservation_t reservation_copy (const reservation_t *self);
 
 /*  Makes the reserved resources free for a job that ends before the reserved job starts. It does
     so, too, for a recovering job with ranks on the reserved workers: else each would wait for the other.

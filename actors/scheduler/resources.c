@@ -37,6 +37,13 @@ resources_t resources_min (resources_t a, resources_t b)
                          .gpus = smaller (a.gpus, b.gpus)};
 }
 
+resources_t resources_max (resources_t a, resources_t b)
+{
+    return (resources_t){.cpu = a.cpu > b.cpu ? a.cpu : b.cpu,
+                         .memory = a.memory > b.memory ? a.memory : b.memory,
+                         .gpus = a.gpus > b.gpus ? a.gpus : b.gpus};
+}
+
 resources_t resources_multiply (const resources_t *need, uint64_t count)
 {
     return (resources_t){.cpu = need->cpu * (double)count,

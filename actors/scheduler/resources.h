@@ -11,6 +11,8 @@ resources_t resources_add (resources_t a, resources_t b);
 resources_t resources_subtract (resources_t a, resources_t b);
 /*  Returns the smaller of each. */
 resources_t resources_min (resources_t a, resources_t b);
+/*  Returns the larger of each. */
+resources_t resources_max (resources_t a, resources_t b);
 resources_t resources_multiply (const resources_t *need, uint64_t count);
 /*  Takes need off free. More cores may be in use than a worker offers, if it has reduced its offer:
     then free->cpu is below 0. */

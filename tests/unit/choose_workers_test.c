@@ -259,10 +259,11 @@ static void test_spread_and_pack (void **state)
     add_plain (2, "a", 3);
     add_plain (3, "b", 8);
     job_spec_t spec = spec_of (3, 0);
-    spec.placement = PLACE_SPREAD;
+    spec.across_sites = true;
     assert_true (plan_it (submit (&spec)));
     for (unsigned n = 1; n <= 3; n++)
         assert_int_equal (ranks_on (n), 1);
+    spec.across_sites = false;
     spec.placement = PLACE_PACK;
     assert_true (plan_it (submit (&spec)));
     assert_int_equal (ranks_on (2), 3); /* the fullest worker with enough resources for all */
@@ -601,8 +602,8 @@ static void test_a_group_names_its_hosts (void **state)
     (void)state;
     add_host (1, "a", 1);
     add_host (2, "b", 1);
-    add_host (3, "b", 0.5);
-    add_host (4, "b", 0.5);
+    add_host (3, "c", 0.5);
+    add_host (4, "c", 0.5);
     job_spec_t spec = spec_of (2, 0);
     spec.aggregation.shards = 1;
     spec.aggregation.replicas = 2;

@@ -1,0 +1,111 @@
+/*  gang_limits - which workers may run the ranks of a job together, and how many ranks fit there */
+#include "actors/scheduler/gang_limits.h"
+
+#include "actors/scheduler/resources.h"
+
+/*  ---- counting -------------------------------------------------------------------------- */
+
+size_t gang_limits_count_at (const cluster_state_t *cluster, const cluster_job_t *job, size_t site,
+                             bool now, size_t max)
+{
+    size_t ranks = 0;
+    for (size_t i = 0; i < cluster->sites[site].worker_count && ranks < max; i++) {
+        const size_t index = cluster->sites[site].workers[i];
+        const cluster_worker_t *worker = &cluster->workers[index];
+        const size_t fitting = resources_count_fitting (
+            now ? &worker->free : &worker->worker.resources, &job->job.spec.resources, max - ranks);
+        if (fitting && cluster_worker_is_allowed (cluster, index, job))
+            ranks += fitting;
+    }
+    return ranks;
+}
+
+static size_t count_anywhere (const cluster_state_t *cluster, const cluster_job_t *job, bool now,
+                              size_t max)
+{
+    size_t ranks = 0;
+    for (size_t site = 0; site < cluster->site_count && ranks < max; site++)
+        ranks += gang_limits_count_at (cluster, job, site, now, max - ranks);
+    return ranks;
+}
+
+static bool could_hold (const resources_t *sum, const cluster_job_t *job, size_t ranks)
+{
+    return resources_count_fitting (sum, &job->job.spec.resources, ranks) == ranks;
+}
+
+/*  The sums spare most of thousands of waiting jobs a pass over the workers. */
+static bool fits_one_site (const cluster_state_t *cluster, const cluster_job_t *job, bool now,
+                           size_t ranks)
+{
+    if (!could_hold (&cluster->largest_site, job, ranks))
+        return false;
+    for (size_t site = 0; site < cluster->site_count; site++)
+        if (could_hold (&cluster->sites[site].resources, job, ranks) &&
+            gang_limits_count_at (cluster, job, site, now, ranks) == ranks)
+            return true;
+    return !ranks;
+}
+
+bool gang_limits_fit (const cluster_state_t *cluster, const cluster_job_t *job, bool now)
+{
+    return job->one_site ? fits_one_site (cluster, job, now, job->needed)
+                         : count_anywhere (cluster, job, now, job->needed) == job->needed;
+}
+
+/*  ---- one site for all ranks ------------------------------------------------------------ */
+
+/*  Returns true if all ranks start together, and the job does not ask for several sites. */
+static bool starts_as_one (const cluster_job_t *job)
+{
+    if (job->task_count < 2 || job_is_elastic (&job->job) || job->job.spec.across_sites)
+        return false;
+    return !job->job.epoch || (job_restarts_together (&job->job) && job->needed == job->task_count);
+}
+
+static void limit_sites (const cluster_state_t *cluster, cluster_job_t *job)
+{
+    if (job->one_site)
+        return; /* some of its ranks run there */
+    if (!job_needs_one_site (&job->job)) {
+        job->one_site = cluster->site_count > 1 && starts_as_one (job) &&
+                        fits_one_site (cluster, job, false, job->task_count);
+        return;
+    }
+    job->one_site = true;
+    /*  If no site is large enough without the workers that could not start it, they try again. */
+    if (job->rejected && !gang_limits_fit (cluster, job, false))
+        job->rejected = NULL;
+}
+
+/*  ---- older releases and new keys ------------------------------------------------------- */
+
+static void limit_releases (const cluster_state_t *cluster, cluster_job_t *job)
+{
+    unsigned present = 0;
+    job->avoids = 0;
+    if (cluster->traits != (TRAIT_OLDER | TRAIT_NEW_KEY) ||
+        (job->task_count == 1 && !job->shard_count))
+        return;
+    for (size_t i = 0; i < job->host_count; i++)
+        present |= job->hosts[i]->traits;
+    if (present) {
+        job->avoids = present & TRAIT_NEW_KEY ? TRAIT_OLDER : TRAIT_NEW_KEY;
+        return;
+    }
+    /*  The older workers get the job only if they offer it more, now or else at all. */
+    size_t counts[2][2];
+    for (size_t older = 0; older < 2; older++) {
+        job->avoids = older ? TRAIT_NEW_KEY : TRAIT_OLDER;
+        counts[older][0] = count_anywhere (cluster, job, true, job->needed) == job->needed;
+        counts[older][1] = count_anywhere (cluster, job, false, job->task_count);
+    }
+    const size_t by = counts[0][0] == counts[1][0];
+    job->avoids = counts[1][by] > counts[0][by] ? TRAIT_NEW_KEY : TRAIT_OLDER;
+}
+
+void gang_limits_set (const cluster_state_t *cluster, cluster_job_t *job)
+{
+    limit_releases (cluster, job);
+    limit_sites (cluster, job);
+}
