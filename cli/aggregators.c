@@ -30,3 +30,54 @@ aggregators_text_t aggregators_describe (const job_detail_t *detail)
                   twice);
     return out;
 }
+
+/*  Returns the site of a copy, or NULL if it does not exist or its worker is lost. */
+static const char *find_site (const job_detail_t *detail, size_t index)
+{
+    if (index >= detail->shards.count)
+        return NULL;
+    const shard_t *shard = &detail->shards.items[index];
+    for (size_t i = 0; shard->phase != SHARD_WAITING && !shard->lost && i < detail->workers.count;
+         i++)
+        if (record_key_equal (&detail->workers.items[i].key, &shard->worker))
+            return detail->workers.items[i].site;
+    return NULL;
+}
+
+aggregators_text_t aggregators_warn_of_missing_copies (const job_detail_t *detail)
+{
+    const aggregation_t *aggregation = &detail->job.spec.aggregation;
+    const size_t parts = (size_t)aggregation->shards;
+    aggregators_text_t out = {""};
+    size_t single = 0;
+    for (size_t part = 0; part < parts; part++)
+        single += !find_site (detail, part) != !find_site (detail, part + parts);
+    if (single)
+        snprintf (out.text, sizeof (out.text),
+                  "%zu of %zu aggregator%s no second copy, so the loss of a worker can cost the "
+                  "optimizer's state: %s",
+                  single, parts,
+                  parts == 1    ? " has"
+                  : single == 1 ? "s has"
+                                : "s have",
+                  aggregation->replicas > 1 ? "add a worker that can host aggregators"
+                                            : "the job says aggregation.replicas: 1");
+    return out;
+}
+
+aggregators_text_t aggregators_warn_of_far_copies (const job_detail_t *detail)
+{
+    const size_t parts = (size_t)detail->job.spec.aggregation.shards;
+    aggregators_text_t out = {""};
+    size_t far = 0;
+    for (size_t part = 0; part < parts; part++) {
+        const char *first = find_site (detail, part), *second = find_site (detail, part + parts);
+        far += first && second && strcmp (first, second) != 0;
+    }
+    if (far)
+        snprintf (out.text, sizeof (out.text),
+                  "the copies of %zu of %zu aggregator%s are at two sites, so each update of their "
+                  "parameters travels between sites once more",
+                  far, parts, parts == 1 ? "" : "s");
+    return out;
+}

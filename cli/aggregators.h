@@ -7,8 +7,13 @@
 #include "actors/protocol/api.h"
 
 typedef struct {
-    char text[80];
+    char text[240];
 } aggregators_text_t;
 
 /*  Returns "4/4 ready, each on 2 workers". */
 aggregators_text_t aggregators_describe (const job_detail_t *detail);
+
+/*  Return a warning, or "": some aggregators of a job that runs have no second copy, or have it at
+    another site. */
+aggregators_text_t aggregators_warn_of_missing_copies (const job_detail_t *detail);
+aggregators_text_t aggregators_warn_of_far_copies (const job_detail_t *detail);

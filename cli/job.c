@@ -136,6 +136,12 @@ static void print_shards (const job_detail_t *detail)
             table_cell (table, "%s", i < parts ? "" : figure_count ((double)(i - parts)).text);
     }
     table_show (&table, 2);
+    const aggregators_text_t missing = aggregators_warn_of_missing_copies (detail);
+    const aggregators_text_t far = aggregators_warn_of_far_copies (detail);
+    if (*missing.text)
+        printf ("Warning: %s\n", missing.text);
+    if (*far.text)
+        printf ("Note: %s\n", far.text);
 }
 
 /*  Prints the runs before the present or last one of each rank: on which worker, and why they

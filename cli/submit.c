@@ -2,6 +2,7 @@
 #include "cli/client.h"
 #include "cli/command.h"
 #include "cli/job_backend.h"
+#include "cli/job_plan.h"
 #include "cli/job_source.h"
 #include "cli/printable.h"
 #include "cli/upload.h"
@@ -14,21 +15,33 @@
 #include <unistd.h>
 
 static const option_t submit_options[] = {
-    JOB_FIELD_OPTIONS, {"wait", 'w', .doc = "Show the job's progress until it ends."},
-    WATCH_OPTIONS,     JSON_OPTION,
-    CLUSTER_OPTIONS,   {0},
+    JOB_FIELD_OPTIONS,
+    {"dry-run", 0,
+     .doc = "Show where the job would run, what it would cost and why other sites lose. Send no "
+            "files, and submit nothing."},
+    {"wait", 'w', .doc = "Show the job's progress until it ends."},
+    WATCH_OPTIONS,
+    JSON_OPTION,
+    CLUSTER_OPTIONS,
+    {0},
 };
 
 /*  Prints all errors that a master has found in the job. */
-static int fail_submit (const client_t *client, const char *file, const nexus_error_t *error)
+static int fail_submit (const client_t *client, const options_t *options,
+                        const nexus_error_t *error)
 {
     const problem_t *problem = client_problem (client);
+    const char *file = options_argument (options, 0);
     if (error->code != NEXUS_INVALID || !problem->errors.count)
         return command_fail (error);
     for (size_t i = 0; i < problem->errors.count; i++) {
         const problem_fault_t *fault = &problem->errors.items[i];
-        fprintf (stderr, "%s: %s%s%s\n", strcmp (file, "-") ? file : "standard input", fault->path,
-                 *fault->path ? ": " : "", fault->message);
+        if (!strcmp (fault->path, "near") &&
+            options_source (options, "near") == OPTION_COMMAND_LINE)
+            fprintf (stderr, "nexus job submit: --near: %s\n", fault->message);
+        else
+            fprintf (stderr, "%s: %s%s%s\n", strcmp (file, "-") ? file : "standard input",
+                     fault->path, *fault->path ? ": " : "", fault->message);
     }
     return nexus_code_exit (NEXUS_INVALID);
 }
@@ -71,28 +84,51 @@ static void explain_waiting (client_t *client, const char *id)
     arena_reset (&arena);
 }
 
+static int show_submitted (client_t *client, const options_t *options, client_response_t *response,
+                           arena_t *arena)
+{
+    nexus_error_t error;
+    job_t job;
+    if (client_read (client, response, &job_record, arena, &job, &error))
+        return command_fail (&error);
+    print_submitted (options, response, job.id);
+    if (options_flag (options, "wait"))
+        return watch_job (client, job.id, options_time_ms (options, "timeout"),
+                          options_flag (options, "json"), options_text (options, "notes"));
+    if (isatty (STDERR_FILENO))
+        explain_waiting (client, job.id);
+    return 0;
+}
+
+static int show_plan (client_t *client, const options_t *options, client_response_t *response,
+                      const job_spec_t *spec, arena_t *arena)
+{
+    nexus_error_t error;
+    job_plan_t plan;
+    if (client_read (client, response, &job_plan_record, arena, &plan, &error))
+        return command_fail (&error);
+    if (options_flag (options, "json"))
+        printf ("%s\n", (const char *)response->body.data);
+    else
+        job_plan_print (&plan, spec);
+    return 0;
+}
+
 static int send_job (client_t *client, const options_t *options, const job_spec_t *spec,
                      arena_t *arena)
 {
+    const bool is_dry = options_flag (options, "dry-run");
     json_t *json = record_to_json (&job_spec_record, spec, RECORD_SHOW_SECRETS | RECORD_REQUEST);
     char *body = json_dumps (json, JSON_COMPACT);
-    client_request_t request = {
-        .path = "/api/v1/jobs", .body = body, .body_size = body ? strlen (body) : 0};
+    client_request_t request = {.path = is_dry ? "/api/v1/jobs/plan" : "/api/v1/jobs",
+                                .body = body,
+                                .body_size = body ? strlen (body) : 0};
     client_response_t response;
     nexus_error_t error;
-    job_t job;
     int rc = client_send (client, &request, &response, &error)
-                 ? fail_submit (client, options_argument (options, 0), &error)
-             : client_read (client, &response, &job_record, arena, &job, &error)
-                 ? command_fail (&error)
-                 : 0;
-    if (rc == 0)
-        print_submitted (options, &response, job.id);
-    if (rc == 0 && options_flag (options, "wait"))
-        rc = watch_job (client, job.id, options_time_ms (options, "timeout"),
-                        options_flag (options, "json"), options_text (options, "notes"));
-    else if (rc == 0 && isatty (STDERR_FILENO))
-        explain_waiting (client, job.id);
+                 ? fail_submit (client, options, &error)
+             : is_dry ? show_plan (client, options, &response, spec, arena)
+                      : show_submitted (client, options, &response, arena);
     client_response_free (&response);
     free (body);
     json_decref (json);
@@ -108,7 +144,8 @@ static int submit (const options_t *options, arena_t *arena)
     if (rc == 0 && !client)
         rc = command_fail (&error);
     if (rc == 0 && source.spec.files.count &&
-        upload_files (client, options, &source, arena, &error))
+        (options_flag (options, "dry-run") ? upload_rehearse : upload_files) (
+            client, options, &source, arena, &error))
         rc = command_fail (&error);
     if (rc == 0) {
         source.spec.files = source.named_files;
@@ -146,6 +183,7 @@ const command_t command_job_submit = {
         "With --wait, the " WATCH_EXIT_CODES,
     .example = "nexus job submit train.py --ranks 4 -- --epochs 3\n"
                "nexus job submit train.py --ranks 2:16\n"
+               "nexus job submit train.py --ranks 8 --prefer cheap --dry-run\n"
                "nexus job submit train.py --files . --requirements requirements.txt\n"
                "nexus job submit job.yaml --wait --timeout 2h",
     .options = submit_options,

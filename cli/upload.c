@@ -246,3 +246,18 @@ int upload_files (client_t *client, const options_t *options, job_source_t *sour
     arena_reset (&self.arena);
     return rc ? -1 : 0;
 }
+
+int upload_rehearse (client_t *client, const options_t *options, job_source_t *source,
+                     arena_t *arena, nexus_error_t *error)
+{
+    job_files_t *files = job_files_new ();
+    bundle_t bundle;
+    int rc = find_files (client, source, files, arena, error) ||
+             job_files_name (files, arena, &bundle, error);
+    if (rc == 0) {
+        left_behind_explain (options, files, &bundle);
+        job_source_inspect (source, files);
+    }
+    job_files_destroy (&files);
+    return rc ? -1 : 0;
+}

@@ -11,3 +11,7 @@
 /*  Sends the files of the job, and sets its bundle. */
 int upload_files (client_t *client, const options_t *options, job_source_t *source, arena_t *arena,
                   nexus_error_t *error);
+
+/*  Checks the files and completes the job as upload_files does, but sends nothing and sets no bundle. */
+int upload_rehearse (client_t *client, const options_t *options, job_source_t *source,
+                     arena_t *arena, nexus_error_t *error);

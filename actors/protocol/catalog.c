@@ -10,6 +10,7 @@
 #include "actors/protocol/coordination.h"
 #include "actors/protocol/data.h"
 #include "actors/protocol/drill.h"
+#include "actors/protocol/job_plan.h"
 #include "actors/protocol/kept.h"
 #include "actors/protocol/parcel.h"
 #include "actors/protocol/plugin.h"
@@ -140,6 +141,8 @@ static const catalog_entry_t entries[] = {
     {&rank_directive_record, WORKER},
     {&rank_copies_get_record, WORKER},
     {&rank_copies_record, MASTER},
+    {&job_plan_get_record, MASTER},
+    {&job_plan_record, MASTER},
     {&meter_get_record, MASTER},
     {&meter_report_record, WORKER},
     {&refusals_record, MASTER},

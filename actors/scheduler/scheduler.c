@@ -5,6 +5,7 @@
 #include "actors/scheduler/growth.h"
 #include "actors/scheduler/job_secrets.h"
 #include "actors/protocol/preparation.h"
+#include "actors/scheduler/preview.h"
 #include "actors/scheduler/queue.h"
 #include "actors/scheduler/reach_table.h"
 #include "actors/scheduler/worker_sync.h"
@@ -118,6 +119,14 @@ static void end_without_secrets (scheduler_t *self, context_t *ctx)
         }
 }
 
+/*  Adds to the copy of the ledger what only this actor knows. */
+static void complete_cluster (scheduler_t *self, context_t *ctx)
+{
+    worker_sync_apply_gates (&self->workers, &self->cluster);
+    reach_table_expire (&self->reach, &self->cluster, context_now (ctx));
+    self->cluster.reach = &self->reach;
+}
+
 /*  Gives workers to the jobs that fit, in the order of the queue, and tells the others why they
     wait. Elastic jobs get what is left. */
 static void plan (scheduler_t *self, context_t *ctx)
@@ -133,9 +142,7 @@ static void plan (scheduler_t *self, context_t *ctx)
     if (self->plan_count)
         return;
     arena_init (&arena, MEMORY_MAX, NULL, 0);
-    worker_sync_apply_gates (&self->workers, &self->cluster);
-    reach_table_expire (&self->reach, &self->cluster, context_now (ctx));
-    self->cluster.reach = &self->reach;
+    complete_cluster (self, ctx);
     queue_plan (&self->cluster, &self->reservation, clock_ms, figures, &arena, &decisions);
     plan_at (self, growth_plan (&self->cluster, clock_ms, &arena, &decisions));
     for (size_t i = 0; i < decisions.count; i++) {
@@ -242,6 +249,37 @@ static void take_leadership (scheduler_t *self, context_t *ctx, const leadership
     self->leadership = *leadership;
 }
 
+static void answer_dry_run (scheduler_t *self, context_t *ctx, const message_t *message)
+{
+    const job_spec_t *spec = &message_body (message, job_plan_get)->spec;
+    const int64_t clock_ms = cluster_clock_ms (&self->clock, ctx);
+    record_faults_t faults = {.count = 0};
+    nexus_error_t error;
+    job_plan_t plan;
+    arena_t arena;
+    if (!self->leadership.leading) {
+        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE, "the leader has changed: ask again");
+        return;
+    }
+    if (read_ledger (self, ctx, &error)) {
+        context_fail (ctx, &error);
+        return;
+    }
+    arena_init (&arena, MEMORY_MAX, NULL, 0);
+    (void)cluster_end_graces (&self->cluster, clock_ms);
+    complete_cluster (self, ctx);
+    if (job_spec_check (spec, &arena, &faults))
+        context_reply_failure (ctx, message, NEXUS_INVALID, "%s",
+                               record_faults_text (&faults, "job", &arena));
+    else if (preview_job (&self->cluster, &self->reservation, clock_ms, spec, &arena, &plan))
+        context_reply_failure (ctx, message, NEXUS_EXHAUSTED,
+                               "the leader has not enough memory to plan this job");
+    else
+        context_reply (ctx, message, &job_plan_record, &plan);
+    arena_reset (&arena);
+    self->stale = self->planned = true;
+}
+
 static void scheduler_receive (void *state, context_t *ctx, const message_t *message)
 {
     scheduler_t *self = state;
@@ -251,6 +289,8 @@ static void scheduler_receive (void *state, context_t *ctx, const message_t *mes
         worker_sync_take_report (&self->workers, ctx, message);
     else if (message->role == ROLE_WORKER && message_body (message, worker_metrics))
         worker_sync_take_metrics (&self->workers, ctx, message);
+    else if (message_body (message, job_plan_get))
+        answer_dry_run (self, ctx, message);
     else if (message->role != ROLE_LOCAL)
         return;
     else if (message_body (message, ledger_changed))

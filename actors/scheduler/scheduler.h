@@ -6,6 +6,10 @@
 
     queue.h           the order of waiting jobs, and why they wait
     choose_workers.h  which worker runs each rank and each aggregator
+    gang_limits.h     whether the ranks of a job must run at one site
+    rank_sites.h      which sites get the ranks
+    host_sites.h      which sites get the aggregators
+    preview.h         dry runs
     reservation.h     resources that are kept for the first job in the queue
     preemption.h      ranks of elastic jobs make room for a job of a higher priority
     growth.h          what elastic jobs get and give up while they run
@@ -16,7 +20,7 @@
 
     Sends: propose to "election"; assignment to workers' "agent".
     Takes: leadership, ledger_changed; worker_report (from workers, through "registry");
-           worker_metrics; worker_health.
+           worker_metrics; worker_health; job_plan_get.
 */
 #pragma once
 

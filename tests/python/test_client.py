@@ -44,6 +44,8 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
     ("get_cluster_status", lambda _: {}, lambda a, _: a.leader and len(a.masters) == 3 and a.workers.total == 2),
     ("get_raft", lambda _: {}, lambda a, _: sum(m.answered for m in a.masters) == 3),
     ("submit_job", lambda _: dict(QUEUED, max_runtime="2h"), lambda a, _: a.spec.max_runtime == 7200000),
+    ("plan_job", lambda _: dict(name="pair", command=["true"], gang={"min": 2}, prefer="cheap"),
+     lambda a, _: a.starts and [site.ranks for site in a.sites] == [2, 0]),
     ("list_jobs", lambda _: dict(phase="queued", reverse=True, limit=1),
      lambda a, seen: [job.id for job in a.jobs] == [seen["submit_job"].id]),
     ("get_job", lambda seen: dict(job_id=seen["submit_job"].id), lambda a, _: a.tasks[0].phase == "waiting"),

@@ -15,6 +15,7 @@ int api_list_scrape_targets (call_t *call);
 int api_get_raft (call_t *call);
 
 int api_submit_job (call_t *call);
+int api_plan_job (call_t *call);
 int api_list_jobs (call_t *call);
 int api_get_job (call_t *call);
 int api_stop_job (call_t *call);
@@ -76,6 +77,10 @@ int api_remove_plugin (call_t *call);
 
 int api_create_backup (call_t *call);
 int api_read_backup (call_t *call);
+
+/*  Checks the job in call->input, apart from its files, and replaces it by its normal form. Returns -1
+    with call->error. */
+int api_accept_job (call_t *call);
 
 /*  Each caller that knows the name of a bundle can read its files. These may contain passwords, so
     this removes the name from a job unless the caller is its owner or an admin. */

@@ -7,6 +7,7 @@
 #include "actors/protocol/batch_counts.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/job_input.h"
+#include "actors/protocol/site.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -58,7 +59,25 @@ static int check_files (call_t *call, const job_spec_t *spec)
     return nexus_error_set (&call->error, NEXUS_INVALID, "%s", call->faults.items[0].message);
 }
 
-int api_submit_job (call_t *call)
+static int check_site_choice (call_t *call, job_spec_t *spec)
+{
+    const bool has_near = spec->near && *spec->near;
+    /*  Programs of older releases always say placement: spread, so an upgrade must not refuse them. */
+    if (spec->across_sites && cluster_version_require (call, "jobs across sites"))
+        spec->across_sites = false;
+    if ((has_near || spec->prefer != PREFER_FAST) &&
+        cluster_version_require (call, "prefer and near of a job"))
+        return -1;
+    if (!has_near || !site_check_known (call->txn, spec->near, &call->error))
+        return 0;
+    if (call->error.code != NEXUS_NOT_FOUND)
+        return -1;
+    const char *why = arena_strdup (&call->arena, call->error.text);
+    record_fault (&call->faults, &call->arena, "near", 0, "%s", why);
+    return nexus_error_set (&call->error, NEXUS_INVALID, "near: %s", why);
+}
+
+int api_accept_job (call_t *call)
 {
     job_spec_t *spec = arena_copy (&call->arena, call->input, sizeof (*spec));
     record_faults_t *faults = &call->faults;
@@ -75,7 +94,12 @@ int api_submit_job (call_t *call)
         cluster_version_require (
             call, spec->gang.elastic ? "elastic jobs" : "requirements, setup and secrets of a job"))
         return -1;
-    return check_files (call, spec);
+    return check_site_choice (call, spec);
+}
+
+int api_submit_job (call_t *call)
+{
+    return api_accept_job (call) ? -1 : check_files (call, call->input);
 }
 
 static bool is_owner (const call_t *call, const job_t *job)

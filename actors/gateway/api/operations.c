@@ -11,6 +11,7 @@
 #include "actors/protocol/chunk_batch.h"
 #include "actors/protocol/command.h"
 #include "actors/protocol/invitation.h"
+#include "actors/protocol/job_plan.h"
 #include "actors/protocol/plugin.h"
 #include "actors/protocol/rotation.h"
 #include "actors/protocol/secret.h"
@@ -57,6 +58,8 @@ const operation_t operations[] = {
 
     { "submitJob", "POST /api/v1/jobs", "jobs", API_SUBMITTER, api_submit_job,
       &job_spec_record, &job_record, AT_ONCE | CREATES | AT_SITES, "Submit a job; a repeated Idempotency-Key returns the same job" },
+    { "planJob", "POST /api/v1/jobs/plan", "jobs", API_SUBMITTER, api_plan_job,
+      &job_spec_record, &job_plan_record, READS | AT_SITES, "Show where a job would run, its cost and why other sites lose, or why it would wait. Nothing is submitted" },
     { "listJobs", "GET /api/v1/jobs", "jobs", API_VIEWER, api_list_jobs,
       &job_list_query_record, &job_list_record, READS, "List jobs, one page at a time; with wait: as soon as something has happened" },
     { "getJob", "GET /api/v1/jobs/{job_id}", "jobs", API_VIEWER, api_get_job,

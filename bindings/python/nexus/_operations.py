@@ -12,7 +12,7 @@ from nexus._records import Response, quote, read_bytes, read_json, read_text
 from nexus.api import (AnomalyList, ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Backup,
                        CallerInfo, CallerInfoRole, ClusterStatus, Drill, DrillList, Enrolment,
                        Entry, EventList, InviteResult, JobDetail, JobInfo, JobLines, JobList,
-                       JobLogs, JobProfile, JobSpecLaunch, JobSpecPlacement, JobSpecPrefer,
+                       JobLogs, JobPlan, JobProfile, JobSpecLaunch, JobSpecPlacement, JobSpecPrefer,
                        JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList, MasterJoinResult,
                        MetricList, MissingChunks, NewApiToken, PluginAdmission, PluginKey,
                        PluginList, RaftOverview, RootStatus, RotationList, SecretInfo, SecretList,
@@ -229,6 +229,69 @@ class Operations:
         return self._call(JobList.read, "GET", "/api/v1/jobs", stale=stale, limit=limit,
                           cursor=cursor, phase=phase, reverse=reverse, search=search, index=index,
                           wait=wait)
+
+    def plan_job(self, *, stale: bool | None = None, name: str, command: Sequence[str],
+                 env: Mapping[str, str] | None = None, workdir: str | None = None,
+                 resources: Mapping[str, Any] | None = None, gang: Mapping[str, Any] | None = None,
+                 priority: int | None = None, sites: Sequence[str] | None = None,
+                 placement: JobSpecPlacement | None = None,
+                 restart: Mapping[str, Any] | None = None, stop: Mapping[str, Any] | None = None,
+                 max_runtime: int | str | None = None, aggregation: Mapping[str, Any] | None = None,
+                 checkpoint: Mapping[str, Any] | None = None,
+                 labels: Mapping[str, str] | None = None, files: Sequence[str] | None = None,
+                 bundle: str | None = None, outputs: Sequence[str] | None = None,
+                 launch: JobSpecLaunch | None = None, requirements: str | None = None,
+                 setup: Sequence[str] | None = None, secrets: Sequence[str] | None = None,
+                 prefer: JobSpecPrefer | None = None, near: str | None = None,
+                 across_sites: bool | None = None) -> JobPlan:
+        """Show where a job would run, its cost and why other sites lose, or why it would wait.
+        Nothing is submitted.
+
+        stale: Answer with what this master has, even if other masters know more.
+        name: Lower-case letters, digits and dashes; begins with a letter.
+        command: The program and its arguments. No shell looks at a list; one text is a command line
+            of the shell.
+        env: Environment variables. Viewers see *** in place of each value.
+        workdir: Working directory; empty: one of the task's own.
+        resources: What each rank needs.
+        gang: How many ranks.
+        priority: Higher goes first. A job that waits gains one point a minute, 100 at most.
+        sites: Sites that may be used; empty: all.
+        placement: Ranks on few workers or on many. A job that itself says spread is also spread
+            over sites.
+        restart: What happens when a rank fails.
+        stop: How a rank is stopped.
+        max_runtime: The job is stopped after running this long; 0: never. (ms)
+        aggregation: Sharded gradient aggregation.
+        checkpoint: Checkpoints.
+        labels: Free text for users and programs. See also launch.
+        files: Files and folders that travel with the job, relative to the job file. Each rank finds
+            them in its working directory.
+        bundle: The name of the stored files. `nexus job submit` sets it after it has sent the
+            files. Viewers do not see it, because it is enough to read the files.
+        outputs: Files, folders or shell patterns, relative to the working directory. They are
+            stored on the masters when a rank ends. Not with workdir.
+        launch: torchrun: the ranks get the variables of PyTorch's torchrun, and restart together.
+            They run at one site, unless the label backend is nexus.
+        requirements: A requirements.txt or pyproject.toml among the files. Each worker builds a
+            virtual environment from it, in which the ranks run.
+        setup: A command that each worker runs once before the ranks, for example a download.
+            Written as command is.
+        secrets: Names of secrets of the job's owner. Each becomes an environment variable.
+        prefer: Which site the job gets: the one with the shortest round trips, or the one where its
+            ranks cost least.
+        near: A site. The job runs there, or else at the site with the shortest round trip to it. It
+            counts before prefer.
+        across_sites: true: the ranks are spread over sites, although they fit into one. It is true
+            if the job itself says placement: spread and leaves this field out.
+        """
+        return self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
+                          command=command, env=env, workdir=workdir, resources=resources, gang=gang,
+                          priority=priority, sites=sites, placement=placement, restart=restart,
+                          stop=stop, max_runtime=max_runtime, aggregation=aggregation,
+                          checkpoint=checkpoint, labels=labels, files=files, bundle=bundle,
+                          outputs=outputs, launch=launch, requirements=requirements, setup=setup,
+                          secrets=secrets, prefer=prefer, near=near, across_sites=across_sites)
 
     def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                 wait: int | str | None = None) -> JobDetail:
@@ -939,6 +1002,72 @@ class AsyncOperations:
         return await self._call(JobList.read, "GET", "/api/v1/jobs", stale=stale, limit=limit,
                                 cursor=cursor, phase=phase, reverse=reverse, search=search,
                                 index=index, wait=wait)
+
+    async def plan_job(self, *, stale: bool | None = None, name: str, command: Sequence[str],
+                       env: Mapping[str, str] | None = None, workdir: str | None = None,
+                       resources: Mapping[str, Any] | None = None,
+                       gang: Mapping[str, Any] | None = None, priority: int | None = None,
+                       sites: Sequence[str] | None = None,
+                       placement: JobSpecPlacement | None = None,
+                       restart: Mapping[str, Any] | None = None,
+                       stop: Mapping[str, Any] | None = None, max_runtime: int | str | None = None,
+                       aggregation: Mapping[str, Any] | None = None,
+                       checkpoint: Mapping[str, Any] | None = None,
+                       labels: Mapping[str, str] | None = None, files: Sequence[str] | None = None,
+                       bundle: str | None = None, outputs: Sequence[str] | None = None,
+                       launch: JobSpecLaunch | None = None, requirements: str | None = None,
+                       setup: Sequence[str] | None = None, secrets: Sequence[str] | None = None,
+                       prefer: JobSpecPrefer | None = None, near: str | None = None,
+                       across_sites: bool | None = None) -> JobPlan:
+        """Show where a job would run, its cost and why other sites lose, or why it would wait.
+        Nothing is submitted.
+
+        stale: Answer with what this master has, even if other masters know more.
+        name: Lower-case letters, digits and dashes; begins with a letter.
+        command: The program and its arguments. No shell looks at a list; one text is a command line
+            of the shell.
+        env: Environment variables. Viewers see *** in place of each value.
+        workdir: Working directory; empty: one of the task's own.
+        resources: What each rank needs.
+        gang: How many ranks.
+        priority: Higher goes first. A job that waits gains one point a minute, 100 at most.
+        sites: Sites that may be used; empty: all.
+        placement: Ranks on few workers or on many. A job that itself says spread is also spread
+            over sites.
+        restart: What happens when a rank fails.
+        stop: How a rank is stopped.
+        max_runtime: The job is stopped after running this long; 0: never. (ms)
+        aggregation: Sharded gradient aggregation.
+        checkpoint: Checkpoints.
+        labels: Free text for users and programs. See also launch.
+        files: Files and folders that travel with the job, relative to the job file. Each rank finds
+            them in its working directory.
+        bundle: The name of the stored files. `nexus job submit` sets it after it has sent the
+            files. Viewers do not see it, because it is enough to read the files.
+        outputs: Files, folders or shell patterns, relative to the working directory. They are
+            stored on the masters when a rank ends. Not with workdir.
+        launch: torchrun: the ranks get the variables of PyTorch's torchrun, and restart together.
+            They run at one site, unless the label backend is nexus.
+        requirements: A requirements.txt or pyproject.toml among the files. Each worker builds a
+            virtual environment from it, in which the ranks run.
+        setup: A command that each worker runs once before the ranks, for example a download.
+            Written as command is.
+        secrets: Names of secrets of the job's owner. Each becomes an environment variable.
+        prefer: Which site the job gets: the one with the shortest round trips, or the one where its
+            ranks cost least.
+        near: A site. The job runs there, or else at the site with the shortest round trip to it. It
+            counts before prefer.
+        across_sites: true: the ranks are spread over sites, although they fit into one. It is true
+            if the job itself says placement: spread and leaves this field out.
+        """
+        return await self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
+                                command=command, env=env, workdir=workdir, resources=resources,
+                                gang=gang, priority=priority, sites=sites, placement=placement,
+                                restart=restart, stop=stop, max_runtime=max_runtime,
+                                aggregation=aggregation, checkpoint=checkpoint, labels=labels,
+                                files=files, bundle=bundle, outputs=outputs, launch=launch,
+                                requirements=requirements, setup=setup, secrets=secrets,
+                                prefer=prefer, near=near, across_sites=across_sites)
 
     async def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                       wait: int | str | None = None) -> JobDetail:

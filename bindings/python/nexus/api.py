@@ -708,6 +708,74 @@ class JobInfo(Record):
 
 
 @dataclass
+class PlannedSite(Record):
+    """What a site would get of a job, or why it would get nothing."""
+
+    name: str = ""
+    """The site."""
+    ranks: int = 0
+    """Ranks that it gets."""
+    room: int = 0
+    """Ranks of the job that fit there now."""
+    priced: bool = False
+    """It has a price; else it costs 0."""
+    cost_hour: float = 0.0
+    """Of the ranks that it gets, for an hour. If it gets none: of as many of the job's ranks as
+    fit there."""
+    inside_ms: float = 0.0
+    """Round trip between its workers; 0: unknown. (ms)"""
+    master_ms: float = 0.0
+    """Round trip to its nearest master; 0: unknown. (ms)"""
+    near_ms: float = 0.0
+    """Round trip to the job's site near; 0: unknown, or it is that site. (ms)"""
+    reason: str = ""
+    """Why it gets no ranks: NotAllowed, NoWorker, TooSmall, Busy, Near, Distance, Inside,
+    Master, Cost, Load or Name. Empty: it gets some, or nothing speaks against it."""
+    message: str = ""
+    """The reason with figures, for users."""
+
+
+@dataclass
+class PlannedWorker(Record):
+    """What a worker would get of a job."""
+
+    name: str = ""
+    """The worker."""
+    site: str = ""
+    """Its site."""
+    ranks: int = 0
+    """Ranks that it gets."""
+    aggregators: int = 0
+    """First copies of aggregators that it gets."""
+    copies: int = 0
+    """Second copies that it gets."""
+
+
+@dataclass
+class JobPlan(Record):
+    """Where a job would run if it were submitted now."""
+
+    starts: bool = False
+    """The job would start now."""
+    reason: str = ""
+    """Else why it would wait, as the reason of a queued job."""
+    message: str = ""
+    """The reason with figures, for users."""
+    ranks: int = 0
+    """Ranks with which it would start."""
+    cost_hour: float = 0.0
+    """Of these ranks for an hour, without traffic."""
+    sites: list[PlannedSite] = field(default_factory=list)
+    """The sites of workers: first those that get ranks, then by name."""
+    workers: list[PlannedWorker] = field(default_factory=list)
+    """The workers that it would use, by site."""
+    warnings: list[str] = field(default_factory=list)
+    """What makes it slower, more expensive or less safe than its user may expect."""
+
+    _converters = dict(sites=PlannedSite.from_json, workers=PlannedWorker.from_json)
+
+
+@dataclass
 class JobList(Record):
     """Jobs, a page at a time."""
 

@@ -23,7 +23,8 @@ from nexus import _access, _notebook
 from nexus._connection import Asynchronous, Blocking, Connection, run
 from nexus._operations import AsyncOperations, Operations
 from nexus._records import Response
-from nexus.jobs import AsyncSubmittedJob, Job, SubmittedJob, submit
+from nexus.api import JobPlan
+from nexus.jobs import AsyncSubmittedJob, Job, SubmittedJob, plan, submit
 
 T = TypeVar("T")
 Path = str | os.PathLike[str]
@@ -95,6 +96,13 @@ class AsyncClient(AsyncOperations):
         """
         return AsyncSubmittedJob(self._connection, await submit(self._connection, job, files))
 
+    async def plan(self, job: Job | Path | Mapping[str, Any], *, files: Path | Sequence[Path] = ()) -> JobPlan:
+        """Returns where :meth:`submit` would run a job, its cost, and why other sites lose.
+
+        It sends no files and submits nothing.
+        """
+        return await plan(self._connection, job, files)
+
     def job(self, job_id: str) -> AsyncSubmittedJob:
         """Returns a job that was submitted before, without asking for it."""
         return AsyncSubmittedJob(self._connection, job_id)
@@ -145,6 +153,13 @@ class Client(Operations):
         """
         return SubmittedJob(AsyncSubmittedJob(
             self._connection, run(submit(self._connection, job, files))))
+
+    def plan(self, job: Job | Path | Mapping[str, Any], *, files: Path | Sequence[Path] = ()) -> JobPlan:
+        """Returns where :meth:`submit` would run a job, its cost, and why other sites lose.
+
+        It sends no files and submits nothing.
+        """
+        return run(plan(self._connection, job, files))
 
     def job(self, job_id: str) -> SubmittedJob:
         """Returns a job that was submitted before, without asking for it."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import logging
 import math
@@ -16,7 +17,8 @@ from typing import Any, TypeVar
 from nexus import _backend_label, _files, _kept, _missing, _needs, _notebook, _program
 from nexus._connection import Connection, iterate, run
 from nexus._documents import Document, read_text
-from nexus.api import JobDetail, JobInfo, MetricPoint
+from nexus._records import Response
+from nexus.api import JobDetail, JobInfo, JobPlan, MetricPoint
 from nexus.errors import Deadline, Error, Invalid, NotFound, Unavailable
 
 T = TypeVar("T")
@@ -107,8 +109,8 @@ class Job:
         do the local files that it names. Each worker builds a virtual environment from it.
     setup: A command that each worker runs once before the ranks, written as ``command`` is.
     secrets: Names of the user's secrets. The ranks get each as an environment variable.
-    fields: Any other field of the job file, for example ``env={"A": "b"}``, ``max_runtime="2h"`` or
-        ``restart={"attempts": 0}``.
+    fields: Any other field of the job file, for example ``env={"A": "b"}``, ``max_runtime="2h"``,
+        ``prefer="cheap"``, ``near="lab"`` or ``restart={"attempts": 0}``.
     """
 
     _wanted_shards = 0  # of a program, if one of its files uses Nexus
@@ -210,9 +212,9 @@ def _find_files(document: Document, folder: Path, files: list[str], program: Pat
     return found
 
 
-async def submit(connection: Connection, job: Job | str | os.PathLike[str] | Mapping[str, Any],
-                 files: Paths) -> str:
-    """Sends a job and its files. Returns the job's ID."""
+async def _send(connection: Connection, job: Job | str | os.PathLike[str] | Mapping[str, Any],
+                files: Paths, *, dry_run: bool) -> Response:
+    """Sends a job and its files; in a dry run, only the job. Returns the answer."""
     transport = connection.transport
     folder, fields, document, kind = Path(), {}, None, "application/json"
     if isinstance(job, (str, os.PathLike)):
@@ -228,7 +230,7 @@ async def submit(connection: Connection, job: Job | str | os.PathLike[str] | Map
     program = job._program if isinstance(job, Job) else None
     found = await transport.call(lambda: _find_files(described, folder, _listed(files), program))
     if found is not None:
-        bundle, sent = await _files.send(connection, found), found
+        bundle, sent = "" if dry_run else await _files.send(connection, found), found
         wanted = job._wanted_shards if isinstance(job, Job) and not fields["aggregation"]["shards"] else 0
         paths = found.values()
         if wanted and await transport.call(lambda: any(map(_program.uses_nexus, paths))):
@@ -239,20 +241,28 @@ async def submit(connection: Connection, job: Job | str | os.PathLike[str] | Map
     else:
         text = json.dumps({**fields, "bundle": bundle}, default=_plain)
 
-    async def post(content: str) -> JobInfo:
-        return JobInfo.read(await connection.request("POST", "/api/v1/jobs", content=content.encode(),
-                                                     headers={"Content-Type": kind}))
+    async def post(content: str) -> Response:
+        return await connection.request("POST", "/api/v1/jobs/plan" if dry_run else "/api/v1/jobs",
+                                        content=content.encode(), headers={"Content-Type": kind})
 
-    labelled = await transport.call(lambda: _backend_label.add(Document(text), folder))
-    info: JobInfo | None = None
-    try:
-        info = await post(labelled or text)
-    except Invalid:
-        if not labelled:
-            raise
-    info = info or await post(text)  # its error names the lines that the user has written
+    if labelled := await transport.call(lambda: _backend_label.add(Document(text), folder)):
+        with contextlib.suppress(Invalid):
+            return await post(labelled)
+    return await post(text)  # its error names the lines that the user has written
+
+
+async def submit(connection: Connection, job: Job | str | os.PathLike[str] | Mapping[str, Any],
+                 files: Paths) -> str:
+    """Sends a job and its files. Returns the job's ID."""
+    info = JobInfo.read(await _send(connection, job, files, dry_run=False))
     _needs.explain_secrets(info.spec.env)
     return info.id
+
+
+async def plan(connection: Connection, job: Job | str | os.PathLike[str] | Mapping[str, Any],
+               files: Paths) -> JobPlan:
+    """Returns where a job would run."""
+    return JobPlan.read(await _send(connection, job, files, dry_run=True))
 
 
 # ---- following ----------------------------------------------------------------------------------

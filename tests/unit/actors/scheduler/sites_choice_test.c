@@ -126,7 +126,8 @@ static void look (void)
 static void apply (queue_decision_t *decision)
 {
     decision->places.clock_ms = decision->shrink.clock_ms = clock_ms;
-    const explain_job_t why = {decision->job->job.id, decision->reason, decision->message, clock_ms};
+    const explain_job_t why = {decision->job->job.id, decision->reason, decision->message,
+                               clock_ms};
     if (decision->placed    ? ledger_fixture_apply (&fixture, &place_job_record, &decision->places)
         : decision->shrinks ? ledger_fixture_apply (&fixture, &shrink_job_record, &decision->shrink)
                             : ledger_fixture_apply (&fixture, &explain_job_record, &why))
@@ -300,8 +301,9 @@ static void test_fast_goes_by_round_trips_and_then_by_price (void **state)
     set_master_trip ('b', 80);
     set_master_trip ('c', 40);
     assert_string_equal (run (gang_of (2)), "cc");
-    assert_string_equal (why_not (gang_of (2), "a"),
-                         "Inside: longer round trip between its workers: 9.0 ms, against 1.9 ms at c");
+    assert_string_equal (
+        why_not (gang_of (2), "a"),
+        "Inside: longer round trip between its workers: 9.0 ms, against 1.9 ms at c");
     assert_string_equal (why_not (gang_of (2), "b"),
                          "Master: farther from a master: 80.0 ms, against 40.0 ms at c");
     assert_string_equal (run (gang_of (1)), "a"); /* one rank has no round */
@@ -456,8 +458,9 @@ static void test_a_large_gang_takes_the_fewest_and_best_sites (void **state)
     set_master_trip ('b', 30);
     set_trip ("cd", 5); /* b is nearer to the master, but c and d are neighbours */
     assert_string_equal (run (gang_of (6)), "cccddd");
-    assert_string_equal (why_not (gang_of (6), "b"),
-                         "Distance: farther from the job's other sites: 80.0 ms, against 5.0 ms at d");
+    assert_string_equal (
+        why_not (gang_of (6), "b"),
+        "Distance: farther from the job's other sites: 80.0 ms, against 5.0 ms at d");
     job_spec_t growing = gang_of (2);
     growing.gang.max = 20;
     assert_int_equal (strlen (run (growing)), 11);
