@@ -90,6 +90,7 @@ static uint64_t submit_job (const workload_t *workload, context_t *ctx, unsigned
     command.spec.gang.min = job->ranks;
     command.spec.priority = job->priority;
     command.spec.launch = (int)job->launch;
+    command.spec.across_sites = number % 4 < 2;
     command.spec.restart.attempts = 1000;
     command.spec.restart.delay_ms = 100;
     command.spec.stop.grace_ms = 300;

@@ -52,6 +52,7 @@ class Cluster(PosixPath):
                         f"{QUICK_START}; import {path.stem}; {path.stem}.{function.__name__} (*{arguments!r})"],
             "gang": {"min": ranks},
             "resources": {"cpu": 0.25},
+            "placement": "spread",
             "aggregation": {"shards": 1},
             "restart": {"attempts": 0},
             "env": {"PYTHONPATH": f"{BUILD / 'python'}:{path.parent}", "PYTHONUNBUFFERED": "1",

@@ -9,6 +9,7 @@ name: $1
 command: $3
 env: {NEXUS_SHARED_MEMORY: "$2", NEXUS_TIMEOUT: "60"}
 gang: {min: 4}
+placement: spread
 resources: {cpu: 0.05}
 restart: {attempts: 0}
 YAML

@@ -8,6 +8,7 @@ cat >"$work/job.yaml" <<YAML
 name: steady
 command: [sh, -c, "echo >>$work/started; exec sleep 100"]
 gang: {min: 2}
+placement: spread
 resources: {cpu: 0.1}
 YAML
 "$nexus" job submit "$work/job.yaml" >/dev/null

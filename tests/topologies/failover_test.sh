@@ -8,6 +8,7 @@ cat >"$work/steady.yaml" <<YAML
 name: steady
 command: [sh, -c, "trap 'exit 0' TERM; while :; do sleep 0.1; done"]
 gang: {min: 3}
+placement: spread
 resources: {cpu: 0.5}
 YAML
 "$nexus" job submit "$work/steady.yaml" >/dev/null

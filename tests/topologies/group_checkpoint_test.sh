@@ -35,6 +35,7 @@ name: group
 command: [/usr/bin/python3, rank.py]
 files: [rank.py]
 gang: {min: 2}
+placement: spread
 resources: {cpu: 0.1}
 checkpoint: {copy: [notes.txt]}
 stop: {grace: 1s}

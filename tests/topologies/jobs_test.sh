@@ -8,6 +8,7 @@ cat >"$work/hello.yaml" <<'YAML'
 name: hello
 command: [sh, -c, "echo rank $NEXUS_RANK of $NEXUS_WORLD_SIZE says hello"]
 gang: {min: 3}
+placement: spread
 YAML
 "$nexus" job submit "$work/hello.yaml" --wait >/dev/null
 [ "$(phase hello-1)" = succeeded ] || fail "hello-1 has not succeeded"
@@ -46,6 +47,7 @@ name: long
 command: [sh, -c, "sleep 987 & echo started; wait"]
 stop: {grace: 2s}
 gang: {min: 2}
+placement: spread
 YAML
 "$nexus" job submit "$work/long.yaml" >/dev/null
 until_true 20 "long-5 runs" expect 0 "^rank 1 \| started$" "$nexus" job logs long-5

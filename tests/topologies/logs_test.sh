@@ -8,6 +8,7 @@ cat >"$work/many.yaml" <<'YAML'
 name: many
 command: [sh, -c, "for i in $(seq 100); do echo line $i of rank $NEXUS_RANK; done; sleep 1; printf end"]
 gang: {min: 64}
+placement: spread
 resources: {cpu: 0.01}
 YAML
 "$nexus" job submit "$work/many.yaml" >/dev/null
@@ -29,6 +30,7 @@ cat >"$work/again.yaml" <<'YAML'
 name: again
 command: [sh, -c, "echo run $NEXUS_ATTEMPT; sleep 0.5; test $NEXUS_ATTEMPT = 1 || test $NEXUS_RANK = 0"]
 gang: {min: 2}
+placement: spread
 restart: {attempts: 2, delay: 100ms}
 YAML
 "$nexus" job submit "$work/again.yaml" >/dev/null
@@ -43,6 +45,7 @@ cat >"$work/broken.yaml" <<'YAML'
 name: broken
 command: [sh, -c, "seq 40; test $NEXUS_RANK = 1 || exec sleep 60; echo \"KeyError: 'x'\" >&2; exit 3"]
 gang: {min: 3}
+placement: spread
 restart: {attempts: 0}
 YAML
 broken=0
@@ -57,6 +60,7 @@ cat >"$work/gone.yaml" <<'YAML'
 name: gone
 command: [sh, -c, "i=0; while :; do echo step $i; i=$((i + 1)); sleep 0.1; done"]
 gang: {min: 3}
+placement: spread
 restart: {replace_lost: false}
 YAML
 "$nexus" job submit "$work/gone.yaml" >/dev/null

@@ -16,7 +16,7 @@ for worker in w1 w2; do drop_new "$worker" output tcp dport != 7400; done
 
 start_training 2
 # Two jobs without aggregators: the ranks of one use a communicator, those of the other need nobody.
-submit() { printf '%s\n' "name: $1" "command: $2" "gang: {min: $3}" "resources: {cpu: 0.25}" | admin job submit -; }
+submit() { printf '%s\n' "name: $1" "command: $2" "gang: {min: $3}" "resources: {cpu: 0.25}" | admin job submit - --placement spread; }
 talking=$(submit talking "[$build/tests/comm_program, early]" 4)
 silent=$(submit alone "[sleep, '1000']" 2)
 cause='NoPath: w[12] cannot reach w[12] at 198\.51\.100\.1[12]:7500: .*timed out.*Allow connections from w[12]'

@@ -11,6 +11,7 @@ command: [sh, -c, "$program 10 crash && $program 20"]
 env: {NEXUS_TIMEOUT: "60"}
 launch: torchrun
 gang: {min: 4}
+placement: spread
 resources: {cpu: 0.05}
 restart: {attempts: 1}
 YAML

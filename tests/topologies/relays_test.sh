@@ -9,6 +9,7 @@ cat >"$work/job.yaml" <<YAML
 name: adder
 command: [$build/tests/adder, "300000", $work/end]
 gang: {min: 8}
+placement: spread
 resources: {cpu: 0.05}
 restart: {attempts: 0}
 aggregation: {shards: 2, chunk_size: 64KiB, codec: none, learning_rate: 1, momentum: 0}

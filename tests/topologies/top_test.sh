@@ -6,6 +6,7 @@ cat >"$work/job.yaml" <<END
 name: slow
 command: [sh, -c, 'exec "$build/tests/trainer" 200000 "$work/end" \$((10 + 190 * (NEXUS_RANK == 2)))']
 gang: {min: 3}
+placement: spread
 aggregation: {shards: 2}
 END
 job=$("$nexus" job submit "$work/job.yaml")
