@@ -182,7 +182,7 @@ static const char *find_target (call_t *call)
     const char *open = strchr (call->operation->http, '{');
     if (open)
         return input_text (call, open + 1, strcspn (open + 1, ".}"));
-    static const char *const names[] = {"name", "key", "to"};
+    static const char *const names[] = {"name", "key", "to", "site"};
     const char *text = "";
     for (size_t i = 0; i < sizeof (names) / sizeof (names[0]) && !*text; i++)
         text = input_text (call, names[i], strlen (names[i]));
