@@ -19,11 +19,12 @@ from collections.abc import Callable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, TypeVar
 
-from nexus import _access, _notebook
+from nexus import _access, _drills, _notebook
 from nexus._connection import Asynchronous, Blocking, Connection, run
 from nexus._operations import AsyncOperations, Operations
 from nexus._records import Response
 from nexus.api import JobPlan
+from nexus.api import Drill
 from nexus.jobs import AsyncSubmittedJob, Job, SubmittedJob, plan, submit
 
 T = TypeVar("T")
@@ -107,6 +108,13 @@ class AsyncClient(AsyncOperations):
         """Returns a job that was submitted before, without asking for it."""
         return AsyncSubmittedJob(self._connection, job_id)
 
+    async def wait_for_drill(self, drill: Drill) -> Drill:
+        """Returns the report of a drill when it has ended: its ``phase`` is ``recovered`` or ``failed``.
+
+        It also waits while no master can answer, until two minutes after the drill's ``timeout``.
+        """
+        return await _drills.wait(self._connection, drill)
+
 
 class Client(Operations):
     """A cluster. The arguments and errors are those of :class:`AsyncClient`."""
@@ -164,6 +172,13 @@ class Client(Operations):
     def job(self, job_id: str) -> SubmittedJob:
         """Returns a job that was submitted before, without asking for it."""
         return SubmittedJob(AsyncSubmittedJob(self._connection, job_id))
+
+    def wait_for_drill(self, drill: Drill) -> Drill:
+        """Returns the report of a drill when it has ended: its ``phase`` is ``recovered`` or ``failed``.
+
+        It also waits while no master can answer, until two minutes after the drill's ``timeout``.
+        """
+        return run(_drills.wait(self._connection, drill))
 
     def _repr_html_(self) -> str:
         return _notebook.cluster(self)
