@@ -1,0 +1,77 @@
+#!/usr/bin/env bash
+# Drills on three sites, each with a master and a worker, while a training runs on all of them.
+# shellcheck disable=SC1091,SC2154
+. "$(dirname "$0")/lib.sh"
+
+start_cluster --masters 3 --workers 3 --sites 3 >/dev/null
+
+# The ranks fill their workers, so none can move.
+submit() {
+    printf '%s\n' "name: $1" "command: [$build/tests/stepper, '10000', '500', '500', $work/hurry]" "gang: {min: 3}" \
+        "resources: {cpu: 2}" "placement: spread" "aggregation: {shards: 2, codec: none, exact: true}" >"$work/job.yaml"
+    "$nexus" job submit "$work/job.yaml" --json | field id
+}
+has_output() { grep -q "^$2" <<<"$("$nexus" job logs "$1" --rank "$3")"; }
+hash_of() { "$nexus" job logs "$1" --rank 0 | grep '^hash'; }
+report() { "$nexus" drill show "$1" --json || true; }
+# Prints how many cuts a node has begun, or ended.
+cuts() { grep -c "$2" "$dir/$1/node.log" || true; }
+has_begun() { [ "$(cuts "$1" "a drill cuts")" = "$2" ]; }
+at_least() { [ "$2" -ge "$3" ] || fail "$1 is $2, expected at least $3: $("$nexus" drill show)"; }
+
+job=$(submit drilled)
+for rank in 0 1 2; do until_true 60 "rank $rank" has_output "$job" version $rank; done
+
+# Refusals change nothing.
+expect 66 "paris.*site-1" "$nexus" drill cut paris
+expect 64 "--for" "$nexus" drill cut site-1 --for 2h
+expect 66 "no drill has run" "$nexus" drill show
+expect 66 "there is no drill x" "$nexus" drill show x
+operator=$("$nexus" token create op --role operator --json | field token)
+expect 77 "admin" "$nexus" drill cut site-1 --token "$operator"
+expect 0 "No drill has run" "$nexus" drill list
+
+# The leader is cut off. The others elect one, and the training waits for the site.
+first=$(leader)
+expect 0 "Result +recovered" "$nexus" drill cut "site-${first#m}" --for 7s
+at_least "the time without a leader" "$(report 1 | field leaderless_ms)" 1
+at_least "the pause" "$(report 1 | field pause_ms)" 4000
+expect 0 "$job +running +[0-9]+s +3 +0" "$nexus" drill show 1
+expect 0 "worker w${first#m} .*(lost|unreachable)" "$nexus" events
+expect 0 "drill_cut.*drill_mended.*drill_recovered" tr -d '\n' < <("$nexus" events --topic site)
+expect 0 "admin .* startDrill +site-${first#m} +done" "$nexus" audit list
+
+# The command and the leader die during a cut of another site. The leader comes back without a cut.
+second=$(leader)
+other=$((${second#m} % 3 + 1))
+"$nexus" drill cut "site-$other" --for 5s >/dev/null 2>&1 &
+until_true 30 "the second cut" has_begun "$second" 2
+kill -9 $! "$(pid_of "$second")"
+expect 0 "master $second has measured nothing" "$nexus" drill show 2 --wait --patience 60
+[ "$(report 2 | field phase)" = recovered ] || fail "$(report 2)"
+has_begun "$second" 2 || fail "the restarted master has begun the cut again"
+[ "$(cuts "w$other" "the cut of the drill has ended")" = 2 ] || fail "w$other is still cut off"
+
+touch "$work/hurry"
+expect 0 succeeded "$nexus" job watch "$job" --timeout 120
+[ "$(report 2 | field restarts)" = 0 ] || fail "$(report 2)"
+calm=$(submit calm)
+expect 0 succeeded "$nexus" job watch "$calm" --timeout 120
+[ "$(hash_of "$job")" = "$(hash_of "$calm")" ] || fail "the drills have changed the result"
+
+# Without one master, a cut of another one's site leaves no majority. A worker does not come back.
+third=$(leader)
+frozen=m$((${third#m} % 3 + 1))
+NEXUS_API_ENDPOINT=$("$nexus" master list --wide | awk -v name="$third" '$1 == name { print $NF }')
+export NEXUS_API_ENDPOINT
+thaw() { kill -CONT "$(pid_of "$frozen")" "$(pid_of w1)"; return "$1"; }
+trap 'thaw $? && :; finish' EXIT
+kill -STOP "$(pid_of "$frozen")"
+is_silent() { grep -E '"reachable": ?false' <<<"$("$nexus" status --json)"; }
+until_true 30 "a silent master" is_silent
+expect 75 "no side would have a majority.*--force" "$nexus" drill cut "site-${third#m}"
+expect 0 "still cutting" "$nexus" drill cut "site-${third#m}" --for 2s --timeout 1s --force --detach
+kill -STOP "$(pid_of w1)"
+expect 1 "worker w1 does not answer" "$nexus" drill show 3 --wait
+at_least "the time without a leader" "$(report 3 | field leaderless_ms)" 1000
+expect 0 "3 .*failed.*2 .*recovered.*1 .*recovered" tr -d '\n' < <("$nexus" drill list)
