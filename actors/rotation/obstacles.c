@@ -88,6 +88,14 @@ const char *obstacles_explain (obstacles_t *self, const worker_t *worker)
     return text ? text : "it runs a job with a worker of an older release";
 }
 
+const worker_t *obstacles_find_older (const obstacles_t *self)
+{
+    for (size_t i = 0; i < self->count; i++)
+        if (self->workers[i].session && is_older (&self->workers[i]))
+            return &self->workers[i];
+    return NULL;
+}
+
 bool obstacles_is_good_time (obstacles_t *self, const worker_t *worker)
 {
     return !is_older_or_silent (worker) && !find_obstacle (self, worker, is_older_or_silent);

@@ -30,5 +30,7 @@ void obstacles_free (obstacles_t *self);
 
 /*  Returns why the worker must keep its key even if an operator asks, or "". self owns the text. */
 const char *obstacles_explain (obstacles_t *self, const worker_t *worker);
+/*  Returns a worker that has reported an older release, or NULL. */
+const worker_t *obstacles_find_older (const obstacles_t *self);
 /*  Returns true if the worker, and all workers of its jobs, are up and know rotations. */
 bool obstacles_is_good_time (obstacles_t *self, const worker_t *worker);

@@ -33,7 +33,7 @@ typedef struct {
     bool due;    /* it is time to look at the ledger */
     bool ticked; /* ... and at the age of keys */
     step_t steps[STEPS_MAX];
-    log_repeat_t refusals;
+    log_repeat_t refusals, postponed;
 } rotator_t;
 
 /*  ---- steps ----------------------------------------------------------------------------- */
@@ -124,7 +124,7 @@ static void take_reply (rotator_t *self, context_t *ctx, const message_t *reply)
 
 /*  ---- the ledger ------------------------------------------------------------------------ */
 
-static void ask_for_oldest (const rotator_t *self, context_t *ctx, obstacles_t *obstacles)
+static void ask_for_oldest (rotator_t *self, context_t *ctx, obstacles_t *obstacles)
 {
     const worker_t *oldest = NULL;
     int64_t time_ms = context_wall_ms (ctx);
@@ -136,7 +136,14 @@ static void ask_for_oldest (const rotator_t *self, context_t *ctx, obstacles_t *
             obstacles_is_good_time (obstacles, worker))
             oldest = worker;
     }
-    if (oldest)
+    /*  A worker with a new key could no longer share a job with an older one. */
+    const worker_t *older = oldest ? obstacles_find_older (obstacles) : NULL;
+    if (older && log_repeat_due (&self->postponed, context_now (ctx)))
+        log_warning (context_log (ctx),
+                     "old keys of workers are not replaced while a worker has an older release: "
+                     "upgrade or remove it",
+                     LOG_TEXT ("worker", older->name));
+    if (oldest && !older)
         command_propose (ctx, &ask_rotation_record,
                          &(ask_rotation_t){.worker = oldest->key,
                                            .expired = *rotation_credential (oldest),

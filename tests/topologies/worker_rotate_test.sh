@@ -102,6 +102,21 @@ status=0
 wait "${pids[w2]}" || status=$?
 [ $status = 79 ] || fail "the removed worker has ended with $status"
 
+# A worker that has joined with a URL starts again with its new key.
+url=$("$nexus" status --json | field api)
+start_w3() {
+    env -u NEXUS_DIR "$nexus" worker --master "$url" --name w3 --dir "$dir/w3" "$@" >>w3.log 2>&1 &
+    pids[w3]=$!
+}
+start_w3 --token "$("$nexus" worker token 2>/dev/null)"
+until_true 60 "w3 is up" is_up w3
+"$nexus" worker rotate w3 >/dev/null
+session=$(shown w3 session)
+stop w3
+start_w3
+has_restarted() { is_up w3 && ! has w3 session "$session"; }
+until_true 60 "w3 is up again" has_restarted
+
 # An old key is replaced without a request.
 before=$(shown w1 rotations)
 stop m1

@@ -28,6 +28,7 @@ static worker_t describe (unsigned n, worker_state_t state, uint64_t features)
                       .state = (int)state,
                       .resources = {.cpu = 4},
                       .features = features,
+                      .session = 1,
                       .joined_ms = context_wall_ms (harness_context (harness)) - (10 - n) * DAY_MS};
 }
 
@@ -204,6 +205,19 @@ static void an_old_key_waits_while_a_worker_of_its_job_is_silent (void **state)
     assert_true (is_pending (1));
 }
 
+static void old_keys_stay_until_the_last_worker_is_upgraded (void **state)
+{
+    (void)state;
+    args.lifetime_ms = DAY_MS;
+    assert_int_equal (COMMAND (&ledger, set_cluster_version, CLUSTER_VERSION), 0);
+    hear (3, WORKER_LOST, OLD_RELEASE);
+    tick ();
+    assert_false (is_pending (1));
+    hear (3, WORKER_ACTIVE, WORKER_FEATURE_ROTATION);
+    tick ();
+    assert_true (is_pending (1));
+}
+
 static void a_request_waits_for_older_releases_and_says_so (void **state)
 {
     (void)state;
@@ -248,6 +262,7 @@ int main (void)
         TEST (a_request_for_all_keeps_to_its_sites),
         TEST (old_keys_are_replaced_one_at_a_time_once_all_masters_can),
         TEST (an_old_key_waits_while_a_worker_of_its_job_is_silent),
+        TEST (old_keys_stay_until_the_last_worker_is_upgraded),
         TEST (a_request_waits_for_older_releases_and_says_so),
         cmocka_unit_test (keys_are_due_in_the_last_tenth_of_their_lifetime)};
     return cmocka_run_group_tests (tests, NULL, NULL);
