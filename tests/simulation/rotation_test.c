@@ -62,7 +62,7 @@ static struct {
     simulation_t *simulation;
     machine_t machines[WORKERS];
     services_t services[ALL_MASTERS_MAX];
-    cluster_root_t root;
+    roots_t *roots;
     uint64_t index; /* of the newest ledger */
     bool expires;   /* keys have a lifetime, and no operator asks */
 } world;
@@ -360,7 +360,7 @@ static child_t make_services (simulation_t *simulation, simulated_master_t *mast
         (registry_args_t){.tables = master->tables,
                           .keyring = self->keyring,
                           .domain = DOMAIN,
-                          .root = &world.root,
+                          .roots = world.roots,
                           .self = {.key = simulation->keys[master->number], .name = master->name},
                           .masters = simulation->records,
                           .master_count = simulation->options.masters,
@@ -380,6 +380,7 @@ static void begin (simulation_t *simulation)
 {
     memset (&world, 0, sizeof (world));
     world.simulation = simulation;
+    world.roots = roots_new (&(cluster_root_t){.public_key = {{1}}});
     world.expires = simulation->options.seed % 5 == 0;
     GUARD (registry), GUARD (rotator), GUARD (agent), GUARD (keys);
     for (unsigned i = 0; i < WORKERS; i++) {
@@ -434,6 +435,7 @@ static void report (simulation_t *simulation, simulation_report_t *out)
 
 static void end (simulation_t *simulation)
 {
+    roots_destroy (&world.roots);
     for (unsigned i = 0; i < simulation->master_count; i++)
         if (world.services[i].keyring)
             keyring_release (&world.services[i].keyring);
