@@ -12,6 +12,7 @@ import { useResource } from "./live.js";
 import { Masters } from "./masters.js";
 import { Overview } from "./overview.js";
 import { getToken, onSession, signIn, signOut, takeToken, tokenLink } from "./session.js";
+import { Sites } from "./sites.js";
 import { Fault, html } from "./ui.js";
 import { Workers } from "./workers.js";
 
@@ -26,6 +27,7 @@ const VIEWS = [
   },
   { name: "workers", title: "Workers", show: () => html`<${Workers} />` },
   { name: "masters", title: "Masters", show: () => html`<${Masters} />` },
+  { name: "sites", title: "Sites", show: ([site]) => html`<${Sites} chosen=${site} />` },
   { name: "events", title: "Events", show: (_, choice) => html`<${Events} topic=${choice} />` },
   { name: "audit", title: "Audit", needs: "readAudit", show: (_, choice) => html`<${Audit} result=${choice} />` },
   { name: "api", title: "API", show: ([operation]) => html`<${Explorer} chosen=${operation} />` },
@@ -108,6 +110,7 @@ function SignIn({ reason }) {
       <label>Or paste an API token <input name="token" type="password" autocomplete="off" required autofocus /></label>
       <${Fault} error=${reason && { message: reason }} />
       <button class="first">Sign in</button>
+      ${location.protocol === "https:" && html`<button type="button" onClick=${() => signIn("certificate")}>Use my client certificate</button>`}
     </form>`;
 }
 

@@ -11,8 +11,10 @@ const TOPICS = [
   ["rank", "Ranks"],
   ["worker", "Workers"],
   ["master", "Masters"],
+  ["site", "Sites"],
+  ["anomaly", "Anomalies"],
 ];
-const LINKS = { worker: "#/workers", master: "#/masters" };
+const LINKS = { worker: "#/workers", master: "#/masters", site: "#/sites", anomaly: "#/events?anomaly" };
 
 const columns = [
   {
@@ -39,7 +41,7 @@ export function Events({ topic = "all" }) {
   const [{ events, error }, setState] = useState({});
   useEffect(() => {
     setState({});
-    const query = topic === "all" ? "" : `&topic=${topic}`;
+    const query = topic === "all" ? "&all_topics=true" : `&topic=${topic}`;
     get(`/api/v1/events?tail=${SHOWN_MAX}${query}`).then(
       (list) =>
         setState(({ events: newer = [] }) => ({

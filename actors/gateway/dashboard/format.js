@@ -10,6 +10,10 @@ export function number(value) {
   return size >= 1000 ? count(Math.round(value)) : String(+value.toPrecision(4));
 }
 
+// Prices have no currency. Small ones keep three digits.
+export const price = (value) =>
+  value.toLocaleString("en-US", value < 1 ? { maximumSignificantDigits: 3 } : { minimumFractionDigits: 2, maximumFractionDigits: 2 });
+
 export function bytes(value) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
   let unit = 0;

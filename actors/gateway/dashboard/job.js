@@ -2,7 +2,7 @@
 import { post } from "./api.js";
 import { mayStop, useCaller } from "./caller.js";
 import { Chart } from "./chart.js";
-import { bytes, clock, date, duration, plural, words } from "./format.js";
+import { bytes, clock, date, duration, plural, price, words } from "./format.js";
 import { useResource } from "./live.js";
 import { Log } from "./log.js";
 import { hasRun, ranksOf, Shares } from "./membership.js";
@@ -79,6 +79,9 @@ function describeSize({ job, tasks, membership }) {
   return ended(job.phase) ? ranksOf(gang) : `${membership.running} (min ${gang.min}, max ${gang.max})`;
 }
 
+const describeCost = (cost, over) =>
+  html`${price(cost.total)}${!over && html` <small>ranks ${price(cost.per_hour)} an hour</small>`}`;
+
 function Events({ job }) {
   const { data } = useResource(`/api/v1/events?name=${encodeURIComponent(job)}&tail=200`, {
     matches: (e) => e.name === job,
@@ -135,6 +138,8 @@ export function Job({ id, part }) {
           `${data.shards.filter((shard) => shard.phase === "ready").length} of ${data.shards.length} ready`,
         ],
       data.bytes_pushed > 0 && ["Gradients", `${bytes(data.bytes_pushed)} out, ${bytes(data.bytes_pulled)} in`],
+      data.cost.bytes > 0 && ["Between sites", bytes(data.cost.bytes)],
+      data.cost.priced && [over ? "Cost" : "Cost so far", describeCost(data.cost, over)],
       job.restarts > 0 && ["Restarts", job.restarts],
     ]} />
     <div class="charts">

@@ -12,7 +12,8 @@ import { Duration, Empty, Fault, html, Section, State } from "./ui.js";
 
 const CARDS_MAX = 6;
 const SHOWN_MAX = 6; // of what needs attention
-const RECENT_MS = 3600000; // a job that failed before that is no news
+const RECENT_MS = 3600000; // an older failure or anomaly is no news
+const onAnomaly = { matches: (event) => event.topic === "anomaly", every: 60000 };
 const onJob = { matches: (event) => event.topic === "job" };
 
 const Tile = ({ title, value, note, link, tone = "" }) => html`
@@ -42,7 +43,7 @@ function Tiles({ status, workers }) {
 }
 
 // What does not work as it should, or waits, as [state, name, why, link].
-function troubles(status, workers, jobs) {
+function troubles(status, workers, anomalies, jobs) {
   const list = [];
   if (!status.leader) list.push(["lost", "cluster", status.message, "#/masters"]);
   for (const master of status.masters)
@@ -61,6 +62,7 @@ function troubles(status, workers, jobs) {
         suspended || worker.reason || "It sends no heartbeats.",
         "#/workers",
       ]);
+  for (const { rule, subject, message } of anomalies) list.push([rule, subject, message, "#/events?anomaly"]);
   for (const job of jobs) if (job.phase !== "running") list.push([job.phase, job.id, job.message, jobLink(job)]);
   return list;
 }
@@ -118,7 +120,7 @@ function Card({ job }) {
 function useRecent() {
   const [events, setEvents] = useState();
   useEffect(() => {
-    get("/api/v1/events?tail=12").then(
+    get("/api/v1/events?all_topics=true&tail=12").then(
       (list) => setEvents((old) => merge(list.events, old ?? [])),
       () => {},
     );
@@ -137,11 +139,12 @@ export function Overview() {
   );
   const { data: queued } = useResource(`/api/v1/jobs?limit=${SHOWN_MAX}&phase=queued`, onJob); // those that wait longest
   const { data: failed } = useResource("/api/v1/jobs?limit=3&reverse=true&phase=failed,timed_out", onJob);
+  const { data: found } = useResource(`/api/v1/anomalies?limit=3&since=${RECENT_MS}`, onAnomaly);
   const events = useRecent();
   if (!status || !list || !active || !queued)
     return error ? html`<${Fault} error=${error} />` : html`<${Empty}>Loading…<//>`;
   const news = failed?.jobs.filter((job) => job.ended_ms > now() - RECENT_MS) ?? [];
-  const attention = troubles(status, list.workers, [...news, ...active.jobs, ...queued.jobs]);
+  const attention = troubles(status, list.workers, found?.anomalies ?? [], [...news, ...active.jobs, ...queued.jobs]);
   return html`
     <div class="title"><h1>Overview</h1></div>
     <${Fault} error=${error} />

@@ -3,13 +3,13 @@ import { bytes, duration, milliseconds } from "./format.js";
 import { useResource } from "./live.js";
 import { Cut, Empty, html, State, Table } from "./ui.js";
 
-const TONES = { none: "bad", direct: "good", via_master: "warn" };
+export const PATH_TONES = { none: "bad", direct: "good", via_master: "warn" };
 const isUp = (path) => path.kind !== "none";
 
 const COLUMNS = [
   { title: "From", class: "slim", show: (path) => path.worker },
   { title: "To", class: "slim", show: (path) => path.other },
-  { title: "Kind", class: "slim", show: (path) => html`<${State} is=${path.kind} tone=${TONES[path.kind]} />` },
+  { title: "Kind", class: "slim", show: (path) => html`<${State} is=${path.kind} tone=${PATH_TONES[path.kind]} />` },
   { title: "Via", class: "slim wide", show: (path) => (isUp(path) ? path.via : `missing for ${duration(path.down_ms)}`) },
   {
     title: "Round trip",

@@ -24,6 +24,12 @@ const TONES = {
     "suspended",
     "candidate",
     "pre-candidate",
+    "rotation_waits",
+    "unexplained_traffic",
+    "guessing",
+    "new_place",
+    "worse_path",
+    "flapping",
   ],
   bad: ["failed", "timed_out", "lost", "refused", "removed", "unknown", "denied", "gpu_failed", "disk_low"],
 };

@@ -58,7 +58,7 @@ const columns = (caller) => [
     title: "Why",
     class: "grows wide",
     show: ({ worker, suspended }) =>
-      html`<${Cut}>${suspended || worker.reason || worker.gpus.find((gpu) => gpu.fault)?.fault || ""}<//>`,
+      html`<${Cut}>${suspended || worker.reason || worker.gpus.find((gpu) => gpu.fault)?.fault || worker.rotation_waits}<//>`,
   },
   { title: "", class: "slim right", show: (status) => mayManage(caller, status.worker) && html`<${Drain} status=${status} />` },
 ];
