@@ -16,8 +16,19 @@ static double divide (uint64_t bytes, uint64_t us)
     return us ? (double)bytes * 1e6 / (double)us : 0;
 }
 
-/*  While data waits for the network, the path shows its rate, and the peers at one site share it. Any
-    other transfer only shows that the path is not slower. */
+/*  The peers at one site share the path. Those whose data has not waited have used it too, so the rate
+    is at least the mean of the whole report. */
+static double find_limited_rate (const traffic_row_t *row)
+{
+    const byte_counts_t *counts = &row->counts;
+    double peers = (double)row->limited_peers;
+    double seconds = fmax (TRAFFIC_PERIOD_MS / 1e3, (double)counts->burst_us / 1e6 / peers);
+    return fmax (divide (counts->limited_bytes, counts->limited_us) * peers,
+                 traffic_charged (counts) / seconds);
+}
+
+/*  While data waits for the network, the path shows its rate. Any other transfer only shows that the
+    path is not slower. */
 static void note_rate (const char *from, const traffic_row_t *row, const survey_nodes_t *nodes,
                        routes_t *routes)
 {
@@ -34,7 +45,7 @@ static void note_rate (const char *from, const traffic_row_t *row, const survey_
         (double)(route->bytes_per_s || !stored ? route->bytes_per_s : stored->bytes_per_s);
     double rate = fmax (known, divide (counts->burst_bytes, counts->burst_us));
     if (limited) {
-        rate = divide (counts->limited_bytes, counts->limited_us) * (double)row->limited_peers;
+        rate = find_limited_rate (row);
         rate = known > 0 ? (3 * known + rate) / 4 : rate;
     }
     route->bytes_per_s = (uint64_t)fmin (rate, BYTES_MAX);
