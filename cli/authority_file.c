@@ -46,7 +46,7 @@ static bool has_issuer (const char *pem, const char *name, size_t size)
 
 /*  A master that is behind may not know the newest authority. So the file loses an authority only
     if the master names its last one, which has signed until now, as no longer trusted. */
-static authorities_state_t compare (const char *pem, const char *header)
+authorities_state_t authority_text_compare (const char *pem, const char *header)
 {
     char retired[sizeof (tls_authority_name_t) + 1] = "";
     for (block_t block = {.end = pem}; next_block (&block);)
@@ -68,7 +68,7 @@ authorities_state_t authority_file_compare (const char *path, const char *header
     buffer_t file = {0};
     authorities_state_t state = tls_files_read (path, &file, NULL)
                                     ? AUTHORITIES_CURRENT
-                                    : compare ((const char *)file.data, header);
+                                    : authority_text_compare ((const char *)file.data, header);
     buffer_free (&file);
     return state;
 }

@@ -18,6 +18,8 @@ typedef enum {
 
 /*  Compares the file with the value of the header X-Nexus-Authorities. */
 authorities_state_t authority_file_compare (const char *path, const char *header);
+/*  Does the same with the text of such a file. */
+authorities_state_t authority_text_compare (const char *pem, const char *header);
 
 /*  Replaces the cluster's certificates in the file by those in the text, or creates the file. The
     owner and the mode stay. A reader sees the old or the new file, also if several processes do
