@@ -126,7 +126,7 @@ static uint64_t settle_round_trip (uint64_t stored, uint64_t found)
 
 static uint64_t settle_rate (uint64_t stored, uint64_t found)
 {
-    return found && distance (stored, found) > stored / 5 ? found : stored;
+    return found && distance (stored, found) > stored / 10 ? found : stored;
 }
 
 static void merge_use (const route_t *route, site_path_t *path)

@@ -46,7 +46,7 @@ static void note_rate (const char *from, const traffic_row_t *row, const survey_
     double rate = fmax (known, divide (counts->burst_bytes, counts->burst_us));
     if (limited) {
         rate = find_limited_rate (row);
-        rate = known > 0 ? (3 * known + rate) / 4 : rate;
+        rate = known > 0 ? (known + rate) / 2 : rate;
     }
     route->bytes_per_s = (uint64_t)fmin (rate, BYTES_MAX);
 }

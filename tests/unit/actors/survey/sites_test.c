@@ -356,11 +356,11 @@ static void test_tunnels_and_rates_of_a_job (void **state)
     assert_int_equal (path.bytes_per_s, 1000000);
     assert_int_equal (read_path ("b", "a").bytes_per_s, 0);
 
-    /*  5 MB a second in all, of which little has waited. A quarter of the change counts. */
+    /*  5 MB a second in all, of which little has waited. Half of the change counts. */
     report_traffic (
         "b", "", (byte_counts_t){.rounds = 25000000, .limited_bytes = 1000, .limited_us = 1000000});
     run (1000);
-    assert_int_equal (read_path ("a", "b").bytes_per_s, 2000000);
+    assert_int_equal (read_path ("a", "b").bytes_per_s, 3000000);
 }
 
 static void test_bytes_are_charged_once (void **state)
