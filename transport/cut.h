@@ -1,9 +1,9 @@
 /*  cut - drops the traffic with some nodes for a time, as a cut cable does
 
     Each actor that owns connections has a cut_t, and gets a cut_order when a drill begins. It mutes
-    its sockets to those nodes: a socket filter makes the kernel drop all packets that arrive there,
-    also acknowledgements. So TCP retransmits, backs off and gives up as in a real partition, and a
-    connection that outlasts the cut loses no byte. Where the kernel refuses the filter, the
+    its sockets to those nodes: the kernel drops all packets that arrive there, also
+    acknowledgements. So TCP retransmits, backs off and gives up as in a real partition, and a
+    connection that outlasts the cut loses no byte. Where the kernel cannot do that, the
     connection is ended instead.
 
     The end is a time on this machine's monotonic clock, so it needs no message. Nothing is stored: a

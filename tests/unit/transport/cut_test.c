@@ -1,7 +1,7 @@
 /*  cut_test - muted sockets, on real connections */
 #include "transport/cut.h"
 
-#include <netinet/in.h>
+#include <netdb.h>
 #include <poll.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -21,18 +21,29 @@ static cut_t begin (void)
     return cut;
 }
 
+/*  Links listen on IPv6 sockets that also take IPv4. Returns false if the machine lacks the address. */
+static bool connect_at (const char *host, int fds[2])
+{
+    struct addrinfo *found = NULL;
+    const struct addrinfo hints = {.ai_flags = AI_NUMERICHOST, .ai_socktype = SOCK_STREAM};
+    assert_int_equal (getaddrinfo (host, "0", &hints, &found), 0);
+    int listener = socket (found->ai_family, SOCK_STREAM, 0);
+    bool exists = bind (listener, found->ai_addr, found->ai_addrlen) == 0;
+    if (exists) {
+        assert_int_equal (listen (listener, 1), 0);
+        assert_int_equal (getsockname (listener, found->ai_addr, &found->ai_addrlen), 0);
+        fds[0] = socket (found->ai_family, SOCK_STREAM, 0);
+        assert_int_equal (connect (fds[0], found->ai_addr, found->ai_addrlen), 0);
+        fds[1] = accept (listener, NULL, NULL);
+    }
+    close (listener);
+    freeaddrinfo (found);
+    return exists;
+}
+
 static void connect_pair (int fds[2])
 {
-    struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr = {htonl (INADDR_LOOPBACK)}};
-    socklen_t size = sizeof address;
-    int listener = socket (AF_INET, SOCK_STREAM, 0);
-    assert_int_equal (bind (listener, (struct sockaddr *)&address, size), 0);
-    assert_int_equal (listen (listener, 1), 0);
-    assert_int_equal (getsockname (listener, (struct sockaddr *)&address, &size), 0);
-    fds[0] = socket (AF_INET, SOCK_STREAM, 0);
-    assert_int_equal (connect (fds[0], (struct sockaddr *)&address, size), 0);
-    fds[1] = accept (listener, NULL, NULL);
-    close (listener);
+    assert_true (connect_at ("127.0.0.1", fds));
 }
 
 /*  Returns the next byte; 0 at the end of the connection; -1 if nothing comes. */
@@ -59,12 +70,9 @@ static void test_blocks_only_those_nodes_in_that_time (void **state)
     assert_false (cut_update (&cut, END_NS));
 }
 
-static void test_is_silent_and_loses_nothing (void **state)
+static void expect_silence_without_loss (const int fds[2])
 {
-    (void)state;
     cut_t cut = begin ();
-    int fds[2];
-    connect_pair (fds);
     cut_mute (&cut, -1);
     cut_mute (&cut, fds[1]);
     cut_mute (&cut, fds[1]);
@@ -75,6 +83,27 @@ static void test_is_silent_and_loses_nothing (void **state)
     assert_int_equal (receive (fds[1], PATIENCE_MS), 'a');
     close (fds[0]);
     close (fds[1]);
+}
+
+static void test_is_silent_and_loses_nothing (void **state)
+{
+    (void)state;
+    int fds[2];
+    connect_pair (fds);
+    expect_silence_without_loss (fds);
+    if (connect_at ("::ffff:127.0.0.1", fds))
+        expect_silence_without_loss (fds);
+    if (connect_at ("::1", fds))
+        expect_silence_without_loss (fds);
+}
+
+static void test_needs_no_privilege (void **state)
+{
+    enum { NOBODY = 65534 };
+    if (geteuid () != 0 || seteuid (NOBODY))
+        skip (); /* the other tests run without it, or there is no other user */
+    test_is_silent_and_loses_nothing (state);
+    assert_int_equal (seteuid (0), 0);
 }
 
 static void test_ends_a_refused_connection_afterwards (void **state)
@@ -114,6 +143,7 @@ int main (void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_blocks_only_those_nodes_in_that_time),
         cmocka_unit_test (test_is_silent_and_loses_nothing),
+        cmocka_unit_test (test_needs_no_privilege),
         cmocka_unit_test (test_ends_a_refused_connection_afterwards),
         cmocka_unit_test (test_spares_another_socket_with_the_descriptor),
     };
