@@ -26,8 +26,9 @@ static void print_anomalies (const void *value)
     const anomaly_list_t *list = value;
     for (size_t i = 0; i < list->anomalies.count; i++) {
         const anomaly_t *anomaly = &list->anomalies.items[i];
-        printable_print (stdout, "%s  %-19s  %s\n  %s\n", figure_date (anomaly->time_ms).text,
-                         anomaly->rule, anomaly->subject, anomaly->message);
+        printable_print (stdout, "%s  %-19s  %s\n", figure_date (anomaly->time_ms).text,
+                         anomaly->rule, anomaly->subject);
+        printable_print (stdout, "  %s\n", anomaly->message);
     }
     fflush (stdout);
     if (*list->note || !list->anomalies.count)
