@@ -56,3 +56,10 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $value }} jobs wait, and none runs. nexus job list says why."
+  - name: nexus-network
+    rules:
+      - alert: NexusAnomaly
+        expr: max by (rule) (increase(nexus_anomalies_total[70m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The rule {{ $labels.rule }} has raised an anomaly. nexus anomalies says what it has seen."
