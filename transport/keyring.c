@@ -20,7 +20,7 @@ typedef struct {
 
 typedef struct {
     char name[KEYRING_DOMAIN_MAX];
-    entries_t entries; /* ascending by key, without duplicates */
+    entries_t entries;       /* ascending by key, without duplicates */
     ARRAY (alias_t) aliases; /* ascending by credential, without duplicates */
 } domain_t;
 
@@ -196,11 +196,11 @@ static const keyring_entry_t *find_holder (const domain_t *domain, const record_
     const keyring_entry_t *entry = find_entry (domain, credential);
     if (entry)
         return keyring_entry_accepts (entry, credential) ? entry : NULL;
-    const alias_t *alias = domain && domain->aliases.count
-                               ? bsearch (&(alias_t){.credential = *credential},
-                                          domain->aliases.items, domain->aliases.count,
-                                          sizeof (alias_t), by_credential)
-                               : NULL;
+    const alias_t *alias =
+        domain && domain->aliases.count
+            ? bsearch (&(alias_t){.credential = *credential}, domain->aliases.items,
+                       domain->aliases.count, sizeof (alias_t), by_credential)
+            : NULL;
     return alias ? find_entry (domain, &alias->key) : NULL;
 }
 

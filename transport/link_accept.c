@@ -136,7 +136,8 @@ int accept_start (link_t *self, nexus_error_t *error)
     int rc = count_endpoints (self) ? open_server (self, error) : 0;
     for (size_t i = 0; i < count_endpoints (self) && rc == 0; i++)
         rc = bind_endpoint (
-            self, i < config->endpoint_count ? config->endpoints[i] : config->local_endpoint, error);
+            self, i < config->endpoint_count ? config->endpoints[i] : config->local_endpoint,
+            error);
     if (rc == -1)
         accept_stop (self);
     return rc;

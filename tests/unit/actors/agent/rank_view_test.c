@@ -1,0 +1,71 @@
+/*  rank_view_test - each rank gets names of workers that it can dial */
+#include "actors/agent/rank_view.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include <cmocka.h>
+
+/*  Worker 1 has started with the key 11, and has 12 now. Worker 2 goes from 21 to 22. Worker 3 has its
+    first key. The last rank waits for a worker. */
+static const rank_host_t own = {{{1}}, {{11}}, "tcp://127.0.0.1:9"};
+static group_host_t hosts[] = {
+    {.node = {{1}}, .endpoint = "tcp://a:1", .credential = {{12}}},
+    {.node = {{2}}, .endpoint = "tcp://b:1", .credential = {{21}}, .next_credential = {{22}}},
+    {.node = {{3}}, .endpoint = "tcp://c:1"}};
+static group_member_t members[] = {{.node = {{1}}}, {.node = {{2}}}, {.node = {{3}}}, {.rank = 3}};
+static group_shard_t shards[] = {{.node = {{1}}, .endpoint = "tcp://a:1"},
+                                 {.node = {{2}}, .endpoint = "tcp://b:1"}};
+static const group_view_t view = {
+    .members = {members, 4}, .shards = {shards, 2}, .hosts = {hosts, 3}};
+
+static void expect_names (bool follows_keys, const uint8_t names[3], uint8_t credential)
+{
+    group_view_t made = rank_view_make (&view, &own, follows_keys);
+    for (size_t i = 0; i < 3; i++) {
+        assert_int_equal (made.hosts.items[i].node.bytes[0], names[i]);
+        assert_int_equal (made.members.items[i].node.bytes[0], names[i]);
+        assert_int_equal (rank_view_resolve (&view, &own, &made.hosts.items[i].node).bytes[0],
+                          i + 1);
+    }
+    assert_true (record_key_is_zero (&made.members.items[3].node));
+    assert_int_equal (made.shards.items[0].node.bytes[0], names[0]);
+    assert_int_equal (made.shards.items[1].node.bytes[0], names[1]);
+    assert_string_equal (made.hosts.items[0].endpoint, own.endpoint);
+    assert_string_equal (made.shards.items[0].endpoint, own.endpoint);
+    assert_string_equal (made.shards.items[1].endpoint, "tcp://b:1");
+    assert_true (record_key_is_zero (&made.hosts.items[0].credential));
+    assert_int_equal (made.hosts.items[1].credential.bytes[0], credential);
+    rank_view_free (&made);
+    assert_int_equal (hosts[0].node.bytes[0], 1);
+}
+
+static void test_only_the_own_worker_gets_another_name (void **state)
+{
+    (void)state;
+    expect_names (true, (const uint8_t[]){11, 2, 3}, 21);
+}
+
+static void test_a_rank_of_an_earlier_release_gets_credentials (void **state)
+{
+    (void)state;
+    expect_names (false, (const uint8_t[]){11, 21, 3}, 0);
+}
+
+static void test_an_unknown_name_stays (void **state)
+{
+    (void)state;
+    assert_int_equal (rank_view_resolve (&view, &own, &(record_key_t){{7}}).bytes[0], 7);
+    assert_int_equal (rank_view_resolve (&view, &own, &(record_key_t){{0}}).bytes[0], 0);
+    assert_int_equal (rank_view_resolve (NULL, &own, &(record_key_t){{21}}).bytes[0], 21);
+}
+
+int main (void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test (test_only_the_own_worker_gets_another_name),
+        cmocka_unit_test (test_a_rank_of_an_earlier_release_gets_credentials),
+        cmocka_unit_test (test_an_unknown_name_stays)};
+    return cmocka_run_group_tests (tests, NULL, NULL);
+}
