@@ -297,7 +297,7 @@ static void tick (link_t *self)
             for the budget until a message follows: see link_budget.h. */
         if (probe && peer->out.open)
             connection_send_credit (self, peer, &peer->out);
-        if (peer_is_unused (peer) && !(peer->pins_key && peer->permitted))
+        if (peer_is_unused (peer))
             peer_forget (self, peer);
     }
 }

@@ -75,9 +75,6 @@ typedef struct {
     /*  A further endpoint on 127.0.0.1, for the tasks of this machine; or NULL. It keeps the key of
         the start, which is all that a task knows. */
     const char *local_endpoint;
-    /*  A peer of an earlier release that sends this kind would stand still after a link_rekey, so
-        that fails until the keyring has lost the peer. May be NULL. */
-    const record_t *pinning_kind;
     const char *domain; /* of the keyring */
     keyring_t *keyring;
     const catalog_t *catalog;
@@ -153,7 +150,7 @@ RECORD_DECLARE (link_load, LINK_LOAD)
     key first (keyring.h). The link ends all connections of the old key and opens them again, so
     messages in flight may be lost. The reply is done; after it, no message leaves with the old key. A
     request for the key that is in use changes nothing. A data lane first announces the key to its peers,
-    for up to 3 s; it may also refuse (pinning_kind). */
+    for up to 3 s. */
 #define LINK_REKEY(F)                                                                                  \
     F (KEY, secret_key, _, .flags = RECORD_REQUIRED | RECORD_SECRET, .doc = "The secret half of the new key pair.")
 RECORD_DECLARE (link_rekey, LINK_REKEY)

@@ -97,7 +97,6 @@ static void deliver (link_t *self, peer_t *peer, const link_envelope_t *envelope
         message->size += message->payload->size;
     }
     peer->flood_bytes += message->size;
-    peer->pins_key |= kind == self->config->pinning_kind && !peer->follows_keys && !peer->in.local;
     metric_add (self->metrics.messages_in, 1);
     runtime_send (context_runtime (self->ctx), &message);
 }

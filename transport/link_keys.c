@@ -103,28 +103,14 @@ static void begin_rekey (link_t *self, const message_t *request, const keypair_t
     keys_step (self);
 }
 
-static const peer_t *find_pinning (link_t *self)
-{
-    for (peer_t *peer = self->peers; peer; peer = peer->next)
-        if (peer->pins_key && peer_is_permitted (self, peer))
-            return peer;
-    return NULL;
-}
-
 void keys_rekey (link_t *self, const message_t *request)
 {
     keypair_t key;
     keypair_from_secret (&key, &((const link_rekey_t *)request->body)->secret_key);
     if (self->rekey.request)
         switch_key (self);
-    const peer_t *pinning = find_pinning (self);
     if (record_key_equal (&key.public_key, &self->key.public_key))
         context_reply (self->ctx, request, &done_record, &(done_t){0});
-    else if (pinning)
-        context_reply_failure (self->ctx, request, NEXUS_UNAVAILABLE,
-                               "rank %s uses an older libnexus, which cannot follow a new key; the "
-                               "key changes when that rank has ended",
-                               pinning->entry.name);
     else
         begin_rekey (self, request, &key);
     keypair_wipe (&key);

@@ -224,9 +224,6 @@ struct link_peer {
     /* link_keys.c */
     bool follows_keys; /* as in its hello */
 
-    /* link_deliver.c */
-    bool pins_key; /* see config->pinning_kind */
-
     /* link_service.c */
     bool accepts_us; /* this peer has accepted this process */
 

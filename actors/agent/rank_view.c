@@ -61,16 +61,3 @@ void rank_view_free (group_view_t *self)
     free (self->members.items);
     free (self->shards.items);
 }
-
-record_key_t rank_view_resolve (const group_view_t *view, const rank_host_t *own,
-                                const record_key_t *name)
-{
-    if (record_key_is_zero (name))
-        return *name;
-    if (record_key_equal (name, &own->key))
-        return own->node;
-    for (size_t i = 0; view && i < view->hosts.count; i++)
-        if (record_key_equal (name, &view->hosts.items[i].credential))
-            return view->hosts.items[i].node;
-    return *name;
-}

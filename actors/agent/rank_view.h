@@ -17,6 +17,3 @@ typedef struct {
 /*  Returns the view for a rank of this worker. It borrows the texts of both arguments. */
 group_view_t rank_view_make (const group_view_t *view, const rank_host_t *own, bool follows_keys);
 void rank_view_free (group_view_t *self);
-/*  Returns the ID of the worker that a rank means by this name; the name itself if it is none of those. */
-record_key_t rank_view_resolve (const group_view_t *view, const rank_host_t *own,
-                                const record_key_t *name);

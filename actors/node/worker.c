@@ -23,7 +23,6 @@
 #include "actors/node/program_dir.h"
 #include "actors/paths/paths.h"
 #include "actors/protocol/catalog.h"
-#include "actors/protocol/parcel.h"
 #include "actors/roots/membership_file.h"
 #include "actors/rotation/keys.h"
 #include "runtime/memory.h"
@@ -156,7 +155,6 @@ static void compose_links (worker_node_t *self)
                                  .endpoint_count = self->lane_plan.count,
                                  .rekeyed = &self->rekeyed[1],
                                  .local_endpoint = self->lane_plan.count ? AGENT_BIND : NULL,
-                                 .pinning_kind = &parcel_record,
                                  .domain = LANE_DOMAIN,
                                  .keyring = self->keyring,
                                  .catalog = &protocol_catalog,

@@ -114,16 +114,6 @@ static bool may_know (const paths_t *self, const message_t *message, const recor
     return task && find_host (find_view (self, task->job_id), node);
 }
 
-/*  Returns the ID of the worker that a lane has named. */
-static record_key_t resolve_name (const paths_t *self, const message_t *message,
-                                  const record_key_t *name)
-{
-    const task_state_t *task = find_task (self, &message->from.node);
-    if (!task || message->role != ROLE_TASK)
-        return *name;
-    return rank_view_resolve (find_view (self, task->job_id), &self->args->host, name);
-}
-
 static bool lane_exists (const void *state, const record_key_t *node)
 {
     return record_key_is_zero (node) || find_task (state, node);
@@ -148,9 +138,9 @@ static uint64_t share_flows (const paths_t *self)
 
 static void answer_find (paths_t *self, context_t *ctx, const message_t *request)
 {
-    const record_key_t id =
-        resolve_name (self, request, &((const path_find_t *)request->body)->node);
-    const record_key_t *node = &id;
+    const record_key_t *node = &((const path_find_t *)request->body)->node;
+    if (!record_key_is_zero (node) && record_key_equal (node, &self->args->host.key))
+        node = context_node (ctx);
     directory_peer_t *peer = directory_find (&self->directory, node);
     bool is_own = self->args->lane_port && record_key_equal (node, context_node (ctx));
     char loopback[32];
@@ -174,9 +164,8 @@ static void answer_find (paths_t *self, context_t *ctx, const message_t *request
 static void take_report (paths_t *self, context_t *ctx, const message_t *message)
 {
     const path_report_t *report = message->body;
-    const record_key_t node = resolve_name (self, message, &report->node);
-    directory_peer_t *peer = directory_find (&self->directory, &node);
-    if (!peer || !may_know (self, message, &node))
+    directory_peer_t *peer = directory_find (&self->directory, &report->node);
+    if (!peer || !may_know (self, message, &report->node))
         return;
     directory_take_report (peer, ctx, message);
     note_job (self, peer, message);

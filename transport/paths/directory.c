@@ -73,11 +73,9 @@ static record_strings_t list_direct (directory_peer_t *peer)
 
 static void announce (directory_peer_t *peer, context_t *ctx)
 {
-    for (size_t i = 0; i < peer->users.count; i++) {
-        const directory_user_t *user = &peer->users.items[i];
-        path_changed_t changed = {.node = user->name, .endpoints = list_direct (peer)};
-        context_send (ctx, &user->link, &path_changed_record, &changed);
-    }
+    path_changed_t changed = {.node = peer->key, .endpoints = list_direct (peer)};
+    for (size_t i = 0; i < peer->users.count; i++)
+        context_send (ctx, &peer->users.items[i].link, &path_changed_record, &changed);
 }
 
 bool directory_upsert (directory_t *self, context_t *ctx, const directory_host_t *host,
@@ -198,7 +196,7 @@ static size_t upsert_user (directory_peer_t *peer, const context_t *ctx, const a
     if (i == peer->users.count) {
         bool continues = peer->left_ns && now - peer->left_ns < MS_TO_NS (DIRECTORY_SILENT_MS);
         *array_add (&peer->users) =
-            (directory_user_t){.name = peer->key, .down_ns = continues ? peer->left_down_ns : now};
+            (directory_user_t){.down_ns = continues ? peer->left_down_ns : now};
     }
     peer->users.items[i].link = *link;
     peer->users.items[i].heard_ns = now;
@@ -224,8 +222,7 @@ void directory_answer (directory_peer_t *peer, context_t *ctx, const message_t *
         peer->small_segments = true;
         announce (peer, ctx);
     }
-    size_t user = upsert_user (peer, ctx, &request->from);
-    peer->users.items[user].name = find->node;
+    upsert_user (peer, ctx, &request->from);
     found.endpoints = list_direct (peer);
     context_reply (ctx, request, &path_found_record, &found);
 }

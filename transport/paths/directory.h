@@ -17,7 +17,6 @@ enum {
 /*  A link that dials a peer. */
 typedef struct {
     address_t link;
-    record_key_t name;       /* by which it has asked for the peer: not always the ID */
     char job_id[64];         /* of its rank; empty: it is the worker's own */
     const message_t *report; /* its last path_report, retained; or NULL */
     int64_t heard_ns;

@@ -1,7 +1,5 @@
 /*  link_keys_test - links replace their keys while they run, and refuse retired ones */
 #include "link_node.h"
-#include "transport/link_frame.h"
-#include "transport/link_socket.h"
 #include "transport/paths/probe.h"
 
 #include <setjmp.h>
@@ -9,7 +7,6 @@
 #include <stddef.h>
 
 #include <cmocka.h>
-#include <zmq.h>
 
 enum { WAIT_MS = 30000 };
 
@@ -24,7 +21,6 @@ static int start (void **state)
     node_init (&peer, "peer", "tcp://127.0.0.1:*");
     worker.lane_endpoint = peer.lane_endpoint = "tcp://127.0.0.1:*";
     worker.link_config.local_endpoint = "tcp://127.0.0.1:*";
-    worker.link_config.pinning_kind = &chunk_record;
     keypair_generate (&second);
     keypair_generate (&third);
     node_trust (&worker, &peer, ROLE_WORKER);
@@ -234,41 +230,6 @@ static void test_the_local_endpoint_keeps_its_key (void **state)
     assert_int_equal (keyring_entry_credentials (&entry).count, 1);
 }
 
-static void send_record (link_socket_t *socket, const char *to, const record_t *kind,
-                         const void *body)
-{
-    buffer_t frame = {0};
-    link_envelope_t envelope = {.kind = kind->id};
-    snprintf (envelope.to_actor, sizeof envelope.to_actor, "%s", to);
-    link_frame_append (&frame, &envelope, kind, body);
-    assert_int_equal (zmq_send (socket->socket, frame.data, frame.size, 0), frame.size);
-    buffer_free (&frame);
-}
-
-static void test_a_rank_of_an_earlier_release_pins_the_key (void **state)
-{
-    (void)state;
-    nexus_error_t error;
-    link_socket_t rank;
-    link_profile_t profile = {.key = &peer.pair, .data = true, .frame_max = 1 << 20};
-    assert_int_equal (link_socket_client (&rank, runtime_zmq (peer.runtime), &profile,
-                                          &worker.pair.public_key, NULL),
-                      0);
-    assert_int_equal (zmq_connect (rank.socket, worker.lane_bound), 0);
-    send_record (&rank, "", &link_hello_record,
-                 &(link_hello_t){.version = 2, .name = "", .incarnation = 1, .window = 1 << 20});
-    send_record (&rank, "app", &chunk_record, &(chunk_t){0});
-    assert_true (WAIT_FOR (atomic_load (&worker.seen.chunks) == 1, WAIT_MS));
-    assert_false (rekey ("lane", &second, &error));
-    assert_non_null (strstr (error.text, "rank peer uses an older libnexus"));
-
-    link_socket_close (&rank); /* it would come back */
-    assert_true (WAIT_FOR (status_of (&worker, "lane", NULL).peers == 0, WAIT_MS));
-    assert_false (rekey ("lane", &second, &error));
-    keyring_forget (worker.keyring, TEST_DOMAIN, &peer.pair.public_key);
-    assert_true (rekey ("lane", &second, &error));
-}
-
 static void test_a_restarted_link_has_the_new_key (void **state)
 {
     (void)state;
@@ -378,7 +339,6 @@ int main (void)
         WITH_NODES (test_a_lane_announces_its_key_to_callees),
         WITH_NODES (test_a_control_link_announces_nothing),
         WITH_NODES (test_the_local_endpoint_keeps_its_key),
-        WITH_NODES (test_a_rank_of_an_earlier_release_pins_the_key),
         WITH_NODES (test_a_restarted_link_has_the_new_key),
         WITH_NODES (test_a_probe_accepts_both_keys_of_a_rotation),
         cmocka_unit_test (test_credentials_lead_to_their_node),

@@ -26,8 +26,6 @@ static void expect_names (bool follows_keys, const uint8_t names[3], uint8_t cre
     for (size_t i = 0; i < 3; i++) {
         assert_int_equal (made.hosts.items[i].node.bytes[0], names[i]);
         assert_int_equal (made.members.items[i].node.bytes[0], names[i]);
-        assert_int_equal (rank_view_resolve (&view, &own, &made.hosts.items[i].node).bytes[0],
-                          i + 1);
     }
     assert_true (record_key_is_zero (&made.members.items[3].node));
     assert_int_equal (made.shards.items[0].node.bytes[0], names[0]);
@@ -53,19 +51,10 @@ static void test_a_rank_of_an_earlier_release_gets_credentials (void **state)
     expect_names (false, (const uint8_t[]){11, 21, 3}, 0);
 }
 
-static void test_an_unknown_name_stays (void **state)
-{
-    (void)state;
-    assert_int_equal (rank_view_resolve (&view, &own, &(record_key_t){{7}}).bytes[0], 7);
-    assert_int_equal (rank_view_resolve (&view, &own, &(record_key_t){{0}}).bytes[0], 0);
-    assert_int_equal (rank_view_resolve (NULL, &own, &(record_key_t){{21}}).bytes[0], 21);
-}
-
 int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_only_the_own_worker_gets_another_name),
-        cmocka_unit_test (test_a_rank_of_an_earlier_release_gets_credentials),
-        cmocka_unit_test (test_an_unknown_name_stays)};
+        cmocka_unit_test (test_a_rank_of_an_earlier_release_gets_credentials)};
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
