@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# What the tests of new keys in a training share. Source it after internet.sh and tunnels.sh.
+# What the tests of new keys in a training share. Source it after internet.sh.
 
 # w1 and w2 are behind NAT, and w3 is open. So there are direct paths, workers that dial back, and tunnels.
 start_three_sites() {
