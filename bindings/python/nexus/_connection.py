@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import copy
+import functools
 import json
 import queue
 import re
@@ -296,7 +297,7 @@ class Connection(AsyncOperations):
             return
         answer = await self._ask_all(time.monotonic() + self._patience, True, "GET", "/api/v1/authorities", headers={})
         if isinstance(answer, httpx.Response) and answer.is_success:
-            await self.transport.call(lambda: trust.learn(answer.text))
+            await self.transport.call(functools.partial(trust.learn, answer.text))
         else:
             self._followed = ""  # the next request tries again
 
