@@ -11,7 +11,7 @@
 
 enum { LINKS = 2, REKEY_TIMEOUT_MS = 10000 };
 
-/*  The lane is first, because it refuses while a rank of an older release needs the old key. */
+/*  The lane is first: it needs up to 3 s to tell its peers, and the masters stay connected. */
 static const char *const links[LINKS] = {"lane", "link"};
 
 typedef struct {

@@ -217,7 +217,7 @@ static void link_receive (void *state, context_t *ctx, const message_t *message)
     if (!rekey)
         return;
     if (is_unlucky (6)) {
-        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE, "a rank needs the old key");
+        context_reply_failure (ctx, message, NEXUS_DEADLINE, "the link does not answer");
         return;
     }
     keypair_from_secret (&key, &rekey->secret_key);
