@@ -70,7 +70,7 @@ static int follow_ledger (keeper_t *self, context_t *ctx, nexus_error_t *error)
     if (root_vault_follow (&self->vault, &self->state.chain, error))
         report_unsaved (self, ctx, error);
     if (generation != roots_generation (self->args->roots))
-        self->renewal.next_ns = 0;
+        root_renewal_restart (&self->renewal);
     return 0;
 }
 

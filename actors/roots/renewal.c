@@ -8,7 +8,8 @@ enum {
     SECRETS_AT_ONCE = 16, /* each has up to 64 KiB */
     WORKERS_AT_ONCE = 64,
     WORKER_TIMEOUT_MS = 10000,
-    PAUSE_MS = 1000 /* between two walks */
+    PAUSE_MS = 1000, /* between two walks */
+    RETRY_MS = 5000  /* and this much more if the ledger has not changed */
 };
 
 /*  A secret that no root of this master opens stays as it is. nexus cluster roots counts it. */
@@ -82,10 +83,11 @@ int root_renewal_run (root_renewal_t *self, context_t *ctx, tables_t *tables,
     if (!current || self->requests.count)
         return 0;
     if (self->phase == RENEWAL_IDLE) {
-        if (!self->due || context_now (ctx) < self->next_ns)
+        if (!(self->due || self->failed) ||
+            context_now (ctx) < self->next_ns + MS_TO_NS (self->due ? 0 : RETRY_MS))
             return 0;
         self->phase = RENEWAL_SECRETS;
-        self->due = false;
+        self->due = self->failed = false;
     }
     tables_txn_t *txn = tables_begin (tables, false, error);
     if (!txn)
@@ -97,13 +99,19 @@ int root_renewal_run (root_renewal_t *self, context_t *ctx, tables_t *tables,
     return rc;
 }
 
+void root_renewal_restart (root_renewal_t *self)
+{
+    root_renewal_clear (self);
+    *self = (root_renewal_t){.due = true};
+}
+
 void root_renewal_take_reply (root_renewal_t *self, context_t *ctx, const message_t *reply)
 {
     for (size_t i = 0; i < self->requests.count; i++) {
         renewal_request_t *asked = &self->requests.items[i];
         if (asked->request != reply->correlation)
             continue;
-        self->due |= message_body (reply, failure) != NULL;
+        self->failed |= message_body (reply, failure) != NULL;
         if (message_body (reply, done) && !record_key_is_zero (&asked->command.worker))
             *asked = (renewal_request_t){
                 .request = command_propose (ctx, &renew_membership_record, &asked->command)};

@@ -19,6 +19,7 @@ typedef struct {
     ledger_key_t after; /* the last row that was read */
     bool due;           /* another walk must follow */
     int64_t next_ns;    /* but not before this time */
+    bool failed;        /* a request of the last walk; it is repeated after a longer pause */
     ARRAY (renewal_request_t) requests;
     arena_t arena; /* of the rows that are being renewed */
 } root_renewal_t;
@@ -27,6 +28,8 @@ typedef struct {
     ledger cannot be read. */
 int root_renewal_run (root_renewal_t *self, context_t *ctx, tables_t *tables,
                       const root_vault_t *vault, nexus_error_t *error);
+/*  Gives up the walk, and begins the next one at once. Call it when the root has changed. */
+void root_renewal_restart (root_renewal_t *self);
 /*  Ignores replies to other requests. */
 void root_renewal_take_reply (root_renewal_t *self, context_t *ctx, const message_t *reply);
 void root_renewal_clear (root_renewal_t *self);
