@@ -3,6 +3,7 @@
 
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/drill.h"
+#include "actors/protocol/root.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
 
@@ -243,6 +244,18 @@ static int check_secret (void *context, slice_t key, slice_t value)
                : VIOLATION (self->error, "table secrets: a row has another key than its record");
 }
 
+static int check_roots (void *context, slice_t key, slice_t value)
+{
+    check_t *self = context;
+    root_state_t state;
+    if (read_row (self, LEDGER_ROOTS, value, &state))
+        return -1;
+    return slice_equal (key, SLICE (LEDGER_ROOTS_ROW)) &&
+                   root_chain_check (&state.chain, state.chain.links.count, NULL) == 0
+               ? 0
+               : VIOLATION (self->error, "table roots: a row is no chain of root keys");
+}
+
 static int check_finding (void *context, slice_t key, slice_t value)
 {
     (void)key;
@@ -392,6 +405,7 @@ static int check_nodes (check_t *self)
                    check_rows (self, LEDGER_PLUGINS, "", check_plugin) ||
                    check_rows (self, LEDGER_API_TOKENS, "", check_api_token) ||
                    check_rows (self, LEDGER_SECRETS, "", check_secret) ||
+                   check_rows (self, LEDGER_ROOTS, "", check_roots) ||
                    check_rows (self, LEDGER_DRILLS, "", check_drill) ||
                    check_rows (self, LEDGER_ANOMALIES, "", check_finding) ||
                    check_rows (self, LEDGER_NETWORKS, "", check_networks) ||
