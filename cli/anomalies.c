@@ -50,11 +50,11 @@ const command_t command_anomalies = {
     .name = "anomalies",
     .summary = "Show unusual traffic and connections",
     .details = "Lists the newest first. Each cause is raised once an hour. The rules:\n"
-               "  unexplained_traffic  a site sends far more than its jobs explain\n"
-               "  guessing             an address keeps trying unknown keys or tokens\n"
-               "  new_place            a key connects from a network that is new for it\n"
-               "  worse_path           a tunnel replaces a direct path, or its rate has halved\n"
-               "  flapping             a node reconnects more than 5 times an hour",
+               "  unexplained_traffic: a site sends far more than its jobs explain\n"
+               "  guessing: an address keeps trying unknown keys or tokens\n"
+               "  new_place: a key connects from a network that is new for it\n"
+               "  worse_path: a tunnel replaces a direct path, or its rate has halved\n"
+               "  flapping: a node reconnects more than 5 times an hour",
     .example = "nexus anomalies --since 24h\n"
                "nexus anomalies --rule guessing --json\n"
                "nexus events --follow --topic anomaly",

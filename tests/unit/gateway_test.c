@@ -9,6 +9,7 @@
 #include "actors/protocol/ledger.h"
 #include "runtime/array.h"
 #include "runtime/simulator/harness.h"
+#include "transport/refusal.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -1471,6 +1472,9 @@ static void expect_refused (fixture_t *fixture, uint8_t key, const char *reason)
 {
     assert_int_equal (enrol (fixture, key, 1)->status, 403);
     assert_non_null (strstr (text (fixture->json, "detail"), reason));
+    const refusal_t *refusal = harness_find (fixture->harness, refusal);
+    assert_non_null (refusal);
+    assert_int_equal (refusal->tokens, 1);
 }
 
 static void test_enrol (void **state)
