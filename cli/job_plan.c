@@ -28,7 +28,7 @@ static void print_choice (const job_plan_t *plan, const job_spec_t *spec)
 static void add_round_trip (table_t *table, double ms)
 {
     if (ms > 0)
-        table_cell (table, "%.1f ms", ms);
+        table_cell (table, "%.1f ms", ms < 0.1 ? 0.1 : ms);
     else
         table_cell (table, "%s", "");
 }

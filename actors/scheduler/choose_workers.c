@@ -482,9 +482,12 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
         matching
             ? arena_printf (
                   arena,
-                  "needs %s; %zu fit now on %zu matching worker%s (most free on one worker: %s)",
+                  "needs %s; %zu fit now %s (most free on one worker: %s)",
                   choose_workers_need (job, cluster_ranks_needed (job, lost), arena), placed,
-                  matching, matching == 1 ? "" : "s",
+                  job->one_site && cluster->site_count > 1
+                      ? "at the site with the most room"
+                      : arena_printf (arena, "on %zu matching worker%s", matching,
+                                      matching == 1 ? "" : "s"),
                   resources_text (&most, &job->job.spec.resources, arena))
             : explain_sites (cluster, &job->job.spec, arena);
     if (outdated)

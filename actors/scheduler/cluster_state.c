@@ -229,13 +229,10 @@ static int read_workers (cluster_state_t *self, tables_txn_t *txn, nexus_error_t
     self->workers = arena_alloc (arena, (count + 1) * sizeof (*self->workers));
     if (!self->workers)
         return fail_memory (error);
-    self->traits = 0;
-    for (size_t i = 0; i < count; i++) {
+    for (size_t i = 0; i < count; i++)
         self->workers[i] = (cluster_worker_t){.worker = workers[i],
                                               .free = workers[i].resources,
                                               .traits = find_traits (&workers[i])};
-        self->traits |= self->workers[i].traits;
-    }
     self->worker_count = count;
     return list_sites (self) ? fail_memory (error) : 0;
 }
@@ -499,6 +496,10 @@ int cluster_state_read (cluster_state_t *self, tables_txn_t *txn, nexus_error_t 
     for (size_t i = 0; i < self->job_count; i++)
         if (take_resources (self, i, error))
             return -1;
+    self->traits = 0;
+    for (size_t i = 0; i < self->worker_count; i++)
+        if (self->workers[i].worker.state == WORKER_ACTIVE || self->workers[i].job_count)
+            self->traits |= self->workers[i].traits;
     self->has_elastic_job = false;
     for (size_t i = 0; i < self->job_count; i++) {
         note_site (self, self->jobs[i]);

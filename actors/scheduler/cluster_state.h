@@ -75,7 +75,7 @@ typedef struct {
     cluster_site_t *sites;     /* that have workers, by name */
     size_t worker_count, site_count;
     resources_t largest_site; /* no site has more of any resource */
-    unsigned traits;          /* that any worker has */
+    unsigned traits;          /* of all workers that are active or have work */
     site_map_t map;
     cluster_job_t **jobs; /* by id */
     size_t job_count;

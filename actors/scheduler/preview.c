@@ -112,7 +112,9 @@ static const char *show_value (const preview_t *self, site_rule_t rule, size_t s
     if (rule == SITE_BY_COST)
         return arena_printf (self->arena, "%.6g",
                              value * (double)(self->used_sites == 1 ? self->plan->ranks : 1));
-    return isinf (value) ? "not measured" : arena_printf (self->arena, "%.1f ms", value / 1000);
+    if (isinf (value))
+        return "not measured";
+    return arena_printf (self->arena, "%.1f ms", fmax (value / 1000, 0.1));
 }
 
 static void explain_rule (const preview_t *self, size_t site)
@@ -149,14 +151,14 @@ static void explain_room (const preview_t *self, size_t site, size_t wanted)
 {
     planned_site_t *planned = &self->sites[site];
     const size_t most = gang_limits_count_at (self->cluster, self->job, site, false, wanted);
-    const bool is_busy = most > planned->room && (most == wanted || !self->job->one_site);
+    const size_t room = (size_t)planned->room;
+    const bool adds_site = self->used_sites > 1 && room;
+    const bool is_busy = most > room && (most == wanted || self->used_sites > 1);
     planned->reason = is_busy ? "Busy" : "TooSmall";
-    if (is_busy)
-        planned->message = arena_printf (self->arena, "other jobs leave room for %zu of %zu rank%s",
-                                         (size_t)planned->room, wanted, plural (wanted));
-    else
-        planned->message = arena_printf (self->arena, "its workers can hold %zu of %zu rank%s",
-                                         most, wanted, plural (wanted));
+    planned->message = arena_printf (
+        self->arena, "%s %zu of %zu rank%s%s",
+        is_busy ? "other jobs leave room for" : "its workers can hold", is_busy ? room : most,
+        wanted, plural (wanted), adds_site ? ", so the job would need one more site" : "");
 }
 
 static bool has_active_worker (const cluster_state_t *cluster, size_t site)

@@ -453,6 +453,9 @@ static void test_a_large_gang_takes_the_fewest_and_best_sites (void **state)
     }
     assert_string_equal (run (cheap_gang_of (5)), "adddd");
     assert_string_equal (run (cheap_gang_of (6)), "bbbccc"); /* with a, it would need three */
+    assert_string_equal (
+        why_not (cheap_gang_of (6), "a"),
+        "TooSmall: its workers can hold 1 of 6 ranks, so the job would need one more site");
     assert_string_equal (run (cheap_gang_of (9)), "bbbcccddd");
     assert_float_equal (preview (cheap_gang_of (9)).cost_hour, 6 + 9 + 12, 1e-9);
     set_master_trip ('b', 30);
