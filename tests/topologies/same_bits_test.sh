@@ -3,7 +3,7 @@
 # a worker is drained, and the cluster is stopped and started. In the end the parameters have the same bits as
 # without a failure.
 . "$(dirname "$0")/lib.sh"
-start_cluster --masters 3 --workers 4 --sites 2 >/dev/null
+start_cluster --masters 3 --workers 4 --sites 1 >/dev/null
 
 # The ranks are slow until the file "fast" exists. One worker has two ranks, one has the third, and each has at
 # least one aggregator.

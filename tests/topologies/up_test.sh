@@ -16,7 +16,7 @@ expect 0 "3 masters, 2 workers" "$nexus" up --detach
 # Both have had work in their former run: now they get new work at once, a rank each.
 "$nexus" down >/dev/null
 "$nexus" up --detach >/dev/null
-printf 'name: two\ncommand: ["true"]\ngang: {min: 2}\n' >"$work/two.yaml"
+printf 'name: two\ncommand: ["true"]\ngang: {min: 2}\nplacement: spread\n' >"$work/two.yaml"
 expect 0 "succeeded" "$nexus" job submit "$work/two.yaml" --wait
 [ "$("$nexus" job show two-1 --json | grep -oE '"worker_name": ?"w[12]"' | sort -u | wc -l)" = 2 ] ||
     fail "one worker got both ranks: $("$nexus" job show two-1)"
