@@ -155,10 +155,10 @@ static void explain_room (const preview_t *self, size_t site, size_t wanted)
     const bool adds_site = self->used_sites > 1 && room;
     const bool is_busy = most > room && (most == wanted || self->used_sites > 1);
     planned->reason = is_busy ? "Busy" : "TooSmall";
-    planned->message = arena_printf (
-        self->arena, "%s %zu of %zu rank%s%s",
-        is_busy ? "other jobs leave room for" : "its workers can hold", is_busy ? room : most,
-        wanted, plural (wanted), adds_site ? ", so the job would need one more site" : "");
+    planned->message = arena_printf (self->arena, "%s %zu of %zu rank%s%s",
+                                     is_busy ? "other jobs leave room for" : "its workers can hold",
+                                     is_busy ? room : most, wanted, plural (wanted),
+                                     adds_site ? ", so the job would need one more site" : "");
 }
 
 static bool has_active_worker (const cluster_state_t *cluster, size_t site)

@@ -57,6 +57,22 @@ def test_files_travel_and_outputs_return(cluster: Path, folder: Path) -> None:
             client.submit(Job("none", ["true"])).fetch()
 
 
+def test_a_plan_submits_nothing(cluster: Path, folder: Path) -> None:
+    (folder / "train.py").write_text("import nexus\n")
+    with Client(dir=cluster) as client:
+        jobs = [job.id for job in client.list_jobs().jobs]
+        plan = client.plan(Job.program("train.py", ranks=2, cpu=0.1, near="site-2"))
+        assert [(site.name, site.ranks, site.reason) for site in plan.sites] == [
+            ("site-2", 2, ""), ("site-1", 0, "Near")]
+        assert [(worker.aggregators, worker.copies) for worker in plan.workers] == [(0, 2), (2, 0)]
+        plan = client.plan(Job("pair", ["true"], ranks=2, cpu=0.1, placement="spread"))
+        assert [site.ranks for site in plan.sites] == [1, 1]
+        assert client.plan(Job("large", ["true"], ranks=99)).reason == "InsufficientCapacity"
+        with pytest.raises(nexus.Invalid, match='near: there is no site "moon"'):
+            client.plan(Job("far", ["true"], near="moon"))
+        assert [job.id for job in client.list_jobs().jobs] == jobs
+
+
 def test_a_program_is_a_job(folder: Path) -> None:
     (folder / "My_Train 2.py").write_text("import nexus.torch")
     job = Job.program("My_Train 2.py", "--epochs", "3", ranks=8, files=["data"], cpu=0.5)

@@ -214,6 +214,45 @@ static void test_options_override_a_job_file (void **state)
     assert_string_equal (spec->env.items[2].value, "yes");
 }
 
+/*  Returns the names of the fields about placement that a request for the job has. */
+static const char *list_sent (void)
+{
+    static const char *const names[] = {"placement", "across_sites", "prefer", "near"};
+    json_t *json = record_to_json (&job_spec_record, &source.spec, RECORD_REQUEST);
+    const char *text = "";
+    for (size_t i = 0; i < sizeof (names) / sizeof (*names); i++)
+        if (json_object_get (json, names[i]))
+            text = arena_printf (&arena, "%s%s%s", text, *text ? " " : "", names[i]);
+    json_decref (json);
+    return text;
+}
+
+/*  Masters of older releases know only placement. */
+static void test_only_a_written_spread_crosses_sites (void **state)
+{
+    (void)state;
+    put ("plain.yaml", "name: a\ncommand: run\n", 0644);
+    put ("spread.yaml", "name: a\ncommand: run\nplacement: Spread\n", 0644);
+    put ("stored.yaml", "name: a\ncommand: run\nplacement: spread\nacross_sites: false\n", 0644);
+    put ("both.yaml", "name: a\ncommand: run\nplacement: pack\nacross_sites: true\n", 0644);
+    assert_int_equal (PARSE ("plain.yaml"), 0);
+    assert_false (source.spec.across_sites);
+    assert_string_equal (list_sent (), "");
+    assert_int_equal (PARSE ("spread.yaml"), 0);
+    assert_true (source.spec.across_sites);
+    assert_string_equal (list_sent (), "placement");
+    assert_int_equal (PARSE ("spread.yaml", "--placement", "pack"), 0);
+    assert_false (source.spec.across_sites);
+    assert_int_equal (PARSE ("stored.yaml"), 0);
+    assert_false (source.spec.across_sites);
+    assert_int_equal (
+        PARSE ("plain.yaml", "--placement", "spread", "--prefer", "cheap", "--near", "b"), 0);
+    assert_true (source.spec.across_sites && source.spec.prefer == PREFER_CHEAP);
+    assert_string_equal (list_sent (), "placement prefer near");
+    assert_int_not_equal (PARSE ("both.yaml"), 0);
+    assert_non_null (strstr (said, "both.yaml:4: across_sites: placement: pack keeps"));
+}
+
 static void test_errors_name_the_option_or_the_line (void **state)
 {
     (void)state;
@@ -250,6 +289,7 @@ int main (void)
         TEST (test_what_cannot_be_elastic_is_refused),
         TEST (test_a_program_for_torchrun_is_recognized),
         TEST (test_options_override_a_job_file),
+        TEST (test_only_a_written_spread_crosses_sites),
         TEST (test_errors_name_the_option_or_the_line),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
