@@ -5,6 +5,7 @@ import { html } from "./ui.js";
 
 const NAME_MAX = 18; // characters in a box
 const TEXT_HEIGHT = 15;
+const CHARACTER_WIDTH = 7;
 
 export const siteLink = (name) => `#/sites/${encodeURIComponent(name)}`;
 export const roundTrip = ({ round_trip_us, estimated }) =>
@@ -35,13 +36,17 @@ function Line({ a, b, paths }) {
 function Label({ label, paths }) {
   const texts = describe(paths);
   const top = label.y + 4 - ((texts.length - 1) * TEXT_HEIGHT) / 2;
+  const width = CHARACTER_WIDTH * Math.max(0, ...texts.map((text) => text.length));
   return html`
-    <g class="label">${texts.map((text, i) => html`<text x=${label.x} y=${top + i * TEXT_HEIGHT}>${text}</text>`)}</g>`;
+    <g class="label">
+      <rect x=${label.x - width / 2} y=${top - 12} width=${width} height=${texts.length * TEXT_HEIGHT} />
+      ${texts.map((text, i) => html`<text x=${label.x} y=${top + i * TEXT_HEIGHT}>${text}</text>`)}
+    </g>`;
 }
 
 function Box({ site, x, y, chosen }) {
   const workers = site.active < site.workers ? `${site.active} of ${plural(site.workers, "worker")}` : plural(site.workers, "worker");
-  const notes = [workers, site.masters.length > 0 && plural(site.masters.length, "master")].filter(Boolean);
+  const notes = [(site.workers > 0 || !site.masters.length) && workers, site.masters.length > 0 && plural(site.masters.length, "master")].filter(Boolean);
   const tone = site.active < site.workers ? (site.active ? "warn" : "bad") : "";
   return html`
     <a class=${`site ${tone}`} href=${chosen ? "#/sites" : siteLink(site.name)} aria-current=${chosen ? "page" : undefined}>
