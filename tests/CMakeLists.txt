@@ -204,7 +204,7 @@ foreach (source ${sources})
 endforeach ()
 
 # These mostly wait, and pass on a busy machine. Each of the others runs alone.
-set (patient api attacks audit audit_verify authority backup bad_input chaos checkpoints command communicators container copied_node disk
+set (patient all_keys api attacks audit audit_verify authority backup bad_input chaos checkpoints command communicators container copied_node disk
      drill elastic_views embed enrol events failover file_failures files fork full_disk gpus group_checkpoint grpc guide isolation jobs kv logs
      membership monitoring nccl package parcels plugins queue relays replaced_disk resume root_rotate same_bits secrets setup
      silent_workers slow_join snapshot stop threads tokens top up user_certificates wan worker_rotate)
