@@ -260,7 +260,8 @@ static const char *find_nexus (worker_node_t *self, const char *program_dir)
 static int compose_paths (worker_node_t *self, uint16_t *ret_door, nexus_error_t *error)
 {
     const char *loopback;
-    self->paths = (paths_args_t){.host = self->host,
+    self->paths = (paths_args_t){.local_key = self->host.key,
+                                 .local_endpoint = self->host.endpoint,
                                  .masters = self->masters.masters.items,
                                  .master_count = self->masters.masters.count};
     if (!self->lane_plan.count)

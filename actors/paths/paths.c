@@ -139,13 +139,13 @@ static uint64_t share_flows (const paths_t *self)
 static void answer_find (paths_t *self, context_t *ctx, const message_t *request)
 {
     const record_key_t *node = &((const path_find_t *)request->body)->node;
-    if (!record_key_is_zero (node) && record_key_equal (node, &self->args->host.key))
+    if (!record_key_is_zero (node) && record_key_equal (node, &self->args->local_key))
         node = context_node (ctx);
     directory_peer_t *peer = directory_find (&self->directory, node);
     bool is_own = self->args->lane_port && record_key_equal (node, context_node (ctx));
     char loopback[32];
     snprintf (loopback, sizeof loopback, "tcp://127.0.0.1:%u", self->args->lane_port);
-    const char *own = self->args->host.endpoint ? self->args->host.endpoint : loopback;
+    const char *own = self->args->local_endpoint ? self->args->local_endpoint : loopback;
     if (!may_know (self, request, node) || (!peer && !is_own))
         context_reply_failure (ctx, request, NEXUS_NOT_FOUND,
                                "this worker has no job with that peer");

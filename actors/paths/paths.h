@@ -17,7 +17,6 @@
 */
 #pragma once
 
-#include "actors/agent/rank_view.h"
 #include "actors/protocol/cluster.h"
 #include "runtime/behaviour.h"
 
@@ -25,7 +24,8 @@ typedef struct {
     uint16_t lane_port;      /* where the lane listens on 127.0.0.1; 0: nowhere */
     const master_t *masters; /* known at the start; borrowed */
     size_t master_count;
-    rank_host_t host; /* how its ranks name and reach this worker */
+    record_key_t local_key;     /* by which its ranks name this worker; zero: its ID */
+    const char *local_endpoint; /* where the lane shows that key; NULL: at lane_port */
 } paths_args_t;
 
 extern const behaviour_t paths_behaviour; /* "paths" */
