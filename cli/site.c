@@ -112,7 +112,7 @@ static void add_path (table_t *table, const site_path_t *path, const site_path_t
 static void print_paths (const site_list_t *list)
 {
     table_t *table = table_new ("tunnels,kind,rate back");
-    bool estimated = false;
+    bool estimated = false, has_rates = false;
     table_headers (table, "from,to,>round trip,>rate,>rate back,kind,>tunnels");
     for (size_t i = 0; i < list->paths.count; i++) {
         const site_path_t *path = &list->paths.items[i];
@@ -122,12 +122,17 @@ static void print_paths (const site_list_t *list)
         if (!back || back >= path)
             add_path (table, path, back == path ? NULL : back);
         estimated |= path->estimated;
+        has_rates |= path->bytes_per_s > 0;
     }
     if (list->paths.count)
         putchar ('\n');
     table_show (&table, 0);
+    if (estimated || has_rates)
+        putchar ('\n');
     if (estimated)
-        puts ("\n~ is an estimate: the sum of both sites' round trips to a master.");
+        puts ("~ is an estimate: the sum of both sites' round trips to a master.");
+    if (has_rates)
+        puts ("Rates are what one worker has reached in a job. A path may carry more.");
 }
 
 static void print_list (const void *value)

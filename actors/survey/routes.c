@@ -147,7 +147,8 @@ static site_path_t merge_route (const routes_t *self, const route_t *route, cons
 {
     site_path_t path = row ? *row : (site_path_t){.from = route->from, .to = route->to, .via = ""};
     path.round_trip_us = settle_round_trip (path.round_trip_us, route->round_trip_us);
-    path.bytes_per_s = settle_rate (path.bytes_per_s, route->bytes_per_s);
+    if (!self->holds_rates || !path.bytes_per_s)
+        path.bytes_per_s = settle_rate (path.bytes_per_s, route->bytes_per_s);
     if (route->round_trip_us && path.kind == PATH_NONE)
         path.kind = PATH_DIRECT;
     if (route->tests.failed >= FAILED_MAX && route->use.kind == PATH_NONE &&

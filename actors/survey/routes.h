@@ -45,6 +45,7 @@ typedef struct {
 typedef struct {
     ARRAY (route_t) list; /* by from, to_master and to */
     bool knows_uses;      /* the workers were asked */
+    bool holds_rates;     /* a rate that the ledger has stays for now */
 } routes_t;
 
 /*  Returns the route between two sites, which is added if it is new; NULL if there are too many.

@@ -9,7 +9,10 @@
 
 #define TABLES (1U << LEDGER_WORKERS | 1U << LEDGER_MASTERS | SITE_MAP_TABLES)
 
-enum { TICK_MS = 500 };
+enum {
+    TICK_MS = 500,
+    RATES_MS = 30000 /* between changes of rates: they swing, and each one makes the scheduler plan */
+};
 
 typedef struct {
     tables_t *tables;
@@ -22,6 +25,7 @@ typedef struct {
     bool has_news;     /* routes and nodes may differ */
     uint64_t proposal; /* of measure_sites; 0: none is open */
     uint64_t proposed; /* log index of the last one */
+    int64_t rates_ns;  /* rates may change again from then on */
 } survey_t;
 
 static int follow_ledger (survey_t *self, context_t *ctx, tables_txn_t *txn, nexus_error_t *error)
@@ -44,9 +48,12 @@ static int follow_ledger (survey_t *self, context_t *ctx, tables_txn_t *txn, nex
 static void propose_news (survey_t *self, context_t *ctx)
 {
     arena_t arena = {0};
+    self->routes.holds_rates = context_now (ctx) < self->rates_ns;
     measure_sites_t command = routes_compare (&self->routes, &self->nodes, &arena);
     if (command.sites.count || command.paths.count)
         self->proposal = command_propose (ctx, &measure_sites_record, &command);
+    if (command.paths.count && !self->routes.holds_rates)
+        self->rates_ns = context_now (ctx) + MS_TO_NS (RATES_MS);
     self->has_news = false;
     arena_reset (&arena);
 }

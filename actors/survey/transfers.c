@@ -59,7 +59,7 @@ static void add_charge (charges_t *charges, const char *job_id, const char *site
     while (i < charges->count && (strcmp (charges->items[i].job_id, job_id) != 0 ||
                                   strcmp (charges->items[i].site, site) != 0))
         i++;
-    if (i == TRANSFERS_CHARGES_MAX)
+    if (i == TRANSFERS_WAITING_MAX)
         return;
     array_extend (charges, i + 1);
     charge_t *charge = &charges->items[i];
@@ -85,6 +85,9 @@ static void take_waiting (transfers_t *self, context_t *ctx, uint64_t applied)
     const charges_t empty = self->sent;
     self->sent = self->waiting;
     self->waiting = empty;
+    for (size_t i = TRANSFERS_CHARGES_MAX; i < self->sent.count; i++)
+        *array_add (&self->waiting) = self->sent.items[i];
+    self->sent.count -= self->waiting.count;
     if (!self->once.client)
         self->once.client = context_random (ctx) | 1;
     self->once.sequence++;
@@ -105,7 +108,8 @@ void transfers_charge (transfers_t *self, context_t *ctx, uint64_t applied)
     }
     charge_traffic_t command = {{charges, self->sent.count}};
     self->proposal = command_propose_once (ctx, &charge_traffic_record, &command, &self->once);
-    self->due_ns = context_now (ctx) + MS_TO_NS (TRANSFERS_PERIOD_MS);
+    if (self->sent.count < TRANSFERS_CHARGES_MAX || !self->waiting.count)
+        self->due_ns = context_now (ctx) + MS_TO_NS (TRANSFERS_PERIOD_MS);
     free (charges);
 }
 

@@ -8,7 +8,11 @@
 #include "actors/protocol/traffic.h"
 #include "actors/survey/routes.h"
 
-enum { TRANSFERS_PERIOD_MS = 5000, TRANSFERS_CHARGES_MAX = 4096 };
+enum {
+    TRANSFERS_PERIOD_MS = 5000,
+    TRANSFERS_CHARGES_MAX = 4096, /* in a command */
+    TRANSFERS_WAITING_MAX = 16384
+};
 
 typedef struct {
     char job_id[64], site[64];

@@ -388,6 +388,41 @@ static void test_bytes_are_charged_once (void **state)
     assert_float_equal (read_cost ().traffic, (0.2 + 0.5), 1e-6);
 }
 
+static void test_a_rate_that_swings_is_written_rarely (void **state)
+{
+    (void)state;
+    add_worker (1, "a", 10000);
+    add_worker (2, "b", 40000);
+    start_survey (true);
+    run (10000);
+    world.commands = 0;
+    for (unsigned i = 0; i < 60000 / TICK_MS; i++) {
+        const uint64_t bytes = i % 2 ? 1000000 : 3000000;
+        report_traffic ("b", "", (byte_counts_t){.limited_bytes = bytes, .limited_us = 2000000});
+        run (TICK_MS);
+        assert_int_not_equal (read_path ("a", "b").bytes_per_s, 0);
+    }
+    assert_in_range (world.commands, 1, 4);
+    report_traffic ("b", "", (byte_counts_t){.burst_bytes = 9000000, .burst_us = 1000000});
+    run (60000);
+    assert_int_equal (read_path ("a", "b").bytes_per_s, 9000000);
+}
+
+static void test_more_charges_than_one_command_holds (void **state)
+{
+    (void)state;
+    add_worker (1, "a", 10000);
+    add_worker (2, "b", 40000);
+    start_job (1);
+    start_survey (true);
+    for (unsigned i = 0; i < 5000; i++)
+        report_traffic ("b", arena_printf (&ledger.arena, "%u-other", i),
+                        (byte_counts_t){.files = 100});
+    report_traffic ("b", "job-1", (byte_counts_t){.rounds = 2000});
+    run (2000);
+    assert_int_equal (read_cost ().bytes, 2000);
+}
+
 static void test_waits_for_older_masters (void **state)
 {
     (void)state;
@@ -529,6 +564,8 @@ int main (void)
         TEST (test_hundreds_of_homes_stay_cheap),
         TEST (test_tunnels_and_rates_of_a_job),
         TEST (test_bytes_are_charged_once),
+        TEST (test_a_rate_that_swings_is_written_rarely),
+        TEST (test_more_charges_than_one_command_holds),
         TEST (test_waits_for_older_masters),
         TEST (test_refuses_bad_prices),
         TEST (test_lists_sites_and_paths),
