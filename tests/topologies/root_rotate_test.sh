@@ -78,7 +78,7 @@ expect 0 "root key +rotated +root 3" "$nexus" events
 
 # A master that is invited between a rotation and its retirement gets all roots.
 expect 0 "4 +current" "$nexus" cluster rotate-root
-invited=$("$nexus" master invite 2>/dev/null)
+invited=$("$nexus" master invite 127.0.0.1:0 2>/dev/null)
 expect 75 "invitation m4" "$nexus" cluster retire-root
 HOME=$work "$nexus" master --join 127.0.0.1:0 --master "$api" --token "${invited##* }" --dir "$work/m4" \
     >"$dir/x4/node.log" 2>&1 &
