@@ -19,7 +19,7 @@
     {"shards", 0, "N", .doc = "Start N aggregators, which exchange gradients between ranks. Default for a program that uses nexus: one for each core or GPU of its ranks, at most 16. An elastic job counts as many ranks as the square root of N times MAX of --ranks."}, \
     {"launch", 0, "STYLE", .doc = "torchrun: start the ranks as PyTorch's torchrun does. Default for a program that uses init_process_group without nexus, or with the backend nexus. plain: only start them."}, \
     {"site", 0, "SITE", .doc = "Use only workers of this site. Repeat the option for several sites."}, \
-    {"prefer", 0, "fast|cheap", .doc = "Take the site with the shortest round trips, or the one where the ranks cost least. Default: fast."}, \
+    {"prefer", 0, "GOAL", .doc = "fast: take the site with the shortest round trips. cheap: take the one where the ranks cost least. Default: fast."}, \
     {"near", 0, "SITE", .doc = "Take this site, or else the one with the shortest round trip to it."}, \
     {"placement", 0, "STYLE", .doc = "spread: spread the ranks over sites and workers. pack: use few workers. Default: the fewest sites, and many workers in each."}, \
     {"name", 0, "NAME", .doc = "Set the job's name. Default for a program: the name of FILE."}, \
