@@ -41,6 +41,13 @@ double job_cost_of_ranks (const job_cost_t *cost, int64_t clock_ms)
     return cost->ranks + since;
 }
 
+bool site_is_named (const char *name)
+{
+    int end = 0;
+    (void)sscanf (name, "net-%*4[0-9a-f]-%*4[0-9a-f]-%*4[0-9a-f]-%*4[0-9a-f]%n", &end);
+    return strcmp (name, "default") != 0 && (!end || name[end]);
+}
+
 bool site_path_is_empty (const site_path_t *path)
 {
     return !path->round_trip_us && !path->bytes_per_s && path->kind == PATH_NONE;

@@ -96,6 +96,9 @@ ledger_key_t site_path_key (const char *from, const char *to);
     NEXUS_NOT_FOUND and a text that lists known sites, or with NEXUS_CORRUPT. Reads all workers. */
 int site_check_known (tables_txn_t *txn, const char *name, nexus_error_t *error);
 
+/*  Returns false for "default", and for a name that was made from an address (site_hints.c). */
+bool site_is_named (const char *name);
+
 /*  Returns the share of a worker that a rank claims, 0 to 1: the largest of its shares of the cores, the
     memory and the GPUs. The rank costs this share of the site's price_hour. */
 double site_share (const resources_t *claim, const resources_t *worker);

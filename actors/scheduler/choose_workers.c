@@ -259,9 +259,10 @@ static size_t find_homes (const cluster_state_t *cluster, const share_t *share,
     return waiting;
 }
 
-/*  Chooses the sites for at most so many of the ranks that wait. Returns false if the arena is full. */
+/*  Chooses the sites for at most so many of the ranks that wait. Chooses none if fewer than least fit:
+    that takes long, and the plan fails anyway. Returns false if the arena is full. */
 static bool choose_sites (cluster_state_t *cluster, share_t *share, const cluster_job_t *job,
-                          bool lost, size_t most, arena_t *arena)
+                          bool lost, size_t least, size_t most, arena_t *arena)
 {
     if (cluster->site_count < 2 && !job->choice)
         return true;
@@ -271,10 +272,16 @@ static bool choose_sites (cluster_state_t *cluster, share_t *share, const cluste
         return false;
     const size_t waiting = find_homes (cluster, share, job, lost, choice->offers);
     const size_t ranks = waiting < most ? waiting : most;
+    size_t room = 0;
+    for (size_t i = 0; ranks && i < cluster->site_count; i++) {
+        choice->offers[i].room = count_room (cluster, share, job, &cluster->sites[i]);
+        room += choice->offers[i].room;
+    }
+    if (room < least && !job->one_site && !job->choice)
+        return true;
     for (size_t i = 0; ranks && i < cluster->site_count; i++) {
         const cluster_site_t *site = &cluster->sites[i];
         const double price = site_map_find (&cluster->map, site->name)->price_hour;
-        choice->offers[i].room = count_room (cluster, share, job, site);
         if (price > 0)
             choice->offers[i].cost = price * try_site (cluster, share, job, site, ranks, taken);
     }
@@ -538,7 +545,7 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
     plan->shards.items = arena_alloc (arena, (job->shard_count + 1) * sizeof (place_t));
     if (!count_share (&share, cluster, job, wish.lost, arena) || !before || !plan->tasks.items ||
         !plan->shards.items ||
-        !choose_sites (cluster, &share, job, wish.lost,
+        !choose_sites (cluster, &share, job, wish.lost, wish.least,
                        job_is_elastic (&job->job) ? wish.most : job->task_count, arena))
         return fail_memory (ret_reason, ret_message);
     for (size_t i = 0; i < count; i++)

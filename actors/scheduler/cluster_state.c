@@ -164,6 +164,7 @@ bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,
 {
     return self->workers[worker].gate != GATE_CLOSED && !(job->rejected && job->rejected[worker]) &&
            (job->site == CLUSTER_NO_SITE || self->workers[worker].site == job->site) &&
+           !(job->unnamed_sites && self->sites[self->workers[worker].site].is_named) &&
            !(self->workers[worker].traits & job->avoids) &&
            worker_has_features (&self->workers[worker].worker, &job->job.spec) &&
            cluster_worker_matches (&self->workers[worker], &job->job.spec);
@@ -208,6 +209,7 @@ static int list_sites (cluster_state_t *self)
         if (!site || strcmp (site->name, sorted[i]->worker.site) != 0) {
             site = &self->sites[self->site_count++];
             *site = (cluster_site_t){.name = sorted[i]->worker.site, .workers = indexes + i};
+            site->is_named = site_is_named (site->name);
         }
         sorted[i]->site = self->site_count - 1;
         indexes[i] = (size_t)(sorted[i] - self->workers);
@@ -427,7 +429,7 @@ static int take_resources (cluster_state_t *self, size_t index, nexus_error_t *e
 /*  Notes the site where ranks of the job are, if they must stay together. */
 static void note_site (const cluster_state_t *self, cluster_job_t *job)
 {
-    job->one_site = false;
+    job->one_site = job->unnamed_sites = false;
     job->site = CLUSTER_NO_SITE;
     for (size_t i = 0; i < job->task_count && job_needs_one_site (&job->job) && !job->one_site;
          i++) {

@@ -23,6 +23,7 @@ typedef struct {
     const size_t *workers; /* their indexes */
     size_t worker_count;
     resources_t resources; /* the sum of what they offer */
+    bool is_named;         /* by an operator */
 } cluster_site_t;
 
 typedef struct rank_sites rank_sites_t;
@@ -55,6 +56,7 @@ typedef struct {
     int64_t grace_ms;   /* until then, a lost rank that sent its outputs is not replaced; or 0 */
     bool one_site;      /* all its ranks must run at one site (gang_limits.h) */
     size_t site;        /* that site, if some run there; else CLUSTER_NO_SITE */
+    bool unnamed_sites; /* instead, it takes the sites that are not named as one */
     unsigned avoids;    /* traits of workers that it must not use */
     const rank_sites_t **choice; /* gets the last choice of sites for its ranks; or NULL */
     size_t *groups; /* by rank: number of its worker among those of the job; or NULL */

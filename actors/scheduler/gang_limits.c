@@ -13,7 +13,8 @@ size_t gang_limits_count_at (const cluster_state_t *cluster, const cluster_job_t
         const size_t index = cluster->sites[site].workers[i];
         const cluster_worker_t *worker = &cluster->workers[index];
         const size_t fitting = resources_count_fitting (
-            now ? &worker->free : &worker->worker.resources, &job->job.spec.resources, max - ranks);
+            now ? &worker->free : &worker->worker.resources, &job->job.spec.resources,
+            worker->gate == GATE_PROBE ? 1 : max - ranks);
         if (fitting && cluster_worker_is_allowed (cluster, index, job))
             ranks += fitting;
     }
@@ -63,10 +64,25 @@ static bool starts_as_one (const cluster_job_t *job)
     return !job->job.epoch || (job_restarts_together (&job->job) && job->needed == job->task_count);
 }
 
+/*  Machines of one network get several sites if nobody names theirs and they cannot measure each
+    other. So a job that no site can hold takes all such sites as one, if they hold it. */
+static void try_unnamed_sites (const cluster_state_t *cluster, cluster_job_t *job)
+{
+    const size_t ranks = (size_t)job->job.spec.gang.min, site = job->site;
+    if (cluster->site_count < 2 || (site != CLUSTER_NO_SITE && cluster->sites[site].is_named) ||
+        fits_one_site (cluster, job, false, ranks))
+        return;
+    job->site = CLUSTER_NO_SITE;
+    job->unnamed_sites = true;
+    job->unnamed_sites = count_anywhere (cluster, job, false, ranks) == ranks;
+    job->one_site = !job->unnamed_sites;
+    job->site = job->unnamed_sites ? CLUSTER_NO_SITE : site;
+}
+
 static void limit_sites (const cluster_state_t *cluster, cluster_job_t *job)
 {
-    if (job->one_site)
-        return; /* some of its ranks run there */
+    if (job->unnamed_sites)
+        return;
     if (!job_needs_one_site (&job->job)) {
         job->one_site = cluster->site_count > 1 && starts_as_one (job) &&
                         fits_one_site (cluster, job, false, job->task_count);
@@ -74,8 +90,9 @@ static void limit_sites (const cluster_state_t *cluster, cluster_job_t *job)
     }
     job->one_site = true;
     /*  If no site is large enough without the workers that could not start it, they try again. */
-    if (job->rejected && !gang_limits_fit (cluster, job, false))
+    if (job->site == CLUSTER_NO_SITE && job->rejected && !gang_limits_fit (cluster, job, false))
         job->rejected = NULL;
+    try_unnamed_sites (cluster, job);
 }
 
 /*  ---- older releases and new keys ------------------------------------------------------- */

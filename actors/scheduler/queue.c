@@ -87,7 +87,7 @@ static void note_failure (failures_t *self, const cluster_job_t *job)
     const shape_t failure = {job->job.spec.resources, job->needed, job->one_site};
     size_t kept = 0;
     /*  A job that may run on some workers only proves nothing about the others. */
-    if (job->job.epoch || job->avoids || job->job.spec.sites.count ||
+    if (job->job.epoch || job->avoids || job->unnamed_sites || job->job.spec.sites.count ||
         job->job.spec.aggregation.shards || job_needed_features (&job->job.spec))
         return;
     for (size_t i = 0; i < self->count; i++)

@@ -367,9 +367,10 @@ static int scheduler_start (void *state, context_t *ctx, const void *args, nexus
     self->plan_ms = self->assign_ms = INT64_MAX;
     address_t election = address_local ("election", 0), ledger = address_local ("ledger", 0);
     context_send (ctx, &election, &leadership_subscribe_record, &(leadership_subscribe_t){true});
-    /*  Plans do not depend on the key-value store of clients, so its changes are left out. */
-    const uint64_t others =
-        1u << LEDGER_META | 1u << LEDGER_KV | 1u << LEDGER_REQUESTS | 1u << LEDGER_EVENTS;
+    /*  Plans do not depend on these tables, so their changes are left out. */
+    const uint64_t others = 1u << LEDGER_META | 1u << LEDGER_KV | 1u << LEDGER_REQUESTS |
+                            1u << LEDGER_EVENTS | 1u << LEDGER_COSTS | 1u << LEDGER_ANOMALIES |
+                            1u << LEDGER_NETWORKS;
     const uint64_t all = (UINT64_C (1) << LEDGER_TABLES) - 1;
     context_send (ctx, &ledger, &ledger_subscribe_record,
                   &(ledger_subscribe_t){.on = true, .tables = all & ~others});

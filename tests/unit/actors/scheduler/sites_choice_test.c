@@ -440,6 +440,47 @@ static void test_only_the_ranks_of_one_site_make_room (void **state)
     assert_string_equal (rank_sites (id), "bb");
 }
 
+static job_spec_t gloo_gang_of (uint64_t ranks)
+{
+    job_spec_t spec = gang_of (ranks);
+    spec.launch = LAUNCH_TORCHRUN;
+    return spec;
+}
+
+static void test_gloo_may_use_all_sites_that_nobody_has_named (void **state)
+{
+    (void)state;
+    add_workers ("a", 1, 1);
+    add_workers ("default", 1, 1);
+    const unsigned remote = add_workers ("net-203-0-113-7", 1, 1);
+    add_workers ("net-work", 1, 1);
+    assert_true (preview (gloo_gang_of (2)).starts);
+    assert_false (preview (gloo_gang_of (3)).starts);
+    const char *id = start (gloo_gang_of (2));
+    assert_string_equal (rank_sites (id), "dn");
+    add_workers ("net-2001-db8-0-a1", 1, 1);
+    lose (remote);
+    clock_ms += 3600000;
+    plan ();
+    assert_string_equal (rank_sites (id), "dn");
+    assert_false (cluster_find_job (&cluster, id)->waits);
+    add_workers ("b", 2, 1);
+    assert_string_equal (rank_sites (start (gloo_gang_of (2))), "bb");
+}
+
+static void test_a_gang_does_not_wait_for_a_worker_on_probation (void **state)
+{
+    (void)state;
+    const record_key_t doubted = key_of (add_workers ("a", 1, 2));
+    queue_decisions_t decisions;
+    add_workers ("b", 1, 1);
+    submit (gang_of (2));
+    look ();
+    cluster_find_worker (&cluster, &doubted)->gate = GATE_PROBE; /* so it gets one rank */
+    queue_plan (&cluster, &reservation, clock_ms, false, &fixture.arena, &decisions);
+    assert_true (decisions.count == 1 && decisions.items[0].placed);
+}
+
 /*  ---- several sites --------------------------------------------------------------------- */
 
 static void test_a_large_gang_takes_the_fewest_and_best_sites (void **state)
@@ -627,6 +668,21 @@ static void test_thousands_of_jobs_wait_for_hundreds_of_sites (void **state)
     assert_true (ms < 1000); /* of the processor; a few in an optimized build */
 }
 
+static void test_a_job_that_is_too_large_learns_how_much_fits (void **state)
+{
+    (void)state;
+    enum { HOMES = 300, JOBS = 2 };
+    queue_decisions_t decisions;
+    for (unsigned i = 0; i < HOMES; i++)
+        add_workers (arena_printf (&fixture.arena, "home%u", i), 1, 1);
+    for (unsigned i = 0; i < JOBS; i++)
+        submit (gang_of (HOMES + 1));
+    look ();
+    queue_plan (&cluster, &reservation, clock_ms, true, &fixture.arena, &decisions);
+    assert_int_equal (decisions.count, JOBS);
+    assert_non_null (strstr (decisions.items[0].message, "300 fit now on 300 matching workers"));
+}
+
 int main (void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown (name, setup, teardown)
@@ -637,6 +693,8 @@ int main (void)
         TEST (test_a_gang_waits_for_the_first_site_with_room),
         TEST (test_a_failure_at_one_site_does_not_stop_a_job_that_spreads),
         TEST (test_only_the_ranks_of_one_site_make_room),
+        TEST (test_gloo_may_use_all_sites_that_nobody_has_named),
+        TEST (test_a_gang_does_not_wait_for_a_worker_on_probation),
         TEST (test_a_large_gang_takes_the_fewest_and_best_sites),
         TEST (test_spread_uses_the_best_sites_evenly),
         TEST (test_replacements_stay_at_the_site_or_near_it),
@@ -647,6 +705,7 @@ int main (void)
         TEST (test_aggregators_go_where_a_round_is_fastest),
         TEST (test_without_relays_aggregators_go_to_the_most_ranks),
         TEST (test_thousands_of_jobs_wait_for_hundreds_of_sites),
+        TEST (test_a_job_that_is_too_large_learns_how_much_fits),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
