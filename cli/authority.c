@@ -32,7 +32,7 @@ static int run (options_t *options)
 
 const command_t command_authority = {
     .name = "authority",
-    .summary = "Print the certificates of the cluster's authority",
+    .summary = "Print the certificates that clients must trust",
     .details = "Other clients of the API, such as curl and Prometheus, need them to trust the "
                "masters. Between nexus cluster rotate-root and retire-root they include the new "
                "authority: update the files of these clients then. The nexus command and the "

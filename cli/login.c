@@ -318,7 +318,7 @@ static int run_fingerprint (options_t *options)
 const command_t command_login = {
     .name = "login",
     .arguments = "URL",
-    .summary = "Store the address of a cluster and your token or certificate",
+    .summary = "Store the address of a cluster and your token",
     .details =
         "URL is the address of a master: https://HOST:PORT. The command shows the fingerprint "
         "of the authority that signed the certificate of the master, asks for your token, and "
@@ -328,7 +328,7 @@ const command_t command_login = {
         "was retired, log in again with the new fingerprint: an empty token keeps the stored one.",
     .example = "nexus login https://m1.example.org:7443\n"
                "nexus login https://lab.example.org:7443 --context lab\n"
-               "nexus login https://m1.example.org:7443 --certificate alice.crt --key alice.key\n"
+               "nexus login https://m1.example.org:7443 --certificate a.crt --key a.key\n"
                "nexus login https://m1.example.org:7443 --fingerprint 5a2f... < token",
     .options = login_options,
     .run = run_login,

@@ -52,6 +52,15 @@ RECORD_DECLARE (api_token, API_TOKEN)
 
 /* clang-format on */
 
+enum { API_CERTIFICATE_NAMES_MAX = 4 };
+
+/*  A valid client certificate. */
+typedef struct {
+    char names[API_CERTIFICATE_NAMES_MAX][64]; /* its common name, then its e-mail addresses */
+    size_t name_count;
+    bool of_user, of_worker; /* whose authority has signed it; at least one is true */
+} api_certificate_t;
+
 /*  Returns whether this is a valid name: 1 to 63 letters, digits and . _ @ + -, with a letter or
     digit first. Only ASCII, so that two names never look alike. */
 bool api_token_name_valid (const char *name);

@@ -104,7 +104,7 @@ static int check_token (const access_t *self, const char *token, access_caller_t
                             "api-tokens of this master");
 }
 
-static int check_certificate (const access_t *self, const access_certificate_t *certificate,
+static int check_certificate (const access_t *self, const api_certificate_t *certificate,
                               access_caller_t *caller, nexus_error_t *error)
 {
     const char *usable = NULL;
@@ -138,7 +138,7 @@ static int check_certificate (const access_t *self, const access_certificate_t *
         usable, usable);
 }
 
-int access_check (const access_t *self, const char *token, const access_certificate_t *certificate,
+int access_check (const access_t *self, const char *token, const api_certificate_t *certificate,
                   access_caller_t *ret_caller, nexus_error_t *error)
 {
     *ret_caller = (access_caller_t){.role = API_NO_ROLE};

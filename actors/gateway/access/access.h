@@ -29,15 +29,6 @@ typedef struct {
     record_key_t token; /* hash of the token if it is in the ledger; or zero */
 } access_caller_t;
 
-enum { ACCESS_NAMES_MAX = 4 };
-
-/*  A valid client certificate. */
-typedef struct {
-    char names[ACCESS_NAMES_MAX][64]; /* its common name, then its e-mail addresses */
-    size_t name_count;
-    bool of_user, of_worker; /* whose authority has signed it; at least one is true */
-} access_certificate_t;
-
 /*  dir: the directory of the node, for files that the configuration does not name. tables: of the
     ledger; NULL: only the file has tokens. */
 access_t *access_new (const api_config_t *config, const char *dir, tables_t *tables);
@@ -54,7 +45,7 @@ const char *access_bearer (const char *authorization);
 /*  Identifies the caller. token: as the caller sent it, or NULL. certificate: from
     client_certificate_check, or NULL. The token counts if both are given. Returns -1 with
     NEXUS_DENIED and an empty *ret_caller if they name no caller. */
-int access_check (const access_t *self, const char *token, const access_certificate_t *certificate,
+int access_check (const access_t *self, const char *token, const api_certificate_t *certificate,
                   access_caller_t *ret_caller, nexus_error_t *error);
 
 /*  Reports a request that is refused before it is a call of an operation, for the audit. address:

@@ -120,7 +120,7 @@ void api_server_stop (api_server_t *self)
 static int identify (const api_server_t *self, const client_t *client, const char *authorization,
                      bool from_page, access_caller_t *ret_caller, nexus_error_t *error)
 {
-    access_certificate_t certificate;
+    api_certificate_t certificate;
     const char *token = access_bearer (authorization);
     bool chosen = token && !strncmp (token, API_TOKEN_CERTIFICATE, strlen (API_TOKEN_CERTIFICATE));
     int found = (token || from_page) && !chosen

@@ -126,15 +126,15 @@ static int refuse (unsigned status, gnutls_x509_crt_t certificate, nexus_error_t
                             reasons[i].text, end);
 }
 
-static void add_name (access_certificate_t *self, const char *name, size_t size)
+static void add_name (api_certificate_t *self, const char *name, size_t size)
 {
-    if (size && self->name_count < ACCESS_NAMES_MAX && strlen (name) == size &&
+    if (size && self->name_count < API_CERTIFICATE_NAMES_MAX && strlen (name) == size &&
         record_text_valid (name, size))
         snprintf (self->names[self->name_count++], sizeof (self->names[0]), "%s", name);
 }
 
 /*  A name that does not fit is left out, because its beginning could be another user's name. */
-static void read_names (gnutls_x509_crt_t certificate, access_certificate_t *found)
+static void read_names (gnutls_x509_crt_t certificate, api_certificate_t *found)
 {
     char name[sizeof (found->names[0])] = "";
     size_t size = sizeof (name);
@@ -152,7 +152,7 @@ static void read_names (gnutls_x509_crt_t certificate, access_certificate_t *fou
 }
 
 static int check_chain (const client_authorities_t *authorities, chain_t *chain,
-                        access_certificate_t *ret_certificate, nexus_error_t *error)
+                        api_certificate_t *ret_certificate, nexus_error_t *error)
 {
     unsigned user = verify (authorities->users, chain);
     unsigned worker = verify (authorities->workers, chain);
@@ -161,13 +161,13 @@ static int check_chain (const client_authorities_t *authorities, chain_t *chain,
         return refuse (GNUTLS_CERT_REVOKED, chain->items[0], error);
     if (user && worker)
         return refuse (user & GNUTLS_CERT_SIGNER_NOT_FOUND ? worker : user, chain->items[0], error);
-    *ret_certificate = (access_certificate_t){.of_user = !user, .of_worker = !worker};
+    *ret_certificate = (api_certificate_t){.of_user = !user, .of_worker = !worker};
     read_names (chain->items[0], ret_certificate);
     return 1;
 }
 
 int client_certificate_check (const client_authorities_t *authorities, gnutls_session_t tls,
-                              access_certificate_t *ret_certificate, nexus_error_t *error)
+                              api_certificate_t *ret_certificate, nexus_error_t *error)
 {
     chain_t chain = {.count = 0};
     unsigned count = 0;

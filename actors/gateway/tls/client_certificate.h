@@ -7,7 +7,8 @@
 */
 #pragma once
 
-#include "actors/gateway/access/access.h"
+#include "actors/protocol/api_token.h"
+#include "actors/protocol/config.h"
 
 #include <gnutls/x509.h>
 
@@ -25,4 +26,4 @@ void client_authorities_free (client_authorities_t *self);
 /*  Checks the certificate of the client of this session. Returns 1 if it is valid, 0 if there is
     none, or -1 with NEXUS_DENIED and the reason. */
 int client_certificate_check (const client_authorities_t *authorities, gnutls_session_t tls,
-                              access_certificate_t *ret_certificate, nexus_error_t *error);
+                              api_certificate_t *ret_certificate, nexus_error_t *error);

@@ -351,7 +351,7 @@ class Connection(AsyncOperations):
         """Runs an operation. Its values travel in the query of a GET, else as a JSON body."""
         if values.get("all_topics", False) is None:
             try:
-                return await self._call(read, method, path, stale=stale,
+                return await self._call(read, method, path, stale=stale, if_version=if_version, data=data,
                                         **{**values, "all_topics": True})
             except errors.Invalid as error:
                 if "all_topics" not in str(error):  # a master of release 7317fe0 refuses it
