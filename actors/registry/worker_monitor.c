@@ -32,6 +32,7 @@ typedef struct {
     int64_t alone_ns;   /* unreachable, while others have been back since then; 0: not so */
     int64_t back_ns;    /* when it returned after it was lost, without a restart; 0: never */
     int64_t cut_ns;     /* its last contact before that */
+    int64_t rekey_ns;   /* when it was last seen to switch to a new key; 0: never */
     uint64_t request;   /* proposal in flight; 0: none */
     int64_t changes_ns; /* for rate_limit_take */
 } member_t;
@@ -452,10 +453,22 @@ static void check_unreachable (worker_monitor_t *self, context_t *ctx, member_t 
         set_lost (ctx, member, "it sends no heartbeats, although others do again");
 }
 
+/*  Returns true if a new key explains the worker's silence. The switch closes all its connections,
+    and busy masters or lost packets delay the new ones. */
+static bool is_rekeying (const worker_monitor_t *self, member_t *member, int64_t now_ns)
+{
+    int64_t contact = member->liveness.last_contact_ns;
+    if (!record_key_is_zero (&member->ledger.next_credential) && !*member->ledger.rotation_waits)
+        member->rekey_ns = now_ns;
+    return member->rekey_ns > contact &&
+           now_ns - contact <=
+               liveness_limit_ns (&member->liveness, &self->lost_after) + MS_TO_NS (RECONNECT_MS);
+}
+
 static void check_worker (worker_monitor_t *self, context_t *ctx, member_t *member)
 {
     const liveness_t *liveness = &member->liveness;
-    if (member->ledger.state == WORKER_LOST ||
+    if (member->ledger.state == WORKER_LOST || is_rekeying (self, member, context_now (ctx)) ||
         !liveness_is_lost (liveness, context_now (ctx), self->since_ns, &self->lost_after))
         return;
     /*  The fault may have been this master's: it has just started, or was cut off. */

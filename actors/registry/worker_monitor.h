@@ -4,7 +4,8 @@
     proposes what has changed:
 
     - A worker that sends reports is active. What it offers (resources, labels) comes from them.
-    - A worker that sends none for too long (liveness.h) is lost: its ranks may move.
+    - A worker that sends none for too long (liveness.h) is lost: its ranks may move. One that
+      switches to a new key gets more time.
     - If most workers of a site or of the cluster stop together, a network failure is likely. They
       are unreachable, and their work stays where it is, until unreachable_timeout is over.
 

@@ -1,6 +1,7 @@
 /*  registry_test - which keys may connect, which nodes may join, and which workers are lost
 
     The test applies the proposals of the registry to a ledger. */
+#include "actors/protocol/rotation.h"
 #include "actors/registry/registry.h"
 #include "ledger_fixture.h"
 
@@ -474,6 +475,60 @@ static void test_a_worker_is_lost_sooner_if_its_connection_broke (void **state)
     assert_string_equal (ledger_fixture_worker (&fixture, 1).reason, "its connection broke");
 }
 
+/*  Lets the ledger accept another key of worker 1, which then closes its connection. */
+static void begin_switch (unsigned from, unsigned to)
+{
+    assert_int_equal (COMMAND (&fixture, ask_rotation, .worker = key_of (1)), NEXUS_OK);
+    assert_int_equal (COMMAND (&fixture, offer_key, .worker = key_of (1),
+                               .credential = key_of (from), .next = key_of (to)),
+                      NEXUS_OK);
+    changed ();
+    harness_deliver (harness, NULL, &peer_event_record,
+                     &(peer_event_t){.node = key_of (1), .role = ROLE_WORKER, .up = false});
+}
+
+static void test_a_worker_with_a_new_key_gets_time_to_reconnect (void **state)
+{
+    (void)state;
+    know_master ();
+    add_worker (1);
+    lead (true);
+    beat (1, 7, 4);
+    commit_worker ();
+    begin_switch (1, 50);
+    harness_advance (harness, 7000);
+    assert_int_equal (harness_count (harness, &propose_record), 0);
+    /*  Its answer to the leader comes before its next report. */
+    assert_int_equal (COMMAND (&fixture, retire_key, .worker = key_of (1), .next = key_of (50)),
+                      NEXUS_OK);
+    changed ();
+    harness_advance (harness, 500);
+    assert_int_equal (harness_count (harness, &propose_record), 0);
+
+    beat (1, 7, 4); /* from here on, the usual limit counts: it is 14 s after that delay */
+    harness_deliver (harness, NULL, &peer_event_record,
+                     &(peer_event_t){.node = key_of (1), .role = ROLE_WORKER, .up = false});
+    harness_advance (harness, 5500);
+    commit_worker ();
+    assert_int_equal (state_of (1), WORKER_LOST);
+}
+
+static void test_a_worker_that_dies_with_a_new_key_is_lost (void **state)
+{
+    (void)state;
+    know_master ();
+    add_worker (1);
+    lead (true);
+    beat (1, 7, 4);
+    commit_worker ();
+    begin_switch (1, 50);
+    harness_advance (harness, LOST_MS + 9500);
+    assert_int_equal (harness_count (harness, &propose_record), 0);
+    harness_advance (harness, 1000);
+    commit_worker ();
+    assert_int_equal (state_of (1), WORKER_LOST);
+}
+
 static void test_a_restart_does_not_make_a_worker_slow (void **state)
 {
     (void)state;
@@ -940,6 +995,10 @@ int main (void)
             test_a_worker_that_changes_its_offer_often_does_not_fill_the_log, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_is_lost_sooner_if_its_connection_broke,
                                          setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_worker_with_a_new_key_gets_time_to_reconnect, setup,
+                                         teardown),
+        cmocka_unit_test_setup_teardown (test_a_worker_that_dies_with_a_new_key_is_lost, setup,
+                                         teardown),
         cmocka_unit_test_setup_teardown (test_a_restart_does_not_make_a_worker_slow, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_new_leader_gives_workers_time_to_report, setup,
