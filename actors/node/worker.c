@@ -52,10 +52,10 @@
 
 #define LOCAL_ENDPOINT SIZE_MAX /* as an index: the one for tasks */
 
-enum { STATUS_TIMEOUT_MS = 5000 };
+enum { STATUS_TIMEOUT_MS = 5000, DIR_MAX = 1024 /* as in a configuration */ };
 
 struct worker_node {
-    const worker_config_t *config;
+    const worker_config_t *config; /* as given, but dir is absolute */
     arena_t arena;
     int lock;
     const char *key_path;
@@ -417,6 +417,25 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
 
 /*  ---- the whole ------------------------------------------------------------------------- */
 
+/*  Tasks get paths in the directory, and have another working directory. */
+static int make_dir_absolute (worker_node_t *self, nexus_error_t *error)
+{
+    char here[DIR_MAX + 1];
+    const char *dir = self->config->dir;
+    if (*dir == '/')
+        return 0;
+    if (!getcwd (here, sizeof (here)) || strlen (here) + 1 + strlen (dir) > DIR_MAX)
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "dir: the current directory is deleted or too deep: give an "
+                                "absolute path of at most %d bytes",
+                                DIR_MAX);
+    worker_config_t *config = arena_alloc (&self->arena, sizeof (*config));
+    *config = *self->config;
+    config->dir = arena_printf (&self->arena, "%s/%s", here, dir);
+    self->config = config;
+    return 0;
+}
+
 static int start (worker_node_t *self, log_t *log, nexus_error_t *error)
 {
     const worker_config_t *config = self->config;
@@ -456,7 +475,7 @@ worker_node_t *worker_node_new (const worker_config_t *config, bool alone, log_t
     self->process.alone = alone;
     self->lock = self->door.listen_fd = -1;
     arena_init (&self->arena, 0, NULL, 0);
-    if (start (self, log, error))
+    if (make_dir_absolute (self, error) || start (self, log, error))
         worker_node_destroy (&self);
     return self;
 }

@@ -123,6 +123,16 @@ expect 0 "for one worker" ask "$url/api/v1/workers/tokens" -H "Content-Type: app
     -d "{\"key\": \"$(printf '11%.0s' {1..32})\", \"uses\": 2}"
 
 # The user that manages a cluster on this machine needs no token.
-NEXUS_DIR=$dir "$nexus" worker --name six --dir "$work/six" >"$work/six.log" 2>&1 &
+NEXUS_DIR=$dir env -C "$work" "$nexus" worker --name six --site lyon --dir ./six >"$work/six.log" 2>&1 &
 workers+=($!)
 until_true 30 "six is ready" grep -q "this worker is ready for work" "$work/six.log"
+
+# Its directory is relative, but its ranks find their task file.
+cat >"$work/relative.yaml" <<'END'
+name: relative
+command: [sh, -c, 'test -r "$NEXUS_TASK_FILE"']
+sites: [lyon]
+resources: {cpu: 0.05}
+restart: {attempts: 0}
+END
+expect 0 succeeded "$nexus" job submit "$work/relative.yaml" --wait
