@@ -1,6 +1,9 @@
 /*  suggest - finds the command that the user meant by an unknown one */
 #include "cli/suggest.h"
 
+#include "cli/drill.h"
+#include "cli/site.h"
+
 #include <string.h>
 
 /* clang-format off */
@@ -40,6 +43,11 @@ static const struct {
     { &command_kv_put, "put,set,kv set,kv write" },
     { &command_kv_list, "keys,kv ls" },
     { &command_kv_delete, "kv rm,kv del,kv remove" },
+    { &command_site_list, "sites,prices,site ls,site show,site get,site status,site describe" },
+    { &command_drill_list, "drills,drill ls" },
+    { &command_drill_cut, "partition,drill start,drill run" },
+    { &command_cluster_rotate_root, "rotate-root,cluster rotate" },
+    { &command_cluster_retire_root, "retire-root,cluster retire" },
     { &command_backup, "snapshot,snapshot save,dump" },
 };
 /* clang-format on */
