@@ -3,13 +3,24 @@
 #include "nexus.h"
 
 #include <stdio.h>
+#include <string.h>
+#include <unistd.h>
 
 static const option_t no_options[] = {{0}};
+
+/*  Whoever types "nexus key rotate" must not take a new file of that name for success. */
+static bool is_verb (const char *file)
+{
+    return (!strcmp (file, "rotate") || !strcmp (file, "retire")) && access (file, F_OK);
+}
 
 static int run_key (options_t *options)
 {
     nexus_error_t error;
     char hex[65];
+    if (is_verb (options_argument (options, 0)))
+        return command_fail_usage ("nexus key FILE only creates a key file; to replace the keys of "
+                                   "workers, run nexus worker rotate");
     if (nexus_key_file (options_argument (options, 0), hex, &error))
         return command_fail (&error);
     command_created ("key", hex);
@@ -20,6 +31,9 @@ static int run_key (options_t *options)
 static int run_root (options_t *options)
 {
     nexus_error_t error;
+    if (is_verb (options_argument (options, 0)))
+        return command_fail_usage ("nexus root FILE only creates a key file; to replace the root "
+                                   "key, run nexus cluster rotate-root, and later retire-root");
     return nexus_root_file (options_argument (options, 0), &error) ? command_fail (&error) : 0;
 }
 

@@ -8,6 +8,9 @@ for habit in "logs:job logs ID" "jobs:job list" "node:worker list" "ps:job list"
     expect 64 "did you mean \"nexus ${habit#*:}\"" "$nexus" ${habit%%:*}
 done
 expect 64 "unknown command \"foo\"; see nexus --help" "$nexus" foo
+expect 64 "run nexus cluster rotate-root" env -C "$work" "$nexus" root rotate
+expect 64 "run nexus worker rotate" env -C "$work" "$nexus" key rotate
+[ ! -e "$work/rotate" ] || fail "a verb has become a key file"
 
 # Output that cannot be written.
 full() { "$@" >/dev/full; }
