@@ -7,7 +7,7 @@
 
 #include <math.h>
 
-enum { WARNINGS_MAX = 3 };
+enum { WARNINGS_MAX = 4 };
 
 typedef struct {
     const cluster_state_t *cluster;
@@ -219,6 +219,19 @@ static void list_sites (preview_t *self, bool with_ranks)
 
 /*  ---- the whole ------------------------------------------------------------------------- */
 
+static void check_prices (preview_t *self)
+{
+    const char *unpriced = NULL;
+    for (size_t site = 0; !unpriced && site < self->cluster->site_count; site++)
+        if (self->sites[site].ranks && !self->sites[site].priced)
+            unpriced = self->sites[site].name;
+    if (unpriced && self->job->job.spec.prefer == PREFER_CHEAP)
+        warn (self, arena_printf (self->arena,
+                                  "site %s has no price, so it counts as the cheapest: run nexus "
+                                  "site set %s --price-hour PRICE",
+                                  unpriced, unpriced));
+}
+
 static void describe (preview_t *self, const queue_decision_t *decision)
 {
     self->plan->starts = decision->placed;
@@ -226,6 +239,7 @@ static void describe (preview_t *self, const queue_decision_t *decision)
         describe_site (self, site);
     if (decision->placed) {
         count_ranks (self, &decision->places);
+        check_prices (self);
         if (self->used_sites > 1 && job_ranks_are_coupled (&self->job->job.spec))
             warn (self, arena_printf (self->arena,
                                       "the ranks run at %zu sites, so each round travels between "

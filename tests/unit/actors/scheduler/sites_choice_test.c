@@ -328,7 +328,11 @@ static void test_cheap_counts_the_share_of_each_worker (void **state)
     add_workers ("c", 1, 1);
     set_prices ('a', 1, 0); /* 1 + 1 */
     set_prices ('b', 6, 0); /* 6/8 + 6/8 */
+    assert_int_equal (preview (gang_of (2)).warnings.count, 0);
+    assert_int_equal (preview (cheap_gang_of (2)).warnings.count, 1);
+    assert_non_null (strstr (preview (cheap_gang_of (2)).warnings.items[0], "site c has no price"));
     set_prices ('c', 2, 0); /* 2/8 + 2, because the ranks spread */
+    assert_int_equal (preview (cheap_gang_of (2)).warnings.count, 0);
     assert_string_equal (run (cheap_gang_of (2)), "bb");
     assert_float_equal (preview (cheap_gang_of (2)).cost_hour, 1.5, 1e-9);
     assert_string_equal (why_not (cheap_gang_of (2), "c"),
