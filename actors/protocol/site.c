@@ -2,6 +2,7 @@
 #include "actors/protocol/site.h"
 
 #include <assert.h>
+#include <ctype.h>
 #include <math.h>
 #include <stdio.h>
 
@@ -80,20 +81,41 @@ enum { NAMED_MAX = 8 };
 typedef struct {
     const char *wanted;
     bool found, more;
-    const char *others[NAMED_MAX];
+    const char *others[NAMED_MAX + 1]; /* the likeliest first */
     size_t count;
 } search_t;
 
+static size_t count_common (const char *a, const char *b)
+{
+    size_t i = 0;
+    while (a[i] && tolower ((unsigned char)a[i]) == tolower ((unsigned char)b[i]))
+        i++;
+    return i;
+}
+
+/*  Returns true if a begins more like the wanted name than b, or as much and is first by name. */
+static bool is_likelier (const char *wanted, const char *a, const char *b)
+{
+    size_t of_a = count_common (wanted, a), of_b = count_common (wanted, b);
+    return of_a != of_b ? of_a > of_b : strcmp (a, b) < 0;
+}
+
 static void note_site (search_t *search, const char *name)
 {
-    search->found |= *name && strcmp (name, search->wanted) == 0;
+    if (!*name)
+        return;
+    search->found |= strcmp (name, search->wanted) == 0;
     for (size_t i = 0; i < search->count; i++)
         if (strcmp (search->others[i], name) == 0)
             return;
-    if (*name && search->count < NAMED_MAX)
-        search->others[search->count++] = name;
+    size_t at = search->count;
+    for (; at && is_likelier (search->wanted, name, search->others[at - 1]); at--)
+        search->others[at] = search->others[at - 1];
+    search->others[at] = name;
+    if (search->count < NAMED_MAX)
+        search->count++;
     else
-        search->more |= *name != 0;
+        search->more = true;
 }
 
 static int search_tables (search_t *search, tables_txn_t *txn, arena_t *arena, nexus_error_t *error)

@@ -483,6 +483,12 @@ static void test_refuses_bad_prices (void **state)
     }
     assert_null (call_api ("setSite", &site_request_record, &(site_request_t){"hq", 0, keep}));
     assert_int_equal (COMMAND (&ledger, set_site, "x", 1, 1), NEXUS_NOT_FOUND);
+
+    static const char *const more[] = {"h", "g", "f", "e", "d", "c", "b", "site-2"};
+    for (unsigned i = 0; i < sizeof (more) / sizeof (more[0]); i++)
+        add_worker (2 + i, more[i], 0);
+    expect_text (call_api ("setSite", &site_request_record, &(site_request_t){"Site2", 1, 1})->text,
+                 "Known sites: site-2, a, b, c, d, e, f, g and more");
 }
 
 static site_list_t list_sites (const char *site)
