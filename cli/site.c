@@ -213,7 +213,7 @@ const command_t command_site_list = {
     .section = "Sites",
     .name = "site list",
     .arguments = "[NAME]",
-    .summary = "Show the sites, their prices, and the round trips and rates between them",
+    .summary = "Show sites, prices, round trips and rates",
     .details =
         "WORKERS counts the active ones and all. Round trips are measured every five minutes,\n"
         "also while no job runs. A rate is known once a job has filled that path. With a NAME,\n"
