@@ -44,6 +44,7 @@ typedef struct {
     saved_roots_t saved;
     int64_t broken_until_ns; /* its disk refuses to save */
     bool has_saved;          /* in this turn */
+    set_roots_t late;        /* a rotation that its operator proposes only after a removal */
     root_keeper_args_t keeper;
     child_t children[2];
     node_args_t node;
@@ -63,6 +64,7 @@ static struct {
     machine_t machines[ALL_MASTERS_MAX];
     fake_member_t workers[WORKERS];
     behaviour_t keeper;
+    bool removes; /* operators remove masters at the worst moments */
 
     /*  Of the newest ledger: */
     uint64_t index, members;
@@ -376,7 +378,6 @@ static void ask_for_root (context_t *ctx)
         context_request (ctx, &to, &root_fetch_record, &fetch, 5000);
 }
 
-/*  Only if this simulation has masters to add: see draw_down in recovery.c. */
 static void remove_a_master (context_t *ctx)
 {
     const simulation_t *simulation = world.simulation;
@@ -384,19 +385,30 @@ static void remove_a_master (context_t *ctx)
     master_op_t op = {.op = MASTER_OP_REMOVE,
                       .master =
                           simulation->records[context_random (ctx) % simulation->master_count]};
-    if (simulation->master_count > simulation->options.masters)
+    if (world.removes)
         context_request (ctx, &election, &master_change_record,
                          &(master_change_t){.changes = {&op, 1}}, 5000);
 }
 
+static bool some_member_lacks_root (void)
+{
+    const record_key_t *current = root_chain_current (&world.chain);
+    return current && world.members & ~find_root (current)->stored;
+}
+
 static void operator_timer (void *state, context_t *ctx, uint64_t id, uint64_t data)
 {
-    const machine_t *machine = *(machine_t **)state;
+    machine_t *machine = *(machine_t **)state;
     const fake_member_t *worker = &world.workers[context_random (ctx) % WORKERS];
     const address_t keeper = address_local ("roots", 0);
     (void)id, (void)data;
+    if (machine->late.rotation)
+        command_propose (ctx, &set_roots_record, &machine->late);
+    machine->late.rotation = false;
     if (!worker->joined)
         join (ctx, worker, machine);
+    else if (some_member_lacks_root () && is_unlucky (3))
+        remove_a_master (ctx);
     else if (is_unlucky (12) && world.chain.links.count <= ROTATIONS_MAX)
         context_request (ctx, &keeper, &root_prepare_record, &(root_prepare_t){0}, 10000);
     else if (is_unlucky (20))
@@ -411,12 +423,13 @@ static void operator_timer (void *state, context_t *ctx, uint64_t id, uint64_t d
 static void operator_receive (void *state, context_t *ctx, const message_t *message)
 {
     const root_seed_t *answer = message_body (message, root_seed);
-    (void)state;
-    if (message_body (message, set_roots)) {
-        if (is_unlucky (3))
-            remove_a_master (ctx);
+    machine_t *machine = *(machine_t **)state;
+    if (message_body (message, set_roots) && world.removes && is_unlucky (3)) {
+        remove_a_master (ctx);
+        assert_int_equal (
+            record_clone (&set_roots_record, message->body, &world.arena, &machine->late), 0);
+    } else if (message_body (message, set_roots))
         command_propose (ctx, &set_roots_record, message->body);
-    }
     if (answer) {
         known_root_t *root = find_seed (&answer->seed);
         root->received |= bit_of (context_node (ctx));
@@ -455,6 +468,11 @@ static void begin (simulation_t *simulation)
     world.simulation = simulation;
     world.keeper = root_keeper_behaviour;
     world.keeper.end_turn = keeper_end_turn;
+    world.removes = simulation->options.seed % 2;
+    if (world.removes) { /* the remaining masters may all be needed for a majority */
+        simulator_set (simulation->sim, SIMULATOR_DOWN, 0);
+        simulator_set (simulation->sim, SIMULATOR_ROT_INTERVAL_MS, 0);
+    }
     world.lack = "no ledger has started";
     generate (NULL, &seed);
     world.roots.items[0].stored = UINT64_MAX;
