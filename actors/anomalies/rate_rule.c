@@ -77,12 +77,13 @@ static void raise_slow (rules_t *self, const stream_t *stream, double rate)
 {
     char detail[100];
     snprintf (detail, sizeof detail, "rate to %s", stream->to);
-    rules_find (self, ANOMALY_WORSE_PATH, stream->from, detail,
-                "for %d minutes, %s has sent to site %s at under half of its usual rate: now %s/s, "
-                "usually %s/s. Check the links of both sites for other traffic and for loss",
-                (int)(self->minute - stream->slow_since + 1), stream->worker, stream->to,
-                figure_bytes ((uint64_t)fmin (rate, 1e15)).text,
-                figure_bytes ((uint64_t)fmin (stream->usual[OWN], 1e15)).text);
+    rules_find (
+        self, ANOMALY_WORSE_PATH, stream->from, detail,
+        "for %d minutes, %s has sent to site %s at under half of its usual rate: now %s/s, "
+        "usually %s/s, to each peer. Check the links of both sites for other traffic and for loss",
+        (int)(self->minute - stream->slow_since + 1), stream->worker, stream->to,
+        figure_bytes ((uint64_t)fmin (rate, 1e15)).text,
+        figure_bytes ((uint64_t)fmin (stream->usual[OWN], 1e15)).text);
 }
 
 static void judge (rules_t *self, stream_t *stream, const double rates[MEASURES])

@@ -55,7 +55,7 @@ static void count_metrics (context_t *ctx, const site_traffic_t *traffic)
     for (size_t i = 0; i < traffic->rows.count; i++)
         if (strcmp (traffic->rows.items[i].site, traffic->site) != 0)
             byte_counts_add (&sum, &traffic->rows.items[i].counts);
-    metrics_label (&labels, "site", traffic->site);
+    metrics_label (&labels, "source", traffic->site); /* Prometheus gives each node a label site */
     if (!labels.failed && (sum.sent || traffic_explained (&sum) > 0)) {
         metric_add (metrics_counter (context_metrics (ctx), "nexus_site_sent_bytes_total",
                                      "What the workers of a site have sent to other sites.",

@@ -21,8 +21,8 @@ bytes_from() { sed -n "s/^ *to-$1://p" /proc/net/dev | awk '{ print $1 }'; }
 is_metered() { # MACHINE SITE
     local routed sent explained
     routed=$(bytes_from "$1")
-    sent=$(metric "nexus_site_sent_bytes_total{site=\"$2\"}")
-    explained=$(metric "nexus_site_explained_bytes_total{site=\"$2\"}")
+    sent=$(metric "nexus_site_sent_bytes_total{source=\"$2\"}")
+    explained=$(metric "nexus_site_explained_bytes_total{source=\"$2\"}")
     echo "$2: routed $routed, sent $sent, explained $explained"
     ((routed > 10000000 && sent <= routed && sent > routed * 85 / 100)) &&
         ((explained > sent * 85 / 100 && explained < sent * 120 / 100))
@@ -76,7 +76,7 @@ expect 0 "w2 has reconnected to master m1 6 times .* It keeps restarting" admin 
 admin anomalies
 [ "$(admin anomalies --json | grep -o '"rule": *"[a-z_]*"' | cut -d '"' -f 4 | xargs)" = "flapping new_place" ] ||
     fail "each anomaly must be listed once, the newest first"
-[ "$(admin anomalies -n 1 --json | grep -c '"rule"')" = 1 ] || fail "--limit"
+[ "$(admin anomalies -n 1 --json | grep -o '"rule"' | wc -l)" = 1 ] || fail "--limit"
 has_metric() { [ "$(metric "nexus_anomalies_total{rule=\"$1\"}")" = "$2" ]; }
 until_true 10 "the metric" has_metric flapping 1
 has_metric new_place 1

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The rules that need minutes, with real processes: guessing of tokens and of keys, a tunnel in place of a direct path,
-# and an uplink that gets slow. It takes 20 minutes.
+# and an uplink that gets slow. It takes 16 minutes.
 # shellcheck disable=SC1091,SC2154
 . "$(dirname "$0")/../wan.sh"
 PATH=$PATH:/usr/sbin:/sbin
@@ -60,5 +60,5 @@ set_link a up rate_kbit=2000 delay_ms=10 queue_kib=128
 await 9 "wc had a direct path to wd in site d"
 await 9 "wa has sent to site b at under half of its usual rate"
 "$nexus" anomalies
-[ "$("$nexus" anomalies --rule guessing --json | grep -c '"rule"')" = 2 ] || fail "guessing was raised again"
+[ "$("$nexus" anomalies --rule guessing --json | grep -o '"rule"' | wc -l)" = 2 ] || fail "guessing was raised again"
 ! "$nexus" anomalies | grep -qE "unexplained_traffic|flapping|new_place|wb has sent" || fail "a false alarm"
