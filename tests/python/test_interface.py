@@ -55,6 +55,8 @@ def test_the_command_of_0_1_0_gets_nothing_new(today):
     new = {owner: today[f"to 0.1.0, {owner}"] - facts for owner, facts in then.items()
            if " answer" in owner or owner.startswith("problem")}
     assert len(new) > 30
+    # Only a query that names these or sets all_topics gets them: net_anomalies_test.sh checks that.
+    new["GET /api/v1/events answer.events"] -= {"topic = anomaly", "topic = site"}
     assert not {owner: facts for owner, facts in new.items() if facts}
 
 
