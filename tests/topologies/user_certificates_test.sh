@@ -24,6 +24,10 @@ certificate() { # AUTHORITY FILE NAME [EXTENSION [DAYS]]
     certificate users expired alice "" -1
     certificate users server alice extendedKeyUsage=serverAuth
     certificate machines machine alice
+    certificate users racks racks basicConstraints=CA:true
+    certificate racks rack alice
+    cat racks.crt >>rack.crt
+    cat racks.crt >>machines.crt
     certificate other stranger alice
     openssl pkey -in alice.key -aes256 -passout pass:sesame -out locked.key
     openssl pkcs12 -export -in alice.crt -inkey alice.key -passout pass: -out alice.p12
@@ -60,6 +64,7 @@ expect 77 "not accepted: .*expired" login_as expired
 expect 77 "not accepted: .*purpose" login_as server
 expect 77 "not accepted: .*issuer" login_as stranger
 expect 77 "role joiner, and this needs viewer" login_as machine
+expect 77 "role joiner, and this needs viewer" login_as rack # the users' authority has signed that of workers
 expect 65 "does not belong to" login --certificate alice.crt --key carol.key
 expect 65 "are the two files swapped" login --certificate alice.key --key alice.crt
 expect 65 "name the file of the key too" login --certificate alice.crt

@@ -98,6 +98,32 @@ static unsigned verify (gnutls_x509_trust_list_t list, chain_t *chain)
     return rc < 0 ? GNUTLS_CERT_INVALID : status;
 }
 
+static bool has_subject (gnutls_x509_trust_list_t list, gnutls_x509_crt_t certificate)
+{
+    gnutls_datum_t subject = {0};
+    gnutls_x509_crt_t found = NULL;
+    if (gnutls_x509_crt_get_raw_dn (certificate, &subject) < 0)
+        return true;
+    int rc = gnutls_x509_trust_list_get_issuer_by_dn (list, &subject, &found, 0);
+    gnutls_free (subject.data);
+    if (rc >= 0)
+        gnutls_x509_crt_deinit (found);
+    return rc != GNUTLS_E_REQUESTED_DATA_NOT_AVAILABLE;
+}
+
+/*  The authority of users may have signed that of workers, so a user's chain must not need it. */
+static unsigned verify_user (const client_authorities_t *authorities, chain_t *chain)
+{
+    unsigned status = verify (authorities->users, chain);
+    if (status || !authorities->workers)
+        return status;
+    chain_t rest = {{chain->items[0]}, 1};
+    for (unsigned i = 1; i < chain->count; i++)
+        if (!has_subject (authorities->workers, chain->items[i]))
+            rest.items[rest.count++] = chain->items[i];
+    return rest.count == chain->count ? 0 : verify (authorities->users, &rest);
+}
+
 static int refuse (unsigned status, gnutls_x509_crt_t certificate, nexus_error_t *error)
 {
     static const struct {
@@ -154,7 +180,7 @@ static void read_names (gnutls_x509_crt_t certificate, api_certificate_t *found)
 static int check_chain (const client_authorities_t *authorities, chain_t *chain,
                         api_certificate_t *ret_certificate, nexus_error_t *error)
 {
-    unsigned user = verify (authorities->users, chain);
+    unsigned user = verify_user (authorities, chain);
     unsigned worker = verify (authorities->workers, chain);
     /*  If both files have the authority, a revocation in one of them counts. */
     if ((user | worker) & GNUTLS_CERT_REVOKED)
