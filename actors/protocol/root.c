@@ -208,6 +208,17 @@ bool root_has_signed_membership (const record_key_t *root, const record_bytes_t 
     return has;
 }
 
+bool root_chain_has_signed (const root_chain_t *self, const record_bytes_t *certificate)
+{
+    arena_t arena = {.limit = 0};
+    membership_t membership = {0};
+    bool decoded = !decode_membership (certificate, &arena, &membership, NULL), has = false;
+    for (size_t i = 0; decoded && !has && i < self->links.count; i++)
+        has = !membership_verify (&membership, &self->links.items[i].key, 0, NULL);
+    arena_reset (&arena);
+    return has;
+}
+
 static int check_succession (const root_chain_t *chain, const membership_t *held,
                              const membership_t *renewed, nexus_error_t *error)
 {

@@ -136,6 +136,8 @@ record_bytes_t root_sign_membership (const cluster_root_t *root, const record_ke
                                      const char *name, const char *site, arena_t *arena);
 /*  Returns true if the encoded membership says that this root has signed it. */
 bool root_has_signed_membership (const record_key_t *root, const record_bytes_t *certificate);
+/*  Returns true if the encoded membership has the signature of a root in the chain. */
+bool root_chain_has_signed (const root_chain_t *self, const record_bytes_t *certificate);
 /*  Returns 0 if a worker may replace the membership that it holds: the new one is for the same node,
     and signatures lead from the root of the old one to it. Otherwise returns -1. */
 int root_check_renewal (const membership_renewal_t *renewal, const record_bytes_t *held,

@@ -12,8 +12,13 @@
 #define TABLES \
     (1U << LEDGER_ROOTS | 1U << LEDGER_MASTERS | 1U << LEDGER_SECRETS | 1U << LEDGER_WORKERS)
 
+#define FOREIGN                                                                               \
+    "this master has the root keys of another cluster: none of them has signed the workers' " \
+    "memberships. Stop it, remove its roots.key, and name this cluster's key as `root:`"
+
 enum {
     TICK_MS = 250,
+    WITNESSES = 8, /* so many memberships are checked to recognize the cluster */
     FETCH_TIMEOUT_MS = 5000,
     RETRY_MS = 1000,   /* after a fetch or a proposal has failed */
     MISSING_MS = 30000 /* after this time without the current root, the log says so */
@@ -31,6 +36,7 @@ typedef struct {
     root_state_t state;
     cluster_conf_t conf;
     uint64_t version, applied;
+    bool foreign; /* the vault has the chain of another cluster */
 
     ARRAY (uint64_t) fetches; /* requests for one root, to all other masters */
     record_key_t fetched;     /* that root */
@@ -40,7 +46,7 @@ typedef struct {
     uint64_t proposal;       /* in flight; 0: none */
     uint64_t proposal_index; /* at which the last one was applied */
     int64_t proposal_ns;     /* no other one before this time */
-    log_repeat_t unsaved, missing;
+    log_repeat_t unsaved, missing, wrong_file;
 } keeper_t;
 
 static void report_unsaved (keeper_t *self, context_t *ctx, const nexus_error_t *error)
@@ -52,6 +58,25 @@ static void report_unsaved (keeper_t *self, context_t *ctx, const nexus_error_t 
 
 /*  ---- the ledger ------------------------------------------------------------------------ */
 
+/*  A ledger without a chain does not name its root, and would take any chain. Its workers show which
+    root it has. */
+static int check_foreign (keeper_t *self, tables_txn_t *txn, nexus_error_t *error)
+{
+    void *rows = NULL;
+    size_t count = 0, others = 0, ours = 0;
+    if (!self->state.chain.links.count && self->vault.chain.links.count &&
+        ledger_list (txn, LEDGER_WORKERS, NULL, NULL, WITNESSES, &self->arena, &rows, &count,
+                     error))
+        return -1;
+    for (size_t i = 0; i < count; i++) {
+        const record_bytes_t *certificate = &((const worker_t *)rows)[i].certificate;
+        if (certificate->size)
+            ++*(root_chain_has_signed (&self->vault.chain, certificate) ? &ours : &others);
+    }
+    self->foreign = others && !ours;
+    return 0;
+}
+
 static int follow_ledger (keeper_t *self, context_t *ctx, nexus_error_t *error)
 {
     tables_txn_t *txn = tables_begin (self->args->tables, false, error);
@@ -59,13 +84,16 @@ static int follow_ledger (keeper_t *self, context_t *ctx, nexus_error_t *error)
         return -1;
     arena_reset (&self->arena);
     int rc = root_state_read (txn, &self->arena, &self->state, error) ||
-             ledger_get_conf (txn, &self->arena, &self->conf, error);
+             ledger_get_conf (txn, &self->arena, &self->conf, error) ||
+             check_foreign (self, txn, error);
     self->version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
     self->applied = ledger_number (txn, LEDGER_APPLIED);
     tables_abort (&txn);
     if (rc)
         return -1;
     self->stale = false;
+    if (self->foreign && log_repeat_due (&self->wrong_file, context_now (ctx)))
+        log_error (context_log (ctx), FOREIGN);
     const uint64_t generation = roots_generation (self->args->roots);
     if (root_vault_follow (&self->vault, &self->state.chain, error))
         report_unsaved (self, ctx, error);
@@ -96,7 +124,7 @@ static void correct_ledger (keeper_t *self, context_t *ctx)
     const record_key_t *me = context_node (ctx);
     if (self->proposal || context_now (ctx) < self->proposal_ns ||
         self->applied < self->proposal_index || self->version < ROOT_CLUSTER_VERSION ||
-        !root_conf_has (&self->conf, me))
+        !root_conf_has (&self->conf, me) || self->foreign)
         return;
     bool holds = current && roots_find (self->args->roots, current);
     if (is_ledger_behind (self))
@@ -225,6 +253,8 @@ static void take_prepare (keeper_t *self, context_t *ctx, const message_t *messa
     if (self->round)
         context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
                                "this master is replacing the root key already");
+    else if (self->foreign && !((const root_prepare_t *)message->body)->force)
+        context_reply_failure (ctx, message, NEXUS_CONFLICT, FOREIGN);
     else
         self->round = root_offer_begin (ctx, message, &self->vault, self->args->tables);
 }
