@@ -10,8 +10,9 @@
 #include "runtime/record/record.h"
 
 /*  0: 7317fe0 and older. 1: secrets; requirements and setup of jobs. 2: elastic jobs. 3: prices,
-    preferences for sites, rotation of keys, anomalies and drills. */
-enum { CLUSTER_VERSION = 3 };
+    preferences for sites, rotation of keys, anomalies and drills. 4: quotas, requirements of
+    workers, dependencies, arrays and deadlines of drains. */
+enum { CLUSTER_VERSION = 4 };
 
 /*  In the table meta: the version that all masters have reached. */
 #define LEDGER_CLUSTER_VERSION "version"
