@@ -86,6 +86,13 @@ RECORD_ENUM (site_preference, SITE_PREFERENCES)
     E (LAUNCH_TORCHRUN, "torchrun") /* as PyTorch's torchrun starts its workers */
 RECORD_ENUM (launch_style, LAUNCH_STYLES)
 
+/*  Which workers and GPUs a job accepts (constraints.h). */
+#define CONSTRAINTS(F) \
+    F (MAP, labels, _, .since = 2, .max = 16, .doc = "Ranks and aggregators run only on workers that have all these labels with these values.") \
+    F (STRINGS, gpu_models, _, .since = 2, .max = 16, .doc = "Each GPU of a rank has one of these models. A part of the name is enough, in any case: A100.") \
+    F (UINT, gpu_memory, _, .since = 2, .unit = "bytes", .doc = "Each GPU of a rank has at least this much memory.")
+RECORD_DECLARE (constraints, CONSTRAINTS)
+
 /*  The content of a job file. */
 #define JOB_SPEC(F) \
     F (STRING, name, _, .flags = RECORD_REQUIRED | RECORD_COLUMN, .min = 1, .max = 40, .doc = "Lower-case letters, digits and dashes; begins with a letter.") \
@@ -112,7 +119,12 @@ RECORD_ENUM (launch_style, LAUNCH_STYLES)
     F (STRINGS, secrets, _, .since = 2, .max = 64, .doc = "Names of secrets of the job's owner. Each becomes an environment variable.") \
     F (ENUM, prefer, site_preference, .def = "fast", .since = 2, .doc = "Which site the job gets: the one with the shortest round trips, or the one where its ranks cost least.") \
     F (STRING, near, _, .since = 2, .max = 63, .doc = "A site. The job runs there, or else at the site with the shortest round trip to it. It counts before prefer.") \
-    F (BOOL, across_sites, _, .def = "false", .implied_by = "placement", .since = 2, .doc = "true: the ranks are spread over sites, although they fit into one. It is true if the job itself says placement: spread and leaves this field out.")
+    F (BOOL, across_sites, _, .def = "false", .implied_by = "placement", .since = 2, .doc = "true: the ranks are spread over sites, although they fit into one. It is true if the job itself says placement: spread and leaves this field out.") \
+    F (RECORD, constraints, constraints, .since = 2, .doc = "Which workers and GPUs the job accepts.") \
+    F (STRINGS, after, _, .since = 2, .max = 64, .doc = "IDs of jobs or arrays. The job starts after all of them have succeeded, and is cancelled if one does not.") \
+    F (STRINGS, after_any, _, .since = 2, .max = 64, .doc = "IDs of jobs or arrays. The job starts after all of them have ended in any way.") \
+    F (STRINGS, after_failure, _, .since = 2, .max = 64, .doc = "IDs of jobs or arrays. The job starts after all of them have failed or timed out, and is cancelled if one ends in another way.") \
+    F (STRING, array, _, .since = 2, .max = 1024, .doc = "Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.")
 RECORD_DECLARE (job_spec, JOB_SPEC)
 
 /*  Returns how long a rank waits before its next start, in milliseconds. failures counts the
@@ -170,7 +182,10 @@ RECORD_DECLARE (job_stall, JOB_STALL)
     F (STRING, owner, _, .since = 1, .max = 63, .doc = "Name of the token with which it was submitted; empty: unknown. A submitter may stop its own jobs.") \
     F (RECORD, stall, job_stall, .since = 2, .doc = "Why it waits for the network. Meanwhile it is recovering.") \
     F (INT, preparing_clock_ms, _, .since = 2, .unit = "ms of the cluster clock", .doc = "Since when a rank of it is preparing; 0: none is.") \
-    F (UINT, preparation_ms, _, .since = 2, .unit = "ms", .doc = "How long ranks were preparing before that. max_runtime does not count this time.")
+    F (UINT, preparation_ms, _, .since = 2, .unit = "ms", .doc = "How long ranks were preparing before that. max_runtime does not count this time.") \
+    F (BOOL, blocked, _, .since = 2, .doc = "It waits for other jobs (after) or for the limit of its array. Meanwhile it is queued, but asks for no resources.") \
+    F (STRING, array_id, _, .since = 2, .max = 63, .doc = "The array that it is a member of; empty: none.") \
+    F (UINT, array_index, _, .since = 2, .doc = "Its index in that array.")
 RECORD_DECLARE (job, JOB)
 /*  Returns true if the job waits for the network. */
 bool job_is_stalled (const job_t *job);
