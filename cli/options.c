@@ -10,7 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { OPTIONS_MAX = 32, WORD_MAX = 40 };
+enum { WORD_MAX = 40 };
 
 typedef struct {
     const char *value;
@@ -26,7 +26,7 @@ typedef struct {
 
 struct options {
     const option_t *table;
-    setting_t settings[OPTIONS_MAX];
+    setting_t *settings; /* as the table */
     ARRAY (given_t) given;  /* in order */
     ARRAY (char *) secrets; /* copies of values */
     bool help;
@@ -93,7 +93,7 @@ static setting_t *find (const options_t *self, const char *name)
 {
     int i = find_long (self->table, name, strlen (name));
     assert (i >= 0);
-    return (setting_t *)&self->settings[i];
+    return &self->settings[i];
 }
 
 static int find_letter (const option_t *table, char letter)
@@ -210,8 +210,11 @@ static int check_values (const options_t *self, nexus_error_t *error)
 
 static void set_defaults (options_t *self)
 {
-    for (size_t i = 0; self->table[i].name; i++) {
-        assert (i < OPTIONS_MAX);
+    size_t count = 0;
+    while (self->table[count].name)
+        count++;
+    self->settings = memory_new ((count + 1) * sizeof (*self->settings));
+    for (size_t i = 0; i < count; i++) {
         setting_t *setting = &self->settings[i];
         if (self->table[i].def)
             *setting = (setting_t){self->table[i].def, OPTION_DEFAULT};
@@ -264,6 +267,7 @@ void options_destroy (options_t **self_p)
     }
     array_free (&self->secrets);
     array_free (&self->given);
+    free (self->settings);
     free (self);
     *self_p = NULL;
 }
