@@ -1,6 +1,7 @@
 /*  job_plan - shows where a job would run: nexus job submit --dry-run */
 #include "cli/job_plan.h"
 
+#include "cli/site.h"
 #include "cli/printable.h"
 #include "cli/table.h"
 
@@ -21,7 +22,7 @@ static void print_choice (const job_plan_t *plan, const job_spec_t *spec)
     if (!priced)
         puts (" (no price)");
     else
-        printf (", for %.6g an hour%s\n", plan->cost_hour,
+        printf (", for %s an hour%s\n", figure_price (plan->cost_hour).text,
                 priced < used ? " (some sites have no price)" : "");
 }
 
@@ -44,7 +45,7 @@ static void print_sites (const job_plan_t *plan, bool has_near)
         table_cell (table, "%" PRIu64, site->ranks);
         table_cell (table, "%" PRIu64, site->room);
         if (site->priced && site->room)
-            table_cell (table, "%.6g", site->cost_hour);
+            table_cell (table, "%s", figure_price (site->cost_hour).text);
         else
             table_cell (table, "%s", site->priced ? "" : "no price");
         add_round_trip (table, site->inside_ms);

@@ -71,7 +71,7 @@ start hold.yaml --site ohio --ranks 3
 blocker=$job
 check "hq hq" 4 hold.yaml --near ohio --prefer cheap
 "$nexus" job submit hold.yaml --near ohio --dry-run >plan
-expect 0 "^hold would start with 2 ranks at site hq, for 4 an hour$" cat plan
+expect 0 "^hold would start with 2 ranks at site hq, for 4.00 an hour$" cat plan
 expect 0 "^  ohio .*other jobs leave room for 1 of 2 ranks" cat plan
 expect 0 "^  paris .*farther from ohio: [0-9.]+ ms, against [0-9.]+ ms at hq" cat plan
 expect 0 "^hold would wait \(InsufficientCapacity\): needs 10 ranks" "$nexus" job submit hold.yaml --ranks 10 --dry-run
