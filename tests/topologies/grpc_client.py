@@ -79,7 +79,7 @@ def test_errors():
 
 PROPER = {grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.NOT_FOUND, grpc.StatusCode.ABORTED,
           grpc.StatusCode.ALREADY_EXISTS, grpc.StatusCode.PERMISSION_DENIED}
-UNITS = {"h": 3600000, "m": 60000}
+UNITS = {"h": 3600000, "m": 60000, "s": 1000}
 
 
 def convert(field, value):
@@ -183,3 +183,7 @@ for name, test in list(globals().items()):
         begin = time.monotonic()
         test()
         print(f"{name}: {time.monotonic() - begin:.2f} s", flush=True)
+
+# The tests have replaced the root, so the next connection needs the new authority.
+with open(certificates, "wb") as file:
+    file.write(call("GetAuthorities", pb.Empty()).pem)

@@ -61,7 +61,7 @@ static void test_promised_names (void **state)
             assert_null (operations[i].input);
             open++;
         }
-    assert_int_equal (open, 3);
+    assert_int_equal (open, 4); /* three checks of health, and the public certificates */
 }
 
 static void test_uri (void **state)
