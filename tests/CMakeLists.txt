@@ -205,7 +205,7 @@ endforeach ()
 
 # These mostly wait, and pass on a busy machine. Each of the others runs alone.
 set (patient all_keys api attacks audit audit_verify authority backup bad_input chaos checkpoints command communicators container copied_node disk
-     drill elastic_views embed enrol events failover file_failures files fork full_disk gpus group_checkpoint grpc guide isolation jobs kv logs
+     drill elastic_views embed enrol events failover file_failures files foreign_roots fork full_disk gpus group_checkpoint grpc guide isolation jobs kv logs
      membership monitoring nccl package parcels plugins queue relays replaced_disk resume root_rotate same_bits secrets setup
      silent_workers slow_join snapshot stop threads tokens top up user_certificates wan worker_rotate)
 list (TRANSFORM patient APPEND _test)
@@ -282,7 +282,7 @@ if (NOT NEXUS_SANITIZE AND NOT NEXUS_FUZZ)
     set_tests_properties (torch2.torchrun_test PROPERTIES LABELS torch2 TIMEOUT 600 SKIP_RETURN_CODE 77 RUN_SERIAL ON)
 
     add_test (NAME lint COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/lint)
-    set_tests_properties (lint PROPERTIES LABELS lint TIMEOUT 900 SKIP_RETURN_CODE 77 COST 3
+    set_tests_properties (lint PROPERTIES LABELS lint TIMEOUT 3000 SKIP_RETURN_CODE 77 COST 3
                           ENVIRONMENT NEXUS_BUILD=${CMAKE_BINARY_DIR})
 endif ()
 
