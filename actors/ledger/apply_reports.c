@@ -3,6 +3,7 @@
 #include "actors/protocol/gang.h"
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/preparation.h"
+#include "actors/protocol/task_memory.h"
 
 #include <inttypes.h>
 #include <signal.h>
@@ -89,9 +90,10 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     bool healthy = task->running_clock_ms && clock_ms - task->running_clock_ms >= HEALTHY_RUN_MS;
     task->failures += !report->excused;
     task->consecutive_failures = healthy ? 1 : task->consecutive_failures + 1;
-    const char *reason = not_started            ? "StartFailed"
-                         : report->setup_failed ? REASON_SETUP_FAILED
-                                                : "TaskFailed";
+    const char *reason = not_started             ? "StartFailed"
+                         : report->setup_failed  ? REASON_SETUP_FAILED
+                         : report->out_of_memory ? REASON_OUT_OF_MEMORY
+                                                 : "TaskFailed";
     record_key_t key = task->worker;
     uint64_t failures = count_failures (state, task);
     /*  A set-up that fails at the first start is most likely wrong, and its user waits for the
@@ -186,13 +188,37 @@ static void fail_start (application_t *self, job_state_t *state, task_t *task, i
     application_explain (self, &state->job, "StartFailed", message);
 }
 
+/*  Returns true if the report is about the rank's present run. */
+static bool is_present (const update_tasks_t *command, const task_t *task,
+                        const task_state_t *report)
+{
+    return record_key_equal (&task->worker, &command->worker) && task->attempt == report->attempt &&
+           task_is_placed (task);
+}
+
+/*  Stores the peak of the present run. Warns once if it is above the limit of a rank that was not
+    killed for that. */
+static void note_memory (application_t *self, const job_state_t *state, task_t *task,
+                         const task_state_t *report)
+{
+    const uint64_t limit = state->job.spec.resources.memory, before = task_memory_peak (task);
+    if (!task->runs.count || (report->memory_peak <= before && !report->out_of_memory))
+        return;
+    task_run_t *run = &task->runs.items[task->runs.count - 1];
+    run->memory_peak = report->memory_peak > before ? report->memory_peak : before;
+    run->out_of_memory |= report->out_of_memory;
+    application_put_task (self, task);
+    if (limit && before <= limit && run->memory_peak > limit && !run->out_of_memory)
+        application_add_event (self, EVENT_RANK, task->job_id, (int64_t)task->rank, "over_memory",
+                               task_memory_warn (run->memory_peak, limit).text);
+}
+
 /*  Returns true if the worker may report this: the rank is there, in this attempt, and was ordered
     to start. Other reports are old, or wrong. */
 static bool is_expected (const update_tasks_t *command, const job_state_t *state,
                          const task_t *task, const task_state_t *report)
 {
-    return record_key_equal (&task->worker, &command->worker) && task->attempt == report->attempt &&
-           task_is_placed (task) && report->phase >= (int)task->phase &&
+    return is_present (command, task, report) && report->phase >= (int)task->phase &&
            (state->job.phase == JOB_STOPPING || task_is_restarting (&state->job, task) ||
             job_may_start (&state->job, state->tasks, state->task_count));
 }
@@ -204,6 +230,8 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
     int64_t clock_ms = application_clock (self, command->clock_ms);
     task_t *task = &state->tasks[report->rank];
     bool stopping = state->job.phase == JOB_STOPPING;
+    if (is_present (command, task, report))
+        note_memory (self, state, task, report);
     if (!is_expected (command, state, task, report))
         return false;
     bool was_preparing = task->preparing || task->prepared;

@@ -303,7 +303,9 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (BOOL, finishing, _, .since = 2, .doc = "With running: its program has succeeded, and its outputs are being stored.") \
     F (BOOL, preparing, _, .since = 2, .doc = "With assigned: its files are being fetched, or its environment is being set up; reason says which.") \
     F (BOOL, prepared, _, .since = 2, .doc = "Its program could start: only task_order.hold has kept it from that.") \
-    F (BOOL, setup_failed, _, .since = 2, .doc = "With failed: its requirements or its setup command have failed, so its program never ran.")
+    F (BOOL, setup_failed, _, .since = 2, .doc = "With failed: its requirements or its setup command have failed, so its program never ran.") \
+    F (UINT, memory_peak, _, .since = 2, .unit = "bytes", .doc = "The most memory that its processes have used together; 0: not measured.") \
+    F (BOOL, out_of_memory, _, .since = 2, .doc = "It was killed because it has exceeded resources.memory.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

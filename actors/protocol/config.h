@@ -90,10 +90,14 @@ RECORD_DECLARE (master_config, MASTER_CONFIG)
     F (STRING, advertise, _, .max = 200, .doc = "A further tcp://HOST:PORT at which others reach it, such as a port that a router forwards.")
 RECORD_DECLARE (lane_config, LANE_CONFIG)
 
+#define MEMORY_LIMITS(E) E (MEMORY_LIMIT_WARN, "warn") E (MEMORY_LIMIT_ENFORCE, "enforce")
+RECORD_ENUM (memory_limit, MEMORY_LIMITS)
+
 #define TASKS_CONFIG(F) \
     F (STRING, user, _, .max = 63, .doc = "User that tasks run as. The worker must be started by root. Empty: the worker's own user.") \
     F (BOOL, sandbox, _, .def = "true", .doc = "Keep tasks from the files and processes of nodes. false: tasks may do whatever their user may.") \
-    F (STRINGS, hide, _, .max = 64, .doc = "Files and directories to hide from tasks, in addition to the directory of the worker, its token file, /etc/nexus, ~/.config/nexus and ~/.local/share/nexus. List the directories of other nodes on this machine.")
+    F (STRINGS, hide, _, .max = 64, .doc = "Files and directories to hide from tasks, in addition to the directory of the worker, its token file, /etc/nexus, ~/.config/nexus and ~/.local/share/nexus. List the directories of other nodes on this machine.") \
+    F (ENUM, memory_limit, memory_limit, .def = "warn", .since = 2, .doc = "What happens to a rank that uses more than its resources.memory. enforce: it is killed. warn: it continues, with a warning. nexus up and nexus worker --master write enforce for a new worker.")
 RECORD_DECLARE (tasks_config, TASKS_CONFIG)
 
 /*  The files of jobs on a worker. */
@@ -116,7 +120,7 @@ RECORD_DECLARE (task_files_config, TASK_FILES_CONFIG)
     F (STRING, address, _, .max = 255, .doc = "Address at which ranks on other workers reach those on this one, for jobs with launch: torchrun. Empty: that of the data lane, or else the one that this machine uses towards the masters.") \
     F (RECORD, lane, lane_config, .doc = "Its data lane.") \
     F (MAP, labels, _, .max = 64, .doc = "Free text for users and programs.") \
-    F (RECORD, tasks, tasks_config, .doc = "The user of tasks, and the files that they can see.") \
+    F (RECORD, tasks, tasks_config, .doc = "The user of tasks, the files that they can see, and their memory.") \
     F (RECORD, files, task_files_config, .doc = "The files of jobs.") \
     F (UINT, heartbeat_ms, _, .name = "heartbeat_interval", .def = "500ms", .min = 10, .max = 60000, .unit = "ms", .former = "heartbeat_ms", .doc = "It reports to the masters at least so often.") \
     F (RECORD, log, log_config, .doc = "Log.") \

@@ -218,7 +218,9 @@ RECORD_DECLARE (kept_outputs, KEPT_OUTPUTS)
     F (BOOL, not_started, _, .doc = "The worker could not start it: the program never ran.") \
     F (KEY, outputs, _, .since = 1, .doc = "The bundle with its outputs; zero: none is stored.") \
     F (BOOL, counted, _, .since = 1, .doc = "It failed, and restart.attempts counts that.") \
-    F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on its worker.")
+    F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on its worker.") \
+    F (UINT, memory_peak, _, .since = 2, .unit = "bytes", .doc = "The most memory that its processes have used together; 0: not measured. While it runs, this lags behind by some seconds and by up to an eighth.") \
+    F (BOOL, out_of_memory, _, .since = 2, .doc = "It was killed because it has exceeded resources.memory.")
 RECORD_DECLARE (task_run, TASK_RUN)
 
 /*  The checkpoint of a rank that the masters have a copy of. */

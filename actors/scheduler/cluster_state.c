@@ -2,6 +2,7 @@
     active jobs */
 #include "actors/scheduler/cluster_state.h"
 
+#include "actors/protocol/cluster_version.h"
 #include "actors/scheduler/resources.h"
 #include "runtime/memory.h"
 
@@ -493,6 +494,7 @@ int cluster_state_read (cluster_state_t *self, tables_txn_t *txn, nexus_error_t 
     if (!self->arena.limit)
         arena_init (&self->arena, MEMORY_MAX, NULL, 0);
     arena_reset (&self->arena);
+    self->version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
     if (read_workers (self, txn, error) || read_jobs (self, txn, error))
         return -1;
     for (size_t i = 0; i < self->job_count; i++)

@@ -82,6 +82,7 @@ typedef struct {
     cluster_job_t **jobs; /* by id */
     size_t job_count;
     bool has_elastic_job;
+    uint64_t version; /* that all masters have reached (cluster_version.h) */
     arena_t arena; /* of the workers */
     const reach_table_t *reach; /* set by the caller before planning; or NULL */
 } cluster_state_t;

@@ -1,6 +1,7 @@
 /*  worker_sync - keeps the workers and the ledger in agreement */
 #include "actors/scheduler/worker_sync.h"
 
+#include "actors/protocol/task_memory.h"
 #include "actors/scheduler/assignment.h"
 #include "runtime/rate_limit.h"
 
@@ -126,7 +127,8 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
     bool explained = strcmp (task->reason ? task->reason : "", state->reason ? state->reason : "");
     if (state->phase == TASK_RUNNING)
         return task->phase != TASK_RUNNING || explained || task->finishing != state->finishing ||
-               !record_key_equal (&task->key, &state->key);
+               !record_key_equal (&task->key, &state->key) ||
+               (task->runs.count && state->memory_peak > task_memory_peak (task));
     bool has_moved_on = state->phase == TASK_ASSIGNED &&
                         (task->preparing != state->preparing || task->prepared != state->prepared);
     return state->phase > TASK_RUNNING ||
@@ -161,7 +163,8 @@ static bool judge_failures (const worker_sync_t *self, const context_t *ctx, pee
     int64_t failed_ns = peer->unclear ? peer->unclear_ns : peer->report_ns;
     for (size_t i = 0; i < news->tasks.count; i++) {
         task_state_t *state = &news->tasks.items[i];
-        if (state->phase != TASK_FAILED || state->excused || state->not_started)
+        if (state->phase != TASK_FAILED || state->excused || state->not_started ||
+            state->out_of_memory)
             continue;
         failure_verdict_t verdict =
             stalls_judge_failure (&self->stalls, cluster_find_job (cluster, state->job_id),
@@ -191,9 +194,13 @@ static void propose_states (const worker_sync_t *self, context_t *ctx, peer_t *p
                            .tasks = {tasks, 0},
                            .shards = {shards, 0}};
     for (size_t i = 0; i < report->tasks.count && news.tasks.count < NEWS_MAX; i++) {
-        const task_state_t *state = &report->tasks.items[i];
-        if (is_new_task_state (find_job_of (cluster, worker, state->job_id), peer, state))
-            tasks[news.tasks.count++] = *state;
+        task_state_t state = report->tasks.items[i];
+        if (cluster->version < TASK_MEMORY_CLUSTER_VERSION) { /* an older master would drop them */
+            state.memory_peak = 0;
+            state.out_of_memory = false;
+        }
+        if (is_new_task_state (find_job_of (cluster, worker, state.job_id), peer, &state))
+            tasks[news.tasks.count++] = state;
     }
     for (size_t i = 0; i < report->shards.count && news.shards.count < NEWS_MAX; i++) {
         const shard_state_t *state = &report->shards.items[i];
