@@ -288,6 +288,17 @@ static int read_resources (setup_t *self, nexus_error_t *error)
                : 0;
 }
 
+static int read_memory_limit (setup_t *self, nexus_error_t *error)
+{
+    const char *text = options_text (self->options, "memory-limit");
+    bool warns = text && strcmp (text, "warn") == 0;
+    if (text && !warns && strcmp (text, "enforce") != 0)
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "--memory-limit: expected enforce or warn, found \"%.60s\"", text);
+    self->config.tasks.memory_limit = warns ? MEMORY_LIMIT_WARN : MEMORY_LIMIT_ENFORCE;
+    return 0;
+}
+
 static int read_labels (setup_t *self, nexus_error_t *error)
 {
     const char *text = options_text (self->options, "labels");
@@ -334,7 +345,7 @@ static int set_lane (setup_t *self, nexus_error_t *error)
 static int setup (setup_t *self, nexus_error_t *error)
 {
     if (choose_name (self, error) || make_dir (self, error) || read_resources (self, error) ||
-        read_labels (self, error) || set_lane (self, error))
+        read_memory_limit (self, error) || read_labels (self, error) || set_lane (self, error))
         return -1;
     bool joined = access (path_in (self, "membership"), F_OK) == 0;
     if ((joined && node_config_load (&worker_config_record, self->file, NULL, &self->arena,
@@ -343,6 +354,8 @@ static int setup (setup_t *self, nexus_error_t *error)
         (joined ? continue_membership (self, error) : join (self, error)))
         return -1;
     keep_urls (self);
+    if (joined && !options_text (self->options, "memory-limit")) /* an upgrade kills no rank */
+        self->config.tasks.memory_limit = self->last.tasks.memory_limit;
     return file_write_record (&worker_config_record, &self->config, self->file, error);
 }
 

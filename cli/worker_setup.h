@@ -25,6 +25,8 @@
      .doc = "Keep its files in DIR. Default: ~/.local/share/nexus/NAME."}, \
     {"cpu", 0, "CORES", .group = "Without a configuration file", .doc = "Offer this many CPU cores. Default: all."}, \
     {"memory", 0, "SIZE", .group = "Without a configuration file", .doc = "Offer this much memory: 64GiB. Default: all."}, \
+    {"memory-limit", 0, "MODE", .group = "Without a configuration file", \
+     .doc = "Kill a rank that exceeds its memory (enforce), or only warn (warn). Default: as at the last start; enforce for a new worker."}, \
     {"gpus", 0, "N", .max = 1024, .group = "Without a configuration file", .doc = "Offer this many GPUs."}, \
     {"labels", 0, "LIST", .group = "Without a configuration file", .doc = "Label the worker: KEY=VALUE,KEY=VALUE."}, \
     {"lane", 0, "HOST:PORT", .def = "auto", .group = "Without a configuration file", \

@@ -1,10 +1,12 @@
 /*  executor - the actor that makes a worker's tasks follow its orders */
 #include "actors/executor/executor.h"
 
+#include "actors/executor/memory_watch.h"
 #include "actors/executor/setup/preparer.h"
 #include "actors/executor/shorten.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/kept.h"
+#include "actors/protocol/task_memory.h"
 #include "runtime/array.h"
 #include "storage/little_endian.h"
 
@@ -17,6 +19,7 @@
 enum {
     START_TIMEOUT_MS = 60000,
     KILL_TIMEOUT_MS = 10000,
+    PEAKS_MS = 5000, /* peaks of memory wait so long, because each report of one is a Raft write */
     PREPARER_GRACE_MS = 2000, /* it has nothing to save */
     /*  Only requests need a limit: "task_files" itself ends a fetch that makes no progress, and outputs
         wait for masters that are away. */
@@ -54,6 +57,7 @@ typedef struct {
     bool killed;            /* SIGKILL was sent */
     bool stuck;             /* ... and it still has not ended */
     uint64_t kill_timer;    /* ends the grace period, or the time limit after SIGKILL */
+    uint64_t memory_peak;   /* the newest; that in state follows it in steps */
     arena_t arena;          /* memory of outputs */
     bundle_pack_t outputs;  /* the files to store when it ends; no paths: none */
     uint64_t store_request; /* request to store them in progress: no process of it is left */
@@ -74,6 +78,7 @@ typedef struct {
     bool closing;     /* the worker ends */
     bool kill_all;    /* ... and kills all tasks at once */
     address_t closer; /* gets tasks_stopped; afterwards its actor is empty */
+    uint64_t peaks_timer; /* reports the peaks that have grown; or 0 */
 } executor_t;
 
 static address_t process_address (void)
@@ -153,6 +158,7 @@ static void follow (run_t *run, const task_order_t *order)
                                 .attempt = order->attempt,
                                 .reason = run->reason};
     run->need = order->spec.resources;
+    run->memory_peak = 0;
     run->grace_ms = (int64_t)order->spec.stop.grace_ms;
     snprintf (run->signal, sizeof (run->signal), "%s", order->spec.stop.signal);
 }
@@ -456,6 +462,52 @@ static run_t *find_run (const executor_t *self, int64_t id)
     return NULL;
 }
 
+static void report_peak (executor_t *self, run_t *run)
+{
+    run->state.memory_peak = run->memory_peak;
+    self->changed = true;
+}
+
+/*  The number of reports grows only with the logarithm of the peak. */
+static bool has_peak_grown (const run_t *run)
+{
+    return run->memory_peak > run->state.memory_peak + run->state.memory_peak / 8;
+}
+
+static void report_grown_peaks (executor_t *self)
+{
+    self->peaks_timer = 0;
+    for (size_t i = 0; i < self->runs.count; i++)
+        if (has_peak_grown (self->runs.items[i]))
+            report_peak (self, self->runs.items[i]);
+}
+
+static void take_peak (executor_t *self, context_t *ctx, const memory_peak_t *peak)
+{
+    run_t *run = find_run (self, peak->id);
+    if (!run)
+        return;
+    const uint64_t limit = run->need.memory;
+    bool crosses = limit && run->memory_peak <= limit && peak->bytes > limit;
+    run->memory_peak = peak->bytes;
+    if (crosses) {
+        log_warning (context_log (ctx),
+                     peak->must_end ? "a task uses more memory than it asked for: it is killed"
+                                    : "a task uses more memory than it asked for. To kill such "
+                                      "tasks, set tasks.memory_limit: enforce",
+                     LOG_TEXT ("job", run->job_id), LOG_UINT ("rank", run->state.rank),
+                     LOG_UINT ("bytes", peak->bytes), LOG_UINT ("limit", limit));
+        run->state.out_of_memory = peak->must_end && !run->left;
+        report_peak (self, run);
+    } else if (!self->peaks_timer && has_peak_grown (run))
+        self->peaks_timer = context_after (ctx, MS_TO_NS (PEAKS_MS), 0);
+    if (peak->must_end && !run->killed) {
+        context_cancel (ctx, run->kill_timer);
+        run->stopping = true;
+        kill_left (ctx, run);
+    }
+}
+
 /*  Notes that a task can't start. Another worker gets it, if there is one. */
 static void fail_start (executor_t *self, context_t *ctx, run_t *run, const char *reason)
 {
@@ -527,7 +579,10 @@ static void explain_end (const executor_t *self, const run_t *run, const process
 {
     int64_t exit_code = ended->exit_code, number = exit_code - 128;
     const char *name = number > 0 && number < NSIG ? sigabbrev_np ((int)number) : NULL;
-    if (run->stopped && run->killed && !self->kill_all && number == SIGKILL)
+    if (run->state.out_of_memory)
+        snprintf (text, size, "%s",
+                  task_memory_explain_kill (run->memory_peak, run->need.memory).text);
+    else if (run->stopped && run->killed && !self->kill_all && number == SIGKILL)
         snprintf (text, size, "killed: still running after its grace period");
     else if (number == SIGKILL && !run->killed)
         snprintf (text, size,
@@ -616,11 +671,18 @@ static void take_ended (executor_t *self, context_t *ctx, const process_ended_t 
         return;
     context_cancel (ctx, run->kill_timer);
     run->id = 0;
-    run->state.exit_code = ended->exit_code;
+    if (ended->out_of_memory && ended->exit_code) {
+        run->state.out_of_memory = true;
+        if (run->memory_peak < run->need.memory)
+            run->memory_peak = run->need.memory;
+    }
+    /*  A program that loses a child to SIGKILL may still exit with 0 before it is killed itself. */
+    run->state.exit_code = run->state.out_of_memory ? 128 + SIGKILL : ended->exit_code;
+    run->state.memory_peak = run->memory_peak;
     explain_end (self, run, ended, reason, sizeof (reason));
-    run->ending = run->stopped            ? TASK_STOPPED
-                  : ended->exit_code == 0 ? TASK_SUCCEEDED
-                                          : TASK_FAILED;
+    run->ending = run->stopped                ? TASK_STOPPED
+                  : run->state.exit_code == 0 ? TASK_SUCCEEDED
+                                              : TASK_FAILED;
     run->left = run->stopping = run->stopped = run->killed = run->stuck = false;
     if (run->sets_up) {
         end_set_up (self, ctx, run, ended, reason);
@@ -825,6 +887,8 @@ static void executor_receive (void *state, context_t *ctx, const message_t *mess
         take_main_ended (self, ctx, message->body);
     else if (message_body (message, process_ended))
         take_ended (self, ctx, message->body);
+    else if (message_body (message, memory_peak))
+        take_peak (self, ctx, message->body);
     else if (message_body (message, tasks_stop))
         take_close (self, ctx, message);
     else if (message_body (message, task_states_get))
@@ -839,8 +903,9 @@ static void executor_timer (void *state, context_t *ctx, uint64_t timer, uint64_
     executor_t *self = state;
     int64_t number = (int64_t)id;
     run_t *run = find_run (self, number < 0 ? -number : number);
-    (void)timer;
-    if (number < 0) {
+    if (timer == self->peaks_timer)
+        report_grown_peaks (self);
+    else if (number < 0) {
         if (run && !run->stopping) {
             run->copy_ns = context_now (ctx);
             run->copy_request = ask_to_copy (ctx, run, COPY_TIMEOUT_MS);

@@ -13,12 +13,16 @@
     running, they are stopped in the same way; the program's exit code decides whether the task
     succeeded. A task's resources are free when its last process has ended.
 
+    A task that exceeds its memory gets no grace, because it would continue to grow.
+
     launch.h        starts the program of a task
     setup/          requirements and setup commands (preparer.h)
     environment.h   the environment variables of a task
     error_file.h    the exception that has ended a program
     process.h       watches, signals and reaps the processes of tasks
     shim.h          the process above each task, which holds all its processes together
+    memory_watch.h  measures the memory of tasks
+    cgroup.h        limits it, where the worker may use cgroups
     orphans.h       kills processes that tasks left behind
     sandbox.h       keeps tasks from the files and processes of nodes
     hidden_files.h  which files those are
@@ -28,7 +32,7 @@
 
     Sends: process_start, process_signal, preparation_drop to "process"; task_states to "agent";
     tasks_stopped.
-    Takes: task_orders; preparation_phase, main_process_ended, process_ended; tasks_stop.
+    Takes: task_orders; preparation_phase, main_process_ended, process_ended; memory_peak; tasks_stop.
 */
 #pragma once
 

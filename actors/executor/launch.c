@@ -38,6 +38,7 @@ typedef struct {
     int output;     /* write end; -1: a new pipe */
     int status;     /* write end: errno if exec fails; negative if the sandbox fails */
     int control;    /* the shim's end */
+    int cgroup;     /* for cgroup_enter; or -1 */
     char name[128]; /* the name that ps shows */
 } plan_t;
 
@@ -171,6 +172,8 @@ static void run_child (const void *argument)
 {
     const plan_t *plan = argument;
     end_before_worker (); /* first, because the sandbox may forbid it */
+    if (plan->cgroup >= 0)
+        cgroup_enter (plan->cgroup); /* if that fails, the measurement still limits the task */
     int failure = -sandbox_enter (plan->sandbox, &plan->view);
     if (failure)
         _exit (write (plan->status, &failure, sizeof (failure)) < 0 ? 126 : 127);
@@ -370,6 +373,26 @@ static int plan_preparer (const launch_config_t *config, const task_order_t *ord
     return 0;
 }
 
+/*  A preparer has no limit of memory: the job's figure is for its program, not for a compiler. */
+static int spawn_in_cgroup (const launch_config_t *config, const task_order_t *order, plan_t *plan,
+                            launched_t *task, nexus_error_t *error)
+{
+    const bool prepares = plan->input >= 0;
+    const resources_t limits = {.cpu = order->spec.resources.cpu,
+                                .memory = prepares ? 0 : order->spec.resources.memory};
+    if (!config->cgroups)
+        return spawn (config, plan, task, error);
+    plan->cgroup =
+        cgroup_make (config->cgroups, order->job_id, order->rank, &limits, &task->cgroup, error);
+    if (plan->cgroup < 0)
+        return -1;
+    int rc = spawn (config, plan, task, error);
+    close (plan->cgroup);
+    if (rc)
+        cgroup_remove (config->cgroups, &task->cgroup);
+    return rc;
+}
+
 static int launch (const launch_config_t *config, const task_order_t *order,
                    const launch_setup_t *setup, launched_t *task, arena_t *arena,
                    nexus_error_t *error)
@@ -383,20 +406,21 @@ static int launch (const launch_config_t *config, const task_order_t *order,
     task->key = key.public_key;
     snprintf (task->file, sizeof (task->file), "%s/task.%" PRIu64 ".%016" PRIx64 ".yaml", dir,
               order->attempt, unique);
-    plan_t plan = {.workdir =
-                       order->spec.workdir && *order->spec.workdir ? order->spec.workdir : dir,
-                   .sandbox = config->sandbox,
-                   .view = {dir, setup ? cache_owner_folder (config->dir, order->owner, arena) : NULL},
-                   .program_fd = -1,
-                   .input = -1,
-                   .output = setup ? setup->output : -1};
+    plan_t plan = {
+        .workdir = order->spec.workdir && *order->spec.workdir ? order->spec.workdir : dir,
+        .sandbox = config->sandbox,
+        .view = {dir, setup ? cache_owner_folder (config->dir, order->owner, arena) : NULL},
+        .program_fd = -1,
+        .input = -1,
+        .cgroup = -1,
+        .output = setup ? setup->output : -1};
     snprintf (plan.name, sizeof (plan.name), "%s.%" PRIu64, order->job_id, order->rank);
     int rc = setup && setup->reports >= 0
                  ? plan_preparer (config, order, setup, task->file, &plan, arena, error)
                  : plan_program (config, order, setup, &key, task->file, &plan, arena, error);
     keypair_wipe (&key); /* before the fork copies the key */
     if (!rc)
-        rc = spawn (config, &plan, task, error);
+        rc = spawn_in_cgroup (config, order, &plan, task, error);
     if (rc)
         launch_clean_up (config, &task->key, task->file);
     return rc;

@@ -6,6 +6,7 @@
 */
 #pragma once
 
+#include "actors/executor/cgroup.h"
 #include "actors/executor/sandbox.h"
 #include "actors/protocol/gpu_names.h"
 #include "transport/keyring.h"
@@ -23,6 +24,7 @@ typedef struct {
     sandbox_t *sandbox;    /* hides the files of nodes from tasks; NULL: no sandbox */
     gpu_names_t *gpu_names; /* NULL: CUDA knows the GPUs by their numbers */
     const char *nexus;      /* that program, as a path or a name for the PATH */
+    cgroup_tree_t *cgroups; /* NULL: tasks stay in the worker's cgroup */
 } launch_config_t;
 
 enum { LAUNCH_VARIABLES_MAX = 8 };
@@ -46,6 +48,7 @@ typedef struct {
     int output;       /* read end of the pipe with the task's output; -1 with a launch_setup_t */
     record_key_t key; /* the task's public key */
     char file[1200];  /* its NEXUS_TASK_FILE */
+    cgroup_t cgroup;  /* the caller removes it when the task has ended */
 } launched_t;
 
 enum { LAUNCH_TIMEOUT_MS = 10000 }; /* the longest time that launch_task takes */

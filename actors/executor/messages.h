@@ -28,7 +28,8 @@ RECORD_DECLARE (main_process_ended, MAIN_PROCESS_ENDED)
 #define PROCESS_ENDED(F) \
     F (INT, id, _, .doc = "Number of the task.") \
     F (INT, exit_code, _, .doc = "Exit code of the first process; 128 + n: signal n killed it.") \
-    F (STRING, error, _, .max = 200, .doc = "The exception that ended the program, if the program has said it; or why a preparer has failed.")
+    F (STRING, error, _, .max = 200, .doc = "The exception that ended the program, if the program has said it; or why a preparer has failed.") \
+    F (BOOL, out_of_memory, _, .since = 2, .doc = "The kernel has killed it at the limit of its cgroup.")
 RECORD_DECLARE (process_ended, PROCESS_ENDED)
 /*  "process" to "executor": a preparer has reached another phase. */
 #define PREPARATION_PHASE(F) \

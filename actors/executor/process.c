@@ -2,6 +2,7 @@
 #include "actors/executor/process.h"
 
 #include "actors/executor/error_file.h"
+#include "actors/executor/memory_watch.h"
 #include "actors/executor/orphans.h"
 #include "actors/executor/setup/preparation.h"
 #include "actors/executor/shim.h"
@@ -38,6 +39,7 @@ typedef struct {
     preparation_t *preparation; /* or NULL */
     bool prepares;              /* it is the preparer */
     buffer_t secrets;           /* as in its order */
+    cgroup_t cgroup;
 } task_process_t;
 
 typedef struct {
@@ -129,6 +131,15 @@ static void end_preparer (process_t *self, context_t *ctx, task_process_t *task,
 
 /*  ---- starting -------------------------------------------------------------------------- */
 
+static void tell_memory_watch (const process_t *self, context_t *ctx, const task_process_t *task,
+                               bool on, uint64_t limit)
+{
+    address_t watch = address_local (MEMORY_WATCH_ACTOR, 0);
+    if (self->args->measures && !task->prepares && !self->stopping)
+        context_send (ctx, &watch, &memory_watch_record,
+                      &(memory_watch_t){.id = task->shim, .on = on, .limit = limit});
+}
+
 /*  Starts the preparer, whose output begins the rank's log. */
 static int launch_preparer (const process_t *self, const task_order_t *order,
                             preparation_t **preparation_p, launched_t *launched,
@@ -176,6 +187,7 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
                              .control = launched.control,
                              .exit_code = 128 + SIGKILL,
                              .key = launched.key,
+                             .cgroup = launched.cgroup,
                              .preparation = *preparation_p,
                              .prepares = start->prepare};
     *preparation_p = NULL;
@@ -198,6 +210,7 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
     context_reply (
         ctx, message, &process_started_record,
         &(process_started_t){.id = launched.shim, .pid = launched.pid, .key = launched.key});
+    tell_memory_watch (self, ctx, task, true, order->spec.resources.memory);
     log_info (context_log (ctx), task->prepares ? "task is being set up" : "task is running",
               LOG_TEXT ("job", order->job_id), LOG_UINT ("rank", order->rank),
               LOG_UINT ("attempt", order->attempt), LOG_INT ("pid", launched.pid));
@@ -230,6 +243,8 @@ static void remove_task (process_t *self, context_t *ctx, size_t i)
     release (self, ctx, task->preparation);
     if (task->preparation || !task->prepares) /* the directory of a prepared rank stays */
         launch_clean_up (&self->args->launch, &task->key, task->file);
+    tell_memory_watch (self, ctx, task, false, 0);
+    cgroup_remove (self->args->launch.cgroups, &task->cgroup);
     buffer_free (&task->secrets);
     array_remove_unordered (&self->tasks, i);
 }
@@ -264,6 +279,8 @@ static void end_task (process_t *self, context_t *ctx, size_t i)
     process_ended_t ended = {.id = self->tasks.items[i].shim,
                              .exit_code = self->tasks.items[i].exit_code,
                              .error = text};
+    ended.out_of_memory =
+        cgroup_hit_limit (self->args->launch.cgroups, &self->tasks.items[i].cgroup);
     shim_reap (self->tasks.items[i].shim, 0);
     remove_task (self, ctx, i);
     if (!self->stopping)

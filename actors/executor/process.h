@@ -10,7 +10,7 @@
     rank's program has ended.
 
     Sends: process_started; preparation_phase, main_process_ended, process_ended to "executor";
-    log_capture to "logs"; environment_released to "trimmer".
+    log_capture to "logs"; environment_released to "trimmer"; memory_watch to "memory_watch".
     Takes: process_start, process_signal, preparation_drop from "executor".
 */
 #pragma once
@@ -23,6 +23,7 @@
 typedef struct {
     launch_config_t launch;
     bool alone; /* this process has no other children: it adopts the processes of a killed shim */
+    bool measures; /* the actor memory_watch runs */
 } process_args_t;
 
 extern const behaviour_t process_behaviour; /* "process" */

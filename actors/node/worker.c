@@ -11,6 +11,7 @@
 #include "actors/drills/participant.h"
 #include "actors/executor/executor.h"
 #include "actors/executor/logs.h"
+#include "actors/executor/memory_watch.h"
 #include "actors/executor/process.h"
 #include "actors/executor/setup/trimmer.h"
 #include "actors/meter/meter.h"
@@ -89,6 +90,7 @@ struct worker_node {
     shared_memory_t *memory;
     state_store_t *states;
     sandbox_t *sandbox;
+    cgroup_tree_t *cgroups;
     process_args_t process;
     trimmer_args_t trimmer;
     logs_args_t logs;
@@ -96,7 +98,7 @@ struct worker_node {
     auditor_args_t auditor;
     drill_participant_args_t drill;
     keys_args_t keys;
-    child_t service_children[25];
+    child_t service_children[26];
     node_args_t service_node;
 };
 
@@ -277,6 +279,24 @@ static int compose_paths (worker_node_t *self, uint16_t *ret_door, nexus_error_t
     return self->door.listen_fd == -1 ? -1 : 0;
 }
 
+/*  A program that embeds a worker keeps its cgroup as it is. */
+static void choose_memory_limits (worker_node_t *self, log_t *log)
+{
+    nexus_error_t why = {.text = "another program embeds the worker"};
+    self->process.measures = true;
+    if (self->config->tasks.memory_limit != MEMORY_LIMIT_ENFORCE) {
+        log_info (log, "tasks that exceed their memory only get a warning. To kill them, set "
+                       "tasks.memory_limit: enforce");
+        return;
+    }
+    self->cgroups = self->process.alone ? cgroup_tree_new ("", geteuid (), &why) : NULL;
+    if (self->cgroups)
+        log_info (log, "tasks that exceed their memory are killed", LOG_TEXT ("by", "cgroup v2"));
+    else
+        log_info (log, "tasks that exceed their memory are killed", LOG_TEXT ("by", "measuring"),
+                  LOG_TEXT ("reason", why.text));
+}
+
 static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *error)
 {
     const worker_config_t *config = self->config;
@@ -289,6 +309,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     self->states = state_store_new (path_in (self, "aggregators"), log, error);
     if (!self->states)
         return -1;
+    choose_memory_limits (self, log);
     sandbox_args_t sandbox = {.config = &config->tasks, .dir = config->dir, .token = config->token};
     self->sandbox = sandbox_new (&sandbox, log, error);
     if (!self->sandbox)
@@ -337,6 +358,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                           .keyring = self->keyring,
                           .domain = CONTROL_DOMAIN,
                           .sandbox = self->sandbox,
+                          .cgroups = self->cgroups,
                           .gpu_names = self->gpus.names,
                           .nexus = self->gpus.program};
     self->trimmer =
@@ -359,6 +381,10 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         {.behaviour = &paths_behaviour, .name = "paths", .args = &self->paths, .thread = true},
         {.behaviour = &logs_behaviour, .name = "logs", .args = &self->logs, .thread = true},
         {.behaviour = &trimmer_behaviour, .name = "trimmer", .args = &self->trimmer},
+        {.behaviour = &memory_watch_behaviour,
+         .name = MEMORY_WATCH_ACTOR,
+         .args = &config->tasks,
+         .thread = true},
         {.behaviour = &process_behaviour,
          .name = "process",
          .args = &self->process,
@@ -498,6 +524,7 @@ void worker_node_destroy (worker_node_t **self_p)
     if (self->door.listen_fd != -1)
         close (self->door.listen_fd);
     sandbox_destroy (&self->sandbox); /* the tasks end together with the thread of the sandbox */
+    cgroup_tree_destroy (&self->cgroups);
     gpu_names_destroy (&self->gpus.names);
     zactor_destroy (&self->links);
     runtime_destroy (&self->runtime);

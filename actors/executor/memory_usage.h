@@ -1,0 +1,40 @@
+/*  memory_usage - how much memory all processes below a shim use
+
+    What counts is what the kernel cannot take back: anonymous memory, mapped shared memory, and what
+    of them is in swap. The page cache and mapped files do not count. A page that several processes
+    have is divided among them (the proportional set size of proc(5)).
+
+    Caveats. Files in /dev/shm that no process has mapped are not seen. Of the processes that the
+    worker may not inspect, only the largest counts, and only if it is larger than all others together.
+*/
+#pragma once
+
+#include "runtime/array.h"
+
+#include <stdbool.h>
+#include <stdint.h>
+#include <sys/types.h>
+
+typedef struct {
+    pid_t pid, parent;
+    pid_t top;   /* its ancestor that is a child of this process, or itself; 0: it has none */
+    ino_t inode; /* of its directory: differs if another process gets the same id */
+} listed_process_t;
+
+/*  The processes of this machine. All zero: empty. */
+typedef struct {
+    ARRAY (listed_process_t) all; /* by id */
+} process_list_t;
+
+/*  Lists /proc, and reads only the processes that are new. */
+void process_list_update (process_list_t *self);
+void process_list_free (process_list_t *self);
+
+/*  Both return bytes, for the descendants of a child of this process.
+
+    The bound takes microseconds for each process, and counts a shared page for each process that
+    has it. *ret_is_exact: no page can be shared. */
+uint64_t memory_usage_bound (const process_list_t *list, pid_t shim, bool *ret_is_exact);
+/*  Makes the kernel visit each page, which takes milliseconds for each GiB. It can be too high if
+    processes begin or end meanwhile. */
+uint64_t memory_usage_measure (const process_list_t *list, pid_t shim);

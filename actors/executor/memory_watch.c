@@ -1,0 +1,188 @@
+/*  memory_watch - the I/O actor that measures the memory of tasks */
+#include "actors/executor/memory_watch.h"
+
+#include "actors/executor/memory_usage.h"
+
+#include <time.h>
+
+#define RECORD_SELF memory_watch_t
+RECORD_DEFINE (memory_watch, 850, 0, "Measure the memory of a task.", MEMORY_WATCH)
+#undef RECORD_SELF
+#define RECORD_SELF memory_peak_t
+RECORD_DEFINE (memory_peak, 851, 0, "A task uses more memory than before.", MEMORY_PEAK)
+#undef RECORD_SELF
+
+enum {
+    PAUSE_MIN_MS = 50,
+    PAUSE_MAX_MS = 1000,
+    GROWTH_PER_MS = 4 << 20, /* bytes; about what two threads can fill */
+    /*  After work, a pause that is so many times as long as the processor time that it took. */
+    REST_FACTOR = 50,
+    URGENT_REST_FACTOR = 4
+};
+
+typedef struct {
+    pid_t shim;
+    uint64_t limit, peak;
+    uint64_t bytes, bound; /* at the last exact measurement */
+    int64_t measured_ns;   /* when that was */
+    int64_t cost_ns;       /* ... and its processor time */
+    int64_t started_ns, due_ns;
+} watched_t;
+
+typedef struct {
+    bool enforces;
+    ARRAY (watched_t) tasks;
+    process_list_t processes;
+    int64_t list_due_ns;
+    uint64_t timer;
+} watcher_t;
+
+static int64_t processor_ns (void)
+{
+    struct timespec time = {0};
+    clock_gettime (CLOCK_THREAD_CPUTIME_ID, &time);
+    return time.tv_sec * 1000000000LL + time.tv_nsec;
+}
+
+/*  Returns true if the task would pass its limit for the first time with so many bytes. */
+static bool crosses_limit (const watched_t *task, uint64_t bytes)
+{
+    return task->limit && task->peak <= task->limit && bytes > task->limit;
+}
+
+static uint64_t measure (watcher_t *self, watched_t *task)
+{
+    int64_t before_ns = processor_ns ();
+    uint64_t bytes = memory_usage_measure (&self->processes, task->shim);
+    /*  A process that ends meanwhile leaves its share to the others, so it can count twice. */
+    for (int i = 0; i < 2 && crosses_limit (task, bytes); i++) {
+        process_list_update (&self->processes);
+        uint64_t again = memory_usage_measure (&self->processes, task->shim);
+        bytes = again < bytes ? again : bytes;
+    }
+    task->cost_ns = processor_ns () - before_ns;
+    return bytes;
+}
+
+/*  Updates task->bytes if that is cheap, or if it is time. Returns an estimate for now. */
+static uint64_t update_bytes (watcher_t *self, const context_t *ctx, watched_t *task)
+{
+    bool is_exact = false;
+    uint64_t bound = memory_usage_bound (&self->processes, task->shim, &is_exact);
+    uint64_t estimate = task->bytes + (bound > task->bound ? bound - task->bound : 0);
+    if (!is_exact && bound <= task->peak)
+        return bound;
+    /*  The bound does not show pages that are copied on write, so time alone is a reason, too. */
+    int64_t factor = URGENT_REST_FACTOR;
+    if (!crosses_limit (task, estimate)) /* many tasks must leave time for an urgent one */
+        factor = REST_FACTOR + URGENT_REST_FACTOR * (int64_t)self->tasks.count;
+    if (!is_exact && context_now (ctx) < task->measured_ns + factor * task->cost_ns)
+        return estimate;
+    task->bytes = is_exact ? bound : measure (self, task);
+    task->bound = bound;
+    task->measured_ns = context_now (ctx);
+    return task->bytes;
+}
+
+/*  A young task is looked at often, so that a short one has a peak, too. */
+static int64_t choose_pause_ms (const watched_t *task, uint64_t bytes, int64_t now_ns)
+{
+    int64_t pause_ms = NS_TO_MS (now_ns - task->started_ns) / 4;
+    if (task->limit && task->peak <= task->limit) {
+        int64_t safe_ms =
+            bytes < task->limit ? (int64_t)((task->limit - bytes) / GROWTH_PER_MS) : 0;
+        pause_ms = safe_ms < pause_ms ? safe_ms : pause_ms;
+    }
+    if (pause_ms < PAUSE_MIN_MS)
+        return PAUSE_MIN_MS;
+    return pause_ms < PAUSE_MAX_MS ? pause_ms : PAUSE_MAX_MS;
+}
+
+static void look_at (watcher_t *self, context_t *ctx, watched_t *task)
+{
+    address_t executor = address_local ("executor", 0);
+    uint64_t estimate = update_bytes (self, ctx, task);
+    if (task->bytes > task->peak) {
+        bool must_end = self->enforces && crosses_limit (task, task->bytes);
+        task->peak = task->bytes;
+        context_send (
+            ctx, &executor, &memory_peak_record,
+            &(memory_peak_t){.id = task->shim, .bytes = task->peak, .must_end = must_end});
+    }
+    int64_t now_ns = context_now (ctx);
+    task->due_ns = now_ns + MS_TO_NS (choose_pause_ms (task, estimate, now_ns));
+}
+
+static void schedule (watcher_t *self, context_t *ctx)
+{
+    int64_t due_ns = INT64_MAX, now_ns = context_now (ctx);
+    for (size_t i = 0; i < self->tasks.count; i++)
+        due_ns = self->tasks.items[i].due_ns < due_ns ? self->tasks.items[i].due_ns : due_ns;
+    context_cancel (ctx, self->timer);
+    self->timer =
+        self->tasks.count ? context_after (ctx, due_ns > now_ns ? due_ns - now_ns : 0, 0) : 0;
+}
+
+static void memory_watch_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
+{
+    watcher_t *self = state;
+    (void)timer;
+    (void)data;
+    if (context_now (ctx) >= self->list_due_ns) {
+        int64_t before_ns = processor_ns ();
+        process_list_update (&self->processes);
+        int64_t rest_ns = REST_FACTOR * (processor_ns () - before_ns);
+        self->list_due_ns = context_now (ctx) +
+                            (rest_ns < MS_TO_NS (PAUSE_MAX_MS) ? rest_ns : MS_TO_NS (PAUSE_MAX_MS));
+    }
+    /*  Tasks that are nearly due come along, so that the thread wakes up less often. */
+    for (size_t i = 0; i < self->tasks.count; i++)
+        if (self->tasks.items[i].due_ns <= context_now (ctx) + MS_TO_NS (PAUSE_MIN_MS / 2))
+            look_at (self, ctx, &self->tasks.items[i]);
+    schedule (self, ctx);
+}
+
+static void memory_watch_receive (void *state, context_t *ctx, const message_t *message)
+{
+    watcher_t *self = state;
+    const memory_watch_t *watch = message_body (message, memory_watch);
+    if (message->role != ROLE_LOCAL || !watch)
+        return;
+    for (size_t i = self->tasks.count; i-- > 0;)
+        if (self->tasks.items[i].shim == watch->id)
+            array_remove_unordered (&self->tasks, i);
+    if (watch->on)
+        *array_add (&self->tasks) =
+            (watched_t){.shim = (pid_t)watch->id,
+                        .limit = watch->limit,
+                        .started_ns = context_now (ctx),
+                        .due_ns = context_now (ctx) + MS_TO_NS (PAUSE_MIN_MS)};
+    schedule (self, ctx);
+}
+
+static int memory_watch_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
+{
+    watcher_t *self = state;
+    (void)ctx;
+    (void)error;
+    self->enforces = ((const tasks_config_t *)args)->memory_limit == MEMORY_LIMIT_ENFORCE;
+    return 0;
+}
+
+static void memory_watch_stop (void *state, context_t *ctx)
+{
+    watcher_t *self = state;
+    (void)ctx;
+    array_free (&self->tasks);
+    process_list_free (&self->processes);
+}
+
+const behaviour_t memory_watch_behaviour = {
+    .name = MEMORY_WATCH_ACTOR,
+    .state_size = sizeof (watcher_t),
+    .start = memory_watch_start,
+    .receive = memory_watch_receive,
+    .timer = memory_watch_timer,
+    .stop = memory_watch_stop,
+};

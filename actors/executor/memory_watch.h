@@ -1,0 +1,34 @@
+/*  memory_watch - the I/O actor that measures the memory of tasks
+
+    It looks at a task once a second, and up to 20 times a second when the task could reach its
+    limit sooner. Most looks read only counters (memory_usage.h). The slow, exact measurement takes a
+    bounded part of the time, on a thread of its own, because it can wait for the task.
+
+    Tasks in a cgroup are measured, too. The kernel's memory.peak includes the page cache, so it
+    would tell users nothing about what to ask for. And a task can change its own cgroup's limit.
+
+    Sends: memory_peak to "executor". Takes: memory_watch from "process".
+*/
+#pragma once
+
+#include "actors/protocol/config.h"
+#include "runtime/behaviour.h"
+
+/* clang-format off */
+
+#define MEMORY_WATCH(F) \
+    F (INT, id, _, .doc = "Number of the task.") \
+    F (BOOL, on, _, .doc = "False: the task has ended.") \
+    F (UINT, limit, _, .unit = "bytes", .doc = "What its job has asked for; 0: no limit.")
+RECORD_DECLARE (memory_watch, MEMORY_WATCH)
+#define MEMORY_PEAK(F) \
+    F (INT, id, _, .doc = "Number of the task.") \
+    F (UINT, bytes, _, .unit = "bytes", .doc = "The most that it has used so far.") \
+    F (BOOL, must_end, _, .doc = "That is above its limit, and this worker enforces limits.")
+RECORD_DECLARE (memory_peak, MEMORY_PEAK)
+
+/* clang-format on */
+
+#define MEMORY_WATCH_ACTOR "memory_watch"
+
+extern const behaviour_t memory_watch_behaviour; /* its args are a tasks_config_t */
