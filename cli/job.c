@@ -3,6 +3,7 @@
 #include "cli/aggregators.h"
 #include "cli/client.h"
 #include "cli/command.h"
+#include "cli/job_memory.h"
 #include "cli/kept.h"
 #include "cli/membership.h"
 #include "cli/printable.h"
@@ -308,6 +309,7 @@ static void print_job (const void *value)
     print_time ("Ended", job->ended_ms);
     printf ("%-11s%s pushed, ", "Traffic", figure_bytes (detail->bytes_pushed).text);
     printf ("%s pulled\n", figure_bytes (detail->bytes_pulled).text);
+    job_memory_print (detail);
     site_print_cost (&detail->cost, job_phase_ended ((job_phase_t)job->phase));
     if (!job_phase_ended ((job_phase_t)job->phase))
         print_checkpoints (detail);

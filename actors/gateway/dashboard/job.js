@@ -41,6 +41,7 @@ function Ranks({ detail }) {
       class: "slim",
       show: (task) => (isZero(task.worker) ? (last(task)?.worker_name ?? "–") : names.get(task.worker)?.name),
     },
+    { title: "Peak memory", class: "slim right wide", show: (task) => (last(task)?.memory_peak ? bytes(last(task).memory_peak) : "–") },
     { title: "Runs", class: "slim right wide", show: (task) => Math.max(task.runs.length, task.attempt) },
     {
       title: "What happened last",
