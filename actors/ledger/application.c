@@ -2,7 +2,9 @@
 #include "actors/ledger/application.h"
 
 #include "actors/ledger/apply_sites.h"
+#include "actors/ledger/chains.h"
 #include "actors/protocol/cluster_clock.h"
+#include "actors/protocol/constraints.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/ledger_check.h"
 #include "actors/protocol/preparation.h"
@@ -179,7 +181,7 @@ void application_place_task (application_t *self, const job_state_t *state, task
     task->runs.items = runs;
     task->runs.count = keep + 1;
     const resources_t *need = &job->spec.resources;
-    application_choose_gpus (self, worker, need->gpus, &task->gpus);
+    application_choose_gpus (self, worker, &job->spec, 1, &task->gpus);
     rank_claim_t claim = {
         .cpu = need->cpu, .memory = need->memory, .gpus = need->gpus, .devices = task->gpus};
     application_put (self, LEDGER_PLACEMENTS,
@@ -193,7 +195,8 @@ void application_place_again (application_t *self, const job_state_t *state, tas
     worker_t worker;
     record_ints_t gpus;
     if (application_get (self, LEDGER_WORKERS, ledger_key_node (key), &worker) &&
-        application_choose_gpus (self, &worker, state->job.spec.resources.gpus, &gpus))
+        constraints_accept_worker (&state->job.spec, &worker) &&
+        application_choose_gpus (self, &worker, &state->job.spec, 1, &gpus))
         application_place_task (self, state, task, &worker);
 }
 
@@ -355,6 +358,8 @@ void application_update_phase (application_t *self, job_state_t *state, int64_t 
         application_free_port (self, job);
     }
     job->phase = (int)phase;
+    if (job_phase_ended (phase) && self->phase_before < (int)JOB_SUCCEEDED)
+        chains_note_end (self, job);
     note_preparation (self, state);
     application_put_job (self, job);
     application_price_job (self, state);

@@ -10,6 +10,8 @@
 
 #include "actors/ledger/apply.h"
 
+typedef struct ended_job ended_job_t;
+
 typedef struct {
     tables_txn_t *txn;
     arena_t arena;   /* for the command */
@@ -25,6 +27,7 @@ typedef struct {
     const record_key_t *worker; /* asked for the change; NULL: the cluster or its API */
     const audit_entry_t *asked; /* the user who asked for it; NULL: no user */
     char *value;                /* LEDGER_VALUE_MAX bytes */
+    ended_job_t *ended;         /* jobs that the command has ended (chains.h) */
     bool fatal;
     nexus_error_t *error;
 } application_t;
@@ -66,6 +69,8 @@ bool application_load (application_t *self, const char *job_id, job_state_t *sta
 /*  Sets the error for a job that application_load did not find. Returns -1. */
 int application_no_job (application_t *self, const char *job_id);
 
+/*  Writes a new job with its ranks and aggregators (apply_jobs.c). */
+void application_add_job (application_t *self, const job_t *job);
 /*  Writes the job and its row in "active". */
 void application_put_job (application_t *self, const job_t *job);
 void application_put_task (application_t *self, const task_t *task);
@@ -80,9 +85,9 @@ void application_place_task (application_t *self, const job_state_t *state, task
     to wait, for any worker. */
 void application_place_again (application_t *self, const job_state_t *state, task_t *task,
                               const record_key_t *key);
-/*  Chooses free GPUs of a worker, and returns true if it has enough (gpus.c). */
-bool application_choose_gpus (application_t *self, const worker_t *worker, uint64_t count,
-                              record_ints_t *ret_gpus);
+/*  Chooses free GPUs of a worker that the job accepts, and returns true if it has enough (gpus.c). */
+bool application_choose_gpus (application_t *self, const worker_t *worker, const job_spec_t *spec,
+                              uint64_t ranks, record_ints_t *ret_gpus);
 /*  Ends a run of a rank and frees its resources. phase is the rank's next phase. */
 void application_end_run (application_t *self, const job_state_t *state, task_t *task,
                           task_phase_t phase, const char *ending);

@@ -3,6 +3,7 @@
 #include "actors/ledger/apply_roots.h"
 #include "actors/ledger/apply_drills.h"
 #include "actors/ledger/apply_sites.h"
+#include "actors/ledger/chains.h"
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/rotation.h"
@@ -69,6 +70,7 @@ static int apply (size_t i, application_t *self, slice_t body)
     if (value && !record_decode_in_place (commands[i].record, body.data, body.size, &self->arena,
                                           value, self->error))
         rc = commands[i].apply (self, value);
+    chains_settle (self);
     if (self->arena.failed || self->scratch.failed) {
         self->fatal = true;
         nexus_error_set (self->error, NEXUS_EXHAUSTED, "no memory to apply a command");

@@ -1,9 +1,11 @@
 /*  apply_jobs - commands that submit, end and place jobs */
 #include "actors/ledger/application.h"
+#include "actors/ledger/chains.h"
+#include "actors/protocol/constraints.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/job_array.h"
 
 #include <inttypes.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -33,33 +35,17 @@ static const char *make_id (arena_t *arena, const char *name, uint64_t tag, uint
     return arena_printf (arena, "%s%s-%" PRIu64, name, text, number);
 }
 
-int apply_submit_job (application_t *self, const void *body)
+void application_add_job (application_t *self, const job_t *job)
 {
-    const submit_job_t *command = body;
-    record_faults_t faults = {.count = 0};
-    if (job_spec_check (&command->spec, &self->arena, &faults))
-        return nexus_error_set (self->error, NEXUS_INVALID, "%s",
-                                record_faults_text (&faults, "job", &self->arena));
-    if (application_check_secrets (self, command->owner, &command->spec.secrets))
-        return -1;
-    uint64_t number = application_number (self, ledger_key_text (LEDGER_JOB_COUNT)) + 1;
-    uint64_t tag = choose_tag (self, command);
-    job_state_t state;
-    record_init (&job_record, &state.job);
-    state.job.spec = command->spec;
-    state.job.id = make_id (&self->arena, command->spec.name, tag, number);
-    state.job.number = number;
-    state.job.submitted_ms = command->time_ms;
-    state.job.owner = command->owner;
+    job_state_t state = {.job = *job};
     self->phase_before = -1;
-    application_explain (self, &state.job, "Queued", "waits for the scheduler");
-    uint64_t world = command->spec.gang.max ? command->spec.gang.max : command->spec.gang.min;
+    uint64_t world = job->spec.gang.max ? job->spec.gang.max : job->spec.gang.min;
     state.task_count = (size_t)world;
-    state.shard_count = job_count_shards (&command->spec);
+    state.shard_count = job_count_shards (&job->spec);
     state.tasks = arena_alloc (&self->scratch, state.task_count * sizeof (task_t));
     state.shards = arena_alloc (&self->scratch, (state.shard_count + 1) * sizeof (shard_t));
-    if (!state.job.id || !state.tasks || !state.shards)
-        return -1;
+    if (!state.tasks || !state.shards)
+        return;
     for (size_t i = 0; i < state.task_count; i++) {
         record_init (&task_record, &state.tasks[i]);
         state.tasks[i].job_id = state.job.id;
@@ -73,11 +59,33 @@ int apply_submit_job (application_t *self, const void *body)
         state.shards[i].index = i;
         application_put_shard (self, &state.shards[i]);
     }
-    application_put_number (self, ledger_key_text (LEDGER_JOB_COUNT), number);
+    application_update_phase (self, &state, job->submitted_ms);
+}
+
+int apply_submit_job (application_t *self, const void *body)
+{
+    const submit_job_t *command = body;
+    record_faults_t faults = {.count = 0};
+    if (job_spec_check (&command->spec, &self->arena, &faults))
+        return nexus_error_set (self->error, NEXUS_INVALID, "%s",
+                                record_faults_text (&faults, "job", &self->arena));
+    if (application_check_secrets (self, command->owner, &command->spec.secrets))
+        return -1;
+    uint64_t number = application_number (self, ledger_key_text (LEDGER_JOB_COUNT)) + 1;
+    uint64_t tag = choose_tag (self, command);
+    job_t job;
+    record_init (&job_record, &job);
+    job.spec = command->spec;
+    job.id = make_id (&self->arena, command->spec.name, tag, number);
+    job.number = number;
+    job.submitted_ms = command->time_ms;
+    job.owner = command->owner;
+    const uint64_t count = job.id ? chains_submit (self, &job) : 0;
+    if (!count)
+        return -1;
+    application_put_number (self, ledger_key_text (LEDGER_JOB_COUNT), number + count - 1);
     if (tag)
         application_put_number (self, ledger_key_text (LEDGER_JOB_TAG), tag);
-    snprintf (self->value, LEDGER_VALUE_MAX, "%s", state.job.id);
-    application_update_phase (self, &state, command->time_ms);
     return 0;
 }
 
@@ -85,6 +93,8 @@ int apply_end_job (application_t *self, const void *body)
 {
     const end_job_t *command = body;
     job_state_t state;
+    if (job_array_is_id (command->job_id))
+        return chains_stop_array (self, command);
     if (!application_load (self, command->job_id, &state))
         return application_no_job (self, command->job_id);
     bool may_succeed = job_is_elastic (&state.job) && state.tasks[0].phase == TASK_SUCCEEDED;
@@ -110,7 +120,7 @@ int apply_explain_job (application_t *self, const void *body)
     job_t job;
     if (!application_get (self, LEDGER_JOBS, ledger_key_text (command->job_id), &job))
         return application_no_job (self, command->job_id);
-    if (job.phase != JOB_QUEUED && job.phase != JOB_RECOVERING)
+    if (job.blocked || (job.phase != JOB_QUEUED && job.phase != JOB_RECOVERING))
         return 0;
     application_explain (self, &job, command->reason, command->message);
     if (!job.waiting_clock_ms)
@@ -238,6 +248,11 @@ static int check_worker (application_t *self, const job_t *job, const record_key
         return nexus_error_set (self->error, NEXUS_CONFLICT,
                                 "worker %s has no room for %" PRIu64 " rank(s) of %s", worker.name,
                                 count, job->id);
+    record_ints_t gpus;
+    if (!constraints_accept_worker (&job->spec, &worker) ||
+        (constraints_name_gpus (&job->spec.constraints) &&
+         !application_choose_gpus (self, &worker, &job->spec, count, &gpus)))
+        return stale (self, job->id, "a worker of it does not meet its constraints");
     return 0;
 }
 
@@ -350,7 +365,7 @@ int apply_place_job (application_t *self, const void *body)
     if (!application_load (self, plan->job_id, &state))
         return application_no_job (self, plan->job_id);
     job_t *job = &state.job;
-    if (job->epoch != plan->epoch || job->phase == JOB_STOPPING ||
+    if (job->epoch != plan->epoch || job->blocked || job->phase == JOB_STOPPING ||
         job_phase_ended ((job_phase_t)job->phase))
         return stale (self, job->id, "the job has changed");
     if (check_waiting (self, &state, plan->tasks.items, plan->tasks.count, false) ||

@@ -1,5 +1,6 @@
 /*  apply_reports - commands with reports of tasks, aggregators and metrics */
 #include "actors/ledger/application.h"
+#include "actors/protocol/constraints.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/preparation.h"
@@ -159,6 +160,7 @@ static bool another_to_try (application_t *self, const job_state_t *state, const
         if (workers[i].state == WORKER_ACTIVE &&
             (any_site || !strcmp (workers[i].site, last.site)) &&
             worker_has_features (&workers[i], &state->job.spec) &&
+            constraints_accept_worker (&state->job.spec, &workers[i]) &&
             job_matches (&state->job.spec, workers[i].site, &workers[i].resources) &&
             !job_could_not_start (state->tasks, state->task_count, &workers[i].key))
             return true;

@@ -1,8 +1,9 @@
 /*  gpus - which GPUs of its worker a rank uses
 
     The rows of "held" have the GPUs of all ranks on a worker. A rank gets the lowest healthy
-    numbers that no other rank has. */
+    numbers that no other rank has, among the GPUs that its job accepts. */
 #include "actors/ledger/application.h"
+#include "actors/protocol/constraints.h"
 
 typedef struct {
     bool used[GPUS_MAX];
@@ -23,9 +24,10 @@ static bool note_claim (void *context, slice_t key, slice_t value)
     return true;
 }
 
-bool application_choose_gpus (application_t *self, const worker_t *worker, uint64_t count,
-                              record_ints_t *ret_gpus)
+bool application_choose_gpus (application_t *self, const worker_t *worker, const job_spec_t *spec,
+                              uint64_t ranks, record_ints_t *ret_gpus)
 {
+    const uint64_t count = spec->resources.gpus * ranks;
     usage_t usage = {.arena = &self->arena};
     *ret_gpus = (record_ints_t){NULL, 0};
     if (!count)
@@ -36,7 +38,8 @@ bool application_choose_gpus (application_t *self, const worker_t *worker, uint6
                  note_claim, &usage);
     for (size_t i = 0; ret_gpus->items && i < worker->gpus.count && ret_gpus->count < count; i++) {
         const gpu_t *gpu = &worker->gpus.items[i];
-        if (gpu->index >= GPUS_MAX || usage.used[gpu->index] || *gpu->fault)
+        if (gpu->index >= GPUS_MAX || usage.used[gpu->index] || *gpu->fault ||
+            !constraints_accept_gpu (&spec->constraints, gpu->name, gpu->memory))
             continue;
         usage.used[gpu->index] = true;
         ret_gpus->items[ret_gpus->count++] = (int64_t)gpu->index;

@@ -1,5 +1,6 @@
 /*  cluster - defines the records of nodes and the messages of the control plane */
 #include "actors/protocol/cluster.h"
+#include "actors/protocol/constraints.h"
 
 #include <string.h>
 
@@ -232,7 +233,8 @@ bool worker_has_features (const worker_t *worker, const job_spec_t *spec)
 
 bool worker_can_host (const worker_t *worker, const job_spec_t *spec)
 {
-    return *worker->lane && (!spec->gang.elastic || worker->features & WORKER_FEATURE_MERGE);
+    return *worker->lane && (!spec->gang.elastic || worker->features & WORKER_FEATURE_MERGE) &&
+           !constraints_find_missing_label (&spec->constraints, &worker->labels);
 }
 
 bool worker_is_silent (const worker_t *worker)

@@ -22,6 +22,15 @@ bool constraints_are_set (const constraints_t *self)
     return self->labels.count || constraints_name_gpus (self);
 }
 
+bool constraints_are_equal (const constraints_t *a, const constraints_t *b)
+{
+    bool equal = a->gpu_memory == b->gpu_memory && a->gpu_models.count == b->gpu_models.count &&
+                 a->labels.count == b->labels.count;
+    for (size_t i = 0; equal && i < a->gpu_models.count; i++)
+        equal = strcmp (a->gpu_models.items[i], b->gpu_models.items[i]) == 0;
+    return equal && !constraints_find_missing_label (a, &b->labels);
+}
+
 const record_pair_t *constraints_find_missing_label (const constraints_t *self,
                                                      const record_map_t *labels)
 {

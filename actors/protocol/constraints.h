@@ -9,6 +9,8 @@
 
 /*  Returns true if there is any constraint. */
 bool constraints_are_set (const constraints_t *self);
+/*  Returns true if both have the same entries. */
+bool constraints_are_equal (const constraints_t *a, const constraints_t *b);
 /*  Returns true if there is a constraint on GPUs. */
 bool constraints_name_gpus (const constraints_t *self);
 

@@ -2,7 +2,10 @@
 #include "actors/protocol/job.h"
 
 #include "actors/protocol/bundle.h"
+#include "actors/protocol/constraints.h"
+#include "actors/protocol/dependencies.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/job_array.h"
 #include "actors/protocol/task_variables.h"
 
 #include <string.h>
@@ -450,6 +453,9 @@ int job_spec_check (const job_spec_t *spec, arena_t *arena, record_faults_t *fau
     check_files (spec, arena, faults);
     check_setup (spec, arena, faults);
     check_secrets (spec, arena, faults);
+    constraints_check (spec, arena, faults);
+    dependencies_check (spec, arena, faults);
+    job_array_check (spec, arena, faults);
     check_size (spec, arena, faults);
     return faults->count == before ? 0 : -1;
 }

@@ -3,6 +3,7 @@
 
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/drill.h"
+#include "actors/protocol/job_array.h"
 #include "actors/protocol/root.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
@@ -39,6 +40,8 @@ const char *const ledger_table_names[LEDGER_TABLES] = {
     [LEDGER_NETWORKS] = "networks",
     [LEDGER_DRILLS] = "drills",
     [LEDGER_ROOTS] = "roots",
+    [LEDGER_ARRAYS] = "arrays",
+    [LEDGER_DEPENDENTS] = "dependents",
 };
 
 const record_t *ledger_table_record (ledger_table_t table)
@@ -64,6 +67,7 @@ const record_t *ledger_table_record (ledger_table_t table)
         [LEDGER_NETWORKS] = &known_networks_record,
         [LEDGER_DRILLS] = &drill_entry_record,
         [LEDGER_ROOTS] = &root_state_record,
+        [LEDGER_ARRAYS] = &job_array_record,
     };
     return records[table];
 }

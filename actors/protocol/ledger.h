@@ -31,6 +31,9 @@
         networks   public key                     known_networks
         drills     0, number (4)                  drill_entry (drill.h)
         roots      "roots"                        root_state (root.h)
+        arrays     array id                       job_array (job_array.h)
+        dependents id of a job or an array, 0,    nothing
+                   id of one that waits for it
 
     Sizes in bytes are in parentheses. Numbers are big endian, so that rows sort by them. Numbers in
     values have 8 bytes.
@@ -74,6 +77,8 @@ typedef enum {
     LEDGER_NETWORKS,
     LEDGER_DRILLS,
     LEDGER_ROOTS,
+    LEDGER_ARRAYS,
+    LEDGER_DEPENDENTS,
     LEDGER_TABLES
 } ledger_table_t;
 

@@ -2,7 +2,9 @@
 #include "actors/protocol/ledger_check.h"
 
 #include "actors/protocol/anomaly.h"
+#include "actors/protocol/dependencies.h"
 #include "actors/protocol/drill.h"
+#include "actors/protocol/job_array.h"
 #include "actors/protocol/root.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
@@ -112,6 +114,8 @@ int ledger_check_job (const job_state_t *state, nexus_error_t *error)
             return -1;
     if (check_shards (state, error) || check_together (state, error))
         return -1;
+    if (job->blocked && (job->phase != JOB_QUEUED || job->epoch))
+        return VIOLATION (error, "job %s is blocked, but has left the queue", job->id);
     if (job_phase_ended ((job_phase_t)job->phase))
         return 0;
     job_phase_t phase = job_find_phase (state);
@@ -499,6 +503,46 @@ static int check_number (check_t *self, const job_t *job)
     return 0;
 }
 
+/*  Checks that something will release a blocked job. check_array does that for members. */
+static int check_blocked (check_t *self, const job_t *job)
+{
+    dependencies_t dependencies;
+    if (!job->blocked || *job->array_id)
+        return 0;
+    if (dependencies_read (self->txn, &job->spec, &self->scratch, &dependencies, self->error))
+        return -1;
+    return dependencies.state == DEPENDENCIES_OPEN
+               ? 0
+               : VIOLATION (self->error, "job %s is blocked, but waits for nothing", job->id);
+}
+
+/*  Checks that the counters of an array agree with its members, and that it uses its limit. */
+static int check_array (void *context, slice_t key, slice_t value)
+{
+    check_t *self = context;
+    job_array_t array;
+    if (record_decode (&job_array_record, value.data, value.size, &self->arena, &array, self->error))
+        return -1;
+    uint64_t active = 0, blocked = 0, succeeded = 0;
+    for (uint64_t i = 0; i < array.size; i++) {
+        job_t job;
+        arena_reset (&self->scratch);
+        if (ledger_get_job (self->txn, job_array_member_id (&array, i).text, &self->scratch, &job,
+                            NULL) <= 0 ||
+            !slice_equal (key, SLICE (job.array_id)))
+            return VIOLATION (self->error, "array %s lacks member %" PRIu64, array.id, i);
+        blocked += job.blocked;
+        active += !job.blocked && !job_phase_ended ((job_phase_t)job.phase);
+        succeeded += job.phase == JOB_SUCCEEDED;
+    }
+    const bool is_full = array.limit && active == array.limit;
+    if (active != array.active || succeeded != array.succeeded ||
+        active + blocked + succeeded + array.failed + array.cancelled != array.size ||
+        (array.limit && active > array.limit) || (blocked && !array.blocked && !is_full))
+        return VIOLATION (self->error, "the counters of array %s differ from its members", array.id);
+    return 0;
+}
+
 static int check_job (void *context, slice_t key, slice_t value)
 {
     check_t *self = context;
@@ -519,6 +563,8 @@ static int check_job (void *context, slice_t key, slice_t value)
         return VIOLATION (self->error, "job %s %s", id,
                           active ? "has not ended, but is not in table active"
                                  : "has ended, but is in table active");
+    if (check_blocked (self, &state.job))
+        return -1;
     for (size_t i = 0; i < state.task_count; i++)
         if (check_place (self, id, false, i, task_is_placed (&state.tasks[i]),
                          &state.tasks[i].worker, state.tasks[i].lost,
@@ -545,6 +591,7 @@ static int check_jobs (check_t *self)
     return check_rows (self, LEDGER_JOBS, "", check_job) ||
                    check_rows (self, LEDGER_META, LEDGER_PORTS "/", count_port) ||
                    check_rows (self, LEDGER_COSTS, "", check_cost) ||
+                   check_rows (self, LEDGER_ARRAYS, "", check_array) ||
                    check_count (self, LEDGER_ACTIVE, self->active) ||
                    check_count (self, LEDGER_TASKS, self->tasks) ||
                    check_count (self, LEDGER_SHARDS, self->shards) ||

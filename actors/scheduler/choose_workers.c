@@ -1,6 +1,8 @@
 /*  choose_workers - which worker runs each rank and each aggregator of a job */
 #include "actors/scheduler/choose_workers.h"
 
+#include "actors/protocol/constraints.h"
+#include "actors/scheduler/devices.h"
 #include "actors/scheduler/host_sites.h"
 #include "actors/scheduler/rank_sites.h"
 #include "actors/scheduler/reach_table.h"
@@ -98,7 +100,8 @@ static bool is_better (const cluster_state_t *cluster, const share_t *share,
 static bool can_run (const cluster_state_t *cluster, const share_t *share, const cluster_job_t *job,
                      size_t worker)
 {
-    return resources_fit (&cluster->workers[worker].free, &job->job.spec.resources) &&
+    const resources_t room = devices_room (&cluster->workers[worker], job);
+    return resources_fit (&room, &job->job.spec.resources) &&
            !(job->one_site && find_order (share, &cluster->workers[worker]) == SITE_UNCHOSEN) &&
            cluster_worker_is_allowed (cluster, worker, job) &&
            (cluster->workers[worker].gate == GATE_OPEN || !share->ranks[worker]);
@@ -210,8 +213,9 @@ static size_t count_room (const cluster_state_t *cluster, const share_t *share,
     size_t room = 0;
     for (size_t i = 0; i < site->worker_count; i++) {
         const cluster_worker_t *worker = &cluster->workers[site->workers[i]];
+        const resources_t free = devices_room (worker, job);
         if (can_run (cluster, share, job, site->workers[i]))
-            room += resources_count_fitting (&worker->free, &job->job.spec.resources,
+            room += resources_count_fitting (&free, &job->job.spec.resources,
                                              worker->gate == GATE_OPEN ? UINT16_MAX : 1);
     }
     return room;
@@ -431,6 +435,9 @@ const char *choose_workers_need (const cluster_job_t *job, size_t ranks, arena_t
 {
     const resources_t *need = &job->job.spec.resources;
     const char *each = resources_text (need, need, arena);
+    if (constraints_are_set (&job->job.spec.constraints))
+        each = arena_printf (arena, "%s (%.80s)", each,
+                             constraints_text (&job->job.spec.constraints, arena));
     return ranks == 1 ? arena_printf (arena, "1 rank with %s", each)
                       : arena_printf (arena, "%zu ranks at the same time%s, each with %s", ranks,
                                       job->one_site ? " at one site" : "", each);
@@ -471,7 +478,7 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
     const char *example = NULL;
     resources_t most = {.cpu = 0};
     for (size_t i = 0; i < cluster->worker_count; i++) {
-        const resources_t *free = &cluster->workers[i].free;
+        const resources_t room = devices_room (&cluster->workers[i], job), *free = &room;
         if (!cluster_worker_matches (&cluster->workers[i], &job->job.spec) ||
             cluster->workers[i].traits & job->avoids)
             continue;
@@ -484,6 +491,7 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
         most.memory = free->memory > most.memory ? free->memory : most.memory;
         most.gpus = free->gpus > most.gpus ? free->gpus : most.gpus;
     }
+    const char *unmet = matching ? NULL : devices_explain (cluster, &job->job.spec, arena);
     *ret_reason = matching ? "InsufficientCapacity" : "NoMatchingWorker";
     *ret_message =
         matching
@@ -496,7 +504,8 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
                       : arena_printf (arena, "on %zu matching worker%s", matching,
                                       matching == 1 ? "" : "s"),
                   resources_text (&most, &job->job.spec.resources, arena))
-            : explain_sites (cluster, &job->job.spec, arena);
+        : unmet ? unmet
+                : explain_sites (cluster, &job->job.spec, arena);
     if (outdated)
         *ret_message = arena_printf (
             arena, "%s; the version of worker %s%s knows no %s: upgrade %s",

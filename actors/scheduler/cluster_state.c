@@ -3,6 +3,8 @@
 #include "actors/scheduler/cluster_state.h"
 
 #include "actors/protocol/cluster_version.h"
+#include "actors/protocol/constraints.h"
+#include "actors/scheduler/devices.h"
 #include "actors/scheduler/resources.h"
 #include "runtime/memory.h"
 
@@ -98,7 +100,7 @@ bool cluster_shard_waits (const cluster_job_t *job, size_t index, bool lost)
     copy of a part of the parameters does, which the job can run without. */
 static bool any_waits (const cluster_job_t *job, bool lost, bool copies)
 {
-    if (job->job.phase == JOB_STOPPING || job->counts.has_succeeded)
+    if (job->job.phase == JOB_STOPPING || job->job.blocked || job->counts.has_succeeded)
         return false;
     if (cluster_ranks_needed (job, lost))
         return true;
@@ -144,19 +146,19 @@ int64_t cluster_end_graces (cluster_state_t *self, int64_t clock_ms)
     return next_ms;
 }
 
+static bool is_usable (const worker_t *worker, const job_spec_t *spec)
+{
+    return worker->state == WORKER_ACTIVE && job_matches (spec, worker->site, &spec->resources);
+}
+
 bool cluster_worker_matches (const cluster_worker_t *worker, const job_spec_t *spec)
 {
-    if (worker->worker.state != WORKER_ACTIVE)
-        return false;
-    for (size_t i = 0; i < spec->sites.count; i++)
-        if (!strcmp (spec->sites.items[i], worker->worker.site))
-            return true;
-    return !spec->sites.count;
+    return is_usable (&worker->worker, spec) && constraints_accept_worker (spec, &worker->worker);
 }
 
 bool cluster_worker_can_host (const cluster_worker_t *worker, const cluster_job_t *job)
 {
-    return cluster_worker_matches (worker, &job->job.spec) && !(worker->traits & job->avoids) &&
+    return is_usable (&worker->worker, &job->job.spec) && !(worker->traits & job->avoids) &&
            worker_can_host (&worker->worker, &job->job.spec);
 }
 
@@ -483,6 +485,7 @@ static int note_rejected (cluster_state_t *self, cluster_job_t *job)
         others += !rejected[i] && worker->state == WORKER_ACTIVE &&
                   (!job->one_site || self->workers[i].site == job->site) &&
                   worker_has_features (worker, &job->job.spec) &&
+                  constraints_accept_worker (&job->job.spec, worker) &&
                   job_matches (&job->job.spec, worker->site, &worker->resources);
     }
     job->rejected = others ? rejected : NULL;
@@ -500,6 +503,8 @@ int cluster_state_read (cluster_state_t *self, tables_txn_t *txn, nexus_error_t 
     for (size_t i = 0; i < self->job_count; i++)
         if (take_resources (self, i, error))
             return -1;
+    if (devices_read (self))
+        return fail_memory (error);
     self->traits = 0;
     for (size_t i = 0; i < self->worker_count; i++)
         if (self->workers[i].worker.state == WORKER_ACTIVE || self->workers[i].job_count)

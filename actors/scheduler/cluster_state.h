@@ -28,8 +28,17 @@ typedef struct {
 
 typedef struct rank_sites rank_sites_t;
 
+/*  The GPUs of a worker that has several kinds (devices.h). */
+typedef struct {
+    bool *used;                        /* by number, in the ledger; NULL: all GPUs are alike */
+    uint64_t free;                     /* before planning */
+    const constraints_t *reserved_for; /* the reservation keeps only such GPUs; or NULL */
+    bool is_lent;                      /* the reserved resources are lent now */
+} cluster_devices_t;
+
 typedef struct {
     worker_t worker;
+    cluster_devices_t devices;
     resources_t free;
     resources_t reserved; /* taken off free for the job that has the reservation (reservation.h) */
     resources_t gap;    /* free without what is lent; used while the reserved resources are lent */
@@ -119,7 +128,7 @@ size_t cluster_ranks_needed (const cluster_job_t *job, bool lost);
 /*  Returns true if the job asks for ranks at many sites, and can run so. */
 bool cluster_spreads_over_sites (const cluster_job_t *job);
 
-/*  Returns true if the worker is active and at one of the job's sites. */
+/*  Returns true if the worker is active, at one of the job's sites, and meets its constraints. */
 bool cluster_worker_matches (const cluster_worker_t *worker, const job_spec_t *spec);
 /*  Returns true if this worker may get aggregators of the job. */
 bool cluster_worker_can_host (const cluster_worker_t *worker, const cluster_job_t *job);

@@ -1,6 +1,7 @@
 /*  gang_limits - which workers may run the ranks of a job together, and how many ranks fit there */
 #include "actors/scheduler/gang_limits.h"
 
+#include "actors/scheduler/devices.h"
 #include "actors/scheduler/resources.h"
 
 /*  ---- counting -------------------------------------------------------------------------- */
@@ -12,9 +13,9 @@ size_t gang_limits_count_at (const cluster_state_t *cluster, const cluster_job_t
     for (size_t i = 0; i < cluster->sites[site].worker_count && ranks < max; i++) {
         const size_t index = cluster->sites[site].workers[i];
         const cluster_worker_t *worker = &cluster->workers[index];
+        const resources_t room = now ? devices_room (worker, job) : devices_capacity (worker, job);
         const size_t fitting = resources_count_fitting (
-            now ? &worker->free : &worker->worker.resources, &job->job.spec.resources,
-            worker->gate == GATE_PROBE ? 1 : max - ranks);
+            &room, &job->job.spec.resources, worker->gate == GATE_PROBE ? 1 : max - ranks);
         if (fitting && cluster_worker_is_allowed (cluster, index, job))
             ranks += fitting;
     }

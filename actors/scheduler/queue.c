@@ -1,6 +1,7 @@
 /*  queue - which waiting jobs are placed now, and why the others wait */
 #include "actors/scheduler/queue.h"
 
+#include "actors/protocol/constraints.h"
 #include "actors/scheduler/choose_workers.h"
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/preemption.h"
@@ -60,6 +61,7 @@ typedef struct {
     resources_t need;
     size_t ranks;
     bool one_site;
+    const constraints_t *constraints;
 } shape_t;
 
 typedef struct {
@@ -70,12 +72,15 @@ typedef struct {
 static bool needs_as_much (const shape_t *a, const shape_t *b)
 {
     return a->ranks >= b->ranks && a->need.cpu >= b->need.cpu && a->need.memory >= b->need.memory &&
-           a->need.gpus >= b->need.gpus && a->one_site >= b->one_site;
+           a->need.gpus >= b->need.gpus && a->one_site >= b->one_site &&
+           (!constraints_are_set (b->constraints) ||
+            constraints_are_equal (a->constraints, b->constraints));
 }
 
 static bool is_hopeless (const failures_t *self, const cluster_job_t *job)
 {
-    const shape_t wanted = {job->job.spec.resources, job->needed, job->one_site};
+    const shape_t wanted = {job->job.spec.resources, job->needed, job->one_site,
+                            &job->job.spec.constraints};
     for (size_t i = 0; i < self->count; i++)
         if (needs_as_much (&wanted, &self->items[i]))
             return true;
@@ -84,7 +89,8 @@ static bool is_hopeless (const failures_t *self, const cluster_job_t *job)
 
 static void note_failure (failures_t *self, const cluster_job_t *job)
 {
-    const shape_t failure = {job->job.spec.resources, job->needed, job->one_site};
+    const shape_t failure = {job->job.spec.resources, job->needed, job->one_site,
+                             &job->job.spec.constraints};
     size_t kept = 0;
     /*  A job that may run on some workers only proves nothing about the others. */
     if (job->job.epoch || job->avoids || job->unnamed_sites || job->job.spec.sites.count ||

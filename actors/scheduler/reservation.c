@@ -2,6 +2,7 @@
 #include "actors/scheduler/reservation.h"
 
 #include "actors/protocol/preparation.h"
+#include "actors/scheduler/devices.h"
 #include "actors/scheduler/resources.h"
 
 #include <stdio.h>
@@ -99,9 +100,10 @@ static void add_slots (slots_t *slots, const cluster_state_t *cluster, size_t in
 {
     const cluster_worker_t *worker = &cluster->workers[index];
     const resources_t *need = &job->job.spec.resources;
-    size_t count, next = 0, needed = job->needed;
+    const resources_t capacity = devices_capacity (worker, job);
+    size_t count, next = 0, needed = resources_count_fitting (&capacity, need, job->needed);
     release_t *releases = list_releases (cluster, worker, job, clock_ms, &count);
-    resources_t room = worker->free;
+    resources_t room = devices_room (worker, job);
     slot_t slot = {.from_ms = clock_ms, .worker = index, .certain = true};
     for (size_t found = 0; found < needed;) {
         if (resources_fit (&room, need)) {
@@ -228,10 +230,11 @@ static void keep_resources (reservation_t *self, cluster_state_t *cluster, const
     double share = 0;
     for (size_t i = 0; i < self->places.count; i++) {
         cluster_worker_t *worker = cluster_find_worker (cluster, &self->places.items[i].worker);
-        resources_t kept =
-            resources_multiply (&job->job.spec.resources, self->places.items[i].ranks);
+        resources_t kept = devices_reserve (worker, job, self->places.items[i].ranks);
         share += share_of (kept, worker->free);
         resources_t left = find_gap (self, cluster, worker, job, kept, clock_ms);
+        if (worker->devices.reserved_for) /* the GPUs that become free may be of another kind */
+            left.gpus = resources_subtract (worker->free, kept).gpus;
         worker->reserved = resources_subtract (worker->free, left);
         worker->free = left;
     }
@@ -311,6 +314,7 @@ bool reservation_lend (const reservation_t *self, cluster_state_t *cluster,
     for (size_t i = 0; i < self->places.count; i++) {
         cluster_worker_t *worker = cluster_find_worker (cluster, &self->places.items[i].worker);
         worker->gap = worker->free;
+        worker->devices.is_lent = true;
         worker->free = resources_add (worker->free, worker->reserved);
     }
     return true;
@@ -324,5 +328,6 @@ void reservation_return (const reservation_t *self, cluster_state_t *cluster)
         resources_t gap = resources_min (worker->free, worker->gap);
         worker->reserved = resources_subtract (worker->free, gap);
         worker->free = gap;
+        worker->devices.is_lent = false;
     }
 }

@@ -6,6 +6,9 @@
 #include "actors/gateway/api/sites.h"
 #include "actors/protocol/batch_counts.h"
 #include "actors/protocol/bundle.h"
+#include "actors/protocol/constraints.h"
+#include "actors/protocol/dependencies.h"
+#include "actors/protocol/job_array.h"
 #include "actors/protocol/job_input.h"
 #include "actors/protocol/site.h"
 
@@ -27,6 +30,8 @@ static int show_submitted (call_t *call)
     job->id = call->value;
     job->spec = *(const job_spec_t *)call->input;
     job->phase = JOB_QUEUED;
+    if (job_array_is_wanted (&job->spec))
+        job->array_id = arena_printf (&call->arena, "%s" JOB_ARRAY_SUFFIX, job->id);
     return 0;
 }
 
@@ -93,6 +98,10 @@ int api_accept_job (call_t *call)
     if (job_needed_features (spec) &&
         cluster_version_require (
             call, spec->gang.elastic ? "elastic jobs" : "requirements, setup and secrets of a job"))
+        return -1;
+    if ((constraints_are_set (&spec->constraints) || dependencies_are_set (spec) ||
+         job_array_is_wanted (spec)) &&
+        cluster_version_require (call, "constraints, after and array of a job"))
         return -1;
     return check_site_choice (call, spec);
 }

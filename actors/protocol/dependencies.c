@@ -1,0 +1,142 @@
+/*  dependencies - whether the jobs and arrays that a job names let it start */
+#include "actors/protocol/dependencies.h"
+
+#include "actors/protocol/job_array.h"
+
+#include <stddef.h>
+#include <string.h>
+
+enum { ID_MAX = 63, SHOWN = 4 };
+
+#define FAILURES (1U << JOB_FAILED | 1U << JOB_TIMED_OUT)
+
+typedef struct {
+    const char *field, *verb;
+    size_t offset;
+    unsigned outcomes; /* a bit for each phase that lets the job start */
+} condition_t;
+
+static const condition_t conditions[] = {
+    {"after", "succeed", offsetof (job_spec_t, after), 1U << JOB_SUCCEEDED},
+    {"after_any", "end", offsetof (job_spec_t, after_any),
+     1U << JOB_SUCCEEDED | 1U << JOB_CANCELLED | FAILURES},
+    {"after_failure", "fail", offsetof (job_spec_t, after_failure), FAILURES},
+};
+
+/*  Returns the n-th ID of all three lists and sets its condition, or returns NULL. */
+static const char *find_id (const job_spec_t *spec, size_t n, const condition_t **ret_condition)
+{
+    for (size_t i = 0; i < sizeof (conditions) / sizeof (*conditions); i++) {
+        const record_strings_t *ids = (const void *)((const char *)spec + conditions[i].offset);
+        *ret_condition = &conditions[i];
+        if (n < ids->count)
+            return ids->items[n];
+        n -= ids->count;
+    }
+    return NULL;
+}
+
+static size_t count_ids (const job_spec_t *spec)
+{
+    return spec->after.count + spec->after_any.count + spec->after_failure.count;
+}
+
+bool dependencies_are_set (const job_spec_t *spec)
+{
+    return count_ids (spec) > 0;
+}
+
+void dependencies_check (const job_spec_t *spec, arena_t *arena, record_faults_t *faults)
+{
+    const condition_t *condition, *other;
+    for (size_t i = 0; i < count_ids (spec); i++) {
+        const char *id = find_id (spec, i, &condition);
+        if (!*id || strlen (id) > ID_MAX || strpbrk (id, ",: "))
+            record_fault (faults, arena, condition->field, 0,
+                          "expected the ID of one job or array, such as train-7; found \"%.70s\"",
+                          id);
+        for (size_t k = 0; k < i; k++)
+            if (strcmp (find_id (spec, k, &other), id) == 0 && other != condition)
+                record_fault (faults, arena, condition->field, 0,
+                              "%s names %.63s, too: remove one of them", other->field, id);
+    }
+}
+
+/*  How far a job or an array is. */
+typedef struct {
+    job_phase_t phase;
+    bool cannot_succeed; /* it is an array, and a member has ended without success */
+} progress_t;
+
+/*  Returns as ledger_get. */
+static int read_progress (tables_txn_t *txn, const char *id, arena_t *arena,
+                          progress_t *ret_progress, nexus_error_t *error)
+{
+    job_array_t array;
+    job_t job;
+    if (!*id || strlen (id) > ID_MAX)
+        return 0;
+    const bool is_array = job_array_is_id (id);
+    const int found =
+        is_array ? ledger_get (txn, LEDGER_ARRAYS, ledger_key_text (id), arena, &array, error)
+                 : ledger_get_job (txn, id, arena, &job, error);
+    if (found > 0 && is_array)
+        *ret_progress = (progress_t){job_array_outcome (&array), array.failed || array.cancelled};
+    else if (found > 0)
+        *ret_progress = (progress_t){(job_phase_t)job.phase, false};
+    return found;
+}
+
+/*  Returns why the condition can no longer hold, or NULL if it can. */
+static const char *find_obstacle (const condition_t *condition, progress_t progress)
+{
+    static const char *const endings[] = {[JOB_SUCCEEDED] = "it has succeeded",
+                                          [JOB_FAILED] = "it has failed",
+                                          [JOB_CANCELLED] = "it was cancelled",
+                                          [JOB_TIMED_OUT] = "it has timed out"};
+    if (job_phase_ended (progress.phase))
+        return condition->outcomes & 1U << progress.phase ? NULL : endings[progress.phase];
+    return progress.cannot_succeed && condition->outcomes == 1U << JOB_SUCCEEDED
+               ? "a member of it has ended without success"
+               : NULL;
+}
+
+int dependencies_read (tables_txn_t *txn, const job_spec_t *spec, arena_t *arena,
+                       dependencies_t *ret_dependencies, nexus_error_t *error)
+{
+    record_strings_t open = {arena_alloc (arena, (count_ids (spec) + 1) * sizeof (char *)), 0};
+    const char *waits = "waits for", *failure = NULL;
+    for (size_t i = 0; open.items && waits && i < count_ids (spec); i++) {
+        const condition_t *condition;
+        const char *id = find_id (spec, i, &condition);
+        progress_t progress = {.phase = JOB_QUEUED};
+        const int found = read_progress (txn, id, arena, &progress, error);
+        if (found < 0)
+            return -1;
+        if (!found)
+            return nexus_error_set (error, NEXUS_INVALID,
+                                    "%s: there is no job or array \"%.63s\"; nexus job list shows "
+                                    "the IDs",
+                                    condition->field, id);
+        const char *obstacle = find_obstacle (condition, progress);
+        if (obstacle && !failure)
+            failure =
+                arena_printf (arena, "it needs %s to %s, but %s", id, condition->verb, obstacle);
+        if (job_phase_ended (progress.phase))
+            continue;
+        if (open.count < SHOWN)
+            waits = arena_printf (arena, "%s%s %s to %s", waits, open.count ? "," : "", id,
+                                  condition->verb);
+        open.items[open.count++] = id;
+    }
+    if (waits && open.count > SHOWN)
+        waits = arena_printf (arena, "%s, and %zu more", waits, open.count - SHOWN);
+    if (arena->failed)
+        return nexus_error_set (error, NEXUS_EXHAUSTED, "the jobs in after do not fit into memory");
+    if (failure)
+        *ret_dependencies = (dependencies_t){.state = DEPENDENCIES_FAILED, .message = failure};
+    else
+        *ret_dependencies =
+            (dependencies_t){open.count ? DEPENDENCIES_OPEN : DEPENDENCIES_MET, waits, open};
+    return 0;
+}

@@ -1,0 +1,29 @@
+/*  devices - what a worker offers to a job that accepts only some of its GPUs
+
+    The planner counts GPUs, and the ledger chooses them: the lowest free numbers that the job accepts
+    (actors/ledger/gpus.c). On a worker with GPUs of several kinds, these functions reduce the counts
+    to what the ledger can give. On all other workers they change nothing.
+*/
+#pragma once
+
+#include "actors/scheduler/cluster_state.h"
+
+/*  Notes which GPUs are in use on workers with several kinds. Call it when the free resources of all
+    workers are known. Returns -1 if the arena is full. */
+int devices_read (cluster_state_t *cluster);
+
+/*  Returns what the worker would offer to the job if nothing else ran. */
+resources_t devices_capacity (const cluster_worker_t *worker, const cluster_job_t *job);
+/*  Returns what is free on the worker for the job. */
+resources_t devices_room (const cluster_worker_t *worker, const cluster_job_t *job);
+/*  Returns what the job gains when this rank of the donor leaves the worker. */
+resources_t devices_freed (const cluster_worker_t *worker, const task_t *task,
+                           const cluster_job_t *donor, const cluster_job_t *job);
+/*  Returns what a reservation of so many ranks takes off the worker. GPUs that the job does not
+    accept stay free for others. */
+resources_t devices_reserve (cluster_worker_t *worker, const cluster_job_t *job, uint64_t ranks);
+
+/*  Says which constraint of the job no active worker at its sites meets, and what these workers have.
+    Returns NULL if one meets them all, or if there is no such worker. */
+const char *devices_explain (const cluster_state_t *cluster, const job_spec_t *spec,
+                             arena_t *arena);
