@@ -16,7 +16,8 @@ static const option_t events_options[] = {
     {"after", 0, "INDEX", .max = INT64_MAX,
      .doc = "Begin after this index, as --json shows it, instead of --tail."},
     {"topic", 't', "TOPICS", .def = "",
-     .doc = "Show only events of these topics: job, rank, worker, master, anomaly, site. "
+     .doc = "Show only events of these topics: job, rank, worker, master, anomaly, site, "
+            "scaling. "
             "Separate several with commas."},
     {"name", 0, "NAME", .def = "", .doc = "Show only events of this job, worker, master or site."},
     {"json", 'j', .doc = "Print each event as a line of JSON."},

@@ -169,6 +169,8 @@ int apply_set_run_files (application_t *self, const void *body);
 int apply_add_metrics (application_t *self, const void *body);
 int apply_add_worker (application_t *self, const void *body);
 int apply_set_worker (application_t *self, const void *body);
+int apply_expire_drain (application_t *self, const void *body);
+int apply_note_scaling (application_t *self, const void *body);
 int apply_remove_worker (application_t *self, const void *body);
 int apply_ask_rotation (application_t *self, const void *body);
 int apply_offer_key (application_t *self, const void *body);

@@ -7,6 +7,7 @@
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/rotation.h"
+#include "actors/protocol/scaling.h"
 #include "actors/protocol/secret.h"
 
 static const struct {
@@ -24,6 +25,8 @@ static const struct {
     {&add_metrics_record, apply_add_metrics, true},
     {&add_worker_record, apply_add_worker},
     {&set_worker_record, apply_set_worker},
+    {&expire_drain_record, apply_expire_drain},
+    {&note_scaling_record, apply_note_scaling},
     {&remove_worker_record, apply_remove_worker},
     {&ask_rotation_record, apply_ask_rotation},
     {&offer_key_record, apply_offer_key},

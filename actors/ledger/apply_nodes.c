@@ -2,12 +2,14 @@
 #include "actors/ledger/application.h"
 #include "actors/ledger/apply_roots.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/scaling.h"
 
 #include <inttypes.h>
 #include <string.h>
 
 enum {
     DAY_MS = 86400000,
+    DRAIN_RETRY_MS = 30000, /* after a deadline at which a training would have been lost */
     FINISHING_MS = 300000 /* that a lost worker has to return with the outputs of a rank */
 };
 
@@ -419,8 +421,22 @@ static void take_heard (worker_t *worker, const worker_t *said)
 }
 
 /*  Takes over an operator's drain, or its end. */
-static void take_drain (worker_t *worker, const worker_t *said)
+static void take_drain (application_t *self, worker_t *worker, const set_worker_t *command)
 {
+    const worker_t *said = &command->worker;
+    drain_wait_t *wait = &worker->drain_wait;
+    if (!command->wait || said->state != WORKER_DRAINING || worker_is_evicting (worker))
+        *wait = (drain_wait_t){.blocked = ""};
+    else {
+        wait->active = true;
+        wait->force |= command->force;
+    }
+    if (wait->active && command->deadline_ms) {
+        wait->deadline_ms = command->time_ms + (int64_t)command->deadline_ms;
+        wait->due_clock_ms =
+            application_clock (self, command->clock_ms) + (int64_t)command->deadline_ms;
+        wait->blocked = "";
+    }
     worker->drain = said->state == WORKER_DRAINING;
     if (worker_is_silent (worker))
         return;
@@ -461,7 +477,8 @@ int apply_set_worker (application_t *self, const void *body)
         return nexus_error_set (self->error, NEXUS_INVALID,
                                 "a request cannot set a worker to lost or unreachable: only "
                                 "missing heartbeats do that");
-    if (!command->heard && command->worker.state == WORKER_DRAINING && !before.drain &&
+    if (!command->heard && command->worker.state == WORKER_DRAINING && !command->wait &&
+        !worker_is_evicting (&before) &&
         (list_others (self, &before, &others) ||
          (!command->force && check_trainings (self, &before, &others, "drain"))))
         return -1;
@@ -469,13 +486,14 @@ int apply_set_worker (application_t *self, const void *body)
     if (command->heard)
         take_heard (&worker, &command->worker);
     else
-        take_drain (&worker, &command->worker);
+        take_drain (self, &worker, command);
     application_put (self, LEDGER_WORKERS, key, &worker_record, &worker);
     if (worker.state != before.state)
         note_worker (self, &worker, NULL);
     note_gpus (self, &before, &worker);
     bool restarted = before.session && before.session != worker.session;
-    bool drained = worker.drain && !before.drain, undrained = !worker.drain && before.drain;
+    bool drained = worker_is_evicting (&worker) && !worker_is_evicting (&before);
+    bool undrained = !worker.drain && worker_is_evicting (&before);
     const char *reason = drained ? command->worker.reason : worker.reason;
     if (restarted || drained)
         change_jobs (self, &worker, worker_is_silent (&worker) ? DISPLACE : DISPLACE_RUNNING,
@@ -486,6 +504,37 @@ int apply_set_worker (application_t *self, const void *body)
                      command->time_ms);
     else if (undrained || (worker.state == WORKER_LOST) != (before.state == WORKER_LOST))
         change_jobs (self, &worker, MARK, &others, *reason ? reason : "lost", command->time_ms);
+    return 0;
+}
+
+int apply_expire_drain (application_t *self, const void *body)
+{
+    const expire_drain_t *command = body;
+    const ledger_key_t key = ledger_key_node (&command->worker);
+    const int64_t clock_ms = application_clock (self, command->clock_ms);
+    workers_t others;
+    worker_t worker;
+    if (!application_get (self, LEDGER_WORKERS, key, &worker) ||
+        !worker_drain_is_due (&worker, clock_ms) || list_others (self, &worker, &others))
+        return 0;
+    const bool is_blocked =
+        !worker.drain_wait.force && check_trainings (self, &worker, &others, "drain");
+    if (self->fatal || !application_get (self, LEDGER_WORKERS, key, &worker))
+        return -1;
+    if (is_blocked) {
+        if (!*worker.drain_wait.blocked)
+            application_add_event (self, EVENT_WORKER, worker.name, -1, "drain_blocked",
+                                   self->error->text);
+        worker.drain_wait.blocked = application_clip (self, self->error->text, 500);
+        worker.drain_wait.due_clock_ms = clock_ms + DRAIN_RETRY_MS;
+        application_put (self, LEDGER_WORKERS, key, &worker_record, &worker);
+        return 0;
+    }
+    worker.drain_wait = (drain_wait_t){.blocked = ""};
+    application_put (self, LEDGER_WORKERS, key, &worker_record, &worker);
+    application_add_event (self, EVENT_WORKER, worker.name, -1, "drain_deadline", worker.reason);
+    change_jobs (self, &worker, worker_is_silent (&worker) ? DISPLACE : DISPLACE_RUNNING, &others,
+                 *worker.reason ? worker.reason : "drained", command->time_ms);
     return 0;
 }
 

@@ -379,7 +379,8 @@ RECORD_DECLARE (worker_name, WORKER_NAME)
     F (STRING, suspended, _, .max = 300, .doc = "Why it gets no new ranks at the moment: it could not start the last ones. Empty: it gets them.") \
     F (UINT, round_trip_ms, _, .unit = "ms", .doc = "Between it and the answering master, as last measured.") \
     F (UINT, lost_after_ms, _, .unit = "ms", .doc = "Silence after which it is lost: follows its round trips.") \
-    F (STRINGS, keeps, _, .since = 2, .max = 64, .doc = "The outputs that only this worker has, one line for each run; 64 at most.")
+    F (STRINGS, keeps, _, .since = 2, .max = 64, .doc = "The outputs that only this worker has, one line for each run; 64 at most.") \
+    F (STRINGS, jobs, _, .since = 2, .max = 16, .doc = "The jobs that have ranks or aggregators on it; 16 at most.")
 RECORD_DECLARE (worker_status, WORKER_STATUS)
 #define WORKER_LIST_QUERY(F) \
     F (UINT, index, _, .doc = "With wait: answer when there is an event after this index. It comes from an earlier answer.") \
@@ -431,7 +432,9 @@ RECORD_DECLARE (transfer_result, TRANSFER_RESULT)
 #define DRAIN_REQUEST(F) \
     F (STRING, worker_id, _, .max = 511, .doc = "The worker's name.") \
     F (STRING, reason, _, .max = 200, .doc = "The reason, as text for users.") \
-    F (BOOL, force, _, .doc = "Drain it even if a job loses its training: without, that is refused with 409.")
+    F (BOOL, force, _, .doc = "Drain it even if a job loses its training: without, that is refused with 409.") \
+    F (BOOL, wait, _, .since = 2, .doc = "Let its jobs finish there instead of moving them. The answer comes at once.") \
+    F (UINT, deadline_ms, _, .since = 2, .name = "deadline", .max = 31536000000, .unit = "ms", .doc = "With wait: move the remaining work after this time. 0: an earlier deadline stays, or there is none.")
 RECORD_DECLARE (drain_request, DRAIN_REQUEST)
 #define REMOVE_REQUEST(F) \
     F (STRING, worker_id, _, .max = 511, .doc = "The worker's name.") \

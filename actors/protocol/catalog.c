@@ -19,6 +19,7 @@
 #include "actors/protocol/rotation.h"
 #include "actors/protocol/api.h"
 #include "actors/protocol/root.h"
+#include "actors/protocol/scaling.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
 #include "actors/protocol/snapshot.h"
@@ -155,6 +156,8 @@ static const catalog_entry_t entries[] = {
     {&drill_order_record, MASTER},
     {&drill_ask_record, MASTER},
     {&drill_observation_record, MASTER | WORKER},
+    {&scaling_get_record, MASTER},
+    {&scaling_record, MASTER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};
@@ -176,6 +179,7 @@ static const catalog_entry_t command_entries[] = {
     {&retire_key_record, 0},          {&explain_rotation_record, 0}, {&set_roots_record, 0},
     {&note_root_holder_record, 0},    {&reseal_secret_record, 0},    {&renew_membership_record, 0},
     {&start_drill_record, 0},         {&advance_drill_record, 0},
+    {&note_scaling_record, 0},        {&expire_drain_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

@@ -14,6 +14,9 @@ RECORD_DEFINE (gpu, 0, 0, "A GPU of a worker.", GPU)
 #define RECORD_SELF gpu_states_t
 RECORD_DEFINE (gpu_states, 119, 0, "The GPUs of a worker.", GPU_STATES)
 #undef RECORD_SELF
+#define RECORD_SELF drain_wait_t
+RECORD_DEFINE (drain_wait, 0, 0, "How long a drain lets jobs finish.", DRAIN_WAIT)
+#undef RECORD_SELF
 #define RECORD_SELF worker_t
 RECORD_DEFINE (worker, 0, 0, "A worker, as the ledger keeps it.", WORKER)
 #undef RECORD_SELF
@@ -235,6 +238,16 @@ bool worker_can_host (const worker_t *worker, const job_spec_t *spec)
 {
     return *worker->lane && (!spec->gang.elastic || worker->features & WORKER_FEATURE_MERGE) &&
            !constraints_find_missing_label (&spec->constraints, &worker->labels);
+}
+
+bool worker_is_evicting (const worker_t *worker)
+{
+    return worker->drain && !worker->drain_wait.active;
+}
+
+bool worker_drain_is_due (const worker_t *worker, int64_t clock_ms)
+{
+    return worker->drain_wait.due_clock_ms && worker->drain_wait.due_clock_ms <= clock_ms;
 }
 
 bool worker_is_silent (const worker_t *worker)

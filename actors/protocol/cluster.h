@@ -40,6 +40,15 @@ enum {
     WORKER_FEATURE_METER = 64, /* it answers meter_get */
 };
 
+/*  The first part of a drain, in which the worker gets no new work and keeps what it has. */
+#define DRAIN_WAIT(F) \
+    F (BOOL, active, _, .doc = "The drain lets jobs finish on the worker.") \
+    F (INT, deadline_ms, _, .unit = "ms since 1970", .doc = "When the remaining work moves to other workers; 0: never.") \
+    F (INT, due_clock_ms, _, .unit = "ms of the cluster clock", .doc = "When the masters try that next; 0: never.") \
+    F (BOOL, force, _, .doc = "The work moves even if a job loses its training.") \
+    F (STRING, blocked, _, .max = 500, .doc = "Why the work stays although the deadline has passed; else empty.")
+RECORD_DECLARE (drain_wait, DRAIN_WAIT)
+
 #define WORKER(F) \
     F (KEY, key, _, .doc = "Its identity: its first CURVE public key.") \
     F (STRING, name, _, .flags = RECORD_COLUMN, .min = 1, .max = 63, .doc = "Unique in the cluster.") \
@@ -63,10 +72,15 @@ enum {
     F (INT, rotated_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When its key was last replaced; 0: never.") \
     F (UINT, rotations, _, .since = 2, .doc = "How often its key was replaced.") \
     F (UINT, rotations_wanted, _, .since = 2, .doc = "A rotation is pending while this is above rotations.") \
-    F (STRING, rotation_waits, _, .since = 2, .max = 300, .doc = "Why a pending rotation waits; empty: it does not.")
+    F (STRING, rotation_waits, _, .since = 2, .max = 300, .doc = "Why a pending rotation waits; empty: it does not.") \
+    F (RECORD, drain_wait, drain_wait, .since = 2, .doc = "With drain: whether and how long its jobs may finish.")
 RECORD_DECLARE (worker, WORKER)
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
+/*  Returns true if the worker is drained, and its work must leave it now. */
+bool worker_is_evicting (const worker_t *worker);
+/*  Returns true if its drain lets jobs finish, and has reached its deadline. */
+bool worker_drain_is_due (const worker_t *worker, int64_t clock_ms);
 /*  Returns the features that a worker needs for ranks of this job. */
 uint64_t job_needed_features (const job_spec_t *spec);
 /*  Returns true if the worker has all of them. */

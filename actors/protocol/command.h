@@ -106,7 +106,10 @@ RECORD_DECLARE (add_worker, ADD_WORKER)
     F (RECORD, worker, worker, .doc = "The new data of the worker. Its key selects the worker.") \
     F (INT, time_ms, _, .doc = "When.") \
     F (BOOL, heard, _, .doc = "The change comes from the registry, not from an operator.") \
-    F (BOOL, force, _, .doc = "Drain it even if a training is lost.")
+    F (BOOL, force, _, .doc = "Drain it even if a training is lost.") \
+    F (BOOL, wait, _, .since = 2, .doc = "The drain lets jobs finish. If the worker's work moves already, it continues to move.") \
+    F (UINT, deadline_ms, _, .since = 2, .max = 31536000000, .doc = "With wait: for so long; 0: an earlier deadline stays, or there is none.") \
+    F (INT, clock_ms, _, .since = 2, .doc = "With a deadline: the cluster clock.")
 RECORD_DECLARE (set_worker, SET_WORKER)
 
 #define REMOVE_WORKER(F) \

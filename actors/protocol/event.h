@@ -13,7 +13,8 @@ enum { EVENTS_MAX = 50000 };
 #define EVENT_TOPICS(E) \
     E (EVENT_JOB, "job") E (EVENT_RANK, "rank") E (EVENT_WORKER, "worker") E (EVENT_MASTER, "master") \
     E (EVENT_ANOMALY, "anomaly") /* the state is the rule */ \
-    E (EVENT_SITE, "site")       /* prices and drills */
+    E (EVENT_SITE, "site")       /* prices and drills */ \
+    E (EVENT_SCALING, "scaling") /* the document of scaling.h has changed */
 RECORD_ENUM (event_topic, EVENT_TOPICS)
 
 /*  The topics that programs of release 7317fe0 know. The API returns others only if it is asked to. */

@@ -446,7 +446,7 @@ static const worker_t *find_worker (const check_t *self, const record_key_t *key
 static bool is_finishing_on_drained (check_t *self, const task_t *task)
 {
     const worker_t *worker = find_worker (self, &task->worker);
-    return task->finishing && worker && worker->drain;
+    return task->finishing && worker && worker_is_evicting (worker);
 }
 
 /*  Checks the worker of a rank or an aggregator, and its row in "held". */
@@ -460,7 +460,7 @@ static int check_place (check_t *self, const char *job, bool is_shard, uint64_t 
         wrong = placed ? "is placed, but not in table held" : "is not placed, but in table held";
     else if (placed && !worker)
         wrong = "is on a worker that does not exist";
-    else if (placed && leaving != worker->drain)
+    else if (placed && leaving != worker_is_evicting (worker))
         wrong =
             leaving ? "is leaving a worker that is not drained" : "is on a worker that is drained";
     else if (placed && lost != (worker->state == WORKER_LOST))

@@ -2,12 +2,14 @@
 #include "actors/scheduler/scheduler.h"
 
 #include "actors/protocol/cluster_clock.h"
+#include "actors/protocol/cluster_version.h"
 #include "actors/scheduler/growth.h"
 #include "actors/scheduler/job_secrets.h"
 #include "actors/protocol/preparation.h"
 #include "actors/scheduler/preview.h"
 #include "actors/scheduler/queue.h"
 #include "actors/scheduler/reach_table.h"
+#include "actors/scheduler/scaling_watch.h"
 #include "actors/scheduler/worker_sync.h"
 
 enum {
@@ -27,6 +29,7 @@ typedef struct {
     uint64_t clock_request; /* proposal of the clock in flight; 0: none */
     worker_sync_t workers;
     reach_table_t reach;
+    scaling_watch_t scaling;
 
     cluster_state_t cluster; /* the ledger as it was at cluster_index */
     uint64_t cluster_index;
@@ -183,6 +186,8 @@ static int read_ledger (scheduler_t *self, context_t *ctx, nexus_error_t *error)
              job_secrets_read (&self->secrets, &self->cluster, txn, context_now (ctx), error);
     self->cluster_index = ledger_number (txn, LEDGER_APPLIED);
     cluster_clock_follow (&self->clock, ctx, txn);
+    rc = rc || idleness_follow (&self->scaling.idleness, &self->cluster, txn,
+                                cluster_clock_ms (&self->clock, ctx), error);
     tables_abort (&txn);
     if (rc)
         return -1;
@@ -204,6 +209,7 @@ static int keep_clock (scheduler_t *self, context_t *ctx, nexus_error_t *error)
     int64_t clock_ms = cluster_clock_ms (&self->clock, ctx);
     int64_t lag_ms = self->cluster.has_elastic_job ? ELASTIC_LAG_MS : CLUSTER_CLOCK_LAG_MS;
     bool behind = clock_ms - (int64_t)ledger_number (txn, LEDGER_CLOCK) >= lag_ms;
+    self->scaling.version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
     tables_abort (&txn);
     if (behind && self->leadership.leading && !self->clock_request)
         self->clock_request =
@@ -232,7 +238,7 @@ static void take_reply (scheduler_t *self, context_t *ctx, const message_t *repl
         }
     if (reach_table_take_reply (&self->reach, reply))
         self->stale = true;
-    else
+    else if (!scaling_watch_take_reply (&self->scaling, reply))
         worker_sync_take_reply (&self->workers, ctx, reply);
 }
 
@@ -242,6 +248,7 @@ static void take_leadership (scheduler_t *self, context_t *ctx, const leadership
         leadership->term != self->leadership.term) {
         worker_sync_reset (&self->workers, ctx, leadership->leading ? leadership->term : 0);
         self->plan_count = 0;
+        scaling_watch_clear (&self->scaling);
         self->clock_request = 0;
         self->plans_index = 0;
         self->stale = true;
@@ -280,6 +287,16 @@ static void answer_dry_run (scheduler_t *self, context_t *ctx, const message_t *
     self->stale = self->planned = true;
 }
 
+/*  The copy of the ledger is a turn old at most, so a question costs no read. */
+static void answer_scaling (scheduler_t *self, context_t *ctx, const message_t *message)
+{
+    if (self->leadership.leading && self->scaling.idleness.workers)
+        scaling_watch_answer (&self->scaling, ctx, message, &self->cluster,
+                              cluster_clock_ms (&self->clock, ctx));
+    else
+        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE, "the leader has changed: ask again");
+}
+
 static void scheduler_receive (void *state, context_t *ctx, const message_t *message)
 {
     scheduler_t *self = state;
@@ -291,6 +308,8 @@ static void scheduler_receive (void *state, context_t *ctx, const message_t *mes
         worker_sync_take_metrics (&self->workers, ctx, message);
     else if (message_body (message, job_plan_get))
         answer_dry_run (self, ctx, message);
+    else if (message_body (message, scaling_get))
+        answer_scaling (self, ctx, message);
     else if (message->role != ROLE_LOCAL)
         return;
     else if (message_body (message, ledger_changed))
@@ -353,6 +372,8 @@ static void scheduler_timer (void *state, context_t *ctx, uint64_t id, uint64_t 
     self->due |= clock_ms >= self->assign_ms;
     self->rejected = false;
     worker_sync_retry (&self->workers);
+    if (self->leadership.leading)
+        scaling_watch_tick (&self->scaling, ctx, &self->cluster, clock_ms);
     context_after (ctx, MS_TO_NS (TICK_MS), 0);
 }
 
@@ -385,6 +406,7 @@ static void scheduler_stop (void *state, context_t *ctx)
     cluster_state_clear (&self->cluster);
     reservation_clear (&self->reservation);
     reach_table_clear (&self->reach);
+    scaling_watch_clear (&self->scaling);
 }
 
 const behaviour_t scheduler_behaviour = {

@@ -59,6 +59,7 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
     ("list_workers", lambda _: {}, lambda a, _: [w.worker.name for w in a.workers] == ["w1", "w2"]),
     ("get_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.worker.name == "w2"),
     ("list_paths", lambda _: dict(worker="w2"), lambda a, _: a.paths == [] and a.note),
+    ("get_scaling", lambda _: {}, lambda a, _: a.omitted_jobs == 0),
     ("drain_worker", lambda _: dict(worker_id="w2", reason="new disk"), lambda a, _: a.name == "w2"),
     ("undrain_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.name == "w2"),
     ("rotate_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.name == "w2" and a.rotations_wanted > 0),

@@ -61,6 +61,6 @@ printf 'name: three\ncommand: [sleep, "30"]\n' >"$work/three.yaml"
 until_true 10 "the job in nexus top" expect 0 "three-3 +running" "$nexus" top
 expect 0 "^w1 +site-1 +active +1 " "$nexus" top
 
-expect 65 "topic: expected job, rank, worker, master, anomaly or site" "$nexus" events --topic jobs
+expect 65 "topic: expected job, rank, worker, master, anomaly, site or scaling" "$nexus" events --topic jobs
 expect 0 '"state":"active"' "$nexus" events --topic worker --tail 1 --json
 kill "$follower"

@@ -23,7 +23,8 @@ static int read_topics (call_t *call, const event_query_t *query, unsigned *ret_
         if (topic < 0)
             return nexus_error_set (
                 &call->error, NEXUS_INVALID,
-                "topic: expected job, rank, worker, master, anomaly or site, found \"%s\"", name);
+                "topic: expected job, rank, worker, master, anomaly, site or scaling, found \"%s\"",
+                name);
         *ret_topics |= 1u << topic;
         text += size + (text[size] == ',');
     }

@@ -4,6 +4,7 @@
 #include "actors/gateway/api/drills.h"
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/roots.h"
+#include "actors/gateway/api/scaling.h"
 #include "actors/gateway/api/sites.h"
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/api_paths.h"
@@ -14,6 +15,7 @@
 #include "actors/protocol/job_plan.h"
 #include "actors/protocol/plugin.h"
 #include "actors/protocol/rotation.h"
+#include "actors/protocol/scaling.h"
 #include "actors/protocol/secret.h"
 
 #include <stdlib.h>
@@ -81,8 +83,10 @@ const operation_t operations[] = {
       &worker_name_record, &worker_status_record, READS, "Show a worker" },
     { "listPaths", "GET /api/v1/paths", "workers", API_VIEWER, api_list_paths,
       &path_query_record, &worker_paths_record, READS, "List how the workers of running jobs reach each other, and why better ways have failed" },
+    { "getScaling", "GET /api/v1/scaling", "workers", API_VIEWER, api_get_scaling,
+      &scaling_query_record, &scaling_record, READS, "List what waits for which resources, and which workers are idle; with wait: as soon as that has changed" },
     { "drainWorker", "POST /api/v1/workers/{worker_id}/drain", "workers", API_OPERATOR, api_drain_worker,
-      &drain_request_record, &worker_record, CONTINUES | AT_SITES, "Take a worker out of service: its work moves to other workers" },
+      &drain_request_record, &worker_record, CONTINUES | AT_SITES, "Take a worker out of service: its work moves to other workers; with wait: its jobs may finish first" },
     { "undrainWorker", "POST /api/v1/workers/{worker_id}/undrain", "workers", API_OPERATOR, api_undrain_worker,
       &worker_name_record, &worker_record, CONTINUES | AT_SITES, "Return a worker to service" },
     { "rotateWorker", "POST /api/v1/workers/{worker_id}/rotate", "workers", API_OPERATOR, api_rotate_worker,

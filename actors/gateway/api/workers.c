@@ -1,6 +1,7 @@
 /*  workers - the operations that list, drain and remove workers */
 #include "actors/gateway/api/handlers.h"
 
+#include "actors/gateway/api/cluster_version.h"
 #include "actors/protocol/kept.h"
 
 #include <inttypes.h>
@@ -85,11 +86,39 @@ static void count_load (call_t *call, worker_status_t *items, size_t count)
     arena_reset (&load.scratch);
 }
 
+enum { JOBS_MAX = 16 };
+
+typedef struct {
+    record_strings_t *jobs;
+    arena_t *arena;
+} naming_t;
+
+/*  The rows of a worker are sorted by job. */
+static bool name_job (void *context, slice_t key, slice_t value)
+{
+    const naming_t *self = context;
+    record_strings_t *jobs = self->jobs;
+    const char *id = (const char *)key.data + sizeof (record_key_t);
+    (void)value;
+    if (jobs->count && !strcmp (jobs->items[jobs->count - 1], id))
+        return true;
+    if (!jobs->items)
+        jobs->items = arena_alloc (self->arena, JOBS_MAX * sizeof (char *));
+    const char *copy = jobs->items ? arena_strdup (self->arena, id) : NULL;
+    if (copy)
+        jobs->items[jobs->count++] = copy;
+    return copy && jobs->count < JOBS_MAX;
+}
+
 /*  Adds the load of each worker, and what "registry" knows about it. */
 static void fill_status (call_t *call, worker_status_t *items, size_t count)
 {
     const cluster_view_t *view = call_reply (call, cluster_view);
     count_load (call, items, count);
+    for (size_t i = 0; i < count; i++)
+        tables_each (call->txn, LEDGER_PLACEMENTS,
+                     (slice_t){items[i].worker.key.bytes, sizeof (record_key_t)},
+                     (slice_t){NULL, 0}, name_job, &(naming_t){&items[i].jobs, &call->arena});
     for (size_t i = 0; view && i < view->workers.count; i++)
         for (size_t j = 0; j < count; j++) {
             const worker_view_t *seen = &view->workers.items[i];
@@ -166,11 +195,23 @@ static int show_drained (call_t *call)
 int api_drain_worker (call_t *call)
 {
     const drain_request_t *request = call->input;
-    set_worker_t command = {.time_ms = context_wall_ms (call->ctx), .force = request->force};
-    if (find_managed (call, request->worker_id, &command.worker))
+    set_worker_t command = {.time_ms = context_wall_ms (call->ctx),
+                            .force = request->force,
+                            .wait = request->wait,
+                            .deadline_ms = request->deadline_ms,
+                            .clock_ms = request->deadline_ms ? call->clock_ms : 0};
+    if (request->deadline_ms && !request->wait)
+        return nexus_error_set (&call->error, NEXUS_INVALID,
+                                "deadline: without wait the work moves at once; add wait, or leave "
+                                "the deadline out");
+    if (find_managed (call, request->worker_id, &command.worker) ||
+        (request->wait && cluster_version_require (call, "drains that let jobs finish")))
         return -1;
+    const bool keeps_reason = !*request->reason && command.worker.drain_wait.active &&
+                              !worker_is_silent (&command.worker);
     command.worker.state = WORKER_DRAINING;
-    command.worker.reason = *request->reason ? request->reason : "drained by its operator";
+    if (!keeps_reason)
+        command.worker.reason = *request->reason ? request->reason : "drained by its operator";
     return call_propose (call, &set_worker_record, &command, show_drained);
 }
 

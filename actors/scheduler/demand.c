@@ -1,0 +1,228 @@
+/*  demand - groups the waiting jobs that more workers would help by what they need */
+#include "actors/scheduler/demand.h"
+
+#include "runtime/buffer.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum { BYTES_MAX = 256 << 10 }; /* of all groups, encoded: they must fit into a message */
+
+/*  ---- shapes ---------------------------------------------------------------------------- */
+
+static uint64_t mix (uint64_t hash, uint64_t value)
+{
+    return (hash ^ value) * UINT64_C (0x100000001b3);
+}
+
+uint64_t demand_hash_text (uint64_t hash, const char *text)
+{
+    for (; *text; text++)
+        hash = mix (hash, (uint8_t)*text);
+    return mix (hash, 256);
+}
+
+uint64_t demand_hash (const demand_t *demand)
+{
+    const uint64_t numbers[] = {(uint64_t)(demand->resources.cpu * 1e6),
+                                demand->resources.memory,
+                                demand->resources.gpus,
+                                demand->gang,
+                                demand->aggregators,
+                                demand->optional,
+                                demand->one_site,
+                                demand->gpu_memory};
+    uint64_t hash = UINT64_C (0xcbf29ce484222325);
+    /*  Sizes of memory differ only in their high bits, and the table uses the low ones. */
+    for (size_t i = 0; i < sizeof (numbers) / sizeof (numbers[0]); i++) {
+        hash = mix (hash, numbers[i]);
+        hash ^= hash >> 32;
+    }
+    for (size_t i = 0; i < demand->sites.count; i++)
+        hash = demand_hash_text (hash, demand->sites.items[i]);
+    for (size_t i = 0; i < demand->gpu_models.count; i++)
+        hash = demand_hash_text (hash, demand->gpu_models.items[i]);
+    for (size_t i = 0; i < demand->labels.count; i++)
+        hash = demand_hash_text (demand_hash_text (hash, demand->labels.items[i].key),
+                                 demand->labels.items[i].value);
+    return hash ^ hash >> 32;
+}
+
+/*  Returns what each job of the group needs, without the figures of the group. */
+static demand_t shape_of (const demand_t *demand)
+{
+    demand_t shape = *demand;
+    shape.jobs = shape.ranks = shape.waited_ms = 0;
+    shape.priority = shape.since_ms = 0;
+    shape.oldest_job = "";
+    return shape;
+}
+
+static bool is_same_shape (const demand_t *a, const demand_t *b)
+{
+    const demand_t x = shape_of (a), y = shape_of (b);
+    return record_equal (&demand_record, &x, &y);
+}
+
+/*  ---- groups ---------------------------------------------------------------------------- */
+
+typedef struct {
+    const cluster_state_t *cluster;
+    int64_t clock_ms, time_ms;
+    arena_t *arena;
+    demand_t **slots; /* a hash table that is at most half full */
+    size_t slot_count;
+} groups_t;
+
+static int add_to_group (groups_t *self, const demand_t *one)
+{
+    size_t i = demand_hash (one) % self->slot_count;
+    while (self->slots[i] && !is_same_shape (self->slots[i], one))
+        i = (i + 1) % self->slot_count;
+    demand_t *group = self->slots[i];
+    if (!group) {
+        self->slots[i] = arena_copy (self->arena, one, sizeof (*one));
+        return self->slots[i] ? 0 : -1;
+    }
+    group->jobs++;
+    group->ranks += one->ranks;
+    if (one->priority > group->priority)
+        group->priority = one->priority;
+    if (one->waited_ms > group->waited_ms) {
+        group->waited_ms = one->waited_ms;
+        group->since_ms = one->since_ms;
+        group->oldest_job = one->oldest_job;
+    }
+    return 0;
+}
+
+static demand_t describe_job (const groups_t *self, const cluster_job_t *job, int64_t waited_ms)
+{
+    const job_spec_t *spec = &job->job.spec;
+    demand_t demand = {.resources = spec->resources,
+                       .jobs = 1,
+                       .sites = spec->sites,
+                       .one_site = job_needs_one_site (&job->job),
+                       .labels = spec->constraints.labels,
+                       .gpu_models = spec->constraints.gpu_models,
+                       .gpu_memory = spec->constraints.gpu_memory,
+                       .priority = spec->priority,
+                       .oldest_job = job->job.id,
+                       .since_ms = self->time_ms - waited_ms,
+                       .waited_ms = (uint64_t)waited_ms};
+    /*  Its other ranks run there. */
+    if (demand.one_site && job->site != CLUSTER_NO_SITE)
+        demand.sites = (record_strings_t){&self->cluster->sites[job->site].name, 1};
+    return demand;
+}
+
+/*  ---- what a job needs ------------------------------------------------------------------ */
+
+/*  Returns true if the job waits for something that no new worker gives it. */
+static bool waits_for_other (const cluster_job_t *job)
+{
+    return !strcmp (job->job.reason, "QuotaExceeded") || !strcmp (job->job.reason, "Preempting");
+}
+
+/*  Returns true if a part of the parameters has no copy with a worker. */
+static bool lacks_aggregator (const cluster_job_t *job)
+{
+    for (size_t i = 0; i < job->shard_count; i++) {
+        size_t other = job_other_copy (&job->job.spec.aggregation, job->shard_count, i);
+        if (cluster_shard_waits (job, i, true) &&
+            (other == job->shard_count || cluster_shard_waits (job, other, true)))
+            return true;
+    }
+    return false;
+}
+
+static int add_need (groups_t *self, const cluster_job_t *job)
+{
+    const job_t *record = &job->job;
+    /*  A job gets its waiting_clock_ms with its first explanation. A job with a lost worker gets none,
+        and has waited for the end of that worker's time limit already. */
+    const int64_t waited_ms = record->waiting_clock_ms ? self->clock_ms - record->waiting_clock_ms
+                              : record->started_ms     ? DEMAND_AFTER_MS
+                                                       : self->time_ms - record->submitted_ms;
+    if (!job->waits || waited_ms < DEMAND_AFTER_MS)
+        return 0;
+    demand_t demand = describe_job (self, job, waited_ms);
+    demand.gang = demand.ranks = job->needed;
+    demand.aggregators = lacks_aggregator (job);
+    return demand.ranks || demand.aggregators ? add_to_group (self, &demand) : 0;
+}
+
+/*  Adds the ranks that an elastic job could have beyond those that it needs. */
+static int add_wish (groups_t *self, const cluster_job_t *job)
+{
+    if (!job_is_elastic (&job->job) || !job->job.started_ms || job->job.phase == JOB_QUEUED ||
+        job->job.phase == JOB_STOPPING || job->counts.is_finished)
+        return 0;
+    int64_t since_ms = INT64_MAX;
+    size_t vacant = 0;
+    for (size_t i = 0; i < job->task_count; i++) {
+        const int64_t changed_ms = job->tasks[i].changed_clock_ms ? job->tasks[i].changed_clock_ms
+                                                                  : job->job.started_clock_ms;
+        if (!cluster_rank_waits (job, i, true) || self->clock_ms - changed_ms < DEMAND_AFTER_MS)
+            continue;
+        vacant++;
+        since_ms = changed_ms < since_ms ? changed_ms : since_ms;
+    }
+    if (vacant <= job->needed)
+        return 0;
+    demand_t demand = describe_job (self, job, self->clock_ms - since_ms);
+    demand.optional = true;
+    demand.gang = 1;
+    demand.ranks = vacant - job->needed;
+    return add_to_group (self, &demand);
+}
+
+/*  ---- the list -------------------------------------------------------------------------- */
+
+static int by_urgency (const void *a, const void *b)
+{
+    const demand_t *x = *(demand_t *const *)a, *y = *(demand_t *const *)b;
+    if (x->optional != y->optional)
+        return x->optional ? 1 : -1;
+    if (x->priority != y->priority)
+        return x->priority > y->priority ? -1 : 1;
+    if (x->waited_ms != y->waited_ms)
+        return x->waited_ms > y->waited_ms ? -1 : 1;
+    return strcmp (x->oldest_job, y->oldest_job);
+}
+
+static void list_groups (const groups_t *self, scaling_t *out)
+{
+    buffer_t encoded = {.size = 0};
+    size_t count = 0;
+    for (size_t i = 0; i < self->slot_count; i++)
+        if (self->slots[i])
+            self->slots[count++] = self->slots[i];
+    qsort (self->slots, count, sizeof (demand_t *), by_urgency);
+    for (size_t i = 0; i < count; i++)
+        if (i < SCALING_DEMAND_MAX && encoded.size < BYTES_MAX) {
+            record_encode (&demand_record, self->slots[i], &encoded);
+            out->demand.items[out->demand.count++] = *self->slots[i];
+        } else
+            out->omitted_jobs += self->slots[i]->jobs;
+    buffer_free (&encoded);
+}
+
+int demand_list (const cluster_state_t *cluster, int64_t clock_ms, int64_t time_ms, arena_t *arena,
+                 scaling_t *out)
+{
+    /*  A job is in two groups at most. */
+    groups_t self = {cluster, clock_ms, time_ms, arena, .slot_count = 4 * cluster->job_count + 1};
+    self.slots = arena_alloc (arena, self.slot_count * sizeof (demand_t *));
+    out->demand.items = arena_alloc (arena, SCALING_DEMAND_MAX * sizeof (demand_t));
+    out->demand.count = out->omitted_jobs = 0;
+    if (!self.slots || !out->demand.items)
+        return -1;
+    for (size_t i = 0; i < cluster->job_count; i++) {
+        const cluster_job_t *job = cluster->jobs[i];
+        if (!waits_for_other (job) && (add_need (&self, job) || add_wish (&self, job)))
+            return -1;
+    }
+    list_groups (&self, out);
+    return 0;
+}

@@ -1,0 +1,159 @@
+/*  idleness - since when workers have had no rank, no aggregator and no kept outputs */
+#include "actors/scheduler/idleness.h"
+
+#include "actors/protocol/kept.h"
+
+#include <stdio.h>
+
+/*  Both lists are sorted by key. */
+static void follow_workers (idleness_t *self, const cluster_state_t *cluster, int64_t clock_ms)
+{
+    worker_idleness_t *workers = memory_new ((cluster->worker_count + 1) * sizeof (*workers));
+    size_t next = 0;
+    for (size_t i = 0; i < cluster->worker_count; i++) {
+        const record_key_t *key = &cluster->workers[i].worker.key;
+        while (next < self->worker_count && record_key_compare (&self->workers[next].key, key) < 0)
+            next++;
+        const bool is_known =
+            next < self->worker_count && record_key_equal (&self->workers[next].key, key);
+        workers[i] = is_known ? self->workers[next] : (worker_idleness_t){.key = *key};
+        if (cluster->workers[i].job_count)
+            workers[i].since_ms = 0;
+        else if (!workers[i].since_ms)
+            workers[i].since_ms = clock_ms;
+    }
+    free (self->workers);
+    self->workers = workers;
+    self->worker_count = cluster->worker_count;
+}
+
+/*  ---- kept outputs ---------------------------------------------------------------------- */
+
+typedef struct {
+    idleness_t *idleness;
+    const cluster_state_t *cluster;
+    tables_txn_t *txn;
+    nexus_error_t *error;
+    bool failed;
+} reading_t;
+
+static void note_kept (const reading_t *self, const task_t *task)
+{
+    for (size_t i = 0; i < task->runs.count; i++) {
+        const task_run_t *run = &task->runs.items[i];
+        const cluster_worker_t *worker =
+            kept_is_current (task, i) ? cluster_find_worker (self->cluster, &run->worker) : NULL;
+        if (!worker)
+            continue;
+        int64_t *until_ms = &self->idleness->workers[worker - self->cluster->workers].kept_until_ms;
+        *until_ms = run->kept.until_ms > *until_ms ? run->kept.until_ms : *until_ms;
+    }
+}
+
+static bool read_task (void *context, slice_t key, slice_t value)
+{
+    reading_t *self = context;
+    char memory[2048];
+    arena_t arena;
+    task_t task;
+    (void)key;
+    arena_init (&arena, 0, memory, sizeof (memory));
+    if (record_decode (&task_record, value.data, value.size, &arena, &task, self->error))
+        self->failed = true;
+    else
+        note_kept (self, &task);
+    arena_reset (&arena);
+    return !self->failed;
+}
+
+static void read_tasks (reading_t *self, ledger_key_t prefix)
+{
+    tables_each (self->txn, LEDGER_TASKS, ledger_slice (&prefix), (slice_t){NULL, 0}, read_task,
+                 self);
+}
+
+/*  Notes the outputs of the jobs that have changed or ended. Both lists are sorted by id. */
+static void follow_jobs (idleness_t *self, reading_t *reading)
+{
+    const cluster_state_t *cluster = reading->cluster;
+    started_job_t *former = self->started.items;
+    const size_t count = self->started.count;
+    size_t next = 0;
+    memset (&self->started, 0, sizeof (self->started));
+    for (size_t i = 0; i < cluster->job_count; i++) {
+        const cluster_job_t *job = cluster->jobs[i];
+        if (!job->job.started_ms)
+            continue;
+        while (next < count && strcmp (former[next].id, job->job.id) < 0)
+            read_tasks (reading, ledger_key_job (former[next++].id));
+        const bool is_known = next < count && !strcmp (former[next].id, job->job.id);
+        if (!is_known || former[next].changed != job->changed)
+            for (size_t rank = 0; rank < job->task_count; rank++)
+                note_kept (reading, &job->tasks[rank]);
+        next += is_known;
+        started_job_t *started = array_add (&self->started);
+        snprintf (started->id, sizeof (started->id), "%s", job->job.id);
+        started->changed = job->changed;
+    }
+    while (next < count)
+        read_tasks (reading, ledger_key_job (former[next++].id));
+    free (former);
+}
+
+int idleness_follow (idleness_t *self, const cluster_state_t *cluster, tables_txn_t *txn,
+                     int64_t clock_ms, nexus_error_t *error)
+{
+    reading_t reading = {self, cluster, txn, error, false};
+    const bool is_first = !self->workers;
+    follow_workers (self, cluster, clock_ms);
+    if (is_first)
+        read_tasks (&reading, (ledger_key_t){.size = 0});
+    follow_jobs (self, &reading);
+    return reading.failed ? -1 : 0;
+}
+
+void idleness_clear (idleness_t *self)
+{
+    free (self->workers);
+    array_free (&self->started);
+    *self = (idleness_t){.workers = NULL};
+}
+
+/*  ---- the list -------------------------------------------------------------------------- */
+
+static int by_idle_time (const void *a, const void *b)
+{
+    const idle_worker_t *x = a, *y = b;
+    if (x->idle_ms != y->idle_ms)
+        return x->idle_ms > y->idle_ms ? -1 : 1;
+    return strcmp (x->name, y->name);
+}
+
+int idleness_list (const idleness_t *self, const cluster_state_t *cluster, int64_t clock_ms,
+                   int64_t time_ms, arena_t *arena, scaling_t *out)
+{
+    idle_worker_t *items = arena_alloc (arena, (self->worker_count + 1) * sizeof (*items));
+    size_t count = 0;
+    if (!items)
+        return -1;
+    for (size_t i = 0; i < self->worker_count; i++) {
+        const worker_idleness_t *known = &self->workers[i];
+        const worker_t *worker = &cluster->workers[i].worker;
+        if (!known->since_ms || known->kept_until_ms > time_ms)
+            continue;
+        int64_t idle_ms = clock_ms - known->since_ms;
+        if (idle_ms > time_ms - known->kept_until_ms)
+            idle_ms = time_ms - known->kept_until_ms;
+        items[count++] = (idle_worker_t){.name = worker->name,
+                                         .site = worker->site,
+                                         .state = worker->state,
+                                         .resources = worker->resources,
+                                         .since_ms = time_ms - idle_ms,
+                                         .idle_ms = (uint64_t)idle_ms};
+    }
+    qsort (items, count, sizeof (*items), by_idle_time);
+    out->idle.items = items;
+    out->idle.count = count < SCALING_IDLE_MAX ? count : SCALING_IDLE_MAX;
+    out->omitted_workers = count - out->idle.count;
+    return 0;
+}

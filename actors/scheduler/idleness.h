@@ -1,0 +1,40 @@
+/*  idleness - since when workers have had no rank, no aggregator and no kept outputs
+
+    The times are in the leader's memory, so a worker that becomes idle costs no entry in the Raft log.
+    A new leader begins to count again: a worker is never reported as idle for longer than it was.
+*/
+#pragma once
+
+#include "actors/protocol/scaling.h"
+#include "actors/scheduler/cluster_state.h"
+#include "runtime/array.h"
+
+typedef struct {
+    record_key_t key;
+    int64_t since_ms;      /* by the cluster clock; 0: it has ranks or aggregators */
+    int64_t kept_until_ms; /* time of day until which it keeps outputs */
+} worker_idleness_t;
+
+typedef struct {
+    char id[64];
+    uint64_t changed;
+} started_job_t;
+
+/*  All zero: it knows nothing. */
+typedef struct {
+    worker_idleness_t *workers; /* in the order of the cluster's workers */
+    size_t worker_count;
+    ARRAY (started_job_t) started; /* the active jobs that have had workers, by id */
+} idleness_t;
+
+/*  Call it after each cluster_state_read, with the same transaction. The first call reads all ranks
+    in the ledger; later ones read those of the jobs that have ended since. Returns -1 if a row is
+    damaged. */
+int idleness_follow (idleness_t *self, const cluster_state_t *cluster, tables_txn_t *txn,
+                     int64_t clock_ms, nexus_error_t *error);
+void idleness_clear (idleness_t *self);
+
+/*  Sets out->idle and out->omitted_workers. They point into the arena and into cluster. Returns -1 if
+    the arena is full. */
+int idleness_list (const idleness_t *self, const cluster_state_t *cluster, int64_t clock_ms,
+                   int64_t time_ms, arena_t *arena, scaling_t *out);
