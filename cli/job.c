@@ -3,6 +3,7 @@
 #include "cli/aggregators.h"
 #include "cli/client.h"
 #include "cli/command.h"
+#include "cli/job_array.h"
 #include "cli/job_memory.h"
 #include "cli/kept.h"
 #include "cli/membership.h"
@@ -22,6 +23,7 @@
 
 static const option_t list_options[] = {
     {"phase", 'p', "PHASES", .def = "", .doc = "List only jobs in these phases: queued,running"},
+    {"array", 0, "ID", .doc = "List all jobs of this array, with their indexes. With --json, at most 1,000."},
     {"limit", 'n', "N", .def = "100", .min = 1, .max = 1000, .doc = "List at most N jobs."},
     LIST_OPTIONS,
     CLUSTER_OPTIONS,
@@ -39,8 +41,11 @@ static int run_watch (options_t *options)
     client_t *client = client_new (options, &error);
     if (!client)
         return command_fail (&error);
-    int rc = watch_job (client, options_argument (options, 0), options_time_ms (options, "timeout"),
-                        false, options_text (options, "notes"));
+    const char *id = options_argument (options, 0);
+    const int64_t timeout_ms = options_time_ms (options, "timeout");
+    int rc = job_array_is_id (id)
+                 ? job_array_watch (client, id, timeout_ms, false)
+                 : watch_job (client, id, timeout_ms, false, options_text (options, "notes"));
     client_destroy (&client);
     return rc;
 }
@@ -72,6 +77,8 @@ static void print_jobs (const void *value)
 
 static int run_list (options_t *options)
 {
+    if (options_source (options, "array") == OPTION_COMMAND_LINE)
+        return job_array_list (options);
     return client_run (options, NULL, &job_list_record, print_jobs,
                        "/api/v1/jobs?phase={}&reverse=true&limit={}",
                        options_text (options, "phase"), options_text (options, "limit"));
@@ -292,6 +299,7 @@ static void print_job (const void *value)
         print_lost_workers (detail);
     if (job->spec.gang.elastic && !job_phase_ended ((job_phase_t)job->phase))
         printf ("%-11s%s\n", "Size", membership_name_size (&detail->membership).text);
+    job_array_print_relations (job);
     print_command ("Command", &job->spec.command);
     if (job->spec.requirements && *job->spec.requirements)
         printable_print (stdout, "%-11s%s\n", "Packages", job->spec.requirements);
@@ -362,6 +370,8 @@ static int show_job (client_t *client, const char *path)
 
 static int run_show (options_t *options)
 {
+    if (job_array_is_id (options_argument (options, 0)))
+        return job_array_show (options);
     nexus_error_t error;
     client_t *client = client_new (options, &error);
     if (!client)
@@ -384,6 +394,8 @@ static void print_phase (const void *value)
 
 static int run_stop (options_t *options)
 {
+    if (job_array_is_id (options_argument (options, 0)))
+        return job_array_stop (options);
     return client_run (options, "{}", &job_record, print_phase, "/api/v1/jobs/{}/stop",
                        options_argument (options, 0));
 }
@@ -398,7 +410,7 @@ const command_t command_job_list = {
 const command_t command_job_show = {
     .name = "job show",
     .arguments = "ID",
-    .summary = "Show a job, its ranks and its aggregators",
+    .summary = "Show a job with its ranks and aggregators, or an array",
     .example = "nexus job show mnist-1",
     .options = show_options,
     .run = run_show,
@@ -406,7 +418,7 @@ const command_t command_job_show = {
 const command_t command_job_watch = {
     .name = "job watch",
     .arguments = "ID",
-    .summary = "Show a job's progress until it ends",
+    .summary = "Show the progress of a job or an array until it ends",
     .details = "The " WATCH_EXIT_CODES,
     .example = "nexus job watch mnist-1",
     .options = watch_options,
@@ -415,7 +427,7 @@ const command_t command_job_watch = {
 const command_t command_job_stop = {
     .name = "job stop",
     .arguments = "ID",
-    .summary = "Stop a job",
+    .summary = "Stop a job, or all jobs of an array",
     .details = "The job's processes get the stop signal and the time that the job file allows.",
     .example = "nexus job stop mnist-1",
     .options = stop_options,

@@ -26,11 +26,19 @@ enum { JOB_FILE_MAX = 1 << 20, NAME_MAX_SIZE = 40, SHARDS_MAX = 16, RANKS_MAX = 
 static const struct {
     const char *option, *section, *field;
     bool adds;
+    bool splits; /* commas separate its values */
 } fields[] = {
     {"ranks", NULL, "gang"},
     {"cpu", "resources", "cpu"},
     {"gpus", "resources", "gpus"},
     {"memory", "resources", "memory"},
+    {"gpu-model", "constraints", "gpu_models", .splits = true},
+    {"gpu-memory", "constraints", "gpu_memory"},
+    {"worker-label", "constraints", "labels", .adds = true, .splits = true},
+    {"after", NULL, "after", .adds = true, .splits = true},
+    {"after-any", NULL, "after_any", .adds = true, .splits = true},
+    {"after-failure", NULL, "after_failure", .adds = true, .splits = true},
+    {"array", NULL, "array"},
     {"shards", "aggregation", "shards"},
     {"launch", NULL, "launch"},
     {"site", NULL, "sites"},
@@ -267,6 +275,27 @@ static json_t *make_value (reader_t *self, const char *option, const record_fiel
     return value;
 }
 
+/*  As make_value, for values that commas separate. In a map, each is NAME=VALUE. */
+static json_t *make_split_value (reader_t *self, const char *option, const record_field_t *field,
+                                 json_t *old)
+{
+    const bool is_map = field->type == RECORD_TYPE_MAP;
+    json_t *value = old ? json_incref (old) : is_map ? json_object () : json_array ();
+    const char *text;
+    for (size_t i = 0; (text = options_repeated (self->options, option, i)); i++)
+        for (char *rest = arena_strdup (self->arena, text), *item; (item = strsep (&rest, ","));) {
+            item += strspn (item, " ");
+            const size_t size = strcspn (item, "=");
+            if (!is_map)
+                json_array_append_new (value, make_text (self, option, item));
+            else if (!item[size] || json_object_setn_new (value, item, size,
+                                                          make_text (self, option, item + size + 1)))
+                record_fault (&self->faults, self->arena, option, 0,
+                              "expected NAME=VALUE, such as disk=ssd; found \"%.40s\"", item);
+        }
+    return value;
+}
+
 static void apply_options (reader_t *self, json_t *job)
 {
     for (size_t i = 0; i < FIELDS; i++) {
@@ -284,7 +313,8 @@ static void apply_options (reader_t *self, json_t *job)
         json_t *old = fields[i].adds ? json_object_get (object, fields[i].field) : NULL;
         json_object_set_new (
             object, fields[i].field,
-            make_value (self, option, record_find_field (record, fields[i].field), old));
+            (fields[i].splits ? make_split_value : make_value) (
+                self, option, record_find_field (record, fields[i].field), old));
     }
 }
 
@@ -403,7 +433,8 @@ static void print_advice (const reader_t *self, const nexus_error_t *error)
 /*  Says what a valid job will not do although its user may expect it. */
 static void print_notes (const reader_t *self, const job_source_t *source)
 {
-    static const char *const lists[] = {"outputs", "secret", "env", "site"};
+    static const char *const lists[] = {"outputs", "secret",    "env",         "site",
+                                        "after",   "gpu-model", "worker-label"};
     for (size_t i = 0; i < sizeof (lists) / sizeof (*lists); i++)
         if (options_known (self->options, lists[i]) &&
             options_argument_after (self->options, lists[i]))

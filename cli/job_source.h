@@ -16,6 +16,13 @@
     {"cpu", 0, "CORES", .doc = "Reserve this many CPU cores for each rank. Default: 1."}, \
     {"gpus", 0, "N", .doc = "Reserve N GPUs for each rank."}, \
     {"memory", 0, "SIZE", .doc = "Reserve this much memory for each rank: 4GiB"}, \
+    {"gpu-model", 0, "MODEL", .doc = "Use only GPUs with this in their name: A100. With A100,H100 either is accepted."}, \
+    {"gpu-memory", 0, "SIZE", .doc = "Use only GPUs that each have at least this much memory: 40GB"}, \
+    {"worker-label", 0, "NAME=VALUE", .doc = "Use only workers with this label. Repeat the option for several."}, \
+    {"after", 0, "ID", .doc = "Start after this job or array has succeeded. Repeat the option for several."}, \
+    {"after-any", 0, "ID", .doc = "Start after this job or array has ended in any way."}, \
+    {"after-failure", 0, "ID", .doc = "Start after this job or array has failed or timed out."}, \
+    {"array", 0, "INDEXES", .doc = "Submit one job for each index, and print the ID of the array: 0-99, 1,5,7 or 0-90:10. With 0-99%10, at most 10 run at once. Each job has its index in NEXUS_ARRAY_INDEX."}, \
     {"shards", 0, "N", .doc = "Start N aggregators, which exchange gradients between ranks. Default for a program that uses nexus: one for each core or GPU of its ranks, at most 16. An elastic job counts as many ranks as the square root of N times MAX of --ranks."}, \
     {"launch", 0, "STYLE", .doc = "torchrun: start the ranks as PyTorch's torchrun does. Default for a program that uses init_process_group without nexus, or with the backend nexus. plain: only start them."}, \
     {"site", 0, "SITE", .doc = "Use only workers of this site. Repeat the option for several sites."}, \

@@ -1,6 +1,7 @@
 /*  submit - nexus job submit: sends a job and its files */
 #include "cli/client.h"
 #include "cli/command.h"
+#include "cli/job_array.h"
 #include "cli/job_backend.h"
 #include "cli/job_plan.h"
 #include "cli/job_source.h"
@@ -98,7 +99,11 @@ static int show_submitted (client_t *client, const options_t *options, client_re
     job_t job;
     if (client_read (client, response, &job_record, arena, &job, &error))
         return command_fail (&error);
-    print_submitted (options, response, job.id);
+    const bool is_array = job.array_id && *job.array_id;
+    print_submitted (options, response, is_array ? job.array_id : job.id);
+    if (is_array && options_flag (options, "wait"))
+        return job_array_watch (client, job.array_id, options_time_ms (options, "timeout"),
+                                options_flag (options, "json"));
     if (options_flag (options, "wait"))
         return watch_job (client, job.id, options_time_ms (options, "timeout"),
                           options_flag (options, "json"), options_text (options, "notes"));
@@ -192,6 +197,8 @@ const command_t command_job_submit = {
                "nexus job submit train.py --ranks 2:16\n"
                "nexus job submit train.py --ranks 8 --prefer cheap --dry-run\n"
                "nexus job submit train.py --files . --requirements requirements.txt\n"
+               "nexus job submit train.py --gpus 1 --gpu-model A100 --array 0-99%10\n"
+               "nexus job submit report.py --after train-7-array\n"
                "nexus job submit job.yaml --wait --timeout 2h",
     .options = submit_options,
     .run = run_submit,

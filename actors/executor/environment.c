@@ -3,6 +3,7 @@
 
 #include "actors/executor/error_file.h"
 #include "actors/executor/task_secrets.h"
+#include "actors/protocol/job_array.h"
 #include "actors/protocol/task_variables.h"
 
 #include <inttypes.h>
@@ -217,7 +218,8 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
     put_proxies (order, arena, out);
     put_table (order, values, true, arena, out);
     for (size_t i = 0; i < order->spec.env.count; i++)
-        put (out, arena, order->spec.env.items[i].key, order->spec.env.items[i].value);
+        if (tells_rank || !job_array_is_variable (&order->spec, order->spec.env.items[i].key))
+            put (out, arena, order->spec.env.items[i].key, order->spec.env.items[i].value);
     put_secrets (order, arena, out);
     put_python (config, arena, out);
     if (tells_rank)

@@ -176,7 +176,8 @@ RECORD_DECLARE (job_query, JOB_QUERY)
     F (BOOL, reverse, _, .doc = "Newest first.") \
     F (STRING, search, _, .max = 63, .doc = "Only jobs with this text in their id.") \
     F (UINT, index, _, .since = 1, .doc = "With wait: answer when there is an event after this index. It comes from an earlier answer.") \
-    F (UINT, wait_ms, _, .since = 1, .name = "wait", .max = 30000, .unit = "ms", .doc = "How long to wait for an event.")
+    F (UINT, wait_ms, _, .since = 1, .name = "wait", .max = 30000, .unit = "ms", .doc = "How long to wait for an event.") \
+    F (STRING, array, _, .since = 2, .max = 511, .doc = "Only members of the array with this id.")
 RECORD_DECLARE (job_list_query, JOB_LIST_QUERY)
 #define JOB_LIST(F) \
     F (RECORDS, jobs, job, .max = 1000, .doc = "In order of submission.") \

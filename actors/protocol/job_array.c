@@ -117,6 +117,12 @@ bool job_array_is_wanted (const job_spec_t *spec)
     return spec->array && *spec->array;
 }
 
+bool job_array_is_variable (const job_spec_t *spec, const char *name)
+{
+    return job_array_is_wanted (spec) &&
+           strncmp (name, JOB_ARRAY_VARIABLE, strlen (JOB_ARRAY_VARIABLE)) == 0;
+}
+
 /*  One command of the ledger writes all members, so their sum has limits. */
 static void check_sum (const job_spec_t *spec, size_t members, arena_t *arena,
                        record_faults_t *faults)
@@ -153,7 +159,7 @@ void job_array_check (const job_spec_t *spec, arena_t *arena, record_faults_t *f
         record_fault (faults, arena, "env", 0, "an array has at most %zu variables",
                       env_max - JOB_ARRAY_VARIABLES);
     for (size_t i = 0; i < spec->env.count; i++)
-        if (strncmp (spec->env.items[i].key, JOB_ARRAY_VARIABLE, strlen (JOB_ARRAY_VARIABLE)) == 0)
+        if (job_array_is_variable (spec, spec->env.items[i].key))
             record_fault (faults, arena, "env", 0,
                           "Nexus sets the variables " JOB_ARRAY_VARIABLE
                           "... of an array: remove %s",

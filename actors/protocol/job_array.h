@@ -78,6 +78,8 @@ void job_array_check (const job_spec_t *spec, arena_t *arena, record_faults_t *f
 
 /*  Returns true if the job file describes an array. */
 bool job_array_is_wanted (const job_spec_t *spec);
+/*  Returns true if the job is an array, and Nexus sets the variable with this name for its members. */
+bool job_array_is_variable (const job_spec_t *spec, const char *name);
 /*  Returns true if the text has the form of an array's ID. */
 bool job_array_is_id (const char *id);
 

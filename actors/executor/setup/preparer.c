@@ -8,6 +8,7 @@
 #include "actors/executor/setup/manifest.h"
 #include "actors/executor/setup/report.h"
 #include "actors/executor/shorten.h"
+#include "actors/protocol/job_array.h"
 #include "actors/protocol/preparation.h"
 #include "storage/chunk_name.h"
 #include "storage/file_error.h"
@@ -73,6 +74,8 @@ char **preparer_make_arguments (const task_order_t *order, const char *cache, ar
     const char *secrets = "";
     uint64_t variables = 0; /* a sum, because their order means nothing */
     for (size_t i = 0; i < spec->env.count; i++) {
+        if (job_array_is_variable (spec, spec->env.items[i].key))
+            continue; /* one set-up serves all members */
         const char *pair =
             arena_printf (arena, "%s=%s", spec->env.items[i].key, spec->env.items[i].value);
         variables += pair ? digest (pair, strlen (pair)) : 0;

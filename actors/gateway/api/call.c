@@ -1,5 +1,6 @@
 /*  call - one call of an operation, from its api_call to its api_answer */
 #include "actors/gateway/api/call.h"
+#include "actors/protocol/job_array.h"
 
 #include <sodium.h>
 #include <string.h>
@@ -76,7 +77,12 @@ const job_index_t *call_list_jobs (call_t *call)
 int call_find_job (call_t *call, const char *id, job_t *ret_job)
 {
     int found = ledger_get_job (call->txn, id, &call->arena, ret_job, &call->error);
-    if (found == 0)
+    if (found == 0 && job_array_is_id (id))
+        nexus_error_set (&call->error, NEXUS_NOT_FOUND,
+                         "\"%.63s\" names an array, not a job: name one of its members (nexus job "
+                         "list --array %.63s)",
+                         id, id);
+    else if (found == 0)
         nexus_error_set (&call->error, NEXUS_NOT_FOUND,
                          "there is no job \"%.63s\"; GET /api/v1/jobs lists them", id);
     return found > 0 ? 0 : -1;

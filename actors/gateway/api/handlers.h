@@ -85,3 +85,5 @@ int api_accept_job (call_t *call);
 /*  Each caller that knows the name of a bundle can read its files. These may contain passwords, so
     this removes the name from a job unless the caller is its owner or an admin. */
 void api_hide_files (const call_t *call, job_t *job);
+/*  Stops the job, or the array with that ID, if the caller may do so. Then runs next. */
+int api_stop_if_allowed (call_t *call, const job_t *job, call_step_t *next);

@@ -3,6 +3,7 @@
     The index of jobs (job_index.h) says which jobs a page has. Only those are read from the
     ledger. */
 #include "actors/gateway/api/handlers.h"
+#include "actors/gateway/api/job_arrays.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -67,7 +68,12 @@ static int list_jobs (call_t *call)
     uint64_t begin = !query->reverse                     ? cursor
                      : *query->cursor && cursor <= count ? count + 1 - cursor
                                                          : 0;
-    for (uint64_t i = begin; i < count; i++) {
+    job_array_t array = {.first_number = 1, .size = count};
+    if (query->array && *query->array && api_find_job_array (call, query->array, &array))
+        return -1;
+    const uint64_t skipped =
+        query->reverse ? count + 1 - array.first_number - array.size : array.first_number - 1;
+    for (uint64_t i = begin > skipped ? begin : skipped; i < count && i < skipped + array.size; i++) {
         const job_entry_t *job = &index->jobs.items[query->reverse ? count - 1 - i : i];
         if (*job->id && phases & 1u << job->phase && strstr (job->id, query->search) &&
             !add_job (call, job->id))

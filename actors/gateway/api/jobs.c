@@ -233,12 +233,9 @@ static int show_stopped (call_t *call)
     return call_find_job (call, ((const job_name_t *)call->input)->job_id, call->output);
 }
 
-int api_stop_job (call_t *call)
+int api_stop_if_allowed (call_t *call, const job_t *job, call_step_t *next)
 {
     const char *user = call->request->user;
-    job_t *job = call->output;
-    if (show_stopped (call))
-        return -1;
     if (call->request->role < API_OPERATOR && !is_owner (call, job))
         return nexus_error_set (
             &call->error, NEXUS_DENIED,
@@ -248,14 +245,19 @@ int api_stop_job (call_t *call)
     if (!is_owner (call, job) && call_check_sites (call, &job->spec.sites))
         return -1;
     if (job_phase_ended ((job_phase_t)job->phase))
-        return 0;
+        return next (call);
     end_job_t command = {
         .job_id = job->id,
         .ending = JOB_CANCELLED,
         .reason = "Stopped",
         .message = arena_printf (&call->arena, "stopped by %s", *user ? user : "a client"),
         .time_ms = context_wall_ms (call->ctx)};
-    return call_propose (call, &end_job_record, &command, show_stopped);
+    return call_propose (call, &end_job_record, &command, next);
+}
+
+int api_stop_job (call_t *call)
+{
+    return show_stopped (call) ? -1 : api_stop_if_allowed (call, call->output, show_stopped);
 }
 
 /*  ---- metrics ----------------------------------------------------------------------- */

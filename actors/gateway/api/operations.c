@@ -3,6 +3,7 @@
 
 #include "actors/gateway/api/drills.h"
 #include "actors/gateway/api/handlers.h"
+#include "actors/gateway/api/job_arrays.h"
 #include "actors/gateway/api/roots.h"
 #include "actors/gateway/api/scaling.h"
 #include "actors/gateway/api/sites.h"
@@ -68,6 +69,10 @@ const operation_t operations[] = {
       &job_query_record, &job_detail_record, READS, "Show a job, its ranks and its aggregators; with wait: as soon as it has changed" },
     { "stopJob", "POST /api/v1/jobs/{job_id}/stop", "jobs", API_SUBMITTER, api_stop_job,
       &job_name_record, &job_record, CONTINUES | AT_SITES, "Stop a job: its ranks are asked to stop, then killed" },
+    { "getJobArray", "GET /api/v1/job-arrays/{array_id}", "jobs", API_VIEWER, api_get_job_array,
+      &job_array_query_record, &job_array_detail_record, READS, "Show how many jobs of an array wait, run and have ended; with wait: as soon as something has happened" },
+    { "stopJobArray", "POST /api/v1/job-arrays/{array_id}/stop", "jobs", API_SUBMITTER, api_stop_job_array,
+      &job_array_name_record, &job_array_detail_record, CONTINUES | AT_SITES, "Stop all jobs of an array" },
     { "readJobLogs", "GET /api/v1/jobs/{job_id}/logs", "jobs", API_VIEWER, api_read_job_logs,
       &log_query_record, &log_output_record, READS, "Read what a rank has written to stdout and stderr, by byte offset" },
     { "readJobLines", "GET /api/v1/jobs/{job_id}/lines", "jobs", API_VIEWER, api_read_job_lines,

@@ -2,6 +2,7 @@
 #include "actors/gateway/api/handlers.h"
 
 #include "actors/gateway/api/cluster_version.h"
+#include "actors/protocol/dependencies.h"
 #include "actors/protocol/job_plan.h"
 #include "actors/protocol/secret.h"
 
@@ -29,6 +30,20 @@ static int check_secrets (call_t *call, const record_strings_t *names)
     return 0;
 }
 
+/*  The scheduler plans as if the job waited for no other. */
+static int note_dependencies (call_t *call, job_plan_t *plan)
+{
+    dependencies_t dependencies;
+    if (dependencies_read (call->txn, call->input, &call->arena, &dependencies, &call->error))
+        return -1;
+    if (dependencies.state == DEPENDENCIES_MET)
+        return 0;
+    *plan = (job_plan_t){.reason = dependencies.state == DEPENDENCIES_OPEN ? REASON_DEPENDENCY
+                                                                           : REASON_DEPENDENCY_FAILED,
+                         .message = dependencies.message};
+    return 0;
+}
+
 static int show_plan (call_t *call)
 {
     const job_plan_t *plan = call_reply (call, job_plan);
@@ -36,7 +51,7 @@ static int show_plan (call_t *call)
         return call_reply_failed (call);
     if (record_clone (&job_plan_record, plan, &call->arena, call->output))
         return nexus_error_set (&call->error, NEXUS_EXHAUSTED, "the plan does not fit into memory");
-    return 0;
+    return note_dependencies (call, call->output);
 }
 
 int api_plan_job (call_t *call)

@@ -11,13 +11,13 @@ from typing import Any, TypeVar
 from nexus._records import Response, quote, read_bytes, read_json, read_text
 from nexus.api import (AnomalyList, ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Backup,
                        CallerInfo, CallerInfoRole, ClusterStatus, Drill, DrillList, Enrolment,
-                       Entry, EventList, InviteResult, JobDetail, JobInfo, JobLines, JobList,
-                       JobLogs, JobPlan, JobProfile, JobSpecLaunch, JobSpecPlacement, JobSpecPrefer,
-                       JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList, MasterJoinResult,
-                       MetricList, MissingChunks, NewApiToken, PluginAdmission, PluginKey,
-                       PluginList, RaftOverview, RootStatus, RotationList, SecretInfo, SecretList,
-                       SiteInfo, SiteList, TransferResult, Worker, WorkerList, WorkerPaths,
-                       WorkerStatus)
+                       Entry, EventList, InviteResult, JobArrayDetail, JobDetail, JobInfo, JobLines,
+                       JobList, JobLogs, JobPlan, JobProfile, JobSpecLaunch, JobSpecPlacement,
+                       JobSpecPrefer, JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList,
+                       MasterJoinResult, MetricList, MissingChunks, NewApiToken, PluginAdmission,
+                       PluginKey, PluginList, RaftOverview, RootStatus, RotationList, Scaling,
+                       SecretInfo, SecretList, SiteInfo, SiteList, TransferResult, Worker,
+                       WorkerList, WorkerPaths, WorkerStatus)
 
 T = TypeVar("T")
 
@@ -162,7 +162,9 @@ class Operations:
                    launch: JobSpecLaunch | None = None, requirements: str | None = None,
                    setup: Sequence[str] | None = None, secrets: Sequence[str] | None = None,
                    prefer: JobSpecPrefer | None = None, near: str | None = None,
-                   across_sites: bool | None = None) -> JobInfo:
+                   across_sites: bool | None = None, constraints: Mapping[str, Any] | None = None,
+                   after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
+                   after_failure: Sequence[str] | None = None, array: str | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -201,6 +203,14 @@ class Operations:
             counts before prefer.
         across_sites: true: the ranks are spread over sites, although they fit into one. It is true
             if the job itself says placement: spread and leaves this field out.
+        constraints: Which workers and GPUs the job accepts.
+        after: IDs of jobs or arrays. The job starts after all of them have succeeded, and is
+            cancelled if one does not.
+        after_any: IDs of jobs or arrays. The job starts after all of them have ended in any way.
+        after_failure: IDs of jobs or arrays. The job starts after all of them have failed or timed
+            out, and is cancelled if one ends in another way.
+        array: Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the
+            end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.
         """
         return self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command, env=env,
                           workdir=workdir, resources=resources, gang=gang, priority=priority,
@@ -208,12 +218,14 @@ class Operations:
                           max_runtime=max_runtime, aggregation=aggregation, checkpoint=checkpoint,
                           labels=labels, files=files, bundle=bundle, outputs=outputs, launch=launch,
                           requirements=requirements, setup=setup, secrets=secrets, prefer=prefer,
-                          near=near, across_sites=across_sites)
+                          near=near, across_sites=across_sites, constraints=constraints,
+                          after=after, after_any=after_any, after_failure=after_failure,
+                          array=array)
 
     def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                   cursor: str | None = None, phase: str | None = None, reverse: bool | None = None,
                   search: str | None = None, index: int | None = None,
-                  wait: int | str | None = None) -> JobList:
+                  wait: int | str | None = None, array: str | None = None) -> JobList:
         """List jobs, one page at a time; with wait: as soon as something has happened.
 
         stale: Answer with what this master has, even if other masters know more.
@@ -225,10 +237,11 @@ class Operations:
         index: With wait: answer when there is an event after this index. It comes from an earlier
             answer.
         wait: How long to wait for an event. (ms)
+        array: Only members of the array with this id.
         """
         return self._call(JobList.read, "GET", "/api/v1/jobs", stale=stale, limit=limit,
                           cursor=cursor, phase=phase, reverse=reverse, search=search, index=index,
-                          wait=wait)
+                          wait=wait, array=array)
 
     def plan_job(self, *, stale: bool | None = None, name: str, command: Sequence[str],
                  env: Mapping[str, str] | None = None, workdir: str | None = None,
@@ -243,7 +256,9 @@ class Operations:
                  launch: JobSpecLaunch | None = None, requirements: str | None = None,
                  setup: Sequence[str] | None = None, secrets: Sequence[str] | None = None,
                  prefer: JobSpecPrefer | None = None, near: str | None = None,
-                 across_sites: bool | None = None) -> JobPlan:
+                 across_sites: bool | None = None, constraints: Mapping[str, Any] | None = None,
+                 after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
+                 after_failure: Sequence[str] | None = None, array: str | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -284,6 +299,14 @@ class Operations:
             counts before prefer.
         across_sites: true: the ranks are spread over sites, although they fit into one. It is true
             if the job itself says placement: spread and leaves this field out.
+        constraints: Which workers and GPUs the job accepts.
+        after: IDs of jobs or arrays. The job starts after all of them have succeeded, and is
+            cancelled if one does not.
+        after_any: IDs of jobs or arrays. The job starts after all of them have ended in any way.
+        after_failure: IDs of jobs or arrays. The job starts after all of them have failed or timed
+            out, and is cancelled if one ends in another way.
+        array: Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the
+            end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.
         """
         return self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                           command=command, env=env, workdir=workdir, resources=resources, gang=gang,
@@ -291,7 +314,9 @@ class Operations:
                           stop=stop, max_runtime=max_runtime, aggregation=aggregation,
                           checkpoint=checkpoint, labels=labels, files=files, bundle=bundle,
                           outputs=outputs, launch=launch, requirements=requirements, setup=setup,
-                          secrets=secrets, prefer=prefer, near=near, across_sites=across_sites)
+                          secrets=secrets, prefer=prefer, near=near, across_sites=across_sites,
+                          constraints=constraints, after=after, after_any=after_any,
+                          after_failure=after_failure, array=array)
 
     def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                 wait: int | str | None = None) -> JobDetail:
@@ -308,6 +333,23 @@ class Operations:
     def stop_job(self, job_id: str) -> JobInfo:
         """Stop a job: its ranks are asked to stop, then killed."""
         return self._call(JobInfo.read, "POST", f"/api/v1/jobs/{quote(job_id)}/stop")
+
+    def get_job_array(self, array_id: str, *, stale: bool | None = None, index: int | None = None,
+                      wait: int | str | None = None) -> JobArrayDetail:
+        """Show how many jobs of an array wait, run and have ended; with wait: as soon as something
+        has happened.
+
+        stale: Answer with what this master has, even if other masters know more.
+        index: With wait: answer when there is an event after this index. It comes from an earlier
+            answer.
+        wait: How long to wait for an event. (ms)
+        """
+        return self._call(JobArrayDetail.read, "GET", f"/api/v1/job-arrays/{quote(array_id)}",
+                          stale=stale, index=index, wait=wait)
+
+    def stop_job_array(self, array_id: str) -> JobArrayDetail:
+        """Stop all jobs of an array."""
+        return self._call(JobArrayDetail.read, "POST", f"/api/v1/job-arrays/{quote(array_id)}/stop")
 
     def read_job_logs(self, job_id: str, *, stale: bool | None = None, rank: int | None = None,
                       attempt: int | None = None, offset: int | str | None = None,
@@ -402,15 +444,32 @@ class Operations:
         return self._call(WorkerPaths.read, "GET", "/api/v1/paths", stale=stale, worker=worker,
                           job_id=job_id)
 
-    def drain_worker(self, worker_id: str, *, reason: str | None = None,
-                     force: bool | None = None) -> Worker:
-        """Take a worker out of service: its work moves to other workers.
+    def get_scaling(self, *, stale: bool | None = None, index: int | None = None,
+                    wait: int | str | None = None) -> Scaling:
+        """List what waits for which resources, and which workers are idle; with wait: as soon as
+        that has changed.
+
+        stale: Answer with what this master has, even if other masters know more.
+        index: With wait: answer when the document has changed after this index. It comes from an
+            earlier answer.
+        wait: How long to wait for a change. (ms)
+        """
+        return self._call(Scaling.read, "GET", "/api/v1/scaling", stale=stale, index=index,
+                          wait=wait)
+
+    def drain_worker(self, worker_id: str, *, reason: str | None = None, force: bool | None = None,
+                     wait: bool | None = None, deadline: int | str | None = None) -> Worker:
+        """Take a worker out of service: its work moves to other workers; with wait: its jobs may
+        finish first.
 
         reason: The reason, as text for users.
         force: Drain it even if a job loses its training: without, that is refused with 409.
+        wait: Let its jobs finish there instead of moving them. The answer comes at once.
+        deadline: With wait: move the remaining work after this time. 0: an earlier deadline stays,
+            or there is none. (ms)
         """
         return self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/drain",
-                          reason=reason, force=force)
+                          reason=reason, force=force, wait=wait, deadline=deadline)
 
     def undrain_worker(self, worker_id: str) -> Worker:
         """Return a worker to service."""
@@ -934,7 +993,11 @@ class AsyncOperations:
                          outputs: Sequence[str] | None = None, launch: JobSpecLaunch | None = None,
                          requirements: str | None = None, setup: Sequence[str] | None = None,
                          secrets: Sequence[str] | None = None, prefer: JobSpecPrefer | None = None,
-                         near: str | None = None, across_sites: bool | None = None) -> JobInfo:
+                         near: str | None = None, across_sites: bool | None = None,
+                         constraints: Mapping[str, Any] | None = None,
+                         after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
+                         after_failure: Sequence[str] | None = None,
+                         array: str | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -973,6 +1036,14 @@ class AsyncOperations:
             counts before prefer.
         across_sites: true: the ranks are spread over sites, although they fit into one. It is true
             if the job itself says placement: spread and leaves this field out.
+        constraints: Which workers and GPUs the job accepts.
+        after: IDs of jobs or arrays. The job starts after all of them have succeeded, and is
+            cancelled if one does not.
+        after_any: IDs of jobs or arrays. The job starts after all of them have ended in any way.
+        after_failure: IDs of jobs or arrays. The job starts after all of them have failed or timed
+            out, and is cancelled if one ends in another way.
+        array: Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the
+            end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.
         """
         return await self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command,
                                 env=env, workdir=workdir, resources=resources, gang=gang,
@@ -981,12 +1052,15 @@ class AsyncOperations:
                                 aggregation=aggregation, checkpoint=checkpoint, labels=labels,
                                 files=files, bundle=bundle, outputs=outputs, launch=launch,
                                 requirements=requirements, setup=setup, secrets=secrets,
-                                prefer=prefer, near=near, across_sites=across_sites)
+                                prefer=prefer, near=near, across_sites=across_sites,
+                                constraints=constraints, after=after, after_any=after_any,
+                                after_failure=after_failure, array=array)
 
     async def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                         cursor: str | None = None, phase: str | None = None,
                         reverse: bool | None = None, search: str | None = None,
-                        index: int | None = None, wait: int | str | None = None) -> JobList:
+                        index: int | None = None, wait: int | str | None = None,
+                        array: str | None = None) -> JobList:
         """List jobs, one page at a time; with wait: as soon as something has happened.
 
         stale: Answer with what this master has, even if other masters know more.
@@ -998,10 +1072,11 @@ class AsyncOperations:
         index: With wait: answer when there is an event after this index. It comes from an earlier
             answer.
         wait: How long to wait for an event. (ms)
+        array: Only members of the array with this id.
         """
         return await self._call(JobList.read, "GET", "/api/v1/jobs", stale=stale, limit=limit,
                                 cursor=cursor, phase=phase, reverse=reverse, search=search,
-                                index=index, wait=wait)
+                                index=index, wait=wait, array=array)
 
     async def plan_job(self, *, stale: bool | None = None, name: str, command: Sequence[str],
                        env: Mapping[str, str] | None = None, workdir: str | None = None,
@@ -1018,7 +1093,11 @@ class AsyncOperations:
                        launch: JobSpecLaunch | None = None, requirements: str | None = None,
                        setup: Sequence[str] | None = None, secrets: Sequence[str] | None = None,
                        prefer: JobSpecPrefer | None = None, near: str | None = None,
-                       across_sites: bool | None = None) -> JobPlan:
+                       across_sites: bool | None = None,
+                       constraints: Mapping[str, Any] | None = None,
+                       after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
+                       after_failure: Sequence[str] | None = None,
+                       array: str | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -1059,6 +1138,14 @@ class AsyncOperations:
             counts before prefer.
         across_sites: true: the ranks are spread over sites, although they fit into one. It is true
             if the job itself says placement: spread and leaves this field out.
+        constraints: Which workers and GPUs the job accepts.
+        after: IDs of jobs or arrays. The job starts after all of them have succeeded, and is
+            cancelled if one does not.
+        after_any: IDs of jobs or arrays. The job starts after all of them have ended in any way.
+        after_failure: IDs of jobs or arrays. The job starts after all of them have failed or timed
+            out, and is cancelled if one ends in another way.
+        array: Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the
+            end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.
         """
         return await self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                                 command=command, env=env, workdir=workdir, resources=resources,
@@ -1067,7 +1154,9 @@ class AsyncOperations:
                                 aggregation=aggregation, checkpoint=checkpoint, labels=labels,
                                 files=files, bundle=bundle, outputs=outputs, launch=launch,
                                 requirements=requirements, setup=setup, secrets=secrets,
-                                prefer=prefer, near=near, across_sites=across_sites)
+                                prefer=prefer, near=near, across_sites=across_sites,
+                                constraints=constraints, after=after, after_any=after_any,
+                                after_failure=after_failure, array=array)
 
     async def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                       wait: int | str | None = None) -> JobDetail:
@@ -1084,6 +1173,25 @@ class AsyncOperations:
     async def stop_job(self, job_id: str) -> JobInfo:
         """Stop a job: its ranks are asked to stop, then killed."""
         return await self._call(JobInfo.read, "POST", f"/api/v1/jobs/{quote(job_id)}/stop")
+
+    async def get_job_array(self, array_id: str, *, stale: bool | None = None,
+                            index: int | None = None,
+                            wait: int | str | None = None) -> JobArrayDetail:
+        """Show how many jobs of an array wait, run and have ended; with wait: as soon as something
+        has happened.
+
+        stale: Answer with what this master has, even if other masters know more.
+        index: With wait: answer when there is an event after this index. It comes from an earlier
+            answer.
+        wait: How long to wait for an event. (ms)
+        """
+        return await self._call(JobArrayDetail.read, "GET", f"/api/v1/job-arrays/{quote(array_id)}",
+                                stale=stale, index=index, wait=wait)
+
+    async def stop_job_array(self, array_id: str) -> JobArrayDetail:
+        """Stop all jobs of an array."""
+        return await self._call(JobArrayDetail.read, "POST",
+                                f"/api/v1/job-arrays/{quote(array_id)}/stop")
 
     async def read_job_logs(self, job_id: str, *, stale: bool | None = None,
                             rank: int | None = None, attempt: int | None = None,
@@ -1181,15 +1289,33 @@ class AsyncOperations:
         return await self._call(WorkerPaths.read, "GET", "/api/v1/paths", stale=stale,
                                 worker=worker, job_id=job_id)
 
+    async def get_scaling(self, *, stale: bool | None = None, index: int | None = None,
+                          wait: int | str | None = None) -> Scaling:
+        """List what waits for which resources, and which workers are idle; with wait: as soon as
+        that has changed.
+
+        stale: Answer with what this master has, even if other masters know more.
+        index: With wait: answer when the document has changed after this index. It comes from an
+            earlier answer.
+        wait: How long to wait for a change. (ms)
+        """
+        return await self._call(Scaling.read, "GET", "/api/v1/scaling", stale=stale, index=index,
+                                wait=wait)
+
     async def drain_worker(self, worker_id: str, *, reason: str | None = None,
-                           force: bool | None = None) -> Worker:
-        """Take a worker out of service: its work moves to other workers.
+                           force: bool | None = None, wait: bool | None = None,
+                           deadline: int | str | None = None) -> Worker:
+        """Take a worker out of service: its work moves to other workers; with wait: its jobs may
+        finish first.
 
         reason: The reason, as text for users.
         force: Drain it even if a job loses its training: without, that is refused with 409.
+        wait: Let its jobs finish there instead of moving them. The answer comes at once.
+        deadline: With wait: move the remaining work after this time. 0: an earlier deadline stays,
+            or there is none. (ms)
         """
         return await self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/drain",
-                                reason=reason, force=force)
+                                reason=reason, force=force, wait=wait, deadline=deadline)
 
     async def undrain_worker(self, worker_id: str) -> Worker:
         """Return a worker to service."""

@@ -14,7 +14,7 @@ from nexus._records import Content, Record
 MasterStatusRole = Literal["unknown", "follower", "leader", "refused"]
 RaftPeerViewState = Literal["probe", "replicate", "snapshot"]
 RaftViewRole = Literal["follower", "pre-candidate", "candidate", "leader"]
-EventTopic = Literal["job", "rank", "worker", "master", "anomaly", "site"]
+EventTopic = Literal["job", "rank", "worker", "master", "anomaly", "site", "scaling"]
 AggregationCodec = Literal["auto", "none", "bfloat16", "float16", "int8", "int4", "top_k"]
 AggregationOptimizer = Literal["sgd", "nesterov", "adam", "adamw"]
 AggregationNonFinite = Literal["pass", "zero", "reject"]
@@ -578,6 +578,19 @@ class CheckpointPolicy(Record):
 
 
 @dataclass
+class Constraints(Record):
+    """Which workers and GPUs a job accepts."""
+
+    labels: dict[str, str] = field(default_factory=dict)
+    """Ranks and aggregators run only on workers that have all these labels with these values."""
+    gpu_models: list[str] = field(default_factory=list)
+    """Each GPU of a rank has one of these models. A part of the name is enough, in any case:
+    A100."""
+    gpu_memory: int = 0
+    """Each GPU of a rank has at least this much memory. (bytes)"""
+
+
+@dataclass
 class JobSpec(Record):
     """A job as its user submits it."""
 
@@ -641,10 +654,24 @@ class JobSpec(Record):
     across_sites: bool = False
     """true: the ranks are spread over sites, although they fit into one. It is true if the job
     itself says placement: spread and leaves this field out."""
+    constraints: Constraints = field(default_factory=Constraints)
+    """Which workers and GPUs the job accepts."""
+    after: list[str] = field(default_factory=list)
+    """IDs of jobs or arrays. The job starts after all of them have succeeded, and is cancelled
+    if one does not."""
+    after_any: list[str] = field(default_factory=list)
+    """IDs of jobs or arrays. The job starts after all of them have ended in any way."""
+    after_failure: list[str] = field(default_factory=list)
+    """IDs of jobs or arrays. The job starts after all of them have failed or timed out, and is
+    cancelled if one ends in another way."""
+    array: str = ""
+    """Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the end, at
+    most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX."""
 
     _converters = dict(resources=Resources.from_json, gang=Gang.from_json,
                        restart=RestartPolicy.from_json, stop=StopPolicy.from_json,
-                       aggregation=Aggregation.from_json, checkpoint=CheckpointPolicy.from_json)
+                       aggregation=Aggregation.from_json, checkpoint=CheckpointPolicy.from_json,
+                       constraints=Constraints.from_json)
 
 
 @dataclass
@@ -703,6 +730,13 @@ class JobInfo(Record):
     """Since when a rank of it is preparing; 0: none is. (ms of the cluster clock)"""
     preparation_ms: int = 0
     """How long ranks were preparing before that. max_runtime does not count this time. (ms)"""
+    blocked: bool = False
+    """It waits for other jobs (after) or for the limit of its array. Meanwhile it is queued, but
+    asks for no resources."""
+    array_id: str = ""
+    """The array that it is a member of; empty: none."""
+    array_index: int = 0
+    """Its index in that array."""
 
     _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json)
 
@@ -827,6 +861,11 @@ class TaskRun(Record):
     """It failed, and restart.attempts counts that."""
     kept: KeptOutputs = field(default_factory=KeptOutputs)
     """The outputs that stay on its worker."""
+    memory_peak: int = 0
+    """The most memory that its processes have used together; 0: not measured. While it runs,
+    this lags behind by some seconds and by up to an eighth. (bytes)"""
+    out_of_memory: bool = False
+    """It was killed because it has exceeded resources.memory."""
 
     _converters = dict(kept=KeptOutputs.from_json)
 
@@ -1056,6 +1095,73 @@ class JobDetail(Record):
 
 
 @dataclass
+class JobArray(Record):
+    """An array of jobs as the cluster keeps it."""
+
+    id: str = ""
+    """The ID of its first member, and -array."""
+    indexes: str = ""
+    """The field array of the job file."""
+    first_number: int = 0
+    """The number of its first member. The others follow without a gap."""
+    size: int = 0
+    """Number of members."""
+    limit: int = 0
+    """Members that may run at once; 0: all."""
+    blocked: bool = False
+    """It waits for other jobs (after)."""
+    next: int = 0
+    """This many members, from the first, are no longer blocked."""
+    active: int = 0
+    """Members that are not blocked and have not ended."""
+    succeeded: int = 0
+    """Members that have succeeded."""
+    failed: int = 0
+    """Members that have failed or timed out."""
+    cancelled: int = 0
+    """Members that were cancelled."""
+
+
+@dataclass
+class ArrayMember(Record):
+    """A job of an array."""
+
+    index: int = 0
+    """Its index."""
+    id: str = ""
+    """The job's id."""
+    phase: JobInfoPhase = "queued"
+    """Where it is in its life."""
+    reason: str = ""
+    """The reason for the phase: one word."""
+    message: str = ""
+    """The reason as a sentence."""
+
+
+@dataclass
+class JobArrayDetail(Record):
+    """An array of jobs and its progress."""
+
+    array: JobArray = field(default_factory=JobArray)
+    """The array."""
+    phase: JobInfoPhase = "queued"
+    """queued or running until all members have ended. Then succeeded if all have; else failed if
+    one has failed or timed out; else cancelled."""
+    owner: str = ""
+    """Name of the token with which it was submitted."""
+    queued: int = 0
+    """Members that wait for their start."""
+    running: int = 0
+    """Members that have started and not ended."""
+    members: list[ArrayMember] = field(default_factory=list)
+    """Some members of each phase. listJobs with array lists all."""
+    index: int = 0
+    """Log index of this state."""
+
+    _converters = dict(array=JobArray.from_json, members=ArrayMember.from_json)
+
+
+@dataclass
 class MetricPoint(Record):
     """A reported value."""
 
@@ -1218,6 +1324,22 @@ class Gpu(Record):
 
 
 @dataclass
+class DrainWait(Record):
+    """How long a drain lets jobs finish."""
+
+    active: bool = False
+    """The drain lets jobs finish on the worker."""
+    deadline_ms: int = 0
+    """When the remaining work moves to other workers; 0: never. (ms since 1970)"""
+    due_clock_ms: int = 0
+    """When the masters try that next; 0: never. (ms of the cluster clock)"""
+    force: bool = False
+    """The work moves even if a job loses its training."""
+    blocked: str = ""
+    """Why the work stays although the deadline has passed; else empty."""
+
+
+@dataclass
 class Worker(Record):
     """A worker, as the ledger keeps it."""
 
@@ -1269,8 +1391,11 @@ class Worker(Record):
     """A rotation is pending while this is above rotations."""
     rotation_waits: str = ""
     """Why a pending rotation waits; empty: it does not."""
+    drain_wait: DrainWait = field(default_factory=DrainWait)
+    """With drain: whether and how long its jobs may finish."""
 
-    _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json)
+    _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json,
+                       drain_wait=DrainWait.from_json)
 
 
 @dataclass
@@ -1298,6 +1423,8 @@ class WorkerStatus(Record):
     """Silence after which it is lost: follows its round trips. (ms)"""
     keeps: list[str] = field(default_factory=list)
     """The outputs that only this worker has, one line for each run; 64 at most."""
+    jobs: list[str] = field(default_factory=list)
+    """The jobs that have ranks or aggregators on it; 16 at most."""
 
     _converters = dict(worker=Worker.from_json)
 
@@ -1354,6 +1481,83 @@ class WorkerPaths(Record):
 
 
 @dataclass
+class Demand(Record):
+    """Waiting jobs that need the same."""
+
+    resources: Resources = field(default_factory=Resources)
+    """What each rank needs."""
+    gang: int = 0
+    """Ranks of each job that must start together. 0: the jobs wait only for aggregators."""
+    jobs: int = 0
+    """Number of jobs."""
+    ranks: int = 0
+    """Ranks that all these jobs wait for."""
+    aggregators: bool = False
+    """The jobs also wait for a worker that hosts aggregators. These claim no resources."""
+    optional: bool = False
+    """These are elastic jobs that can run without these ranks."""
+    sites: list[str] = field(default_factory=list)
+    """Sites that the jobs may use; empty: all."""
+    one_site: bool = False
+    """The ranks of a job must be at one site."""
+    labels: dict[str, str] = field(default_factory=dict)
+    """Labels that a worker must have."""
+    gpu_models: list[str] = field(default_factory=list)
+    """The name of each GPU must contain one of these, in any case; empty: any model."""
+    gpu_memory: int = 0
+    """Memory that each GPU must have. (bytes)"""
+    priority: int = 0
+    """The highest priority of these jobs."""
+    oldest_job: str = ""
+    """The job that has waited longest."""
+    since_ms: int = 0
+    """Since when that job waits. (ms since 1970)"""
+    waited_ms: int = 0
+    """How long that is. (ms)"""
+
+    _converters = dict(resources=Resources.from_json)
+
+
+@dataclass
+class IdleWorker(Record):
+    """A worker without work."""
+
+    name: str = ""
+    """The worker."""
+    site: str = ""
+    """Its site."""
+    state: WorkerRefState = "active"
+    """Its state. A worker that is idle and draining stays idle."""
+    resources: Resources = field(default_factory=Resources)
+    """What it offers."""
+    since_ms: int = 0
+    """Since when it is idle. A new leader begins to count again. (ms since 1970)"""
+    idle_ms: int = 0
+    """How long that is. (ms)"""
+
+    _converters = dict(resources=Resources.from_json)
+
+
+@dataclass
+class Scaling(Record):
+    """What waits for which resources, and which workers are idle."""
+
+    index: int = 0
+    """Log index of the newest event of the topic scaling."""
+    demand: list[Demand] = field(default_factory=list)
+    """Jobs that more workers would help, grouped by what they need. Optional demand is last;
+    otherwise by priority, then by age."""
+    omitted_jobs: int = 0
+    """Jobs of further groups, for which demand has no room."""
+    idle: list[IdleWorker] = field(default_factory=list)
+    """Workers that have no rank, no aggregator and no kept outputs, the longest idle first."""
+    omitted_workers: int = 0
+    """Further idle workers, for which idle has no room."""
+
+    _converters = dict(demand=Demand.from_json, idle=IdleWorker.from_json)
+
+
+@dataclass
 class DrainRequest(Record):
     """Take a worker out of service."""
 
@@ -1361,6 +1565,11 @@ class DrainRequest(Record):
     """The reason, as text for users."""
     force: bool = False
     """Drain it even if a job loses its training: without, that is refused with 409."""
+    wait: bool = False
+    """Let its jobs finish there instead of moving them. The answer comes at once."""
+    deadline: int = 0
+    """With wait: move the remaining work after this time. 0: an earlier deadline stays, or there
+    is none. (ms)"""
 
 
 @dataclass

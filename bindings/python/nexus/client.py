@@ -25,6 +25,7 @@ from nexus._operations import AsyncOperations, Operations
 from nexus._records import Response
 from nexus.api import JobPlan
 from nexus.api import Drill
+from nexus.job_arrays import AsyncSubmittedArray, SubmittedArray, submit_array
 from nexus.jobs import AsyncSubmittedJob, Job, SubmittedJob, plan, submit
 
 T = TypeVar("T")
@@ -97,6 +98,18 @@ class AsyncClient(AsyncOperations):
         """
         return AsyncSubmittedJob(self._connection, await submit(self._connection, job, files))
 
+    async def submit_array(self, job: Job | Path | Mapping[str, Any], *,
+                           files: Path | Sequence[Path] = ()) -> AsyncSubmittedArray:
+        """Submits a job that has the field ``array``: one job for each index, all or none.
+
+        The arguments are those of :meth:`submit`.
+        """
+        return self.job_array(await submit_array(self._connection, job, files))
+
+    def job_array(self, array_id: str) -> AsyncSubmittedArray:
+        """Returns an array that was submitted before, without asking for it."""
+        return AsyncSubmittedArray(self._connection, array_id)
+
     async def plan(self, job: Job | Path | Mapping[str, Any], *, files: Path | Sequence[Path] = ()) -> JobPlan:
         """Returns where :meth:`submit` would run a job, its cost, and why other sites lose.
 
@@ -161,6 +174,18 @@ class Client(Operations):
         """
         return SubmittedJob(AsyncSubmittedJob(
             self._connection, run(submit(self._connection, job, files))))
+
+    def submit_array(self, job: Job | Path | Mapping[str, Any], *,
+                     files: Path | Sequence[Path] = ()) -> SubmittedArray:
+        """Submits a job that has the field ``array``: one job for each index, all or none.
+
+        The arguments are those of :meth:`submit`.
+        """
+        return self.job_array(run(submit_array(self._connection, job, files)))
+
+    def job_array(self, array_id: str) -> SubmittedArray:
+        """Returns an array that was submitted before, without asking for it."""
+        return SubmittedArray(AsyncSubmittedArray(self._connection, array_id))
 
     def plan(self, job: Job | Path | Mapping[str, Any], *, files: Path | Sequence[Path] = ()) -> JobPlan:
         """Returns where :meth:`submit` would run a job, its cost, and why other sites lose.

@@ -87,6 +87,8 @@ def _plain(value: object) -> str:
     """Converts what JSON has no type for."""
     if isinstance(value, timedelta):
         return f"{value / timedelta(milliseconds=1):f}ms"
+    if isinstance(value, range) and value:
+        return f"{value[0]}-{value[-1]}:{value.step}"
     if isinstance(value, os.PathLike):
         return os.fsdecode(value)
     raise TypeError(f"a job cannot contain {value!r}: write it as text, a number, a list or a dict")
@@ -110,7 +112,8 @@ class Job:
     setup: A command that each worker runs once before the ranks, written as ``command`` is.
     secrets: Names of the user's secrets. The ranks get each as an environment variable.
     fields: Any other field of the job file, for example ``env={"A": "b"}``, ``max_runtime="2h"``,
-        ``prefer="cheap"``, ``near="lab"`` or ``restart={"attempts": 0}``.
+        ``prefer="cheap"``, ``near="lab"``, ``after=[other.id]``, ``constraints={"gpu_models": ["A100"]}``,
+        ``array=range(100)`` or ``restart={"attempts": 0}``.
     """
 
     _wanted_shards = 0  # of a program, if one of its files uses Nexus
@@ -213,7 +216,7 @@ def _find_files(document: Document, folder: Path, files: list[str], program: Pat
 
 
 async def _send(connection: Connection, job: Job | str | os.PathLike[str] | Mapping[str, Any],
-                files: Paths, *, dry_run: bool) -> Response:
+                files: Paths, *, dry_run: bool, as_array: bool = False) -> Response:
     """Sends a job and its files; in a dry run, only the job. Returns the answer."""
     transport = connection.transport
     folder, fields, document, kind = Path(), {}, None, "application/json"
@@ -227,6 +230,9 @@ async def _send(connection: Connection, job: Job | str | os.PathLike[str] | Mapp
     bundle = fields.get("bundle", "")
     sent: Collection[str] = ()
     described = document or Document(json.dumps(fields, default=_plain))
+    if not dry_run and bool(described.texts("array")) != as_array:
+        raise Invalid('the job has no field array: add one, such as array="0-9", or use submit' if as_array else
+                      "the job has the field array: use submit_array, which follows all its members")
     program = job._program if isinstance(job, Job) else None
     found = await transport.call(lambda: _find_files(described, folder, _listed(files), program))
     if found is not None:
@@ -251,12 +257,18 @@ async def _send(connection: Connection, job: Job | str | os.PathLike[str] | Mapp
     return await post(text)  # its error names the lines that the user has written
 
 
+async def send_job(connection: Connection, job: Job | str | os.PathLike[str] | Mapping[str, Any],
+                   files: Paths, *, as_array: bool) -> JobInfo:
+    """Sends a job and its files. Returns the job, or the first member of the array."""
+    info = JobInfo.read(await _send(connection, job, files, dry_run=False, as_array=as_array))
+    _needs.explain_secrets(info.spec.env)
+    return info
+
+
 async def submit(connection: Connection, job: Job | str | os.PathLike[str] | Mapping[str, Any],
                  files: Paths) -> str:
     """Sends a job and its files. Returns the job's ID."""
-    info = JobInfo.read(await _send(connection, job, files, dry_run=False))
-    _needs.explain_secrets(info.spec.env)
-    return info.id
+    return (await send_job(connection, job, files, as_array=False)).id
 
 
 async def plan(connection: Connection, job: Job | str | os.PathLike[str] | Mapping[str, Any],
