@@ -7,6 +7,7 @@
 #include "runtime/clock.h"
 #include "transport/identity.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
@@ -65,6 +66,7 @@ static bool is_done (const worker_t *asked, const worker_t *now)
 static void print_result (const worker_t *asked, const worker_t *now)
 {
     char key[65];
+    assert (asked);
     if (!now)
         printf ("%s was removed\n", asked->name);
     else if (is_done (asked, now)) {

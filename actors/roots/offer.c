@@ -99,7 +99,7 @@ static int begin (root_offer_round_t *self, context_t *ctx, root_vault_t *vault,
         return nexus_error_set (error, NEXUS_CONFLICT,
                                 "this master lacks the current root key, which must sign the new "
                                 "one: see nexus cluster roots. If the key is lost, use --force");
-    root_offer_t offer = {.first = current ? (record_key_t){{0}} : signer->public_key};
+    root_offer_t offer = {.first = current || !signer ? (record_key_t){{0}} : signer->public_key};
     vault->store->generate (vault->store->context, &offer.seed);
     const cluster_root_t *next = root_vault_add (vault, &offer.seed, error);
     if (next) {

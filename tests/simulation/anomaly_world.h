@@ -145,7 +145,7 @@ static inline void refuse (world_t *self, size_t m, const char *address, uint64_
 /*  ---- time ------------------------------------------------------------------------------- */
 
 #define EACH_SENT(h, kind, body) \
-    for (const kind##_t *body;   \
+    for (const kind##_t *(body); \
          harness_count (h, &kind##_record) && ((body) = harness_find (h, kind));)
 
 static inline void apply_proposals (world_t *self, harness_t *h)

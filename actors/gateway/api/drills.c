@@ -125,7 +125,7 @@ static bool add_job (void *context, slice_t key, slice_t value)
     visit->rc =
         id ? ledger_get_job_state (visit->call->txn, id, &arena, &state, &visit->call->error)
            : fail_memory (visit->call);
-    bool has_workers = visit->rc > 0 && state.job.phase != JOB_QUEUED;
+    bool has_workers = id && visit->rc > 0 && state.job.phase != JOB_QUEUED;
     if (has_workers && entry->baselines.count == DRILL_JOBS_MAX)
         entry->drill.notes = (record_strings_t){too_many, 1};
     else if (has_workers) {
