@@ -370,6 +370,11 @@ RECORD_DECLARE (job_profile, JOB_PROFILE)
 #define WORKER_NAME(F) F (STRING, worker_id, _, .max = 511, .doc = "The worker's name.")
 RECORD_DECLARE (worker_name, WORKER_NAME)
 
+#define SITE_RESOURCES(F) \
+    F (REAL, cpu, _, .doc = "CPU cores.") \
+    F (UINT, memory, _, .unit = "bytes", .doc = "Memory.") \
+    F (UINT, gpus, _, .doc = "GPUs.")
+RECORD_DECLARE (site_resources, SITE_RESOURCES)
 #define WORKER_STATUS(F) \
     F (RECORD, worker, worker, .doc = "The worker.") \
     F (BOOL, alive, _, .doc = "It sends heartbeats.") \
@@ -381,7 +386,8 @@ RECORD_DECLARE (worker_name, WORKER_NAME)
     F (UINT, round_trip_ms, _, .unit = "ms", .doc = "Between it and the answering master, as last measured.") \
     F (UINT, lost_after_ms, _, .unit = "ms", .doc = "Silence after which it is lost: follows its round trips.") \
     F (STRINGS, keeps, _, .since = 2, .max = 64, .doc = "The outputs that only this worker has, one line for each run; 64 at most.") \
-    F (STRINGS, jobs, _, .since = 2, .max = 16, .doc = "The jobs that have ranks or aggregators on it; 16 at most.")
+    F (STRINGS, jobs, _, .since = 2, .max = 16, .doc = "The jobs that have ranks or aggregators on it; 16 at most.") \
+    F (RECORD, free, site_resources, .since = 2, .doc = "What no rank claims of its resources; nothing if it is not active.")
 RECORD_DECLARE (worker_status, WORKER_STATUS)
 #define WORKER_LIST_QUERY(F) \
     F (UINT, index, _, .doc = "With wait: answer when there is an event after this index. It comes from an earlier answer.") \

@@ -1,6 +1,7 @@
 /*  api_sites - the records of the operations on sites */
 #pragma once
 
+#include "actors/protocol/api.h"
 #include "actors/protocol/site.h"
 
 enum { SITE_LIST_PAIRS_MAX = 32 }; /* with more sites, a list of all has only measured paths */
@@ -20,12 +21,6 @@ RECORD_DECLARE (site_request, SITE_REQUEST)
 
 #define SITE_QUERY(F) F (STRING, site, _, .max = 511, .doc = "Only the paths from, to and within this site.")
 RECORD_DECLARE (site_query, SITE_QUERY)
-
-#define SITE_RESOURCES(F) \
-    F (REAL, cpu, _, .doc = "CPU cores.") \
-    F (UINT, memory, _, .unit = "bytes", .doc = "Memory.") \
-    F (UINT, gpus, _, .doc = "GPUs.")
-RECORD_DECLARE (site_resources, SITE_RESOURCES)
 
 #define SITE_INFO(F) \
     F (STRING, name, _, .max = 63, .doc = "The site.") \

@@ -3,8 +3,10 @@
 
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/protocol/kept.h"
+#include "actors/scheduler/resources.h"
 
 #include <inttypes.h>
+#include <math.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -110,8 +112,20 @@ static bool name_job (void *context, slice_t key, slice_t value)
     return copy && jobs->count < JOBS_MAX;
 }
 
+static int find_free (call_t *call, worker_status_t *status)
+{
+    resources_t claimed;
+    if (status->worker.state != WORKER_ACTIVE)
+        return 0;
+    if (ledger_sum_claims (call->txn, &status->worker.key, &claimed, &call->error))
+        return -1;
+    resources_t left = resources_subtract (status->worker.resources, claimed);
+    status->free = (site_resources_t){round (left.cpu * 1e6) / 1e6, left.memory, left.gpus};
+    return 0;
+}
+
 /*  Adds the load of each worker, and what "registry" knows about it. */
-static void fill_status (call_t *call, worker_status_t *items, size_t count)
+static int fill_status (call_t *call, worker_status_t *items, size_t count)
 {
     const cluster_view_t *view = call_reply (call, cluster_view);
     count_load (call, items, count);
@@ -131,6 +145,10 @@ static void fill_status (call_t *call, worker_status_t *items, size_t count)
             items[j].round_trip_ms = seen->round_trip_ms;
             items[j].lost_after_ms = seen->lost_after_ms;
         }
+    for (size_t i = 0; i < count; i++)
+        if (find_free (call, &items[i]))
+            return -1;
+    return 0;
 }
 
 static int compare_names (const void *a, const void *b)
@@ -152,7 +170,8 @@ static int show_workers (call_t *call)
         qsort (workers, count, sizeof (*workers), compare_names);
     for (size_t i = 0; i < count; i++)
         items[i].worker = workers[i];
-    fill_status (call, items, count);
+    if (fill_status (call, items, count))
+        return -1;
     list->workers.items = items;
     list->workers.count = count;
     list->index = ledger_number (call->txn, LEDGER_APPLIED);
@@ -176,8 +195,7 @@ static int show_worker (call_t *call)
     worker_status_t *status = call->output;
     if (call_find_worker (call, request->worker_id, &status->worker))
         return -1;
-    fill_status (call, status, 1);
-    return 0;
+    return fill_status (call, status, 1);
 }
 
 int api_get_worker (call_t *call)

@@ -1399,6 +1399,18 @@ class Worker(Record):
 
 
 @dataclass
+class SiteResources(Record):
+    """Resources of several workers together."""
+
+    cpu: float = 0.0
+    """CPU cores."""
+    memory: int = 0
+    """Memory. (bytes)"""
+    gpus: int = 0
+    """GPUs."""
+
+
+@dataclass
 class WorkerStatus(Record):
     """A worker and how it is."""
 
@@ -1425,8 +1437,10 @@ class WorkerStatus(Record):
     """The outputs that only this worker has, one line for each run; 64 at most."""
     jobs: list[str] = field(default_factory=list)
     """The jobs that have ranks or aggregators on it; 16 at most."""
+    free: SiteResources = field(default_factory=SiteResources)
+    """What no rank claims of its resources; nothing if it is not active."""
 
-    _converters = dict(worker=Worker.from_json)
+    _converters = dict(worker=Worker.from_json, free=SiteResources.from_json)
 
 
 @dataclass
@@ -1597,18 +1611,6 @@ class RemoveRequest(Record):
 
     force: bool = False
     """Remove it even if a job loses its training: without, that is refused with 409."""
-
-
-@dataclass
-class SiteResources(Record):
-    """Resources of several workers together."""
-
-    cpu: float = 0.0
-    """CPU cores."""
-    memory: int = 0
-    """Memory. (bytes)"""
-    gpus: int = 0
-    """GPUs."""
 
 
 @dataclass
