@@ -1,5 +1,5 @@
 # The nexus command. Everything except main is a library, so that tests can use it.
-file (GLOB sources CONFIGURE_DEPENDS *.c setup/*.c simulate/*.c)
+file (GLOB sources CONFIGURE_DEPENDS *.c autoscale/*.c setup/*.c simulate/*.c)
 list (FILTER sources EXCLUDE REGEX "/main\\.c$")
 add_library (nexus_cli STATIC ${sources})
 target_link_libraries (nexus_cli PUBLIC nexus_simulator PkgConfig::CURL)

@@ -3,6 +3,7 @@
 #include "actors/aggregator/cuda/cuda.h"
 #include "actors/executor/setup/preparer.h"
 #include "actors/node/program_dir.h"
+#include "cli/autoscale/autoscale.h"
 #include "cli/cluster_access.h"
 #include "cli/command.h"
 #include "cli/drill.h"
@@ -85,6 +86,7 @@ const command_t *const commands[] = {
     &command_worker_rotate,
     &command_worker_remove,
     &command_worker_token,
+    &command_autoscale,
     &command_site_list,
     &command_site_set,
     &command_drill_cut,

@@ -11,6 +11,7 @@
 #include "actors/protocol/config.h"
 #include "actors/protocol/ledger.h"
 #include "actors/protocol/task_variables.h"
+#include "cli/autoscale/pools.h"
 #include "cli/client.h"
 #include "cli/command.h"
 #include "cli/exit_codes.h"
@@ -195,6 +196,8 @@ static void put_files (page_t *self)
     buffer_printf (out, "## The task file\n\nWhat a rank finds under the name in "
                         "`NEXUS_TASK_FILE`, as YAML; `nexus_join` reads it.\n\n");
     put_record (self, &task_file_record);
+    buffer_printf (out, "## The file of pools\n\nYAML for `nexus autoscale`.\n\n");
+    put_record (self, &autoscale_file_record);
     buffer_printf (out, "## The key file of a plugin\n\nYAML that `nexus plugin add` writes.\n\n");
     put_record (self, &plugin_file_record);
 }
