@@ -22,6 +22,7 @@
 #include "runtime/planted/p2p.h"
 #include "runtime/planted/root.h"
 #include "runtime/planted/rotation.h"
+#include "runtime/planted/sharing.h"
 
 #include <stdbool.h>
 
@@ -78,6 +79,7 @@ typedef enum {
     PLANTED_MERGE,        PLANTED_MERGE_BUGS (PLANTED_ID)
     PLANTED_ROTATION,     PLANTED_ROTATION_BUGS (PLANTED_ID)
     PLANTED_ROOT,         PLANTED_ROOT_BUGS (PLANTED_ID)
+    PLANTED_SHARING,      PLANTED_SHARING_BUGS (PLANTED_ID)
     PLANTED_COUNT
 } planted_t;
 /* clang-format on */

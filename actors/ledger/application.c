@@ -3,6 +3,7 @@
 
 #include "actors/ledger/apply_sites.h"
 #include "actors/ledger/chains.h"
+#include "actors/ledger/sharing.h"
 #include "actors/protocol/cluster_clock.h"
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/gang.h"
@@ -361,6 +362,7 @@ void application_update_phase (application_t *self, job_state_t *state, int64_t 
     if (job_phase_ended (phase) && self->phase_before < (int)JOB_SUCCEEDED)
         chains_note_end (self, job);
     note_preparation (self, state);
+    sharing_update (self, state);
     application_put_job (self, job);
     application_price_job (self, state);
     if (job->phase != self->phase_before)

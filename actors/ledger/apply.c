@@ -4,6 +4,7 @@
 #include "actors/ledger/apply_drills.h"
 #include "actors/ledger/apply_sites.h"
 #include "actors/ledger/chains.h"
+#include "actors/ledger/sharing.h"
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/rotation.h"
@@ -61,6 +62,8 @@ static const struct {
     {&note_root_holder_record, apply_note_root_holder},
     {&reseal_secret_record, apply_reseal_secret},
     {&renew_membership_record, apply_renew_membership},
+    {&set_user_record, apply_set_user},
+    {&preempt_job_record, apply_preempt_job},
 };
 
 /*  The arenas have no limit: a limit that is reached halfway would leave half a change. The size of

@@ -1,6 +1,7 @@
 /*  apply_jobs - commands that submit, end and place jobs */
 #include "actors/ledger/application.h"
 #include "actors/ledger/chains.h"
+#include "actors/ledger/sharing.h"
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/job_array.h"
@@ -69,7 +70,8 @@ int apply_submit_job (application_t *self, const void *body)
     if (job_spec_check (&command->spec, &self->arena, &faults))
         return nexus_error_set (self->error, NEXUS_INVALID, "%s",
                                 record_faults_text (&faults, "job", &self->arena));
-    if (application_check_secrets (self, command->owner, &command->spec.secrets))
+    if (sharing_check_job (self, command->owner, &command->spec) ||
+        application_check_secrets (self, command->owner, &command->spec.secrets))
         return -1;
     uint64_t number = application_number (self, ledger_key_text (LEDGER_JOB_COUNT)) + 1;
     uint64_t tag = choose_tag (self, command);
@@ -372,6 +374,7 @@ int apply_place_job (application_t *self, const void *body)
         check_waiting (self, &state, plan->shards.items, plan->shards.count, true) ||
         check_gang (self, &state, plan) || check_wanted (self, &state, plan) ||
         check_copies (self, &state, plan) || check_workers (self, &state, plan) ||
+        sharing_check_plan (self, &state, plan) ||
         (!job->epoch && job_restarts_together (job) && application_lease_port (self, job)))
         return -1;
 
@@ -406,6 +409,7 @@ int apply_place_job (application_t *self, const void *body)
         job->started_ms = plan->time_ms;
         job->started_clock_ms = application_clock (self, plan->clock_ms);
     }
+    sharing_note_start (self, job, plan);
     job->epoch++;
     application_update_phase (self, &state, plan->time_ms);
     return 0;

@@ -5,6 +5,7 @@
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/preparation.h"
 #include "actors/protocol/task_memory.h"
+#include "runtime/planted.h"
 
 #include <inttypes.h>
 #include <signal.h>
@@ -225,6 +226,15 @@ static bool is_expected (const update_tasks_t *command, const job_state_t *state
             job_may_start (&state->job, state->tasks, state->task_count));
 }
 
+/*  Returns true if this end of a rank is due to the preemption of its job. A rank may exit with 0 before its
+    own signal arrives, because the other ranks have stopped. */
+static bool is_preempted_run (const job_state_t *state, const task_state_t *report)
+{
+    return job_is_preempted (&state->job) &&
+           (report->phase != TASK_SUCCEEDED ||
+            (state->task_count > 1 && !PLANTED (SUCCEED_ON_SIGNAL)));
+}
+
 /*  Applies a worker's report about a task. Returns true if it changes the job. */
 static bool take_task (application_t *self, const update_tasks_t *command, job_state_t *state,
                        const task_state_t *report)
@@ -261,6 +271,8 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
     } else if (stopping)
         application_end_run (self, state, task, TASK_STOPPED,
                              report->exit_code == 128 + SIGKILL ? task->reason : "stopped");
+    else if (is_preempted_run (state, report))
+        application_leave (self, state, task);
     else if (report->phase == TASK_FAILED && report->not_started)
         fail_start (self, state, task, clock_ms, report);
     else if (task->leaving &&

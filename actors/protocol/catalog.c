@@ -24,6 +24,7 @@
 #include "actors/protocol/site.h"
 #include "actors/protocol/snapshot.h"
 #include "actors/protocol/traffic.h"
+#include "actors/protocol/user.h"
 #include "transport/pace/pacer.h"
 #include "transport/paths/path.h"
 #include "transport/paths/probe.h"
@@ -179,6 +180,7 @@ static const catalog_entry_t command_entries[] = {
     {&retire_key_record, 0},          {&explain_rotation_record, 0}, {&set_roots_record, 0},
     {&note_root_holder_record, 0},    {&reseal_secret_record, 0},    {&renew_membership_record, 0},
     {&start_drill_record, 0},         {&advance_drill_record, 0},
+    {&set_user_record, 0},            {&preempt_job_record, 0},
     {&note_scaling_record, 0},        {&expire_drain_record, 0},
 };
 

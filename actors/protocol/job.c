@@ -218,6 +218,11 @@ bool job_is_stalled (const job_t *job)
     return job->stall.reason && *job->stall.reason;
 }
 
+bool job_is_preempted (const job_t *job)
+{
+    return job->yields_to && *job->yields_to;
+}
+
 bool job_ranks_are_coupled (const job_spec_t *spec)
 {
     return spec->aggregation.shards || spec->launch == LAUNCH_TORCHRUN;
@@ -244,6 +249,8 @@ job_phase_t job_find_phase (const job_state_t *state)
     }
     if (succeeded == state->task_count)
         return JOB_SUCCEEDED;
+    if (job_is_preempted (job))
+        return placed ? JOB_RECOVERING : JOB_QUEUED;
     if (job_count_waiting (state) || job_is_stalled (job))
         return job->epoch ? JOB_RECOVERING : JOB_QUEUED;
     return restarting ? JOB_RESTARTING : JOB_RUNNING;

@@ -124,7 +124,8 @@ RECORD_DECLARE (constraints, CONSTRAINTS)
     F (STRINGS, after, _, .since = 2, .max = 64, .doc = "IDs of jobs or arrays. The job starts after all of them have succeeded, and is cancelled if one does not.") \
     F (STRINGS, after_any, _, .since = 2, .max = 64, .doc = "IDs of jobs or arrays. The job starts after all of them have ended in any way.") \
     F (STRINGS, after_failure, _, .since = 2, .max = 64, .doc = "IDs of jobs or arrays. The job starts after all of them have failed or timed out, and is cancelled if one ends in another way.") \
-    F (STRING, array, _, .since = 2, .max = 1024, .doc = "Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.")
+    F (STRING, array, _, .since = 2, .max = 1024, .doc = "Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.") \
+    F (BOOL, preemptible, _, .since = 2, .doc = "true: a job of a higher priority may stop it. It returns to the queue, continues from its checkpoints, and loses no attempt.")
 RECORD_DECLARE (job_spec, JOB_SPEC)
 
 /*  Returns how long a rank waits before its next start, in milliseconds. failures counts the
@@ -185,10 +186,17 @@ RECORD_DECLARE (job_stall, JOB_STALL)
     F (UINT, preparation_ms, _, .since = 2, .unit = "ms", .doc = "How long ranks were preparing before that. max_runtime does not count this time.") \
     F (BOOL, blocked, _, .since = 2, .doc = "It waits for other jobs (after) or for the limit of its array. Meanwhile it is queued, but asks for no resources.") \
     F (STRING, array_id, _, .since = 2, .max = 63, .doc = "The array that it is a member of; empty: none.") \
-    F (UINT, array_index, _, .since = 2, .doc = "Its index in that array.")
+    F (UINT, array_index, _, .since = 2, .doc = "Its index in that array.") \
+    F (STRING, yields_to, _, .since = 2, .max = 63, .doc = "The job for which it was preempted, until it starts again; else empty.") \
+    F (UINT, preemptions, _, .since = 2, .doc = "How many times it was preempted.") \
+    F (UINT, preempted_ms, _, .since = 2, .unit = "ms", .doc = "How long it was queued after preemptions. max_runtime does not count this time.") \
+    F (UINT, waited_ms, _, .since = 2, .unit = "ms", .doc = "Of a preemptible job: how long it was queued before its starts. It keeps the priority that it has gained by that.") \
+    F (UINT, counted_ranks, _, .since = 2, .doc = "Its ranks that count for its owner's quota; 0 until a user has got a setting.")
 RECORD_DECLARE (job, JOB)
 /*  Returns true if the job waits for the network. */
 bool job_is_stalled (const job_t *job);
+/*  Returns true from the preemption of a job until it starts again. */
+bool job_is_preempted (const job_t *job);
 
 #define TASK_PHASES(E) \
     E (TASK_WAITING, "waiting")   /* has no worker */ \

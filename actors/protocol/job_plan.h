@@ -11,7 +11,9 @@ enum { JOB_PLAN_SITES_MAX = 1024 };
 
 /* clang-format off */
 
-#define JOB_PLAN_GET(F) F (RECORD, spec, job_spec, .doc = "The job.")
+#define JOB_PLAN_GET(F) \
+    F (RECORD, spec, job_spec, .doc = "The job.") \
+    F (STRING, owner, _, .since = 2, .max = 63, .doc = "The user whose share and quota count.")
 RECORD_DECLARE (job_plan_get, JOB_PLAN_GET)
 
 #define PLANNED_SITE(F) \

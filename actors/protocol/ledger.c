@@ -7,6 +7,7 @@
 #include "actors/protocol/root.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
+#include "actors/protocol/user.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -42,6 +43,7 @@ const char *const ledger_table_names[LEDGER_TABLES] = {
     [LEDGER_ROOTS] = "roots",
     [LEDGER_ARRAYS] = "arrays",
     [LEDGER_DEPENDENTS] = "dependents",
+    [LEDGER_USERS] = "users",
 };
 
 const record_t *ledger_table_record (ledger_table_t table)
@@ -68,6 +70,7 @@ const record_t *ledger_table_record (ledger_table_t table)
         [LEDGER_DRILLS] = &drill_entry_record,
         [LEDGER_ROOTS] = &root_state_record,
         [LEDGER_ARRAYS] = &job_array_record,
+        [LEDGER_USERS] = &user_record,
     };
     return records[table];
 }

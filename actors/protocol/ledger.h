@@ -34,6 +34,7 @@
         arrays     array id                       job_array (job_array.h)
         dependents id of a job or an array, 0,    nothing
                    id of one that waits for it
+        users      a user's name                  user (user.h)
 
     Sizes in bytes are in parentheses. Numbers are big endian, so that rows sort by them. Numbers in
     values have 8 bytes.
@@ -79,6 +80,7 @@ typedef enum {
     LEDGER_ROOTS,
     LEDGER_ARRAYS,
     LEDGER_DEPENDENTS,
+    LEDGER_USERS,
     LEDGER_TABLES
 } ledger_table_t;
 

@@ -8,6 +8,7 @@
 #include "actors/protocol/root.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
+#include "actors/protocol/user.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -716,7 +717,7 @@ int ledger_check (tables_txn_t *txn, nexus_error_t *error)
 {
     check_t self = {.txn = txn, .error = error};
     int rc = check_nodes (&self) || check_jobs (&self) || check_numbers (&self) ||
-                     audit_check (txn, error)
+                     user_check_table (txn, error) || audit_check (txn, error)
                  ? -1
                  : 0;
     arena_reset (&self.arena);

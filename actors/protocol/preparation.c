@@ -74,6 +74,9 @@ bool preparation_is_cause (const char *waits_for)
 int64_t preparation_net_runtime_ms (const job_t *job, int64_t clock_ms)
 {
     int64_t until_ms = job->preparing_clock_ms ? job->preparing_clock_ms : clock_ms;
-    int64_t runtime_ms = until_ms - job->started_clock_ms - (int64_t)job->preparation_ms;
+    if (job->phase == JOB_QUEUED && job_is_preempted (job))
+        until_ms = job->waiting_clock_ms;
+    int64_t runtime_ms =
+        until_ms - job->started_clock_ms - (int64_t)(job->preparation_ms + job->preempted_ms);
     return runtime_ms > 0 ? runtime_ms : 0;
 }

@@ -7,6 +7,7 @@
 #include "actors/scheduler/rank_sites.h"
 #include "actors/scheduler/reach_table.h"
 #include "actors/scheduler/resources.h"
+#include "actors/scheduler/shares.h"
 #include "actors/scheduler/shortlist.h"
 
 #include <string.h>
@@ -154,16 +155,16 @@ static void place_rank (cluster_state_t *cluster, const cluster_job_t *job, size
 /*  Ranks that ran before return to their workers; then the others get a place. All ranks need the
     same: if one fits nowhere, the later ones don't fit either. */
 static void place_ranks (cluster_state_t *cluster, const cluster_job_t *job, bool lost,
-                         share_t *share, place_job_t *plan)
+                         size_t most, share_t *share, place_job_t *plan)
 {
-    for (size_t i = 0; i < job->task_count; i++) {
+    for (size_t i = 0; i < job->task_count && plan->tasks.count < most; i++) {
         size_t last = cluster_rank_waits (job, i, lost)
                           ? find_last_worker (cluster, share, job, &job->tasks[i])
                           : cluster->worker_count;
         if (last < cluster->worker_count)
             place_rank (cluster, job, i, last, share, plan);
     }
-    for (size_t i = 0; i < job->task_count; i++) {
+    for (size_t i = 0; i < job->task_count && plan->tasks.count < most; i++) {
         if (share->planned[i] || !cluster_rank_waits (job, i, lost))
             continue;
         size_t best = choose_worker (cluster, share, job, NULL);
@@ -547,6 +548,9 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
     size_t count = cluster->worker_count;
     share_t share;
     resources_t *before = arena_alloc (arena, (count + 1) * sizeof (*before));
+    const size_t quota = shares_count_allowed (cluster->shares, job);
+    const size_t allowed = quota > wish.least ? quota : wish.least;
+    wish.most = wish.most < allowed ? wish.most : allowed;
     record_init (&place_job_record, plan);
     plan->job_id = job->job.id;
     plan->epoch = job->job.epoch;
@@ -562,7 +566,7 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
     if (job_is_elastic (&job->job))
         fill_ranks (cluster, job, wish.least, wish.most, &share, plan);
     else
-        place_ranks (cluster, job, wish.lost, &share, plan);
+        place_ranks (cluster, job, wish.lost, allowed, &share, plan);
     bool ranks = plan->tasks.count >= wish.least;
     bool has_memory = !ranks || survey_hosts (cluster, job, &share, arena);
     if (ranks && has_memory && place_shards (cluster, job, &share, plan)) {

@@ -100,7 +100,8 @@ bool cluster_shard_waits (const cluster_job_t *job, size_t index, bool lost)
     copy of a part of the parameters does, which the job can run without. */
 static bool any_waits (const cluster_job_t *job, bool lost, bool copies)
 {
-    if (job->job.phase == JOB_STOPPING || job->job.blocked || job->counts.has_succeeded)
+    if (job->job.phase == JOB_STOPPING || job->job.blocked || job->counts.has_succeeded ||
+        job_is_yielding (&job->job))
         return false;
     if (cluster_ranks_needed (job, lost))
         return true;
@@ -242,6 +243,17 @@ static int read_workers (cluster_state_t *self, tables_txn_t *txn, nexus_error_t
     return list_sites (self) ? fail_memory (error) : 0;
 }
 
+static int read_users (cluster_state_t *self, tables_txn_t *txn, nexus_error_t *error)
+{
+    void *users = NULL;
+    self->shares = NULL;
+    self->user_count = 0;
+    const int rc = ledger_list (txn, LEDGER_USERS, NULL, NULL, 0, &self->arena, &users,
+                                &self->user_count, error);
+    self->users = users;
+    return rc;
+}
+
 /*  ---- reading jobs ---------------------------------------------------------------------- */
 
 static void job_destroy (cluster_job_t *job)
@@ -267,6 +279,7 @@ static cluster_job_t *read_job (tables_txn_t *txn, const char *id, uint64_t chan
         if (job_is_elastic (&job->job))
             job->counts = gang_count (&job->job, job->tasks, job->task_count);
         count_waiting (job);
+        job->preempts = strcmp (job->job.reason, REASON_PREEMPTING) == 0;
         return job;
     }
     if (!found)
@@ -412,7 +425,7 @@ static int list_hosts (cluster_state_t *self, cluster_job_t *job, uint64_t *list
 static int take_resources (cluster_state_t *self, size_t index, nexus_error_t *error)
 {
     const cluster_job_t *job = self->jobs[index];
-    if (job->job.phase == JOB_QUEUED)
+    if (job->job.phase == JOB_QUEUED && !job_is_preempted (&job->job))
         return 0;
     for (size_t i = 0; i < job->task_count; i++) {
         cluster_worker_t *worker = cluster_worker_of_task (self, &job->tasks[i]);
@@ -498,7 +511,8 @@ int cluster_state_read (cluster_state_t *self, tables_txn_t *txn, nexus_error_t 
         arena_init (&self->arena, MEMORY_MAX, NULL, 0);
     arena_reset (&self->arena);
     self->version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
-    if (read_workers (self, txn, error) || read_jobs (self, txn, error))
+    if (read_users (self, txn, error) || read_workers (self, txn, error) ||
+        read_jobs (self, txn, error))
         return -1;
     for (size_t i = 0; i < self->job_count; i++)
         if (take_resources (self, i, error))

@@ -9,6 +9,7 @@
 #include "actors/protocol/gang.h"
 #include "actors/protocol/ledger.h"
 #include "actors/protocol/site_map.h"
+#include "actors/protocol/user.h"
 
 #define CLUSTER_NO_SITE SIZE_MAX
 
@@ -61,6 +62,7 @@ typedef struct {
     gang_counts_t counts; /* if it is elastic */
     bool lacks_workers; /* some ranks or parts of the parameters have no worker */
     bool waits;         /* ... or their worker is lost, or the second copy of a part has none */
+    bool preempts;      /* ranks of other jobs are stopping for it */
     size_t needed;      /* that many ranks must find resources at once */
     int64_t grace_ms;   /* until then, a lost rank that sent its outputs is not replaced; or 0 */
     bool one_site;      /* all its ranks must run at one site (gang_limits.h) */
@@ -79,6 +81,7 @@ typedef struct {
 } cluster_job_t;
 
 typedef struct reach_table reach_table_t;
+typedef struct shares shares_t;
 
 /*  All zero: empty. */
 typedef struct {
@@ -92,6 +95,10 @@ typedef struct {
     size_t job_count;
     bool has_elastic_job;
     uint64_t version; /* that all masters have reached (cluster_version.h) */
+    const user_t *users; /* by name */
+    size_t user_count;
+    shares_t *shares;  /* made by queue_plan (shares.h); or NULL */
+    const char *asker; /* set by the caller before a preview: the job's owner; or NULL */
     arena_t arena; /* of the workers */
     const reach_table_t *reach; /* set by the caller before planning; or NULL */
 } cluster_state_t;

@@ -12,7 +12,8 @@ typedef struct {
     bool placed, shrinks;
     place_job_t places;  /* if placed */
     shrink_job_t shrink; /* if it shrinks */
-    const char *reason;  /* if neither: as in the job's record */
+    const cluster_job_t *yields_to; /* the whole job is preempted for this one; or NULL */
+    const char *reason;  /* otherwise: as in the job's record */
     const char *message;
 } queue_decision_t;
 

@@ -62,7 +62,9 @@ static bool starts_as_one (const cluster_job_t *job)
 {
     if (job->task_count < 2 || job_is_elastic (&job->job) || job->job.spec.across_sites)
         return false;
-    return !job->job.epoch || (job_restarts_together (&job->job) && job->needed == job->task_count);
+    return !job->job.epoch ||
+           ((job_restarts_together (&job->job) || job_is_preempted (&job->job)) &&
+            job->needed == job->task_count);
 }
 
 /*  Machines of one network get several sites if nobody names theirs and they cannot measure each

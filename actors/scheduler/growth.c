@@ -3,6 +3,7 @@
 
 #include "actors/scheduler/choose_workers.h"
 #include "actors/scheduler/gang_limits.h"
+#include "actors/scheduler/shares.h"
 #include "runtime/planted.h"
 
 #include <stdlib.h>
@@ -140,15 +141,25 @@ static bool plan_job (growth_t *self, cluster_job_t *job, queue_decision_t *deci
         return false;
     job->rejected = find_broken_workers (self, job);
     decision->placed = choose_more_workers (self->cluster, job, self->arena, &decision->places);
+    if (decision->placed)
+        shares_take (self->cluster->shares, job, decision->places.tasks.count);
     decision->shrinks = !decision->placed && make_room_for_rank_0 (self, job, &decision->shrink);
     return decision->placed || decision->shrinks;
 }
 
+typedef struct {
+    cluster_job_t *job;
+    double share; /* of its owner */
+} entry_t;
+
 static int by_priority_then_size (const void *a, const void *b)
 {
-    const cluster_job_t *x = *(cluster_job_t *const *)a, *y = *(cluster_job_t *const *)b;
+    const entry_t *first = a, *second = b;
+    const cluster_job_t *x = first->job, *y = second->job;
     if (x->job.spec.priority != y->job.spec.priority)
         return x->job.spec.priority > y->job.spec.priority ? -1 : 1;
+    if (first->share < second->share || first->share > second->share)
+        return first->share < second->share ? -1 : 1;
     if (x->counts.placed != y->counts.placed)
         return x->counts.placed < y->counts.placed ? -1 : 1;
     return x->job.number < y->job.number ? -1 : x->job.number > y->job.number;
@@ -158,7 +169,8 @@ static int by_priority_then_size (const void *a, const void *b)
 static bool is_changing (const queue_decisions_t *out, const cluster_job_t *job)
 {
     for (size_t i = 0; i < out->count; i++)
-        if (out->items[i].job == job && (out->items[i].placed || out->items[i].shrinks))
+        if (out->items[i].job == job &&
+            (out->items[i].placed || out->items[i].shrinks || out->items[i].yields_to))
             return true;
     return false;
 }
@@ -167,17 +179,19 @@ int64_t growth_plan (cluster_state_t *cluster, int64_t clock_ms, arena_t *arena,
                      queue_decisions_t *out)
 {
     growth_t self = {cluster, clock_ms, INT64_MAX, arena};
-    cluster_job_t **jobs = arena_alloc (arena, (cluster->job_count + 1) * sizeof (cluster_job_t *));
+    entry_t *jobs = arena_alloc (arena, (cluster->job_count + 1) * sizeof (entry_t));
     size_t count = 0;
     for (size_t i = 0; jobs && i < cluster->job_count; i++) {
         const job_t *job = &cluster->jobs[i]->job;
-        if (job_is_elastic (job) && job->epoch && job->phase != JOB_STOPPING)
-            jobs[count++] = cluster->jobs[i];
+        if (job_is_elastic (job) && job->epoch && job->phase != JOB_STOPPING &&
+            !job_is_yielding (job))
+            jobs[count++] =
+                (entry_t){cluster->jobs[i], shares_of (cluster->shares, cluster->jobs[i])};
     }
     if (count)
-        qsort (jobs, count, sizeof (cluster_job_t *), by_priority_then_size);
+        qsort (jobs, count, sizeof (entry_t), by_priority_then_size);
     for (size_t i = 0; i < count && out->count < QUEUE_DECISIONS_MAX; i++)
-        if (!is_changing (out, jobs[i]))
-            out->count += plan_job (&self, jobs[i], &out->items[out->count]);
+        if (!is_changing (out, jobs[i].job))
+            out->count += plan_job (&self, jobs[i].job, &out->items[out->count]);
     return self.next_ms;
 }

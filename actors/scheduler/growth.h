@@ -5,7 +5,8 @@
 
     - It removes copies of aggregators from silent workers, because the other copy waits for them.
     - It makes ranks on lost workers vacant.
-    - It fills vacant ranks: first those of the job with the highest priority, then the fewest ranks.
+    - It fills vacant ranks: first those of the job with the highest priority, then of the user with the
+      lowest share, then with the fewest ranks. It stays within quotas (shares.h).
     - It makes room for rank 0.
 
     Pure: it depends on the cluster state and the cluster clock. actors/protocol/gang.h has the rules.

@@ -1,7 +1,8 @@
-/*  preemption - ranks of elastic jobs make room for a job of a higher priority
+/*  preemption - ranks of elastic jobs, and preemptible jobs, make room for a job of a higher priority
 
-    Only ranks above gang.min leave, never rank 0, and only if the waiting job fits afterwards. The
-    priority that a job gains by waiting does not count here.
+    First, ranks of elastic jobs above gang.min leave, never rank 0. If that is not enough, whole jobs with
+    preemptible: true stop: those of the lowest priority, and among them the youngest. Nothing leaves unless
+    the waiting job fits afterwards. The priority that a job gains by waiting does not count here.
 
     It keeps no state between plans. Ranks that are leaving count as gone, and each plan keeps the free
     resources for the waiting job again. So nothing else gets them while the last ranks stop.
@@ -22,3 +23,5 @@ preemption_t *preemption_new (cluster_state_t *cluster, arena_t *arena);
     be NULL. */
 size_t preemption_make_room (preemption_t *self, const cluster_job_t *job,
                              const reservation_t *reservation, queue_decisions_t *out);
+/*  Returns true if the last job that got room waits for a whole job to stop, and is this one. */
+bool preemption_stops_jobs (const preemption_t *self, const cluster_job_t *job);

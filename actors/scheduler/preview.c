@@ -273,6 +273,7 @@ int preview_job (cluster_state_t *cluster, const reservation_t *reservation, int
     if (!job || !plan.sites.items || !plan.workers.items || !plan.warnings.items || !self.sites ||
         !self.workers)
         return -1;
+    job->job.owner = cluster->asker;
     job->choice = &self.choice;
     const queue_decision_t decision = queue_preview (cluster, reservation, clock_ms, job, arena);
     job->choice = NULL;

@@ -6,6 +6,7 @@
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/preemption.h"
 #include "actors/scheduler/resources.h"
+#include "actors/scheduler/shares.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -15,42 +16,39 @@ enum { AGEING_MS = 60000, AGEING_MAX = 100, EXPLANATIONS_MAX = 32, FAILURES_MAX 
 
 /*  ---- order ----------------------------------------------------------------------------- */
 
-typedef struct {
-    int64_t priority;
-    uint64_t number;
-    cluster_job_t *job;
-} entry_t;
-
 int64_t queue_priority (const job_t *job, int64_t clock_ms)
 {
-    int64_t waited = job->waiting_clock_ms ? (clock_ms - job->waiting_clock_ms) / AGEING_MS : 0;
-    return job->spec.priority + (waited < AGEING_MAX ? waited : AGEING_MAX);
+    int64_t waited_ms = job->waiting_clock_ms ? clock_ms - job->waiting_clock_ms : 0;
+    int64_t points = (waited_ms + (job_is_preempted (job) ? (int64_t)job->waited_ms : 0)) / AGEING_MS;
+    return job->spec.priority + (points < AGEING_MAX ? points : AGEING_MAX);
 }
 
 static int by_priority_then_age (const void *a, const void *b)
 {
-    const entry_t *x = a, *y = b;
+    const shares_entry_t *x = a, *y = b;
     if (x->priority != y->priority)
         return x->priority > y->priority ? -1 : 1;
-    return x->number < y->number ? -1 : x->number > y->number;
+    return x->job->job.number < y->job->job.number ? -1 : x->job->job.number > y->job->job.number;
 }
 
-/*  extra is a job that is not in the cluster, or NULL. */
-static entry_t *waiting_jobs (const cluster_state_t *cluster, cluster_job_t *extra,
-                              int64_t clock_ms, arena_t *arena, size_t *ret_count)
+/*  Makes cluster->shares. extra is a job that is not in the cluster, or NULL. */
+static void order_jobs (cluster_state_t *cluster, cluster_job_t *extra,
+                        const reservation_t *reservation, int64_t clock_ms, arena_t *arena)
 {
-    entry_t *entries = arena_alloc (arena, (cluster->job_count + 1) * sizeof (*entries));
+    shares_entry_t *entries = arena_alloc (arena, (cluster->job_count + 1) * sizeof (*entries));
     size_t count = 0;
     for (size_t i = 0; entries && i <= cluster->job_count; i++) {
         cluster_job_t *job = i < cluster->job_count ? cluster->jobs[i] : extra;
+        /*  No job of a lower priority may take the room that is made for this one. */
         if (job && job->waits)
-            entries[count++] =
-                (entry_t){queue_priority (&job->job, clock_ms), job->job.number, job};
+            entries[count++] = (shares_entry_t){job->preempts
+                                                    ? job->job.spec.priority + AGEING_MAX
+                                                    : queue_priority (&job->job, clock_ms),
+                                                job};
     }
     if (count)
         qsort (entries, count, sizeof (*entries), by_priority_then_age);
-    *ret_count = count;
-    return entries;
+    (void)shares_begin (cluster, entries, count, reservation->job_id, clock_ms);
 }
 
 /*  ---- what did not fit ------------------------------------------------------------------ */
@@ -111,7 +109,6 @@ typedef struct {
     reservation_t *reservation;
     const cluster_job_t *reserved; /* has the reservation; NULL: none yet */
     preemption_t *preemption;      /* NULL: no rank can make room */
-    const cluster_job_t *last;     /* in the queue */
     int64_t clock_ms;
     bool figures;
     arena_t *arena;
@@ -127,7 +124,8 @@ static bool try_place (planning_t *self, const cluster_job_t *job, failures_t *f
     if (is_hopeless (failures, job))
         return false;
     /*  The hosts of its aggregators are chosen better if all its workers are known. */
-    bool takes_rest = job == self->last && job_is_elastic (&job->job) && !job->job.epoch;
+    bool takes_rest =
+        shares_is_done (self->cluster->shares) && job_is_elastic (&job->job) && !job->job.epoch;
     decision->placed =
         gang_limits_fit (self->cluster, job, true) &&
         ((takes_rest && choose_more_workers (self->cluster, job, self->arena, &decision->places)) ||
@@ -252,7 +250,7 @@ static void explain (planning_t *self, const cluster_job_t *job, queue_decision_
         explain_resources (self, job, possible, decision);
 }
 
-/*  Returns true if ranks of elastic jobs make room for the job. */
+/*  Returns true if ranks of other jobs make room for the job. */
 static bool preempt (planning_t *self, const cluster_job_t *job, queue_decision_t *decision)
 {
     const reservation_t *reservation = self->reserved ? self->reservation : NULL;
@@ -261,19 +259,22 @@ static bool preempt (planning_t *self, const cluster_job_t *job, queue_decision_
                        : 0;
     if (!ranks)
         return false;
-    decision->reason = "Preempting";
+    decision->reason = REASON_PREEMPTING;
     decision->message = arena_printf (
         self->arena,
-        "needs %s; it starts when %zu rank%s of elastic jobs with a lower priority %s stopped",
+        "needs %s; it starts when %zu rank%s of %sjobs with a lower priority %s stopped",
         choose_workers_need (job, job->needed, self->arena), ranks, ranks == 1 ? "" : "s",
+        preemption_stops_jobs (self->preemption, job) ? "" : "elastic ",
         ranks == 1 ? "has" : "have");
     return true;
 }
 
-/*  Says first why an elastic job that has run needs ranks. */
+/*  Says first why a preempted job, or an elastic job that has run, needs ranks. */
 static const char *add_shortage (const planning_t *self, const cluster_job_t *job, const char *text)
 {
     /*  A job's message has 500 bytes at most. */
+    if (job_is_preempted (&job->job) && text && strlen (text) <= 410)
+        return arena_printf (self->arena, "preempted for job %s: %s", job->job.yields_to, text);
     if (!job->job.epoch || !job->counts.missing || !text || strlen (text) > 420)
         return text;
     if (job->counts.is_finished)
@@ -284,23 +285,45 @@ static const char *add_shortage (const planning_t *self, const cluster_job_t *jo
                          text);
 }
 
+/*  Returns false if the job gets no new reason in this plan. */
+static bool find_reason (planning_t *self, const cluster_job_t *job, bool exceeds_quota,
+                         queue_decision_t *decision)
+{
+    if (exceeds_quota) {
+        if (self->explanations < EXPLANATIONS_MAX)
+            decision->message =
+                shares_explain (self->cluster->shares, job, self->figures, self->arena);
+        decision->reason = REASON_QUOTA;
+        return decision->message != NULL;
+    }
+    if (preempt (self, job, decision))
+        return true;
+    if (self->reserved && self->explanations == EXPLANATIONS_MAX)
+        return false;
+    explain (self, job, decision);
+    return true;
+}
+
 static void plan_one (planning_t *self, cluster_job_t *job)
 {
     queue_decision_t decision = {.job = job};
     queue_decisions_t *out = self->out;
+    shares_t *shares = self->cluster->shares;
+    const bool exceeds_quota =
+        job->job.phase == JOB_QUEUED && shares_count_allowed (shares, job) < job->needed;
     gang_limits_set (self->cluster, job);
-    if (place (self, job, &decision)) {
+    if (!exceeds_quota && place (self, job, &decision)) {
+        shares_take (shares, job, decision.places.tasks.count);
         out->items[out->count++] = decision;
         return;
     }
     if (!job->lacks_workers)
         return; /* its lost workers may return; its record has the reason */
     out->waiting++;
-    if (!preempt (self, job, &decision)) {
-        if (self->reserved && self->explanations == EXPLANATIONS_MAX)
-            return;
-        explain (self, job, &decision);
-    }
+    const bool has_reason = find_reason (self, job, exceeds_quota, &decision);
+    shares_keep (shares, self->cluster, job);
+    if (!has_reason)
+        return;
     decision.message = add_shortage (self, job, decision.message);
     bool same = decision.reason && !strcmp (job->job.reason, decision.reason);
     if (!decision.reason ||
@@ -332,15 +355,12 @@ void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t c
                        .figures = figures,
                        .arena = arena,
                        .out = out};
-    size_t count;
-    entry_t *entries = waiting_jobs (cluster, NULL, clock_ms, arena, &count);
+    order_jobs (cluster, NULL, reservation, clock_ms, arena);
     out->count = out->waiting = 0;
-    if (count) {
+    if (!shares_is_done (cluster->shares))
         self.preemption = preemption_new (cluster, arena);
-        self.last = entries[count - 1].job;
-    }
-    for (size_t i = 0; i < count && out->count < QUEUE_DECISIONS_MAX; i++)
-        plan_one (&self, entries[i].job);
+    while (!shares_is_done (cluster->shares) && out->count < QUEUE_DECISIONS_MAX)
+        plan_one (&self, shares_next (cluster->shares));
     if (!self.reserved)
         reservation_clear (reservation);
     else if (cluster->has_elastic_job)
@@ -352,19 +372,18 @@ queue_decision_t queue_preview (cluster_state_t *cluster, const reservation_t *r
 {
     reservation_t copy = reservation_copy (reservation);
     queue_decisions_t out = {.count = 0};
-    size_t count;
-    entry_t *entries = waiting_jobs (cluster, job, clock_ms, arena, &count);
+    order_jobs (cluster, job, reservation, clock_ms, arena);
     planning_t self = {.cluster = cluster,
                        .reservation = &copy,
                        .preemption = preemption_new (cluster, arena),
-                       .last = count ? entries[count - 1].job : NULL,
                        .clock_ms = clock_ms,
                        .arena = arena,
                        .out = &out,
                        .explanations = EXPLANATIONS_MAX};
     /*  The jobs ahead only take their resources. */
-    for (size_t i = 0; i < count && entries[i].job != job; i++, out.count = 0)
-        plan_one (&self, entries[i].job);
+    for (cluster_job_t *ahead; (ahead = shares_next (cluster->shares)) && ahead != job;
+         out.count = 0)
+        plan_one (&self, ahead);
     self.explanations = 0;
     plan_one (&self, job);
     reservation_clear (&copy);

@@ -4,7 +4,7 @@
     most, so that it does not wait for ever while younger jobs of a slightly higher priority pass
     it. The first job that does not fit gets a reservation (reservation.h); the others fill the
     gaps. An elastic job waits here only for the ranks that it needs, and gives up the others for a
-    job of a higher priority (preemption.h).
+    job of a higher priority (preemption.h). shares.h has the order among users, and their quotas.
 
     Pure: it depends on the cluster state and the cluster clock. It is made for thousands of waiting
     jobs: a job costs one pass over the workers, or nothing if a job that needs no more has not

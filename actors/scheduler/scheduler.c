@@ -164,6 +164,10 @@ static void plan (scheduler_t *self, context_t *ctx)
             propose_plan (self, ctx, &place_job_record, &decision->places);
         else if (decision->shrinks)
             propose_plan (self, ctx, &shrink_job_record, &decision->shrink);
+        else if (decision->yields_to)
+            propose_plan (self, ctx, &preempt_job_record,
+                          &(preempt_job_t){decision->job->job.id, decision->yields_to->job.id,
+                                           context_wall_ms (ctx), clock_ms});
         else
             propose_plan (self, ctx, &explain_job_record, &why);
     }
@@ -275,6 +279,7 @@ static void answer_dry_run (scheduler_t *self, context_t *ctx, const message_t *
     arena_init (&arena, MEMORY_MAX, NULL, 0);
     (void)cluster_end_graces (&self->cluster, clock_ms);
     complete_cluster (self, ctx);
+    self->cluster.asker = message_body (message, job_plan_get)->owner;
     if (job_spec_check (spec, &arena, &faults))
         context_reply_failure (ctx, message, NEXUS_INVALID, "%s",
                                record_faults_text (&faults, "job", &arena));
@@ -284,6 +289,7 @@ static void answer_dry_run (scheduler_t *self, context_t *ctx, const message_t *
     else
         context_reply (ctx, message, &job_plan_record, &plan);
     arena_reset (&arena);
+    self->cluster.asker = NULL;
     self->stale = self->planned = true;
 }
 

@@ -300,7 +300,7 @@ void stalls_check (stalls_t *self, context_t *ctx, const cluster_state_t *cluste
     self->checked_ns = context_now (ctx);
     for (size_t i = 0; i < cluster->job_count; i++) {
         const cluster_job_t *job = cluster->jobs[i];
-        if (!job->job.epoch || job->job.phase == JOB_STOPPING)
+        if (!job->job.epoch || job->job.phase == JOB_STOPPING || job_is_preempted (&job->job))
             continue;
         proposals += check_job (self, ctx, job, proposals < PROPOSALS_MAX);
         if (job_is_elastic (&job->job) && proposals < PROPOSALS_MAX)

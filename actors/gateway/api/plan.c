@@ -59,7 +59,7 @@ int api_plan_job (call_t *call)
     const leadership_t *leadership = &call->masters->leadership;
     if (api_accept_job (call) || cluster_version_require (call, "dry runs"))
         return -1;
-    job_plan_get_t question = {*(const job_spec_t *)call->input};
+    job_plan_get_t question = {*(const job_spec_t *)call->input, call->request->user};
     if (check_secrets (call, &question.spec.secrets))
         return -1;
     if (record_key_is_zero (&leadership->leader))

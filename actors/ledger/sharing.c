@@ -1,0 +1,223 @@
+/*  sharing - settings of users, their quotas, and the preemption of whole jobs
+
+    A job is preempted in three steps:
+
+    1. All its ranks are `leaving`, as on a drained worker. It is recovering, and gets no workers.
+    2. When the last one has stopped, it is queued. Its aggregators stay, with their state: they claim no
+       resources.
+    3. It is placed as a whole, within its owner's quota. */
+#include "actors/ledger/sharing.h"
+
+#include "actors/protocol/gang.h"
+#include "runtime/array.h"
+#include "runtime/planted.h"
+
+#include <stdio.h>
+
+/*  ---- users ----------------------------------------------------------------------------- */
+
+static user_t get_user (application_t *self, const char *name)
+{
+    user_t user;
+    return application_get (self, LEDGER_USERS, ledger_key_text (name), &user)
+               ? user
+               : (user_t){.name = name, .limits = user_limits_unset};
+}
+
+static void put_user (application_t *self, const user_t *user)
+{
+    if (record_equal (&user_record, user,
+                      &(user_t){.name = user->name, .limits = user_limits_unset}))
+        application_erase (self, LEDGER_USERS, ledger_key_text (user->name));
+    else
+        application_put (self, LEDGER_USERS, ledger_key_text (user->name), &user_record, user);
+}
+
+static bool is_counting (application_t *self)
+{
+    return application_number (self, ledger_key_text (LEDGER_USERS_COUNTED)) != 0;
+}
+
+static void count_job (application_t *self, job_state_t *state)
+{
+    job_t *job = &state->job;
+    const size_t ranks = user_count_ranks (job, state->tasks, state->task_count);
+    if (ranks == job->counted_ranks)
+        return;
+    user_t user = get_user (self, user_name (job->owner));
+    user_amount_add (&user.used, &job->spec.resources,
+                     (int64_t)ranks - (int64_t)job->counted_ranks);
+    job->counted_ranks = ranks;
+    put_user (self, &user);
+}
+
+typedef struct {
+    char text[64];
+} job_id_t;
+typedef ARRAY (job_id_t) job_ids_t;
+
+static void note_started (void *context, const job_t *job, size_t ranks)
+{
+    if (ranks)
+        snprintf (array_add ((job_ids_t *)context)->text, sizeof (job_id_t), "%s", job->id);
+}
+
+/*  Masters of older releases count nothing, so counting begins with the first setting. */
+static void begin_counting (application_t *self)
+{
+    job_ids_t ids = {0};
+    job_state_t state;
+    self->fatal |= user_visit_jobs (self->txn, note_started, &ids, self->error) != 0;
+    for (size_t i = 0; i < ids.count && application_load (self, ids.items[i].text, &state); i++) {
+        count_job (self, &state);
+        application_put_job (self, &state.job);
+    }
+    array_free (&ids);
+    application_put_number (self, ledger_key_text (LEDGER_USERS_COUNTED), 1);
+}
+
+int apply_set_user (application_t *self, const void *body)
+{
+    const set_user_t *command = body;
+    if (user_limits_check (&command->limits, self->error))
+        return -1;
+    if (!is_counting (self))
+        begin_counting (self);
+    user_t user = get_user (self, command->name);
+    user.limits =
+        user_limits_merge (command->limits, command->clear ? &user_limits_unset : &user.limits);
+    put_user (self, &user);
+    return 0;
+}
+
+int sharing_check_job (application_t *self, const char *owner, const job_spec_t *spec)
+{
+    if (!user_check_job (self->txn, owner, spec, self->error))
+        return 0;
+    self->fatal |= self->error->code != NEXUS_DENIED;
+    return -1;
+}
+
+/*  ---- placement ------------------------------------------------------------------------- */
+
+/*  Returns how many ranks the job needs to run. */
+static size_t count_needed (const job_state_t *state)
+{
+    size_t waiting = 0;
+    if (job_is_elastic (&state->job))
+        return gang_count (&state->job, state->tasks, state->task_count).missing;
+    for (size_t i = 0; i < state->task_count; i++)
+        waiting += state->tasks[i].phase == TASK_WAITING || state->tasks[i].lost;
+    return waiting;
+}
+
+static int check_quota (application_t *self, const job_state_t *state, size_t ranks)
+{
+    const job_t *job = &state->job;
+    user_limits_t limits;
+    if (job->phase != JOB_QUEUED && ranks <= count_needed (state))
+        return 0; /* it only replaces ranks */
+    for (size_t i = 0; i < state->task_count; i++)
+        ranks += task_is_placed (&state->tasks[i]);
+    if (user_read_limits (self->txn, job->owner, &limits, self->error)) {
+        self->fatal = true;
+        return -1;
+    }
+    const user_t user = get_user (self, user_name (job->owner));
+    const size_t more = ranks > job->counted_ranks ? ranks - (size_t)job->counted_ranks : 0;
+    if (user_count_fitting (&limits, &user.used, &job->spec.resources, more) == more ||
+        PLANTED (TRUST_THE_PLAN))
+        return 0;
+    return nexus_error_set (self->error, NEXUS_CONFLICT,
+                            "the plan for %s is out of date: it exceeds the quota of user %s",
+                            job->id, user.name);
+}
+
+int sharing_check_plan (application_t *self, const job_state_t *state, const place_job_t *plan)
+{
+    const job_t *job = &state->job;
+    if (!plan->tasks.count)
+        return 0;
+    if (job_is_preempted (job) &&
+        (job_is_yielding (job) || plan->tasks.count < count_needed (state)))
+        return nexus_error_set (self->error, NEXUS_CONFLICT,
+                                "the plan for %s is out of date: the job was preempted", job->id);
+    return is_counting (self) ? check_quota (self, state, plan->tasks.count) : 0;
+}
+
+void sharing_note_start (application_t *self, job_t *job, const place_job_t *plan)
+{
+    if (!job->spec.preemptible && !job_is_preempted (job))
+        return;
+    if (job->phase != JOB_QUEUED || !plan->tasks.count)
+        return;
+    const int64_t clock_ms = application_clock (self, plan->clock_ms);
+    const uint64_t waited_ms =
+        job->waiting_clock_ms ? (uint64_t)(clock_ms - job->waiting_clock_ms) : 0;
+    job->waited_ms += waited_ms;
+    if (job_is_preempted (job) && !PLANTED (CHARGE_THE_WAIT))
+        job->preempted_ms += waited_ms;
+    job->yields_to = "";
+}
+
+/*  ---- preemption ------------------------------------------------------------------------ */
+
+int apply_preempt_job (application_t *self, const void *body)
+{
+    const preempt_job_t *command = body;
+    job_state_t state;
+    job_t urgent;
+    if (!application_load (self, command->job_id, &state))
+        return application_no_job (self, command->job_id);
+    job_t *job = &state.job;
+    if (!job_may_be_preempted (job, state.tasks, state.task_count) ||
+        !application_get (self, LEDGER_JOBS, ledger_key_text (command->yields_to), &urgent) ||
+        (urgent.phase != JOB_QUEUED && urgent.phase != JOB_RECOVERING) ||
+        urgent.spec.priority <= job->spec.priority)
+        return self->fatal ? -1
+                           : nexus_error_set (self->error, NEXUS_CONFLICT,
+                                              "job %s cannot be preempted for job %s", job->id,
+                                              command->yields_to);
+    application_clock (self, command->clock_ms);
+    application_restart_together (self, &state, 0);
+    job->yields_to = command->yields_to;
+    job->preemptions++;
+    const char *why = arena_printf (
+        &self->arena, "makes room for job %s, which has a higher priority", job->yields_to);
+    for (task_t *task = state.tasks; why && task < state.tasks + state.task_count; task++) {
+        if (!task_is_placed (task))
+            continue;
+        task->leaving = true;
+        task->yields_to = job->yields_to;
+        task->reason = why;
+        task->failures += PLANTED (PREEMPTION_COSTS);
+        application_put_task (self, task);
+    }
+    job->epoch++;
+    application_update_phase (self, &state, command->time_ms);
+    return 0;
+}
+
+static void explain_preemption (application_t *self, job_t *job, const char *next)
+{
+    const char *message =
+        arena_printf (&self->arena, "preempted for job %s, which has a higher priority; %s",
+                      job->yields_to, next);
+    if (message)
+        application_explain (self, job, "Preempted", message);
+}
+
+void sharing_update (application_t *self, job_state_t *state)
+{
+    job_t *job = &state->job;
+    if (job_is_yielding (job))
+        explain_preemption (self, job, "its ranks stop, and then it returns to the queue");
+    else if (job_is_preempted (job) && job->phase != JOB_QUEUED)
+        job->yields_to = ""; /* it is stopped, or has succeeded before the signal */
+    else if (job_is_preempted (job) && self->phase_before != JOB_QUEUED) {
+        explain_preemption (self, job, "it continues from its checkpoints when there is room");
+        job->waiting_clock_ms = application_clock (self, 0);
+    }
+    if (is_counting (self))
+        count_job (self, state);
+}

@@ -1,0 +1,52 @@
+/*  shares - the order of the queue among users, and what their quotas allow
+
+    The jobs of one user go by priority with ageing, then by age. Among users, the next job is:
+
+    1. The one with the highest priority. Ageing lifts a job up to the highest priority in the queue, but
+       not above it: else a user's old backlog would pass every newcomer.
+    2. One for which others are preempted already.
+    3. One that has waited for SHARES_PATIENCE_MS, if no running job of its user has started in that time.
+    4. That of the user with the lowest dominant share, divided by its weight (Ghodsi et al., "Dominant
+       Resource Fairness", 2011).
+    5. The one that has the reservation; then the oldest.
+
+    Jobs take their owner's quota in this order, also while they wait for resources. So small jobs cannot
+    keep a large one out.
+
+    Pure. It is made anew for each plan, from the cluster state.
+*/
+#pragma once
+
+#include "actors/scheduler/cluster_state.h"
+
+enum { SHARES_PATIENCE_MS = 6000000 };
+
+/*  A waiting job, with its priority after ageing. */
+typedef struct {
+    int64_t priority;
+    cluster_job_t *job;
+} shares_entry_t;
+
+/*  Sets cluster->shares, in the cluster's memory. entries are the waiting jobs in the order of one user;
+    reserved_id names the job that had the reservation. Returns false if memory is short. */
+bool shares_begin (cluster_state_t *cluster, const shares_entry_t *entries, size_t count,
+                   const char *reserved_id, int64_t clock_ms);
+/*  Returns the next waiting job, or NULL after the last one. */
+cluster_job_t *shares_next (shares_t *self);
+/*  Returns true if shares_next has returned all jobs. */
+bool shares_is_done (const shares_t *self);
+
+/*  Returns how many ranks a plan for the job may have. A job that has started may always replace the ranks
+    that it needs. self may be NULL: no limit. */
+size_t shares_count_allowed (const shares_t *self, const cluster_job_t *job);
+/*  Counts a plan with so many ranks for the job's owner. self may be NULL. */
+void shares_take (shares_t *self, const cluster_job_t *job, size_t ranks);
+/*  Keeps a part of the quota for a queued job that does not start now. Of the jobs of a user that exceed
+    the quota, only the first does so. */
+void shares_keep (shares_t *self, const cluster_state_t *cluster, const cluster_job_t *job);
+/*  Returns the message of a job that exceeds the quota, or NULL if the one in its record is good enough.
+    Call it before shares_keep. With figures, the first jobs of each user get a new message. */
+const char *shares_explain (shares_t *self, const cluster_job_t *job, bool figures, arena_t *arena);
+
+/*  Returns the dominant share of the job's owner, divided by its weight. self may be NULL: 0. */
+double shares_of (const shares_t *self, const cluster_job_t *job);

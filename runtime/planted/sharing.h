@@ -1,0 +1,15 @@
+/*  The planted bugs that tests/simulation/sharing_test finds: see runtime/planted.h */
+#pragma once
+
+/* clang-format off */
+#define PLANTED_SHARING_BUGS(B) \
+    B (ANY_PRIORITY,        "any-priority",        "a job may have a priority above its owner's highest",         "actors/protocol/user.c, user_check_job") \
+    B (FORGET_REPLACEMENTS, "forget-replacements", "ranks that wait for another worker do not count for a quota", "actors/protocol/user.c, user_count_ranks") \
+    B (PREEMPT_ANY,         "preempt-any",         "a job without preemptible: true is preempted",                "actors/protocol/user.c, job_may_be_preempted") \
+    B (TRUST_THE_PLAN,      "trust-the-plan",      "the ledger does not check a placement against the quota",     "actors/ledger/sharing.c, check_quota") \
+    B (CHARGE_THE_WAIT,     "charge-the-wait",     "max_runtime counts the wait of a preempted job",              "actors/ledger/sharing.c, sharing_note_start") \
+    B (PREEMPTION_COSTS,    "preemption-costs",    "a preemption uses an attempt",                                "actors/ledger/sharing.c, apply_preempt_job") \
+    B (SUCCEED_ON_SIGNAL,   "succeed-on-signal",   "a rank that ends with its preempted peers has succeeded",     "actors/ledger/apply_reports.c, is_preempted_run") \
+    B (IGNORE_SHARES,       "ignore-shares",       "the oldest job goes first, whatever its owner uses",          "actors/scheduler/shares.c, goes_before") \
+    B (QUOTA_STARVES,       "quota-starves",       "small jobs keep taking the quota that a large one waits for", "actors/scheduler/shares.c, shares_keep")
+/* clang-format on */
