@@ -67,11 +67,12 @@ typedef struct {
     size_t count;
 } failures_t;
 
+/*  A job that accepts any GPU may fail where one that names a kind fits (devices.h). */
 static bool needs_as_much (const shape_t *a, const shape_t *b)
 {
     return a->ranks >= b->ranks && a->need.cpu >= b->need.cpu && a->need.memory >= b->need.memory &&
            a->need.gpus >= b->need.gpus && a->one_site >= b->one_site &&
-           (!constraints_are_set (b->constraints) ||
+           ((!constraints_are_set (b->constraints) && !b->need.gpus) ||
             constraints_are_equal (a->constraints, b->constraints));
 }
 

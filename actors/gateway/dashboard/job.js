@@ -11,6 +11,21 @@ import { Paths } from "./paths.js";
 import { Profile } from "./profile.js";
 import { Ago, AskButton, Cut, Duration, Empty, Facts, Fault, html, Section, State, Table, Tabs } from "./ui.js";
 
+/** Returns a fact for each list of jobs that the job waits for. An array has no page. */
+function describeAfter(spec) {
+  const lists = { "After success of": spec.after, "After end of": spec.after_any, "After failure of": spec.after_failure };
+  const link = (id) => (id.endsWith("-array") ? id : html`<a href=${`#/jobs/${id}`}>${id}</a>`);
+  return Object.entries(lists)
+    .filter(([, ids]) => ids?.length)
+    .map(([title, ids]) => [title, html`${ids.map((id, i) => html`${i ? ", " : ""}${link(id)}`)}`]);
+}
+
+function describeConstraints({ constraints }) {
+  const labels = Object.entries(constraints?.labels ?? {}).map(([name, value]) => `${name}=${value}`);
+  const memory = constraints?.gpu_memory && `${(constraints.gpu_memory / 2 ** 30).toFixed(1)} GiB of GPU memory`;
+  return [...labels, constraints?.gpu_models?.join(" or "), memory].filter(Boolean).join(", ");
+}
+
 export const ended = (phase) => ["succeeded", "failed", "cancelled", "timed_out"].includes(phase);
 const isVacant = (task) => task.vacant && task.phase !== "failed";
 const phaseOf = (task) => (task.lost ? "lost" : isVacant(task) ? "vacant" : task.preparing ? "preparing" : task.phase);
@@ -133,6 +148,9 @@ export function Job({ id, part }) {
       ["Submitted", html`<${Ago} at=${job.submitted_ms} />${job.owner && ` by ${job.owner}`}`],
       [over ? "Took" : "Runs for", html`<${Duration} from=${job.started_ms} to=${job.ended_ms} />`],
       ["Ranks", describeSize(data)],
+      !!job.array_id && ["Array", `${job.array_id}, index ${job.array_index}`],
+      ...describeAfter(job.spec),
+      !!describeConstraints(job.spec) && ["Requires", describeConstraints(job.spec)],
       !over &&
         data.shards.length > 0 && [
           "Aggregators",
