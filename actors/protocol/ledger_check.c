@@ -443,11 +443,11 @@ static const worker_t *find_worker (const check_t *self, const record_key_t *key
     return NULL;
 }
 
-/*  A rank may stay on a drained worker until it has sent its outputs. */
-static bool is_finishing_on_drained (check_t *self, const task_t *task)
+/*  A rank may stay on a drained worker until it has stopped, or has sent its outputs. */
+static bool is_leaving_drained (check_t *self, const task_t *task)
 {
     const worker_t *worker = find_worker (self, &task->worker);
-    return task->finishing && worker && worker_is_evicting (worker);
+    return (task->leaving || task->finishing) && worker && worker_is_evicting (worker);
 }
 
 /*  Checks the worker of a rank or an aggregator, and its row in "held". */
@@ -569,7 +569,7 @@ static int check_job (void *context, slice_t key, slice_t value)
     for (size_t i = 0; i < state.task_count; i++)
         if (check_place (self, id, false, i, task_is_placed (&state.tasks[i]),
                          &state.tasks[i].worker, state.tasks[i].lost,
-                         is_finishing_on_drained (self, &state.tasks[i])))
+                         is_leaving_drained (self, &state.tasks[i])))
             return -1;
     for (size_t i = 0; i < state.shard_count; i++)
         if (check_place (self, id, true, i, state.shards[i].phase != SHARD_WAITING,
