@@ -59,6 +59,7 @@ extern const command_t command_job_stop;
 extern const command_t command_worker_list;
 extern const command_t command_worker_show;
 extern const command_t command_worker_paths;
+extern const command_t command_scaling;
 extern const command_t command_worker_drain;
 extern const command_t command_worker_undrain;
 extern const command_t command_worker_rotate;

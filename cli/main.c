@@ -86,6 +86,7 @@ const command_t *const commands[] = {
     &command_worker_rotate,
     &command_worker_remove,
     &command_worker_token,
+    &command_scaling,
     &command_autoscale,
     &command_site_list,
     &command_site_set,

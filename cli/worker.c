@@ -2,6 +2,7 @@
 #include "actors/protocol/rotation.h"
 #include "cli/client.h"
 #include "cli/command.h"
+#include "cli/drain_wait.h"
 #include "cli/printable.h"
 #include "cli/table.h"
 #include "runtime/clock.h"
@@ -21,6 +22,9 @@ static const option_t undrain_options[] = {JSON_OPTION, CLUSTER_OPTIONS, {0}};
 static const option_t remove_options[] = {FORCE_OPTION, JSON_OPTION, CLUSTER_OPTIONS, {0}};
 static const option_t drain_options[] = {
     {"reason", 'r', "TEXT", .def = "", .doc = "Show this text in nexus worker list."},
+    {"wait", 'w', .doc = "Let its jobs finish there, and return when the worker has no work."},
+    {"deadline", 0, "TIME", .is_time = true, .min = 1, .max = 31536000,
+     .doc = "Move the work that is left after this time: 90m, 12h. Only with --wait."},
     FORCE_OPTION,
     JSON_OPTION,
     CLUSTER_OPTIONS,
@@ -115,6 +119,17 @@ static void print_key (const worker_t *worker)
                          worker_is_silent (worker) ? "" : worker->rotation_waits);
 }
 
+static void print_drain (const drain_wait_t *wait)
+{
+    if (*wait->blocked)
+        printable_print (stdout, "%-11sthe deadline has passed, but %s\n", "Drain", wait->blocked);
+    else if (wait->deadline_ms)
+        printf ("%-11sjobs may finish; what is left at %s moves to other workers\n", "Drain",
+                figure_date (wait->deadline_ms).text);
+    else if (wait->active)
+        printf ("%-11sjobs may finish; there is no deadline\n", "Drain");
+}
+
 static void print_worker (const void *value)
 {
     const worker_status_t *status = value;
@@ -126,12 +141,15 @@ static void print_worker (const void *value)
     printable_print (stdout, "%-11s%s%s%s%s\n", "State",
                      record_choice_name (&worker_state_choices, worker->state), *reason ? " (" : "",
                      reason, *reason ? ")" : "");
+    print_drain (&worker->drain_wait);
     printable_print (stdout, "%-11s%s\n", "Address", worker->address);
     printf ("%-11s%g core%s, %s of memory, %" PRIu64 " GPU%s\n", "Offers", offer->cpu,
             offer->cpu == 1 ? "" : "s", figure_bytes (offer->memory).text, offer->gpus,
             offer->gpus == 1 ? "" : "s");
     printf ("%-11s%" PRIu64 " ranks, %" PRIu64 " aggregators, load %.2f\n", "Runs", status->tasks,
             status->shards, status->load);
+    for (size_t i = 0; i < status->jobs.count; i++)
+        printable_print (stdout, "%-11s%s\n", i ? "" : "Jobs", status->jobs.items[i]);
     for (size_t i = 0; i < status->keeps.count; i++)
         printable_print (stdout, "%-11s%s\n", i ? "" : "Outputs", status->keeps.items[i]);
     print_key (worker);
@@ -183,12 +201,21 @@ static int take_away (options_t *options, const char *path, const char *body,
 
 static int run_drain (options_t *options)
 {
+    const bool waits = options_flag (options, "wait");
+    if (options_text (options, "deadline") && !waits)
+        return command_fail_usage ("--deadline: a plain drain moves all work at once; add --wait");
     json_t *json = json_pack ("{s:s, s:b}", "reason", options_text (options, "reason"), "force",
                               options_flag (options, "force"));
+    /*  Older masters reject these fields, so a plain drain has none. */
+    if (json && waits) {
+        json_object_set_new (json, "wait", json_true ());
+        json_object_set_new (json, "deadline", json_integer (options_time_ms (options, "deadline")));
+    }
     char *body = json ? json_dumps (json, 0) : NULL;
-    int rc = body ? take_away (options, "/api/v1/workers/{}/drain", body, print_state,
-                               "get them with nexus job fetch before you turn it off")
-                  : command_fail_usage ("--reason: this is not UTF-8 text");
+    int rc = !body   ? command_fail_usage ("--reason: this is not UTF-8 text")
+             : waits ? drain_wait_run (options, body)
+                     : take_away (options, "/api/v1/workers/{}/drain", body, print_state,
+                                  "get them with nexus job fetch before you turn it off");
     free (body);
     json_decref (json);
     return rc;
@@ -228,8 +255,11 @@ const command_t command_worker_drain = {
     .arguments = "NAME",
     .summary = "Move all work from a worker to others",
     .details =
-        "The worker stays in the cluster and gets no new work. nexus worker undrain ends this.",
-    .example = "nexus worker drain w3 --reason \"new disk\"",
+        "The worker stays in the cluster and gets no new work. nexus worker undrain ends this. "
+        "With --wait its jobs finish there instead, however long that takes, or until --deadline. "
+        "The masters keep the deadline, also if this command ends.",
+    .example = "nexus worker drain w3 --reason \"new disk\"\n"
+               "nexus worker drain w3 --wait --deadline 1h",
     .options = drain_options,
     .run = run_drain,
 };
