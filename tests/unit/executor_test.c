@@ -2,6 +2,7 @@
 
     It covers orders, starts and ends of tasks that happen at the same time. */
 #include "actors/executor/executor.h"
+#include "actors/executor/memory_watch.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/kept.h"
 #include "runtime/simulator/harness.h"
@@ -959,6 +960,76 @@ static void test_a_failed_set_up_is_the_fault_of_the_job_or_of_the_worker (void 
     }
 }
 
+/*  ---- memory ---------------------------------------------------------------------------- */
+
+enum { MIB = 1 << 20 };
+
+static void start_with_64_mib (uint64_t rank, int64_t pid)
+{
+    add ("a-1", rank, 0)->spec.resources.memory = 64 * MIB;
+    give ();
+    start (rank, 0, pid);
+    harness_clear (harness);
+}
+
+static void peak (int64_t pid, uint64_t mib, bool must_end)
+{
+    harness_deliver (harness, NULL, &memory_peak_record,
+                     &(memory_peak_t){.id = pid, .bytes = mib * MIB, .must_end = must_end});
+}
+
+static void test_a_task_above_its_memory_is_killed_without_grace (void **state)
+{
+    (void)state;
+    start_with_64_mib (0, 70);
+    peak (70, 80, true);
+    expect_signal (70, "KILL");
+    ended (70, 0); /* only a child was killed so far */
+    task_state_t failed = expect_state (0, 0, TASK_FAILED);
+    assert_true (failed.out_of_memory);
+    assert_int_equal (failed.memory_peak, 80 * MIB);
+    assert_non_null (strstr (failed.reason, "out of memory: used 80"));
+
+    orders[0].attempt = 1;
+    give ();
+    start (0, 1, 71);
+    ended (71, 0);
+    assert_int_equal (expect_state (0, 1, TASK_SUCCEEDED).memory_peak, 0);
+}
+
+static void test_a_kill_by_the_cgroup_is_explained (void **state)
+{
+    (void)state;
+    start_with_64_mib (0, 70);
+    peak (70, 10, false);
+    harness_deliver (harness, NULL, &process_ended_record,
+                     &(process_ended_t){.id = 70, .exit_code = 137, .out_of_memory = true});
+    task_state_t failed = expect_state (0, 0, TASK_FAILED);
+    assert_true (failed.out_of_memory);
+    assert_int_equal (failed.memory_peak, 64 * MIB);
+    assert_non_null (strstr (failed.reason, "out of memory: needed more than the 64"));
+}
+
+static void test_peaks_are_reported_in_steps (void **state)
+{
+    (void)state;
+    start_with_64_mib (0, 70);
+    for (uint64_t mib = 1; mib <= 40; mib++)
+        peak (70, mib, false);
+    assert_true (harness_quiet (harness));
+    harness_advance (harness, 5000);
+    assert_int_equal (expect_state (0, 0, TASK_RUNNING).memory_peak, 40 * MIB);
+    peak (70, 44, false);
+    harness_advance (harness, 60000);
+    assert_int_equal (harness_count (harness, &task_states_record), 0);
+    peak (70, 65, false); /* above the limit, on a worker that only warns */
+    assert_int_equal (harness_count (harness, &process_signal_record), 0);
+    assert_int_equal (expect_state (0, 0, TASK_RUNNING).memory_peak, 65 * MIB);
+    peak (70, 66, false);
+    ended (70, 0);
+    assert_int_equal (expect_state (0, 0, TASK_SUCCEEDED).memory_peak, 66 * MIB);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -983,8 +1054,8 @@ int main (void)
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_rank_stops_during_and_after_its_set_up, setup,
                                          teardown),
-        cmocka_unit_test_setup_teardown (test_a_failed_set_up_is_the_fault_of_the_job_or_of_the_worker, setup,
-                                         teardown),
+        cmocka_unit_test_setup_teardown (
+            test_a_failed_set_up_is_the_fault_of_the_job_or_of_the_worker, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_task_that_cannot_start_has_failed, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_task_gets_its_signal_its_grace_and_sigkill, setup,
                                          teardown),
@@ -1012,6 +1083,10 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_task_waits_for_the_resources_of_one_that_stops,
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_memory_and_gpus_count_too, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_task_above_its_memory_is_killed_without_grace,
+                                         setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_kill_by_the_cgroup_is_explained, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_peaks_are_reported_in_steps, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_task_that_waits_for_resources_may_be_stopped, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_messages_of_other_nodes_are_ignored, setup, teardown),

@@ -2,6 +2,8 @@
 
     The test applies the proposals to a ledger. */
 #include "actors/scheduler/scheduler.h"
+#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/task_memory.h"
 #include "ledger_fixture.h"
 
 #include "runtime/simulator/harness.h"
@@ -1030,9 +1032,36 @@ static void test_a_setup_that_fails_later_uses_an_attempt (void **state)
     assert_int_equal (ledger_fixture_task (&fixture, job, 0).failures, 2);
 }
 
+static void test_a_peak_is_stored_once_when_all_masters_know_the_field (void **state)
+{
+    (void)state;
+    add_worker (1);
+    const char *job = submit (1);
+    lead (1, true);
+    here (1, 0);
+    commit_all ();
+    task_state_t running = {
+        .job_id = job, .phase = TASK_RUNNING, .reason = "", .memory_peak = 5000};
+    for (uint64_t upgraded = 0; upgraded < 2; upgraded++) {
+        report (1, 101, &running, 1);
+        commit_all ();
+        task_t task = ledger_fixture_task (&fixture, job, 0);
+        assert_int_equal (task.phase, TASK_RUNNING);
+        assert_int_equal (task_memory_peak (&task), upgraded * 5000);
+        report (1, 101, &running, 1);
+        assert_int_equal (commit_all (), 0);
+        assert_int_equal (
+            COMMAND (&fixture, set_cluster_version, .version = TASK_MEMORY_CLUSTER_VERSION),
+            NEXUS_OK);
+        changed ();
+    }
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown (test_a_peak_is_stored_once_when_all_masters_know_the_field,
+                                         setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_follower_sends_nothing, setup, teardown),
         cmocka_unit_test_setup_teardown (test_the_leader_places_a_job_and_sends_assignments, setup,
                                          teardown),
