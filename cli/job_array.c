@@ -39,8 +39,8 @@ static void print_array (const void *value)
     const job_array_t *array = &detail->array;
     table_t *table = table_new ("");
     printf ("%-11s%s\n%-11s%s\n", "Array", array->id, "Phase", describe_progress (detail).text);
-    printable_print (stdout, "%-11s%s\n%-11s%s\n", "Indexes", array->indexes, "Owner",
-                     detail->owner);
+    printable_print (stdout, "%-11s%s\n", "Indexes", array->indexes);
+    printable_print (stdout, "%-11s%s\n", "Owner", detail->owner);
     puts ("Members");
     table_record_headers (table, &array_member_record);
     for (size_t i = 0; i < detail->members.count; i++)
@@ -213,11 +213,12 @@ static int take_array (array_watch_t *self, const job_array_detail_t *detail)
     self->index = detail->index;
     self->has_started = detail->phase != JOB_QUEUED;
     if (!self->quiet) {
-        if (strcmp (progress.text, self->shown.text) != 0)
+        const bool has_changed = strcmp (progress.text, self->shown.text) != 0;
+        if (has_changed)
             print_progress (detail);
         if (has_ended)
             show_end (detail);
-        else
+        else if (!has_changed)
             show_wait (self, detail);
         (void)fflush (stdout);
     }

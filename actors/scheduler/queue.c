@@ -116,6 +116,8 @@ typedef struct {
     failures_t failures, lent_failures;
     queue_decisions_t *out;
     size_t explanations;
+    const char *oversized[FAILURES_MAX]; /* arrays with a member that no workers could run */
+    size_t oversized_count;
 } planning_t;
 
 /*  Returns false if the job does not fit. The decision may have the reason already. */
@@ -235,12 +237,34 @@ static void reserve (planning_t *self, const cluster_job_t *job, queue_decision_
         decision->message, workers, workers == 1 ? "" : "s");
 }
 
+/*  Returns true if an earlier member of the job's array is known not to fit at all. That one has the
+    reason, which spares a Raft write for each of the others. */
+static bool follows_oversized (const planning_t *self, const job_t *job)
+{
+    for (size_t i = 0; i < self->oversized_count; i++)
+        if (!strcmp (self->oversized[i], job->array_id))
+            return !job->epoch && !strcmp (job->reason, "HigherPriorityAhead");
+    return false;
+}
+
+static void note_oversized (planning_t *self, const job_t *job)
+{
+    const size_t count = self->oversized_count;
+    if (*job->array_id && !job->epoch && count < FAILURES_MAX &&
+        !(count && !strcmp (self->oversized[count - 1], job->array_id)))
+        self->oversized[self->oversized_count++] = job->array_id;
+}
+
 /*  Finds out why the job waits. Leaves the decision without a reason if the job's record has it
     already. New figures matter only for the next job and for those that are too large. */
 static void explain (planning_t *self, const cluster_job_t *job, queue_decision_t *decision)
 {
     const char *known = job->job.reason;
+    if (follows_oversized (self, &job->job))
+        return;
     bool possible = gang_limits_fit (self->cluster, job, false);
+    if (!possible)
+        note_oversized (self, &job->job);
     if (possible && !decision->reason && !self->reserved)
         reserve (self, job, decision);
     else if (possible && !decision->reason) {

@@ -390,6 +390,24 @@ static void test_a_large_array_costs_few_commands (void **state)
     assert_int_equal (array.cancelled, 9998);
 }
 
+static void test_an_array_that_cannot_run_has_its_reason_once (void **state)
+{
+    job_spec_t spec = make_spec ();
+    (void)state;
+    add_worker (1, 2, "", NULL);
+    spec.array = "1-100";
+    spec.constraints.labels = (record_map_t){&(record_pair_t){"disk", "ssd"}, 1};
+    submit (spec);
+    commands = 0;
+    plan ();
+    assert_int_equal (commands, 1);
+    stop ("j-1");
+    plan ();
+    assert_string_equal (get ("j-2").reason, "NoMatchingWorker");
+    add_worker (2, 2, "", "ssd");
+    assert_string_equal (phases (4), "crrq");
+}
+
 static uint64_t draw (uint64_t *seed, uint64_t count)
 {
     *seed = *seed * UINT64_C (6364136223846793005) + 1442695040888963407;
@@ -458,6 +476,7 @@ int main (void)
         TEST (test_indexes_are_read_or_refused),
         TEST (test_an_array_keeps_its_limit_and_has_one_outcome),
         TEST (test_a_large_array_costs_few_commands),
+        TEST (test_an_array_that_cannot_run_has_its_reason_once),
         TEST (test_random_chains_on_mixed_gpus_always_end),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
