@@ -164,7 +164,8 @@ class Operations:
                    prefer: JobSpecPrefer | None = None, near: str | None = None,
                    across_sites: bool | None = None, constraints: Mapping[str, Any] | None = None,
                    after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
-                   after_failure: Sequence[str] | None = None, array: str | None = None) -> JobInfo:
+                   after_failure: Sequence[str] | None = None, array: str | None = None,
+                   preemptible: bool | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -211,6 +212,8 @@ class Operations:
             out, and is cancelled if one ends in another way.
         array: Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the
             end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.
+        preemptible: true: a job of a higher priority may stop it. It returns to the queue,
+            continues from its checkpoints, and loses no attempt.
         """
         return self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command, env=env,
                           workdir=workdir, resources=resources, gang=gang, priority=priority,
@@ -220,7 +223,7 @@ class Operations:
                           requirements=requirements, setup=setup, secrets=secrets, prefer=prefer,
                           near=near, across_sites=across_sites, constraints=constraints,
                           after=after, after_any=after_any, after_failure=after_failure,
-                          array=array)
+                          array=array, preemptible=preemptible)
 
     def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                   cursor: str | None = None, phase: str | None = None, reverse: bool | None = None,
@@ -258,7 +261,8 @@ class Operations:
                  prefer: JobSpecPrefer | None = None, near: str | None = None,
                  across_sites: bool | None = None, constraints: Mapping[str, Any] | None = None,
                  after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
-                 after_failure: Sequence[str] | None = None, array: str | None = None) -> JobPlan:
+                 after_failure: Sequence[str] | None = None, array: str | None = None,
+                 preemptible: bool | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -307,6 +311,8 @@ class Operations:
             out, and is cancelled if one ends in another way.
         array: Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the
             end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.
+        preemptible: true: a job of a higher priority may stop it. It returns to the queue,
+            continues from its checkpoints, and loses no attempt.
         """
         return self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                           command=command, env=env, workdir=workdir, resources=resources, gang=gang,
@@ -316,7 +322,7 @@ class Operations:
                           outputs=outputs, launch=launch, requirements=requirements, setup=setup,
                           secrets=secrets, prefer=prefer, near=near, across_sites=across_sites,
                           constraints=constraints, after=after, after_any=after_any,
-                          after_failure=after_failure, array=array)
+                          after_failure=after_failure, array=array, preemptible=preemptible)
 
     def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                 wait: int | str | None = None) -> JobDetail:
@@ -996,8 +1002,8 @@ class AsyncOperations:
                          near: str | None = None, across_sites: bool | None = None,
                          constraints: Mapping[str, Any] | None = None,
                          after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
-                         after_failure: Sequence[str] | None = None,
-                         array: str | None = None) -> JobInfo:
+                         after_failure: Sequence[str] | None = None, array: str | None = None,
+                         preemptible: bool | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -1044,6 +1050,8 @@ class AsyncOperations:
             out, and is cancelled if one ends in another way.
         array: Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the
             end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.
+        preemptible: true: a job of a higher priority may stop it. It returns to the queue,
+            continues from its checkpoints, and loses no attempt.
         """
         return await self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command,
                                 env=env, workdir=workdir, resources=resources, gang=gang,
@@ -1054,7 +1062,7 @@ class AsyncOperations:
                                 requirements=requirements, setup=setup, secrets=secrets,
                                 prefer=prefer, near=near, across_sites=across_sites,
                                 constraints=constraints, after=after, after_any=after_any,
-                                after_failure=after_failure, array=array)
+                                after_failure=after_failure, array=array, preemptible=preemptible)
 
     async def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                         cursor: str | None = None, phase: str | None = None,
@@ -1096,8 +1104,8 @@ class AsyncOperations:
                        across_sites: bool | None = None,
                        constraints: Mapping[str, Any] | None = None,
                        after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
-                       after_failure: Sequence[str] | None = None,
-                       array: str | None = None) -> JobPlan:
+                       after_failure: Sequence[str] | None = None, array: str | None = None,
+                       preemptible: bool | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -1146,6 +1154,8 @@ class AsyncOperations:
             out, and is cancelled if one ends in another way.
         array: Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the
             end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.
+        preemptible: true: a job of a higher priority may stop it. It returns to the queue,
+            continues from its checkpoints, and loses no attempt.
         """
         return await self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                                 command=command, env=env, workdir=workdir, resources=resources,
@@ -1156,7 +1166,7 @@ class AsyncOperations:
                                 requirements=requirements, setup=setup, secrets=secrets,
                                 prefer=prefer, near=near, across_sites=across_sites,
                                 constraints=constraints, after=after, after_any=after_any,
-                                after_failure=after_failure, array=array)
+                                after_failure=after_failure, array=array, preemptible=preemptible)
 
     async def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                       wait: int | str | None = None) -> JobDetail:

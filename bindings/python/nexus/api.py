@@ -667,6 +667,9 @@ class JobSpec(Record):
     array: str = ""
     """Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the end, at
     most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX."""
+    preemptible: bool = False
+    """true: a job of a higher priority may stop it. It returns to the queue, continues from its
+    checkpoints, and loses no attempt."""
 
     _converters = dict(resources=Resources.from_json, gang=Gang.from_json,
                        restart=RestartPolicy.from_json, stop=StopPolicy.from_json,
@@ -737,6 +740,17 @@ class JobInfo(Record):
     """The array that it is a member of; empty: none."""
     array_index: int = 0
     """Its index in that array."""
+    yields_to: str = ""
+    """The job for which it was preempted, until it starts again; else empty."""
+    preemptions: int = 0
+    """How many times it was preempted."""
+    preempted_ms: int = 0
+    """How long it was queued after preemptions. max_runtime does not count this time. (ms)"""
+    waited_ms: int = 0
+    """Of a preemptible job: how long it was queued before its starts. It keeps the priority that
+    it has gained by that. (ms)"""
+    counted_ranks: int = 0
+    """Its ranks that count for its owner's quota; 0 until a user has got a setting."""
 
     _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json)
 
