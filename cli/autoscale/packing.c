@@ -167,10 +167,10 @@ static bool place_gang (packing_t *self, request_t request)
     return (best || spreads) && fill (self, &request, true).ranks == request.ranks;
 }
 
-bool packing_place (packing_t *self, const demand_t *demand)
+static bool place_ranks (packing_t *self, const demand_t *demand)
 {
     if (demand->gang <= 1 || demand->optional) {
-        request_t request = {.demand = demand, .ranks = demand->ranks ? demand->ranks : 1};
+        request_t request = {.demand = demand, .ranks = demand->ranks};
         return fill (self, &request, true).ranks == request.ranks;
     }
     for (size_t job = 0; job < demand->jobs && job < GANGS_MAX; job++)
@@ -179,4 +179,12 @@ bool packing_place (packing_t *self, const demand_t *demand)
                                            .following = (demand->jobs - job - 1) * demand->gang}))
             return false;
     return true;
+}
+
+bool packing_place (packing_t *self, const demand_t *demand)
+{
+    demand_t hosts = {.aggregators = true, .sites = demand->sites};
+    return place_ranks (self, demand) &&
+           (!demand->aggregators ||
+            fill (self, &(request_t){.demand = &hosts, .ranks = 1}, true).ranks);
 }

@@ -109,6 +109,10 @@ static void test_a_gang_gets_all_machines_or_none (void **state)
     input.workers.workers.items = &other;
     input.workers.workers.count = 1;
     assert_string_equal (added_for (gangs (1, 4, 2)), "cheap");
+    demand_t training = gangs (1, 3, 2);
+    assert_string_equal (added_for (training), "");
+    training.aggregators = true; /* the other worker hosts none */
+    assert_string_equal (added_for (training), "cheap");
     other.worker.state = WORKER_LOST;
     assert_string_equal (added_for (gangs (1, 4, 2)), "dear dear dear dear");
 }
