@@ -24,6 +24,7 @@
 static const option_t list_options[] = {
     {"phase", 'p', "PHASES", .def = "", .doc = "List only jobs in these phases: queued,running"},
     {"array", 0, "ID", .doc = "List all jobs of this array, with their indexes. With --json, at most 1,000."},
+    {"owner", 0, "USER", .def = "", .doc = "List only the jobs of this user."},
     {"limit", 'n', "N", .def = "100", .min = 1, .max = 1000, .doc = "List at most N jobs."},
     LIST_OPTIONS,
     CLUSTER_OPTIONS,
@@ -55,10 +56,10 @@ static int run_watch (options_t *options)
 static void print_jobs (const void *value)
 {
     const job_list_t *list = value;
-    table_t *table = table_new ("reason");
+    table_t *table = table_new ("reason,owner");
     int64_t now = clock_wall_ms ();
     table_record_headers (table, &job_record);
-    table_headers (table, ">ranks,>age,>run time");
+    table_headers (table, ">ranks,>age,>run time,owner");
     for (size_t i = 0; i < list->jobs.count; i++) {
         const job_t *job = &list->jobs.items[i];
         int64_t end = job->ended_ms ? job->ended_ms : now;
@@ -67,6 +68,7 @@ static void print_jobs (const void *value)
         table_cell (table, "%s", figure_duration (now - job->submitted_ms).text);
         table_cell (table, "%s",
                     job->started_ms ? figure_duration (end - job->started_ms).text : "");
+        table_cell (table, "%s", job->owner);
     }
     table_show (&table, 0);
     if (!list->jobs.count)
@@ -77,11 +79,15 @@ static void print_jobs (const void *value)
 
 static int run_list (options_t *options)
 {
+    const char *owner = options_text (options, "owner");
     if (options_source (options, "array") == OPTION_COMMAND_LINE)
-        return job_array_list (options);
+        return *owner ? command_fail_usage ("an array has one owner: give --array or --owner")
+                      : job_array_list (options);
+    /*  Masters of older releases reject the parameter owner. */
     return client_run (options, NULL, &job_list_record, print_jobs,
-                       "/api/v1/jobs?phase={}&reverse=true&limit={}",
-                       options_text (options, "phase"), options_text (options, "limit"));
+                       *owner ? "/api/v1/jobs?phase={}&reverse=true&limit={}&owner={}"
+                              : "/api/v1/jobs?phase={}&reverse=true&limit={}",
+                       options_text (options, "phase"), options_text (options, "limit"), owner);
 }
 
 /*  ---- show ------------------------------------------------------------------------ */
@@ -312,6 +318,11 @@ static void print_job (const void *value)
         printf (" (to get them: nexus job fetch %s)\n", job->id);
     }
     kept_print (detail);
+    if (*job->owner)
+        printable_print (stdout, "%-11s%s\n", "Owner", job->owner);
+    if (job->preemptions)
+        printf ("%-11s%" PRIu64 " time%s\n", "Preempted", job->preemptions,
+                job->preemptions == 1 ? "" : "s");
     print_time ("Submitted", job->submitted_ms);
     print_time ("Started", job->started_ms);
     print_time ("Ended", job->ended_ms);

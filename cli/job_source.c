@@ -43,6 +43,8 @@ static const struct {
     {"launch", NULL, "launch"},
     {"site", NULL, "sites"},
     {"prefer", NULL, "prefer"},
+    {"priority", NULL, "priority"},
+    {"preemptible", NULL, "preemptible"},
     {"near", NULL, "near"},
     {"placement", NULL, "placement"},
     {"name", NULL, "name"},
@@ -255,6 +257,8 @@ static json_t *make_value (reader_t *self, const char *option, const record_fiel
                            json_t *old)
 {
     bool is_map = field->type == RECORD_TYPE_MAP;
+    if (field->type == RECORD_TYPE_BOOL)
+        return json_true ();
     if (field->record == &gang_record)
         return make_gang (self, option);
     /*  A second one would replace the first without a word. */

@@ -27,6 +27,8 @@
     {"launch", 0, "STYLE", .doc = "torchrun: start the ranks as PyTorch's torchrun does. Default for a program that uses init_process_group without nexus, or with the backend nexus. plain: only start them."}, \
     {"site", 0, "SITE", .doc = "Use only workers of this site. Repeat the option for several sites."}, \
     {"prefer", 0, "GOAL", .doc = "fast: take the site with the shortest round trips. cheap: take the one where the ranks cost least. Default: fast."}, \
+    {"priority", 0, "N", .doc = "Set the job's priority, -1000 to 1000. Higher goes first. Default: 0."}, \
+    {"preemptible", 0, .doc = "Let jobs of a higher priority stop this one. It continues later from its checkpoints."}, \
     {"near", 0, "SITE", .doc = "Take this site, or else the one with the shortest round trip to it."}, \
     {"placement", 0, "STYLE", .doc = "spread: spread the ranks over sites and workers. pack: use few workers. Default: the fewest sites, and many workers in each."}, \
     {"name", 0, "NAME", .doc = "Set the job's name. Default for a program: the name of FILE."}, \

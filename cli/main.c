@@ -11,6 +11,7 @@
 #include "cli/site.h"
 #include "cli/suggest.h"
 #include "cli/table.h"
+#include "cli/user.h"
 #include "nexus_version.h"
 
 #include <fcntl.h>
@@ -90,6 +91,8 @@ const command_t *const commands[] = {
     &command_autoscale,
     &command_site_list,
     &command_site_set,
+    &command_user_list,
+    &command_user_set,
     &command_drill_cut,
     &command_drill_show,
     &command_drill_list,

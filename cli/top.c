@@ -3,6 +3,7 @@
 #include "cli/command.h"
 #include "cli/membership.h"
 #include "cli/table.h"
+#include "cli/user.h"
 #include "runtime/clock.h"
 
 #include <inttypes.h>
@@ -14,7 +15,7 @@
 enum {
     WAIT_MS = 2000,  /* for an event; the load changes without one */
     PAUSE_MS = 250,  /* between two pictures, in which there may be many events */
-    OTHER_LINES = 9, /* on the screen, apart from the rows of both tables */
+    OTHER_LINES = 10,/* on the screen, apart from the rows of both tables */
     ROWS_MIN = 4,
     ROWS_MAX = 1000
 };
@@ -42,6 +43,10 @@ static void print_summary (const cluster_status_t *status)
             *status->leader ? status->leader : "none", status->workers.alive, status->workers.total,
             jobs->running, jobs->queued,
             jobs->succeeded + jobs->failed + jobs->cancelled + jobs->timed_out);
+    if (status->resources.cpu > 0) {
+        printf ("Free   ");
+        user_print_free (&status->free, &status->resources);
+    }
 }
 
 static void print_jobs (const job_list_t *list)
@@ -67,7 +72,7 @@ static void print_jobs (const job_list_t *list)
 static void print_workers (const worker_list_t *list, size_t most)
 {
     table_t *table = table_new ("site,>aggregators");
-    table_headers (table, "worker,site,state,>ranks,>aggregators,>load,>cores,>gpus");
+    table_headers (table, "worker,site,state,>ranks,>aggregators,>load,>cores,>gpus,free");
     for (size_t i = 0; i < list->workers.count && i < most; i++) {
         const worker_status_t *status = &list->workers.items[i];
         const worker_t *worker = &status->worker;
@@ -79,6 +84,7 @@ static void print_workers (const worker_list_t *list, size_t most)
         table_cell (table, "%.1f", status->load);
         table_cell (table, "%g", worker->resources.cpu);
         table_cell (table, "%" PRIu64, worker->resources.gpus);
+        user_add_free (table, status);
     }
     putchar ('\n');
     table_show (&table, 0);

@@ -5,6 +5,7 @@
 #include "cli/drain_wait.h"
 #include "cli/printable.h"
 #include "cli/table.h"
+#include "cli/user.h"
 #include "runtime/clock.h"
 #include "transport/identity.h"
 
@@ -52,9 +53,9 @@ static const char *find_reason (const worker_status_t *status)
 static void print_workers (const void *value)
 {
     const worker_list_t *list = value;
-    table_t *table = table_new ("gpus,load,aggregators,memory,cpu");
+    table_t *table = table_new ("gpus,load,aggregators,memory,cpu,free");
     table_record_headers (table, &worker_record);
-    table_headers (table, "alive,>cpu,>memory,>gpus,>ranks,>aggregators,>load,reason");
+    table_headers (table, "alive,>cpu,>memory,>gpus,>ranks,>aggregators,>load,free,reason");
     for (size_t i = 0; i < list->workers.count; i++) {
         const worker_status_t *status = &list->workers.items[i];
         const resources_t *resources = &status->worker.resources;
@@ -66,6 +67,7 @@ static void print_workers (const void *value)
         table_cell (table, "%" PRIu64, status->tasks);
         table_cell (table, "%" PRIu64, status->shards);
         table_cell (table, "%.2f", status->load);
+        user_add_free (table, status);
         table_cell (table, "%s", find_reason (status));
     }
     table_show (&table, 0);

@@ -121,6 +121,12 @@ RECORD_DECLARE (worker_counts, WORKER_COUNTS)
     F (UINT, timed_out, _, .doc = "In phase timed_out.")
 RECORD_DECLARE (job_counts, JOB_COUNTS)
 
+#define SITE_RESOURCES(F) \
+    F (REAL, cpu, _, .doc = "CPU cores.") \
+    F (UINT, memory, _, .unit = "bytes", .doc = "Memory.") \
+    F (UINT, gpus, _, .doc = "GPUs.")
+RECORD_DECLARE (site_resources, SITE_RESOURCES)
+
 #define CLUSTER_STATUS(F) \
     F (STRING, answered_by, _, .max = 63, .doc = "Name of the master that answers.") \
     F (STRING, version, _, .max = 63, .doc = "Its version of Nexus.") \
@@ -131,7 +137,9 @@ RECORD_DECLARE (job_counts, JOB_COUNTS)
     F (UINT, applied, _, .doc = "Applied index of the answering master's ledger.") \
     F (RECORDS, masters, master_status, .max = 64, .doc = "All masters.") \
     F (RECORD, workers, worker_counts, .doc = "How many workers.") \
-    F (RECORD, jobs, job_counts, .doc = "How many jobs.")
+    F (RECORD, jobs, job_counts, .doc = "How many jobs.") \
+    F (RECORD, resources, site_resources, .since = 2, .doc = "What the active workers offer.") \
+    F (RECORD, free, site_resources, .since = 2, .doc = "What no rank claims of that.")
 RECORD_DECLARE (cluster_status, CLUSTER_STATUS)
 
 #define RAFT_MASTER(F) \
@@ -177,7 +185,8 @@ RECORD_DECLARE (job_query, JOB_QUERY)
     F (STRING, search, _, .max = 63, .doc = "Only jobs with this text in their id.") \
     F (UINT, index, _, .since = 1, .doc = "With wait: answer when there is an event after this index. It comes from an earlier answer.") \
     F (UINT, wait_ms, _, .since = 1, .name = "wait", .max = 30000, .unit = "ms", .doc = "How long to wait for an event.") \
-    F (STRING, array, _, .since = 2, .max = 511, .doc = "Only members of the array with this id.")
+    F (STRING, array, _, .since = 2, .max = 511, .doc = "Only members of the array with this id.") \
+    F (STRING, owner, _, .since = 2, .max = 63, .doc = "Only jobs of this user.")
 RECORD_DECLARE (job_list_query, JOB_LIST_QUERY)
 #define JOB_LIST(F) \
     F (RECORDS, jobs, job, .max = 1000, .doc = "In order of submission.") \
@@ -370,11 +379,6 @@ RECORD_DECLARE (job_profile, JOB_PROFILE)
 #define WORKER_NAME(F) F (STRING, worker_id, _, .max = 511, .doc = "The worker's name.")
 RECORD_DECLARE (worker_name, WORKER_NAME)
 
-#define SITE_RESOURCES(F) \
-    F (REAL, cpu, _, .doc = "CPU cores.") \
-    F (UINT, memory, _, .unit = "bytes", .doc = "Memory.") \
-    F (UINT, gpus, _, .doc = "GPUs.")
-RECORD_DECLARE (site_resources, SITE_RESOURCES)
 #define WORKER_STATUS(F) \
     F (RECORD, worker, worker, .doc = "The worker.") \
     F (BOOL, alive, _, .doc = "It sends heartbeats.") \

@@ -72,6 +72,8 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
     ("remove_worker", lambda _: dict(worker_id="w9"), nexus.NotFound),
     ("set_site", lambda _: dict(name="site-1", price_gb=0.5), lambda a, _: (a.price_hour, a.price_gb) == (0, 0.5)),
     ("list_sites", lambda _: {}, lambda a, _: a.sites[0].name == "site-1" and a.sites[0].priced),
+    ("set_user", lambda _: dict(name="default", gpus=64), lambda a, _: (a.limits.gpus, a.limits.cpu) == (64, -1)),
+    ("list_users", lambda _: {}, lambda a, _: [u.own for u in a.users if u.name == "default"] == [["gpus"]]),
     ("start_drill", lambda _: dict(site="nowhere", duration="1s"), nexus.NotFound),
     ("list_drills", lambda _: {}, lambda a, _: a.drills == []),
     ("get_drill", lambda _: dict(drill_id="1"), nexus.NotFound),

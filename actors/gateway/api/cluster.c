@@ -1,5 +1,6 @@
 /*  cluster - the operations that show the whole cluster and this master's health */
 #include "actors/gateway/api/handlers.h"
+#include "actors/gateway/api/users.h"
 #include "nexus_version.h"
 
 #include <inttypes.h>
@@ -39,6 +40,18 @@ static int count_workers (call_t *call, worker_counts_t *counts)
     };
     for (size_t i = 0; i < counts->total; i++)
         ++*by_state[workers[i].state];
+    return 0;
+}
+
+static int sum_resources (call_t *call, cluster_status_t *status)
+{
+    worker_t *workers;
+    size_t count;
+    if (ledger_list_workers (call->txn, &call->arena, &workers, &count, &call->error))
+        return -1;
+    for (size_t i = 0; i < count; i++)
+        if (api_add_resources (call, &workers[i], &status->resources, &status->free))
+            return -1;
     return 0;
 }
 
@@ -108,7 +121,9 @@ static int show_cluster (call_t *call)
     qsort (status->masters.items, masters->count, sizeof (master_status_t), compare_names);
     for (size_t i = 0; view && i < view->workers.count; i++)
         status->workers.alive += view->workers.items[i].alive;
-    return count_jobs (call, &status->jobs) || count_workers (call, &status->workers) ? -1 : 0;
+    if (count_jobs (call, &status->jobs) || count_workers (call, &status->workers))
+        return -1;
+    return sum_resources (call, status);
 }
 
 int api_get_cluster_status (call_t *call)

@@ -7,13 +7,23 @@
 
 typedef struct {
     job_index_t *index;
+    tables_txn_t *txn;
     arena_t arena; /* for one row */
     nexus_error_t *error;
     int failed;
 } reading_t;
 
+/*  FNV-1a. */
+uint64_t job_index_hash (const char *owner)
+{
+    uint64_t hash = UINT64_C (0xcbf29ce484222325);
+    for (; *owner; owner++)
+        hash = (hash ^ (uint8_t)*owner) * UINT64_C (0x100000001b3);
+    return hash;
+}
+
 /*  Every id ends with the job's number: mnist-17. */
-static void set_phase (job_index_t *self, const char *id, int phase)
+static job_entry_t *set_phase (job_index_t *self, const char *id, int phase)
 {
     uint64_t number = strtoull (strrchr (id, '-') + 1, NULL, 10);
     array_extend (&self->jobs, number);
@@ -23,6 +33,7 @@ static void set_phase (job_index_t *self, const char *id, int phase)
     snprintf (job->id, sizeof (job->id), "%s", id);
     job->phase = (job_phase_t)phase;
     self->counts[phase]++;
+    return job;
 }
 
 static bool read_job (void *context, slice_t key, slice_t value)
@@ -34,7 +45,7 @@ static bool read_job (void *context, slice_t key, slice_t value)
     self->failed =
         record_decode (&job_record, value.data, value.size, &self->arena, &job, self->error);
     if (!self->failed)
-        set_phase (self->index, job.id, job.phase);
+        set_phase (self->index, job.id, job.phase)->owner = job_index_hash (job.owner);
     return !self->failed;
 }
 
@@ -47,15 +58,22 @@ static bool read_event (void *context, slice_t key, slice_t value)
     self->failed =
         record_decode (&event_record, value.data, value.size, &self->arena, &event, self->error);
     int phase = self->failed ? -1 : record_choice_value (&job_phase_choices, event.state);
-    if (phase >= 0 && event.topic == EVENT_JOB)
-        set_phase (self->index, event.name, phase);
+    if (phase < 0 || event.topic != EVENT_JOB)
+        return !self->failed;
+    job_entry_t *entry = set_phase (self->index, event.name, phase);
+    job_t job;
+    const int found =
+        entry->owner ? 0 : ledger_get_job (self->txn, event.name, &self->arena, &job, self->error);
+    if (found > 0)
+        entry->owner = job_index_hash (job.owner);
+    self->failed = found < 0;
     return !self->failed;
 }
 
 int job_index_refresh (job_index_t *self, tables_txn_t *txn, nexus_error_t *error)
 {
     uint64_t last = ledger_number (txn, LEDGER_LAST_EVENT);
-    reading_t reading = {.index = self, .error = error};
+    reading_t reading = {.index = self, .txn = txn, .error = error};
     if (last == self->event && last)
         return 0;
     arena_init (&reading.arena, 0, NULL, 0);

@@ -13,6 +13,7 @@ enum { JOB_PHASE_COUNT = JOB_TIMED_OUT + 1 };
 typedef struct {
     char id[64]; /* "": there is no such job */
     job_phase_t phase;
+    uint64_t owner; /* job_index_hash of its name */
 } job_entry_t;
 
 typedef struct {
@@ -24,3 +25,4 @@ typedef struct {
 /*  Updates the index to the state of the ledger. Returns -1 if the ledger is damaged. */
 int job_index_refresh (job_index_t *self, tables_txn_t *txn, nexus_error_t *error);
 void job_index_free (job_index_t *self);
+uint64_t job_index_hash (const char *owner);

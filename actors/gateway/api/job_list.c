@@ -71,12 +71,13 @@ static int list_jobs (call_t *call)
     job_array_t array = {.first_number = 1, .size = count};
     if (query->array && *query->array && api_find_job_array (call, query->array, &array))
         return -1;
+    const uint64_t owner = query->owner && *query->owner ? job_index_hash (query->owner) : 0;
     const uint64_t skipped =
         query->reverse ? count + 1 - array.first_number - array.size : array.first_number - 1;
     for (uint64_t i = begin > skipped ? begin : skipped; i < count && i < skipped + array.size; i++) {
         const job_entry_t *job = &index->jobs.items[query->reverse ? count - 1 - i : i];
         if (*job->id && phases & 1u << job->phase && strstr (job->id, query->search) &&
-            !add_job (call, job->id))
+            (!owner || job->owner == owner) && !add_job (call, job->id))
             break;
     }
     return call->error.code ? -1 : 0;

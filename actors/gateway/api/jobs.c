@@ -4,6 +4,7 @@
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/membership.h"
 #include "actors/gateway/api/sites.h"
+#include "actors/gateway/api/users.h"
 #include "actors/protocol/batch_counts.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/constraints.h"
@@ -93,7 +94,7 @@ int api_accept_job (call_t *call)
         return nexus_error_set (&call->error, NEXUS_INVALID, "the job has %zu error%s: %s: %s",
                                 faults->count, faults->count == 1 ? "" : "s", faults->items[0].path,
                                 faults->items[0].message);
-    if (call_check_sites (call, &spec->sites))
+    if (call_check_sites (call, &spec->sites) || api_check_sharing (call, spec))
         return -1;
     if (job_needed_features (spec) &&
         cluster_version_require (

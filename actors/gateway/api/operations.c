@@ -7,6 +7,7 @@
 #include "actors/gateway/api/roots.h"
 #include "actors/gateway/api/scaling.h"
 #include "actors/gateway/api/sites.h"
+#include "actors/gateway/api/users.h"
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/api_paths.h"
 #include "actors/protocol/bundle.h"
@@ -105,6 +106,11 @@ const operation_t operations[] = {
       &site_query_record, &site_list_record, READS, "List the sites with their prices, and the round trips and rates between them" },
     { "setSite", "POST /api/v1/sites/{name}", "sites", API_OPERATOR, api_set_site,
       &site_request_record, &site_info_record, AT_SITES, "Change the given prices of a site" },
+
+    { "listUsers", "GET /api/v1/users", "users", API_VIEWER, api_list_users,
+      NULL, &user_list_record, READS, "List the users with their shares, their quotas and what they use" },
+    { "setUser", "POST /api/v1/users/{name}", "users", API_ADMIN, api_set_user,
+      &user_request_record, &user_info_record, 0, "Change the share, the quota or the highest priority of a user" },
 
     { "startDrill", "POST /api/v1/drills", "drills", API_ADMIN, api_start_drill,
       &drill_request_record, &drill_record, CONTINUES, "Cut a site off from all others for a time. The cut begins 2 s later, and ends by itself" },

@@ -2,6 +2,7 @@
 #include "actors/gateway/api/sites.h"
 
 #include "actors/gateway/api/cluster_version.h"
+#include "actors/gateway/api/users.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/site_map.h"
 
@@ -89,28 +90,11 @@ static int name_sites (call_t *call, const nodes_t *nodes, site_list_t *list)
     return 0;
 }
 
-static uint64_t subtract (uint64_t offered, uint64_t claimed)
-{
-    return offered > claimed ? offered - claimed : 0;
-}
-
 static int add_worker (call_t *call, const worker_t *worker, site_info_t *site)
 {
-    const resources_t *offered = &worker->resources;
-    resources_t claimed;
     site->workers++;
-    if (worker->state != WORKER_ACTIVE)
-        return 0;
-    if (ledger_sum_claims (call->txn, &worker->key, &claimed, &call->error))
-        return -1;
-    site->active++;
-    site->resources.cpu += offered->cpu;
-    site->resources.memory += offered->memory;
-    site->resources.gpus += offered->gpus;
-    site->free.cpu += fmax (offered->cpu - claimed.cpu, 0);
-    site->free.memory += subtract (offered->memory, claimed.memory);
-    site->free.gpus += subtract (offered->gpus, claimed.gpus);
-    return 0;
+    site->active += worker->state == WORKER_ACTIVE;
+    return api_add_resources (call, worker, &site->resources, &site->free);
 }
 
 static int add_master (call_t *call, const nodes_t *nodes, const char *name, site_info_t *site)

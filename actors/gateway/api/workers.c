@@ -2,11 +2,10 @@
 #include "actors/gateway/api/handlers.h"
 
 #include "actors/gateway/api/cluster_version.h"
+#include "actors/gateway/api/users.h"
 #include "actors/protocol/kept.h"
-#include "actors/scheduler/resources.h"
 
 #include <inttypes.h>
-#include <math.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -112,18 +111,6 @@ static bool name_job (void *context, slice_t key, slice_t value)
     return copy && jobs->count < JOBS_MAX;
 }
 
-static int find_free (call_t *call, worker_status_t *status)
-{
-    resources_t claimed;
-    if (status->worker.state != WORKER_ACTIVE)
-        return 0;
-    if (ledger_sum_claims (call->txn, &status->worker.key, &claimed, &call->error))
-        return -1;
-    resources_t left = resources_subtract (status->worker.resources, claimed);
-    status->free = (site_resources_t){round (left.cpu * 1e6) / 1e6, left.memory, left.gpus};
-    return 0;
-}
-
 /*  Adds the load of each worker, and what "registry" knows about it. */
 static int fill_status (call_t *call, worker_status_t *items, size_t count)
 {
@@ -146,7 +133,7 @@ static int fill_status (call_t *call, worker_status_t *items, size_t count)
             items[j].lost_after_ms = seen->lost_after_ms;
         }
     for (size_t i = 0; i < count; i++)
-        if (find_free (call, &items[i]))
+        if (api_find_free (call, &items[i].worker, &items[i].free))
             return -1;
     return 0;
 }

@@ -22,6 +22,7 @@ const columns = [
     class: "grows wide",
     show: (job) => html`<${Cut}>${whyOf(job)}<//>`,
   },
+  { title: "Owner", class: "slim wide", show: (job) => job.owner || "–" },
   { title: "Ranks", class: "slim right wide", show: (job) => range(job.spec.gang) },
   {
     title: "Took",

@@ -31,6 +31,13 @@ function Drain({ status }) {
 const state = ({ worker, alive, suspended }) =>
   suspended ? "suspended" : alive || worker.state !== "active" ? worker.state : "unreachable";
 
+const describeFree = ({ free }) =>
+  free?.cpu > 0
+    ? [`${number(free.cpu)} ${free.cpu === 1 ? "core" : "cores"}`, free.memory && bytes(free.memory), free.gpus && plural(free.gpus, "GPU")]
+        .filter(Boolean)
+        .join(", ")
+    : "–";
+
 const columns = (caller) => [
   { title: "Worker", class: "name", show: ({ worker }) => worker.name },
   { title: "State", class: "slim", show: (status) => html`<${State} is=${state(status)} />` },
@@ -49,6 +56,7 @@ const columns = (caller) => [
     show: ({ worker }) =>
       worker.gpus.length ? html`${worker.gpus.length} <small>${worker.gpus[0].name}</small>` : "–",
   },
+  { title: "Free", class: "slim right wide", show: describeFree },
   {
     title: "Round trip",
     class: "slim right wide",

@@ -16,8 +16,8 @@ from nexus.api import (AnomalyList, ApiTokenList, AuditCheckpoints, AuditList, A
                        JobSpecPrefer, JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList,
                        MasterJoinResult, MetricList, MissingChunks, NewApiToken, PluginAdmission,
                        PluginKey, PluginList, RaftOverview, RootStatus, RotationList, Scaling,
-                       SecretInfo, SecretList, SiteInfo, SiteList, TransferResult, Worker,
-                       WorkerList, WorkerPaths, WorkerStatus)
+                       SecretInfo, SecretList, SiteInfo, SiteList, TransferResult, UserInfo,
+                       UserList, Worker, WorkerList, WorkerPaths, WorkerStatus)
 
 T = TypeVar("T")
 
@@ -228,7 +228,8 @@ class Operations:
     def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                   cursor: str | None = None, phase: str | None = None, reverse: bool | None = None,
                   search: str | None = None, index: int | None = None,
-                  wait: int | str | None = None, array: str | None = None) -> JobList:
+                  wait: int | str | None = None, array: str | None = None,
+                  owner: str | None = None) -> JobList:
         """List jobs, one page at a time; with wait: as soon as something has happened.
 
         stale: Answer with what this master has, even if other masters know more.
@@ -241,10 +242,11 @@ class Operations:
             answer.
         wait: How long to wait for an event. (ms)
         array: Only members of the array with this id.
+        owner: Only jobs of this user.
         """
         return self._call(JobList.read, "GET", "/api/v1/jobs", stale=stale, limit=limit,
                           cursor=cursor, phase=phase, reverse=reverse, search=search, index=index,
-                          wait=wait, array=array)
+                          wait=wait, array=array, owner=owner)
 
     def plan_job(self, *, stale: bool | None = None, name: str, command: Sequence[str],
                  env: Mapping[str, str] | None = None, workdir: str | None = None,
@@ -522,6 +524,29 @@ class Operations:
         """
         return self._call(SiteInfo.read, "POST", f"/api/v1/sites/{quote(name)}",
                           price_hour=price_hour, price_gb=price_gb, clear=clear)
+
+    def list_users(self, *, stale: bool | None = None) -> UserList:
+        """List the users with their shares, their quotas and what they use.
+
+        stale: Answer with what this master has, even if other masters know more.
+        """
+        return self._call(UserList.read, "GET", "/api/v1/users", stale=stale)
+
+    def set_user(self, name: str, *, share: float | None = None, cpu: float | None = None,
+                 memory: int | None = None, gpus: int | None = None,
+                 max_priority: int | None = None, clear: bool | None = None) -> UserInfo:
+        """Change the share, the quota or the highest priority of a user.
+
+        share: Its weight, 0.001 to 1000000. The default keeps the present one.
+        cpu: Quota of CPU cores; -1: unlimited. The default keeps the present one.
+        memory: Quota of memory in bytes; -1: unlimited. The default keeps the present one.
+        gpus: Quota of GPUs; -1: unlimited. The default keeps the present one.
+        max_priority: The highest priority of its jobs, -1000 to 1000. The default keeps the present
+            one.
+        clear: Remove all its settings first.
+        """
+        return self._call(UserInfo.read, "POST", f"/api/v1/users/{quote(name)}", share=share,
+                          cpu=cpu, memory=memory, gpus=gpus, max_priority=max_priority, clear=clear)
 
     def start_drill(self, *, site: str, duration: int | str | None = None,
                     timeout: int | str | None = None, force: bool | None = None) -> Drill:
@@ -1068,7 +1093,7 @@ class AsyncOperations:
                         cursor: str | None = None, phase: str | None = None,
                         reverse: bool | None = None, search: str | None = None,
                         index: int | None = None, wait: int | str | None = None,
-                        array: str | None = None) -> JobList:
+                        array: str | None = None, owner: str | None = None) -> JobList:
         """List jobs, one page at a time; with wait: as soon as something has happened.
 
         stale: Answer with what this master has, even if other masters know more.
@@ -1081,10 +1106,11 @@ class AsyncOperations:
             answer.
         wait: How long to wait for an event. (ms)
         array: Only members of the array with this id.
+        owner: Only jobs of this user.
         """
         return await self._call(JobList.read, "GET", "/api/v1/jobs", stale=stale, limit=limit,
                                 cursor=cursor, phase=phase, reverse=reverse, search=search,
-                                index=index, wait=wait, array=array)
+                                index=index, wait=wait, array=array, owner=owner)
 
     async def plan_job(self, *, stale: bool | None = None, name: str, command: Sequence[str],
                        env: Mapping[str, str] | None = None, workdir: str | None = None,
@@ -1372,6 +1398,30 @@ class AsyncOperations:
         """
         return await self._call(SiteInfo.read, "POST", f"/api/v1/sites/{quote(name)}",
                                 price_hour=price_hour, price_gb=price_gb, clear=clear)
+
+    async def list_users(self, *, stale: bool | None = None) -> UserList:
+        """List the users with their shares, their quotas and what they use.
+
+        stale: Answer with what this master has, even if other masters know more.
+        """
+        return await self._call(UserList.read, "GET", "/api/v1/users", stale=stale)
+
+    async def set_user(self, name: str, *, share: float | None = None, cpu: float | None = None,
+                       memory: int | None = None, gpus: int | None = None,
+                       max_priority: int | None = None, clear: bool | None = None) -> UserInfo:
+        """Change the share, the quota or the highest priority of a user.
+
+        share: Its weight, 0.001 to 1000000. The default keeps the present one.
+        cpu: Quota of CPU cores; -1: unlimited. The default keeps the present one.
+        memory: Quota of memory in bytes; -1: unlimited. The default keeps the present one.
+        gpus: Quota of GPUs; -1: unlimited. The default keeps the present one.
+        max_priority: The highest priority of its jobs, -1000 to 1000. The default keeps the present
+            one.
+        clear: Remove all its settings first.
+        """
+        return await self._call(UserInfo.read, "POST", f"/api/v1/users/{quote(name)}", share=share,
+                                cpu=cpu, memory=memory, gpus=gpus, max_priority=max_priority,
+                                clear=clear)
 
     async def start_drill(self, *, site: str, duration: int | str | None = None,
                           timeout: int | str | None = None, force: bool | None = None) -> Drill:

@@ -100,6 +100,18 @@ class JobCounts(Record):
 
 
 @dataclass
+class SiteResources(Record):
+    """Resources of several workers together."""
+
+    cpu: float = 0.0
+    """CPU cores."""
+    memory: int = 0
+    """Memory. (bytes)"""
+    gpus: int = 0
+    """GPUs."""
+
+
+@dataclass
 class ClusterStatus(Record):
     """A summary of the cluster."""
 
@@ -123,9 +135,14 @@ class ClusterStatus(Record):
     """How many workers."""
     jobs: JobCounts = field(default_factory=JobCounts)
     """How many jobs."""
+    resources: SiteResources = field(default_factory=SiteResources)
+    """What the active workers offer."""
+    free: SiteResources = field(default_factory=SiteResources)
+    """What no rank claims of that."""
 
     _converters = dict(masters=MasterStatus.from_json, workers=WorkerCounts.from_json,
-                       jobs=JobCounts.from_json)
+                       jobs=JobCounts.from_json, resources=SiteResources.from_json,
+                       free=SiteResources.from_json)
 
 
 @dataclass
@@ -1413,18 +1430,6 @@ class Worker(Record):
 
 
 @dataclass
-class SiteResources(Record):
-    """Resources of several workers together."""
-
-    cpu: float = 0.0
-    """CPU cores."""
-    memory: int = 0
-    """Memory. (bytes)"""
-    gpus: int = 0
-    """GPUs."""
-
-
-@dataclass
 class WorkerStatus(Record):
     """A worker and how it is."""
 
@@ -1705,6 +1710,73 @@ class SiteRequest(Record):
     """Of 10^9 bytes that leave the site, 0 or more. The default keeps the present price."""
     clear: bool = False
     """Remove both prices."""
+
+
+@dataclass
+class UserLimits(Record):
+    """The share, the quota and the highest priority of a user."""
+
+    share: float = 0.0
+    """Its weight. With 2, it gets twice as much of a full cluster as a user with 1."""
+    cpu: float = 0.0
+    """Quota of CPU cores; -1: unlimited."""
+    memory: int = 0
+    """Quota of memory in bytes; -1: unlimited."""
+    gpus: int = 0
+    """Quota of GPUs; -1: unlimited."""
+    max_priority: int = 0
+    """The highest priority that its jobs may have."""
+
+
+@dataclass
+class UserInfo(Record):
+    """A user with its settings and its use of the cluster."""
+
+    name: str = ""
+    """Name of its token; default: the settings of all users that lack their own; "-": jobs
+    without an owner."""
+    limits: UserLimits = field(default_factory=UserLimits)
+    """The settings in force."""
+    own: list[str] = field(default_factory=list)
+    """Those of them that are set for this user."""
+    used: SiteResources = field(default_factory=SiteResources)
+    """What counts for its quota now."""
+    dominant_share: float = 0.0
+    """The largest of its shares of the cores, the memory and the GPUs of the active workers."""
+    running: int = 0
+    """Its jobs that have started and not ended."""
+    queued: int = 0
+    """Its jobs in the queue."""
+
+    _converters = dict(limits=UserLimits.from_json, used=SiteResources.from_json)
+
+
+@dataclass
+class UserList(Record):
+    """The users of the cluster."""
+
+    users: list[UserInfo] = field(default_factory=list)
+    """By name: default, and each user with settings or with jobs that have not ended."""
+
+    _converters = dict(users=UserInfo.from_json)
+
+
+@dataclass
+class UserRequest(Record):
+    """New settings of a user."""
+
+    share: float = 0.0
+    """Its weight, 0.001 to 1000000. The default keeps the present one."""
+    cpu: float = 0.0
+    """Quota of CPU cores; -1: unlimited. The default keeps the present one."""
+    memory: int = 0
+    """Quota of memory in bytes; -1: unlimited. The default keeps the present one."""
+    gpus: int = 0
+    """Quota of GPUs; -1: unlimited. The default keeps the present one."""
+    max_priority: int = 0
+    """The highest priority of its jobs, -1000 to 1000. The default keeps the present one."""
+    clear: bool = False
+    """Remove all its settings first."""
 
 
 @dataclass

@@ -1,0 +1,17 @@
+/*  users - the operations that list users and set their shares and quotas */
+#pragma once
+
+#include "actors/gateway/api/call.h"
+#include "actors/protocol/api_sites.h"
+#include "actors/protocol/user.h"
+
+call_step_t api_list_users, api_set_user;
+
+/*  Returns -1 if the caller may not submit the job, or if a master does not know preemption. */
+int api_check_sharing (call_t *call, const job_spec_t *spec);
+/*  Sets what no rank claims of an active worker; of other workers, nothing is free. Returns -1 if a row is
+    damaged. */
+int api_find_free (call_t *call, const worker_t *worker, site_resources_t *ret_free);
+/*  Adds an active worker to two sums. */
+int api_add_resources (call_t *call, const worker_t *worker, site_resources_t *offered,
+                       site_resources_t *free);
