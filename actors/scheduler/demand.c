@@ -1,6 +1,8 @@
 /*  demand - groups the waiting jobs that more workers would help by what they need */
 #include "actors/scheduler/demand.h"
 
+#include "actors/protocol/user.h"
+#include "actors/scheduler/shares.h"
 #include "runtime/buffer.h"
 
 #include <stdlib.h>
@@ -72,6 +74,7 @@ typedef struct {
     arena_t *arena;
     demand_t **slots; /* a hash table that is at most half full */
     size_t slot_count;
+    shares_t *shares; /* NULL: no job is elastic */
 } groups_t;
 
 static int add_to_group (groups_t *self, const demand_t *one)
@@ -121,7 +124,7 @@ static demand_t describe_job (const groups_t *self, const cluster_job_t *job, in
 /*  Returns true if the job waits for something that no new worker gives it. */
 static bool waits_for_other (const cluster_job_t *job)
 {
-    return !strcmp (job->job.reason, "QuotaExceeded") || !strcmp (job->job.reason, "Preempting");
+    return !strcmp (job->job.reason, REASON_QUOTA) || !strcmp (job->job.reason, REASON_PREEMPTING);
 }
 
 /*  Returns true if a part of the parameters has no copy with a worker. */
@@ -149,10 +152,13 @@ static int add_need (groups_t *self, const cluster_job_t *job)
     demand_t demand = describe_job (self, job, waited_ms);
     demand.gang = demand.ranks = job->needed;
     demand.aggregators = lacks_aggregator (job);
+    if (record->phase == JOB_QUEUED)
+        shares_take (self->shares, job, job->needed);
     return demand.ranks || demand.aggregators ? add_to_group (self, &demand) : 0;
 }
 
-/*  Adds the ranks that an elastic job could have beyond those that it needs. */
+/*  Adds the ranks that an elastic job could have beyond those that it needs, within its owner's
+    quota. */
 static int add_wish (groups_t *self, const cluster_job_t *job)
 {
     if (!job_is_elastic (&job->job) || !job->job.started_ms || job->job.phase == JOB_QUEUED ||
@@ -168,8 +174,11 @@ static int add_wish (groups_t *self, const cluster_job_t *job)
         vacant++;
         since_ms = changed_ms < since_ms ? changed_ms : since_ms;
     }
+    const size_t allowed = shares_count_allowed (self->shares, job);
+    vacant = vacant < allowed ? vacant : allowed;
     if (vacant <= job->needed)
         return 0;
+    shares_take (self->shares, job, vacant);
     demand_t demand = describe_job (self, job, self->clock_ms - since_ms);
     demand.optional = true;
     demand.gang = 1;
@@ -216,13 +225,23 @@ int demand_list (const cluster_state_t *cluster, int64_t clock_ms, int64_t time_
     self.slots = arena_alloc (arena, self.slot_count * sizeof (demand_t *));
     out->demand.items = arena_alloc (arena, SCALING_DEMAND_MAX * sizeof (demand_t));
     out->demand.count = out->omitted_jobs = 0;
-    if (!self.slots || !out->demand.items)
-        return -1;
-    for (size_t i = 0; i < cluster->job_count; i++) {
+    /*  The cluster has shares only after a plan, and wishes must not count in the next one. */
+    cluster_state_t scratch = *cluster;
+    arena_init (&scratch.arena, 0, NULL, 0);
+    scratch.shares = NULL;
+    bool failed = !self.slots || !out->demand.items ||
+                  (cluster->has_elastic_job && !shares_begin (&scratch, NULL, 0, "", clock_ms));
+    self.shares = scratch.shares;
+    for (size_t i = 0; i < cluster->job_count && !failed; i++) {
         const cluster_job_t *job = cluster->jobs[i];
-        if (!waits_for_other (job) && (add_need (&self, job) || add_wish (&self, job)))
-            return -1;
+        failed = !waits_for_other (job) && add_need (&self, job);
     }
+    /*  Wishes get the quota that is left. */
+    for (size_t i = 0; cluster->has_elastic_job && i < cluster->job_count && !failed; i++)
+        failed = add_wish (&self, cluster->jobs[i]) != 0;
+    arena_reset (&scratch.arena);
+    if (failed)
+        return -1;
     list_groups (&self, out);
     return 0;
 }

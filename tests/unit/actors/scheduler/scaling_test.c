@@ -2,6 +2,7 @@
     scheduler and the ledger */
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/cluster_clock.h"
+#include "actors/protocol/user.h"
 #include "actors/scheduler/demand.h"
 #include "tests/simulation/gang_world.h"
 
@@ -161,6 +162,22 @@ static void test_an_elastic_job_needs_its_minimum_and_wishes_for_the_rest (void 
     world_hear (&world, &w[1], WORKER_LOST);
     world_run (&world, 5);
     assert_string_equal (document (), "1x1=1 1x1=3? |");
+}
+
+static void test_demand_ends_at_the_quota (void **state)
+{
+    (void)state;
+    user_limits_t limits = user_limits_unset;
+    limits.cpu = 3;
+    assert_int_equal (WORLD_APPLY (&world, set_user, USER_DEFAULT, limits), NEXUS_OK);
+    world_add_worker (&world, 1);
+    world_submit (&world, world_spec (1, 8), 1e9);
+    world_run (&world, 5);
+    assert_string_equal (document (), "1x1=2? |");
+    for (int i = 0; i < 5; i++)
+        submit (1, 1e9);
+    world_run (&world, 5);
+    assert_string_equal (document (), "2x1=2 |");
 }
 
 static void test_the_rank_of_a_lost_worker_is_demand (void **state)
@@ -376,6 +393,7 @@ int main (void)
         TEST (test_sites_and_constraints_separate_groups),
         TEST (test_a_job_that_waits_for_another_one_is_no_demand),
         TEST (test_an_elastic_job_needs_its_minimum_and_wishes_for_the_rest),
+        TEST (test_demand_ends_at_the_quota),
         TEST (test_the_rank_of_a_lost_worker_is_demand),
         TEST (test_the_list_is_bounded_and_keeps_the_most_urgent),
         TEST (test_a_short_job_and_a_new_leader_restart_the_idle_time),
