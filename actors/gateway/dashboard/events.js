@@ -13,8 +13,9 @@ const TOPICS = [
   ["master", "Masters"],
   ["site", "Sites"],
   ["anomaly", "Anomalies"],
+  ["scaling", "Scaling"],
 ];
-const LINKS = { worker: "#/workers", master: "#/masters", site: "#/sites", anomaly: "#/events?anomaly" };
+const LINKS = { worker: "#/workers", master: "#/masters", site: "#/sites", anomaly: "#/events?anomaly", scaling: "#/workers" };
 
 const columns = [
   {

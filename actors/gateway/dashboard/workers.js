@@ -1,7 +1,7 @@
 // The workers, and taking them out of service.
 import { post } from "./api.js";
 import { mayManage, useCaller } from "./caller.js";
-import { bytes, milliseconds, number, plural } from "./format.js";
+import { bytes, date, milliseconds, number, plural } from "./format.js";
 import { useResource } from "./live.js";
 import { Paths } from "./paths.js";
 import { AskButton, Cut, Fault, html, Section, State, Table } from "./ui.js";
@@ -18,11 +18,12 @@ function Drain({ status }) {
       <//>`;
   return html`
     <${AskButton} label="Drain" title=${`Take ${worker.name} out of service?`} action="Drain the worker"
-      act=${(form) => post(path(worker, "drain"), { reason: form.get("reason"), force: form.has("force") })}>
+      act=${(form) => post(path(worker, "drain"), { reason: form.get("reason"), force: form.has("force"), ...(form.has("wait") && { wait: true }) })}>
       ${(error) => html`
         <p>${tasks + shards ? `${plural(tasks, "rank")} and ${plural(shards, "aggregator")} move to other workers.` : "It has no work now."}
           ${" "}It gets no new ranks until it is returned to service.</p>
         ${status.keeps.length > 0 && html`<p>Only this worker has these outputs. Fetch them before you turn it off: ${status.keeps.join("; ")}.</p>`}
+        ${tasks + shards > 0 && html`<label class="check"><input type="checkbox" name="wait" /> Let its jobs finish there instead</label>`}
         <label>Reason <input name="reason" maxlength="200" placeholder="for example: new disk" /></label>
         ${error?.status === 409 && html`<label class="check"><input type="checkbox" name="force" /> Drain it even if a job loses its training</label>`}`}
     <//>`;
@@ -37,6 +38,12 @@ const describeFree = ({ free }) =>
         .filter(Boolean)
         .join(", ")
     : "–";
+
+function describeWait({ drain_wait: wait, reason, state }) {
+  if (!wait?.active || state !== "draining") return "";
+  if (wait.blocked) return `the deadline has passed, but ${wait.blocked}`;
+  return `${reason}; jobs may finish${wait.deadline_ms ? ` until ${date(wait.deadline_ms)}` : ""}`;
+}
 
 const columns = (caller) => [
   { title: "Worker", class: "name", show: ({ worker }) => worker.name },
@@ -66,7 +73,7 @@ const columns = (caller) => [
     title: "Why",
     class: "grows wide",
     show: ({ worker, suspended }) =>
-      html`<${Cut}>${suspended || worker.reason || worker.gpus.find((gpu) => gpu.fault)?.fault || worker.rotation_waits}<//>`,
+      html`<${Cut}>${suspended || describeWait(worker) || worker.reason || worker.gpus.find((gpu) => gpu.fault)?.fault || worker.rotation_waits}<//>`,
   },
   { title: "", class: "slim right", show: (status) => mayManage(caller, status.worker) && html`<${Drain} status=${status} />` },
 ];
