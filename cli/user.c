@@ -183,7 +183,7 @@ static int run_set (options_t *options)
 const command_t command_user_list = {
     .section = "Users",
     .name = "user list",
-    .summary = "Show what each user uses, and its share and quota",
+    .summary = "Show the use, share and quota of each user",
     .details =
         "\"3 of 8\" is the use and the quota. OF CLUSTER is the largest of the user's shares\n"
         "of the cores, the memory and the GPUs. Users without settings have those of default.",
@@ -194,7 +194,7 @@ const command_t command_user_list = {
 const command_t command_user_set = {
     .name = "user set",
     .arguments = "NAME",
-    .summary = "Set the share, quota or highest priority of a user",
+    .summary = "Set a share, a quota or a highest priority",
     .details =
         "NAME is the name of a token, or default for all users that lack a setting of their\n"
         "own. What you do not give stays as it is. A lower quota stops no job.",

@@ -45,11 +45,14 @@ ann job submit hold.sh -- "$work"
 until_true 20 "hold-2 is over the quota" expect 0 "QuotaExceeded: needs 1 core; user ann uses $cores core" "$nexus" job show hold-2
 expect 0 "^ann +2 +$cores of $cores .* 100 % +0 +1 +1" "$nexus" user list
 expect 0 "^Free +0 of $cores cores" "$nexus" status
+ann job submit train.yaml --dry-run 2>&1 | tee "$work/plan" || true
+grep -q "quota" "$work/plan" || fail "a dry run does not name the quota"
 
 "$nexus" job submit hold.sh --name urgent --cpu "$cores" --priority 10 -- "$work/done"
 until_true 60 "urgent-3 runs" is urgent-3 running
 is train-1 queued || fail "the preempted job is $(phase train-1)"
 expect 0 "preempted for job urgent-3" "$nexus" job show train-1
+expect 0 begins "$nexus" job logs train-1
 expect 0 "^urgent-3 .* admin" "$nexus" job list --owner admin
 if "$nexus" job list --owner ann | grep urgent-3; then fail "--owner lists the job of another user"; fi
 
