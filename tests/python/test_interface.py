@@ -56,7 +56,7 @@ def test_the_command_of_0_1_0_gets_nothing_new(today):
            if " answer" in owner or owner.startswith("problem")}
     assert len(new) > 30
     # Only a query that names these or sets all_topics gets them: net_anomalies_test.sh checks that.
-    new["GET /api/v1/events answer.events"] -= {"topic = anomaly", "topic = site"}
+    new["GET /api/v1/events answer.events"] -= {"topic = anomaly", "topic = scaling", "topic = site"}
     assert not {owner: facts for owner, facts in new.items() if facts}
 
 
