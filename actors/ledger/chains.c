@@ -9,6 +9,8 @@
 #include <stdio.h>
 #include <string.h>
 
+enum { NAMING_MAX = 20 }; /* members of an array whose message names the jobs that it waits for */
+
 struct ended_job {
     ended_job_t *next;
     const char *id, *array_id;
@@ -61,7 +63,10 @@ static void set_wait (application_t *self, job_t *job, bool blocked, const char 
 
 static void set_released (application_t *self, job_t *job, bool is_first)
 {
-    /*  The scheduler would write this reason anyway, with one command for each member. */
+    /*  The scheduler would write this reason and start the job's ageing anyway, with one command for
+        each member. */
+    if (*job->array_id)
+        job->waiting_clock_ms = application_clock (self, 1);
     if (is_first)
         set_wait (self, job, false, "Queued", "waits for the scheduler");
     else
@@ -180,7 +185,9 @@ static void review_array (application_t *self, const char *id, int64_t time_ms)
     array.blocked = dependencies.state == DEPENDENCIES_OPEN;
     release_members (self, &array);
     put_array (self, &array);
-    for (uint64_t i = array.next; i < array.size; i++) {
+    /*  The other members name no job, so that each dependency does not cost a write of all. */
+    const uint64_t end = array.blocked && array.size > NAMING_MAX ? NAMING_MAX : array.size;
+    for (uint64_t i = array.next; i < end; i++) {
         if (!get_job (self, job_array_member_id (&array, i).text, &job) || !job.blocked)
             continue;
         if (array.blocked)
@@ -310,6 +317,9 @@ static void add_array (application_t *self, const char *id, const job_t *model,
             array.next = ++array.active;
         } else if (!array.blocked)
             set_limited (self, &job, &array);
+        else if (i >= NAMING_MAX)
+            set_wait (self, &job, true, REASON_DEPENDENCY,
+                      "waits for the same jobs as the first members of its array");
         self->fatal |= self->scratch.failed;
         if (!self->fatal)
             application_add_job (self, &job);
