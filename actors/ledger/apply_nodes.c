@@ -238,7 +238,7 @@ static int list_others (application_t *self, const worker_t *drained, workers_t 
 static bool loses_training (const job_state_t *state, const record_key_t *worker,
                             const workers_t *others)
 {
-    bool begun = false, lost = false;
+    bool begun = state->job.preemptions > 0, lost = false;
     for (size_t i = 0; i < state->task_count; i++) {
         const task_t *task = &state->tasks[i];
         if (task->phase == TASK_RUNNING && memcmp (&task->worker, worker, sizeof (*worker)) != 0)
