@@ -45,6 +45,7 @@ struct preemption {
     size_t victim_count;
     int64_t lowest;                 /* priority of a donor */
     const cluster_job_t *stops_for; /* the last job that waits for a whole job */
+    const job_t *failed[FAILURES_MAX];
     size_t failures;
 };
 
@@ -400,13 +401,22 @@ static bool has_host (const cluster_state_t *cluster, const cluster_job_t *job)
     return !job->shard_count;
 }
 
+/*  Members of an array that have never run need the same. So a large one counts as one failure. */
+static bool has_array_failed (const preemption_t *self, const job_t *job)
+{
+    for (size_t i = 0; i < self->failures && *job->array_id && !job->epoch; i++)
+        if (!self->failed[i]->epoch && !strcmp (self->failed[i]->array_id, job->array_id))
+            return true;
+    return false;
+}
+
 size_t preemption_make_room (preemption_t *self, const cluster_job_t *job,
                              const reservation_t *reservation, queue_decisions_t *out)
 {
     cluster_state_t *cluster = self->cluster;
     if (self->failures == FAILURES_MAX ||
         self->lowest - PLANTED (PREEMPT_EQUALS) >= job->job.spec.priority ||
-        !has_host (cluster, job))
+        has_array_failed (self, &job->job) || !has_host (cluster, job))
         return 0;
     search_t search = {
         .job = job,
@@ -425,7 +435,8 @@ size_t preemption_make_room (preemption_t *self, const cluster_job_t *job,
         else
             set_stops (self, donor, false);
     }
-    self->failures += !leaving;
+    if (!leaving)
+        self->failed[self->failures++] = &job->job;
     for (size_t i = 0; leaving && i < cluster->worker_count; i++) {
         const offer_t *offer = &search.offers[i];
         resources_t kept = resources_multiply (&job->job.spec.resources, offer->ranks);

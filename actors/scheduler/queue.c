@@ -37,15 +37,20 @@ static void order_jobs (cluster_state_t *cluster, cluster_job_t *extra,
 {
     shares_entry_t *entries = arena_alloc (arena, (cluster->job_count + 1) * sizeof (*entries));
     size_t count = 0;
+    int64_t most_gained = 0;
     for (size_t i = 0; entries && i <= cluster->job_count; i++) {
         cluster_job_t *job = i < cluster->job_count ? cluster->jobs[i] : extra;
-        /*  No job of a lower priority may take the room that is made for this one. */
-        if (job && job->waits)
-            entries[count++] = (shares_entry_t){job->preempts
-                                                    ? job->job.spec.priority + AGEING_MAX
-                                                    : queue_priority (&job->job, clock_ms),
-                                                job};
+        if (!job || !job->waits)
+            continue;
+        const int64_t priority = queue_priority (&job->job, clock_ms);
+        entries[count++] = (shares_entry_t){priority, job};
+        if (priority - job->job.spec.priority > most_gained)
+            most_gained = priority - job->job.spec.priority;
     }
+    /*  No job of a lower priority may take the room that is made for a job. */
+    for (size_t i = 0; i < count; i++)
+        if (entries[i].job->preempts)
+            entries[i].priority = entries[i].job->job.spec.priority + most_gained;
     if (count)
         qsort (entries, count, sizeof (*entries), by_priority_then_age);
     (void)shares_begin (cluster, entries, count, reservation->job_id, clock_ms);

@@ -1,6 +1,7 @@
 /*  choosing_test - constraints, dependencies and arrays, with the real queue and ledger */
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/job_array.h"
+#include "actors/protocol/user.h"
 #include "actors/scheduler/queue.h"
 #include "tests/unit/ledger_fixture.h"
 
@@ -17,10 +18,12 @@ static ledger_fixture_t fixture;
 static cluster_state_t cluster;
 static reservation_t reservation;
 static size_t commands; /* that the scheduler has made */
+static int64_t clock_ms;
 
 static int setup (void **state)
 {
     (void)state;
+    clock_ms = 1000;
     ledger_fixture_init (&fixture);
     return (int)COMMAND (&fixture, add_join_token, .token = {.key = key_of (999), .uses = 100});
 }
@@ -92,6 +95,18 @@ static const char *submit_gpus (uint64_t ranks, uint64_t gpus, const char *model
     return submit (spec);
 }
 
+static nexus_code_t apply_decision (const queue_decision_t *decision)
+{
+    const char *id = decision->job->job.id;
+    if (decision->placed)
+        return ledger_fixture_apply (&fixture, &place_job_record, &decision->places);
+    if (decision->yields_to)
+        return COMMAND (&fixture, preempt_job, .job_id = id,
+                        .yields_to = decision->yields_to->job.id, .clock_ms = clock_ms);
+    return COMMAND (&fixture, explain_job, .job_id = id, .reason = decision->reason,
+                    .message = decision->message, .clock_ms = clock_ms);
+}
+
 /*  Plans and applies until there is nothing more to decide, as the scheduler does. */
 static void plan (void)
 {
@@ -101,15 +116,10 @@ static void plan (void)
         tables_txn_t *txn = tables_begin (fixture.tables, false, NULL);
         assert_int_equal (cluster_state_read (&cluster, txn, NULL), 0);
         tables_abort (&txn);
-        queue_plan (&cluster, &reservation, 1000, true, &arena, &decisions);
-        for (size_t i = 0; i < decisions.count; i++, commands++) {
-            const queue_decision_t *decision = &decisions.items[i];
-            if (decision->placed
-                    ? ledger_fixture_apply (&fixture, &place_job_record, &decision->places)
-                    : COMMAND (&fixture, explain_job, .job_id = decision->job->job.id,
-                               .reason = decision->reason, .message = decision->message))
+        queue_plan (&cluster, &reservation, clock_ms, true, &arena, &decisions);
+        for (size_t i = 0; i < decisions.count; i++, commands++)
+            if (apply_decision (&decisions.items[i]))
                 fail_msg ("the ledger refuses a decision: %s", fixture.error.text);
-        }
         arena_reset (&arena);
     } while (decisions.count);
 }
@@ -408,6 +418,126 @@ static void test_an_array_that_cannot_run_has_its_reason_once (void **state)
     assert_string_equal (phases (4), "crrq");
 }
 
+static void test_members_age_like_other_jobs (void **state)
+{
+    (void)state;
+    add_worker (1, 1, "", NULL);
+    SUBMIT_WITH (array, "1-3");
+    submit (make_spec ());
+    assert_string_equal (phases (4), "rqqq");
+    clock_ms += 600000;
+    end_rank ("j-1", TASK_SUCCEEDED);
+    assert_string_equal (phases (4), "srqq");
+    end_rank ("j-2", TASK_SUCCEEDED);
+    assert_string_equal (phases (4), "ssrq");
+}
+
+/*  Returns the index of the last command that has written the job. */
+static uint64_t find_last_write (const char *id)
+{
+    const ledger_key_t key = ledger_key_text (id);
+    tables_txn_t *txn = tables_begin (fixture.tables, false, NULL);
+    slice_t value;
+    assert_true (tables_get (txn, LEDGER_ACTIVE, ledger_slice (&key), &value));
+    const uint64_t index = ledger_read_number (value);
+    tables_abort (&txn);
+    return index;
+}
+
+static void test_an_array_that_still_waits_is_not_written_again (void **state)
+{
+    job_spec_t spec = make_spec ();
+    (void)state;
+    spec.array = "1-100";
+    spec.after_any = LIST ("j-1", "j-2");
+    submit (make_spec ());
+    submit (make_spec ());
+    submit (spec);
+    const uint64_t submitted = fixture.index;
+    stop ("j-1");
+    assert_string_equal (get ("j-3").message, "waits for j-2 to end");
+    assert_string_equal (get ("j-102").message,
+                         "waits for the same jobs as the first members of its array");
+    assert_int_equal (find_last_write ("j-102"), submitted);
+    stop ("j-2");
+    assert_false (get ("j-102").blocked);
+}
+
+/*  ---- preemption ------------------------------------------------------------------------ */
+
+static void start_preemptible (job_spec_t spec)
+{
+    spec.preemptible = true;
+    submit (spec);
+    assert_string_equal (phases (1), "r");
+}
+
+static void test_an_array_without_room_does_not_prevent_preemption (void **state)
+{
+    job_spec_t spec = make_spec ();
+    (void)state;
+    add_worker (1, 1, "", NULL);
+    start_preemptible (spec);
+    spec.array = "1-20";
+    spec.priority = 5;
+    spec.resources.gpus = 1;
+    submit (spec);
+    SUBMIT_WITH (priority, 5);
+    plan ();
+    assert_string_equal (get ("j-1").yields_to, "j-22");
+}
+
+static void test_a_higher_priority_passes_a_job_that_preempts (void **state)
+{
+    (void)state;
+    add_worker (1, 1, "", NULL);
+    start_preemptible (make_spec ());
+    SUBMIT_WITH (priority, 5);
+    plan ();
+    SUBMIT_WITH (priority, 50);
+    plan ();
+    end_rank ("j-1", TASK_STOPPED);
+    assert_string_equal (phases (3), "qqr");
+}
+
+static void test_an_old_job_does_not_take_the_room_of_a_job_that_preempts (void **state)
+{
+    (void)state;
+    add_worker (1, 1, "", NULL);
+    start_preemptible (make_spec ());
+    submit (make_spec ());
+    plan ();
+    clock_ms += 30000;
+    SUBMIT_WITH (priority, 1);
+    plan ();
+    clock_ms += 40000; /* j-2 has gained a point, and j-3 has not */
+    end_rank ("j-1", TASK_STOPPED);
+    assert_string_equal (phases (3), "qqr");
+}
+
+static void test_a_drain_does_not_lose_a_preempted_training (void **state)
+{
+    job_spec_t spec = make_spec ();
+    (void)state;
+    add_worker (1, 1, "", NULL);
+    spec.aggregation.shards = 1;
+    start_preemptible (spec);
+    shard_state_t ready = {"j-1", 0, ledger_fixture_shard (&fixture, "j-1", 0).generation, true};
+    assert_int_equal (COMMAND (&fixture, update_tasks, .worker = key_of (1), .shards = {&ready, 1}),
+                      0);
+    end_rank ("j-1", TASK_RUNNING);
+    SUBMIT_WITH (priority, 5);
+    plan ();
+    end_rank ("j-1", TASK_STOPPED);
+    assert_string_equal (phases (2), "qr");
+    worker_t worker = ledger_fixture_worker (&fixture, 1);
+    worker.state = WORKER_DRAINING;
+    assert_int_equal (COMMAND (&fixture, set_worker, .worker = worker), NEXUS_CONFLICT);
+    assert_int_equal (COMMAND (&fixture, set_worker, .worker = worker, .force = true), 0);
+}
+
+/*  ---- all together ---------------------------------------------------------------------- */
+
 static uint64_t draw (uint64_t *seed, uint64_t count)
 {
     *seed = *seed * UINT64_C (6364136223846793005) + 1442695040888963407;
@@ -477,6 +607,12 @@ int main (void)
         TEST (test_an_array_keeps_its_limit_and_has_one_outcome),
         TEST (test_a_large_array_costs_few_commands),
         TEST (test_an_array_that_cannot_run_has_its_reason_once),
+        TEST (test_members_age_like_other_jobs),
+        TEST (test_an_array_that_still_waits_is_not_written_again),
+        TEST (test_an_array_without_room_does_not_prevent_preemption),
+        TEST (test_a_higher_priority_passes_a_job_that_preempts),
+        TEST (test_an_old_job_does_not_take_the_room_of_a_job_that_preempts),
+        TEST (test_a_drain_does_not_lose_a_preempted_training),
         TEST (test_random_chains_on_mixed_gpus_always_end),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
