@@ -9,13 +9,13 @@
 static void follow_workers (idleness_t *self, const cluster_state_t *cluster, int64_t clock_ms)
 {
     worker_idleness_t *workers = memory_new ((cluster->worker_count + 1) * sizeof (*workers));
+    const size_t known = self->workers ? self->worker_count : 0;
     size_t next = 0;
     for (size_t i = 0; i < cluster->worker_count; i++) {
         const record_key_t *key = &cluster->workers[i].worker.key;
-        while (next < self->worker_count && record_key_compare (&self->workers[next].key, key) < 0)
+        while (next < known && record_key_compare (&self->workers[next].key, key) < 0)
             next++;
-        const bool is_known =
-            next < self->worker_count && record_key_equal (&self->workers[next].key, key);
+        const bool is_known = next < known && record_key_equal (&self->workers[next].key, key);
         workers[i] = is_known ? self->workers[next] : (worker_idleness_t){.key = *key};
         if (cluster->workers[i].job_count)
             workers[i].since_ms = 0;
