@@ -74,11 +74,13 @@ static bool can_be_copied (const job_state_t *state, const shard_t *shard, const
 }
 
 /*  Returns true if a rank on a drained worker must first stop there, because the checkpoint that it
-    saves at its end is copied, or because it sends its work to an elastic job. */
+    saves at its end is copied, or because it sends its work to an elastic job. A preempted rank keeps
+    its grace: it may be saving its first checkpoint. */
 static bool stops_first (const job_t *job, const task_t *task, const workers_t *others)
 {
     return others->count && task->phase == TASK_RUNNING &&
-           (job_is_elastic (job) || !record_key_is_zero (&task->checkpoint.bundle));
+           (job_is_elastic (job) || job_is_preempted (job) ||
+            !record_key_is_zero (&task->checkpoint.bundle));
 }
 
 /*  Takes its ranks and aggregators from a worker. An aggregator with the last copy of a part stays

@@ -536,6 +536,28 @@ static void test_a_drain_does_not_lose_a_preempted_training (void **state)
     assert_int_equal (COMMAND (&fixture, set_worker, .worker = worker, .force = true), 0);
 }
 
+static void test_a_drain_lets_a_preempted_rank_save_its_first_checkpoint (void **state)
+{
+    (void)state;
+    add_worker (1, 1, "", NULL);
+    start_preemptible (make_spec ());
+    end_rank ("j-1", TASK_RUNNING);
+    SUBMIT_WITH (priority, 5);
+    plan ();
+    const run_files_t saved = {.job_id = "j-1",
+                               .attempt = ledger_fixture_task (&fixture, "j-1", 0).attempt,
+                               .bundle = key_of (7),
+                               .checkpoint = true};
+    worker_t worker = ledger_fixture_worker (&fixture, 1);
+    worker.state = WORKER_DRAINING;
+    assert_int_equal (COMMAND (&fixture, set_worker, .worker = worker), 0);
+    assert_int_equal (COMMAND (&fixture, set_run_files, .run = saved), 0);
+    end_rank ("j-1", TASK_STOPPED);
+    assert_string_equal (phases (2), "qq");
+    const task_t task = ledger_fixture_task (&fixture, "j-1", 0);
+    assert_true (record_key_equal (&task.checkpoint.bundle, &saved.bundle));
+}
+
 /*  ---- all together ---------------------------------------------------------------------- */
 
 static uint64_t draw (uint64_t *seed, uint64_t count)
@@ -613,6 +635,7 @@ int main (void)
         TEST (test_a_higher_priority_passes_a_job_that_preempts),
         TEST (test_an_old_job_does_not_take_the_room_of_a_job_that_preempts),
         TEST (test_a_drain_does_not_lose_a_preempted_training),
+        TEST (test_a_drain_lets_a_preempted_rank_save_its_first_checkpoint),
         TEST (test_random_chains_on_mixed_gpus_always_end),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
