@@ -2,6 +2,7 @@
 #include "actors/scheduler/preemption.h"
 
 #include "actors/scheduler/devices.h"
+#include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/resources.h"
 #include "runtime/planted.h"
 
@@ -416,7 +417,8 @@ size_t preemption_make_room (preemption_t *self, const cluster_job_t *job,
     cluster_state_t *cluster = self->cluster;
     if (self->failures == FAILURES_MAX ||
         self->lowest - PLANTED (PREEMPT_EQUALS) >= job->job.spec.priority ||
-        has_array_failed (self, &job->job) || !has_host (cluster, job))
+        has_array_failed (self, &job->job) || !has_host (cluster, job) ||
+        !gang_limits_fit (cluster, job, false))
         return 0;
     search_t search = {
         .job = job,

@@ -284,7 +284,7 @@ static void explain (planning_t *self, const cluster_job_t *job, queue_decision_
 static bool preempt (planning_t *self, const cluster_job_t *job, queue_decision_t *decision)
 {
     const reservation_t *reservation = self->reserved ? self->reservation : NULL;
-    size_t ranks = self->preemption && !decision->reason
+    size_t ranks = self->preemption && !decision->reason && !follows_oversized (self, &job->job)
                        ? preemption_make_room (self->preemption, job, reservation, self->out)
                        : 0;
     if (!ranks)

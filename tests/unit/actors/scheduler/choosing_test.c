@@ -558,6 +558,23 @@ static void test_a_drain_lets_a_preempted_rank_save_its_first_checkpoint (void *
     assert_true (record_key_equal (&task.checkpoint.bundle, &saved.bundle));
 }
 
+static void test_jobs_that_never_fit_do_not_prevent_preemption (void **state)
+{
+    job_spec_t spec = make_spec ();
+    (void)state;
+    add_worker (1, 1, "", NULL);
+    start_preemptible (spec);
+    spec.priority = 5;
+    for (uint64_t i = 0; i < 20; i++) {
+        spec.resources.gpus = i % 2;
+        spec.gang.min = 2 - i % 2;
+        submit (spec);
+    }
+    SUBMIT_WITH (priority, 5);
+    plan ();
+    assert_string_equal (get ("j-1").yields_to, "j-22");
+}
+
 /*  ---- all together ---------------------------------------------------------------------- */
 
 static uint64_t draw (uint64_t *seed, uint64_t count)
@@ -636,6 +653,7 @@ int main (void)
         TEST (test_an_old_job_does_not_take_the_room_of_a_job_that_preempts),
         TEST (test_a_drain_does_not_lose_a_preempted_training),
         TEST (test_a_drain_lets_a_preempted_rank_save_its_first_checkpoint),
+        TEST (test_jobs_that_never_fit_do_not_prevent_preemption),
         TEST (test_random_chains_on_mixed_gpus_always_end),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
