@@ -192,10 +192,19 @@ static void mark_job (application_t *self, const char *job_id, const worker_t *w
     application_update_phase (self, &state, time_ms);
 }
 
+/*  Lets a preempted job give up aggregators on workers that are drained (sharing.c). */
+static void release_job (application_t *self, const char *job_id, int64_t time_ms)
+{
+    job_state_t state;
+    if (application_load (self, job_id, &state) && job_is_preempted (&state.job))
+        application_update_phase (self, &state, time_ms);
+}
+
 typedef enum {
     DISPLACE,         /* what it ran waits for another worker */
     DISPLACE_RUNNING, /* ... but it may finish sending outputs */
-    MARK              /* the worker is lost or has returned, or its drain has ended */
+    MARK,             /* the worker is lost or has returned, or its drain has ended */
+    RELEASE           /* its drain lets jobs finish, or its copies of aggregators count again */
 } change_t;
 
 static void change_jobs (application_t *self, const worker_t *worker, change_t change,
@@ -209,7 +218,9 @@ static void change_jobs (application_t *self, const worker_t *worker, change_t c
     tables_each (self->txn, LEDGER_PLACEMENTS, (slice_t){kept.key.bytes, sizeof (kept.key.bytes)},
                  (slice_t){NULL, 0}, note_job, &placed);
     for (size_t i = 0; i < placed.count; i++)
-        if (change != MARK)
+        if (change == RELEASE)
+            release_job (self, placed.jobs[i], time_ms);
+        else if (change != MARK)
             displace_job (self, placed.jobs[i], &kept.key, others,
                           change == DISPLACE_RUNNING, why, time_ms);
         else
@@ -506,6 +517,9 @@ int apply_set_worker (application_t *self, const void *body)
                      command->time_ms);
     else if (undrained || (worker.state == WORKER_LOST) != (before.state == WORKER_LOST))
         change_jobs (self, &worker, MARK, &others, *reason ? reason : "lost", command->time_ms);
+    else if (command->heard ? worker_is_silent (&before) && !worker_is_silent (&worker)
+                            : worker.drain_wait.active)
+        change_jobs (self, &worker, RELEASE, &others, "", command->time_ms);
     return 0;
 }
 

@@ -4,7 +4,7 @@
 
     1. All its ranks are `leaving`, as on a drained worker. It is recovering, and gets no workers.
     2. When the last one has stopped, it is queued. Its aggregators stay, with their state: they claim no
-       resources.
+       resources. They leave a drained worker as soon as another copy is ready.
     3. It is placed as a whole, within its owner's quota. */
 #include "actors/ledger/sharing.h"
 
@@ -207,6 +207,30 @@ static void explain_preemption (application_t *self, job_t *job, const char *nex
         application_explain (self, job, "Preempted", message);
 }
 
+static bool is_safe_copy (application_t *self, const shard_t *shard)
+{
+    worker_t worker;
+    return shard->phase == SHARD_READY && !shard->leaving &&
+           application_get (self, LEDGER_WORKERS, ledger_key_node (&shard->worker), &worker) &&
+           !worker_is_silent (&worker);
+}
+
+/*  A queued job does not finish, so a drain does not wait for aggregators that have another copy. */
+static void leave_drained_workers (application_t *self, job_state_t *state)
+{
+    for (size_t i = 0; i < state->shard_count; i++) {
+        const size_t other = job_other_copy (&state->job.spec.aggregation, state->shard_count, i);
+        shard_t *shard = &state->shards[i];
+        worker_t worker;
+        if (shard->phase == SHARD_WAITING || other == state->shard_count ||
+            !application_get (self, LEDGER_WORKERS, ledger_key_node (&shard->worker), &worker) ||
+            !worker.drain_wait.active || !is_safe_copy (self, &state->shards[other]))
+            continue;
+        application_free_shard (self, shard);
+        state->job.epoch++;
+    }
+}
+
 void sharing_update (application_t *self, job_state_t *state)
 {
     job_t *job = &state->job;
@@ -218,6 +242,8 @@ void sharing_update (application_t *self, job_state_t *state)
         explain_preemption (self, job, "it continues from its checkpoints when there is room");
         job->waiting_clock_ms = application_clock (self, 0);
     }
+    if (job_is_preempted (job) && job->phase == JOB_QUEUED)
+        leave_drained_workers (self, state);
     if (is_counting (self))
         count_job (self, state);
 }

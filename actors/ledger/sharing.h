@@ -14,6 +14,6 @@ int sharing_check_plan (application_t *self, const job_state_t *state, const pla
 /*  Notes how long a preemptible job has waited, and ends its preemption. Call it before the job's epoch
     grows. */
 void sharing_note_start (application_t *self, job_t *job, const place_job_t *plan);
-/*  Explains a preempted job, and updates what its owner uses. application_update_phase calls it when the
-    job has its new phase. */
+/*  Explains a preempted job, takes its aggregators from drained workers, and updates what a job's owner
+    uses. application_update_phase calls it when the job has its new phase. */
 void sharing_update (application_t *self, job_state_t *state);

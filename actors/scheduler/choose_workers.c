@@ -523,6 +523,7 @@ typedef struct {
     bool lost;    /* ranks and aggregators move away from lost workers */
     size_t least; /* ranks */
     size_t most;  /* ranks of an elastic job */
+    bool only_hosts;
 } wish_t;
 
 /*  A worker that is being probed gets one rank. */
@@ -559,13 +560,14 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
     if (!count_share (&share, cluster, job, wish.lost, arena) || !before || !plan->tasks.items ||
         !plan->shards.items ||
         !choose_sites (cluster, &share, job, wish.lost, wish.least,
-                       job_is_elastic (&job->job) ? wish.most : job->task_count, arena))
+                       job_is_elastic (&job->job) || wish.only_hosts ? wish.most : job->task_count,
+                       arena))
         return fail_memory (ret_reason, ret_message);
     for (size_t i = 0; i < count; i++)
         before[i] = cluster->workers[i].free;
     if (job_is_elastic (&job->job))
         fill_ranks (cluster, job, wish.least, wish.most, &share, plan);
-    else
+    else if (!wish.only_hosts)
         place_ranks (cluster, job, wish.lost, allowed, &share, plan);
     bool ranks = plan->tasks.count >= wish.least;
     bool has_memory = !ranks || survey_hosts (cluster, job, &share, arena);
@@ -589,7 +591,7 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
 static wish_t make_wish (const cluster_job_t *job, bool lost)
 {
     size_t needed = cluster_ranks_needed (job, lost);
-    return (wish_t){lost, needed, needed};
+    return (wish_t){lost, needed, needed, false};
 }
 
 bool choose_workers (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
@@ -604,7 +606,7 @@ bool choose_more_workers (cluster_state_t *cluster, const cluster_job_t *job, ar
                           place_job_t *plan)
 {
     const char *reason, *message;
-    const wish_t wish = {true, job->needed, job->task_count};
+    const wish_t wish = {true, job->needed, job->task_count, false};
     return place (cluster, job, wish, arena, plan, &reason, &message);
 }
 
@@ -613,6 +615,6 @@ bool choose_hosts (cluster_state_t *cluster, const cluster_job_t *job, arena_t *
 {
     const char *reason, *message;
     /*  Without a rank that fills them, new aggregators are worse than lost ones, which may return. */
-    const wish_t wish = {.lost = job->counts.running > 0};
+    const wish_t wish = {.lost = job->counts.running > 0, .only_hosts = true};
     return place (cluster, job, wish, arena, plan, &reason, &message);
 }

@@ -28,7 +28,7 @@ bool choose_workers (cluster_state_t *cluster, const cluster_job_t *job, arena_t
 /*  As choose_workers, but an elastic job also gets as many of its vacant ranks as fit. */
 bool choose_more_workers (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
                           place_job_t *plan);
-/*  As choose_workers, but only for the aggregators: of an elastic job that waits for ranks. */
+/*  As choose_workers, but only for the aggregators: of an elastic or preempted job that waits for ranks. */
 bool choose_hosts (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
                    place_job_t *plan);
 

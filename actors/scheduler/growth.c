@@ -126,14 +126,33 @@ static bool make_room_for_rank_0 (growth_t *self, const cluster_job_t *job, shri
 
 /*  ---- all jobs ------------------------------------------------------------------------------- */
 
+/*  Returns true if aggregators of a preempted job wait, and each has another one to copy from. */
+static bool lacks_copies (const cluster_job_t *job)
+{
+    bool lacks = false;
+    if (!job_is_preempted (&job->job) || job->job.phase != JOB_QUEUED)
+        return false;
+    for (size_t i = 0; i < job->shard_count; i++) {
+        const size_t other = job_other_copy (&job->job.spec.aggregation, job->shard_count, i);
+        if (job->shards[i].phase != SHARD_WAITING)
+            continue;
+        if (other == job->shard_count || job->shards[other].phase != SHARD_READY ||
+            job->shards[other].lost)
+            return false;
+        lacks = true;
+    }
+    return lacks;
+}
+
 static bool plan_job (growth_t *self, cluster_job_t *job, queue_decision_t *decision)
 {
     *decision = (queue_decision_t){.job = job};
-    decision->shrinks = leave_silent_workers (self, job, &decision->shrink);
+    const bool is_elastic = job_is_elastic (&job->job);
+    decision->shrinks = is_elastic && leave_silent_workers (self, job, &decision->shrink);
     if (decision->shrinks)
         return true;
     gang_limits_set (self->cluster, job);
-    if (job->counts.missing) {
+    if (!is_elastic || job->counts.missing) {
         decision->placed = choose_hosts (self->cluster, job, self->arena, &decision->places);
         return decision->placed;
     }
@@ -183,8 +202,9 @@ int64_t growth_plan (cluster_state_t *cluster, int64_t clock_ms, arena_t *arena,
     size_t count = 0;
     for (size_t i = 0; jobs && i < cluster->job_count; i++) {
         const job_t *job = &cluster->jobs[i]->job;
-        if (job_is_elastic (job) && job->epoch && job->phase != JOB_STOPPING &&
-            !job_is_yielding (job))
+        if (job_is_elastic (job)
+                ? job->epoch && job->phase != JOB_STOPPING && !job_is_yielding (job)
+                : lacks_copies (cluster->jobs[i]))
             jobs[count++] =
                 (entry_t){cluster->jobs[i], shares_of (cluster->shares, cluster->jobs[i])};
     }

@@ -9,13 +9,15 @@
       lowest share, then with the fewest ranks. It stays within quotas (shares.h).
     - It makes room for rank 0.
 
+    It also replaces the copies of aggregators that any preempted job loses while it is queued.
+
     Pure: it depends on the cluster state and the cluster clock. actors/protocol/gang.h has the rules.
 */
 #pragma once
 
 #include "actors/scheduler/decisions.h"
 
-/*  Adds at most one decision for each elastic job. Call it after queue_plan, with its cluster and its
+/*  Adds at most one decision for each job. Call it after queue_plan, with its cluster and its
     decisions. Returns when to plan again if nothing changes, by the cluster clock; or INT64_MAX. */
 int64_t growth_plan (cluster_state_t *cluster, int64_t clock_ms, arena_t *arena,
                      queue_decisions_t *out);

@@ -384,6 +384,90 @@ static void test_a_forced_deadline_does (void **state)
     assert_int_equal (job->state.tasks[0].phase, TASK_WAITING);
 }
 
+/*  Returns a preempted job with aggregators. An urgent job fills its workers. */
+static world_job_t *preempt_training (size_t workers, uint64_t replicas, bool is_elastic)
+{
+    job_spec_t spec = world_spec (1, is_elastic), urgent = world_spec (workers, 0);
+    spec.preemptible = true;
+    spec.aggregation.shards = 1;
+    spec.aggregation.replicas = replicas;
+    urgent.priority = 1;
+    for (size_t i = 0; i < workers; i++)
+        world_add_worker (&world, 1);
+    world_job_t *job = world_submit (&world, spec, 100);
+    world_run (&world, 5);
+    world_submit (&world, urgent, 60);
+    world_run (&world, 5);
+    assert_int_equal (job->state.job.phase, JOB_QUEUED);
+    return job;
+}
+
+static size_t count_ready (const world_job_t *job, const machine_t *machine)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < job->state.shard_count; i++)
+        count += job->state.shards[i].phase == SHARD_READY &&
+                 (!machine || record_key_equal (&job->state.shards[i].worker, &machine->key));
+    return count;
+}
+
+static void move_both_copies (bool is_elastic)
+{
+    const world_job_t *job = preempt_training (2, 2, is_elastic);
+    drain (0, false);
+    assert_int_equal (count_ready (job, &w[0]), 0);
+    assert_int_equal (WORLD_APPLY (&world, set_worker,
+                                   .worker = world_describe (&w[1], WORKER_DRAINING), .wait = true),
+                      NEXUS_OK);
+    world_run (&world, 5);
+    assert_int_equal (count_ready (job, &w[1]), 1); /* the last copy */
+    world_add_worker (&world, 1);
+    world_add_worker (&world, 1);
+    job_spec_t urgent = world_spec (2, 0);
+    urgent.priority = 1;
+    world_submit (&world, urgent, 30);
+    for (int i = 0; i < 20; i++) {
+        world_step (&world);
+        assert_true (count_ready (job, NULL) > 0);
+    }
+    assert_int_equal (job->state.job.phase, JOB_QUEUED);
+    assert_int_equal (count_ready (job, &w[2]) + count_ready (job, &w[3]), 2);
+    world_run (&world, 150);
+    assert_int_equal (job->state.job.phase, JOB_SUCCEEDED);
+}
+
+static void test_the_aggregators_of_a_preempted_job_move (void **state)
+{
+    (void)state;
+    move_both_copies (false);
+}
+
+static void test_those_of_an_elastic_job_move_too (void **state)
+{
+    (void)state;
+    move_both_copies (true);
+}
+
+static void test_an_aggregator_stays_while_its_copy_is_silent (void **state)
+{
+    (void)state;
+    const world_job_t *job = preempt_training (2, 2, false);
+    world_hear (&world, &w[1], WORKER_UNREACHABLE);
+    drain (0, false);
+    assert_int_equal (count_ready (job, &w[0]), 1);
+    world_hear (&world, &w[1], WORKER_ACTIVE);
+    assert_int_equal (count_ready (job, &w[0]), 0);
+}
+
+static void test_an_aggregator_without_a_copy_stays (void **state)
+{
+    (void)state;
+    const world_job_t *job = preempt_training (1, 1, false);
+    drain (0, false);
+    world_run (&world, 5);
+    assert_int_equal (count_ready (job, &w[0]), 1);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown (name, setup, teardown)
 
 int main (void)
@@ -406,6 +490,10 @@ int main (void)
         TEST (test_a_worker_that_returns_still_lets_its_job_finish),
         TEST (test_a_deadline_loses_no_training),
         TEST (test_a_forced_deadline_does),
+        TEST (test_the_aggregators_of_a_preempted_job_move),
+        TEST (test_those_of_an_elastic_job_move_too),
+        TEST (test_an_aggregator_stays_while_its_copy_is_silent),
+        TEST (test_an_aggregator_without_a_copy_stays),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
