@@ -128,7 +128,8 @@ static inline void app_ping (app_t *self, context_t *ctx, const message_t *messa
         atomic_fetch_add (&seen->disorder, 1);
     atomic_store (&seen->next, ping->number + 1);
     atomic_store (&seen->role, (int)message->role);
-    seen->from = message->from.node;
+    if (!record_key_equal (&seen->from, &message->from.node)) /* a repeated ping may come late */
+        seen->from = message->from.node;
     uint64_t sum = 0;
     for (size_t i = 0; message->payload && i < message->payload->size; i++)
         sum = sum * 31 + message->payload->data[i];

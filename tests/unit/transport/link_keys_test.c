@@ -119,6 +119,7 @@ static void test_a_caller_keeps_its_id (void **state)
         assert_true (rekey ("link", keys[i], NULL));
         tell_peer (keys[i], NULL);
         assert_true (reaches (&worker, &peer, false));
+        assert_true (atomic_load (&peer.seen.messages) > i);
         assert_true (record_key_equal (&peer.seen.from, &worker.pair.public_key));
         assert_true (reaches (&peer, &worker, false));
     }
