@@ -220,11 +220,13 @@ static double gauge (cluster_t *self, unsigned master, const char *name)
         runtime_metrics (master_node_runtime (self->masters[master])), name, "", NULL));
 }
 
-/*  All masters are stopped, and their ledgers must be equal. Only the term may differ, because
-    masters that stopped later may have seen a new one. */
-static void check_equal (cluster_t *self)
+/*  All masters are stopped. Ledgers at the same index must be equal. Returns false if a master
+    has stopped before an entry that the leader has added by itself, such as a measurement. */
+static bool check_equal (cluster_t *self)
 {
     buffer_t first = {0};
+    uint64_t first_index = 0;
+    bool equal = true;
     for (unsigned i = 0; i < MASTERS; i++) {
         char path[128];
         nexus_error_t error;
@@ -234,22 +236,43 @@ static void check_equal (cluster_t *self)
                                               LEDGER_TABLES, &origin, &error);
         assert_non_null (tables);
         assert_int_equal (origin, TABLES_KEPT);
-        tables_txn_t *txn = tables_begin (tables, true, &error);
-        tables_delete (txn, LEDGER_META, SLICE (LEDGER_APPLIED));
-        tables_delete (txn, LEDGER_META, SLICE (LEDGER_APPLIED_TERM));
-        assert_int_equal (tables_commit (&txn, &error), 0);
+        tables_txn_t *txn = tables_begin (tables, false, &error);
+        uint64_t index = ledger_number (txn, LEDGER_APPLIED);
+        tables_abort (&txn);
         buffer_t dump = {0};
         tables_dump (tables, &dump);
         tables_close (&tables);
-        if (i == 0)
+        if (i == 0) {
             first = dump;
-        else {
+            first_index = index;
+            continue;
+        }
+        if (index == first_index) {
             assert_int_equal (dump.size, first.size);
             assert_memory_equal (dump.data, first.data, dump.size);
-            buffer_free (&dump);
         }
+        equal &= index == first_index;
+        buffer_free (&dump);
     }
     buffer_free (&first);
+    return equal;
+}
+
+static void stop_equal (cluster_t *self)
+{
+    for (unsigned round = 1; round <= 20; round++) {
+        usleep (500000);
+        for (unsigned i = 0; i < MASTERS; i++)
+            stop (self, i);
+        if (check_equal (self))
+            return;
+        for (unsigned i = 0; i < MASTERS; i++)
+            start (self, i);
+        put_surely (self, 0, 0, round);
+        for (unsigned i = 0; i < MASTERS; i++)
+            await (self, i, 0, round);
+    }
+    fail_msg ("the masters never stop at the same index");
 }
 
 /*  ---- tests ------------------------------------------------------------------------------------
@@ -284,10 +307,7 @@ static void test_away (void **state)
         for (unsigned k = 0; k < MASTERS; k++)
             await (cluster, k, i, 9999999);
     }
-    usleep (500000);
-    for (unsigned i = 0; i < MASTERS; i++)
-        stop (cluster, i);
-    check_equal (cluster);
+    stop_equal (cluster);
     cluster_destroy (&cluster);
 }
 
