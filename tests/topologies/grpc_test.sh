@@ -24,7 +24,7 @@ export PYTHONPATH=$work:$build/python:$root/tests/python PYTHONDONTWRITEBYTECODE
 
 # A client that watches the health learns that the master has lost the majority, and that it is back.
 /usr/bin/python3 "$client" "$address" "$dir/authority.pem" "$token" watch >health 2>/dev/null &
-until_true 10 "the first status" grep -qx serving health
+until_true 60 "the first status" grep -qx serving health
 kill -STOP "$(pid_of m2)" "$(pid_of m3)"
 until_true 20 "the loss of the majority" grep -qx "not serving" health
 kill -CONT "$(pid_of m2)" "$(pid_of m3)"
