@@ -15,7 +15,7 @@ expect 0 '"id": "file-1"' "$nexus" api submit-job --file "$work/job.yaml"
 expect 0 '"max_runtime": 3600000' "$nexus" api submit-job --file - <"$work/job.yaml"
 expect 0 '"id": "words-3"' "$nexus" api submit-job --name words --command sh --command -c --command 'echo "a b"' \
     --gang '{"min": 1}' --max-runtime 5m
-ended() { "$nexus" api get-job words-3 | grep -q '"phase": "succeeded"'; }
+ended() { "$nexus" api get-job words-3 | grep '"phase": "succeeded"'; }
 until_true 30 "the job's end" ended
 [ "$("$nexus" api read-job-logs words-3 --rank 0)" = "a b" ] || fail "the output of the job"
 printf 'a\0b' | "$nexus" api put-entry some/key --file - >/dev/null

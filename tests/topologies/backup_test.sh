@@ -32,7 +32,7 @@ expect 0 '^word$' "$nexus" kv get last
 expect 66 'there is no key' "$nexus" kv get after
 "$nexus" kv put after restore >/dev/null
 [ "$(version_of after)" -gt "$before" ] || fail "versions went back: $(version_of after) after $before"
-alive() { "$nexus" worker list --json | grep -qE '"alive": *true'; }
+alive() { "$nexus" worker list --json | grep -E '"alive": *true'; }
 until_true 30 "the worker is back" alive
 printf 'name: again\ncommand: [sh, -c, "echo again"]\nresources: {cpu: 0.1}\n' >"$work/again.yaml"
 "$nexus" job submit "$work/again.yaml" --wait >/dev/null

@@ -39,7 +39,7 @@ done
 restarted() { [ "$(variable "$killed" RANK)/$(variable "$killed" TORCHELASTIC_RESTART_COUNT)" = "0 1 2 3/1" ]; }
 until_true 60 "all ranks of $killed have started again" restarted
 [ "$(variable "$killed" MASTER_PORT)" != "$port" ] || fail "the restarted ranks use the old port"
-"$nexus" job show "$other" --json | grep -q '"attempt": *[1-9]' && fail "$other was restarted, too"
+"$nexus" job show "$other" --json | grep '"attempt": *[1-9]' && fail "$other was restarted, too"
 
 for id in "$killed" "$other"; do
     until_true 300 "$id ends" ended "$id"

@@ -20,7 +20,7 @@ until_true 200 "the job's end" sh -c "'$nexus' job show $job --json | grep -q '\
 
 accuracy=$("$nexus" job metrics "$job" --name test_accuracy --json | field value)
 awk -v a="$accuracy" 'BEGIN { exit !(a >= 0.85) }' || fail "test accuracy $accuracy after four epochs, expected at least 0.85"
-"$nexus" job show "$job" --json | grep -qE '"attempt": ?1' || fail "no rank was started again"
+"$nexus" job show "$job" --json | grep -E '"attempt": ?1' >/dev/null || fail "no rank was started again"
 "$nexus" job show "$job" >"$work/shown"
 grep -qE '^ +0  succeeded .* [0-9.]+ [MG]iB ' "$work/shown" || fail "the traffic of rank 0 is missing: $(cat "$work/shown")"
 grep -A10 "^Earlier runs" "$work/shown" | grep -q " 0  w2 " || fail "the run on w2 is missing: $(cat "$work/shown")"

@@ -57,7 +57,7 @@ start_unit() {
     pid=$!
 }
 as_admin() { setpriv --reuid=nexus --regid=nexus --init-groups --reset-env nexus "$@"; }
-worker_is_alive() { as_admin worker list --json | grep -qE '"alive": ?true'; }
+worker_is_alive() { as_admin worker list --json | grep -E '"alive": ?true'; }
 start_nodes() {
     start_unit master && master=$pid
     until_true 120 "the master" as_admin master list
