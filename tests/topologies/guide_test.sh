@@ -13,7 +13,7 @@ blocks() {
     awk -v section="$1" -v begin="\`\`\`${2:-}" '
         /^```/ { fenced = !fenced; wanted = fenced && inside && $0 == begin; next }
         !fenced && /^# / { inside = page = $0 == "# " section }
-        !fenced && /^## / { inside = page || $0 == "## " section }
+        !fenced && /^##+ / { inside = page || $0 == "## " section }
         wanted' "$root"/docs/{use,api}/*.md
 }
 
