@@ -14,8 +14,17 @@ runs() { [ "$("$nexus" worker show "$1" --json | field tasks)" = "$2" ]; }
 until_true 60 "two idle workers" expect 0 "w2 .* active" "$nexus" scaling
 expect 0 "No job waits for workers" "$nexus" scaling
 until_true 60 "the first event" expect 0 "0 jobs wait for workers; 2 workers are idle" "$nexus" events --topic scaling
-index=$("$nexus" scaling --json | field index)
-"$nexus" api get-scaling --index "$index" --wait 30s >"$work/changed" &
+# The second worker may become idle in an event of its own, so the job need not be the next change.
+follow() {
+    local _
+    "$nexus" api get-scaling >"$work/changed"
+    for _ in 1 2 3 4; do
+        ! grep -q '"oldest_job"' "$work/changed" || return 0
+        index=$(field index <"$work/changed")
+        "$nexus" api get-scaling --index "$index" --wait 30s >"$work/changed"
+    done
+}
+follow &
 waiter=$!
 submit large "resources: {gpus: 4}"
 wait "$waiter"
