@@ -126,6 +126,18 @@ def test_a_scheduler_follows_the_progress_of_the_group(schedule, period):
     assert optimizer.param_groups[0]["lr"] == expected[37]
 
 
+def test_a_repeated_batch_does_not_advance_the_scheduler():
+    optimizer, progress = make()[1], 0
+    scheduler, rates = linear(optimizer, 40), Rates(Holders([optimizer], []), lambda: progress)
+    optimizer.step()
+    rates.search()
+    rates.follow(0)
+    for progress in (0, 0, 1, 2, 2, 3):
+        rates.batches += 1
+        scheduler.step()
+        assert scheduler.last_epoch == progress
+
+
 def test_the_rate_of_a_new_optimizer_rises_and_the_script_does_not_see_it():
     optimizer = make()[1]
     rates, used = Rates(Holders([optimizer], []), int), []

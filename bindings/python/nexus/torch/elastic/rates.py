@@ -23,7 +23,8 @@ class _Calls:
 
     gaps: Counter[int] = field(default_factory=Counter)  # batches between two calls of one pass
     last: int | None = None  # this rank's batches at the last call of this pass
-    own: int = 0  # calls of this pass that belong to a trained batch
+    progress: int = 0  # of the group, at that call
+    own: int = 0  # calls of this pass that belong to a batch that is trained for the first time
     done: int = 0  # steps of the scheduler in this pass
 
     @property
@@ -85,9 +86,11 @@ class Rates:
             calls = self._calls[scheduler]
             if calls.last is not None and calls.last < self.batches:
                 calls.gaps[self.batches - calls.last] += 1
-            calls.last = self.batches
-            calls.own += not self.is_void
-            return self._advance(scheduler, calls, self._progress())
+            progress = self._progress()
+            is_repeat = calls.last != self.batches and progress == calls.progress  # of batches that were counted before
+            calls.last, calls.progress = self.batches, progress
+            calls.own += not self.is_void and not is_repeat
+            return self._advance(scheduler, calls, progress)
 
         return step
 
@@ -117,7 +120,7 @@ class Rates:
         """A pass begins. origin: the progress to which the present state of the schedulers belongs."""
         self._origin = self.position = origin
         for calls in self._calls.values():
-            calls.last, calls.own, calls.done = None, 0, 0
+            calls.last, calls.own, calls.done, calls.progress = None, 0, 0, origin
 
     def release(self, progress: int) -> None:
         """The pass has ended at this progress."""
