@@ -8,7 +8,7 @@
 
 static const option_t no_options[] = {{0}};
 
-/*  Whoever types "nexus key rotate" must not take a new file of that name for success. */
+/*  "nexus key rotate" must fail. A new file with the name "rotate" would look like success. */
 static bool is_verb (const char *file)
 {
     return (!strcmp (file, "rotate") || !strcmp (file, "retire")) && access (file, F_OK);

@@ -5,7 +5,7 @@
 
 #include <string.h>
 
-/*  ---- who has a key ------------------------------------------------------------------- */
+/*  ---- holders of a key ---------------------------------------------------------------- */
 
 typedef struct {
     application_t *application;

@@ -45,7 +45,7 @@ RECORD_DECLARE (drill_job, DRILL_JOB)
     F (STRING, id, _, .max = 63, .doc = "Its number, from 1.") \
     F (STRING, site, _, .max = 63, .doc = "The site that is cut off.") \
     F (ENUM, phase, drill_phase, .doc = "With recovered and failed, the drill has ended and its figures are set.") \
-    F (STRING, user, _, .max = 63, .doc = "Who has started it.") \
+    F (STRING, user, _, .max = 63, .doc = "The user that started it.") \
     F (UINT, duration_ms, _, .unit = "ms", .doc = "Of the cut.") \
     F (UINT, timeout_ms, _, .unit = "ms", .doc = "How long the recovery may take.") \
     F (INT, started_ms, _, .unit = "ms since 1970", .doc = "When the cut begins.") \

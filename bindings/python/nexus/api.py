@@ -1823,7 +1823,7 @@ class Drill(Record):
     phase: DrillPhase = "cutting"
     """With recovered and failed, the drill has ended and its figures are set."""
     user: str = ""
-    """Who has started it."""
+    """The user that started it."""
     duration_ms: int = 0
     """Of the cut. (ms)"""
     timeout_ms: int = 0
