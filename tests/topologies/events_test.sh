@@ -14,10 +14,11 @@ for line in "worker w1 +joined" "job one-1 +queued" "job one-1 +running +every r
     grep -qE "$line" "$work/events" || fail "no line \"$line\" in $(cat "$work/events")"
 done
 
-# All masters give the same events.
-first=$("$nexus" api read-events)
+# All masters give the same events. `next` also passes those of the topic scaling, which come at any time.
+read_events() { "$nexus" api read-events "$@" | sed -E 's/"next": ?[0-9]+//'; }
+first=$(read_events)
 for endpoint in $(sed -n 's/^ *- *//p;s/^endpoints: *\[\(.*\)\]/\1/p' "$dir/client.yaml" | tr -d ' "' | tr ',' ' '); do
-    [ "$("$nexus" api read-events --endpoint "$endpoint")" = "$first" ] || fail "master $endpoint has other events"
+    [ "$(read_events --endpoint "$endpoint")" = "$first" ] || fail "master $endpoint has other events"
 done
 
 # A client that continues after each answer gets every event once.
