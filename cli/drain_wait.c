@@ -3,6 +3,7 @@
 
 #include "cli/client.h"
 #include "cli/command.h"
+#include "cli/parked.h"
 #include "cli/printable.h"
 #include "cli/table.h"
 
@@ -43,14 +44,33 @@ static const char *describe_outlook (const worker_t *worker, arena_t *arena)
                          figure_date (wait->deadline_ms).text);
 }
 
+/*  Only explains the wait, so a request that fails does not end the command. */
+static const char *describe_obstacle (drain_t *self)
+{
+    worker_list_t workers;
+    parked_t parked;
+    nexus_error_t error;
+    if (worker_is_silent (&self->status.worker))
+        return "; the worker sends no heartbeats";
+    if (self->status.tasks ||
+        client_fetch (self->client, "/api/v1/workers", NULL, &worker_list_record, &self->arena,
+                      &workers, &error) ||
+        parked_find (self->client, &self->status, &workers, &parked, &error) ||
+        parked.state != PARKED_STUCK)
+        return "";
+    return arena_printf (&self->arena,
+                         "; no other worker can take the aggregators of the preempted job %s: add "
+                         "a worker, or stop that job",
+                         parked.job_id);
+}
+
 static void report (drain_t *self)
 {
     const worker_t *worker = &self->status.worker;
     char text[sizeof (self->said)];
     (void)snprintf (text, sizeof (text), "%s waits for %s; %s%s", worker->name,
                     describe_work (&self->status, &self->arena),
-                    describe_outlook (worker, &self->arena),
-                    worker_is_silent (worker) ? "; the worker sends no heartbeats" : "");
+                    describe_outlook (worker, &self->arena), describe_obstacle (self));
     if (!*self->said)
         printable_print (stderr,
                          "%s gets no new work. The drain continues without this command; nexus "

@@ -4,7 +4,8 @@
 
     1. All its ranks are `leaving`, as on a drained worker. It is recovering, and gets no workers.
     2. When the last one has stopped, it is queued. Its aggregators stay, with their state: they claim no
-       resources. They leave a drained worker as soon as another copy is ready.
+       resources. They leave a drained worker as soon as another copy is ready. A job with one copy of
+       each gets second copies for that.
     3. It is placed as a whole, within its owner's quota. */
 #include "actors/ledger/sharing.h"
 
@@ -215,9 +216,56 @@ static bool is_safe_copy (application_t *self, const shard_t *shard)
            !worker_is_silent (&worker);
 }
 
+/*  Returns true if the job has one copy of each aggregator, one of them is on a drained worker, and
+    all can get a second one. */
+static bool needs_second_copies (application_t *self, const job_state_t *state)
+{
+    bool is_drained = false;
+    if (state->shard_count != state->job.spec.aggregation.shards ||
+        2 * state->shard_count > JOB_SHARDS_MAX)
+        return false;
+    for (size_t i = 0; i < state->shard_count; i++) {
+        worker_t worker;
+        /*  Aggregators of older releases ignore a view of their group with more shards. */
+        if (state->shards[i].phase != SHARD_READY ||
+            !application_get (self, LEDGER_WORKERS, ledger_key_node (&state->shards[i].worker),
+                              &worker) ||
+            !(worker.features & WORKER_FEATURE_MERGE))
+            return false;
+        is_drained |= worker.drain_wait.active;
+    }
+    return is_drained;
+}
+
+/*  State moves only from one copy to the other. The scheduler finds workers for the new copies. */
+static void add_second_copies (application_t *self, job_state_t *state)
+{
+    const size_t parts = state->shard_count;
+    shard_t *shards = arena_alloc (&self->scratch, (2 * parts + 1) * sizeof (shard_t));
+    if (!shards)
+        return;
+    for (size_t i = 0; i < parts; i++) {
+        shard_t *copy = &shards[parts + i];
+        shards[i] = state->shards[i];
+        record_init (&shard_record, copy);
+        copy->job_id = state->job.id;
+        copy->index = parts + i;
+        application_put_shard (self, copy);
+    }
+    state->shards = shards;
+    state->shard_count = 2 * parts;
+    state->job.spec.aggregation.replicas = 2;
+    state->job.epoch++;
+    application_add_event (self, EVENT_JOB, state->job.id, -1, "queued",
+                           "has aggregation.replicas: 2 from now on, so that its aggregators can "
+                           "leave a drained worker");
+}
+
 /*  A queued job does not finish, so a drain does not wait for aggregators that have another copy. */
 static void leave_drained_workers (application_t *self, job_state_t *state)
 {
+    if (needs_second_copies (self, state))
+        add_second_copies (self, state);
     for (size_t i = 0; i < state->shard_count; i++) {
         const size_t other = job_other_copy (&state->job.spec.aggregation, state->shard_count, i);
         shard_t *shard = &state->shards[i];

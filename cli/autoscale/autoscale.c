@@ -190,6 +190,28 @@ static void release (autoscaler_t *self)
 
 /*  ---- a round ---------------------------------------------------------------------------------- */
 
+static bool is_in_fleet (const fleet_t *fleet, const char *name)
+{
+    for (size_t i = 0; i < fleet->machines.count; i++)
+        if (strcmp (fleet->machines.items[i].name, name) == 0)
+            return true;
+    return false;
+}
+
+static int read_parked (autoscaler_t *self, planner_input_t *input, nexus_error_t *error)
+{
+    const worker_list_t *list = &input->workers;
+    parked_t *parked = arena_alloc (&self->round, (list->workers.count + 1) * sizeof (*parked));
+    input->parked = parked;
+    for (size_t i = 0; i < list->workers.count; i++) {
+        const worker_status_t *status = &list->workers.items[i];
+        if (status->shards && is_in_fleet (&self->fleet, status->worker.name) &&
+            parked_find (self->client, status, list, &parked[i], error))
+            return -1;
+    }
+    return 0;
+}
+
 static int read_cluster (autoscaler_t *self, planner_input_t *input, nexus_error_t *error)
 {
     *input = (planner_input_t){.file = &self->file,
@@ -198,6 +220,7 @@ static int read_cluster (autoscaler_t *self, planner_input_t *input, nexus_error
                                .command_count = self->runner.commands.count};
     if (client_fetch (self->client, "/api/v1/workers", NULL, &worker_list_record, &self->round,
                       &input->workers, error) ||
+        read_parked (self, input, error) ||
         client_fetch (self->client, "/api/v1/scaling", NULL, &scaling_record, &self->round,
                       &input->scaling, error) ||
         (input->scaling.demand.count &&

@@ -23,9 +23,9 @@ enum { FLEET_MACHINES_MAX = 800 };
 #define MACHINE_PHASES(E) \
     E (MACHINE_ADDING, "adding")     /* its add command may run until due_ms */ \
     E (MACHINE_JOINING, "joining")   /* its worker must join before due_ms */ \
-    E (MACHINE_RUNNING, "running") \
+    E (MACHINE_RUNNING, "running")   /* with due_ms: it only has parked aggregators, and may go then */ \
     E (MACHINE_LOST, "lost")         /* its worker must return before due_ms */ \
-    E (MACHINE_DRAINING, "draining") /* gets no new work; nothing moves */ \
+    E (MACHINE_DRAINING, "draining") /* gets no new work; only parked aggregators move, until due_ms */ \
     E (MACHINE_RESUMING, "resuming") /* work arrived before the drain, which must end */ \
     E (MACHINE_REMOVING, "removing") /* the next remove command may start at due_ms */ \
     E (MACHINE_REMOVED, "removed")   /* its worker must be removed, or watch_ms must pass */

@@ -7,6 +7,7 @@
 #include <inttypes.h>
 
 enum { BACKOFF_MS_MIN = 10000, BACKOFF_MS_MAX = 600000, FAILURES_MAX = 100 };
+enum { MOVE_MS = 600000 }; /* for parked aggregators to leave a drained machine */
 
 /*  Sets of phases. */
 enum {
@@ -21,6 +22,7 @@ typedef struct {
     const machine_pool_t *pool;
     const worker_status_t *status; /* NULL: the cluster has no such worker */
     const idle_worker_t *idle;     /* NULL: it is not idle */
+    parked_t parked;
     const pool_command_t *command;
     const bin_t *bin; /* NULL: it can take no work */
     bool finished;    /* it leaves the fleet */
@@ -56,6 +58,8 @@ static member_t make_member (const planner_t *self, const machine_t *machine)
     const worker_status_t *status = find_worker (self, machine->name);
     member_t member = {
         .machine = *machine, .pool = pools_find (input->file, machine->pool), .status = status};
+    if (status && input->parked && !status->keeps.count)
+        member.parked = input->parked[status - input->workers.workers.items];
     bool empty = status && !has_work (status);
     for (size_t i = 0; empty && i < input->scaling.idle.count; i++)
         if (strcmp (input->scaling.idle.items[i].name, machine->name) == 0)
@@ -147,6 +151,13 @@ static void give_up (planner_t *self, member_t *member, const char *why)
                          (backoff->until_ms - self->now_ms + 999) / 1000));
 }
 
+/*  A worker is listed from the moment of its admission, and reports its resources a little later. */
+static bool has_reported (const member_t *member)
+{
+    const resources_t *offered = member->status ? &member->status->worker.resources : NULL;
+    return offered && (offered->cpu > 0 || offered->memory);
+}
+
 static void welcome (planner_t *self, member_t *member)
 {
     pool_backoff_t *backoff = backoff_of (self, member->pool);
@@ -169,7 +180,7 @@ static void step_adding (planner_t *self, member_t *member)
     const pool_command_t *command = member->command;
     if (command ? !command->ended : !is_due (self, member))
         return;
-    if (member->status)
+    if (has_reported (member))
         welcome (self, member);
     else if (command && *command->failure)
         give_up (self, member, arena_printf (self->arena, "the add command %s", command->failure));
@@ -181,10 +192,23 @@ static void step_adding (planner_t *self, member_t *member)
 
 static void step_joining (planner_t *self, member_t *member)
 {
-    if (member->status)
+    if (has_reported (member))
         welcome (self, member);
     else if (is_due (self, member))
         give_up (self, member, "no worker of this name has joined within join_timeout");
+}
+
+/*  Lets a drained machine work again, unless its work is about to leave. */
+static void resume_if_busy (planner_t *self, member_t *member)
+{
+    const bool is_moving = member->parked.state == PARKED_MOVABLE && !is_due (self, member);
+    if (member->status->worker.state == WORKER_LOST ||
+        (has_work (member->status) && !is_moving &&
+         count_in (self, member->pool, STAYING) < member->pool->max))
+        enter (self, member, MACHINE_RESUMING, 0,
+               member->parked.state == PARKED_NO
+                   ? "work arrived before the drain"
+                   : "no other worker has taken the aggregators of its preempted jobs");
 }
 
 /*  Handles the phases between joining and removing. */
@@ -198,12 +222,9 @@ static void step_joined (planner_t *self, member_t *member)
         act (self, member, ACTION_DRAIN);
     else if (phase == MACHINE_DRAINING && member->idle)
         enter (self, member, MACHINE_REMOVING, 0, "it is drained");
-    else if (phase == MACHINE_DRAINING) {
-        if (worker->state == WORKER_LOST ||
-            (has_work (member->status) &&
-             count_in (self, member->pool, STAYING) < member->pool->max))
-            enter (self, member, MACHINE_RESUMING, 0, "work arrived before the drain");
-    } else if (phase == MACHINE_RESUMING && worker->drain)
+    else if (phase == MACHINE_DRAINING)
+        resume_if_busy (self, member);
+    else if (phase == MACHINE_RESUMING && worker->drain)
         act (self, member, ACTION_UNDRAIN);
     else if (worker->state != WORKER_LOST) {
         if (phase != MACHINE_RUNNING)
@@ -386,23 +407,47 @@ static void grow (planner_t *self, packing_t *packing)
     }
 }
 
+/*  Returns true if the machine has had no work but parked aggregators for its pool's idle time. The
+    masters do not count that time, so the fleet does. */
+static bool has_rested (planner_t *self, member_t *member)
+{
+    if (member->parked.state == PARKED_NO) {
+        member->machine.due_ms = 0;
+        return member->idle && member->idle->idle_ms >= member->pool->idle_ms;
+    }
+    if (!member->machine.due_ms)
+        member->machine.due_ms = self->now_ms + (int64_t)member->pool->idle_ms;
+    return is_due (self, member);
+}
+
 static void shrink (planner_t *self)
 {
     for (size_t i = self->count; i-- > 0;) {
         member_t *member = &self->members[i];
-        if (member->machine.phase != MACHINE_RUNNING || !member->idle)
+        if (member->machine.phase != MACHINE_RUNNING)
+            continue;
+        const bool rested = has_rested (self, member);
+        if (!member->idle && member->parked.state == PARKED_NO)
             continue;
         const machine_pool_t *pool = member->pool;
         bool surplus = count_in (self, pool, STAYING) > pool->max;
         /*  Machines that are starting or lost may never work, so they do not let this one go. */
-        bool spare = member->idle->idle_ms >= pool->idle_ms &&
-                     !(member->bin && member->bin->needed) &&
+        bool spare = rested && !(member->bin && member->bin->needed) &&
                      count_in (self, pool, 1 << MACHINE_RUNNING) > pool->min;
-        if (surplus || spare) {
-            enter (self, member, MACHINE_DRAINING, 0,
-                   surplus ? "the pool is above its max" : "it is idle");
-            act (self, member, ACTION_DRAIN);
+        if (!surplus && !spare)
+            continue;
+        if (member->parked.state == PARKED_STUCK) {
+            *array_add (&self->output->unserved) = arena_printf (
+                self->arena,
+                "%s stays: no other worker can take the aggregators of the preempted job %s",
+                member->machine.name, member->parked.job_id);
+            continue;
         }
+        enter (self, member, MACHINE_DRAINING, member->idle ? 0 : MOVE_MS,
+               surplus        ? "the pool is above its max"
+               : member->idle ? "it is idle"
+                              : "it only has aggregators of preempted jobs");
+        act (self, member, ACTION_DRAIN);
     }
 }
 

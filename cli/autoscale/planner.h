@@ -9,7 +9,8 @@
     - A machine leaves the fleet only after a remove command has succeeded.
     - Two commands for one machine never run together, if each one ends within command_timeout of
       now_ms.
-    - A worker that answers is removed only when it is drained and idle.
+    - A worker that answers is removed only when it is drained and idle. Aggregators of preempted
+      jobs (parked.h) do not keep a machine from being drained, if other workers can take them.
 */
 #pragma once
 
@@ -18,6 +19,7 @@
 #include "actors/protocol/scaling.h"
 #include "cli/autoscale/fleet.h"
 #include "cli/autoscale/pools.h"
+#include "cli/parked.h"
 #include "runtime/array.h"
 
 /*  Commands of one kind that run together, for each pool. */
@@ -49,6 +51,7 @@ typedef struct {
     const autoscale_file_t *file; /* has the pool of each machine of the fleet */
     fleet_t fleet;
     worker_list_t workers;
+    const parked_t *parked; /* for each of the workers; NULL: none has parked aggregators */
     scaling_t scaling; /* read after workers: else a job that starts between both counts twice */
     site_list_t sites;
     const pool_command_t *commands;
@@ -59,8 +62,9 @@ typedef struct {
 typedef struct {
     fleet_t fleet;
     ARRAY (action_t) actions;
-    ARRAY (const char *) changes;  /* a line for the log: what has changed, and why */
-    ARRAY (const char *) unserved; /* a line for each group of jobs that gets no machine, and why */
+    ARRAY (const char *) changes; /* a line for the log: what has changed, and why */
+    ARRAY (const char *)
+    unserved; /* a line for each machine that is not added or not removed, and why */
 } planner_output_t;
 
 /*  Fills *output, which points into the input and the arena. The arena must have no limit. */

@@ -36,6 +36,15 @@ static size_t count_placed (const job_state_t *state)
 }
 
 /*  Counted here again, so that a bug in user_count_ranks does not hide itself. */
+static size_t count_ready (const job_state_t *state, const machine_t *machine)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < state->shard_count; i++)
+        count += state->shards[i].phase == SHARD_READY &&
+                 record_key_equal (&state->shards[i].worker, &machine->key);
+    return count;
+}
+
 static double count_cores (const char *owner)
 {
     double cores = 0;
@@ -398,6 +407,40 @@ static void a_preempted_job_keeps_its_aggregators_and_its_time (void **state)
     }
 }
 
+/*  Aggregators of an older release could not follow, so there they stay. */
+static void single_copies_of_a_preempted_job_leave_a_drained_worker (void **state)
+{
+    (void)state;
+    for (int is_old = 0; is_old < 2; is_old++) {
+        job_spec_t spec = ranked (1, 0, true);
+        spec.aggregation.shards = 2;
+        spec.aggregation.replicas = 1;
+        begin (1, 1);
+        machine_t *first = &world.workers[0];
+        first->features = is_old ? 0 : first->features;
+        world_hear (&world, first, WORKER_ACTIVE);
+        const world_job_t *job = submit (0, spec, 50);
+        world_run (&world, 10);
+        submit (1, ranked (1, 1, false), 20);
+        set_quota (0, 0);
+        world_run (&world, 10);
+        expect_phase (job, JOB_QUEUED);
+        assert_int_equal (WORLD_APPLY (&world, set_worker, .wait = true,
+                                       .worker = world_describe (first, WORKER_DRAINING)),
+                          NEXUS_OK);
+        world_run (&world, 20);
+        assert_int_equal (count_ready (&job->state, first), 2);
+        const machine_t *second = world_add_worker (&world, 1);
+        world_run (&world, 10);
+        assert_int_equal (count_ready (&job->state, first), is_old ? 2 : 0);
+        assert_int_equal (count_ready (&job->state, second), is_old ? 0 : 2);
+        set_quota (0, 1);
+        world_run (&world, 60);
+        expect_phase (job, JOB_SUCCEEDED);
+        world_clear (&world);
+    }
+}
+
 /*  ---- all at once, with faults ----------------------------------------------------------- */
 
 static uint64_t draw (uint64_t low, uint64_t high)
@@ -510,6 +553,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (a_user_with_a_large_share_does_not_wait_for_ever),
+        cmocka_unit_test (single_copies_of_a_preempted_job_leave_a_drained_worker),
         cmocka_unit_test (every_job_succeeds_under_faults)};
     const int failures = run_short () + cmocka_run_group_tests (tests, NULL, NULL);
     return failures || find_planted (PLANTED_SHARING, run_short);

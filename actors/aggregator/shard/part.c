@@ -51,7 +51,7 @@ bool part_set_view (part_t *self, context_t *ctx, const group_view_t *view)
         return false;
     if (!view->members.count || view->aggregation.shards != self->view.aggregation.shards ||
         view->aggregation.chunk_bytes != self->view.aggregation.chunk_bytes ||
-        view->shards.count != self->view.shards.count) {
+        view->shards.count < self->view.shards.count) { /* a drain may add second copies */
         log_error (context_log (ctx), "a view has no ranks, or other parts: view ignored",
                    LOG_TEXT ("job", self->job_id), LOG_UINT ("epoch", view->epoch));
         return false;

@@ -50,19 +50,31 @@ if not saved.exists():
 dist.barrier()
 PY
 
-# preempt NAME SCRIPT FIELDS
+# Makes the aggregators of the queued job leave each worker in turn.
+move_aggregators() {
+    local worker
+    for worker in w1 w2; do
+        timeout 120 "$nexus" worker drain "$worker" --wait
+        "$nexus" worker undrain "$worker"
+    done
+}
+
+# preempt NAME SCRIPT FIELDS [COMMAND]: the command runs while the job is queued.
 preempt() {
     printf 'name: %s\ncommand: [%s, %s]\nfiles: [%s]\nenv: {PYTHONPATH: "%s", OMP_NUM_THREADS: "1"}\n%b\n' \
         "$1" "$python" "$2" "$2" "$(dirname "$nexus")/python" "$3\nrestart: {attempts: 0}" >job.yaml
     local id
-    id=$("$nexus" job submit job.yaml --cpu "$cores" --preemptible --json | field id)
+    id=$("$nexus" job submit job.yaml --cpu "$cores" --memory 2GiB --preemptible --json | field id)
     until_true 120 "$id has trained" expect 0 "epoch [5-9]:" "$nexus" job logs "$id"
     printf 'name: urgent\ncommand: [sleep, "3"]\n' >urgent.yaml
+    [ $# = 3 ] || "$nexus" user set admin --memory 1MiB
     "$nexus" job submit urgent.yaml --ranks 2 --cpu "$cores" --priority 1 --wait >/dev/null
+    [ $# = 3 ] || { "$4"; "$nexus" user set admin --clear; }
     until_true 120 "$id has succeeded" is "$id" succeeded
     expect 0 "^Preempted +1 time" "$nexus" job show "$id"
     expect 0 "begins trained" "$nexus" job logs "$id"
 }
 preempt fixed diloco.py 'gang: {min: 2}\naggregation: {shards: 1}'
 preempt elastic diloco.py 'gang: {min: 2, max: 4, elastic: true}\naggregation: {shards: 1}'
+preempt single diloco.py 'gang: {min: 2, max: 4, elastic: true}\naggregation: {shards: 2, replicas: 1}' move_aggregators
 preempt together together.py 'gang: {min: 2}\nlaunch: torchrun'

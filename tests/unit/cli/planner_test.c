@@ -157,6 +157,75 @@ static void test_the_next_pool_follows_a_failure (void **state)
     assert_string_equal (added_for (gangs (3, 1, 1)), "cheap");
 }
 
+/*  Makes the input a fleet of one machine of the pool cheap, and returns its worker. */
+static worker_status_t *have_machine (machine_phase_t phase)
+{
+    const machine_t machine = {"cheap-1", "cheap", (int)phase,
+                               .due_ms = phase == MACHINE_JOINING ? 100 * SECOND : 0};
+    const worker_status_t status = {.worker = {.name = "cheap-1", .site = "a"}, .suspended = ""};
+    input.fleet.machines.items = arena_copy (&arena, &machine, sizeof (machine));
+    input.workers.workers.items = arena_copy (&arena, &status, sizeof (status));
+    input.fleet.machines.count = input.workers.workers.count = 1;
+    return input.workers.workers.items;
+}
+
+/*  Plans at this time, stores the fleet, and returns the last line for the log. */
+static const char *said_at (int64_t second)
+{
+    input.now_ms = second * SECOND;
+    planner_output_free (&plan);
+    planner_plan (&input, &arena, &plan);
+    input.fleet = plan.fleet;
+    if (plan.unserved.count)
+        return plan.unserved.items[plan.unserved.count - 1];
+    return plan.changes.count ? plan.changes.items[plan.changes.count - 1] : "";
+}
+
+static void test_a_size_is_judged_when_the_worker_has_reported_it (void **state)
+{
+    (void)state;
+    worker_status_t *status = have_machine (MACHINE_JOINING);
+    assert_string_equal (said_at (1), "");
+    status->worker.resources = pool_resources (&file.pools.items[CHEAP]);
+    assert_string_equal (said_at (2), "cheap-1 running: it has joined");
+    have_machine (MACHINE_JOINING)->worker.resources.cpu = 1;
+    assert_non_null (strstr (said_at (3), "warning: it offers 1 core"));
+}
+
+static void test_parked_aggregators_keep_a_machine_only_if_they_cannot_move (void **state)
+{
+    (void)state;
+    worker_status_t *status = have_machine (MACHINE_RUNNING);
+    parked_t parked = {PARKED_MOVABLE, "j"};
+    input.parked = &parked;
+    status->shards = 1;
+    assert_string_equal (said_at (1), "");
+    parked.state = PARKED_NO; /* the job runs again, so the idle time begins anew */
+    assert_string_equal (said_at (30), "");
+    parked.state = PARKED_STUCK;
+    assert_string_equal (said_at (31), "");
+    assert_string_equal (said_at (50), "");
+    assert_non_null (strstr (said_at (51), "cheap-1 stays: no other worker"));
+    parked.state = PARKED_MOVABLE;
+    assert_string_equal (said_at (52),
+                         "cheap-1 draining: it only has aggregators of preempted jobs");
+    status->worker.drain = true;
+    const fleet_t draining = input.fleet;
+    assert_string_equal (said_at (651), "");
+    assert_non_null (strstr (said_at (652), "resuming: no other worker has taken"));
+
+    input.fleet = draining;
+    parked.state = PARKED_STUCK;
+    assert_non_null (strstr (said_at (53), "resuming: no other worker has taken"));
+
+    input.fleet = draining;
+    parked.state = PARKED_NO;
+    status->shards = 0;
+    input.scaling.idle.items = &(idle_worker_t){.name = "cheap-1"};
+    input.scaling.idle.count = 1;
+    assert_string_equal (said_at (53), "cheap-1 removing: it is drained");
+}
+
 static void test_commands_are_limited (void **state)
 {
     (void)state;
@@ -464,10 +533,16 @@ int main (void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown (name, setup, teardown)
     const struct CMUnitTest tests[] = {
-        TEST (test_the_lowest_price_for_each_rank_wins),  TEST (test_machines_on_their_way_count),
-        TEST (test_a_gang_gets_all_machines_or_none),     TEST (test_requirements_choose_the_pool),
-        TEST (test_the_next_pool_follows_a_failure),      TEST (test_commands_are_limited),
-        TEST (test_the_largest_fleet_fits_into_an_entry), TEST (test_wrong_files_are_refused),
+        TEST (test_the_lowest_price_for_each_rank_wins),
+        TEST (test_machines_on_their_way_count),
+        TEST (test_a_gang_gets_all_machines_or_none),
+        TEST (test_requirements_choose_the_pool),
+        TEST (test_the_next_pool_follows_a_failure),
+        TEST (test_commands_are_limited),
+        TEST (test_the_largest_fleet_fits_into_an_entry),
+        TEST (test_wrong_files_are_refused),
+        TEST (test_a_size_is_judged_when_the_worker_has_reported_it),
+        TEST (test_parked_aggregators_keep_a_machine_only_if_they_cannot_move),
         TEST (test_no_fault_leaks_or_doubles_a_machine),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
