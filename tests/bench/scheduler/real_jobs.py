@@ -15,7 +15,7 @@ from pathlib import Path
 
 from scheduler.systems import PATIENCE_S, URGENT, USERS, Gang, System, wait_until
 
-SUBMITTERS = 4
+COMMANDS = 4  # that run at the same time
 TIMES_S = 8  # after three runs, a row of times ends when it has taken so long
 
 
@@ -79,10 +79,10 @@ def latency(system: System | None, work: Work, runs: int) -> list[str]:
                          lambda: wait_until_empty(system))]
 
 
-def throughput(system: System | None, work: Work, jobs: int, slots: int) -> list[str]:
+def throughput(system: System | None, work: Work, jobs: int) -> list[str]:
     """Without a system, returns the bare limit."""
-    def repeat(action: Callable[[], None], threads: int) -> None:
-        with ThreadPoolExecutor(threads) as pool:
+    def repeat(action: Callable[[], None]) -> None:
+        with ThreadPoolExecutor(COMMANDS) as pool:
             list(pool.map(lambda _: action(), range(jobs)))
 
     def rate(submit: Callable[[], None]) -> str:
@@ -90,8 +90,9 @@ def throughput(system: System | None, work: Work, jobs: int, slots: int) -> list
         return f"{jobs / took:,.0f}"
 
     if not system:
-        return [rate(lambda: repeat(work.run_alone, slots)), ""]
-    return [rate(lambda: repeat(lambda: system.submit(work.script), SUBMITTERS)),
+        return [rate(lambda: repeat(work.run_alone)), "", ""]
+    return [rate(lambda: repeat(lambda: system.run_job(work.script))),
+            rate(lambda: repeat(lambda: system.submit(work.script))),
             rate(lambda: system.submit(work.script, jobs))]
 
 

@@ -99,10 +99,10 @@ class Nexus(System):
         return json.loads(self.nexus("status", "--json", "--patience", "60"))
 
     def run_job(self, script: Path, priority: int = 1) -> None:
-        self.nexus("job", "submit", script, "--memory", "64MiB", "--priority", str(priority), "--wait")
+        self.nexus("job", "submit", script, "--memory", "32MiB", "--priority", str(priority), "--wait")
 
     def submit(self, script: Path, array: int = 0) -> None:
-        self.nexus("job", "submit", script, "--memory", "64MiB", *(["--array", f"1-{array}"] if array else []))
+        self.nexus("job", "submit", script, "--memory", "32MiB", *(["--array", f"1-{array}"] if array else []))
 
     def post_jobs(self, jobs: Sequence[tuple[int, dict[str, Any]]]) -> None:
         """Submits pairs of a user and a job over HTTPS, on 32 connections."""
@@ -155,10 +155,10 @@ class Slurm(System):
         super().__init__(folder, SLURM_CONF=str(folder / "slurm.conf"))
 
     def run_job(self, script: Path, priority: int = 1) -> None:
-        self.run("srun", "--mem-per-cpu=64", f"--priority={priority}", script)
+        self.run("srun", "--mem-per-cpu=32", f"--priority={priority}", script)
 
     def submit(self, script: Path, array: int = 0) -> None:
-        self.run("sbatch", "--mem-per-cpu=64", *([f"--array=1-{array}"] if array else []), script)
+        self.run("sbatch", "--mem-per-cpu=32", *([f"--array=1-{array}"] if array else []), script)
 
     def enqueue(self, gangs: Sequence[Gang]) -> None:
         def submit(gang: Gang) -> None:
@@ -177,7 +177,8 @@ class Slurm(System):
 
 
 # The settings from Slurm's "High Throughput Computing Administration Guide". Its example delays the scheduler by
-# seconds, which suits thousands of slots; few slots would stand empty meanwhile.
+# seconds, which suits thousands of slots; few slots would stand empty meanwhile. Without an epilog, the slot of a
+# batch job is filled only once a second.
 SLURM_CONF = """\
 ClusterName=bench
 SlurmctldHost={host}(127.0.0.1)
@@ -190,7 +191,8 @@ SlurmdSpoolDir={folder}/spool
 SlurmctldPidFile={folder}/slurmctld.pid
 SlurmdPidFile={folder}/slurmd.pid
 MailProg=/bin/true
-ProctrackType=proctrack/pgid
+Epilog=/bin/true
+ProctrackType=proctrack/linuxproc
 TaskPlugin=task/none
 MpiDefault=none
 SelectType=select/cons_tres
@@ -240,7 +242,7 @@ def start_slurm(folder: Path, slots: int, parameters: str) -> Iterator[Slurm]:
         wait_for(munged, "munged", (folder / "munge.socket").exists)
         controller = start("slurmctld", "-D")
         system.pid = controller.pid
-        wait_for(controller, "slurmctld", (folder / "state/job_state").exists)
+        wait_for(controller, "slurmctld", (folder / "state/last_config_lite").exists)
         wait_for(start("slurmd", "-D"), "slurmd", lambda: system.run("sinfo", "--noheader", "--format=%t") == "idle\n")
         try:
             yield system

@@ -1,0 +1,342 @@
+/*  simulated_workers ENDPOINT KEY COUNT CORES HEARTBEAT_MS - many workers of a real master, in one thread
+
+    Reads a join token from standard input. Each worker joins, has a key and a connection of its own,
+    and sends what an agent, a meter and an auditor send. It starts no process: a rank runs as soon
+    as its order arrives. A rank of the command "true" succeeds when the master has acknowledged that;
+    others run until they are stopped. The workers have no data lane and no output.
+
+    After each change it prints a line with two numbers: the workers that the ledger has as alive, and
+    the ranks that have started. It ends with its standard input.
+*/
+#include "actors/protocol/audit.h"
+#include "actors/protocol/cluster.h"
+#include "actors/protocol/traffic.h"
+#include "runtime/array.h"
+#include "runtime/clock.h"
+#include "tests/bench/scheduler/master_connection.h"
+#include "transport/paths/path.h"
+
+#include <sodium.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/epoll.h>
+#include <sys/resource.h>
+#include <unistd.h>
+#include <zmq.h>
+
+enum {
+    JOINS_AT_ONCE = 16,
+    CONNECTS_AT_ONCE = 64,
+    SLOW_PERIOD_MS = 5000, /* of credit and of the auditor */
+    EVENTS_MAX = 256,
+    STEP_MS = 2
+};
+
+typedef struct {
+    char job_id[64];
+    uint64_t rank, attempt;
+    task_phase_t phase;
+    bool is_short, is_reported;
+} rank_t;
+
+typedef ARRAY (rank_t) ranks_t;
+
+typedef struct {
+    char name[32];
+    keypair_t key;
+    master_connection_t connection;
+    ranks_t ranks;
+    bool alive, changed;
+    uint64_t assignment, stamp, meter_reports, audit_size, requests;
+    int64_t stamp_ns;
+} simulated_worker_t;
+
+static struct {
+    simulated_worker_t *workers;
+    size_t count, joined, connected, alive, started;
+    double cores;
+    uint64_t heartbeat_ms;
+    arena_t arena; /* of one message */
+} fleet;
+
+static bool decode (const link_envelope_t *envelope, const record_t *kind, void *ret_body)
+{
+    nexus_error_t error;
+    if (envelope->kind != kind->id)
+        return false;
+    arena_reset (&fleet.arena);
+    if (record_decode (kind, envelope->body, envelope->body_size, &fleet.arena, ret_body, &error))
+        bench_fail (kind->name, error.text);
+    return true;
+}
+
+/*  ---- one worker ------------------------------------------------------------------------ */
+
+static void send_report (simulated_worker_t *self)
+{
+    task_state_t *tasks = memory_new ((self->ranks.count + 1) * sizeof (*tasks));
+    for (size_t i = 0; i < self->ranks.count; i++) {
+        rank_t *rank = &self->ranks.items[i];
+        rank->is_reported = true;
+        tasks[i] = (task_state_t){.job_id = rank->job_id,
+                                  .rank = rank->rank,
+                                  .attempt = rank->attempt,
+                                  .phase = (int)rank->phase};
+        if (rank->phase == TASK_RUNNING) {
+            tasks[i].key = self->key.public_key;
+            tasks[i].pid = 1;
+        }
+    }
+    worker_report_t report = {
+        .session = 1,
+        .interval_ms = fleet.heartbeat_ms,
+        .stamp = self->stamp,
+        .stamp_age_us = self->stamp ? (uint64_t)(clock_now_ns () - self->stamp_ns) / 1000 : 0,
+        .assignment = self->assignment,
+        .resources = {.cpu = fleet.cores, .memory = (uint64_t)64 << 30},
+        .tasks = {tasks, self->ranks.count},
+        .tracks_waits = true,
+        .features = WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS | WORKER_FEATURE_PARCELS |
+                    WORKER_FEATURE_MERGE | WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS |
+                    WORKER_FEATURE_METER};
+    master_connection_send (&self->connection,
+                            (link_envelope_t){.to_actor = "registry", .from_actor = "agent"},
+                            &worker_report_record, &report);
+    free (tasks);
+    self->changed = false;
+}
+
+static rank_t find_or_start_rank (const simulated_worker_t *self, const task_order_t *order)
+{
+    for (size_t i = 0; i < self->ranks.count; i++) {
+        const rank_t *rank = &self->ranks.items[i];
+        if (rank->rank == order->rank && rank->attempt == order->attempt &&
+            strcmp (rank->job_id, order->job_id) == 0)
+            return *rank;
+    }
+    rank_t rank = {.rank = order->rank,
+                   .attempt = order->attempt,
+                   .phase = TASK_RUNNING,
+                   .is_short = strcmp (order->spec.command.items[0], "true") == 0};
+    snprintf (rank.job_id, sizeof (rank.job_id), "%s", order->job_id);
+    fleet.started++;
+    return rank;
+}
+
+static void take_assignment (simulated_worker_t *self, const assignment_t *assignment)
+{
+    self->changed = true;
+    if (assignment->version <= self->assignment)
+        return;
+    self->assignment = assignment->version;
+    ranks_t ranks = {0};
+    for (size_t i = 0; i < assignment->tasks.count; i++) {
+        rank_t rank = find_or_start_rank (self, &assignment->tasks.items[i]);
+        if (assignment->tasks.items[i].stop && rank.phase == TASK_RUNNING)
+            rank.phase = TASK_STOPPED;
+        *array_add (&ranks) = rank;
+    }
+    array_free (&self->ranks);
+    self->ranks = ranks;
+}
+
+static void take_ack (simulated_worker_t *self, const report_ack_t *ack)
+{
+    self->stamp = ack->stamp;
+    self->stamp_ns = clock_now_ns ();
+    fleet.alive = fleet.alive + ack->alive - self->alive;
+    self->alive = ack->alive;
+    for (size_t i = 0; i < self->ranks.count; i++) {
+        rank_t *rank = &self->ranks.items[i];
+        if (rank->is_short && rank->is_reported && rank->phase == TASK_RUNNING) {
+            rank->phase = TASK_SUCCEEDED;
+            self->changed = true;
+        }
+    }
+}
+
+static void answer (simulated_worker_t *self, const link_envelope_t *request)
+{
+    link_envelope_t reply = {.flags = LINK_REPLY,
+                             .to_instance = request->from_instance,
+                             .correlation = request->correlation};
+    memcpy (reply.to_actor, request->from_actor, sizeof (reply.to_actor));
+    memcpy (reply.from_actor, request->to_actor, sizeof (reply.from_actor));
+    traffic_row_t row = {.site = "default", .counts = {.sent = 2000}};
+    if (request->kind == meter_get_record.id)
+        master_connection_send (&self->connection, reply, &meter_report_record,
+                                &(meter_report_t){++self->meter_reports, {&row, 1}});
+    else if (request->kind == paths_get_record.id)
+        master_connection_send (&self->connection, reply, &path_list_record,
+                                &(path_list_t){{NULL, 0}});
+    else
+        master_connection_send (&self->connection, reply, &failure_record,
+                                &(failure_t){NEXUS_NOT_FOUND, "this worker is simulated"});
+}
+
+static void take_message (void *owner, const link_envelope_t *envelope)
+{
+    simulated_worker_t *self = owner;
+    assignment_t assignment;
+    report_ack_t ack;
+    audit_proof_t proof;
+    if (envelope->flags & LINK_REQUEST)
+        answer (self, envelope);
+    else if (decode (envelope, &report_ack_record, &ack))
+        take_ack (self, &ack);
+    else if (decode (envelope, &assignment_record, &assignment))
+        take_assignment (self, &assignment);
+    else if (decode (envelope, &audit_proof_record, &proof))
+        self->audit_size = proof.size;
+}
+
+static void serve (simulated_worker_t *self)
+{
+    bool was_open = self->connection.open;
+    master_connection_read (&self->connection, take_message, self);
+    if (self->connection.open && !was_open) {
+        fleet.connected++;
+        self->changed = true;
+    }
+    while (self->changed) {
+        send_report (self);
+        master_connection_read (&self->connection, take_message, self);
+    }
+}
+
+static void beat (simulated_worker_t *self)
+{
+    self->changed = true;
+}
+
+static void audit (simulated_worker_t *self)
+{
+    link_envelope_t request = {.flags = LINK_REQUEST,
+                               .to_actor = "gateway",
+                               .from_actor = "auditor",
+                               .correlation = ++self->requests};
+    master_connection_send_credit (&self->connection);
+    master_connection_send (&self->connection, request, &audit_proof_get_record,
+                            &(audit_proof_get_t){.known = self->audit_size});
+}
+
+/*  ---- all workers ----------------------------------------------------------------------- */
+
+static void take_join_reply (void *owner, const link_envelope_t *envelope)
+{
+    failure_t failure;
+    (void)owner;
+    if (decode (envelope, &failure_record, &failure))
+        bench_fail ("a worker cannot join", failure.text);
+    fleet.joined += envelope->kind == join_reply_record.id;
+}
+
+static void join_all (void *zmq, const join_token_t *token)
+{
+    master_connection_t connection;
+    master_connection_open (&connection, zmq, &token->masters[0], &token->pair, "joiner",
+                            fleet.count);
+    for (size_t asked = 0; fleet.joined < fleet.count;) {
+        for (; asked < fleet.count && asked - fleet.joined < JOINS_AT_ONCE; asked++) {
+            simulated_worker_t *worker = &fleet.workers[asked];
+            snprintf (worker->name, sizeof (worker->name), "w%zu", asked);
+            keypair_generate (&worker->key);
+            link_envelope_t envelope = {.flags = LINK_REQUEST,
+                                        .to_actor = "registry",
+                                        .from_actor = "join",
+                                        .correlation = asked + 1};
+            master_connection_send (
+                &connection, envelope, &join_request_record,
+                &(join_request_t){worker->key.public_key, worker->name, "default"});
+        }
+        if (zmq_poll (&(zmq_pollitem_t){connection.socket, -1, ZMQ_POLLIN, 0}, 1, 60000) < 1)
+            bench_fail ("a worker cannot join", "the master does not answer");
+        master_connection_read (&connection, take_join_reply, NULL);
+    }
+    zmq_close (connection.socket);
+}
+
+/*  Calls act for each worker once in a period, evenly spread over it. */
+typedef struct {
+    void (*act) (simulated_worker_t *worker);
+    int64_t period_ms;
+    int64_t calls;
+} rota_t;
+
+static void run_rota (rota_t *rota, int64_t elapsed_ns)
+{
+    int64_t count = (int64_t)fleet.count,
+            due = elapsed_ns / 1000 * count / (rota->period_ms * 1000);
+    if (rota->calls < due - count) /* a late timer fires once */
+        rota->calls = due - count;
+    for (; rota->calls < due; rota->calls++) {
+        simulated_worker_t *worker = &fleet.workers[rota->calls % count];
+        if (!worker->connection.open)
+            continue;
+        rota->act (worker);
+        serve (worker);
+    }
+}
+
+static void run (void *zmq, const join_token_master_t *master)
+{
+    int poller = epoll_create1 (EPOLL_CLOEXEC);
+    epoll_ctl (poller, EPOLL_CTL_ADD, STDIN_FILENO, &(struct epoll_event){.events = EPOLLIN});
+    rota_t rotas[] = {{beat, (int64_t)fleet.heartbeat_ms, 0}, {audit, SLOW_PERIOD_MS, 0}};
+    int64_t began_ns = clock_now_ns ();
+    size_t opened = 0, alive = 0, started = 0;
+    for (;;) {
+        for (; opened < fleet.count && opened - fleet.connected < CONNECTS_AT_ONCE; opened++) {
+            simulated_worker_t *worker = &fleet.workers[opened];
+            master_connection_open (&worker->connection, zmq, master, &worker->key, worker->name,
+                                    opened);
+            epoll_ctl (poller, EPOLL_CTL_ADD, worker->connection.fd,
+                       &(struct epoll_event){.events = EPOLLIN, .data.ptr = worker});
+            serve (worker);
+        }
+        struct epoll_event events[EVENTS_MAX];
+        int count = epoll_wait (poller, events, EVENTS_MAX, STEP_MS);
+        for (int i = 0; i < count; i++) {
+            if (!events[i].data.ptr)
+                return;
+            serve (events[i].data.ptr);
+        }
+        for (size_t i = 0; i < sizeof (rotas) / sizeof (rotas[0]); i++)
+            run_rota (&rotas[i], clock_now_ns () - began_ns);
+        if (alive != fleet.alive || started != fleet.started) {
+            alive = fleet.alive;
+            started = fleet.started;
+            dprintf (STDOUT_FILENO, "%zu %zu\n", alive, started);
+        }
+    }
+}
+
+int main (int argc, char **argv)
+{
+    char text[4096];
+    join_token_t token;
+    nexus_error_t error;
+    if (argc != 6 || !fgets (text, sizeof (text), stdin))
+        bench_fail ("usage", "simulated_workers ENDPOINT KEY COUNT CORES HEARTBEAT_MS <TOKEN");
+    text[strcspn (text, "\n")] = 0;
+    if (join_token_parse (&token, text, &error))
+        bench_fail ("token", error.text);
+    join_token_master_t *master = &token.masters[0];
+    snprintf (master->endpoint, sizeof (master->endpoint), "%s", argv[1]);
+    if (sodium_hex2bin (master->key.bytes, sizeof (master->key), argv[2], strlen (argv[2]), NULL,
+                        NULL, NULL))
+        bench_fail (argv[2], "expected the master's key in hex");
+    fleet.count = strtoul (argv[3], NULL, 10);
+    fleet.cores = strtod (argv[4], NULL);
+    fleet.heartbeat_ms = strtoul (argv[5], NULL, 10);
+    fleet.workers = memory_new (fleet.count * sizeof (*fleet.workers));
+    struct rlimit files;
+    getrlimit (RLIMIT_NOFILE, &files);
+    files.rlim_cur = files.rlim_max;
+    setrlimit (RLIMIT_NOFILE, &files);
+    void *zmq = zmq_ctx_new ();
+    zmq_ctx_set (zmq, ZMQ_MAX_SOCKETS, (int)fleet.count + 1);
+    join_all (zmq, &token);
+    run (zmq, master);
+    _Exit (0);
+}
