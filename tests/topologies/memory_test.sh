@@ -30,6 +30,11 @@ END
 shows() { expect 0 "$2" "$nexus" job show "$1"; }
 has_phase() { [ "$(phase "$1")" = "$2" ]; }
 
+# The first job of a new cluster is over at once, and has its reason and its peak, too.
+first=$(submit first 16MiB 1 40)
+expect 1 "OutOfMemory" "$nexus" job watch "$first"
+shows "$first" "^Memory +[0-9.]+ MiB at the peak"
+
 neighbour=$(submit neighbour 128MiB 1 50)
 unlimited=$(submit unlimited 0 1 100)
 until_true 60 "the peak of a job that runs" shows "$neighbour" "^Memory +[56][0-9.]+ MiB at the peak, 128"

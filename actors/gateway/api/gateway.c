@@ -41,11 +41,23 @@ static void read_masters (gateway_t *self)
 }
 
 /*  The new leader may be a master that has just been added. */
-static void take_leadership (gateway_t *self, const leadership_t *leadership)
+static void take_leadership (gateway_t *self, context_t *ctx, const leadership_t *leadership)
 {
+    const bool takes_over = leadership->leading && !self->masters.leadership.leading;
     self->masters.leadership = *leadership;
     if (!record_key_is_zero (&leadership->leader) && !*master_states_leader (&self->masters))
         read_masters (self);
+    if (!takes_over)
+        return;
+    master_states_probe (&self->masters, ctx);
+    master_reports_record_version (&self->reports, ctx, self->args->tables, &self->masters);
+}
+
+static void take_state (gateway_t *self, context_t *ctx, const message_t *reply)
+{
+    master_states_receive (&self->masters, ctx, reply);
+    if (message_body (reply, gateway_state))
+        master_reports_record_version (&self->reports, ctx, self->args->tables, &self->masters);
 }
 
 static void gateway_receive (void *state, context_t *ctx, const message_t *message)
@@ -56,7 +68,7 @@ static void gateway_receive (void *state, context_t *ctx, const message_t *messa
         if (!calls_receive (&self->calls, ctx, message) &&
             !recorder_receive (&self->recorder, message) &&
             !master_reports_receive (&self->reports, message))
-            master_states_receive (&self->masters, ctx, message);
+            take_state (self, ctx, message);
     } else if (message_body (message, gateway_probe))
         answer_probe (self, ctx, message);
     else if (message->role == ROLE_LOCAL && message_body (message, api_call))
@@ -68,7 +80,7 @@ static void gateway_receive (void *state, context_t *ctx, const message_t *messa
     else if (message->role == ROLE_LOCAL && message_body (message, audit_entry))
         recorder_add (&self->recorder, message->body);
     else if (message->role == ROLE_LOCAL && leadership)
-        take_leadership (self, leadership);
+        take_leadership (self, ctx, leadership);
 }
 
 static void gateway_end_turn (void *state, context_t *ctx)

@@ -65,7 +65,17 @@ void master_reports_tick (master_reports_t *self, context_t *ctx, tables_t *tabl
     tables_txn_t *txn = tables_begin (tables, false, NULL);
     if (txn)
         compare (self, ctx, txn, &now);
-    if (txn && !self->asked && cluster_version_is_due (masters, ctx, txn))
+    tables_abort (&txn);
+    master_reports_record_version (self, ctx, tables, masters);
+}
+
+void master_reports_record_version (master_reports_t *self, context_t *ctx, tables_t *tables,
+                                    const master_states_t *masters)
+{
+    if (!masters->leadership.leading || self->asked)
+        return;
+    tables_txn_t *txn = tables_begin (tables, false, NULL);
+    if (txn && cluster_version_is_due (masters, ctx, txn))
         self->asked = command_propose (ctx, &set_cluster_version_record,
                                        &(set_cluster_version_t){CLUSTER_VERSION});
     tables_abort (&txn);
