@@ -213,7 +213,7 @@ endforeach ()
 set (patient all_keys api attacks audit audit_verify authority backup bad_input chaos checkpoints command communicators container copied_node disk
      drill elastic_views embed enrol events failover file_failures files foreign_roots fork full_disk gpus group_checkpoint grpc guide isolation jobs kv logs
      membership memory monitoring nccl package parcels parked plugins queue relays replaced_disk resume root_rotate same_bits scaling secrets setup sharing
-     silent_workers slow_join snapshot stop threads tokens top up user_certificates wan worker_rotate)
+     sharing_views silent_workers slow_join snapshot stop threads tokens top up user_certificates wan worker_rotate)
 list (TRANSFORM patient APPEND _test)
 
 file (GLOB topologies CONFIGURE_DEPENDS topologies/*_test.sh)

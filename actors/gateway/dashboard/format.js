@@ -21,6 +21,9 @@ export function bytes(value) {
   return `${unit && value < 10 ? value.toFixed(1) : Math.round(value)} ${units[unit]}`;
 }
 
+export const resources = ({ cpu, memory, gpus }) =>
+  [`${number(cpu)} ${cpu === 1 ? "core" : "cores"}`, memory && bytes(memory), gpus && plural(gpus, "GPU")].filter(Boolean).join(", ");
+
 export function duration(ms) {
   const seconds = Math.max(0, Math.floor(ms / 1000));
   const [days, hours, minutes] = [

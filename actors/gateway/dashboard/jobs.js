@@ -1,5 +1,6 @@
 // The list of jobs, a page at a time.
 import { useEffect, useRef, useState } from "preact/hooks";
+import { Demand } from "./demand.js";
 import { ended, whyOf } from "./job.js";
 import { useResource } from "./live.js";
 import { range } from "./membership.js";
@@ -57,6 +58,7 @@ export function Jobs({ group = "all" }) {
     <${Tabs} items=${GROUPS.map(([name, title, list]) => [name, title, amount(list)])} chosen=${group}
       address=${(name) => `#/jobs?${name}`} label="Phase" />
     <${Fault} error=${error} />
+    ${group === "queued" && html`<${Demand} />`}
     <${Table} tall label="Jobs" columns=${columns} rows=${data?.jobs} id=${(job) => job.id} link=${jobLink}
       empty=${text || group !== "all" ? "No job matches" : html`No job yet. Submit one: <code>nexus job submit train.py --ranks 4</code>`} />
     ${

@@ -1,15 +1,42 @@
 // The workers, and taking them out of service.
+import { useState } from "preact/hooks";
 import { post } from "./api.js";
 import { mayManage, useCaller } from "./caller.js";
-import { bytes, date, milliseconds, number, plural } from "./format.js";
+import { Demand } from "./demand.js";
+import { bytes, date, milliseconds, number, plural, resources } from "./format.js";
 import { useResource } from "./live.js";
 import { Paths } from "./paths.js";
 import { AskButton, Cut, Fault, html, Section, State, Table } from "./ui.js";
 
 const path = (worker, verb) => `/api/v1/workers/${encodeURIComponent(worker.name)}/${verb}`;
 
+function DrainForm({ status: { tasks, shards, keeps }, error }) {
+  const [waits, setWaits] = useState(false);
+  const work = `${plural(tasks, "rank")} and ${plural(shards, "aggregator")}`;
+  return html`
+    <p>${!(tasks + shards) ? "It has no work now." : waits ? `${work} stay until their jobs end.` : `${work} move to other workers.`}
+      ${" "}It gets no new ranks until it is returned to service.</p>
+    ${keeps.length > 0 && html`<p>Only this worker has these outputs. Fetch them before you turn it off: ${keeps.join("; ")}.</p>`}
+    ${
+      (waits || tasks + shards > 0) &&
+      html`<label class="check">
+        <input type="checkbox" name="wait" onChange=${(event) => setWaits(event.target.checked)} /> Let its jobs finish there
+      </label>`
+    }
+    ${waits && html`<label>Move what is left after <input name="deadline" placeholder="for example: 1h; empty: never" /></label>`}
+    <label>Reason <input name="reason" maxlength="200" placeholder="for example: new disk" /></label>
+    ${error?.status === 409 && html`<label class="check"><input type="checkbox" name="force" /> Drain it even if a job loses its training</label>`}`;
+}
+
+const drainRequest = (form) => ({
+  reason: form.get("reason"),
+  force: form.has("force"),
+  ...(form.has("wait") && { wait: true }),
+  ...(form.get("deadline")?.trim() && { deadline: form.get("deadline").trim() }),
+});
+
 function Drain({ status }) {
-  const { worker, tasks, shards } = status;
+  const { worker } = status;
   if (worker.drain)
     return html`
       <${AskButton} label="Undrain" title=${`Return ${worker.name} to service?`} action="Return it" calm
@@ -18,26 +45,13 @@ function Drain({ status }) {
       <//>`;
   return html`
     <${AskButton} label="Drain" title=${`Take ${worker.name} out of service?`} action="Drain the worker"
-      act=${(form) => post(path(worker, "drain"), { reason: form.get("reason"), force: form.has("force"), ...(form.has("wait") && { wait: true }) })}>
-      ${(error) => html`
-        <p>${tasks + shards ? `${plural(tasks, "rank")} and ${plural(shards, "aggregator")} move to other workers.` : "It has no work now."}
-          ${" "}It gets no new ranks until it is returned to service.</p>
-        ${status.keeps.length > 0 && html`<p>Only this worker has these outputs. Fetch them before you turn it off: ${status.keeps.join("; ")}.</p>`}
-        ${tasks + shards > 0 && html`<label class="check"><input type="checkbox" name="wait" /> Let its jobs finish there instead</label>`}
-        <label>Reason <input name="reason" maxlength="200" placeholder="for example: new disk" /></label>
-        ${error?.status === 409 && html`<label class="check"><input type="checkbox" name="force" /> Drain it even if a job loses its training</label>`}`}
+      act=${(form) => post(path(worker, "drain"), drainRequest(form))}>
+      ${(error) => html`<${DrainForm} status=${status} error=${error} />`}
     <//>`;
 }
 
 const state = ({ worker, alive, suspended }) =>
   suspended ? "suspended" : alive || worker.state !== "active" ? worker.state : "unreachable";
-
-const describeFree = ({ free }) =>
-  free?.cpu > 0
-    ? [`${number(free.cpu)} ${free.cpu === 1 ? "core" : "cores"}`, free.memory && bytes(free.memory), free.gpus && plural(free.gpus, "GPU")]
-        .filter(Boolean)
-        .join(", ")
-    : "–";
 
 function describeWait({ drain_wait: wait, reason, state }) {
   if (!wait?.active || state !== "draining") return "";
@@ -63,7 +77,7 @@ const columns = (caller) => [
     show: ({ worker }) =>
       worker.gpus.length ? html`${worker.gpus.length} <small>${worker.gpus[0].name}</small>` : "–",
   },
-  { title: "Free", class: "slim right wide", show: describeFree },
+  { title: "Free", class: "slim right wide", show: ({ free }) => (free?.cpu > 0 ? resources(free) : "–") },
   {
     title: "Round trip",
     class: "slim right wide",
@@ -84,6 +98,7 @@ export function Workers() {
   return html`
     <div class="title"><h1>Workers</h1></div>
     <${Fault} error=${error} />
+    <${Demand} />
     <${Table} tall label="Workers" columns=${columns(caller)} rows=${data?.workers} id=${({ worker }) => worker.key}
       empty=${html`No worker has joined. To let one join, create a token: <code>nexus worker token</code>`} />
     ${data?.workers.length > 1 && html`<${Section} title="Paths between workers"><${Paths} /><//>`}`;
