@@ -19,18 +19,6 @@ static const option_t set_options[] = {
     {0},
 };
 
-figure_t figure_price (double price)
-{
-    figure_t figure;
-    int decimals = price > 0 && price < 1 ? 2 - (int)floor (log10 (price)) : price < 10 ? 3 : 2;
-    decimals = decimals < 12 ? decimals : 12;
-    snprintf (figure.text, sizeof (figure.text), "%.*f", decimals, price);
-    for (size_t size = strlen (figure.text); decimals > 2 && figure.text[size - 1] == '0';
-         decimals--)
-        figure.text[--size] = 0;
-    return figure;
-}
-
 void site_print_cost (const cost_info_t *cost, bool ended)
 {
     if (!cost->priced) {

@@ -7,8 +7,5 @@
 
 extern const command_t command_site_list, command_site_set;
 
-/*  Returns a price or a cost with two decimals, or with three digits that count: "12.50", "0.0042". */
-figure_t figure_price (double price);
-
 /*  Prints the line "Cost" of nexus job show; nothing for a job without prices and traffic. */
 void site_print_cost (const cost_info_t *cost, bool ended);

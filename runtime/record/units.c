@@ -4,8 +4,10 @@
 #include "runtime/record/record_private.h"
 
 #include <ctype.h>
+#include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 typedef struct {
     const char *suffix; /* as figure_exact writes it */
@@ -214,6 +216,18 @@ figure_t figure_duration (int64_t ms)
     else
         snprintf (figure.text, sizeof (figure.text), "%lldd%02lldh", seconds / 86400,
                   seconds / 3600 % 24);
+    return figure;
+}
+
+figure_t figure_price (double price)
+{
+    figure_t figure;
+    int decimals = price > 0 && price < 1 ? 2 - (int)floor (log10 (price)) : price < 10 ? 3 : 2;
+    decimals = decimals < 12 ? decimals : 12;
+    snprintf (figure.text, sizeof (figure.text), "%.*f", decimals, price);
+    for (size_t size = strlen (figure.text); decimals > 2 && figure.text[size - 1] == '0';
+         decimals--)
+        figure.text[--size] = 0;
     return figure;
 }
 

@@ -34,3 +34,5 @@ figure_t figure_bytes (uint64_t bytes);
 figure_t figure_duration (int64_t ms);
 /*  For measurements: "0.4 ms", "420 ms", "12.5 s". */
 figure_t figure_measured (double ms);
+/*  Returns a price or a cost with two decimals, or with three digits that count: "12.50", "0.0042". */
+figure_t figure_price (double price);
