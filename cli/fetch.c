@@ -2,6 +2,7 @@
 #include "actors/protocol/kept.h"
 #include "cli/command.h"
 #include "cli/download.h"
+#include "cli/job_array.h"
 #include "cli/missing_outputs.h"
 #include "cli/printable.h"
 #include "runtime/record/units.h"
@@ -25,18 +26,21 @@ static const option_t fetch_options[] = {
 typedef struct {
     download_source_t source;
     uint64_t rank;
-    const char *worker_name;
+    const char *about, *worker_name;
 } keeper_t;
 
 typedef struct {
     const options_t *options;
     client_t *client;
-    const char *id;
+    const char *id;     /* of the job that is being planned */
+    const char *about;  /* begins its messages: the ID of an array's member, or "" */
+    const char *folder; /* begins its paths: "index-N/", or "" */
     const char *dir_name;
     arena_t arena;
     ARRAY (download_entry_t) entries;
     size_t failures;     /* files that cannot be fetched */
     nexus_error_t cause; /* of the first one */
+    size_t members, unfinished, empty; /* of an array: all, not ended, and ended without outputs */
 } fetch_t;
 
 /*  ---- planning ---------------------------------------------------------------------------- */
@@ -49,8 +53,8 @@ static void report_failure (fetch_t *self, const keeper_t *keeper, const char *p
     if (self->failures++ >= FAILURES_SHOWN)
         return;
     if (keeper)
-        printable_print (stderr, "nexus: rank %" PRIu64 ": %s is on worker %s: %s\n", keeper->rank,
-                         path, keeper->worker_name, error->text);
+        printable_print (stderr, "nexus: %srank %" PRIu64 ": %s is on worker %s: %s\n",
+                         keeper->about, keeper->rank, path, keeper->worker_name, error->text);
     else
         printable_print (stderr, "nexus: cannot fetch %s: %s\n", path, error->text);
 }
@@ -58,10 +62,10 @@ static void report_failure (fetch_t *self, const keeper_t *keeper, const char *p
 static void add_entry (fetch_t *self, const task_t *task, const bundle_file_t *file,
                        keeper_t *keeper)
 {
-    const char *path =
-        options_source (self->options, "rank") == OPTION_UNSET
-            ? arena_printf (&self->arena, "rank-%" PRIu64 "/%s", task->rank, file->path)
-            : file->path;
+    const char *path = options_source (self->options, "rank") == OPTION_UNSET
+                           ? arena_printf (&self->arena, "%srank-%" PRIu64 "/%s", self->folder,
+                                           task->rank, file->path)
+                           : arena_printf (&self->arena, "%s%s", self->folder, file->path);
     *array_add (&self->entries) =
         (download_entry_t){.path = path, .file = *file, .source = keeper ? &keeper->source : NULL};
 }
@@ -96,6 +100,7 @@ static keeper_t *list_kept (fetch_t *self, const task_t *task, const task_run_t 
     nexus_error_t error;
     keeper_t *keeper = arena_alloc (&self->arena, sizeof (*keeper));
     keeper->rank = task->rank;
+    keeper->about = self->about;
     keeper->worker_name = run->worker_name;
     keeper->source.query =
         arena_printf (&self->arena, "?job=%s&rank=%" PRIu64 "&attempt=%" PRIu64,
@@ -122,7 +127,8 @@ static int add_run (fetch_t *self, const task_t *task, const task_run_t *run, bo
     size_t later = all->count, files = 0, notes = 0;
     if (!record_key_is_zero (&run->outputs) &&
         download_bundle (self->client, NULL, &run->outputs, &self->arena, &bundle, error))
-        return nexus_error_prefix (error, "the files of rank %" PRIu64 ": ", task->rank);
+        return nexus_error_prefix (error, "%sthe files of rank %" PRIu64 ": ", self->about,
+                                   task->rank);
     bundle_list (&bundle, &entries);
     size_t stored = entries.count;
     keeper_t *keeper = has_kept (run) ? list_kept (self, task, run, &entries) : NULL;
@@ -142,18 +148,18 @@ static int add_run (fetch_t *self, const task_t *task, const task_run_t *run, bo
         else if (bundle_is_content (entry))
             add_entry (self, task, entry, i < stored ? NULL : keeper);
         else
-            fprintf (stderr, "nexus: rank %" PRIu64 " has left out %s: %s\n", task->rank,
-                     entry->path, entry->text);
+            fprintf (stderr, "nexus: %srank %" PRIu64 " has left out %s: %s\n", self->about,
+                     task->rank, entry->path, entry->text);
         files += entry->kind == BUNDLE_REGULAR || entry->kind == BUNDLE_LINK;
     }
     if (failure && !notes)
         report_failure (self, keeper, run->kept.names, failure);
     if (earlier && files)
         fprintf (stderr,
-                 "nexus: %zu file%s of rank %" PRIu64 " %s from its earlier attempt %" PRIu64
+                 "nexus: %s%zu file%s of rank %" PRIu64 " %s from its earlier attempt %" PRIu64
                  " on worker %s\n",
-                 files, files == 1 ? "" : "s", task->rank, files == 1 ? "is" : "are", run->attempt,
-                 run->worker_name);
+                 self->about, files, files == 1 ? "" : "s", task->rank, files == 1 ? "is" : "are",
+                 run->attempt, run->worker_name);
     array_free (&entries);
     bundle_entries_sort (all);
     return 0;
@@ -185,9 +191,9 @@ static int add_rank (fetch_t *self, const task_t *task, nexus_error_t *error)
         } else if (found && next && !run->not_started &&
                    !record_key_equal (&run->worker, &next->worker))
             fprintf (stderr,
-                     "nexus: the earlier attempt %" PRIu64 " of rank %" PRIu64
+                     "nexus: %sthe earlier attempt %" PRIu64 " of rank %" PRIu64
                      " has stored no outputs (%s)\n",
-                     run->attempt, task->rank, run->ending);
+                     self->about, run->attempt, task->rank, run->ending);
     }
     array_free (&all);
     return rc ? -1 : found;
@@ -213,6 +219,7 @@ static void explain (const job_detail_t *detail, const task_t *task)
              detail->job.id, ended ? ": " : " yet: it has not ended", ended ? task->reason : "");
 }
 
+/*  Returns 1 if the job has files, 0 with the reason in error if it has none, or -1. */
 static int plan (fetch_t *self, const job_detail_t *detail, nexus_error_t *error)
 {
     bool one = options_source (self->options, "rank") != OPTION_UNSET;
@@ -244,14 +251,66 @@ static int plan (fetch_t *self, const job_detail_t *detail, nexus_error_t *error
             has_ended (task) && (!task->vacant || job_phase_ended ((job_phase_t)detail->job.phase));
     }
     missing_outputs_print (detail);
-    if (found)
+    if (!found)
+        nexus_error_set (error, NEXUS_NOT_FOUND,
+                         ended ? "there is nothing to fetch: no rank has kept a file; to see "
+                                 "why: nexus job show %s"
+                               : "there is nothing to fetch yet; to wait for the end: nexus job "
+                                 "watch %s",
+                         self->id);
+    return found > 0;
+}
+
+static int plan_job (fetch_t *self, nexus_error_t *error)
+{
+    job_detail_t detail;
+    return client_fetch (self->client, client_path (self->client, "/api/v1/jobs/{}", self->id),
+                         NULL, &job_detail_record, &self->arena, &detail, error)
+               ? -1
+               : plan (self, &detail, error);
+}
+
+/*  ---- arrays ------------------------------------------------------------------------------ */
+
+static int plan_member (void *context, const job_t *member, nexus_error_t *error)
+{
+    fetch_t *self = context;
+    size_t before = self->entries.count + self->failures;
+    self->members++;
+    if (!job_phase_ended ((job_phase_t)member->phase) && member->spec.outputs.count) {
+        self->unfinished++;
         return 0;
-    return nexus_error_set (error, NEXUS_NOT_FOUND,
-                            ended ? "there is nothing to fetch: no rank has kept a file; to see "
-                                    "why: nexus job show %s"
-                                  : "there is nothing to fetch yet; to wait for the end: nexus job "
-                                    "watch %s",
-                            self->id);
+    }
+    self->id = arena_strdup (&self->arena, member->id);
+    self->about = arena_printf (&self->arena, "%s: ", member->id);
+    self->folder = arena_printf (&self->arena, "index-%" PRIu64 "/", member->array_index);
+    if ((member->started_ms || !member->spec.outputs.count) && plan_job (self, error) < 0)
+        return -1;
+    self->empty += self->entries.count + self->failures == before;
+    return 0;
+}
+
+/*  Plans the members that have ended, and counts the others. Returns as plan does. */
+static int plan_array (fetch_t *self, nexus_error_t *error)
+{
+    const char *id = self->id;
+    if (job_array_visit (self->client, id, plan_member, self, error))
+        return -1;
+    if (self->unfinished)
+        fprintf (
+            stderr,
+            "nexus: %zu of %zu members %s not ended; to wait for the end: nexus job watch %s\n",
+            self->unfinished, self->members, self->unfinished == 1 ? "has" : "have", id);
+    if (self->empty)
+        fprintf (
+            stderr,
+            "nexus: %zu of %zu members %s kept no file; to see why: nexus job list --array %s\n",
+            self->empty, self->members, self->empty == 1 ? "has" : "have", id);
+    if (self->unfinished + self->empty < self->members)
+        return 1;
+    nexus_error_set (error, NEXUS_NOT_FOUND, "there is nothing to fetch%s",
+                     self->unfinished ? " yet" : "");
+    return 0;
 }
 
 /*  ---- the whole --------------------------------------------------------------------------- */
@@ -285,17 +344,15 @@ static int sum_up (fetch_t *self, nexus_error_t *error)
 /*  Creates the default directory with a mark, so that it does not travel with the next job. */
 static void make_default_dir (const fetch_t *self)
 {
-    if (self->entries.count && !options_argument (self->options, 1) && !mkdir (self->id, 0777))
-        (void)setxattr (self->id, "user.nexus.fetched", self->id, strlen (self->id), 0);
+    const char *id = options_argument (self->options, 0);
+    if (self->entries.count && !options_argument (self->options, 1) && !mkdir (id, 0777))
+        (void)setxattr (id, "user.nexus.fetched", id, strlen (id), 0);
 }
 
 static int fetch (fetch_t *self, nexus_error_t *error)
 {
-    job_detail_t detail;
     client_set_wait (self->client, WAIT_MS);
-    if (client_fetch (self->client, client_path (self->client, "/api/v1/jobs/{}", self->id), NULL,
-                      &job_detail_record, &self->arena, &detail, error) ||
-        plan (self, &detail, error))
+    if ((job_array_is_id (self->id) ? plan_array : plan_job) (self, error) <= 0)
         return -1;
     make_default_dir (self);
     if (download_files (self->client, self->dir_name, options_flag (self->options, "force"),
@@ -308,7 +365,8 @@ static int run_fetch (options_t *options)
 {
     nexus_error_t error;
     const char *id = options_argument (options, 0), *dir = options_argument (options, 1);
-    fetch_t self = {.options = options, .id = id, .dir_name = dir ? dir : id};
+    fetch_t self = {
+        .options = options, .id = id, .about = "", .folder = "", .dir_name = dir ? dir : id};
     arena_init (&self.arena, 0, NULL, 0);
     self.client = client_new (options, &error);
     int rc = !self.client || fetch (&self, &error) ? command_fail (&error) : 0;
@@ -329,9 +387,10 @@ const command_t command_job_fetch = {
         "also if the worker is gone. If a rank has run on several workers, the files of all "
         "are fetched; of files with the same path, the latest.\n\n"
         "The files of rank N are written into DIR/rank-N, or with --rank directly into DIR. "
+        "For an array, each member that has ended has such a folder, DIR/index-N. "
         "The default of DIR is ID. Nothing is written outside of DIR, and no file is "
         "replaced without --force. If a fetch is interrupted, the same command continues it.",
-    .example = "nexus job fetch train-1 --rank 0 results",
+    .example = "nexus job fetch train-1 --rank 0 results\nnexus job fetch sweep-7-array",
     .options = fetch_options,
     .run = run_fetch,
 };

@@ -71,6 +71,7 @@ static void print_jobs (const void *value)
         table_cell (table, "%s", job->owner);
     }
     table_show (&table, 0);
+    fflush (stdout);
     if (!list->jobs.count)
         fprintf (stderr, "no jobs\n");
     if (*list->next)

@@ -103,6 +103,25 @@ void job_array_print_relations (const job_t *job)
 
 /*  ---- list ------------------------------------------------------------------------------ */
 
+int job_array_visit (client_t *client, const char *id, job_array_visit_t *visit, void *context,
+                     nexus_error_t *error)
+{
+    char cursor[201] = "";
+    int rc;
+    do {
+        arena_t arena = {.limit = 0};
+        job_list_t list = {.next = ""};
+        rc = client_fetch (
+            client, client_path (client, "/api/v1/jobs?array={}&limit=1000&cursor={}", id, cursor),
+            NULL, &job_list_record, &arena, &list, error);
+        for (size_t i = 0; rc == 0 && i < list.jobs.count; i++)
+            rc = visit (context, &list.jobs.items[i], error);
+        (void)snprintf (cursor, sizeof (cursor), "%s", rc ? "" : list.next);
+        arena_reset (&arena);
+    } while (*cursor);
+    return rc;
+}
+
 static void add_rows (table_t *table, const job_list_t *list)
 {
     for (size_t i = 0; i < list->jobs.count; i++) {

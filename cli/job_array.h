@@ -1,6 +1,6 @@
 /*  job_array - nexus job list, show, watch and stop for an array of jobs
 
-    Each function returns the command's exit code.
+    The functions of these commands return the exit code.
 */
 #pragma once
 
@@ -12,6 +12,11 @@ int job_array_show (const options_t *options);
 int job_array_stop (const options_t *options);
 /*  As watch_job (watch.h). */
 int job_array_watch (client_t *client, const char *id, int64_t timeout_ms, bool quiet);
+
+/*  Calls visit for each member, in order, until it fails. Returns 0, or -1 with an error. */
+typedef int job_array_visit_t (void *context, const job_t *member, nexus_error_t *error);
+int job_array_visit (client_t *client, const char *id, job_array_visit_t *visit, void *context,
+                     nexus_error_t *error);
 
 /*  Prints the lines of nexus job show about a job's array, dependencies and constraints. */
 void job_array_print_relations (const job_t *job);

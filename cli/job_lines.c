@@ -22,7 +22,7 @@ enum {
     RETRY_MS = 500
 };
 
-typedef struct {
+struct line_reader {
     client_t *client;
     const printed_lines_t *wanted;
     char *next;         /* X-Nexus-Next of the last answer; NULL: none came yet */
@@ -31,24 +31,25 @@ typedef struct {
     int width;          /* of a rank */
     bool colours;
     bool printed;
-} reader_t;
+    char about[70]; /* begins each message */
+};
 
 /*  ---- one line ---------------------------------------------------------------------------- */
 
 /*  Tells the user that the next lines are of another run. */
-static void note_attempt (reader_t *self, uint64_t rank, uint64_t attempt)
+static void note_attempt (line_reader_t *self, uint64_t rank, uint64_t attempt)
 {
     if (rank >= self->wanted->ranks || self->attempts[rank] == attempt + 1)
         return;
     if (self->attempts[rank]) {
         fflush (stdout);
-        fprintf (stderr, "nexus: rank %" PRIu64 " was restarted (attempt %" PRIu64 ")\n", rank,
-                 attempt);
+        fprintf (stderr, "nexus: %srank %" PRIu64 " was restarted (attempt %" PRIu64 ")\n",
+                 self->about, rank, attempt);
     }
     self->attempts[rank] = attempt + 1;
 }
 
-static void print_prefix (const reader_t *self, uint64_t rank)
+static void print_prefix (const line_reader_t *self, uint64_t rank)
 {
     static const int colours[] = {36, 33, 32, 35, 34, 31};
     if (self->colours)
@@ -70,7 +71,7 @@ static void print_text (const char *text, size_t size)
 }
 
 /*  Prints a line of the answer: RANK.ATTEMPT TIME TEXT. */
-static void print_line (reader_t *self, const char *line, size_t size)
+static void print_line (line_reader_t *self, const char *line, size_t size)
 {
     char *at;
     uint64_t rank = strtoull (line, &at, 10);
@@ -104,11 +105,13 @@ static const char *find_last_step (const char *line, const char *end)
     return line;
 }
 
-static void print_lines (reader_t *self, const buffer_t *body)
+static void print_lines (line_reader_t *self, const buffer_t *body)
 {
     const char *line = (const char *)body->data, *end = line + body->size;
     if (self->wanted->last_step)
         line = find_last_step (line, end);
+    if (self->wanted->heading && body->size && !self->printed)
+        puts (self->wanted->heading);
     self->printed |= body->size > 0;
     while (line < end) {
         const char *stop = memchr (line, '\n', (size_t)(end - line));
@@ -119,15 +122,15 @@ static void print_lines (reader_t *self, const buffer_t *body)
     fflush (stdout);
 }
 
-static void note_missing (reader_t *self, const char *missing)
+static void note_missing (line_reader_t *self, const char *missing)
 {
     if (missing && (!self->missing || strcmp (missing, self->missing) != 0))
-        fprintf (stderr, "nexus: %s\n", missing);
+        fprintf (stderr, "nexus: %s%s\n", self->about, missing);
     free (self->missing);
     self->missing = missing ? memory_copy_text (missing) : NULL;
 }
 
-static const char *write_path (const reader_t *self)
+static const char *write_path (const line_reader_t *self)
 {
     const printed_lines_t *wanted = self->wanted;
     char path[300];
@@ -141,7 +144,7 @@ static const char *write_path (const reader_t *self)
 
 /*  Reads and prints the next lines. Returns 1 if others may follow, 0 at the end, or -1 with an
     error. */
-static int read_lines (reader_t *self, nexus_error_t *error)
+static int read_lines (line_reader_t *self, nexus_error_t *error)
 {
     client_request_t request = {.path = write_path (self)};
     client_response_t response;
@@ -165,7 +168,7 @@ static int read_lines (reader_t *self, nexus_error_t *error)
                            : !last;
 }
 
-static bool is_passing (const reader_t *self, const nexus_error_t *error)
+static bool is_passing (const line_reader_t *self, const nexus_error_t *error)
 {
     return self->wanted->follow &&
            (error->code == NEXUS_UNAVAILABLE || error->code == NEXUS_DEADLINE);
@@ -177,31 +180,55 @@ void job_lines_explain_empty (void)
         fprintf (stderr, "there is no output\n");
 }
 
-int job_lines_print (client_t *client, const printed_lines_t *wanted, nexus_error_t *error)
+line_reader_t *job_lines_new (client_t *client, const printed_lines_t *wanted)
 {
-    reader_t self = {.client = client,
-                     .wanted = wanted,
-                     .attempts = memory_new ((wanted->ranks + 1) * sizeof (uint64_t)),
-                     .width = snprintf (NULL, 0, "%zu", wanted->ranks ? wanted->ranks - 1 : 0),
-                     .colours = command_colours (STDOUT_FILENO)};
+    line_reader_t *self = memory_new (sizeof (*self));
+    *self =
+        (line_reader_t){.client = client,
+                        .wanted = wanted,
+                        .attempts = memory_new ((wanted->ranks + 1) * sizeof (uint64_t)),
+                        .width = snprintf (NULL, 0, "%zu", wanted->ranks ? wanted->ranks - 1 : 0),
+                        .colours = command_colours (STDOUT_FILENO)};
+    if (wanted->is_member)
+        snprintf (self->about, sizeof (self->about), "%.63s: ", wanted->id);
+    return self;
+}
+
+int job_lines_read (line_reader_t *self, nexus_error_t *error)
+{
     int rc = 1;
-    client_set_wait (client, wanted->follow ? WAIT_MS : 0);
+    client_set_wait (self->client, self->wanted->follow ? WAIT_MS : 0);
     while (rc == 1) {
-        rc = read_lines (&self, error);
-        if (rc < 0 && is_passing (&self, error)) {
-            note_missing (&self, error->text);
+        rc = read_lines (self, error);
+        if (rc < 0 && is_passing (self, error)) {
+            note_missing (self, error->text);
             (void)usleep (RETRY_MS * 1000);
             rc = 1;
         }
     }
-    if (rc == 0 && self.missing)
-        rc = EX_UNAVAILABLE;
-    if (rc == 0 && !self.printed)
+    return rc < 0 ? -1 : self->next != NULL;
+}
+
+int job_lines_close (line_reader_t **self_p)
+{
+    line_reader_t *self = *self_p;
+    int exit_code = self->missing ? EX_UNAVAILABLE : 0;
+    free (self->next);
+    free (self->missing);
+    free (self->attempts);
+    free (self);
+    *self_p = NULL;
+    return exit_code;
+}
+
+int job_lines_print (client_t *client, const printed_lines_t *wanted, nexus_error_t *error)
+{
+    line_reader_t *self = job_lines_new (client, wanted);
+    bool failed = job_lines_read (self, error) < 0, printed = self->printed;
+    int exit_code = job_lines_close (&self);
+    if (!failed && !exit_code && !printed && !wanted->heading)
         job_lines_explain_empty ();
-    free (self.next);
-    free (self.missing);
-    free (self.attempts);
-    return rc;
+    return failed ? -1 : exit_code;
 }
 
 /*  ---- times ---------------------------------------------------------------------------------- */

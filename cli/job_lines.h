@@ -17,12 +17,23 @@ typedef struct {
     bool follow;      /* until the job ends */
     bool timestamps;
     bool last_step;     /* leave out the steps of a set-up that have succeeded; needs tail */
+    bool is_member;     /* of an array: messages name the job */
     const char *indent; /* before each line; NULL: none */
+    const char *heading; /* before the first line; NULL: none */
 } printed_lines_t;
 
 /*  Prints the lines, each with its rank unless only one rank is read. Returns the exit code, or -1
     with an error. */
 int job_lines_print (client_t *client, const printed_lines_t *wanted, nexus_error_t *error);
+
+/*  The steps of job_lines_print, for a caller that reads several jobs in turn. wanted must stay. */
+typedef struct line_reader line_reader_t;
+line_reader_t *job_lines_new (client_t *client, const printed_lines_t *wanted);
+/*  Prints the lines since the last call. Returns 1 if more can come later, 0 after the last one, or -1
+    with an error. */
+int job_lines_read (line_reader_t *self, nexus_error_t *error);
+/*  Frees it, and returns the exit code. */
+int job_lines_close (line_reader_t **self_p);
 
 /*  Tells a user at a terminal that the command has printed nothing because there is no output. */
 void job_lines_explain_empty (void);

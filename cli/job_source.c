@@ -267,6 +267,10 @@ static json_t *make_value (reader_t *self, const char *option, const record_fiel
     if (!strcmp (option, "requirements") && options_repeated (self->options, option, 1))
         record_fault (&self->faults, self->arena, option, 0,
                       "give it once; a line \"-r FILE\" in that file includes another one");
+    /*  An unset shell variable would turn a sweep into one job. */
+    if (!strcmp (option, "array") && !*options_text (self->options, option))
+        record_fault (&self->faults, self->arena, option, 0,
+                      "expected indexes, such as 0-99; found \"\"");
     if ((!is_map && field->type != RECORD_TYPE_STRINGS) || (field->flags & RECORD_COMMAND))
         return make_text (self, option, options_text (self->options, option));
     json_t *value = old ? json_incref (old) : is_map ? json_object () : json_array ();

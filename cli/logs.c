@@ -3,7 +3,9 @@
     The output of one rank is printed byte by byte as it was written. Lines of several ranks, and
     lines with their time, come from job_lines.h.
 */
+#include "cli/array_logs.h"
 #include "cli/command.h"
+#include "cli/job_array.h"
 #include "cli/job_lines.h"
 #include "cli/printable.h"
 #include "cli/table.h"
@@ -197,7 +199,8 @@ static int print_lines (const reader_t *reader, const options_t *options, size_t
                               .follow = options_flag (options, "follow"),
                               .timestamps = options_flag (options, "timestamps")};
     nexus_error_t error;
-    int rc = job_lines_print (reader->client, &wanted, &error);
+    int rc = job_array_is_id (reader->id) ? array_logs_print (reader->client, &wanted, &error)
+                                          : job_lines_print (reader->client, &wanted, &error);
     return rc < 0 ? command_fail (&error) : rc;
 }
 
@@ -232,6 +235,8 @@ static int wait_in_queue (reader_t *self, nexus_error_t *error)
 static int print_output (reader_t *reader, const options_t *options)
 {
     nexus_error_t error;
+    if (job_array_is_id (reader->id))
+        return print_lines (reader, options, 0);
     if (options_flag (options, "follow") && wait_in_queue (reader, &error))
         return command_fail (&error);
     rank_state_t state = {.ranks = 1};
@@ -271,8 +276,9 @@ const command_t command_job_logs = {
     .summary = "Print the output (stdout and stderr) of a job",
     .details =
         "If the job has several ranks, each line begins with its rank, and the lines are in\n"
-        "the order of time.",
-    .example = "nexus job logs mnist-1 --tail 20 --follow\nnexus job logs mnist-1 --rank 2",
+        "the order of time. For an array, each line begins with the index of its member.",
+    .example = "nexus job logs mnist-1 --tail 20 --follow\nnexus job logs mnist-1 --rank 2\n"
+               "nexus job logs sweep-7-array --tail 1",
     .options = logs_options,
     .run = run_logs,
 };

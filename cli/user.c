@@ -162,7 +162,7 @@ static int run_set (options_t *options)
         double value = USER_UNLIMITED;
         if (!text)
             continue;
-        if (!(settings[i].is_quota && strcmp (text, "unlimited") == 0) &&
+        if (!(settings[i].is_quota && strcasecmp (text, "unlimited") == 0) &&
             !settings[i].parse (text, &value)) {
             snprintf (body, sizeof (body), "--%s: expected %s; found \"%.60s\"", settings[i].option,
                       settings[i].expected, text);

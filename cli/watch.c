@@ -314,15 +314,18 @@ static void show_last_lines (client_t *client, const job_detail_t *detail, const
                              uint64_t attempt, const char *options)
 {
     nexus_error_t error;
-    printf ("The last lines of its output (all: nexus job logs %s --rank %" PRIu64 "%s):\n",
-            detail->job.id, task->rank, options);
+    char heading[200];
+    snprintf (heading, sizeof (heading),
+              "The last lines of its output (all: nexus job logs %s --rank %" PRIu64 "%s):",
+              detail->job.id, task->rank, options);
     printed_lines_t lines = {.id = detail->job.id,
                              .rank = (int64_t)task->rank,
                              .attempt = (int64_t)attempt,
                              .tail = FAILURE_LINES,
                              .ranks = detail->tasks.count,
                              .last_step = true,
-                             .indent = "    "};
+                             .indent = "    ",
+                             .heading = heading};
     if (job_lines_print (client, &lines, &error) < 0)
         (void)command_fail (&error);
 }

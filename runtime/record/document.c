@@ -98,10 +98,14 @@ static void complain (record_loader_t *self, const record_field_t *field, const 
     }
     record_expected (field, expected, sizeof expected);
     bool needs_map = field->type == RECORD_TYPE_MAP && node->kind != RECORD_NODE_MAP;
+    bool needs_text = field->type == RECORD_TYPE_STRING && node->kind == RECORD_NODE_LIST;
     if (!(field->flags & RECORD_SECRET) || node->kind == RECORD_NODE_LIST)
         found_text (node, found, sizeof found);
     record_fault_at (self->faults, self->arena, path, node->line, "expected %s, found %s%s",
-                     expected, found, needs_map ? "; write {NAME: VALUE, ...}" : "");
+                     expected, found,
+                     needs_map    ? "; write {NAME: VALUE, ...}"
+                     : needs_text ? "; write it without [ ]"
+                                  : "");
 }
 
 /*  Returns untrusted text in a form that is safe in a path. */

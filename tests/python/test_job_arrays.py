@@ -32,10 +32,64 @@ def test_a_sweep_and_its_report(cluster: Cluster, tmp_path: Path) -> None:
     assert (cluster.wait(report), cluster.wait(rescue)) == ("cancelled", "succeeded")
 
 
+def run(cluster: Cluster, *words: str, text: str = "") -> tuple[int, str]:
+    """Returns the exit code, and the output and the errors in the order in which they were written."""
+    done = subprocess.run([NEXUS, "job", *words, "--dir", cluster], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True, input=text, timeout=120, check=False)
+    return done.returncode, done.stdout
+
+
+def test_logs_and_files_of_all_members(cluster: Cluster, tmp_path: Path) -> None:
+    """Index 8 ends at once, 9 waits for a file and keeps nothing, and 10 waits until it may start."""
+    script = tmp_path / "member.sh"
+    script.write_text(f"""echo begins
+                          [ $NEXUS_ARRAY_INDEX = 8 ] || until [ -e {tmp_path}/go ]; do sleep 0.1; done
+                          [ $NEXUS_ARRAY_INDEX = 9 ] || echo $NEXUS_ARRAY_INDEX >out
+                          echo ends""")
+    array = cluster.nexus("job", "submit", str(script), "--array", "8-10%1", "--outputs", "out").strip()
+    with subprocess.Popen([NEXUS, "job", "logs", array, "--follow", "--dir", cluster], stdout=subprocess.PIPE,
+                          text=True) as follower:
+        try:
+            assert follower.stdout
+            early = [follower.stdout.readline() for _ in range(3)]
+            assert sorted(early) == ["index  8 | begins\n", "index  8 | ends\n", "index  9 | begins\n"]
+            code, said = run(cluster, "fetch", array, str(tmp_path / "all"))
+            assert code == 0 and "2 of 3 members have not ended" in said and "1 file," in said
+        finally:
+            (tmp_path / "go").touch()
+        assert sorted(follower.stdout) == ["index  9 | ends\n", "index 10 | begins\n", "index 10 | ends\n"]
+    assert follower.returncode == 0
+    cluster.nexus("job", "watch", array)
+    assert run(cluster, "logs", array, "--tail", "1") == (0, "index  8 | ends\nindex  9 | ends\nindex 10 | ends\n")
+    code, said = run(cluster, "fetch", array, str(tmp_path / "all"))
+    assert code == 0 and "1 of 3 members has kept no file" in said and "(1 unchanged)" in said
+    assert run(cluster, "fetch", array, str(tmp_path / "all"), "--rank", "0")[0] == 0
+    assert {str(path.relative_to(tmp_path / "all")): path.read_text() for path in tmp_path.rglob("out")} == {
+        "index-8/rank-0/out": "8\n", "index-8/out": "8\n", "index-10/rank-0/out": "10\n", "index-10/out": "10\n"}
+    assert run(cluster, "list", "--limit", "1")[1].endswith("to list more: --limit N\n")
+
+
+def test_members_with_several_ranks_and_without_files(cluster: Cluster) -> None:
+    job = 'name: pair\ncommand: echo $NEXUS_RANK\ngang: {min: 2}\nresources: {cpu: 0.1}\narray: '
+    assert "array: expected text of at most 1024 bytes, found a list of 2; write it without [ ]" in run(
+        cluster, "submit", "-", text=job + "[1, 2]")[1]
+    array = cluster.nexus("job", "submit", "-", text=job + "1, 2").strip()
+    assert sorted(cluster.nexus("job", "logs", array, "--follow").splitlines()) == [
+        f"index {index} | rank {rank} | {rank}" for index in (1, 2) for rank in (0, 1)]
+    assert run(cluster, "logs", array, "--rank", "1") == (0, "index 1 | 1\nindex 2 | 1\n")
+    for words, error in [(["fetch", array], "keeps no files"), (["logs", array, "--rank", "2"], "no rank 2"),
+                         (["fetch", "none-1-array"], "there is no array"), (["logs", "none-1-array"], "there is no array")]:
+        code, said = run(cluster, *words)
+        assert code == 66 and error in said
+    code, said = run(cluster, "submit", "-", "--wait", text='name: mute\ncommand: ["false"]\nrestart: {attempts: 0}')
+    assert code == 1 and "rank 0 failed" in said and "The last lines" not in said
+
+
 @pytest.mark.parametrize(("options", "error"), [
     (["--after", "none-99"], 'after: there is no job or array "none-99"'),
     (["--after", ""], "--after: expected the ID of one job or array"),
     (["--array", "9-1"], "--array: 9-1 is empty"),
+    (["--array", ""], "--array: expected indexes"),
     (["--gpu-model", "A100"], "--gpu-model: the job asks for no GPU"),
     (["--worker-label", "ssd"], "--worker-label: expected NAME=VALUE"),
 ])

@@ -23,7 +23,7 @@ refused 'admin' ann user set ann --cpu 100
 until_true 20 "the masters know quotas" "$nexus" user set default --max-priority 0
 expect 0 "^admin .* 1000 " "$nexus" user set admin --max-priority 1000
 expect 0 "^ann +2 +0 of $cores +0 of 1.00 GiB +0 +0 % +0 " \
-    "$nexus" user set ann --share 2 --cpu "$cores" --memory 1GiB --gpus unlimited
+    "$nexus" user set ann --share 2 --cpu "$cores" --memory 1GiB --gpus Unlimited
 
 cat >"$work/train.sh" <<'SH'
 #!/bin/sh
