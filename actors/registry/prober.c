@@ -3,6 +3,7 @@
 #include "actors/protocol/ledger.h"
 #include "actors/protocol/reach.h"
 #include "runtime/key_table.h"
+#include "runtime/rate_limit.h"
 #include "transport/link.h"
 #include "transport/origin.h"
 #include "transport/paths/path.h"
@@ -17,7 +18,10 @@ enum {
     TIMEOUT_MS = 5000,
     SECOND_MS = 60000,
     LATER_MS = 300000,
-    WORKERS_AT_ONCE = 16
+    WORKERS_AT_ONCE = 16,
+    /*  While thousands of workers join, the prober reads them all less often than they change. */
+    READ_US_EACH = 100,
+    READS_SAVED_MS = 1000
 };
 
 /*  The tests of one round. */
@@ -47,6 +51,7 @@ typedef struct {
     key_table_t members;
     bool stale, due;
     unsigned ticks;
+    int64_t reads_ns; /* for rate_limit_take */
 } prober_t;
 
 static void report (context_t *ctx, const member_t *member)
@@ -229,6 +234,10 @@ static void prober_end_turn (void *state, context_t *ctx)
 {
     prober_t *self = state;
     nexus_error_t error;
+    int64_t cost_ns = (int64_t)self->members.count * READ_US_EACH * 1000;
+    if (self->stale && !rate_limit_take (&self->reads_ns, context_now (ctx), cost_ns,
+                                         cost_ns + MS_TO_NS (READS_SAVED_MS)))
+        return; /* until the next tick */
     if (self->stale && follow_ledger (self, ctx, &error))
         context_fail (ctx, &error);
     else if (self->due)

@@ -22,7 +22,8 @@ typedef struct {
     record_key_t key;
     worker_t ledger;         /* as the ledger has it; texts are borrowed */
     bool joined;             /* the ledger has it */
-    bool unchecked;          /* the last report has not been compared with the ledger */
+    bool unchecked;          /* it is in the monitor's list of that name */
+    bool agrees;             /* the ledger had all that the last compared report said */
     const message_t *report; /* the last one, retained; or NULL */
     char address[64];        /* from which it has connected */
     liveness_t liveness;
@@ -48,6 +49,9 @@ struct worker_monitor {
     liveness_bounds_t lost_after;
     int64_t unreachable_ms;
     key_table_t members;
+    /*  Some of the members, so that a report costs the same in a cluster of any size. */
+    ARRAY (member_t *) unchecked; /* their last report must be compared with the ledger */
+    key_table_t suspects;         /* they have failed starts that do not count yet */
     site_t cluster; /* all sites together */
     ARRAY (site_t) sites;
     bool leading;
@@ -86,10 +90,20 @@ static member_t *find_or_add_member (worker_monitor_t *self, const record_key_t 
     return member;
 }
 
+static void mark_unchecked (worker_monitor_t *self, member_t *member)
+{
+    if (!member->unchecked)
+        *array_add (&self->unchecked) = member;
+    member->unchecked = true;
+}
+
 static void mark_absent (worker_monitor_t *self)
 {
-    for (size_t i = 0; i < self->members.count; i++)
-        ((member_t *)self->members.items[i].value)->joined = false;
+    for (size_t i = 0; i < self->members.count; i++) {
+        member_t *member = self->members.items[i].value;
+        member->joined = member->unchecked = false;
+    }
+    self->unchecked.count = 0;
 }
 
 static void remove_absent (worker_monitor_t *self)
@@ -103,6 +117,7 @@ static void remove_absent (worker_monitor_t *self)
         }
         if (member->report)
             message_release ((message_t **)&member->report);
+        key_table_remove (&self->suspects, &member->key);
         free (member);
     }
     self->members.count = kept;
@@ -117,6 +132,8 @@ void worker_monitor_destroy (worker_monitor_t **self_p)
     mark_absent (self);
     remove_absent (self);
     key_table_free (&self->members);
+    key_table_free (&self->suspects);
+    array_free (&self->unchecked);
     array_free (&self->sites);
     free (self);
 }
@@ -136,7 +153,8 @@ void worker_monitor_set_workers (worker_monitor_t *self, const worker_t *workers
     self->sites.count = 0;
     for (size_t i = 0; i < count; i++) {
         member_t *member = find_or_add_member (self, &workers[i].key);
-        member->joined = member->unchecked = true;
+        member->joined = true;
+        mark_unchecked (self, member);
         member->ledger = workers[i];
         silent += worker_is_silent (&workers[i]);
         if (!find_site (self, workers[i].site))
@@ -191,7 +209,8 @@ static void compare_report (context_t *ctx, member_t *member)
         worker.state = WORKER_ACTIVE;
         worker.reason = "";
     }
-    if (record_equal (&worker_record, &worker, &member->ledger) ||
+    member->agrees = record_equal (&worker_record, &worker, &member->ledger);
+    if (member->agrees ||
         !rate_limit_take (&member->changes_ns, context_now (ctx), MS_TO_NS (CHANGES_MS),
                           MS_TO_NS (CHANGES_SAVED_MS)))
         return;
@@ -202,23 +221,24 @@ static void compare_report (context_t *ctx, member_t *member)
 
 void worker_monitor_compare_reports (worker_monitor_t *self, context_t *ctx)
 {
-    for (size_t i = 0; i < self->members.count; i++) {
-        member_t *member = self->members.items[i].value;
-        if (!member->unchecked || !member->joined || !member->report || member->request)
-            continue;
-        member->unchecked = false;
-        if (!member->liveness.broken_ns &&
+    for (size_t i = 0; i < self->unchecked.count; i++) {
+        member_t *member = self->unchecked.items[i];
+        member->unchecked = member->agrees = false;
+        if (member->joined && member->report && !member->request && !member->liveness.broken_ns &&
             !liveness_is_lost (&member->liveness, context_now (ctx), 0, &self->lost_after))
             compare_report (ctx, member);
     }
+    self->unchecked.count = 0;
 }
 
 void worker_monitor_take_reply (worker_monitor_t *self, const message_t *reply)
 {
     for (size_t i = 0; i < self->members.count; i++) {
         member_t *member = self->members.items[i].value;
-        if (member->request == reply->correlation)
-            member->request = 0;
+        if (member->request != reply->correlation)
+            continue;
+        member->request = 0;
+        return;
     }
 }
 
@@ -299,12 +319,16 @@ static void update_health (worker_monitor_t *self, context_t *ctx, member_t *mem
     failed_starts_take_report (&member->health, member->report ? member->report->body : NULL,
                                report, now_ns);
     update_gate (self, ctx, member);
-    for (size_t i = 0; i < self->members.count; i++) {
-        member_t *other = self->members.items[i].value;
-        if (other == member || !other->health.start_count)
-            continue;
-        failed_starts_compare (&other->health, report, now_ns);
-        update_gate (self, ctx, other);
+    if (member->health.start_count && !key_table_find (&self->suspects, &member->key))
+        key_table_add (&self->suspects, &member->key, member);
+    for (size_t i = self->suspects.count; i > 0; i--) {
+        member_t *other = self->suspects.items[i - 1].value;
+        if (!other->health.start_count)
+            key_table_remove (&self->suspects, &other->key);
+        else if (other != member) {
+            failed_starts_compare (&other->health, report, now_ns);
+            update_gate (self, ctx, other);
+        }
     }
 }
 
@@ -326,7 +350,7 @@ void worker_monitor_take_report (worker_monitor_t *self, context_t *ctx, const m
     member->report = message_retain ((message_t *)message);
     liveness_record_report (&member->liveness, context_now (ctx), MS_TO_NS (report->interval_ms),
                             round_trip_ns (ctx, report), &self->lost_after);
-    member->unchecked = true;
+    mark_unchecked (self, member);
 }
 
 void worker_monitor_take_connection (worker_monitor_t *self, const context_t *ctx,
@@ -502,7 +526,8 @@ void worker_monitor_check (worker_monitor_t *self, context_t *ctx)
     count_late (self, ctx);
     for (size_t i = 0; i < self->members.count; i++) {
         member_t *member = self->members.items[i].value;
-        member->unchecked = true;
+        if (!member->agrees)
+            mark_unchecked (self, member);
         unreachable |= member->joined && member->ledger.state == WORKER_UNREACHABLE;
         if (member->joined && !member->request)
             check_worker (self, ctx, member);

@@ -6,6 +6,7 @@
 #include "actors/rotation/obstacles.h"
 #include "runtime/log_repeat.h"
 #include "runtime/planted.h"
+#include "runtime/rate_limit.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -14,7 +15,10 @@ enum {
     TICK_MS = 1000,
     ORDER_TIMEOUT_MS = 10000,
     STEPS_MAX = 16, /* workers at a time: each opens all its connections again */
-    VERSION_OF_ROTATION = 3
+    VERSION_OF_ROTATION = 3,
+    /*  While thousands of workers join, changes wait for the next tick, because each look reads all
+        workers. */
+    READ_US_EACH = 100
 };
 
 /*  One step of a worker's rotation: an order, and the command that follows from the answer. */
@@ -32,6 +36,8 @@ typedef struct {
     bool leading;
     bool due;    /* it is time to look at the ledger */
     bool ticked; /* ... and at the age of keys */
+    size_t worker_count;
+    int64_t reads_ns; /* for rate_limit_take */
     step_t steps[STEPS_MAX];
     log_repeat_t refusals, postponed;
 } rotator_t;
@@ -175,6 +181,7 @@ static int follow_ledger (rotator_t *self, context_t *ctx, nexus_error_t *error)
             self->steps[i] = (step_t){.request = 0};
     obstacles_t obstacles;
     int rc = obstacles_read (&obstacles, txn, error);
+    self->worker_count = rc == 0 ? obstacles.count : 0;
     if (rc == 0)
         begin_steps (self, ctx, &obstacles);
     if (rc == 0 && self->ticked &&
@@ -195,7 +202,9 @@ static void rotator_receive (void *state, context_t *ctx, const message_t *messa
     else if (message->role == ROLE_LOCAL && message_body (message, leadership))
         self->leading = ((const leadership_t *)message->body)->leading;
     else if (message->role == ROLE_LOCAL && message_body (message, ledger_changed))
-        self->due = true;
+        self->due |= rate_limit_take (&self->reads_ns, context_now (ctx),
+                                      (int64_t)self->worker_count * READ_US_EACH * 1000,
+                                      MS_TO_NS (TICK_MS));
 }
 
 static void rotator_end_turn (void *state, context_t *ctx)
