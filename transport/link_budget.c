@@ -13,6 +13,9 @@
 /*  Receiving and decrypting a gigabyte takes a second of a core at least: in this much of it,
     5 MB. */
 #define CHECK_CPU_NS 5000000
+/*  A check makes a system call for each connection. With this much more for each, checks take a few
+    percent of the time, and 8,192 connections can together exceed their budgets by 250 MB. */
+#define CHECK_CPU_NS_EACH 30000
 
 typedef struct {
     uint64_t bytes_max;     /* 0: not watched */
@@ -30,6 +33,7 @@ typedef struct {
 struct link_budget {
     ARRAY (entry_t) by_fd;
     int64_t checked_cpu_ns;
+    int64_t watched; /* connections at the last check */
 };
 
 link_budget_t *link_budget_new (void)
@@ -158,12 +162,14 @@ bool link_budget_check (link_budget_t *self,
                         void (*exceeded) (void *context, int fd, uint64_t bytes), void *context)
 {
     int64_t now = cpu_ns ();
-    if (now - self->checked_cpu_ns < CHECK_CPU_NS)
+    if (now - self->checked_cpu_ns < CHECK_CPU_NS + self->watched * CHECK_CPU_NS_EACH)
         return false;
     self->checked_cpu_ns = now;
+    self->watched = 0;
     bool half = false;
     for (int fd = 0; (size_t)fd < self->by_fd.count; fd++) {
         entry_t *entry = find (self, fd);
+        self->watched += entry != NULL;
         if (entry && entry->shares)
             self->by_fd.items[entry->first].flows_excess += excess (entry, fd);
     }

@@ -45,7 +45,7 @@
 
 #define LINK_VERSION    2
 #define ROUTE_SIZE      5 /* of the routing ids that a ROUTER makes */
-#define BUCKETS         1024
+#define BUCKETS         4096
 #define ENDPOINTS_MAX   16
 #define COALESCE_SIZE   (64 << 10)
 #define PIECE_SIZE      (16 << 10)

@@ -63,7 +63,8 @@ static bool set_common (void *socket, const link_profile_t *profile, uint64_t af
 
     libzmq ends a connection on which no whole message has arrived within its timeout. Over a slow
     link a large frame takes longer than any sensible timeout. So the link watches the bytes
-    (link_watch.c), and the timeout is only for connections without a hello.
+    (link_watch.c), and link_anonymous limits the connections without a hello. There is no timeout:
+    to cancel one, libzmq searches the timers of all connections, after each heartbeat.
 
     A socket with heartbeats has no receive mark: libzmq aborts if a heartbeat is due on a
     connection that has ended while its queue was full (zeromq/libzmq#4364, still in 4.3.5). Credit
@@ -77,7 +78,7 @@ static bool set_heartbeat (void *socket, const link_profile_t *profile)
                set_int (socket, ZMQ_TCP_KEEPALIVE_INTVL, 5) &&
                set_int (socket, ZMQ_TCP_KEEPALIVE_CNT, 3);
     return set_int (socket, ZMQ_RCVHWM, 0) && set_int (socket, ZMQ_HEARTBEAT_IVL, 2000) &&
-           set_int (socket, ZMQ_HEARTBEAT_TIMEOUT, 300000);
+           set_int (socket, ZMQ_HEARTBEAT_TIMEOUT, 0);
 }
 
 static bool set_server (void *socket, const link_profile_t *profile)

@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <zmq.h>
 
-enum { VERSION = 2, WINDOW = 8 << 20, ZMTP_HEARTBEAT_MS = 2000, ZMTP_TIMEOUT_MS = 300000 };
+enum { VERSION = 2, WINDOW = 8 << 20, ZMTP_HEARTBEAT_MS = 2000 };
 
 void bench_fail (const char *what, const char *why)
 {
@@ -34,7 +34,7 @@ void master_connection_open (master_connection_t *self, void *zmq,
     set_option (self->socket, ZMQ_RECONNECT_IVL, &(int){-1}, sizeof (int));
     set_option (self->socket, ZMQ_RCVHWM, &(int){0}, sizeof (int));
     set_option (self->socket, ZMQ_HEARTBEAT_IVL, &(int){ZMTP_HEARTBEAT_MS}, sizeof (int));
-    set_option (self->socket, ZMQ_HEARTBEAT_TIMEOUT, &(int){ZMTP_TIMEOUT_MS}, sizeof (int));
+    set_option (self->socket, ZMQ_HEARTBEAT_TIMEOUT, &(int){0}, sizeof (int));
     char endpoint[256];
     snprintf (endpoint, sizeof (endpoint), "tcp://127.1.%zu.%zu:0;%s", number / 250,
               number % 250 + 1, master->endpoint + strlen ("tcp://"));
