@@ -119,6 +119,13 @@ client_t *client_new_patient (const client_t *other, const atomic_bool *cancelle
     return self;
 }
 
+void client_swap_connections (client_t *self, client_t *other)
+{
+    CURL *curl = self->curl; /* each request sets all its options */
+    self->curl = other->curl;
+    other->curl = curl;
+}
+
 void client_destroy (client_t **self_p)
 {
     client_t *self = *self_p;

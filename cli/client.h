@@ -61,6 +61,9 @@ client_t *client_new_for (const cluster_access_t *cluster, nexus_error_t *error)
     after *cancelled becomes true; cancelled may be NULL. */
 client_t *client_new_patient (const client_t *other, const atomic_bool *cancelled,
                               nexus_error_t *error);
+/*  Exchanges the open connections of two clients of one cluster. That saves a handshake if they take
+    turns. */
+void client_swap_connections (client_t *self, client_t *other);
 void client_destroy (client_t **self_p);
 
 /*  Sends a request. Returns -1 with NEXUS_UNAVAILABLE if no master answered, or with the

@@ -234,7 +234,9 @@ int upload_files (client_t *client, const options_t *options, job_source_t *sour
         self.progress = progress_new ("reading", job_files_bytes (files));
         self.transfer = transfer_new (client, send_pieces, &self);
         self.question_ns = clock_now_ns () + QUESTION_MS * INT64_C (1000000);
+        client_swap_connections (client, self.client);
         rc = send_files (&self, options, source, files, error);
+        client_swap_connections (client, self.client);
         if (rc)
             transfer_explain (error);
     }
