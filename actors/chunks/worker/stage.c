@@ -148,6 +148,9 @@ static bool read_next (const stage_t *self, int fd, uint8_t *data)
 static void open_source (stage_t *self)
 {
     close_fd (&self->source);
+    if (!self->has_sources)
+        sources_open (&self->sources, self->tasks);
+    self->has_sources = true;
     self->source =
         sources_open_file (&self->sources, file_at (self, self->next), &self->next_source);
     self->misses = 0;
@@ -157,11 +160,17 @@ static void open_source (stage_t *self)
     like those of an interrupted attempt. */
 static int enter_file (stage_t *self)
 {
+    const bundle_file_t *file = file_at (self, self->next);
+    bool is_one_chunk = bundle_file_chunks (file) < 2;
     self->entered = true;
     self->staged = self->resumed;
     self->next_source = 0;
-    open_source (self);
-    if (self->source < 0 || self->resumed || bundle_file_chunks (file_at (self, self->next)) < 2)
+    /*  The search for sources looks at each working directory, and a sweep leaves thousands. */
+    if (is_one_chunk && chunk_store_use (self->cache, bundle_file_chunk (file, 0)))
+        close_fd (&self->source);
+    else
+        open_source (self);
+    if (self->source < 0 || self->resumed || is_one_chunk)
         return 0;
     if (select_file (self, self->next.file))
         return -1;
@@ -249,8 +258,6 @@ static void begin (stage_t *self, const bundle_entries_t *entries, chunk_store_t
     self->resumed = !access (self->dir, F_OK);
     for (size_t i = 0; i < entries->count; i++)
         self->total_bytes += entries->items[i].size;
-    if (self->total_bytes)
-        sources_open (&self->sources, self->tasks);
     self->wants_room = !self->resumed && stage_find_lack (self);
 }
 

@@ -3,7 +3,7 @@
     Each chunk comes from the first place that has it:
 
     1. the staged file itself, if an earlier attempt was interrupted;
-    2. the same file in another working directory (sources.h);
+    2. the same file in another working directory (sources.h), unless it is one chunk that the cache has;
     3. the worker's cache;
     4. a master. It goes straight into the file, and into the cache only if the files are small.
 
@@ -41,6 +41,7 @@ typedef struct {
     int source;               /* the file in another directory; -1: none */
     size_t next_source, misses;
     sources_t sources;
+    bool has_sources; /* they were searched for */
     int fd; /* of the staged file that was used last; -1: none */
     size_t fd_file;
     chunk_place_t waiting[STAGE_WAITING_MAX];
