@@ -47,10 +47,8 @@ static void take_leadership (gateway_t *self, context_t *ctx, const leadership_t
     self->masters.leadership = *leadership;
     if (!record_key_is_zero (&leadership->leader) && !*master_states_leader (&self->masters))
         read_masters (self);
-    if (!takes_over)
-        return;
-    master_states_probe (&self->masters, ctx);
-    master_reports_record_version (&self->reports, ctx, self->args->tables, &self->masters);
+    if (takes_over)
+        master_reports_record_version (&self->reports, ctx, self->args->tables, &self->masters);
 }
 
 static void take_state (gateway_t *self, context_t *ctx, const message_t *reply)
