@@ -17,6 +17,7 @@ static const planted_bug_t bugs[PLANTED_COUNT + 1] = {
     PLANTED_ROTATION_BUGS (PLANTED_BUG)
     PLANTED_ROOT_BUGS (PLANTED_BUG)
     PLANTED_SHARING_BUGS (PLANTED_BUG)
+    PLANTED_CHAINS_BUGS (PLANTED_BUG)
 };
 /* clang-format on */
 

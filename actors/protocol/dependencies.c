@@ -2,6 +2,7 @@
 #include "actors/protocol/dependencies.h"
 
 #include "actors/protocol/job_array.h"
+#include "runtime/planted.h"
 
 #include <stddef.h>
 #include <string.h>
@@ -95,8 +96,11 @@ static const char *find_obstacle (const condition_t *condition, progress_t progr
                                           [JOB_CANCELLED] = "it was cancelled",
                                           [JOB_TIMED_OUT] = "it has timed out"};
     if (job_phase_ended (progress.phase))
-        return condition->outcomes & 1U << progress.phase ? NULL : endings[progress.phase];
-    return progress.cannot_succeed && condition->outcomes == 1U << JOB_SUCCEEDED
+        return condition->outcomes & 1U << progress.phase || PLANTED (ANY_END_WILL_DO)
+                   ? NULL
+                   : endings[progress.phase];
+    return progress.cannot_succeed && !PLANTED (WAIT_IN_VAIN) &&
+                   condition->outcomes == 1U << JOB_SUCCEEDED
                ? "a member of it has ended without success"
                : NULL;
 }
@@ -133,6 +137,8 @@ int dependencies_read (tables_txn_t *txn, const job_spec_t *spec, arena_t *arena
         waits = arena_printf (arena, "%s, and %zu more", waits, open.count - SHOWN);
     if (arena->failed)
         return nexus_error_set (error, NEXUS_EXHAUSTED, "the jobs in after do not fit into memory");
+    if (PLANTED (ONE_OF_SEVERAL) && open.count < count_ids (spec))
+        open.count = 0;
     if (failure)
         *ret_dependencies = (dependencies_t){.state = DEPENDENCIES_FAILED, .message = failure};
     else

@@ -1,4 +1,4 @@
-/*  The planted bugs that tests/simulation/sharing_test finds: see runtime/planted.h */
+/*  The planted bugs that tests/simulation/sharing_test and sharing_chains_test find: see runtime/planted.h */
 #pragma once
 
 /* clang-format off */
@@ -12,4 +12,9 @@
     B (SUCCEED_ON_SIGNAL,   "succeed-on-signal",   "a rank that ends with its preempted peers has succeeded",     "actors/ledger/apply_reports.c, is_preempted_run") \
     B (IGNORE_SHARES,       "ignore-shares",       "the oldest job goes first, whatever its owner uses",          "actors/scheduler/shares.c, goes_before") \
     B (QUOTA_STARVES,       "quota-starves",       "small jobs keep taking the quota that a large one waits for", "actors/scheduler/shares.c, shares_keep")
+
+#define PLANTED_CHAINS_BUGS(B) \
+    B (ANY_END_WILL_DO,     "any-end-will-do",     "each end of the other job meets each condition",              "actors/protocol/dependencies.c, find_obstacle") \
+    B (WAIT_IN_VAIN,        "wait-in-vain",        "a job waits for the success of an array that cannot succeed", "actors/protocol/dependencies.c, find_obstacle") \
+    B (ONE_OF_SEVERAL,      "one-of-several",      "one condition that is met releases the job",                  "actors/protocol/dependencies.c, dependencies_read")
 /* clang-format on */
