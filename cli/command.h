@@ -62,6 +62,8 @@ extern const command_t command_worker_paths;
 extern const command_t command_scaling;
 extern const command_t command_worker_drain;
 extern const command_t command_worker_undrain;
+extern const command_t command_worker_restart;
+extern const command_t command_worker_reload;
 extern const command_t command_worker_rotate;
 extern const command_t command_worker_remove;
 extern const command_t command_worker_token;

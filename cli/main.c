@@ -2,6 +2,7 @@
 #include "actors/agent/cuda_probe.h"
 #include "actors/aggregator/cuda/cuda.h"
 #include "actors/executor/setup/preparer.h"
+#include "actors/node/reexec.h"
 #include "actors/node/program_dir.h"
 #include "cli/autoscale/autoscale.h"
 #include "cli/cluster_access.h"
@@ -84,6 +85,8 @@ const command_t *const commands[] = {
     &command_worker_paths,
     &command_worker_drain,
     &command_worker_undrain,
+    &command_worker_restart,
+    &command_worker_reload,
     &command_worker_rotate,
     &command_worker_remove,
     &command_worker_token,
@@ -271,6 +274,8 @@ static int run (int argc, char **argv)
         return run_version (NULL);
     if (!strcmp (argv[1], CUDA_PROBE_ARGUMENT))
         return cuda_probe_main (cuda_check_gpu);
+    if (!strcmp (argv[1], REEXEC_CHECK_ARGUMENT))
+        return reexec_check_main (argc, argv);
     if (!strcmp (argv[1], PREPARER_ARGUMENT))
         return preparer_main (argc, argv);
     if (argc > 2 && !strcmp (argv[1], "completion") && !strcmp (argv[2], "--")) {

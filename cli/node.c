@@ -1,6 +1,8 @@
 /*  node - nexus master and nexus worker: run one node in the foreground
 
-    It uses only the public API (bindings/c), like any program that embeds a node. */
+    It runs the node like any program that embeds one, but lets a worker replace this program. */
+#include "actors/node/reexec.h"
+#include "bindings/c/embed.h"
 #include "cli/command.h"
 #include "cli/setup/master_setup.h"
 #include "cli/setup/master_welcome.h"
@@ -23,14 +25,16 @@
 static const option_t master_options[] = {CONFIG_OPTION, MASTER_OPTIONS, {0}};
 static const option_t worker_options[] = {CONFIG_OPTION, WORKER_OPTIONS, {0}};
 
-/*  Returns a descriptor that reads SIGTERM and SIGINT. Blocks both signals for this thread and
-    the threads that it creates. */
-static int open_signals (void)
+/*  Returns a descriptor that reads SIGTERM and SIGINT, and for a worker SIGUSR2. Blocks these signals
+    for this thread and the threads that it creates. They stay blocked through a restart. */
+static int open_signals (bool is_worker)
 {
     sigset_t set;
     sigemptyset (&set);
     sigaddset (&set, SIGTERM);
     sigaddset (&set, SIGINT);
+    if (is_worker)
+        sigaddset (&set, SIGUSR2);
     sigprocmask (SIG_BLOCK, &set, NULL);
     signal (SIGPIPE, SIG_IGN);
     return signalfd (-1, &set, SFD_CLOEXEC);
@@ -75,8 +79,9 @@ static int check_started (zactor_t *node, nexus_error_t *error)
 
 /*  Waits until the node ends by itself or a signal stops it. The first signal makes a worker
     stop its tasks; a second one kills them. Meanwhile it finishes the set-up of a master, unless
-    welcome is NULL. Returns the exit code. */
-static int await_end (zactor_t *node, int signals, bool has_tasks, master_welcome_t *welcome)
+    welcome is NULL. reexec is NULL for a master. Returns the exit code. */
+static int await_end (zactor_t *node, int signals, const reexec_t *reexec,
+                      master_welcome_t *welcome)
 {
     zpoller_t *poller = zpoller_new (node, &signals, NULL);
     bool stopping = false, ended = false;
@@ -90,13 +95,16 @@ static int await_end (zactor_t *node, int signals, bool has_tasks, master_welcom
             welcome = master_welcome_try (welcome) ? NULL : welcome;
         else if (ready == (void *)node) {
             zstr_recvx (node, &word, &reason, &number, NULL);
-            ended = !word || streq (word, "DOWN"); /* any other word is the answer to "STOP" */
+            ended = !word || streq (word, "DOWN"); /* any other word answers a command */
             set_ended (reason, number, &error);
-            if (ended && !stopping)
+            bool restarts = ended && reexec && adoption_has_begun (reexec->adoption);
+            if (restarts && stopping) /* the signal came too late: the next program gets it */
+                kill (getpid (), SIGTERM);
+            else if (ended && !stopping && !restarts)
                 code = command_fail (&error);
-        } else if (read (signals, &info, sizeof (info)) == sizeof (info) && has_tasks) {
-            stopping = true;
-            zstr_send (node, "STOP");
+        } else if (read (signals, &info, sizeof (info)) == sizeof (info) && reexec) {
+            stopping |= info.ssi_signo != SIGUSR2;
+            zstr_send (node, info.ssi_signo == SIGUSR2 ? "RESTART" : "STOP");
         } else
             ended = true;
         zstr_free (&word);
@@ -107,24 +115,31 @@ static int await_end (zactor_t *node, int signals, bool has_tasks, master_welcom
     return code;
 }
 
-static int run_node (const char *config, zactor_fn *actor, master_welcome_t *welcome)
+/*  Runs the worker of reexec, or else the master of config. */
+static int run_node (const char *config, reexec_t *reexec, master_welcome_t *welcome)
 {
     nexus_error_t error;
-    int signals = open_signals ();
+    int signals = open_signals (reexec);
     zsys_init ();
     zsys_handler_set (NULL);
     /*  Tasks inherit the limit of a worker, and some programs loop over all possible descriptors. */
-    raise_file_limit (actor == nexus_master ? RLIM_INFINITY : 65536);
+    raise_file_limit (reexec ? 65536 : RLIM_INFINITY);
     nexus_node_t args = {.config = config, .alone = 1};
-    zactor_t *node = zactor_new (actor, &args);
+    zactor_t *node =
+        reexec ? zactor_new (embed_restartable_worker, reexec) : zactor_new (nexus_master, &args);
     if (check_started (node, &error)) {
         zactor_destroy (&node);
+        if (reexec)
+            reexec_back (reexec, &error);
         return command_fail (&error);
     }
-    int code = await_end (node, signals, actor == nexus_worker, welcome);
+    int code = await_end (node, signals, reexec, welcome);
     zactor_destroy (&node);
     close (signals);
-    return code;
+    if (!reexec || !adoption_has_begun (reexec->adoption))
+        return code;
+    reexec_forward (reexec, &error);
+    return command_fail (&error);
 }
 
 static bool is_given (const options_t *options, const char *name)
@@ -149,12 +164,12 @@ static int run_master (options_t *options)
         return command_fail_usage (
             "--config cannot be combined with --new, --join, --dir or --api-name");
     if (!without_file && options_text (options, "config"))
-        return run_node (options_text (options, "config"), nexus_master, NULL);
+        return run_node (options_text (options, "config"), NULL, NULL);
     if (master_setup (options, welcome.dir, &error))
         return error.code == NEXUS_NOT_FOUND && !is_new && !joins ? command_fail_usage (error.text)
                                                                   : command_fail (&error);
     snprintf (file, sizeof (file), "%s/master.yaml", welcome.dir);
-    return run_node (file, nexus_master, &welcome);
+    return run_node (file, NULL, &welcome);
 }
 
 static int run_worker (options_t *options)
@@ -164,9 +179,17 @@ static int run_worker (options_t *options)
     nexus_error_t error;
     if (config && is_given (options, "master"))
         return command_fail_usage ("--config and --master cannot be combined");
-    if (!config && worker_setup (options, file, &error))
-        return command_fail (&error);
-    return run_node (config ? config : file, nexus_worker, NULL);
+    reexec_t reexec;
+    reexec_init (&reexec);
+    int code = !*reexec.config && !config && worker_setup (options, file, &error)
+                   ? command_fail (&error)
+                   : 0;
+    if (!code && !*reexec.config)
+        snprintf (reexec.config, sizeof (reexec.config), "%s", config ? config : file);
+    if (!code)
+        code = run_node (NULL, &reexec, NULL);
+    reexec_clear (&reexec);
+    return code;
 }
 
 const command_t command_master = {
@@ -188,7 +211,8 @@ const command_t command_worker = {
     .summary = "Run a worker",
     .details =
         "Joins the cluster at the first start. Runs in the foreground until it gets SIGTERM or "
-        "SIGINT: the first signal stops the tasks, a second one kills them. The options below "
+        "SIGINT: the first signal stops the tasks, a second one kills them. SIGUSR2 restarts it, "
+        "and keeps them. The options below "
         "replace a configuration file; nexus reference lists the fields of such a file.",
     .example = "nexus worker --master https://m1.example.org:7443 --token nexus-join-...",
     .options = worker_options,

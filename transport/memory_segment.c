@@ -113,6 +113,40 @@ int memory_segment_init (memory_segment_t *self, bool writable, nexus_error_t *e
     return 0;
 }
 
+/*  Returns a descriptor that writes to the file of one that only reads, or -1. */
+static int open_writer (int reader)
+{
+    char path[40];
+    snprintf (path, sizeof (path), "/proc/self/fd/%d", reader);
+    int fd = fchmod (reader, 0600) ? -1 : open (path, O_RDWR | O_CLOEXEC);
+    fchmod (reader, 0400);
+    return fd;
+}
+
+int memory_segment_adopt (memory_segment_t *self, int fd, bool writable)
+{
+    struct stat status;
+    int file = writable ? open_writer (fd) : fd;
+    void *data = fstat (file, &status)
+                     ? MAP_FAILED
+                     : mmap (NULL, (size_t)status.st_size, PROT_READ | (writable ? PROT_WRITE : 0),
+                             MAP_SHARED | MAP_NORESERVE, file, 0);
+    if (writable && file >= 0)
+        close (file);
+    if (data == MAP_FAILED) {
+        if (fd >= 0)
+            close (fd);
+        return -1;
+    }
+    *self = (memory_segment_t){.data = data,
+                               .size = (size_t)status.st_size,
+                               .fd = fd,
+                               .writable = writable,
+                               .prepared = memory_new ((size_t)status.st_size / UNIT)};
+    madvise (data, self->size, MADV_DONTDUMP);
+    return 0;
+}
+
 void memory_segment_clear (memory_segment_t *self)
 {
     munmap (self->data, self->size);
@@ -128,8 +162,6 @@ int memory_segment_seal (memory_segment_t *self)
     assert (!self->writable);
     fcntl (self->fd, F_ADD_SEALS, wanted);
     int seals = fcntl (self->fd, F_GET_SEALS);
-    close (self->fd);
-    self->fd = -1;
     return seals >= 0 && (seals & wanted) == wanted ? 0 : -1;
 }
 

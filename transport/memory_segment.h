@@ -16,7 +16,7 @@
 typedef struct {
     uint8_t *data;
     size_t size;
-    int fd;            /* what tasks get; -1: closed */
+    int fd;            /* what tasks get */
     bool writable;     /* by the worker; then tasks only read */
     uint8_t *prepared; /* a flag for each MiB; atomic */
 } memory_segment_t;
@@ -24,11 +24,14 @@ typedef struct {
 /*  Creates the file and maps it. writable: for the worker; then fd is read-only. Returns -1 with an
     error on failure. */
 int memory_segment_init (memory_segment_t *self, bool writable, nexus_error_t *error);
+/*  Maps the file of a segment of the worker's former process, and takes over fd. Returns -1 and closes
+    fd on failure: a system that may refuse pages allows no second mapping for writing. */
+int memory_segment_adopt (memory_segment_t *self, int fd, bool writable);
 /*  Unmaps the file. Its memory is free when no task has it mapped. */
 void memory_segment_clear (memory_segment_t *self);
 
 /*  Call it after the task has mapped a segment that it writes, and before the first prepare. From
-    now on no process can map the file for writing again, or remove pages from it. Closes fd.
+    now on no process can map the file for writing again, or remove pages from it.
     Returns -1 if the task has prevented that; then the segment must not be used. */
 int memory_segment_seal (memory_segment_t *self);
 

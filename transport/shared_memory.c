@@ -30,6 +30,12 @@ RECORD_DEFINE (memory_ask, 126, 0, "A task asks for shared memory.", MEMORY_ASK)
 #define RECORD_SELF memory_offer_t
 RECORD_DEFINE (memory_offer, 127, 0, "How the task gets it.", MEMORY_OFFER)
 #undef RECORD_SELF
+#define RECORD_SELF adopted_results_t
+RECORD_DEFINE (adopted_results, 0, 0, "The segment for the results of a job.", ADOPTED_RESULTS)
+#undef RECORD_SELF
+#define RECORD_SELF adopted_segment_t
+RECORD_DEFINE (adopted_segment, 0, 0, "The segment of a task.", ADOPTED_SEGMENT)
+#undef RECORD_SELF
 
 /*  ---- segments ---------------------------------------------------------------------------- */
 
@@ -302,7 +308,7 @@ payload_t *shared_memory_alloc (shared_memory_t *self, const char *job_id, size_
                                 uint8_t **ret_data)
 {
     pthread_mutex_lock (&self->lock);
-    shared_segment_t *results = find_results (self, job_id);
+    shared_segment_t *results = self->has_left ? NULL : find_results (self, job_id);
     uint64_t begin = results ? ranges_alloc (&results->ranges, size) : 0;
     if (begin) {
         uint64_t end = ranges_used_end (&results->ranges);
@@ -322,12 +328,85 @@ uint64_t shared_memory_place (shared_memory_t *self, const record_key_t *key,
 {
     pthread_mutex_lock (&self->lock);
     const shared_task_t *task = key_table_find (&self->tasks, key);
-    const memory_segment_t *memory = task && task->own ? &task->results->memory : NULL;
+    const memory_segment_t *memory = task && task->results ? &task->results->memory : NULL;
     uint64_t place = memory ? (uintptr_t)payload->data - (uintptr_t)memory->data : 0;
     if (memory && (place >= memory->size || payload->size > memory->size - place))
         place = 0;
     pthread_mutex_unlock (&self->lock);
     return place;
+}
+
+/*  ---- a restart of the worker ------------------------------------------------------------- */
+
+void shared_memory_leave (shared_memory_t *self, adoption_t *adoption)
+{
+    pthread_mutex_lock (&self->lock);
+    self->has_left = true;
+    for (size_t i = 0; i < self->results.count; i++) {
+        const shared_segment_t *results = self->results.items[i];
+        const record_bytes_t gaps = {(const uint8_t *)results->ranges.free.items,
+                                     results->ranges.free.count * sizeof (range_t)};
+        const adopted_results_t item = {
+            results->job_id, adoption_put_fd (adoption, results->memory.fd), results->used};
+        adoption_put_data (adoption, &adopted_results_record, &item, 0, &gaps, 1);
+    }
+    for (size_t i = 0; i < self->tasks.count; i++) {
+        const shared_task_t *task = self->tasks.items[i].value;
+        if (task->own)
+            adoption_put (adoption, &adopted_segment_record,
+                          &(adopted_segment_t){self->tasks.items[i].key,
+                                               adoption_put_fd (adoption, task->own->memory.fd),
+                                               task->results ? task->results->job_id : ""});
+    }
+    pthread_mutex_unlock (&self->lock);
+}
+
+static shared_segment_t *adopt_segment (shared_memory_t *owner, int fd, bool writable)
+{
+    shared_segment_t *self = memory_new (sizeof (*self));
+    if (memory_segment_adopt (&self->memory, fd, writable)) {
+        free (self);
+        return NULL;
+    }
+    self->owner = owner;
+    self->references = 1;
+    return self;
+}
+
+/*  If that fails, the results of the job travel in messages. */
+static void adopt_results (shared_memory_t *self, const adoption_t *adoption, const message_t *item)
+{
+    const adopted_results_t *former = item->body;
+    const range_t *gaps = (const void *)item->payload->data;
+    shared_segment_t *results = adopt_segment (self, adoption_take_fd (adoption, former->fd), true);
+    if (!results)
+        return;
+    snprintf (results->job_id, sizeof (results->job_id), "%s", former->job_id);
+    results->ranges.end = results->memory.size;
+    for (size_t i = 0; i < item->payload->size / sizeof (range_t); i++)
+        *array_add (&results->ranges.free) = gaps[i];
+    results->used = results->peak = former->used;
+    *array_add (&self->results) = results;
+}
+
+int shared_memory_adopt (shared_memory_t *self, const adoption_t *adoption, nexus_error_t *error)
+{
+    int rc = 0;
+    ADOPTION_EACH (item, adoption, adopted_results, 0)
+        adopt_results (self, adoption, item);
+    ADOPTION_EACH (item, adoption, adopted_segment, 0) {
+        const adopted_segment_t *former = item->body;
+        shared_task_t *task = find_or_add_task (self, &former->task);
+        shared_segment_t *results = find_results (self, former->job_id);
+        task->own = adopt_segment (self, adoption_take_fd (adoption, former->fd), false);
+        task->results = results ? retain_segment (results) : NULL;
+        if (!task->own)
+            rc = nexus_error_set (error, NEXUS_IO, "cannot map the shared memory of a rank: %s",
+                                  strerror (errno));
+    }
+    for (size_t i = self->results.count; i-- > 0;) /* only tasks keep them */
+        shared_segment_release (self->results.items[i]);
+    return rc;
 }
 
 /*  ---- unused memory ----------------------------------------------------------------------- */

@@ -27,6 +27,7 @@
 */
 #pragma once
 
+#include "runtime/adoption.h"
 #include "runtime/behaviour.h"
 
 /* clang-format off */
@@ -40,6 +41,19 @@ RECORD_DECLARE (memory_ask, MEMORY_ASK)
     F (KEY, ticket, _, .flags = RECORD_SECRET, .doc = "What the task must send there.")
 RECORD_DECLARE (memory_offer, MEMORY_OFFER)
 
+/*  Items for the next process of a restarting worker (runtime/adoption.h). The data of the first one
+    lists the free parts: begin and end, 64 bits each. The ranks may still read all others. */
+#define ADOPTED_RESULTS(F) \
+    F (STRING, job_id, _, .max = 63, .doc = "Job.") \
+    F (INT, fd, _, .doc = "Descriptor of its segment; it only reads.") \
+    F (UINT, used, _, .doc = "End of the pages that exist.")
+RECORD_DECLARE (adopted_results, ADOPTED_RESULTS)
+#define ADOPTED_SEGMENT(F) \
+    F (KEY, task, _, .doc = "Its key.") \
+    F (INT, fd, _, .doc = "Descriptor of the segment that it writes.") \
+    F (STRING, job_id, _, .max = 63, .doc = "Whose results it reads; empty: none.")
+RECORD_DECLARE (adopted_segment, ADOPTED_SEGMENT)
+
 /* clang-format on */
 
 /*  ---- the worker's side: thread-safe --------------------------------------------------------- */
@@ -50,6 +64,13 @@ typedef struct shared_memory shared_memory_t;
 shared_memory_t *shared_memory_new (void);
 /*  Call it after the actor below and all payloads are gone. Accepts NULL. */
 void shared_memory_destroy (shared_memory_t **self_p);
+
+/*  Leaves all segments to the next process of the worker. Call it when only the forwarder has payloads
+    left. Nothing is allocated afterwards, and the next process never reuses what is in use now. */
+void shared_memory_leave (shared_memory_t *self, adoption_t *adoption);
+/*  Takes over the segments of the former process. Returns -1 with an error if it cannot map one that a
+    task writes. */
+int shared_memory_adopt (shared_memory_t *self, const adoption_t *adoption, nexus_error_t *error);
 
 /*  The actor "memory", which hands out the descriptors. Its args are the shared_memory_t. */
 extern const behaviour_t shared_memory_behaviour;

@@ -24,7 +24,7 @@ typedef struct {
 
 typedef struct {
     shared_segment_t *own; /* what the task writes; NULL: nothing yet */
-    shared_segment_t *results;
+    shared_segment_t *results; /* NULL also if they could not be adopted */
     unsigned offers;
     ARRAY (payload_t *) kept; /* results that stay until the task ends */
 } shared_task_t;
@@ -47,6 +47,7 @@ struct shared_memory {
     int sender_fd;                     /* Unix socket without a name, so it cannot receive */
     uint16_t port;
     unsigned seconds;
+    bool has_left; /* see shared_memory_leave */
 };
 
 /*  These need the lock. The first one accepts NULL. */

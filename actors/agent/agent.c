@@ -2,10 +2,12 @@
 #include "actors/agent/agent.h"
 
 #include "actors/agent/waits.h"
+#include "actors/protocol/adopted.h"
 #include "actors/protocol/api.h"
 #include "actors/protocol/known_masters.h"
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/profile.h"
+#include "actors/protocol/restart.h"
 #include "runtime/array.h"
 #include "transport/pace/pacer.h"
 
@@ -20,7 +22,10 @@ enum {
     METRICS_AGAIN_MS = 1000, /* pause after a failed request */
     METRICS_BYTES_MAX = 1 << 20,
     PROFILE_MS = 10000, /* an aggregator that is silent for so long has ended */
+    ANNOUNCE_MS = 3000, /* a restart waits so long for the leader to learn of it */
 };
+
+enum { TIMER_HEARTBEAT, TIMER_ANNOUNCE };
 
 /*  A task that has joined its group. */
 typedef struct {
@@ -76,6 +81,9 @@ typedef struct {
     bool changed;             /* there is something new to report */
     bool alive;               /* a master has said that the ledger has this worker as alive */
     int64_t removed_ns;       /* when this worker learned that it was removed; 0: it is a member */
+    bool restarting;          /* the reports announce a restart */
+    message_t *pause;         /* its restart_pause, until the leader knows it; or NULL */
+    bool is_adopting;         /* the executor waits until this process knows the GPUs */
 } agent_t;
 
 static void retain (const message_t **slot, const message_t *message)
@@ -172,7 +180,8 @@ static bool send_report (agent_t *self, context_t *ctx)
                            .features = WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS |
                                        WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE |
                                        WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS |
-                                       WORKER_FEATURE_METER,
+                                       WORKER_FEATURE_METER | WORKER_FEATURE_RESTART,
+                           .restarting = self->restarting,
                            .load = args->load ? args->load () : 0};
     const gpu_states_t *gpus = self->gpus ? self->gpus->body : NULL;
     out.gpus.items = gpus ? gpus->gpus.items : NULL;
@@ -548,6 +557,13 @@ static void end_if_idle (const agent_t *self, context_t *ctx)
     context_fail (ctx, &error);
 }
 
+static void end_announcement (agent_t *self, context_t *ctx)
+{
+    if (self->pause)
+        context_reply (ctx, self->pause, &done_record, &(done_t){0});
+    message_release (&self->pause);
+}
+
 static void take_ack (agent_t *self, context_t *ctx, const message_t *message)
 {
     const record_key_t *master = &message->from.node;
@@ -568,11 +584,91 @@ static void take_ack (agent_t *self, context_t *ctx, const message_t *message)
     snprintf (answer->seen, sizeof (answer->seen), "%s", seen);
     if (answer->ack.leading)
         waits_take_leader (&self->waits, context_now (ctx));
+    if (answer->ack.leading && answer->ack.restarting)
+        end_announcement (self, ctx);
     if (answer->ack.removed && !self->removed_ns)
         retire (self, ctx);
     if (answer->ack.alive && !self->alive)
         log_info (context_log (ctx), "this worker is ready for work");
     self->alive |= answer->ack.alive;
+}
+
+/*  ---- a restart of the worker ----------------------------------------------------------- */
+
+static void announce_restart (agent_t *self, context_t *ctx, const message_t *message)
+{
+    self->restarting = self->changed = true;
+    self->pause = message_retain ((message_t *)message);
+    context_after (ctx, MS_TO_NS (ANNOUNCE_MS), TIMER_ANNOUNCE);
+}
+
+static void leave_state (agent_t *self)
+{
+    adoption_t *adoption = self->args->adoption;
+    adoption_put (adoption, &adopted_agent_record, &(adopted_agent_t){self->session});
+    if (self->assignment)
+        adoption_put (adoption, &assignment_record, self->assignment->body);
+    if (self->gpus)
+        adoption_put (adoption, &gpu_states_record, self->gpus->body);
+    for (size_t i = 0; i < self->clients.count; i++) {
+        const client_t *client = &self->clients.items[i];
+        adoption_put (adoption, &adopted_client_record,
+                      &(adopted_client_t){client->address.node, client->address.actor,
+                                          client->job_id, client->rank, client->attempt,
+                                          client->pushed, client->pulled, client->has_joined,
+                                          client->follows_keys});
+    }
+    for (size_t i = 0; i < self->points.count; i++) {
+        const pending_t *pending = &self->points.items[i];
+        metric_report_t report = {pending->job_id, pending->point, pending->rank};
+        report.point.name = pending->name;
+        adoption_put (adoption, &worker_metrics_record, &(worker_metrics_t){{&report, 1}});
+    }
+}
+
+static void adopt_client (agent_t *self, const adopted_client_t *former)
+{
+    client_t *client = array_add (&self->clients);
+    *client = (client_t){.address = address_remote (&former->key, former->actor, 0),
+                         .rank = former->rank,
+                         .attempt = former->attempt,
+                         .pushed = former->pushed,
+                         .pulled = former->pulled,
+                         .has_joined = former->has_joined,
+                         .follows_keys = former->follows_keys};
+    snprintf (client->job_id, sizeof (client->job_id), "%s", former->job_id);
+}
+
+static void adopt_points (agent_t *self, context_t *ctx, const worker_metrics_t *metrics)
+{
+    for (size_t i = 0; i < metrics->points.count; i++) {
+        client_t client = {.rank = metrics->points.items[i].rank};
+        snprintf (client.job_id, sizeof (client.job_id), "%s", metrics->points.items[i].job_id);
+        add_point (self, ctx, &client, &metrics->points.items[i].point);
+    }
+}
+
+static void resume (context_t *ctx, const char *actor)
+{
+    address_t to = address_local (actor, 0);
+    context_send (ctx, &to, &restart_pause_record, &(restart_pause_t){.on = false});
+}
+
+static void adopt_state (agent_t *self, context_t *ctx)
+{
+    const adoption_t *adoption = self->args->adoption;
+    self->is_adopting = true;
+    ADOPTION_EACH (item, adoption, adopted_agent, 0)
+        self->session = ((const adopted_agent_t *)item->body)->session;
+    ADOPTION_EACH (item, adoption, gpu_states, 0)
+        retain (&self->gpus, item);
+    ADOPTION_EACH (item, adoption, adopted_client, 0)
+        adopt_client (self, item->body);
+    ADOPTION_EACH (item, adoption, worker_metrics, 0)
+        adopt_points (self, ctx, item->body);
+    ADOPTION_EACH (item, adoption, assignment, 0)
+        take_assignment (self, ctx, item);
+    resume (ctx, "logs");
 }
 
 /*  ---- the actor ------------------------------------------------------------------------- */
@@ -634,6 +730,11 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
         } else if (message_body (message, gpu_states)) {
             retain (&self->gpus, message);
             self->changed = true;
+            if (self->is_adopting)
+                resume (ctx, "executor");
+            self->is_adopting = false;
+        } else if (message_body (message, restart_pause)) {
+            announce_restart (self, ctx, message);
         } else if (message_body (message, lane_addresses)) {
             retain (&self->addresses, message);
             self->changed = true;
@@ -665,11 +766,14 @@ static void agent_timer (void *state, context_t *ctx, uint64_t id, uint64_t data
 {
     agent_t *self = state;
     (void)id;
-    (void)data;
+    if (data == TIMER_ANNOUNCE) {
+        end_announcement (self, ctx);
+        return;
+    }
     if (self->removed_ns)
         end_if_idle (self, ctx);
     self->changed = true;
-    context_after (ctx, MS_TO_NS (self->args->heartbeat_ms), 0);
+    context_after (ctx, MS_TO_NS (self->args->heartbeat_ms), TIMER_HEARTBEAT);
 }
 
 static int agent_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
@@ -681,7 +785,9 @@ static int agent_start (void *state, context_t *ctx, const void *args, nexus_err
     (void)error;
     known_masters_init (&self->masters, self->args->masters_index, self->args->masters,
                         self->args->master_count);
-    context_after (ctx, 0, 0);
+    if (adoption_is_loaded (self->args->adoption))
+        adopt_state (self, ctx);
+    context_after (ctx, 0, TIMER_HEARTBEAT);
     return 0;
 }
 
@@ -689,6 +795,9 @@ static void agent_stop (void *state, context_t *ctx)
 {
     agent_t *self = state;
     (void)ctx;
+    if (adoption_has_begun (self->args->adoption))
+        leave_state (self);
+    message_release (&self->pause);
     const message_t **retained[] = {&self->assignment, &self->tasks, &self->shards, &self->gpus,
                                     &self->addresses};
     for (size_t i = 0; i < sizeof (retained) / sizeof (retained[0]); i++)

@@ -13,6 +13,9 @@
 
     It gives tasks memory that they share with the aggregators of this worker (shared_memory.h).
 
+    It tells the masters that the worker restarts, so that they wait for it. The next process keeps the
+    session, follows the same assignment at once, and ends the pause of the other actors.
+
     Sends: worker_report to masters' "registry", worker_metrics to the leader's "scheduler";
            task_orders to "executor", shard_orders to "aggregator"; group_view,
            task_stop to tasks' "contributor"; master_list to "masters_file" and
@@ -27,6 +30,7 @@
 #include "actors/agent/addresses.h"
 #include "actors/agent/rank_view.h"
 #include "actors/protocol/cluster.h"
+#include "runtime/adoption.h"
 #include "runtime/behaviour.h"
 #include "transport/shared_memory.h"
 
@@ -44,6 +48,7 @@ typedef struct {
     double (*load) (void);   /* the machine's load average, or NULL */
     shared_memory_t *memory; /* or NULL: tasks get none */
     bool tells_paths;        /* the actors "paths" and "torchrun" run, and get what they need */
+    adoption_t *adoption;    /* keeps its state through a restart of the worker; or NULL */
 } agent_args_t;
 
 extern const behaviour_t agent_behaviour; /* "agent" */

@@ -4,8 +4,10 @@
 #include "actors/aggregator/coordinator/coordinator.h"
 #include "actors/aggregator/level.h"
 #include "actors/aggregator/shard/shard.h"
+#include "actors/protocol/adopted.h"
 #include "actors/protocol/coordination.h"
 #include "actors/protocol/reach.h"
+#include "actors/protocol/restart.h"
 #include "runtime/array.h"
 
 #include <stdio.h>
@@ -45,6 +47,7 @@ typedef struct {
     ARRAY (wanted_t) wanted; /* its texts belong to orders */
     unsigned threads, threads_max;
     message_t *orders; /* the last ones; or NULL */
+    bool adopts;       /* during its start: the state of the former process can be read */
 } aggregator_t;
 
 /*  ---- what should run ------------------------------------------------------------------------ */
@@ -145,6 +148,18 @@ static int spawn_coordinator (context_t *ctx, hosted_t *hosted, const group_view
     return context_spawn (ctx, &child, error);
 }
 
+static bool is_adopted (const aggregator_t *self, const hosted_t *hosted)
+{
+    message_t *item = self->adopts ? adoption_find (self->args->adoption, &adopted_shard_record,
+                                                    hosted->address.instance)
+                                   : NULL;
+    const adopted_shard_t *shard = item ? item->body : NULL;
+    bool is_it = shard && shard->generation == hosted->generation &&
+                 strcmp (shard->job_id, hosted->job_id) == 0;
+    message_release (&item);
+    return is_it;
+}
+
 static int spawn (aggregator_t *self, context_t *ctx, hosted_t *hosted, const group_view_t *view,
                   nexus_error_t *error)
 {
@@ -159,13 +174,17 @@ static int spawn (aggregator_t *self, context_t *ctx, hosted_t *hosted, const gr
                            .view = view, /* only its start function reads it */
                            .bytes_max = self->args->shard_bytes_max,
                            .memory = self->args->memory,
-                           .store = self->args->store};
+                           .store = self->args->store,
+                           .adoption = self->args->adoption,
+                           .adopts = is_adopted (self, hosted)};
+    hosted->ready = args->adopts; /* the masters would replace a shard that is not ready any more */
     child_t child = {.behaviour = &shard_behaviour,
                      .name = "shard",
                      .instance = hosted->address.instance,
                      .args = hosted->args,
                      .thread = hosted->thread,
                      .restart = RESTART_TEMPORARY,
+                     .shutdown_ms = self->args->adoption ? RESTART_SILENCE_MS : 0,
                      .mailbox_bytes_max = (size_t)512 << 20};
     int rc = context_spawn (ctx, &child, error);
     hosted->thread &= rc == 0;
@@ -342,6 +361,16 @@ static void receive_down (aggregator_t *self, context_t *ctx, const down_t *down
     report (self, ctx);
 }
 
+/*  Takes over a reference to the message. */
+static void take_orders (aggregator_t *self, context_t *ctx, message_t *message)
+{
+    message_release (&self->orders);
+    self->orders = message;
+    tell_forwarder (self, ctx);
+    permit_members (self, ctx);
+    update (self, ctx);
+}
+
 static void aggregator_receive (void *state, context_t *ctx, const message_t *message)
 {
     aggregator_t *self = state;
@@ -357,11 +386,7 @@ static void aggregator_receive (void *state, context_t *ctx, const message_t *me
             hosted->ready = true;
         report (self, ctx);
     } else if (message_body (message, shard_orders)) {
-        message_release (&self->orders);
-        self->orders = message_retain ((message_t *)message);
-        tell_forwarder (self, ctx);
-        permit_members (self, ctx);
-        update (self, ctx);
+        take_orders (self, ctx, message_retain ((message_t *)message));
         report (self, ctx);
     }
 }
@@ -379,9 +404,24 @@ static void aggregator_timer (void *state, context_t *ctx, uint64_t timer, uint6
     report (self, ctx);
 }
 
+/*  Starts the shards of the worker's former process now, while their state can be read. */
+static void adopt (aggregator_t *self, context_t *ctx)
+{
+    message_t *item = adoption_find (self->args->adoption, &assignment_record, 0);
+    if (!item)
+        return;
+    const assignment_t *assignment = item->body;
+    shard_orders_t orders = {.shards = {assignment->shards.items, assignment->shards.count},
+                             .groups = {assignment->groups.items, assignment->groups.count}};
+    self->adopts = true;
+    take_orders (self, ctx,
+                 message_new (&shard_orders_record, &orders, NULL, &item->to, &item->from));
+    self->adopts = false;
+    message_release (&item);
+}
+
 static int aggregator_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
 {
-    (void)ctx;
     (void)error;
     aggregator_t *self = state;
     self->args = args;
@@ -389,6 +429,7 @@ static int aggregator_start (void *state, context_t *ctx, const void *args, nexu
     self->threads_max = self->args->threads_max ? self->args->threads_max
                         : processors > 0        ? (unsigned)processors
                                                 : 1;
+    adopt (self, ctx);
     return 0;
 }
 

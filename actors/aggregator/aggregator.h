@@ -18,6 +18,7 @@
 #pragma once
 
 #include "actors/protocol/cluster.h"
+#include "runtime/adoption.h"
 #include "runtime/behaviour.h"
 #include "storage/state_store.h"
 #include "transport/keyring.h"
@@ -31,6 +32,7 @@ typedef struct {
     uint64_t shard_bytes_max; /* 0: see shard.h */
     state_store_t *store;     /* where shards save their state; borrowed; NULL: nowhere */
     shared_memory_t *memory;  /* shared with the tasks of this worker; borrowed; NULL: none */
+    adoption_t *adoption;     /* borrowed; NULL: the worker never restarts itself */
 } aggregator_args_t;
 
 extern const behaviour_t aggregator_behaviour;

@@ -2,6 +2,7 @@
 #include "actors/executor/cgroup.h"
 
 #include "actors/executor/kernel_file.h"
+#include "actors/protocol/adopted.h"
 #include "runtime/memory.h"
 
 #include <errno.h>
@@ -24,6 +25,7 @@ enum {
 struct cgroup_tree {
     int dir;
     bool has_cpu;
+    bool only_warns;
     uint64_t made; /* makes the names unique */
 };
 
@@ -152,6 +154,29 @@ void cgroup_tree_destroy (cgroup_tree_t **self_p)
     *self_p = NULL;
 }
 
+void cgroup_tree_leave (const cgroup_tree_t *self, adoption_t *adoption)
+{
+    if (self)
+        adoption_put (
+            adoption, &adopted_cgroups_record,
+            &(adopted_cgroups_t){adoption_put_fd (adoption, self->dir), self->has_cpu, self->made});
+}
+
+cgroup_tree_t *cgroup_tree_adopt (const adoption_t *adoption, bool enforces)
+{
+    message_t *item = adoption_find (adoption, &adopted_cgroups_record, 0);
+    if (!item)
+        return NULL;
+    const adopted_cgroups_t *former = item->body;
+    cgroup_tree_t *self = memory_new (sizeof (*self));
+    *self = (cgroup_tree_t){.dir = adoption_take_fd (adoption, former->dir),
+                            .has_cpu = former->has_cpu,
+                            .only_warns = !enforces,
+                            .made = former->made};
+    message_release (&item);
+    return self;
+}
+
 /*  ---- the groups of tasks --------------------------------------------------------------- */
 
 static int set_limits (const cgroup_tree_t *self, const char *name, const resources_t *limits)
@@ -159,7 +184,7 @@ static int set_limits (const cgroup_tree_t *self, const char *name, const resour
     if (self->has_cpu)
         set_number (self->dir, name, "cpu.weight",
                     (uint64_t)fmin (fmax (round (limits->cpu * WEIGHT_PER_CORE), 1), WEIGHT_MAX));
-    if (!limits->memory)
+    if (!limits->memory || self->only_warns)
         return 0;
     set_number (self->dir, name, "memory.swap.max", 0); /* missing if swap is not accounted */
     set_number (self->dir, name, "memory.oom.group", 1);

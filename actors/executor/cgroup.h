@@ -19,6 +19,7 @@
 #pragma once
 
 #include "actors/protocol/job.h"
+#include "runtime/adoption.h"
 
 #include <sys/types.h>
 
@@ -30,6 +31,12 @@ typedef struct cgroup_tree cgroup_tree_t;
 cgroup_tree_t *cgroup_tree_new (const char *root, uid_t user, nexus_error_t *error);
 /*  Accepts NULL. The process stays where it is. */
 void cgroup_tree_destroy (cgroup_tree_t **self_p);
+
+/*  Leaves the tree to the next process of a restarting worker. Accepts NULL. */
+void cgroup_tree_leave (const cgroup_tree_t *self, adoption_t *adoption);
+/*  Returns the tree of the former process, or NULL if that had none. Without enforces, new groups
+    get no limit of memory. */
+cgroup_tree_t *cgroup_tree_adopt (const adoption_t *adoption, bool enforces);
 
 /*  The group of a task. All zero: it has none. */
 typedef struct {

@@ -4,8 +4,10 @@
 #include "actors/executor/memory_watch.h"
 #include "actors/executor/setup/preparer.h"
 #include "actors/executor/shorten.h"
+#include "actors/protocol/adopted.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/kept.h"
+#include "actors/protocol/restart.h"
 #include "actors/protocol/task_memory.h"
 #include "runtime/array.h"
 #include "storage/little_endian.h"
@@ -57,6 +59,7 @@ typedef struct {
     bool killed;            /* SIGKILL was sent */
     bool stuck;             /* ... and it still has not ended */
     uint64_t kill_timer;    /* ends the grace period, or the time limit after SIGKILL */
+    int64_t kill_ns;        /* when it expires */
     uint64_t memory_peak;   /* the newest; that in state follows it in steps */
     arena_t arena;          /* memory of outputs */
     bundle_pack_t outputs;  /* the files to store when it ends; no paths: none */
@@ -79,6 +82,9 @@ typedef struct {
     bool kill_all;    /* ... and kills all tasks at once */
     address_t closer; /* gets tasks_stopped; afterwards its actor is empty */
     uint64_t peaks_timer; /* reports the peaks that have grown; or 0 */
+    adoption_t *adoption; /* or NULL */
+    bool paused;          /* for a restart of the worker */
+    bool is_adopting;     /* ... that is over, and "agent" ends the pause */
 } executor_t;
 
 static address_t process_address (void)
@@ -306,11 +312,17 @@ static void send_signal (context_t *ctx, const run_t *run, const char *name)
     context_send (ctx, &process, &process_signal_record, &order);
 }
 
+static void set_kill_timer (context_t *ctx, run_t *run, int64_t delay_ns)
+{
+    run->kill_ns = context_now (ctx) + delay_ns;
+    run->kill_timer = context_after (ctx, delay_ns > 0 ? delay_ns : 0, (uint64_t)run->id);
+}
+
 static void kill_left (context_t *ctx, run_t *run)
 {
     run->killed = true;
     send_signal (ctx, run, "KILL");
-    run->kill_timer = context_after (ctx, MS_TO_NS (KILL_TIMEOUT_MS), (uint64_t)run->id);
+    set_kill_timer (ctx, run, MS_TO_NS (KILL_TIMEOUT_MS));
 }
 
 /*  Sends the stop signal to all processes of the task. Processes that still run after the grace
@@ -325,7 +337,7 @@ static void stop_run (const executor_t *self, context_t *ctx, run_t *run)
     }
     int64_t grace_ms = run->sets_up ? PREPARER_GRACE_MS : run->grace_ms;
     send_signal (ctx, run, run->sets_up ? "TERM" : run->signal);
-    run->kill_timer = context_after (ctx, MS_TO_NS (grace_ms), (uint64_t)run->id);
+    set_kill_timer (ctx, run, MS_TO_NS (grace_ms));
 }
 
 static void remove_run (executor_t *self, size_t i)
@@ -377,7 +389,7 @@ static bool pursue (executor_t *self, context_t *ctx, size_t i)
 
 static void pursue_all (executor_t *self, context_t *ctx)
 {
-    if (self->orders)
+    if (self->orders && !self->paused)
         for (size_t i = 0; i < self->runs.count;)
             i += pursue (self, ctx, i);
 }
@@ -402,6 +414,7 @@ static void take_orders (executor_t *self, const message_t *message)
     if (self->orders)
         message_release ((message_t **)&self->orders);
     self->orders = message_retain ((message_t *)message);
+    self->changed |= self->is_adopting;
     for (size_t i = 0; i < self->runs.count; i++)
         self->runs.items[i]->order = NULL;
     for (size_t i = 0; i < orders->tasks.count; i++)
@@ -485,11 +498,12 @@ static void report_grown_peaks (executor_t *self)
 static void take_peak (executor_t *self, context_t *ctx, const memory_peak_t *peak)
 {
     run_t *run = find_run (self, peak->id);
-    if (!run)
+    if (!run || self->paused)
         return;
     const uint64_t limit = run->need.memory;
-    bool crosses = limit && run->memory_peak <= limit && peak->bytes > limit;
-    run->memory_peak = peak->bytes;
+    bool crosses = peak->must_end || (limit && run->memory_peak <= limit && peak->bytes > limit);
+    if (peak->bytes > run->memory_peak) /* after a restart, the measurement begins at 0 */
+        run->memory_peak = peak->bytes;
     if (crosses) {
         log_warning (context_log (ctx),
                      peak->must_end ? "a task uses more memory than it asked for: it is killed"
@@ -736,7 +750,7 @@ static void take_reply (executor_t *self, context_t *ctx, const message_t *reply
         run_t *run = self->runs.items[i];
         if (run->start_request == reply->correlation)
             take_started (self, ctx, run, reply);
-        else if (run->files_request == reply->correlation)
+        else if (run->files_request == reply->correlation && !self->paused)
             take_files (self, ctx, run, reply);
         else if (run->store_request == reply->correlation)
             take_stored (self, ctx, run, reply);
@@ -841,7 +855,110 @@ static void tell_closer (executor_t *self, context_t *ctx)
     self->closer = (address_t){.actor = ""};
 }
 
+/*  ---- a restart of the worker ----------------------------------------------------------- */
+
+static void leave_run (adoption_t *adoption, const run_t *run)
+{
+    adopted_run_t item = {.state = run->state,
+                          .need = run->need,
+                          .gpus = run->gpus,
+                          .signal = run->signal,
+                          .grace_ms = run->grace_ms,
+                          .id = run->id,
+                          .sets_up = run->sets_up,
+                          .is_set_up = run->is_set_up,
+                          .ready = run->ready,
+                          .left = run->left,
+                          .stopping = run->stopping,
+                          .stopped = run->stopped,
+                          .killed = run->killed,
+                          .kill_ns = run->kill_ns,
+                          .memory_peak = run->memory_peak,
+                          .outputs = run->outputs,
+                          .copies = run->copies,
+                          .left_out = run->left_out,
+                          .ending = (int)run->ending,
+                          .copies_last = run->last_request != 0,
+                          .stores = run->store_request != 0};
+    item.state.reason = run->reason;
+    adoption_put (adoption, &adopted_run_record, &item);
+}
+
+static void adopt_run (executor_t *self, context_t *ctx, const adopted_run_t *former)
+{
+    run_t *run = *array_add (&self->runs) = memory_new (sizeof (*run));
+    *run = (run_t){.state = former->state,
+                   .followed = true,
+                   .need = former->need,
+                   .grace_ms = former->grace_ms,
+                   .id = former->id,
+                   .sets_up = former->sets_up,
+                   .is_set_up = former->is_set_up,
+                   .ready = former->ready,
+                   .left = former->left,
+                   .stopping = former->stopping,
+                   .stopped = former->stopped,
+                   .killed = former->killed,
+                   .kill_ns = former->kill_ns,
+                   .memory_peak = former->memory_peak,
+                   .ending = (task_phase_t)former->ending};
+    snprintf (run->job_id, sizeof (run->job_id), "%s", former->state.job_id);
+    snprintf (run->reason, sizeof (run->reason), "%s", former->state.reason);
+    snprintf (run->signal, sizeof (run->signal), "%s", former->signal);
+    snprintf (run->left_out, sizeof (run->left_out), "%s", former->left_out);
+    run->state.job_id = run->job_id;
+    run->state.reason = run->reason;
+    if (record_clone (&bundle_pack_record, &former->outputs, &run->arena, &run->outputs))
+        run->outputs = (bundle_pack_t){.paths.count = 0};
+    if (record_clone (&bundle_pack_record, &former->copies, &run->arena, &run->copies))
+        run->copies = (bundle_pack_t){.paths.count = 0};
+    note_gpus (run, &former->gpus);
+    address_t files = address_local ("task_files", 0);
+    if (former->copies_last)
+        run->last_request = ask_to_copy (ctx, run, LAST_COPY_TIMEOUT_MS);
+    if (former->stores)
+        run->store_request =
+            context_request (ctx, &files, &bundle_pack_record, &run->outputs, OUTPUTS_TIMEOUT_MS);
+}
+
+static void resume (executor_t *self, context_t *ctx)
+{
+    address_t process = process_address ();
+    context_send (ctx, &process, &restart_pause_record, &(restart_pause_t){.on = false});
+    self->paused = self->is_adopting = false;
+    for (size_t i = 0; i < self->runs.count; i++) {
+        run_t *run = self->runs.items[i];
+        if (run->id && run->stopping)
+            set_kill_timer (ctx, run, run->kill_ns - context_now (ctx));
+        else if (run->id && !run->sets_up)
+            copy_later (ctx, run, MS_TO_NS (ANNOUNCE_MS));
+    }
+}
+
+static void take_pause (executor_t *self, context_t *ctx, const message_t *message)
+{
+    if (self->closing)
+        context_reply_failure (ctx, message, NEXUS_CONFLICT, "it is stopping");
+    else if (self->is_adopting)
+        context_reply_failure (ctx, message, NEXUS_CONFLICT, "it is still starting: try again");
+    else {
+        self->paused = true;
+        context_reply (ctx, message, &done_record, &(done_t){0});
+    }
+}
+
 /*  ---- the actor ------------------------------------------------------------------------- */
+
+static int executor_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
+{
+    executor_t *self = state;
+    (void)error;
+    self->adoption = (adoption_t *)args;
+    self->paused = self->is_adopting = adoption_is_loaded (self->adoption);
+    ADOPTION_EACH (item, self->adoption, adopted_run, 0)
+        adopt_run (self, ctx, item->body);
+    return 0;
+}
 
 /*  Returns the states of all runs. The caller frees tasks.items. */
 static task_states_t list_states (const executor_t *self)
@@ -875,6 +992,9 @@ static void executor_receive (void *state, context_t *ctx, const message_t *mess
     executor_t *self = state;
     if (message->role != ROLE_LOCAL)
         return;
+    const restart_pause_t *pause = message_body (message, restart_pause);
+    if (self->is_adopting && (message_body (message, tasks_stop) || (pause && !pause->on)))
+        resume (self, ctx);
     if (message->flags & MESSAGE_REPLY)
         take_reply (self, ctx, message);
     else if (message_body (message, task_orders))
@@ -889,11 +1009,13 @@ static void executor_receive (void *state, context_t *ctx, const message_t *mess
         take_ended (self, ctx, message->body);
     else if (message_body (message, memory_peak))
         take_peak (self, ctx, message->body);
-    else if (message_body (message, tasks_stop))
+    else if (pause && pause->on)
+        take_pause (self, ctx, message);
+    else if (message_body (message, tasks_stop) && !self->paused)
         take_close (self, ctx, message);
     else if (message_body (message, task_states_get))
         answer_states (self, ctx, message);
-    else
+    else if (!pause)
         return;
     pursue_all (self, ctx);
 }
@@ -902,7 +1024,7 @@ static void executor_timer (void *state, context_t *ctx, uint64_t timer, uint64_
 {
     executor_t *self = state;
     int64_t number = (int64_t)id;
-    run_t *run = find_run (self, number < 0 ? -number : number);
+    run_t *run = self->paused ? NULL : find_run (self, number < 0 ? -number : number);
     if (timer == self->peaks_timer)
         report_grown_peaks (self);
     else if (number < 0) {
@@ -934,6 +1056,9 @@ static void executor_stop (void *state, context_t *ctx)
 {
     executor_t *self = state;
     (void)ctx;
+    for (size_t i = 0; adoption_has_begun (self->adoption) && i < self->runs.count; i++)
+        if (self->runs.items[i]->followed && !self->runs.items[i]->files_request)
+            leave_run (self->adoption, self->runs.items[i]);
     while (self->runs.count)
         remove_run (self, self->runs.count - 1);
     array_free (&self->runs);
@@ -944,6 +1069,7 @@ static void executor_stop (void *state, context_t *ctx)
 const behaviour_t executor_behaviour = {
     .name = "executor",
     .state_size = sizeof (executor_t),
+    .start = executor_start,
     .receive = executor_receive,
     .timer = executor_timer,
     .end_turn = executor_end_turn,

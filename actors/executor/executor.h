@@ -15,6 +15,9 @@
 
     A task that exceeds its memory gets no grace, because it would continue to grow.
 
+    Before a restart of the worker it pauses: it starts and signals nothing. The next process adopts all
+    runs, except those that wait for their files: these begin again.
+
     launch.h        starts the program of a task
     setup/          requirements and setup commands (preparer.h)
     environment.h   the environment variables of a task
@@ -32,11 +35,12 @@
 
     Sends: process_start, process_signal, preparation_drop to "process"; task_states to "agent";
     tasks_stopped.
-    Takes: task_orders; preparation_phase, main_process_ended, process_ended; memory_peak; tasks_stop.
+    Takes: task_orders; preparation_phase, main_process_ended, process_ended; memory_peak; tasks_stop;
+    restart_pause.
 */
 #pragma once
 
 #include "actors/executor/messages.h"
 #include "runtime/behaviour.h"
 
-extern const behaviour_t executor_behaviour; /* "executor"; no arguments */
+extern const behaviour_t executor_behaviour; /* "executor"; its args are an adoption_t, or NULL */

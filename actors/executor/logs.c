@@ -5,6 +5,8 @@
 #include "actors/executor/log_relay.h"
 #include "actors/executor/mask.h"
 #include "actors/executor/output.h"
+#include "actors/protocol/adopted.h"
+#include "actors/protocol/restart.h"
 #include "runtime/array.h"
 #include "transport/pace/pacer.h"
 
@@ -36,6 +38,7 @@ typedef struct {
     int fd;            /* -1: the run has ended */
     output_t *output;
     mask_t *mask; /* NULL: the run has no secrets */
+    buffer_t secrets;
     bool failed; /* output was lost, and this node has logged that */
 } capture_t;
 
@@ -56,6 +59,7 @@ typedef struct {
     uint64_t hurry; /* a timer; 0: none */
     log_relay_t relay;
     key_table_t budgets; /* of the workers that send copies */
+    bool paused;         /* another process continues the logs, if this one stops */
     uint8_t piece[PIECE];
 } logs_t;
 
@@ -346,6 +350,7 @@ static void drop_capture (logs_t *self, size_t i)
 {
     output_destroy (&self->captures.items[i]->output);
     mask_destroy (&self->captures.items[i]->mask);
+    buffer_free (&self->captures.items[i]->secrets);
     free (self->captures.items[i]);
     array_remove_unordered (&self->captures, i);
 }
@@ -422,20 +427,97 @@ static void readable (void *state, context_t *ctx, void *socket, int fd, short e
         }
 }
 
-static void take_capture (logs_t *self, context_t *ctx, const log_capture_t *order)
+static capture_t *add_capture (logs_t *self, const log_capture_t *order)
 {
     capture_t *capture = memory_new (sizeof (*capture));
     strncpy (capture->job, order->job_id, sizeof (capture->job) - 1);
     capture->run = (job_log_run_t){capture->job, order->rank, order->attempt};
     capture->fd = (int)order->fd;
     capture->mask = mask_new (&order->secrets);
+    if (order->secrets.size)
+        buffer_append (&capture->secrets, order->secrets.data, order->secrets.size);
     capture->output = output_new (self->args->dir, &capture->run);
     /*  Each read follows a poll. But if another process reads the data first, a read without
         this flag would block. */
     fcntl (capture->fd, F_SETFL, O_NONBLOCK);
     *array_add (&self->captures) = capture;
-    context_poll (ctx, NULL, capture->fd, POLLIN, readable);
     log_sender_begin (&self->sender, &capture->run);
+    return capture;
+}
+
+static void take_capture (logs_t *self, context_t *ctx, const log_capture_t *order)
+{
+    context_poll (ctx, NULL, add_capture (self, order)->fd, POLLIN, readable);
+}
+
+/*  ---- a restart of the worker ----------------------------------------------------------- */
+
+static void leave_capture (adoption_t *adoption, const capture_t *capture)
+{
+    buffer_t held = {0};
+    const size_t hidden = mask_get_held (capture->mask, &held);
+    const output_backlog_t backlog = output_get_backlog (capture->output);
+    adoption_put (adoption, &adopted_output_record,
+                  &(adopted_output_t){.job_id = capture->job,
+                                      .rank = capture->run.rank,
+                                      .attempt = capture->run.attempt,
+                                      .fd = adoption_put_fd (adoption, capture->fd),
+                                      .secrets = {capture->secrets.data, capture->secrets.size},
+                                      .held = {held.data, held.size},
+                                      .hidden = hidden,
+                                      .notices = backlog.notices,
+                                      .lost = backlog.lost});
+    buffer_free (&held);
+}
+
+static void leave_outputs (const logs_t *self)
+{
+    for (size_t i = 0; i < self->captures.count; i++)
+        leave_capture (self->args->adoption, self->captures.items[i]);
+    for (size_t i = 0; i < self->sender.runs.count; i++) {
+        const job_log_run_t *run = &self->sender.runs.items[i]->run;
+        if (!find_capture (self, run))
+            adoption_put (self->args->adoption, &adopted_output_record,
+                          &(adopted_output_t){run->job, run->rank, run->attempt, .fd = -1,
+                                              .is_stored = true});
+    }
+}
+
+static void adopt_capture (logs_t *self, context_t *ctx, const adopted_output_t *former)
+{
+    capture_t *capture =
+        add_capture (self, &(log_capture_t){former->job_id, former->rank, former->attempt,
+                                            adoption_take_fd (self->args->adoption, former->fd),
+                                            former->secrets});
+    output_set_backlog (capture->output, &(output_backlog_t){former->notices, former->lost});
+    output_set_time (capture->output, context_wall_ms (ctx));
+    mask_set_hidden (capture->mask, former->hidden);
+    /*  Nothing is shown, unless this release looks for other forms of a secret. */
+    record_bytes_t shown = mask_take (capture->mask, former->held, false);
+    if (shown.size)
+        (void)output_append (capture->output, shown.data, shown.size, NULL);
+}
+
+static void adopt_output (logs_t *self, context_t *ctx, const adopted_output_t *former)
+{
+    const job_log_run_t run = {former->job_id, former->rank, former->attempt};
+    if (former->is_stored)
+        log_sender_begin (&self->sender, &run);
+    else
+        adopt_capture (self, ctx, former);
+    if (former->fd < 0)
+        log_sender_end (&self->sender, ctx, &run);
+}
+
+/*  The reply shows that no pipe waits in the mailbox. */
+static void take_pause (logs_t *self, context_t *ctx, const message_t *message)
+{
+    self->paused = ((const restart_pause_t *)message->body)->on;
+    for (size_t i = 0; i < self->captures.count; i++)
+        if (self->captures.items[i]->fd >= 0)
+            context_poll (ctx, NULL, self->captures.items[i]->fd, POLLIN, readable);
+    finish_logs (self);
+    context_reply (ctx, message, &done_record, &(done_t){0});
 }
 
 /*  ---- copies and old logs --------------------------------------------------------------- */
@@ -510,6 +592,9 @@ static int logs_start (void *state, context_t *ctx, const void *args, nexus_erro
     self->args = args;
     self->sender = (log_sender_t){
         .dir = self->args->dir, .config = self->args->config, .read = read_log, .context = self};
+    self->paused = adoption_is_loaded (self->args->adoption);
+    ADOPTION_EACH (item, self->args->adoption, adopted_output, 0)
+        adopt_output (self, ctx, item->body);
     context_after (ctx, MS_TO_NS (EXPIRE_MS), TIMER_EXPIRE);
     address_t link = address_local ("link", 0);
     context_send (ctx, &link, &link_subscribe_record, &(link_subscribe_t){0});
@@ -552,6 +637,8 @@ static void logs_receive (void *state, context_t *ctx, const message_t *message)
         take_peer (self, message->body);
     else if (local && message_body (message, log_capture))
         take_capture (self, ctx, message->body);
+    else if (local && message_body (message, restart_pause))
+        take_pause (self, ctx, message);
     else if (local && traffic)
         self->sender.rate = traffic->limit;
     else if (!local && message->role != ROLE_MASTER)
@@ -587,10 +674,13 @@ static void logs_timer (void *state, context_t *ctx, uint64_t id, uint64_t data)
 static void logs_stop (void *state, context_t *ctx)
 {
     logs_t *self = state;
+    if (adoption_has_begun (self->args->adoption))
+        leave_outputs (self);
     for (size_t i = 0; i < self->captures.count; i++)
         if (self->captures.items[i]->fd >= 0) {
             close (self->captures.items[i]->fd);
-            output_end (self->captures.items[i]->output);
+            if (!self->paused)
+                output_end (self->captures.items[i]->output);
         }
     while (self->captures.count)
         drop_capture (self, self->captures.count - 1);

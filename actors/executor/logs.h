@@ -14,6 +14,7 @@
 
 #include "actors/executor/messages.h"
 #include "actors/protocol/config.h"
+#include "runtime/adoption.h"
 #include "runtime/behaviour.h"
 #include "storage/tables.h"
 
@@ -22,6 +23,7 @@ typedef struct {
     const char *dir; /* contains the logs and nothing else */
     const output_config_t *config;
     tables_t *tables; /* on a master: of the ledger; on a worker: NULL */
+    adoption_t *adoption; /* keeps the pipes through a restart of the worker; or NULL */
 } logs_args_t;
 
 extern const behaviour_t logs_behaviour; /* "logs" */

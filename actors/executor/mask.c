@@ -210,6 +210,19 @@ record_bytes_t mask_take (mask_t *self, record_bytes_t piece, bool end)
     return (record_bytes_t){self->shown.items, self->shown.count};
 }
 
+size_t mask_get_held (const mask_t *self, buffer_t *held)
+{
+    for (size_t i = 0; self && i < self->held.count; i++)
+        buffer_append (held, &self->held.items[i].byte, 1);
+    return self ? self->hidden : 0;
+}
+
+void mask_set_hidden (mask_t *self, size_t hidden)
+{
+    if (self)
+        self->hidden = hidden;
+}
+
 char *mask_text (const record_bytes_t *secrets, const char *text)
 {
     mask_t *self = mask_new (secrets);

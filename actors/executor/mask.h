@@ -19,5 +19,11 @@ void mask_destroy (mask_t **self_p);
     If self is NULL, returns the piece. */
 record_bytes_t mask_take (mask_t *self, record_bytes_t piece, bool end);
 
+/*  Appends the bytes that are held back. Returns how many of them the last *** covers. */
+size_t mask_get_held (const mask_t *self, buffer_t *held);
+/*  Lets a new mask continue another one: pass that number here, and those bytes to mask_take. Both
+    functions accept NULL. */
+void mask_set_hidden (mask_t *self, size_t hidden);
+
 /*  Masks a whole text. The caller frees the result. */
 char *mask_text (const record_bytes_t *secrets, const char *text);

@@ -130,6 +130,19 @@ int output_append (output_t *self, const void *data, size_t size, nexus_error_t 
     return -1;
 }
 
+output_backlog_t output_get_backlog (const output_t *self)
+{
+    return (output_backlog_t){{(const uint8_t *)self->notices, self->notices_size}, self->lost};
+}
+
+void output_set_backlog (output_t *self, const output_backlog_t *backlog)
+{
+    self->lost = backlog->lost;
+    self->notices_size = backlog->notices.size < NOTICES_MAX ? backlog->notices.size : NOTICES_MAX;
+    if (self->notices_size)
+        memcpy (self->notices, backlog->notices.data, self->notices_size);
+}
+
 bool output_end (output_t *self)
 {
     self->ended = true;

@@ -11,6 +11,7 @@
 */
 #pragma once
 
+#include "runtime/record/record.h"
 #include "storage/job_log.h"
 
 #include <stdbool.h>
@@ -26,6 +27,16 @@ void output_set_time (output_t *self, int64_t time_ms);
 /*  Stores as much as possible. Returns -1 with the reason if bytes are lost, but only once until
     bytes can be stored again. */
 int output_append (output_t *self, const void *data, size_t size, nexus_error_t *error);
+
+/*  What the disk has not accepted yet. */
+typedef struct {
+    record_bytes_t notices;
+    uint64_t lost;
+} output_backlog_t;
+
+/*  These two let another object continue the log. The notices are borrowed. */
+output_backlog_t output_get_backlog (const output_t *self);
+void output_set_backlog (output_t *self, const output_backlog_t *backlog);
 
 /*  Ends the log: no more bytes can be appended. Returns true if all of it is on disk. If false,
     keep the object and call this again later, because part of the log is only in memory. */

@@ -6,6 +6,7 @@
 #include "actors/executor/orphans.h"
 #include "actors/executor/setup/preparation.h"
 #include "actors/executor/shim.h"
+#include "actors/protocol/restart.h"
 #include "runtime/array.h"
 
 #include <errno.h>
@@ -40,6 +41,7 @@ typedef struct {
     bool prepares;              /* it is the preparer */
     buffer_t secrets;           /* as in its order */
     cgroup_t cgroup;
+    uint64_t memory_limit;
 } task_process_t;
 
 typedef struct {
@@ -49,6 +51,7 @@ typedef struct {
     int nexus; /* open, because the user of tasks may not reach it, and an upgrade may replace it */
     int64_t check_ms; /* until the next check; 0: none is needed */
     bool stopping;
+    bool paused; /* for a restart: it reads no report, and kills no task when it stops */
 } process_t;
 
 static void read_shim (void *state, context_t *ctx, void *socket, int fd, short events);
@@ -132,12 +135,12 @@ static void end_preparer (process_t *self, context_t *ctx, task_process_t *task,
 /*  ---- starting -------------------------------------------------------------------------- */
 
 static void tell_memory_watch (const process_t *self, context_t *ctx, const task_process_t *task,
-                               bool on, uint64_t limit)
+                               bool on)
 {
     address_t watch = address_local (MEMORY_WATCH_ACTOR, 0);
     if (self->args->measures && !task->prepares && !self->stopping)
         context_send (ctx, &watch, &memory_watch_record,
-                      &(memory_watch_t){.id = task->shim, .on = on, .limit = limit});
+                      &(memory_watch_t){.id = task->shim, .on = on, .limit = task->memory_limit});
 }
 
 /*  Starts the preparer, whose output begins the rank's log. */
@@ -188,6 +191,7 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
                              .exit_code = 128 + SIGKILL,
                              .key = launched.key,
                              .cgroup = launched.cgroup,
+                             .memory_limit = order->spec.resources.memory,
                              .preparation = *preparation_p,
                              .prepares = start->prepare};
     *preparation_p = NULL;
@@ -210,7 +214,7 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
     context_reply (
         ctx, message, &process_started_record,
         &(process_started_t){.id = launched.shim, .pid = launched.pid, .key = launched.key});
-    tell_memory_watch (self, ctx, task, true, order->spec.resources.memory);
+    tell_memory_watch (self, ctx, task, true);
     log_info (context_log (ctx), task->prepares ? "task is being set up" : "task is running",
               LOG_TEXT ("job", order->job_id), LOG_UINT ("rank", order->rank),
               LOG_UINT ("attempt", order->attempt), LOG_INT ("pid", launched.pid));
@@ -243,7 +247,7 @@ static void remove_task (process_t *self, context_t *ctx, size_t i)
     release (self, ctx, task->preparation);
     if (task->preparation || !task->prepares) /* the directory of a prepared rank stays */
         launch_clean_up (&self->args->launch, &task->key, task->file);
-    tell_memory_watch (self, ctx, task, false, 0);
+    tell_memory_watch (self, ctx, task, false);
     cgroup_remove (self->args->launch.cgroups, &task->cgroup);
     buffer_free (&task->secrets);
     array_remove_unordered (&self->tasks, i);
@@ -391,6 +395,106 @@ static void send_signal (process_t *self, context_t *ctx, const process_signal_t
                 signal_task (self, ctx, &self->tasks.items[i], signals[s].number);
 }
 
+/*  ---- a restart of the worker ----------------------------------------------------------- */
+
+static void take_pause (process_t *self, context_t *ctx, const message_t *message)
+{
+    self->paused = ((const restart_pause_t *)message->body)->on;
+    const short events = self->paused ? 0 : POLLIN;
+    for (size_t i = 0; i < self->tasks.count; i++) {
+        const task_process_t *task = &self->tasks.items[i];
+        if (task->control >= 0)
+            context_poll (ctx, NULL, task->control, events, read_shim);
+        if (task->preparation && task->preparation->reports >= 0)
+            context_poll (ctx, NULL, task->preparation->reports, events, read_preparer);
+        tell_memory_watch (self, ctx, task, !self->paused);
+    }
+    schedule_check (self, ctx, CHECK_MS);
+    context_reply (ctx, message, &done_record, &(done_t){0});
+}
+
+static void leave_task (const process_t *self, const task_process_t *task)
+{
+    adoption_t *adoption = self->args->adoption;
+    keyring_entry_t entry = {.name = ""};
+    keyring_find (self->args->launch.keyring, self->args->launch.domain, &task->key, 0, &entry);
+    adoption_put (adoption, &adopted_task_record,
+                  &(adopted_task_t){.shim = task->shim,
+                                    .control = adoption_put_fd (adoption, task->control),
+                                    .exit_code = task->exit_code,
+                                    .left = task->left,
+                                    .killed = task->killed,
+                                    .prepares = task->prepares,
+                                    .key = task->key,
+                                    .name = entry.name,
+                                    .file = task->file,
+                                    .secrets = {task->secrets.data, task->secrets.size},
+                                    .cgroup = task->cgroup.name,
+                                    .memory_limit = task->memory_limit});
+    if (task->preparation)
+        preparation_leave (task->preparation, adoption, (uint64_t)task->shim);
+}
+
+/*  Forgets the tasks, and leaves their files. If no other process has their sockets, the shims kill
+    them. */
+static void leave_tasks (process_t *self)
+{
+    const bool is_adopted = adoption_has_begun (self->args->adoption);
+    for (size_t i = 0; is_adopted && i < self->prepared.count; i++)
+        preparation_leave (self->prepared.items[i], self->args->adoption, 0);
+    for (size_t i = 0; i < self->tasks.count; i++) {
+        task_process_t *task = &self->tasks.items[i];
+        if (is_adopted)
+            leave_task (self, task);
+        preparation_close (&task->control);
+        preparation_destroy (&task->preparation);
+        buffer_free (&task->secrets);
+    }
+    self->tasks.count = 0;
+}
+
+static void adopt_task (process_t *self, const adopted_task_t *former)
+{
+    const adoption_t *adoption = self->args->adoption;
+    task_process_t *task = array_add (&self->tasks);
+    *task = (task_process_t){.shim = (pid_t)former->shim,
+                             .control = adoption_take_fd (adoption, former->control),
+                             .exit_code = (int)former->exit_code,
+                             .left = former->left,
+                             .killed = former->killed,
+                             .key = former->key,
+                             .prepares = former->prepares,
+                             .memory_limit = former->memory_limit};
+    snprintf (task->file, sizeof (task->file), "%s", former->file);
+    snprintf (task->cgroup.name, sizeof (task->cgroup.name), "%s", former->cgroup);
+    if (former->secrets.size)
+        buffer_append (&task->secrets, former->secrets.data, former->secrets.size);
+    message_t *item = adoption_find (adoption, &adopted_preparation_record, (uint64_t)task->shim);
+    task->preparation = item ? preparation_adopt (adoption, item->body) : NULL;
+    task->prepares &= task->preparation != NULL;
+    message_release (&item);
+}
+
+void process_permit_adopted (const adoption_t *adoption, keyring_t *keyring, const char *domain)
+{
+    ADOPTION_EACH (item, adoption, adopted_task, 0) {
+        const adopted_task_t *task = item->body;
+        keyring_entry_t entry = {.key = task->key, .role = ROLE_TASK};
+        snprintf (entry.name, sizeof (entry.name), "%s", task->name);
+        if (!task->prepares)
+            keyring_allow (keyring, domain, &entry, NULL);
+    }
+}
+
+static void adopt_tasks (process_t *self)
+{
+    const adoption_t *adoption = self->args->adoption;
+    ADOPTION_EACH (item, adoption, adopted_task, 0)
+        adopt_task (self, item->body);
+    ADOPTION_EACH (item, adoption, adopted_preparation, 0)
+        *array_add (&self->prepared) = preparation_adopt (adoption, item->body);
+}
+
 /*  ---- the actor ------------------------------------------------------------------------- */
 
 static int process_begin (void *state, context_t *ctx, const void *args, nexus_error_t *error)
@@ -402,7 +506,8 @@ static int process_begin (void *state, context_t *ctx, const void *args, nexus_e
         prctl (PR_SET_CHILD_SUBREAPER, 1);
     /*  If an earlier run of this worker was killed, its tasks may have left processes behind. */
     snprintf (tasks, sizeof (tasks), "%s/tasks/", self->args->launch.dir);
-    unsigned orphans = orphans_kill (tasks, true);
+    self->paused = adoption_is_loaded (self->args->adoption);
+    unsigned orphans = self->paused ? 0 : orphans_kill (tasks, true);
     if (orphans)
         log_info (context_log (ctx),
                   "killed processes that tasks of an earlier run had left behind",
@@ -411,6 +516,7 @@ static int process_begin (void *state, context_t *ctx, const void *args, nexus_e
         return -1;
     const char *nexus = self->args->launch.nexus;
     self->nexus = nexus && *nexus == '/' ? open (nexus, O_RDONLY | O_CLOEXEC) : -1;
+    adopt_tasks (self);
     return 0;
 }
 
@@ -424,6 +530,8 @@ static void process_receive (void *state, context_t *ctx, const message_t *messa
         take_start (self, ctx, message);
     else if (message_body (message, process_signal))
         send_signal (self, ctx, message->body);
+    else if (message_body (message, restart_pause))
+        take_pause (self, ctx, message);
     else if (drop)
         release (self, ctx, take_prepared (self, drop->job_id, drop->rank));
 }
@@ -435,7 +543,7 @@ static void process_timer (void *state, context_t *ctx, uint64_t timer, uint64_t
     (void)data;
     int64_t waited_ms = self->check_ms;
     self->check_ms = 0;
-    if (check_killed (self, ctx))
+    if (!self->paused && check_killed (self, ctx))
         schedule_check (self, ctx, 2 * waited_ms);
 }
 
@@ -445,6 +553,8 @@ static void process_stop (void *state, context_t *ctx)
 {
     process_t *self = state;
     self->stopping = true;
+    if (self->paused)
+        leave_tasks (self);
     for (size_t i = 0; i < self->tasks.count; i++)
         if (self->tasks.items[i].control >= 0)
             signal_task (self, ctx, &self->tasks.items[i], SIGKILL);

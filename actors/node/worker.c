@@ -22,8 +22,11 @@
 #include "actors/node/lane_plan.h"
 #include "actors/node/masters_file.h"
 #include "actors/node/program_dir.h"
+#include "actors/node/restarter.h"
 #include "actors/paths/paths.h"
+#include "actors/protocol/adopted.h"
 #include "actors/protocol/catalog.h"
+#include "actors/protocol/restart.h"
 #include "actors/roots/membership_file.h"
 #include "actors/rotation/keys.h"
 #include "runtime/memory.h"
@@ -61,11 +64,15 @@ struct worker_node {
     int lock;
     const char *key_path;
     keypair_t key;   /* as it was at the start */
+    keypair_t local_key; /* by which its ranks know it: that key, before any restart */
     record_key_t id; /* its first public key */
     keyring_t *keyring;
     runtime_t *runtime;
     zactor_t *links; /* zap, link and lane are started first and stopped last */
     zactor_t *services;
+    adoption_t *adoption; /* NULL: it cannot restart itself */
+    adopted_node_t
+        ports; /* at which its ranks reach it; empty at first, unless it has adopted them */
 
     masters_file_t masters; /* as saved, or as configured */
     node_masters_t peers;
@@ -98,6 +105,7 @@ struct worker_node {
     auditor_args_t auditor;
     drill_participant_args_t drill;
     keys_args_t keys;
+    restarter_args_t restarter;
     child_t service_children[26];
     node_args_t service_node;
 };
@@ -136,14 +144,19 @@ static void know_masters (worker_node_t *self, log_t *log)
                      &self->arena, &self->peers);
 }
 
+static const char *bind_again (const char *endpoint)
+{
+    return endpoint ? endpoint : AGENT_BIND;
+}
+
 static void compose_links (worker_node_t *self)
 {
     const worker_config_t *config = self->config;
     self->zap = (zap_config_t){.keyring = self->keyring};
     self->link = (link_config_t){.name = config->name,
-                                 .key = &self->key,
+                                 .key = &self->local_key,
                                  .rekeyed = &self->rekeyed[0],
-                                 .local_endpoint = AGENT_BIND,
+                                 .local_endpoint = bind_again (self->ports.agent_endpoint),
                                  .domain = CONTROL_DOMAIN,
                                  .keyring = self->keyring,
                                  .catalog = &protocol_catalog,
@@ -151,18 +164,19 @@ static void compose_links (worker_node_t *self)
                                  .witness_count = self->peers.witness_count,
                                  .channels = true,
                                  .shared_endpoints = config->master_urls};
-    self->lane = (link_config_t){.name = config->name,
-                                 .key = &self->key,
-                                 .endpoints = self->lane_plan.endpoints,
-                                 .endpoint_count = self->lane_plan.count,
-                                 .rekeyed = &self->rekeyed[1],
-                                 .local_endpoint = self->lane_plan.count ? AGENT_BIND : NULL,
-                                 .domain = LANE_DOMAIN,
-                                 .keyring = self->keyring,
-                                 .catalog = &protocol_catalog,
-                                 .data = true,
-                                 .directory = address_local ("paths", 0)};
-    self->forwarder = (forwarder_args_t){.memory = self->memory};
+    self->lane = (link_config_t){
+        .name = config->name,
+        .key = &self->local_key,
+        .endpoints = self->lane_plan.endpoints,
+        .endpoint_count = self->lane_plan.count,
+        .rekeyed = &self->rekeyed[1],
+        .local_endpoint = self->lane_plan.count ? bind_again (self->ports.lane_endpoint) : NULL,
+        .domain = LANE_DOMAIN,
+        .keyring = self->keyring,
+        .catalog = &protocol_catalog,
+        .data = true,
+        .directory = address_local ("paths", 0)};
+    self->forwarder = (forwarder_args_t){.memory = self->memory, .adoption = self->adoption};
     const child_t children[] = {
         {.behaviour = &zap_behaviour, .name = "zap", .args = &self->zap, .thread = true},
         {.behaviour = &link_behaviour, .name = "link", .args = &self->link, .thread = true},
@@ -204,6 +218,12 @@ static int start_links (worker_node_t *self, nexus_error_t *error)
     child_t child = {.behaviour = &node_behaviour, .name = "links", .args = &self->link_node};
     nexus_error_t why;
     self->lane_plan = lane_plan (&self->config->lane);
+    for (size_t i = 0; i < self->ports.lane_ports.count && i < self->lane_plan.count; i++) {
+        const char *endpoint = self->lane_plan.endpoints[i], *colon = strrchr (endpoint, ':');
+        self->lane_plan.endpoints[i] =
+            arena_printf (&self->arena, "%.*s:%d", colon ? (int)(colon - endpoint) : 0, endpoint,
+                          (int)self->ports.lane_ports.items[i]);
+    }
     do {
         compose_links (self);
         self->links = host_new (self->runtime, &child, &why);
@@ -284,12 +304,15 @@ static void choose_memory_limits (worker_node_t *self, log_t *log)
 {
     nexus_error_t why = {.text = "another program embeds the worker"};
     self->process.measures = true;
+    self->cgroups = cgroup_tree_adopt (self->adoption,
+                                       self->config->tasks.memory_limit == MEMORY_LIMIT_ENFORCE);
     if (self->config->tasks.memory_limit != MEMORY_LIMIT_ENFORCE) {
         log_info (log, "tasks that exceed their memory only get a warning. To kill them, set "
                        "tasks.memory_limit: enforce");
         return;
     }
-    self->cgroups = self->process.alone ? cgroup_tree_new ("", geteuid (), &why) : NULL;
+    if (!self->cgroups && self->process.alone)
+        self->cgroups = cgroup_tree_new ("", geteuid (), &why);
     if (self->cgroups)
         log_info (log, "tasks that exceed their memory are killed", LOG_TEXT ("by", "cgroup v2"));
     else
@@ -297,14 +320,31 @@ static void choose_memory_limits (worker_node_t *self, log_t *log)
                   LOG_TEXT ("reason", why.text));
 }
 
+/*  The next process must listen at the same ports. */
+static int note_ports (worker_node_t *self, nexus_error_t *error)
+{
+    int64_t *ports = arena_alloc (&self->arena, 2 * sizeof (*ports));
+    for (size_t i = 0; i < self->lane_plan.count; i++) {
+        const char *endpoint;
+        if (bound_endpoint (self, "lane", i, &endpoint, error))
+            return -1;
+        ports[i] = strtol (strrchr (endpoint, ':') + 1, NULL, 10);
+    }
+    self->ports = (adopted_node_t){.agent_endpoint = self->agent_endpoint,
+                                   .lane_endpoint = self->host.endpoint,
+                                   .lane_ports = {ports, self->lane_plan.count}};
+    return 0;
+}
+
 static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *error)
 {
     const worker_config_t *config = self->config;
-    self->host = (rank_host_t){.node = self->id, .key = self->key.public_key};
+    self->host = (rank_host_t){.node = self->id, .key = self->local_key.public_key};
     if (find_addresses (self, error) ||
         bound_endpoint (self, "link", LOCAL_ENDPOINT, &self->agent_endpoint, error) ||
         (self->lane_plan.count &&
-         bound_endpoint (self, "lane", LOCAL_ENDPOINT, &self->host.endpoint, error)))
+         bound_endpoint (self, "lane", LOCAL_ENDPOINT, &self->host.endpoint, error)) ||
+        note_ports (self, error))
         return -1;
     self->states = state_store_new (path_in (self, "aggregators"), log, error);
     if (!self->states)
@@ -324,7 +364,8 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                  .heartbeat_ms = (int64_t)config->heartbeat_ms,
                                  .load = load_average,
                                  .memory = self->memory,
-                                 .tells_paths = true};
+                                 .tells_paths = true,
+                                 .adoption = self->adoption};
     if (compose_paths (self, &self->agent.door, error))
         return -1;
     self->agent.resources.gpus = 0;
@@ -347,14 +388,17 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                            .forwarder = FORWARDER_ACTOR,
                                            .memory = self->memory,
                                            .store = self->states,
+                                           .adoption = self->adoption,
                                            .threads_max = threads};
+    self->process.adoption = self->adoption;
+    self->restarter.config = config;
     self->process.launch =
         (launch_config_t){.dir = config->dir,
                           .path = program_dir_for_path (program_dir, &self->arena),
                           .python = program_dir_find_python (program_dir, &self->arena),
                           .interface = found ? arena_strdup (&self->arena, interface) : NULL,
                           .endpoint = self->agent_endpoint,
-                          .key = self->key.public_key,
+                          .key = self->local_key.public_key,
                           .keyring = self->keyring,
                           .domain = CONTROL_DOMAIN,
                           .sandbox = self->sandbox,
@@ -363,7 +407,8 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                           .nexus = self->gpus.program};
     self->trimmer =
         (trimmer_args_t){.dir = config->dir, .bytes_max = config->files.environment_bytes};
-    self->logs = (logs_args_t){.dir = path_in (self, "logs"), .config = &config->output};
+    self->logs = (logs_args_t){
+        .dir = path_in (self, "logs"), .config = &config->output, .adoption = self->adoption};
     self->files = (task_files_args_t){.dir = config->dir,
                                       .name = config->name,
                                       .config = &config->files,
@@ -393,7 +438,10 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
          .name = "task_files",
          .args = &self->files,
          .thread = true},
-        {.behaviour = &executor_behaviour, .name = "executor", .thread = true},
+        {.behaviour = &executor_behaviour,
+         .name = "executor",
+         .args = self->adoption,
+         .thread = true},
         {.behaviour = &shared_memory_behaviour,
          .name = "memory",
          .args = self->memory,
@@ -401,6 +449,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         {.behaviour = &aggregator_behaviour,
          .name = "aggregator",
          .args = &self->aggregator,
+         .shutdown_ms = self->adoption ? RESTART_SILENCE_MS : 0,
          .thread = true},
         {.behaviour = &masters_file_behaviour,
          .name = "masters_file",
@@ -423,6 +472,10 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         {.behaviour = &agent_behaviour, .name = "agent", .args = &self->agent, .thread = true},
         {.behaviour = &gpus_behaviour, .name = "gpus", .args = &self->gpus, .thread = true},
         {.behaviour = &addresses_behaviour, .name = "addresses", .args = &self->addresses},
+        {.behaviour = &restarter_behaviour,
+         .name = RESTARTER_ACTOR,
+         .args = &self->restarter,
+         .thread = true},
     };
     _Static_assert(sizeof (children) + 2 * sizeof (child_t) <= sizeof (self->service_children),
                    "room for each service");
@@ -439,6 +492,52 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
             .behaviour = &door_behaviour, .name = "door", .args = &self->door, .thread = true};
     }
     return 0;
+}
+
+/*  ---- a restart ------------------------------------------------------------------------- */
+
+/*  Call it when the services have stopped. */
+static void leave_node (worker_node_t *self)
+{
+    adopted_node_t item = self->ports;
+    item.lock = adoption_put_fd (self->adoption, self->lock);
+    item.local_key = self->local_key.secret_key;
+    adoption_put (self->adoption, &adopted_node_record, &item);
+    adoption_put (self->adoption, &worker_config_record, self->config);
+    cgroup_tree_leave (self->cgroups, self->adoption);
+    shared_memory_leave (self->memory, self->adoption);
+}
+
+/*  Returns the setting that differs from that of the former process, and that running ranks need. */
+static const char *find_fixed_change (const worker_config_t *now, const worker_config_t *former)
+{
+    if (strcmp (now->dir, former->dir) != 0)
+        return "dir";
+    if (strcmp (now->lane.bind ? now->lane.bind : "", former->lane.bind) != 0)
+        return "lane.bind";
+    return strcmp (now->tasks.user ? now->tasks.user : "", former->tasks.user) ? "tasks.user"
+                                                                               : NULL;
+}
+
+static int adopt_node (worker_node_t *self, nexus_error_t *error)
+{
+    const char *changed = NULL;
+    ADOPTION_EACH (item, self->adoption, worker_config, 0)
+        changed = find_fixed_change (self->config, item->body);
+    if (changed)
+        return nexus_error_set (error, NEXUS_CONFLICT,
+                                "%s has changed: for that, drain the worker, stop it and start it",
+                                changed);
+    message_t *item = adoption_find (self->adoption, &adopted_node_record, 0);
+    int rc =
+        item ? record_clone (&adopted_node_record, item->body, &self->arena, &self->ports) : -1;
+    message_release (&item);
+    self->lock = rc ? -1 : adoption_take_fd (self->adoption, self->ports.lock);
+    if (self->lock < 0)
+        return nexus_error_set (error, NEXUS_CORRUPT,
+                                "the state of the former process has no lock");
+    keypair_from_secret (&self->local_key, &self->ports.local_key);
+    return shared_memory_adopt (self->memory, self->adoption, error);
 }
 
 /*  ---- the whole ------------------------------------------------------------------------- */
@@ -465,15 +564,23 @@ static int make_dir_absolute (worker_node_t *self, nexus_error_t *error)
 static int start (worker_node_t *self, log_t *log, nexus_error_t *error)
 {
     const worker_config_t *config = self->config;
-    self->lock = node_lock_dir (config->dir, error);
+    const bool adopts = adoption_is_loaded (self->adoption);
+    self->memory = shared_memory_new ();
+    if (adopts && adopt_node (self, error))
+        return -1;
+    if (!adopts)
+        self->lock = node_lock_dir (config->dir, error);
     self->key_path = path_in (self, "node.key");
     if (self->lock < 0 || key_file_open (self->key_path, &self->key, &self->id, error) ||
         node_join (config, &self->id, path_in (self, "membership"), log, error))
         return -1;
     former_checkpoints_move (config->dir, log);
     know_masters (self, log);
+    if (!adopts)
+        self->local_key = self->key;
+    self->rekeyed[0] = self->rekeyed[1] = self->key;
     self->keyring = keyring_new ();
-    self->memory = shared_memory_new ();
+    process_permit_adopted (self->adoption, self->keyring, CONTROL_DOMAIN);
     runtime_config_t runtime = {
         .name = config->name,
         .key = self->id,
@@ -493,12 +600,14 @@ static int start (worker_node_t *self, log_t *log, nexus_error_t *error)
     return self->services ? 0 : -1;
 }
 
-worker_node_t *worker_node_new (const worker_config_t *config, bool alone, log_t *log,
-                                nexus_error_t *error)
+worker_node_t *worker_node_new (const worker_config_t *config, bool alone, const reexec_t *reexec,
+                                log_t *log, nexus_error_t *error)
 {
     worker_node_t *self = memory_new (sizeof (*self));
     self->config = config;
     self->process.alone = alone;
+    self->restarter.reexec = reexec;
+    self->adoption = reexec ? reexec->adoption : NULL;
     self->lock = self->door.listen_fd = -1;
     arena_init (&self->arena, 0, NULL, 0);
     if (make_dir_absolute (self, error) || start (self, log, error))
@@ -514,6 +623,14 @@ void worker_node_stop (worker_node_t *self, bool now)
     runtime_send (self->runtime, &message);
 }
 
+void worker_node_restart (worker_node_t *self)
+{
+    address_t restarter = address_local (RESTARTER_ACTOR, 0), root = address_local ("services", 0);
+    message_t *message = message_new (&restart_order_record, &(restart_order_t){.begin = true},
+                                      NULL, &restarter, &root);
+    runtime_send (self->runtime, &message);
+}
+
 void worker_node_destroy (worker_node_t **self_p)
 {
     worker_node_t *self = *self_p;
@@ -521,6 +638,8 @@ void worker_node_destroy (worker_node_t **self_p)
         return;
     *self_p = NULL;
     zactor_destroy (&self->services);
+    if (adoption_has_begun (self->adoption))
+        leave_node (self);
     if (self->door.listen_fd != -1)
         close (self->door.listen_fd);
     sandbox_destroy (&self->sandbox); /* the tasks end together with the thread of the sandbox */
@@ -533,6 +652,7 @@ void worker_node_destroy (worker_node_t **self_p)
     if (self->keyring)
         keyring_release (&self->keyring);
     keypair_wipe (&self->key);
+    keypair_wipe (&self->local_key);
     keypair_wipe (&self->rekeyed[0]);
     keypair_wipe (&self->rekeyed[1]);
     if (self->lock >= 0)

@@ -38,6 +38,7 @@ enum {
     WORKER_FEATURE_ROTATION = 16, /* of its own key and of the root, and peers with a new key */
     WORKER_FEATURE_DRILLS = 32,
     WORKER_FEATURE_METER = 64, /* it answers meter_get */
+    WORKER_FEATURE_RESTART = 512, /* it answers restart_order */
 };
 
 /*  The first part of a drain, in which the worker gets no new work and keeps what it has. */
@@ -60,13 +61,13 @@ RECORD_DECLARE (drain_wait, DRAIN_WAIT)
     F (MAP, labels, _, .max = 64, .doc = "As its configuration says.") \
     F (BYTES, certificate, _, .max = 1024, .doc = "Its membership, signed by the cluster's root.") \
     F (INT, joined_ms, _, .unit = "ms since 1970", .former = "enrolled_ms", .doc = "When it joined.") \
-    F (UINT, session, _, .doc = "Of its present run, chosen by it at random; another one means that it was restarted and has lost what it ran.") \
+    F (UINT, session, _, .doc = "Of its present run, chosen by it at random; another one means that it was started anew and has lost what it ran.") \
     F (BOOL, drain, _, .doc = "An operator has taken it out of service; kept while it is lost.") \
     F (STRING, address, _, .since = 1, .max = 255, .doc = "Address at which ranks on other workers reach those on this one.") \
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
-    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic.") \
+    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic. 512: restarts that keep its ranks.") \
     F (KEY, credential, _, .since = 2, .doc = "The public key with which it authenticates; zero: its first one.") \
     F (KEY, next_credential, _, .since = 2, .doc = "During a rotation: the key that replaces that one, and is accepted too; else zero.") \
     F (INT, rotated_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When its key was last replaced; 0: never.") \
@@ -349,7 +350,8 @@ RECORD_DECLARE (shard_state, SHARD_STATE)
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
     F (BOOL, tracks_waits, _, .since = 2, .doc = "It reports missing paths and excused failures. Masters are upgraded first, so all of them know these.") \
     F (RECORDS, missing_paths, missing_path, .since = 2, .max = 16, .doc = "Workers that it or its ranks cannot reach, the longest failures first.") \
-    F (UINT, features, _, .since = 2, .doc = "As of a worker.")
+    F (UINT, features, _, .since = 2, .doc = "As of a worker.") \
+    F (BOOL, restarting, _, .since = 2, .doc = "It restarts and keeps its ranks, so the next report may take a minute.")
 RECORD_DECLARE (worker_report, WORKER_REPORT)
 /*  Acknowledges a worker_report. */
 #define REPORT_ACK(F) \
@@ -357,7 +359,8 @@ RECORD_DECLARE (worker_report, WORKER_REPORT)
     F (BOOL, leading, _, .doc = "This master leads: it takes worker_metrics.") \
     F (BOOL, removed, _, .doc = "The worker was removed from the cluster: it stops its tasks and ends.") \
     F (BOOL, alive, _, .since = 1, .doc = "The ledger has the worker as alive, with this session: it can get work.") \
-    F (STRING, seen, _, .since = 2, .max = 63, .doc = "The address from which the worker has connected to this master; empty: unknown.")
+    F (STRING, seen, _, .since = 2, .max = 63, .doc = "The address from which the worker has connected to this master; empty: unknown.") \
+    F (BOOL, restarting, _, .since = 2, .doc = "As in the report: this master waits for the worker.")
 RECORD_DECLARE (report_ack, REPORT_ACK)
 
 #define METRIC_REPORT(F) \

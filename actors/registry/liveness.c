@@ -24,14 +24,21 @@ void liveness_record_report (liveness_t *self, int64_t now_ns, int64_t interval_
 {
     /*  An outage longer than the limit says nothing about the link's usual delays. */
     int64_t most = liveness_limit_ns (self, bounds);
-    int64_t late = self->last_contact_ns ? now_ns - self->last_contact_ns - self->interval_ns : 0;
+    int64_t late = self->last_contact_ns && !self->pause_ns
+                       ? now_ns - self->last_contact_ns - self->interval_ns
+                       : 0;
     int64_t delay = smaller (larger (late, trip_ns), most);
     self->delay_ns = larger (delay, self->delay_ns - self->delay_ns / LIVENESS_FADE);
     self->interval_ns = smaller (interval_ns, bounds->max_ms * MS);
     if (trip_ns > 0)
         self->trip_ns = trip_ns;
     self->last_contact_ns = now_ns;
-    self->broken_ns = 0;
+    self->broken_ns = self->pause_ns = 0;
+}
+
+void liveness_record_pause (liveness_t *self, int64_t pause_ns)
+{
+    self->pause_ns = pause_ns;
 }
 
 void liveness_record_restart (liveness_t *self)
@@ -58,6 +65,8 @@ bool liveness_is_lost (const liveness_t *self, int64_t now_ns, int64_t since_ns,
     int64_t limit = liveness_limit_ns (self, bounds);
     int64_t silence = now_ns - larger (self->last_contact_ns, since_ns);
     int64_t broken = broken_limit_ns (self, limit);
+    if (silence < self->pause_ns)
+        return false;
     return silence > limit ||
            (self->broken_ns && silence > broken && now_ns - self->broken_ns > broken);
 }
@@ -66,5 +75,7 @@ bool liveness_is_late (const liveness_t *self, int64_t now_ns, int64_t since_ns,
                        const liveness_bounds_t *bounds)
 {
     int64_t silence = now_ns - larger (self->last_contact_ns, since_ns);
+    if (silence < self->pause_ns)
+        return false;
     return self->broken_ns || silence > larger (2 * self->interval_ns, bounds->min_ms * MS / 2);
 }

@@ -34,6 +34,7 @@ typedef struct {
     int64_t interval_ns;     /* between its reports, as it says */
     int64_t trip_ns;         /* last round trip; 0: not measured */
     int64_t delay_ns;        /* the longest recent delay, fading */
+    int64_t pause_ns;        /* of silence that its last report has announced; 0: none */
 } liveness_t;
 
 /*  Records a report. trip_ns is 0 if the report shows no round trip. */
@@ -42,6 +43,8 @@ void liveness_record_report (liveness_t *self, int64_t now_ns, int64_t interval_
 /*  Records that the next report comes from a new process of the worker: the time without one says
     nothing about the link. */
 void liveness_record_restart (liveness_t *self);
+/*  Records that the last report has announced a silence of at most this length. */
+void liveness_record_pause (liveness_t *self, int64_t pause_ns);
 /*  Records that the worker's connection is up again, or broke. */
 void liveness_record_connection (liveness_t *self, int64_t now_ns, bool up);
 

@@ -323,7 +323,8 @@ static void acknowledge_report (const registry_t *self, context_t *ctx, const me
                         .removed = message->role == ROLE_REMOVED,
                         .alive = worker && !worker_is_silent (worker) &&
                                  worker->session == report->session,
-                        .seen = worker_monitor_address (self->monitor, &message->from.node)};
+                        .seen = worker_monitor_address (self->monitor, &message->from.node),
+                        .restarting = report->restarting};
     context_send (ctx, &message->from, &report_ack_record, &ack);
 }
 

@@ -1,6 +1,7 @@
 /*  worker_monitor - decides which workers are active, unreachable or lost */
 #include "actors/registry/worker_monitor.h"
 
+#include "actors/protocol/restart.h"
 #include "actors/registry/failed_starts.h"
 #include "runtime/key_table.h"
 #include "runtime/rate_limit.h"
@@ -350,6 +351,8 @@ void worker_monitor_take_report (worker_monitor_t *self, context_t *ctx, const m
     member->report = message_retain ((message_t *)message);
     liveness_record_report (&member->liveness, context_now (ctx), MS_TO_NS (report->interval_ms),
                             round_trip_ns (ctx, report), &self->lost_after);
+    if (report->restarting)
+        liveness_record_pause (&member->liveness, MS_TO_NS (RESTART_SILENCE_MS));
     mark_unchecked (self, member);
 }
 

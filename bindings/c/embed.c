@@ -3,6 +3,8 @@
     The actor's thread holds the node and answers commands on its pipe. A command calls operations
     of the management API (actors/gateway/api/operations.h), as the HTTPS server does.
 */
+#include "bindings/c/embed.h"
+
 #include "nexus.h"
 
 #include "actors/gateway/api/operations.h"
@@ -30,6 +32,7 @@ typedef struct {
     int log_fd;
     master_node_t *master;
     worker_node_t *worker;
+    reexec_t *reexec; /* NULL: the worker cannot restart itself */
     nexus_error_t error;
     bool stopping; /* "STOP" has come once */
 } embedded_t;
@@ -202,14 +205,26 @@ static int do_stop (embedded_t *self, char *const *arguments, arena_t *arena, ch
     return 0;
 }
 
+static int do_restart (embedded_t *self, char *const *arguments, arena_t *arena, char **ret_text,
+                       nexus_error_t *error)
+{
+    (void)arguments, (void)arena;
+    if (!self->reexec)
+        return nexus_error_set (error, NEXUS_INVALID, "an embedded node cannot restart itself");
+    worker_node_restart (self->worker);
+    *ret_text = memory_copy_text ("");
+    return 0;
+}
+
 static const struct {
     const char *name;
     size_t arguments;
     bool master_only;
     int (*run) (embedded_t *, char *const *, arena_t *, char **, nexus_error_t *);
 } commands[] = {
-    {"STATUS", 0, false, do_status}, {"TOKEN", 2, true, do_token}, {"SUBMIT", 1, true, do_submit},
-    {"WAIT", 2, true, do_wait},      {"LOGS", 2, true, do_logs},   {"STOP", 0, false, do_stop},
+    {"STATUS", 0, false, do_status},   {"TOKEN", 2, true, do_token}, {"SUBMIT", 1, true, do_submit},
+    {"WAIT", 2, true, do_wait},        {"LOGS", 2, true, do_logs},   {"STOP", 0, false, do_stop},
+    {"RESTART", 0, false, do_restart},
 };
 
 static void run_command (embedded_t *self, const char *name, char *const *arguments, size_t count)
@@ -242,10 +257,12 @@ static void run_command (embedded_t *self, const char *name, char *const *argume
 
 static int start (embedded_t *self, const nexus_node_t *node)
 {
-    int rc = self->is_master ? node_config_load (&master_config_record, node->config, node->text,
-                                                 &self->arena, &self->master_config, &self->error)
-                             : node_config_load (&worker_config_record, node->config, node->text,
-                                                 &self->arena, &self->worker_config, &self->error);
+    int rc =
+        self->reexec ? reexec_load (self->reexec, &self->arena, &self->worker_config, &self->error)
+        : self->is_master ? node_config_load (&master_config_record, node->config, node->text,
+                                              &self->arena, &self->master_config, &self->error)
+                          : node_config_load (&worker_config_record, node->config, node->text,
+                                              &self->arena, &self->worker_config, &self->error);
     if (rc)
         return -1;
     self->log = self->is_master ? node_log_open (&self->master_config.log, self->master_config.name,
@@ -257,12 +274,15 @@ static int start (embedded_t *self, const nexus_node_t *node)
     if (self->is_master)
         self->master = master_node_new (&self->master_config, self->log, &self->error);
     else
-        self->worker = worker_node_new (&self->worker_config, node->alone, self->log, &self->error);
+        self->worker = worker_node_new (&self->worker_config, node->alone, self->reexec, self->log,
+                                        &self->error);
     if (!self->master && !self->worker) {
         if (self->error.code == NEXUS_INVALID && node->config) /* a field is wrong: name the file */
             nexus_error_prefix (&self->error, "%s: ", node->config);
         return -1;
     }
+    if (self->reexec)
+        reexec_finish (self->reexec);
     self->error.code = NEXUS_OK; /* errors on the way were handled */
     return 0;
 }
@@ -321,9 +341,9 @@ static void stop_tasks (embedded_t *self)
     zpoller_destroy (&poller);
 }
 
-static void run (zsock_t *pipe, const nexus_node_t *node, bool is_master)
+static void run (zsock_t *pipe, const nexus_node_t *node, bool is_master, reexec_t *reexec)
 {
-    embedded_t self = {.pipe = pipe, .is_master = is_master, .log_fd = -1};
+    embedded_t self = {.pipe = pipe, .is_master = is_master, .reexec = reexec, .log_fd = -1};
     arena_init (&self.arena, 0, NULL, 0);
     bool runs = !start (&self, node);
     zsock_t *pipes[2] = {NULL, NULL};
@@ -359,12 +379,18 @@ static void run (zsock_t *pipe, const nexus_node_t *node, bool is_master)
 
 void nexus_master (zsock_t *pipe, void *args)
 {
-    run (pipe, args, true);
+    run (pipe, args, true, NULL);
 }
 
 void nexus_worker (zsock_t *pipe, void *args)
 {
-    run (pipe, args, false);
+    run (pipe, args, false, NULL);
+}
+
+void embed_restartable_worker (zsock_t *pipe, void *args)
+{
+    reexec_t *reexec = args;
+    run (pipe, &(nexus_node_t){.config = reexec->config, .alone = 1}, false, reexec);
 }
 
 /*  ---- key files ------------------------------------------------------------------------- */

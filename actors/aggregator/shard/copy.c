@@ -1,4 +1,5 @@
 /*  copy - one of the two copies of a part: it is in use or stands by, as the view says */
+#include "actors/aggregator/shard/carry_over.h"
 #include "actors/aggregator/shard/intake.h"
 #include "actors/aggregator/shard/merge_intake.h"
 #include "actors/aggregator/shard/primary.h"
@@ -276,15 +277,25 @@ static void copy_start (void *state, part_t *part)
     recovery_start (&self->recovery, &self->merges.store);
 }
 
+static void copy_adopt (void *state, context_t *ctx)
+{
+    part_copy_t *self = state;
+    if (carry_over_read (self->part, &self->merges.store))
+        recovery_become_ready (&self->recovery, ctx);
+}
+
 static void stop (void *state)
 {
     part_copy_t *self = state;
+    if (adoption_has_begun (self->part->args->adoption) && self->recovery.state == RECOVERY_READY)
+        carry_over_write (self->part, &self->merges.store);
     recovery_stop (&self->recovery);
     merges_free (&self->merges);
 }
 
 const shard_role_t copy_role = {.size = sizeof (part_copy_t),
                                 .start = copy_start,
+                                .adopt = copy_adopt,
                                 .set_view = copy_set_view,
                                 .receive = copy_receive,
                                 .poll = copy_poll,

@@ -28,6 +28,7 @@ typedef struct {
     codec_auto_t encoding;              /* on the way to other workers */
     ARRAY (const summand_t *) summands; /* scratch of compute_reduce */
     ARRAY (const void *) buffers;       /* the same */
+    ARRAY (message_t *) sums; /* of a relay: adopted_sum items that wait for their round */
     profiler_t profiler;
     metric_t *pushes, *bytes_in, *bytes_out, *rounds, *held;
 } part_t;

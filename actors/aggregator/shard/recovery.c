@@ -28,7 +28,8 @@ void recovery_stop (recovery_t *self)
 {
     state_t state = {0};
     const store_t *store = &self->part->store;
-    if (self->file && self->state == RECOVERY_READY && store->versions != self->versions)
+    if (self->file && self->state == RECOVERY_READY && store->versions != self->versions &&
+        !adoption_has_begun (self->part->args->adoption))
         saved_write (self->merged, &state);
     if (state.items.count)
         state_file_save (self->file, &state);

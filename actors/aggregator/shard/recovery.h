@@ -36,7 +36,7 @@ typedef struct {
 } recovery_t;
 
 void recovery_start (recovery_t *self, merge_store_t *merged);
-/*  Saves the state. Only part_free may follow. */
+/*  Saves the state, unless the next process of the worker adopts it. Only part_free may follow. */
 void recovery_stop (recovery_t *self);
 /*  Takes over the saved state when it has been read, and decides. */
 void recovery_tick (recovery_t *self, context_t *ctx);

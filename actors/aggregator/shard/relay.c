@@ -4,6 +4,7 @@
     passes on to its ranks it keeps for a while, like any shard; a shard that has lost them gets
     them back. */
 #include "actors/aggregator/kernels/codec.h"
+#include "actors/aggregator/shard/carry_over.h"
 #include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/intake.h"
 #include "actors/aggregator/shard/rendezvous.h"
@@ -52,7 +53,7 @@ static void encode_sum (part_t *part, const place_t *place)
 {
     data_codec_t codec = compute_choose_codec (part, &place->step->terms);
     bool is_encoded = place->round->reduced_codec > CODEC_NONE; /* by a GPU */
-    if (codec != CODEC_NONE && !is_encoded)
+    if (!carry_over_reuse_sum (part, place) && codec != CODEC_NONE && !is_encoded)
         compute_encode_reduced (part, place,
                                 codec_for_weight (codec, find_mean_weight (part, place->round)),
                                 (part->up.member + 1) << 48);
@@ -452,14 +453,24 @@ static void relay_start (void *state, part_t *part)
     part->up.owner = part;
 }
 
+static void relay_adopt (void *state, context_t *ctx)
+{
+    (void)ctx;
+    carry_over_read (((part_relay_t *)state)->part, NULL);
+}
+
 static void relay_stop (void *state)
 {
     part_relay_t *self = state;
+    if (adoption_has_begun (self->part->args->adoption))
+        carry_over_write (self->part, NULL);
+    carry_over_free (self->part);
     rendezvous_free (&self->rendezvous);
 }
 
 const shard_role_t relay_role = {.size = sizeof (part_relay_t),
                                  .start = relay_start,
+                                 .adopt = relay_adopt,
                                  .set_view = relay_set_view,
                                  .receive = relay_receive,
                                  .poll = relay_poll,

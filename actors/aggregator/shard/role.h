@@ -7,6 +7,8 @@ typedef struct {
     size_t size; /* of the state, which is zeroed */
     /*  Sets the events of the part's uplink. set_view follows. */
     void (*start) (void *state, part_t *part);
+    /*  Takes over the state of the worker's former process, if there is one. set_view follows. */
+    void (*adopt) (void *state, context_t *ctx);
     /*  The part has a new view: regroups the rounds, and chooses the peer. */
     void (*set_view) (void *state, context_t *ctx);
     /*  Gets the messages that the actor does not handle itself. */

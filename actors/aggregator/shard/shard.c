@@ -139,6 +139,7 @@ static int shard_start (void *state, context_t *ctx, const void *args, nexus_err
     self->role = self->part.args->relay ? &relay_role : &copy_role;
     self->state = memory_new (self->role->size);
     self->role->start (self->state, &self->part);
+    self->role->adopt (self->state, ctx);
     address_t lane = address_local ("lane", 0);
     context_send (ctx, &lane, &link_subscribe_record, &(link_subscribe_t){0});
     self->role->set_view (self->state, ctx);

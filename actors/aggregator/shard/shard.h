@@ -44,7 +44,7 @@
         primary  merges                    the copy in use: its rounds; its elastic rounds
         merge_copy                         keeps merged chunks equal on both copies
         recovery                           how a copy becomes ready
-        saved                              its state on disk
+        saved  carry_over                  its state on disk; through a restart of the worker
         merge_state                        a merged chunk as bytes
         merge_math                         its sums, and the steps that change it
         merge_store                        merged chunks by name, and their memory
@@ -60,6 +60,7 @@
 
 #include "actors/protocol/cluster.h"
 #include "actors/protocol/data.h"
+#include "runtime/adoption.h"
 #include "runtime/behaviour.h"
 #include "storage/state_store.h"
 #include "transport/shared_memory.h"
@@ -73,6 +74,8 @@ typedef struct {
     uint64_t bytes_max;       /* 0: 16 GiB */
     shared_memory_t *memory;  /* NULL: none */
     state_store_t *store;     /* where states are saved; NULL: nowhere */
+    adoption_t *adoption;     /* gets its state if the worker restarts; or NULL */
+    bool adopts;              /* that has the state of this shard from the former process */
 } shard_args_t;
 
 extern const behaviour_t shard_behaviour;

@@ -1,6 +1,7 @@
 #include "actors/collective/p2p/forwarder.h"
 
 #include "actors/collective/p2p/p2p.h"
+#include "actors/protocol/adopted.h"
 #include "actors/protocol/parcel.h"
 #include "runtime/key_table.h"
 #include "runtime/planted.h"
@@ -49,6 +50,7 @@ typedef struct {
     key_table_t receivers; /* of receiver_t */
     int64_t retry_ms;
     bool retries, tidies; /* that timer runs */
+    ARRAY (adopted_session_t) sessions; /* of ranks that have attached only before a restart */
 } forwarder_t;
 
 /*  ---- receivers ------------------------------------------------------------------------------ */
@@ -313,6 +315,19 @@ static void send_neighbours (const forwarder_t *self, context_t *ctx, const rece
     array_free (&list);
 }
 
+/*  Continues to count the joins of a process where the worker's former process has stopped. */
+static void adopt_session (forwarder_t *self, receiver_t *receiver, const parcel_attach_t *attach)
+{
+    for (size_t i = 0; i < self->sessions.count; i++) {
+        const adopted_session_t *former = &self->sessions.items[i];
+        if (record_key_equal (&former->key, &receiver->address.node)) {
+            receiver->session = former->session + (attach->joined_ns > former->joined_ns);
+            array_remove_unordered (&self->sessions, i);
+            return;
+        }
+    }
+}
+
 static void receive_attach (forwarder_t *self, context_t *ctx, const message_t *message)
 {
     const parcel_attach_t *attach = message->body;
@@ -323,7 +338,9 @@ static void receive_attach (forwarder_t *self, context_t *ctx, const message_t *
     if (!receiver || (receiver->attached && attach->joined_ns < receiver->attach.joined_ns))
         return;
     bool has_rejoined = receiver->attached && attach->joined_ns > receiver->attach.joined_ns;
-    bool is_new = !receiver->attached || has_rejoined || (attach->place && !receiver->attach.place);
+    bool is_new = !receiver->attached || has_rejoined ||
+                  (attach->place && attach->place != receiver->attach.place);
+    adopt_session (self, receiver, attach);
     if (is_new) {
         remove_ring (receiver);
         receiver->attached = true;
@@ -400,14 +417,44 @@ static void forwarder_timer (void *state, context_t *ctx, uint64_t timer, uint64
 static int forwarder_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
 {
     (void)ctx, (void)error;
-    *(forwarder_t *)state = (forwarder_t){.args = args, .retry_ms = 1};
+    forwarder_t *self = state;
+    *self = (forwarder_t){.args = args, .retry_ms = 1};
+    ADOPTION_EACH (item, self->args->adoption, adopted_session, 0)
+        *array_add (&self->sessions) = *(const adopted_session_t *)item->body;
     return 0;
+}
+
+static bool is_member (const forwarder_t *self, const record_key_t *key)
+{
+    const shard_orders_t *orders = self->orders ? self->orders->body : NULL;
+    for (size_t i = 0; orders && i < orders->groups.count; i++)
+        for (size_t k = 0; k < orders->groups.items[i].members.count; k++)
+            if (record_key_equal (&orders->groups.items[i].members.items[k].key, key))
+                return true;
+    return false;
+}
+
+static void leave_sessions (const forwarder_t *self)
+{
+    for (size_t i = 0; i < self->sessions.count; i++)
+        if (is_member (self, &self->sessions.items[i].key))
+            adoption_put (self->args->adoption, &adopted_session_record, &self->sessions.items[i]);
+    for (size_t i = 0; i < self->receivers.count; i++) {
+        const receiver_t *receiver = self->receivers.items[i].value;
+        if (receiver->attached)
+            adoption_put (self->args->adoption, &adopted_session_record,
+                          &(adopted_session_t){receiver->address.node, receiver->attach.joined_ns,
+                                               receiver->session});
+    }
 }
 
 static void forwarder_stop (void *state, context_t *ctx)
 {
     forwarder_t *self = state;
     (void)ctx;
+    if (adoption_has_begun (self->args->adoption))
+        leave_sessions (self);
+    array_free (&self->sessions);
     while (self->receivers.count)
         remove_receiver (self, self->receivers.items[self->receivers.count - 1].value);
     key_table_free (&self->receivers);

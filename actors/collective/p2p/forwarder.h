@@ -12,6 +12,7 @@
 */
 #pragma once
 
+#include "runtime/adoption.h"
 #include "runtime/behaviour.h"
 #include "transport/shared_memory.h"
 
@@ -22,6 +23,7 @@ enum { FORWARDER_QUEUE_MAX = 256 << 20 };
 typedef struct {
     shared_memory_t *memory; /* borrowed; NULL: none */
     size_t queue_max;        /* 0: FORWARDER_QUEUE_MAX */
+    adoption_t *adoption;    /* keeps the sessions through a restart; borrowed; or NULL */
 } forwarder_args_t;
 
 extern const behaviour_t forwarder_behaviour;

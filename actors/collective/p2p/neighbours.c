@@ -126,6 +126,21 @@ void neighbours_destroy (neighbours_t **self_p, context_t *ctx)
     free (self);
 }
 
+bool neighbours_renew_worker_ring (neighbours_t *self)
+{
+    if (memory_ring_state (self->worker) != MEMORY_RING_CLOSED)
+        return true;
+    /*  The old side is freed afterwards, so that the new one has another place. */
+    payload_t *side = memory_client_new_payload (self->memory, MEMORY_RING_BYTES);
+    if (!side)
+        return false;
+    memory_ring_destroy (&self->worker);
+    self->place = memory_client_place (self->memory, side->data, side->size);
+    self->worker = memory_ring_new (&side, 0);
+    self->has_worker = false;
+    return true;
+}
+
 void neighbours_describe (const neighbours_t *self, parcel_attach_t *attach)
 {
     attach->place = self->place;

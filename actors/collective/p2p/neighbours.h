@@ -22,6 +22,9 @@ typedef struct neighbours neighbours_t;
 
 /*  Returns NULL if the system refuses something. Then parcels are messages. */
 neighbours_t *neighbours_new (context_t *ctx, const p2p_args_t *args, memory_client_t *memory);
+/*  Replaces the ring from the worker if a restart of the worker has closed it. Senders repeat what was
+    left in it. Returns false if there is no memory for that. */
+bool neighbours_renew_worker_ring (neighbours_t *self);
 /*  Accepts NULL. */
 void neighbours_destroy (neighbours_t **self_p, context_t *ctx);
 

@@ -246,6 +246,8 @@ static void attach (p2p_t *self, context_t *ctx)
         self->neighbours = neighbours_new (ctx, self->args, self->args->memory);
         outbox_set_neighbours (self->outbox, self->neighbours);
     }
+    if (self->neighbours && !neighbours_renew_worker_ring (self->neighbours))
+        return;
     parcel_attach_t body = make_attach (self);
     send_to_forwarder (self, ctx, &parcel_attach_record, &body);
 }

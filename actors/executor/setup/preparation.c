@@ -64,6 +64,55 @@ void preparation_destroy (preparation_t **self_p)
     free (self);
 }
 
+void preparation_leave (const preparation_t *self, adoption_t *adoption, uint64_t owner)
+{
+    buffer_t variables = {0};
+    for (size_t i = 0; i < self->launch.variable_count; i++)
+        buffer_append (&variables, self->launch.variables[i],
+                       strlen (self->launch.variables[i]) + 1);
+    const adopted_preparation_t item = {.job_id = self->job_id,
+                                        .rank = self->rank,
+                                        .secrets = self->secrets,
+                                        .output = adoption_put_fd (adoption, self->launch.output),
+                                        .reports = adoption_put_fd (adoption, self->reports),
+                                        .lock = adoption_put_fd (adoption, self->lock),
+                                        .builds = self->builds,
+                                        .python = self->launch.python,
+                                        .variables = {variables.data, variables.size},
+                                        .failure = self->failure};
+    adoption_put_data (adoption, &adopted_preparation_record, &item, owner, NULL, 0);
+    buffer_free (&variables);
+}
+
+preparation_t *preparation_adopt (const adoption_t *adoption, const adopted_preparation_t *former)
+{
+    preparation_t *self = memory_new (sizeof (*self));
+    snprintf (self->job_id, sizeof (self->job_id), "%s", former->job_id);
+    snprintf (self->failure, sizeof (self->failure), "%s", former->failure);
+    self->rank = former->rank;
+    self->launch = (launch_setup_t){.output = adoption_take_fd (adoption, former->output),
+                                    .reports = -1,
+                                    .nexus = -1,
+                                    .python = (unsigned)former->python};
+    self->reports = adoption_take_fd (adoption, former->reports);
+    self->lock = adoption_take_fd (adoption, former->lock);
+    self->builds = former->builds;
+    arena_init (&self->arena, 0, NULL, 0);
+    if (former->secrets.size)
+        self->secrets =
+            (record_bytes_t){arena_copy (&self->arena, former->secrets.data, former->secrets.size),
+                             former->secrets.size};
+    for (size_t at = 0;
+         at < former->variables.size && self->launch.variable_count < LAUNCH_VARIABLES_MAX;) {
+        const char *text = (const char *)former->variables.data + at;
+        size_t size = strnlen (text, former->variables.size - at);
+        self->launch.variables[self->launch.variable_count++] =
+            arena_printf (&self->arena, "%.*s", (int)size, text);
+        at += size + 1;
+    }
+    return self;
+}
+
 /*  A report with invalid text would not reach the masters. */
 static void copy_text (char *text, char out[PREPARATION_TEXT_MAX])
 {

@@ -6,6 +6,7 @@
 #pragma once
 
 #include "actors/executor/launch.h"
+#include "actors/protocol/adopted.h"
 
 enum { PREPARATION_TEXT_MAX = 200 };
 
@@ -25,6 +26,11 @@ typedef struct {
 preparation_t *preparation_new (const task_order_t *order, int *ret_output, nexus_error_t *error);
 /*  Accepts NULL. */
 void preparation_destroy (preparation_t **self_p);
+
+/*  Leaves it to the next process of a restarting worker, as an item of this owner. */
+void preparation_leave (const preparation_t *self, adoption_t *adoption, uint64_t owner);
+/*  Returns the preparation of such an item. */
+preparation_t *preparation_adopt (const adoption_t *adoption, const adopted_preparation_t *former);
 
 /*  Takes the reports that have arrived. Returns false if no more can come. */
 bool preparation_read (preparation_t *self);

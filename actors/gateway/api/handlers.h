@@ -36,6 +36,7 @@ int api_list_paths (call_t *call);
 int api_drain_worker (call_t *call);
 int api_undrain_worker (call_t *call);
 int api_remove_worker (call_t *call);
+int api_restart_worker (call_t *call);
 int api_rotate_worker (call_t *call);
 int api_rotate_workers (call_t *call);
 int api_create_join_token (call_t *call);

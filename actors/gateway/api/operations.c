@@ -16,6 +16,7 @@
 #include "actors/protocol/invitation.h"
 #include "actors/protocol/job_plan.h"
 #include "actors/protocol/plugin.h"
+#include "actors/protocol/restart.h"
 #include "actors/protocol/rotation.h"
 #include "actors/protocol/scaling.h"
 #include "actors/protocol/secret.h"
@@ -95,6 +96,8 @@ const operation_t operations[] = {
       &drain_request_record, &worker_record, CONTINUES | AT_SITES, "Take a worker out of service: its work moves to other workers; with wait: its jobs may finish first" },
     { "undrainWorker", "POST /api/v1/workers/{worker_id}/undrain", "workers", API_OPERATOR, api_undrain_worker,
       &worker_name_record, &worker_record, CONTINUES | AT_SITES, "Return a worker to service" },
+    { "restartWorker", "POST /api/v1/workers/{worker_id}/restart", "workers", API_OPERATOR, api_restart_worker,
+      &restart_request_record, &restart_result_record, RECORDED | AT_SITES, "Restart a worker with the program that is installed now, and keep its ranks; answers when it is back" },
     { "rotateWorker", "POST /api/v1/workers/{worker_id}/rotate", "workers", API_OPERATOR, api_rotate_worker,
       &rotation_request_record, &worker_record, CONTINUES | AT_SITES, "Ask a worker for a new key; it has one when rotations has reached this rotations_wanted" },
     { "rotateWorkers", "POST /api/v1/workers/rotate", "workers", API_OPERATOR, api_rotate_workers,

@@ -15,9 +15,9 @@ from nexus.api import (AnomalyList, ApiTokenList, AuditCheckpoints, AuditList, A
                        JobList, JobLogs, JobPlan, JobProfile, JobSpecLaunch, JobSpecPlacement,
                        JobSpecPrefer, JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList,
                        MasterJoinResult, MetricList, MissingChunks, NewApiToken, PluginAdmission,
-                       PluginKey, PluginList, RaftOverview, RootStatus, RotationList, Scaling,
-                       SecretInfo, SecretList, SiteInfo, SiteList, TransferResult, UserInfo,
-                       UserList, Worker, WorkerList, WorkerPaths, WorkerStatus)
+                       PluginKey, PluginList, RaftOverview, RestartResult, RootStatus, RotationList,
+                       Scaling, SecretInfo, SecretList, SiteInfo, SiteList, TransferResult,
+                       UserInfo, UserList, Worker, WorkerList, WorkerPaths, WorkerStatus)
 
 T = TypeVar("T")
 
@@ -482,6 +482,11 @@ class Operations:
     def undrain_worker(self, worker_id: str) -> Worker:
         """Return a worker to service."""
         return self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/undrain")
+
+    def restart_worker(self, worker_id: str) -> RestartResult:
+        """Restart a worker with the program that is installed now, and keep its ranks; answers
+        when it is back."""
+        return self._call(RestartResult.read, "POST", f"/api/v1/workers/{quote(worker_id)}/restart")
 
     def rotate_worker(self, worker_id: str, *, key: str | None = None) -> Worker:
         """Ask a worker for a new key; it has one when rotations has reached this rotations_wanted.
@@ -1356,6 +1361,12 @@ class AsyncOperations:
     async def undrain_worker(self, worker_id: str) -> Worker:
         """Return a worker to service."""
         return await self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/undrain")
+
+    async def restart_worker(self, worker_id: str) -> RestartResult:
+        """Restart a worker with the program that is installed now, and keep its ranks; answers
+        when it is back."""
+        return await self._call(RestartResult.read, "POST",
+                                f"/api/v1/workers/{quote(worker_id)}/restart")
 
     async def rotate_worker(self, worker_id: str, *, key: str | None = None) -> Worker:
         """Ask a worker for a new key; it has one when rotations has reached this rotations_wanted.

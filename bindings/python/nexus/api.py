@@ -1395,7 +1395,7 @@ class Worker(Record):
     joined_ms: int = 0
     """When it joined. (ms since 1970)"""
     session: int = 0
-    """Of its present run, chosen by it at random; another one means that it was restarted and
+    """Of its present run, chosen by it at random; another one means that it was started anew and
     has lost what it ran."""
     drain: bool = False
     """An operator has taken it out of service; kept while it is lost."""
@@ -1409,7 +1409,8 @@ class Worker(Record):
     """Port at which it hosts tunnels, on the same hosts; 0: none."""
     features: int = 0
     """What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels
-    between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic."""
+    between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic.
+    512: restarts that keep its ranks."""
     credential: str = ""
     """The public key with which it authenticates; zero: its first one."""
     next_credential: str = ""
@@ -1603,6 +1604,22 @@ class DrainRequest(Record):
     deadline: int = 0
     """With wait: move the remaining work after this time. 0: an earlier deadline stays, or there
     is none. (ms)"""
+
+
+@dataclass
+class RestartResult(Record):
+    """The process of a worker, and how it has started."""
+
+    name: str = ""
+    """The worker's name."""
+    version: str = ""
+    """The version of the program that it runs."""
+    start: int = 0
+    """A random number that changes with each restart."""
+    ranks: int = 0
+    """How many running ranks it has adopted."""
+    failure: str = ""
+    """What has gone wrong in its last restart; empty: nothing."""
 
 
 @dataclass

@@ -1,0 +1,163 @@
+/*  worker_restart - nexus worker restart and reload: restart a worker, and keep its ranks */
+#include "actors/node/restarter.h"
+#include "actors/protocol/restart.h"
+#include "cli/client.h"
+#include "cli/command.h"
+#include "cli/printable.h"
+#include "runtime/clock.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/file.h>
+#include <unistd.h>
+
+enum {
+    ANSWER_MS = 45000, /* the master answers when the worker is back */
+    RELOAD_MS = 80000, /* systemd waits 90 s */
+    LOOK_US = 20000
+};
+
+static const option_t restart_options[] = {JSON_OPTION, CLUSTER_OPTIONS, {0}};
+static const option_t reload_options[] = {{0}};
+
+/*  ---- through the masters --------------------------------------------------------------- */
+
+static void print_result (const void *value)
+{
+    const restart_result_t *result = value;
+    printable_print (stdout, "%s has restarted with version %s, and has kept %" PRIu64 " rank%s\n",
+                     result->name, result->version, result->ranks, result->ranks == 1 ? "" : "s");
+}
+
+static int run_restart (options_t *options)
+{
+    nexus_error_t error;
+    client_t *client = client_new (options, &error);
+    if (!client)
+        return command_fail (&error);
+    client_set_wait (client, ANSWER_MS);
+    int rc = client_print (
+        client, client_path (client, "/api/v1/workers/{}/restart", options_argument (options, 0)),
+        "{}", &restart_result_record, print_result);
+    client_destroy (&client);
+    return rc;
+}
+
+/*  ---- on the worker's machine ----------------------------------------------------------- */
+
+/*  Returns false with errno if the file cannot be read. */
+static bool read_text (int dir, const char *name, char *text, size_t size)
+{
+    int fd = openat (dir, name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
+    ssize_t got = fd < 0 ? -1 : read (fd, text, size - 1);
+    if (fd >= 0)
+        close (fd);
+    text[got > 0 ? got : 0] = 0;
+    return got >= 0;
+}
+
+static bool is_locked (int dir)
+{
+    int fd = openat (dir, "node.lock", O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
+    bool is_held = fd >= 0 && flock (fd, LOCK_SH | LOCK_NB) && errno == EWOULDBLOCK;
+    if (fd >= 0)
+        close (fd);
+    return is_held;
+}
+
+/*  The signal would kill a process that does not wait for it. */
+static bool awaits_signal (pid_t pid)
+{
+    char path[40], text[4096];
+    (void)snprintf (path, sizeof (path), "/proc/%d/status", (int)pid);
+    const char *line =
+        read_text (AT_FDCWD, path, text, sizeof (text)) ? strstr (text, "\nSigBlk:") : NULL;
+    return line && strtoull (line + strlen ("\nSigBlk:"), NULL, 16) >> (SIGUSR2 - 1) & 1;
+}
+
+static int await_result (int dir, const char *path, nexus_error_t *error)
+{
+    char text[600];
+    const int64_t end_ns = clock_now_ns () + MS_TO_NS (RELOAD_MS);
+    while (!read_text (dir, RESTARTER_RESULT_FILE, text, sizeof (text))) {
+        if (!is_locked (dir))
+            return nexus_error_set (
+                error, NEXUS_IO,
+                "the worker in %s has ended during its restart, and its ranks with "
+                "it: see its log",
+                path);
+        if (clock_now_ns () > end_ns)
+            return nexus_error_set (error, NEXUS_DEADLINE,
+                                    "the worker in %s is not back after %d s: see its log", path,
+                                    RELOAD_MS / 1000);
+        usleep (LOOK_US);
+    }
+    text[strcspn (text, "\n")] = 0;
+    return *text ? nexus_error_set (error, NEXUS_CONFLICT, "%s", text) : 0;
+}
+
+static int reload (int dir, const char *path, nexus_error_t *error)
+{
+    char text[32];
+    if (!read_text (dir, "node.lock", text, sizeof (text)) && errno == EACCES)
+        return nexus_error_set (error, NEXUS_DENIED,
+                                "cannot read in %s: run this as the worker's user", path);
+    const pid_t pid = (pid_t)strtol (text, NULL, 10);
+    if (pid <= 0 || !is_locked (dir))
+        return nexus_error_set (error, NEXUS_NOT_FOUND, "no worker runs in %s", path);
+    if (!awaits_signal (pid))
+        return nexus_error_set (
+            error, NEXUS_CONFLICT,
+            "the node in %s cannot restart itself: it is a master, is embedded, or "
+            "runs an older release. Drain a worker before you stop and start it",
+            path);
+    if ((unlinkat (dir, RESTARTER_RESULT_FILE, 0) && errno != ENOENT) || kill (pid, SIGUSR2))
+        return nexus_error_set (error, NEXUS_DENIED,
+                                "cannot signal the worker in %s: %s; run this as its user", path,
+                                strerror (errno));
+    return await_result (dir, path, error);
+}
+
+static int run_reload (options_t *options)
+{
+    const char *path = options_argument (options, 0);
+    nexus_error_t error;
+    int dir = open (path, O_PATH | O_DIRECTORY | O_CLOEXEC);
+    int rc = dir < 0
+                 ? nexus_error_set (&error, NEXUS_NOT_FOUND, "%s: %s; name the worker's directory",
+                                    path, strerror (errno))
+                 : reload (dir, path, &error);
+    if (dir >= 0)
+        close (dir);
+    if (rc)
+        return command_fail (&error);
+    printf ("the worker in %s has restarted, and has kept its ranks\n", path);
+    return 0;
+}
+
+const command_t command_worker_restart = {
+    .name = "worker restart",
+    .arguments = "NAME",
+    .summary = "Restart a worker, and keep its ranks running",
+    .details =
+        "The worker runs the program that is installed now, and reads its configuration again. "
+        "It keeps its ranks, their output and its aggregators. If that program cannot start, "
+        "the former one continues. The command returns when the worker is back.",
+    .example = "nexus worker restart w3",
+    .options = restart_options,
+    .run = run_restart,
+};
+const command_t command_worker_reload = {
+    .name = "worker reload",
+    .arguments = "DIR",
+    .summary = "Do the same for the worker in a local directory",
+    .details = "It restarts the worker as nexus worker restart does, but needs no login. Run it as "
+               "the worker's user. systemctl reload nexus-worker does that.",
+    .example = "nexus worker reload /var/lib/nexus-worker",
+    .options = reload_options,
+    .run = run_reload,
+};
