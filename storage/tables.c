@@ -34,6 +34,7 @@ void tables_close (tables_t **self_p)
     if (!self)
         return;
     assert (atomic_load (&self->open) == 0);
+    tables_journal_free (&self->journal);
     self->ops->close (self);
 }
 
@@ -42,11 +43,13 @@ tables_txn_t *tables_begin (tables_t *self, bool write, nexus_error_t *error)
     assert (self);
     /*  A second write transaction on the same thread would deadlock. */
     assert (!write || atomic_load (&self->writer) != &thread_marker);
+    const tables_notes_t notes = tables_journal_begin (&self->journal);
     tables_txn_t *txn = self->ops->begin (self, write, error);
     if (!txn)
         return NULL;
     txn->tables = self;
     txn->write = write;
+    txn->notes = notes;
     atomic_fetch_add (&self->open, 1);
     if (write)
         atomic_store (&self->writer, &thread_marker);
@@ -71,7 +74,11 @@ static tables_txn_t *take (tables_txn_t **txn_p)
 int tables_commit (tables_txn_t **txn_p, nexus_error_t *error)
 {
     tables_txn_t *txn = take (txn_p);
-    return txn->tables->ops->commit (txn, error);
+    tables_t *self = txn->tables;
+    const uint64_t end = txn->write ? tables_journal_add (&self->journal, &txn->notes) : 0;
+    const int rc = self->ops->commit (txn, error);
+    tables_journal_commit (&self->journal, end);
+    return rc;
 }
 
 void tables_abort (tables_txn_t **txn_p)
@@ -79,6 +86,7 @@ void tables_abort (tables_txn_t **txn_p)
     if (!*txn_p)
         return;
     tables_txn_t *txn = take (txn_p);
+    buffer_free (&txn->notes.keys);
     txn->tables->ops->abort (txn);
 }
 
@@ -109,6 +117,7 @@ int tables_put (tables_txn_t *txn, size_t table, slice_t key, slice_t value, nex
     if (!key_fits (key))
         return nexus_error_set (error, NEXUS_INVALID, "a key has %zu bytes: 1 to %d are possible",
                                 key.size, KEY_SIZE_MAX);
+    tables_journal_note (&txn->notes, table, key);
     return txn->tables->ops->put (txn, table, key, value, error);
 }
 
@@ -116,7 +125,10 @@ bool tables_delete (tables_txn_t *txn, size_t table, slice_t key)
 {
     assert (txn->write && txn->visiting == 0);
     assert (table < txn->tables->count);
-    return key_fits (key) && txn->tables->ops->erase (txn, table, key);
+    if (!key_fits (key))
+        return false;
+    tables_journal_note (&txn->notes, table, key);
+    return txn->tables->ops->erase (txn, table, key);
 }
 
 size_t tables_each (tables_txn_t *txn, size_t table, slice_t prefix, slice_t from,
@@ -150,13 +162,33 @@ void tables_usage (tables_t *self, size_t *ret_used, size_t *ret_limit)
 int tables_replace (tables_t *self, const char *file, nexus_error_t *error)
 {
     assert (self->ops->replace && atomic_load (&self->writer) == NULL);
-    return self->ops->replace (self, file, error);
+    const uint64_t end = tables_journal_add (&self->journal, NULL);
+    const int rc = self->ops->replace (self, file, error);
+    tables_journal_commit (&self->journal, end);
+    return rc;
 }
 
 int tables_prepare (tables_t *self, const char *file, nexus_error_t *error)
 {
     assert (self->ops->prepare);
     return self->ops->prepare (self, file, error);
+}
+
+/*  ---- changes ------------------------------------------------------------ */
+
+void tables_watch (tables_t *self, uint64_t tables)
+{
+    tables_journal_watch (&self->journal, tables);
+}
+
+bool tables_each_change (tables_txn_t *txn, uint64_t tables, uint64_t *position,
+                         tables_change_fn *visit, void *context)
+{
+    const uint64_t last = *position;
+    assert (!txn->write);
+    tables_watch (txn->tables, tables);
+    *position = txn->notes.committed + 1;
+    return last && tables_journal_each (&txn->tables->journal, last - 1, visit, context);
 }
 
 /*  ---- dumps -------------------------------------------------------------- */

@@ -101,6 +101,20 @@ uint64_t tables_memory_hash (tables_t *self);
 /*  Returns the bytes in use and the limit, for metrics and to reject writes above 80 %. */
 void tables_usage (tables_t *self, size_t *ret_used, size_t *ret_limit);
 
+/*  ---- changes ------------------------------------------------------------ */
+
+/*  Begins to note in memory which keys of these tables (bit t: table t) are written or deleted. */
+void tables_watch (tables_t *self, uint64_t tables);
+
+/*  Lets a reader follow watched tables at a cost that depends only on their changes. Visits each key
+    whose row may differ from what the transaction of the last call has seen; also some others, and some
+    twice. *position is 0 at first, and the call updates it. Returns false, and visits nothing, if the
+    changes are not known: at the first call, after tables_replace, and after about 100,000 keys. Then
+    read the tables again. It also calls tables_watch. */
+typedef void (tables_change_fn) (void *context, size_t table, slice_t key);
+bool tables_each_change (tables_txn_t *txn, uint64_t tables, uint64_t *position,
+                         tables_change_fn *visit, void *context);
+
 /*  ---- snapshots ---------------------------------------------------------- */
 
 /*  Identifies a snapshot file. Snapshots of equal tables can differ. */

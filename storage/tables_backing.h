@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "storage/tables.h"
+#include "storage/tables_journal.h"
 
 #include <stdatomic.h>
 
@@ -38,6 +38,7 @@ struct tables {
     size_t count;                  /* number of tables */
     atomic_size_t open;            /* number of open transactions */
     _Atomic (const void *) writer; /* the thread that holds the write lock, or NULL */
+    tables_journal_t journal;
 };
 
 struct tables_txn {
@@ -45,6 +46,7 @@ struct tables_txn {
     bool write;
     bool failed;       /* a read found damage */
     unsigned visiting; /* tables_each calls in progress */
+    tables_notes_t notes;
 };
 
 /*  Compares keys byte by byte; a prefix comes before longer keys. Returns a negative number, 0
