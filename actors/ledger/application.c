@@ -261,6 +261,7 @@ void application_free_shard (application_t *self, shard_t *shard)
 void application_stop (application_t *self, job_state_t *state, job_phase_t ending,
                        const char *reason, const char *message)
 {
+    application_add_rows (self, state, state->task_count);
     state->job.phase = JOB_STOPPING;
     bool has_succeeded = job_is_elastic (&state->job) && state->tasks[0].phase == TASK_SUCCEEDED;
     state->job.ending = (int)(has_succeeded ? JOB_SUCCEEDED : ending);

@@ -10,8 +10,6 @@
 
 #include "actors/ledger/apply.h"
 
-typedef struct ended_job ended_job_t;
-
 typedef struct {
     tables_txn_t *txn;
     arena_t arena;   /* for the command */
@@ -20,14 +18,14 @@ typedef struct {
     audit_tree_t *audit;
     uint64_t *changed;
     uint64_t index;             /* log index of the command */
-    const record_t *record;     /* its kind ... */
+    const record_t *record;     /* its kind, or NULL while its backlog is worked off ... */
     const void *command;        /* ... and value */
     int phase_before;           /* of the loaded job; -1: it is new */
     uint64_t events;            /* that the command has added */
     const record_key_t *worker; /* asked for the change; NULL: the cluster or its API */
     const audit_entry_t *asked; /* the user who asked for it; NULL: no user */
     char *value;                /* LEDGER_VALUE_MAX bytes */
-    ended_job_t *ended;         /* jobs that the command has ended (chains.h) */
+    ledger_backlog_t *backlog;  /* what the command has still to do (chains.h) */
     bool fatal;
     nexus_error_t *error;
 } application_t;
@@ -53,6 +51,8 @@ int64_t application_clock (application_t *self, int64_t clock_ms);
 /*  Returns at most max bytes of a text, cut between two characters. The command's arena owns it. */
 const char *application_clip (application_t *self, const char *text, size_t max);
 
+/*  Returns the time of day that the command carries, or 0 (events.c). */
+int64_t application_time (const application_t *self);
 /*  Adds an event (events.c). rank: -1 if it is not about a rank. */
 void application_add_event (application_t *self, event_topic_t topic, const char *name,
                             int64_t rank, const char *state, const char *message);
@@ -69,8 +69,11 @@ bool application_load (application_t *self, const char *job_id, job_state_t *sta
 /*  Sets the error for a job that application_load did not find. Returns -1. */
 int application_no_job (application_t *self, const char *job_id);
 
-/*  Writes a new job with its ranks and aggregators (apply_jobs.c). */
-void application_add_job (application_t *self, const job_t *job);
+/*  Writes a new job (apply_jobs.c). */
+void application_add_job (application_t *self, const job_t *job, bool with_rows);
+/*  Writes the ranks and aggregators of a job that has no rows yet. The caller writes the ranks before
+    first_rank next. */
+void application_add_rows (application_t *self, const job_state_t *state, size_t first_rank);
 /*  Writes the job and its row in "active". */
 void application_put_job (application_t *self, const job_t *job);
 void application_put_task (application_t *self, const task_t *task);

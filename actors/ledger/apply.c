@@ -11,6 +11,8 @@
 #include "actors/protocol/scaling.h"
 #include "actors/protocol/secret.h"
 
+enum { CHORE_STEPS = 256 }; /* jobs that are changed without a pause: a few milliseconds */
+
 static const struct {
     const record_t *record;
     int (*apply) (application_t *, const void *);
@@ -66,9 +68,20 @@ static const struct {
     {&preempt_job_record, apply_preempt_job},
 };
 
+static void settle (application_t *self, bool at_once)
+{
+    chains_settle (self, at_once ? SIZE_MAX : CHORE_STEPS);
+    if (self->arena.failed || self->scratch.failed || self->backlog->arena.failed) {
+        self->fatal = true;
+        nexus_error_set (self->error, NEXUS_EXHAUSTED, "no memory to apply a command");
+    }
+    if (self->fatal || !ledger_backlog_is_open (self->backlog))
+        ledger_backlog_clear (self->backlog);
+}
+
 /*  The arenas have no limit: a limit that is reached halfway would leave half a change. The size of
     the command and of its job limits the memory. If this node has no memory left, it must end. */
-static int apply (size_t i, application_t *self, slice_t body)
+static int apply (size_t i, application_t *self, slice_t body, bool at_once)
 {
     void *value = arena_alloc (&self->arena, commands[i].record->size);
     int rc = -1;
@@ -76,11 +89,7 @@ static int apply (size_t i, application_t *self, slice_t body)
     if (value && !record_decode_in_place (commands[i].record, body.data, body.size, &self->arena,
                                           value, self->error))
         rc = commands[i].apply (self, value);
-    chains_settle (self);
-    if (self->arena.failed || self->scratch.failed) {
-        self->fatal = true;
-        nexus_error_set (self->error, NEXUS_EXHAUSTED, "no memory to apply a command");
-    }
+    settle (self, at_once);
     return self->fatal ? -1 : rc;
 }
 
@@ -99,6 +108,7 @@ static int apply_kind (ledger_writer_t *self, uint64_t index, slice_t command,
         if (worker && !commands[i].worker)
             return nexus_error_set (error, NEXUS_DENIED, "%s: no worker may ask for that",
                                     commands[i].record->name);
+        ledger_backlog_t backlog = {.first = NULL};
         application_t application = {.txn = self->txn,
                                      .kv_sizes = self->kv_sizes,
                                      .audit = self->audit,
@@ -107,12 +117,14 @@ static int apply_kind (ledger_writer_t *self, uint64_t index, slice_t command,
                                      .record = commands[i].record,
                                      .worker = worker,
                                      .asked = user,
+                                     .backlog = self->backlog ? self->backlog : &backlog,
                                      .value = value,
                                      .error = error};
         arena_init (&application.arena, 0, first, sizeof (first));
         arena_init (&application.scratch, 0, second, sizeof (second));
         int rc =
-            apply (i, &application, (slice_t){(const uint8_t *)command.data + 2, command.size - 2});
+            apply (i, &application, (slice_t){(const uint8_t *)command.data + 2, command.size - 2},
+                   !self->backlog);
         if (application.asked && !application.fatal)
             application_audit_result (&application, application.asked, rc);
         self->fatal = application.fatal;
@@ -210,4 +222,19 @@ int ledger_apply (ledger_writer_t *self, uint64_t index, slice_t command, char *
         self->fatal = true;
     arena_reset (&arena);
     return rc;
+}
+
+int ledger_continue (ledger_writer_t *self, nexus_error_t *error)
+{
+    application_t application = {.txn = self->txn,
+                                 .changed = &self->changed,
+                                 .index = self->backlog->index,
+                                 .events = self->backlog->events,
+                                 .backlog = self->backlog,
+                                 .error = error};
+    settle (&application, false);
+    self->fatal = application.fatal;
+    arena_reset (&application.arena);
+    arena_reset (&application.scratch);
+    return self->fatal ? -1 : 0;
 }

@@ -37,6 +37,20 @@ typedef struct {
 /*  Writes the tree if it has grown, and resets *self. Call it before the transaction's commit. */
 int audit_tree_flush (audit_tree_t *self, tables_txn_t *txn, nexus_error_t *error);
 
+/*  What a command has still to do to other jobs: it may write thousands. All zero: nothing. */
+typedef struct chore chore_t;
+typedef struct {
+    chore_t *first, *last; /* in this order; then ... */
+    chore_t *ended;        /* ... what follows from the end of jobs, the newest first */
+    uint64_t index, events;
+    int64_t time_ms;
+    arena_t arena;
+} ledger_backlog_t;
+
+/*  Returns true if a command is not complete. */
+bool ledger_backlog_is_open (const ledger_backlog_t *self);
+void ledger_backlog_clear (ledger_backlog_t *self);
+
 /*  A write transaction. The caller begins and ends it, and calls requests_flush, kv_sizes_flush and
     audit_tree_flush before the commit. */
 typedef struct {
@@ -44,6 +58,9 @@ typedef struct {
     kv_sizes_t *kv_sizes; /* all zero when the transaction begins */
     audit_tree_t *audit;  /* the same */
     requests_t *requests; /* as the tables have them */
+    /*  Gets what is left of a command that changes many jobs; NULL: each command is applied at once. While
+        it is open, call ledger_continue, and neither apply nor commit. */
+    ledger_backlog_t *backlog;
     uint64_t changed;     /* gets a bit for each table that is written, except requests */
     uint64_t repeated;    /* commands that were not applied again */
     bool fatal;           /* the tables themselves failed: the node must end */
@@ -55,3 +72,6 @@ typedef struct {
     recorded in the audit. */
 int ledger_apply (ledger_writer_t *self, uint64_t index, slice_t command, char *value,
                   nexus_error_t *error);
+/*  Applies the next few hundred changes of the backlog. Returns -1 with self->fatal if the tables
+    failed. */
+int ledger_continue (ledger_writer_t *self, nexus_error_t *error);

@@ -36,31 +36,36 @@ static const char *make_id (arena_t *arena, const char *name, uint64_t tag, uint
     return arena_printf (arena, "%s%s-%" PRIu64, name, text, number);
 }
 
-void application_add_job (application_t *self, const job_t *job)
+static void put_rows (application_t *self, const job_state_t *state, size_t first_rank)
+{
+    for (size_t i = first_rank; i < state->task_count; i++)
+        application_put_task (self, &state->tasks[i]);
+    for (size_t i = 0; i < state->shard_count; i++)
+        application_put_shard (self, &state->shards[i]);
+}
+
+void application_add_job (application_t *self, const job_t *job, bool with_rows)
 {
     job_state_t state = {.job = *job};
     self->phase_before = -1;
-    uint64_t world = job->spec.gang.max ? job->spec.gang.max : job->spec.gang.min;
-    state.task_count = (size_t)world;
-    state.shard_count = job_count_shards (&job->spec);
-    state.tasks = arena_alloc (&self->scratch, state.task_count * sizeof (task_t));
-    state.shards = arena_alloc (&self->scratch, (state.shard_count + 1) * sizeof (shard_t));
-    if (!state.tasks || !state.shards)
+    if (ledger_make_rows (&state, &self->scratch, NULL))
         return;
-    for (size_t i = 0; i < state.task_count; i++) {
-        record_init (&task_record, &state.tasks[i]);
-        state.tasks[i].job_id = state.job.id;
-        state.tasks[i].rank = i;
-        state.tasks[i].vacant = job_is_elastic (&state.job);
-        application_put_task (self, &state.tasks[i]);
-    }
-    for (size_t i = 0; i < state.shard_count; i++) {
-        record_init (&shard_record, &state.shards[i]);
-        state.shards[i].job_id = state.job.id;
-        state.shards[i].index = i;
-        application_put_shard (self, &state.shards[i]);
-    }
+    if (with_rows)
+        put_rows (self, &state, 0);
     application_update_phase (self, &state, job->submitted_ms);
+}
+
+void application_add_rows (application_t *self, const job_state_t *state, size_t first_rank)
+{
+    if (state->job.epoch || ledger_has_rows (self->txn, state->job.id))
+        return;
+    const ledger_key_t key = ledger_key_queued (state->job.owner);
+    const uint64_t queued = application_number (self, key);
+    if (queued > 1)
+        application_put_number (self, key, queued - 1);
+    else
+        application_erase (self, LEDGER_META, key);
+    put_rows (self, state, first_rank);
 }
 
 int apply_submit_job (application_t *self, const void *body)
@@ -82,7 +87,7 @@ int apply_submit_job (application_t *self, const void *body)
     job.number = number;
     job.submitted_ms = command->time_ms;
     job.owner = command->owner;
-    const uint64_t count = job.id ? chains_submit (self, &job) : 0;
+    const uint64_t count = job.id ? chains_submit (self, &job, command->clock_ms) : 0;
     if (!count)
         return -1;
     application_put_number (self, ledger_key_text (LEDGER_JOB_COUNT), number + count - 1);
@@ -378,6 +383,7 @@ int apply_place_job (application_t *self, const void *body)
         (!job->epoch && job_restarts_together (job) && application_lease_port (self, job)))
         return -1;
 
+    application_add_rows (self, &state, plan->tasks.count);
     for (size_t i = 0; i < plan->tasks.count; i++) {
         const place_t *place = &plan->tasks.items[i];
         task_t *task = &state.tasks[place->number];

@@ -103,7 +103,8 @@ static void price_active_jobs (application_t *self)
         next.found = false;
         tables_each (self->txn, LEDGER_ACTIVE, (slice_t){NULL, 0}, ledger_slice (&after),
                      take_next_job, &next);
-        if (next.found && application_load (self, next.id, &state))
+        if (next.found && ledger_has_rows (self->txn, next.id) &&
+            application_load (self, next.id, &state))
             application_price_job (self, &state);
     }
 }

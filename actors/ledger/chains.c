@@ -3,7 +3,7 @@
 
 #include "actors/protocol/dependencies.h"
 #include "actors/protocol/job_array.h"
-#include "runtime/array.h"
+#include "actors/protocol/user.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -11,13 +11,84 @@
 
 enum { NAMING_MAX = 20 }; /* members of an array whose message names the jobs that it waits for */
 
-struct ended_job {
-    ended_job_t *next;
-    const char *id, *array_id;
-    job_phase_t phase;
-    bool was_blocked;
+/*  Does one step. Returns true if the chore is done. */
+typedef bool (chore_step_fn) (application_t *self, chore_t *chore);
+
+/*  Its texts are in the backlog's arena. */
+struct chore {
+    chore_t *next;
+    chore_step_fn *step;
+    const char *id; /* of a job or an array */
     int64_t time_ms;
+    uint64_t position; /* of the next member */
+    union {
+        struct {
+            const char *reason, *message;
+        } why;
+        struct {
+            const char *array_id;
+            job_phase_t phase;
+            bool was_blocked;
+        } end;
+        struct {
+            const job_t *model;
+            const job_array_t *array;
+            const uint32_t *indexes;
+            bool with_rows;
+        } members;
+        const char *ended_id; /* for which it waits no longer; or NULL */
+    };
 };
+
+/*  ---- the backlog ----------------------------------------------------------------------- */
+
+bool ledger_backlog_is_open (const ledger_backlog_t *self)
+{
+    return self->first || self->ended;
+}
+
+void ledger_backlog_clear (ledger_backlog_t *self)
+{
+    arena_reset (&self->arena);
+    *self = (ledger_backlog_t){.first = NULL};
+}
+
+static const char *keep_text (application_t *self, const char *text)
+{
+    return arena_strdup (&self->backlog->arena, text);
+}
+
+static void add_chore (application_t *self, chore_t chore)
+{
+    ledger_backlog_t *backlog = self->backlog;
+    chore.id = keep_text (self, chore.id);
+    chore_t *added = arena_copy (&backlog->arena, &chore, sizeof (chore));
+    if (!added)
+        return;
+    *(backlog->first ? &backlog->last->next : &backlog->first) = added;
+    backlog->last = added;
+}
+
+/*  A loop, not recursion: a chain may have any length. */
+void chains_settle (application_t *self, size_t steps)
+{
+    ledger_backlog_t *backlog = self->backlog;
+    for (; steps && ledger_backlog_is_open (backlog); steps--) {
+        if (self->fatal || self->arena.failed || self->scratch.failed || backlog->arena.failed)
+            return;
+        chore_t *chore = backlog->first ? backlog->first : backlog->ended;
+        if (!backlog->first) {
+            backlog->ended = chore->next;
+            (void)chore->step (self, chore);
+        } else if (chore->step (self, chore))
+            backlog->first = chore->next;
+    }
+    if (!ledger_backlog_is_open (backlog))
+        return;
+    backlog->index = self->index;
+    backlog->events = self->events;
+    backlog->time_ms = application_time (self);
+}
 
 /*  ---- rows ------------------------------------------------------------------------------ */
 
@@ -61,11 +132,10 @@ static void set_wait (application_t *self, job_t *job, bool blocked, const char 
     application_explain (self, job, reason, message);
 }
 
-static void set_released (application_t *self, job_t *job, bool is_first)
+/*  With is_dated, the job gains priority from now on. Else the scheduler must date it, with a command. */
+static void set_released (application_t *self, job_t *job, bool is_first, bool is_dated)
 {
-    /*  The scheduler would write this reason and start the job's ageing anyway, with one command for
-        each member. */
-    if (*job->array_id)
+    if (is_dated)
         job->waiting_clock_ms = application_clock (self, 1);
     if (is_first)
         set_wait (self, job, false, "Queued", "waits for the scheduler");
@@ -93,18 +163,20 @@ static void store_wait (application_t *self, const job_t *job)
     application_note_job (self, job);
 }
 
-/*  Releases the next members, as far as the limit allows. The caller writes the array. */
-static void release_members (application_t *self, job_array_t *array)
+/*  Releases the next members, as far as the limit allows. position counts them. */
+static bool release_member (application_t *self, chore_t *chore)
 {
+    job_array_t array;
     job_t job;
-    for (bool is_first = true; array->next < array->size && has_room (array); array->next++) {
-        if (!get_job (self, job_array_member_id (array, array->next).text, &job) || !job.blocked)
-            continue;
-        set_released (self, &job, is_first);
+    if (!get_array (self, chore->id, &array) || array.next == array.size || !has_room (&array))
+        return true;
+    if (get_job (self, job_array_member_id (&array, array.next++).text, &job) && job.blocked) {
+        set_released (self, &job, chore->position++ == 0, true);
         store_wait (self, &job);
-        array->active++;
-        is_first = false;
+        array.active++;
     }
+    put_array (self, &array);
+    return false;
 }
 
 /*  ---- stopping -------------------------------------------------------------------------- */
@@ -119,13 +191,27 @@ static void stop_job (application_t *self, const char *id, const end_job_t *how)
     application_update_phase (self, &state, how->time_ms);
 }
 
-int chains_stop_array (application_t *self, const end_job_t *command)
+static bool stop_member (application_t *self, chore_t *chore)
 {
     job_array_t array;
-    if (!get_array (self, command->job_id, &array))
+    if (!get_array (self, chore->id, &array))
+        return true;
+    stop_job (self, job_array_member_id (&array, chore->position++).text,
+              &(end_job_t){.reason = chore->why.reason,
+                           .message = chore->why.message,
+                           .time_ms = chore->time_ms});
+    return chore->position == array.size;
+}
+
+int chains_stop_array (application_t *self, const end_job_t *command)
+{
+    if (!application_has (self, LEDGER_ARRAYS, ledger_key_text (command->job_id)))
         return application_no_job (self, command->job_id);
-    for (uint64_t i = 0; i < array.size; i++)
-        stop_job (self, job_array_member_id (&array, i).text, command);
+    add_chore (self, (chore_t){.step = stop_member,
+                               .id = command->job_id,
+                               .time_ms = command->time_ms,
+                               .why = {keep_text (self, command->reason),
+                                       keep_text (self, command->message)}});
     return 0;
 }
 
@@ -162,10 +248,32 @@ static void review_job (application_t *self, const char *id, int64_t time_ms)
         return;
     }
     if (dependencies.state == DEPENDENCIES_MET)
-        set_released (self, &job, true);
+        set_released (self, &job, true, true);
     else
         set_wait (self, &job, true, REASON_DEPENDENCY, dependencies.message);
     store_wait (self, &job);
+}
+
+/*  Says what the next blocked member waits for. Only the first ones name other jobs, so that each
+    dependency does not cost a write of all. */
+static bool explain_member (application_t *self, chore_t *chore)
+{
+    job_array_t array;
+    job_t job;
+    if (!get_array (self, chore->id, &array))
+        return true;
+    if (chore->position < array.next)
+        chore->position = array.next;
+    if (chore->position >= array.size || (array.blocked && chore->position >= NAMING_MAX))
+        return true;
+    if (!get_job (self, job_array_member_id (&array, chore->position++).text, &job) || !job.blocked)
+        return false;
+    if (array.blocked)
+        set_wait (self, &job, true, REASON_DEPENDENCY, chore->why.message);
+    else
+        set_limited (self, &job, &array);
+    application_put_job (self, &job);
+    return false;
 }
 
 static void review_array (application_t *self, const char *id, int64_t time_ms)
@@ -181,98 +289,86 @@ static void review_array (application_t *self, const char *id, int64_t time_ms)
         cancel_dependent (self, id, dependencies.message, time_ms);
         return;
     }
-    const char *message = arena_strdup (&self->arena, dependencies.message);
     array.blocked = dependencies.state == DEPENDENCIES_OPEN;
-    release_members (self, &array);
     put_array (self, &array);
-    /*  The other members name no job, so that each dependency does not cost a write of all. */
-    const uint64_t end = array.blocked && array.size > NAMING_MAX ? NAMING_MAX : array.size;
-    for (uint64_t i = array.next; i < end; i++) {
-        if (!get_job (self, job_array_member_id (&array, i).text, &job) || !job.blocked)
-            continue;
-        if (array.blocked)
-            set_wait (self, &job, true, REASON_DEPENDENCY, message);
-        else
-            set_limited (self, &job, &array);
-        application_put_job (self, &job);
-    }
+    add_chore (self, (chore_t){.step = release_member, .id = id});
+    add_chore (self, (chore_t){.step = explain_member,
+                               .id = id,
+                               .why.message = keep_text (self, dependencies.message)});
+}
+
+static bool review_dependent (application_t *self, chore_t *chore)
+{
+    if (chore->ended_id)
+        application_erase (self, LEDGER_DEPENDENTS,
+                           make_dependent_key (chore->ended_id, chore->id));
+    (job_array_is_id (chore->id) ? review_array : review_job) (self, chore->id, chore->time_ms);
+    return true;
 }
 
 typedef struct {
-    ARRAY (const char *) ids;
+    application_t *application;
     size_t prefix_size;
-    arena_t *arena;
+    chore_t chore;
 } dependents_t;
 
-static bool collect_dependent (void *context, slice_t key, slice_t value)
+static bool note_dependent (void *context, slice_t key, slice_t value)
 {
     dependents_t *self = context;
+    char id[64];
     (void)value;
-    *array_add (&self->ids) = arena_strndup (
-        self->arena, (const char *)key.data + self->prefix_size, key.size - self->prefix_size);
-    return !self->arena->failed;
+    (void)snprintf (id, sizeof (id), "%.*s", (int)(key.size - self->prefix_size),
+                    (const char *)key.data + self->prefix_size);
+    chore_t chore = self->chore;
+    chore.id = id;
+    add_chore (self->application, chore);
+    return true;
 }
 
-/*  Looks again at all that waits for a job or an array. */
+/*  Looks again at all that waits for a job or an array. id is in the backlog's arena. */
 static void review_dependents (application_t *self, const char *id, bool has_ended, int64_t time_ms)
 {
     const ledger_key_t prefix = ledger_key_job (id);
-    dependents_t dependents = {.prefix_size = prefix.size, .arena = &self->arena};
+    dependents_t dependents = {
+        self,
+        prefix.size,
+        {.step = review_dependent, .time_ms = time_ms, .ended_id = has_ended ? id : NULL}};
     tables_each (self->txn, LEDGER_DEPENDENTS, ledger_slice (&prefix), (slice_t){NULL, 0},
-                 collect_dependent, &dependents);
-    for (size_t i = 0; i < dependents.ids.count && !self->arena.failed; i++) {
-        const char *dependent = dependents.ids.items[i];
-        if (has_ended)
-            application_erase (self, LEDGER_DEPENDENTS, make_dependent_key (id, dependent));
-        (job_array_is_id (dependent) ? review_array : review_job) (self, dependent, time_ms);
-    }
-    array_free (&dependents.ids);
+                 note_dependent, &dependents);
 }
 
-static void count_member (application_t *self, const ended_job_t *ended)
+static bool follow_end (application_t *self, chore_t *ended)
 {
+    const job_phase_t phase = ended->end.phase;
     job_array_t array;
-    if (!get_array (self, ended->array_id, &array))
-        return;
-    array.active -= !ended->was_blocked;
-    array.succeeded += ended->phase == JOB_SUCCEEDED;
-    array.cancelled += ended->phase == JOB_CANCELLED;
-    array.failed += ended->phase == JOB_FAILED || ended->phase == JOB_TIMED_OUT;
+    review_dependents (self, ended->id, true, ended->time_ms);
+    if (!*ended->end.array_id || !get_array (self, ended->end.array_id, &array))
+        return true;
+    array.active -= !ended->end.was_blocked;
+    array.succeeded += phase == JOB_SUCCEEDED;
+    array.cancelled += phase == JOB_CANCELLED;
+    array.failed += phase == JOB_FAILED || phase == JOB_TIMED_OUT;
     const bool has_ended = job_phase_ended (job_array_outcome (&array));
-    const bool is_first_loss = ended->phase != JOB_SUCCEEDED && array.failed + array.cancelled == 1;
+    const bool is_first_loss = phase != JOB_SUCCEEDED && array.failed + array.cancelled == 1;
     array.blocked &= !has_ended;
-    release_members (self, &array);
     put_array (self, &array);
+    if (array.next < array.size && has_room (&array))
+        add_chore (self, (chore_t){.step = release_member, .id = array.id});
     if (has_ended || is_first_loss)
-        review_dependents (self, array.id, has_ended, ended->time_ms);
+        review_dependents (self, ended->end.array_id, has_ended, ended->time_ms);
+    return true;
 }
 
 void chains_note_end (application_t *self, job_t *job)
 {
-    ended_job_t *ended = arena_alloc (&self->arena, sizeof (*ended));
-    if (!ended)
-        return;
-    *ended =
-        (ended_job_t){.next = self->ended,
-                      .id = arena_strdup (&self->arena, job->id),
-                      .array_id = arena_strdup (&self->arena, job->array_id ? job->array_id : ""),
-                      .phase = (job_phase_t)job->phase,
-                      .was_blocked = job->blocked,
-                      .time_ms = job->ended_ms};
-    self->ended = ended;
+    const chore_t chore = {.next = self->backlog->ended,
+                           .step = follow_end,
+                           .id = keep_text (self, job->id),
+                           .time_ms = job->ended_ms,
+                           .end = {keep_text (self, job->array_id ? job->array_id : ""),
+                                   (job_phase_t)job->phase, job->blocked}};
+    self->backlog->ended = arena_copy (&self->backlog->arena, &chore, sizeof (chore));
     job->blocked = false;
-}
-
-/*  A loop, not recursion: a chain may have any length. */
-void chains_settle (application_t *self)
-{
-    while (self->ended && !self->fatal && !self->arena.failed) {
-        const ended_job_t *ended = self->ended;
-        self->ended = ended->next;
-        review_dependents (self, ended->id, true, ended->time_ms);
-        if (*ended->array_id)
-            count_member (self, ended);
-    }
 }
 
 /*  ---- submitting ------------------------------------------------------------------------ */
@@ -299,35 +395,69 @@ static void make_member (application_t *self, job_t *job, const job_array_t *arr
     job->spec.env = (record_map_t){pairs, env.count + JOB_ARRAY_VARIABLES};
 }
 
-static void add_array (application_t *self, const char *id, const job_t *model,
-                       const array_indexes_t *indexes)
+static bool add_member (application_t *self, chore_t *chore)
 {
-    job_array_t array = {.id = id,
-                         .indexes = model->spec.array,
-                         .first_number = model->number,
-                         .size = indexes->count,
-                         .limit = indexes->limit,
-                         .blocked = model->blocked};
-    for (size_t i = 0; i < indexes->count && !self->fatal; i++) {
-        job_t job = *model;
-        arena_reset (&self->scratch);
-        make_member (self, &job, &array, i, indexes->items[i]);
-        if (has_room (&array)) {
-            set_released (self, &job, !i);
-            array.next = ++array.active;
-        } else if (!array.blocked)
-            set_limited (self, &job, &array);
-        else if (i >= NAMING_MAX)
-            set_wait (self, &job, true, REASON_DEPENDENCY,
-                      "waits for the same jobs as the first members of its array");
-        self->fatal |= self->scratch.failed;
-        if (!self->fatal)
-            application_add_job (self, &job);
-    }
-    put_array (self, &array);
+    const job_array_t *array = chore->members.array;
+    const uint64_t i = chore->position++;
+    job_t job = *chore->members.model;
+    arena_reset (&self->scratch);
+    make_member (self, &job, array, i, chore->members.indexes[i]);
+    if (i < array->next)
+        set_released (self, &job, !i, true);
+    else if (!array->blocked) {
+        set_limited (self, &job, array);
+        job.waiting_clock_ms = 0;
+    } else if (i >= NAMING_MAX)
+        set_wait (self, &job, true, REASON_DEPENDENCY,
+                  "waits for the same jobs as the first members of its array");
+    if (!self->scratch.failed)
+        application_add_job (self, &job, chore->members.with_rows);
+    return chore->position == array->size;
 }
 
-uint64_t chains_submit (application_t *self, const job_t *job)
+static void add_array (application_t *self, const char *id, const job_t *job,
+                       const array_indexes_t *indexes, bool with_rows)
+{
+    arena_t *arena = &self->backlog->arena;
+    job_t *model = arena_alloc (arena, sizeof (*model));
+    job_array_t *array = arena_alloc (arena, sizeof (*array));
+    if (!model || !array || record_clone (&job_record, job, arena, model))
+        return;
+    *array = (job_array_t){.id = keep_text (self, id),
+                           .indexes = model->spec.array,
+                           .first_number = model->number,
+                           .size = indexes->count,
+                           .limit = indexes->limit,
+                           .blocked = model->blocked};
+    if (!array->blocked)
+        array->next = array->limit && array->limit < array->size ? array->limit : array->size;
+    array->active = array->next;
+    put_array (self, array);
+    add_chore (self, (chore_t){.step = add_member,
+                               .id = id,
+                               .members = {model, array,
+                                           arena_copy (arena, indexes->items,
+                                                       indexes->count * sizeof (uint32_t)),
+                                           with_rows}});
+}
+
+/*  Counts the new jobs of a user. Returns -1 if they are too many. */
+static int count_queued (application_t *self, const char *owner, uint64_t jobs)
+{
+    const ledger_key_t key = ledger_key_queued (owner);
+    const uint64_t queued = application_number (self, key);
+    if (queued + jobs > USER_QUEUED_MAX)
+        return nexus_error_set (
+            self->error, NEXUS_DENIED,
+            "user %s has %" PRIu64 " jobs that have not started, and %" PRIu64
+            " more would exceed the limit of %d: wait until some have started, or "
+            "stop some (nexus job list --phase queued --owner %s)",
+            user_name (owner), queued, jobs, USER_QUEUED_MAX, user_name (owner));
+    application_put_number (self, key, queued + jobs);
+    return 0;
+}
+
+uint64_t chains_submit (application_t *self, const job_t *job, int64_t clock_ms)
 {
     const bool is_array = job_array_is_wanted (&job->spec);
     const char *id =
@@ -343,14 +473,17 @@ uint64_t chains_submit (application_t *self, const job_t *job)
         nexus_error_set (self->error, error.code, "%s", error.text);
         return 0;
     }
+    if (clock_ms && count_queued (self, job->owner, indexes.count))
+        return 0;
+    (void)application_clock (self, clock_ms);
     if (dependencies.state == DEPENDENCIES_MET)
-        set_released (self, &model, true);
+        set_released (self, &model, true, clock_ms != 0);
     else
         set_wait (self, &model, true, REASON_DEPENDENCY, dependencies.message);
     if (is_array)
-        add_array (self, id, &model, &indexes);
+        add_array (self, id, &model, &indexes, !clock_ms);
     else
-        application_add_job (self, &model);
+        application_add_job (self, &model, !clock_ms);
     for (size_t i = 0; i < dependencies.open.count; i++)
         application_put_bytes (self, LEDGER_DEPENDENTS,
                                make_dependent_key (dependencies.open.items[i], id),

@@ -4,9 +4,10 @@
 
 #include <string.h>
 
-/*  Most commands carry the time of day. */
-static int64_t find_time (const application_t *self)
+int64_t application_time (const application_t *self)
 {
+    if (!self->record)
+        return self->backlog->time_ms;
     for (size_t i = 0; i < self->record->field_count; i++)
         if (strcmp (self->record->fields[i].name, "time_ms") == 0)
             return *(const int64_t *)(const void *)((const char *)self->command +
@@ -27,7 +28,7 @@ void application_add_event (application_t *self, event_topic_t topic, const char
                             int64_t rank, const char *state, const char *message)
 {
     const event_t event = {.index = self->index,
-                           .time_ms = find_time (self),
+                           .time_ms = application_time (self),
                            .topic = (int)topic,
                            .name = name,
                            .rank = rank,

@@ -34,6 +34,7 @@ typedef struct {
     size_t bytes;          /* of the commands in txn */
     kv_sizes_t kv_sizes;   /* after the last command in txn */
     audit_tree_t audit;    /* the same */
+    ledger_backlog_t backlog; /* of the last command in txn */
     unsigned turns_before; /* turns of other actors before our work continues */
     bool turn_came;        /* one of them is over: our message to ourselves arrived */
     bool failed;
@@ -230,7 +231,8 @@ static int apply_entry (ledger_t *self, const apply_entry_t *entry, apply_result
     ledger_writer_t writer = {.txn = self->txn,
                               .requests = self->requests,
                               .kv_sizes = &self->kv_sizes,
-                              .audit = &self->audit};
+                              .audit = &self->audit,
+                              .backlog = &self->backlog};
     nexus_error_t refusal = {NEXUS_OK, ""};
     if (entry->index != self->applied + 1)
         return nexus_error_set (error, NEXUS_CORRUPT,
@@ -275,12 +277,21 @@ static int apply_some (ledger_t *self, context_t *ctx, nexus_error_t *error)
     size_t bytes = self->bytes;
     arena_init (&arena, 0, memory, sizeof (memory));
     while (rc == 0 && done.results.count < TURN_ENTRIES && self->bytes - bytes < TURN_BYTES &&
-           (entry = first_entry (self)))
+           !ledger_backlog_is_open (&self->backlog) && (entry = first_entry (self)))
         rc = apply_entry (self, entry, &results[done.results.count++], &arena, error);
     done.done = self->applied;
     if (rc == 0)
         context_send (ctx, &self->requester, &applied_record, &done);
     arena_reset (&arena);
+    return rc;
+}
+
+/*  A command that writes thousands of jobs takes many turns, so that heartbeats pass meanwhile. */
+static int continue_command (ledger_t *self, nexus_error_t *error)
+{
+    ledger_writer_t writer = {.txn = self->txn, .backlog = &self->backlog};
+    const int rc = ledger_continue (&writer, error);
+    self->changed |= writer.changed;
     return rc;
 }
 
@@ -341,7 +352,9 @@ static void work (ledger_t *self, context_t *ctx)
     bool enough = self->txn && (self->applied - self->visible >= TRANSACTION_ENTRIES ||
                                 self->bytes >= TRANSACTION_BYTES);
     int rc = 0;
-    if (!enough && first_entry (self))
+    if (ledger_backlog_is_open (&self->backlog))
+        rc = continue_command (self, &error);
+    else if (!enough && first_entry (self))
         rc = apply_some (self, ctx, &error);
     else if ((self->txn && commit (self, &error)) || tell (self, ctx, &error))
         rc = -1;
@@ -446,6 +459,7 @@ static void ledger_stop (void *state, context_t *ctx)
     array_free (&self->job_waits);
     ledger_reads_end (&self->reads, ctx);
     requests_destroy (&self->requests);
+    ledger_backlog_clear (&self->backlog);
 }
 
 const behaviour_t ledger_behaviour = {

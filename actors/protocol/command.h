@@ -23,7 +23,8 @@
 #define SUBMIT_JOB(F) \
     F (RECORD, spec, job_spec, .doc = "The job.") \
     F (INT, time_ms, _, .doc = "When.") \
-    F (STRING, owner, _, .since = 1, .max = 63, .doc = "Name of the token with which it is submitted.")
+    F (STRING, owner, _, .since = 1, .max = 63, .doc = "Name of the token with which it is submitted.") \
+    F (INT, clock_ms, _, .since = 2, .doc = "The cluster clock, from which the job gains priority. With it, the job has no rows in tasks and shards until it starts or stops. 0 while there are older masters.")
 RECORD_DECLARE (submit_job, SUBMIT_JOB) /* returns the job's id */
 
 #define END_JOB(F) \

@@ -200,7 +200,7 @@ static bool list_one (void *context, slice_t key, slice_t value)
     if (self->after.size == key.size && !memcmp (self->after.data, key.data, key.size))
         return true;
     if (self->count == self->room) {
-        size_t room = self->room ? self->room * 2 : 16;
+        size_t room = self->room ? self->room * 2 : 1;
         char *items = arena_alloc (self->arena, room * self->record->size);
         if (!items) {
             nexus_error_set (self->error, NEXUS_EXHAUSTED, "the list is too long for memory");
@@ -248,20 +248,75 @@ int ledger_get_job (tables_txn_t *txn, const char *id, arena_t *arena, job_t *va
     return ledger_get (txn, LEDGER_JOBS, ledger_key_text (id), arena, value, error);
 }
 
+int ledger_make_rows (job_state_t *state, arena_t *arena, nexus_error_t *error)
+{
+    const job_spec_t *spec = &state->job.spec;
+    state->task_count = (size_t)(spec->gang.max ? spec->gang.max : spec->gang.min);
+    state->shard_count = job_count_shards (spec);
+    state->tasks = arena_alloc (arena, state->task_count * sizeof (task_t));
+    state->shards = arena_alloc (arena, (state->shard_count + 1) * sizeof (shard_t));
+    if (!state->tasks || !state->shards)
+        return nexus_error_set (error, NEXUS_EXHAUSTED,
+                                "the ranks of job %s do not fit into memory", state->job.id);
+    for (size_t i = 0; i < state->task_count; i++) {
+        if (i)
+            state->tasks[i] = state->tasks[0];
+        else
+            record_init (&task_record, &state->tasks[i]);
+        state->tasks[i].job_id = state->job.id;
+        state->tasks[i].rank = i;
+        state->tasks[i].vacant = spec->gang.elastic;
+    }
+    for (size_t i = 0; i < state->shard_count; i++) {
+        record_init (&shard_record, &state->shards[i]);
+        state->shards[i].job_id = state->job.id;
+        state->shards[i].index = i;
+    }
+    return 0;
+}
+
+bool ledger_has_rows (tables_txn_t *txn, const char *job)
+{
+    const ledger_key_t key = ledger_key_number (job, 0);
+    return tables_get (txn, LEDGER_TASKS, ledger_slice (&key), NULL);
+}
+
+static int list_rows (tables_txn_t *txn, ledger_table_t table, const char *job, arena_t *arena,
+                      void **ret_items, size_t *ret_count, nexus_error_t *error)
+{
+    const ledger_key_t prefix = ledger_key_job (job);
+    job_state_t state = {.task_count = 0};
+    if (ledger_has_rows (txn, job))
+        return ledger_list (txn, table, &prefix, NULL, 0, arena, ret_items, ret_count, error);
+    if (ledger_get_job_state (txn, job, arena, &state, error) < 0)
+        return -1;
+    *ret_items = table == LEDGER_TASKS ? (void *)state.tasks : (void *)state.shards;
+    *ret_count = table == LEDGER_TASKS ? state.task_count : state.shard_count;
+    return 0;
+}
+
 int ledger_list_tasks (tables_txn_t *txn, const char *job, arena_t *arena, task_t **ret_tasks,
                        size_t *ret_count, nexus_error_t *error)
 {
-    ledger_key_t prefix = ledger_key_job (job);
-    return ledger_list (txn, LEDGER_TASKS, &prefix, NULL, 0, arena, (void **)ret_tasks, ret_count,
-                        error);
+    return list_rows (txn, LEDGER_TASKS, job, arena, (void **)ret_tasks, ret_count, error);
 }
 
 int ledger_list_shards (tables_txn_t *txn, const char *job, arena_t *arena, shard_t **ret_shards,
                         size_t *ret_count, nexus_error_t *error)
 {
-    ledger_key_t prefix = ledger_key_job (job);
-    return ledger_list (txn, LEDGER_SHARDS, &prefix, NULL, 0, arena, (void **)ret_shards, ret_count,
-                        error);
+    return list_rows (txn, LEDGER_SHARDS, job, arena, (void **)ret_shards, ret_count, error);
+}
+
+static int read_rows (tables_txn_t *txn, job_state_t *state, arena_t *arena, nexus_error_t *error)
+{
+    const ledger_key_t prefix = ledger_key_job (state->job.id);
+    if (ledger_list (txn, LEDGER_TASKS, &prefix, NULL, 0, arena, (void **)&state->tasks,
+                     &state->task_count, error))
+        return -1;
+    if (!state->task_count && state->job.phase == JOB_QUEUED && !state->job.epoch)
+        return ledger_make_rows (state, arena, error);
+    return ledger_list (txn, LEDGER_SHARDS, &prefix, NULL, 0, arena, (void **)&state->shards,
+                        &state->shard_count, error);
 }
 
 int ledger_get_job_state (tables_txn_t *txn, const char *id, arena_t *arena, job_state_t *value,
@@ -269,9 +324,7 @@ int ledger_get_job_state (tables_txn_t *txn, const char *id, arena_t *arena, job
 {
     job_state_t state = {.task_count = 0};
     int found = ledger_get_job (txn, id, arena, &state.job, error);
-    if (found > 0 &&
-        (ledger_list_tasks (txn, id, arena, &state.tasks, &state.task_count, error) ||
-         ledger_list_shards (txn, id, arena, &state.shards, &state.shard_count, error)))
+    if (found > 0 && read_rows (txn, &state, arena, error))
         return -1;
     *value = state;
     return found;
@@ -332,6 +385,13 @@ int ledger_sum_claims (tables_txn_t *txn, const record_key_t *worker, resources_
 }
 
 /*  ---- the table meta ------------------------------------------------------- */
+
+ledger_key_t ledger_key_queued (const char *owner)
+{
+    char text[80];
+    snprintf (text, sizeof (text), LEDGER_QUEUED "/%s", user_name (owner));
+    return ledger_key_text (text);
+}
 
 ledger_key_t ledger_key_port (uint64_t port)
 {

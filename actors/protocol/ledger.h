@@ -42,6 +42,9 @@
     "active" and "held" are indexes that each command updates. "active" lists the jobs that have not
     ended. "held" lists what is placed on each worker: ranks (0) and aggregators (1). ledger_check.h
     describes how the tables depend on each other.
+
+    A job gets its rows in "tasks" and "shards" when it starts or stops, unless older masters took its
+    submission. Until then, ledger_list_tasks and ledger_list_shards return what these rows would be.
 */
 #pragma once
 
@@ -133,6 +136,10 @@ int ledger_list_tasks (tables_txn_t *txn, const char *job, arena_t *arena, task_
                        size_t *ret_count, nexus_error_t *error);
 int ledger_list_shards (tables_txn_t *txn, const char *job, arena_t *arena, shard_t **ret_shards,
                         size_t *ret_count, nexus_error_t *error);
+/*  Makes the ranks and aggregators of a new job. Returns -1 if the arena is full. */
+int ledger_make_rows (job_state_t *state, arena_t *arena, nexus_error_t *error);
+/*  Returns true if the job has its rows in tasks and shards. */
+bool ledger_has_rows (tables_txn_t *txn, const char *job);
 int ledger_list_workers (tables_txn_t *txn, arena_t *arena, worker_t **ret_workers,
                          size_t *ret_count, nexus_error_t *error);
 int ledger_find_worker (tables_txn_t *txn, const char *name, arena_t *arena, worker_t *value,
@@ -177,6 +184,11 @@ int ledger_sum_claims (tables_txn_t *txn, const record_key_t *worker, resources_
 #define LEDGER_METRIC_POINTS "points"
 #define LEDGER_METRIC_SERIES "series"
 
+/*  queued/USER: how many jobs of this user have no rows in tasks yet. */
+#define LEDGER_QUEUED "queued"
+
+/*  Returns the key of that counter. */
+ledger_key_t ledger_key_queued (const char *owner);
 /*  Returns the key of a job's port in the table meta. */
 ledger_key_t ledger_key_port (uint64_t port);
 /*  Returns the key of such a counter. */

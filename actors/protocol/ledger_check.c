@@ -139,6 +139,7 @@ typedef struct {
     bool *job_numbers;  /* [n]: a job has number n + 1 */
     uint64_t job_count; /* and these totals over all jobs: */
     size_t active, tasks, shards, placed, ports;
+    uint64_t rowless; /* jobs without rows in tasks, less those that "meta" counts */
     uint64_t kv_bytes;
     ledger_key_t counter; /* the counter in "meta" whose rows are being read */
     uint64_t counted, counted_in_all, counters_sum;
@@ -576,9 +577,26 @@ static int check_job (void *context, slice_t key, slice_t value)
                          &state.shards[i].worker, state.shards[i].lost, state.shards[i].leaving))
             return -1;
     self->active += active;
-    self->tasks += state.task_count;
-    self->shards += state.shard_count;
+    const bool has_rows = ledger_has_rows (self->txn, id);
+    self->rowless += !has_rows;
+    self->tasks += has_rows ? state.task_count : 0;
+    self->shards += has_rows ? state.shard_count : 0;
     return 0;
+}
+
+static int count_queued (void *context, slice_t key, slice_t value)
+{
+    (void)key;
+    ((check_t *)context)->rowless -= ledger_read_number (value);
+    return 0;
+}
+
+static int check_queued (check_t *self)
+{
+    (void)check_rows (self, LEDGER_META, LEDGER_QUEUED "/", count_queued);
+    return self->rowless ? VIOLATION (self->error, "table tasks lacks the rows of other jobs than "
+                                                   "those that table meta counts as queued")
+                         : 0;
 }
 
 static int check_jobs (check_t *self)
@@ -595,7 +613,7 @@ static int check_jobs (check_t *self)
                    check_rows (self, LEDGER_ARRAYS, "", check_array) ||
                    check_count (self, LEDGER_ACTIVE, self->active) ||
                    check_count (self, LEDGER_TASKS, self->tasks) ||
-                   check_count (self, LEDGER_SHARDS, self->shards) ||
+                   check_count (self, LEDGER_SHARDS, self->shards) || check_queued (self) ||
                    check_count (self, LEDGER_PLACEMENTS, self->placed)
                ? -1
                : 0;

@@ -8,8 +8,8 @@
 #include "actors/protocol/api_sites.h"
 #include "actors/protocol/ledger.h"
 
-#define USER_DEFAULT      "default"
-#define REASON_QUOTA      "QuotaExceeded"
+#define USER_DEFAULT "default"
+#define REASON_QUOTA "QuotaExceeded"
 #define REASON_PREEMPTING "Preempting"
 /*  In the table meta: 1 once a user has got a setting. From then on, the ledger counts what users use. */
 #define LEDGER_USERS_COUNTED "users"
@@ -18,7 +18,8 @@ enum {
     USER_UNLIMITED = -1,
     USER_UNSET = -2,
     USER_PRIORITY_UNSET = -1001,
-    USER_PRIORITY_MAX = 1000
+    USER_PRIORITY_MAX = 1000,
+    USER_QUEUED_MAX = 100000 /* jobs of one user that have not started yet */
 };
 
 /* clang-format off */

@@ -124,6 +124,56 @@ static void test_batches (void **state)
     expect_visible (31);
 }
 
+/*  The ledger shares its thread with the election. */
+static void test_a_large_array_takes_many_turns (void **state)
+{
+    enum { MEMBERS = 2000 };
+    static const char *command[] = {"train"};
+    buffer_t commands[2] = {{0}, {0}};
+    ledger_fixture_t at_once;
+    job_spec_t spec;
+    (void)state;
+    record_init (&job_spec_record, &spec);
+    spec.name = "j";
+    spec.command = (record_strings_t){command, 1};
+    spec.array = "1-2000%1000";
+    command_encode (&submit_job_record, &(submit_job_t){spec, .time_ms = 5, .clock_ms = 7},
+                    &commands[0]);
+    command_encode (&end_job_record, &(end_job_t){"j-1-array", JOB_CANCELLED, .time_ms = 6},
+                    &commands[1]);
+    ledger_fixture_init (&at_once);
+    for (uint64_t i = 0; i < 2; i++) {
+        ledger_backlog_t backlog = {.first = NULL};
+        ledger_writer_t writer = {.txn = tables_begin (fixture.tables, true, NULL),
+                                  .backlog = &backlog};
+        size_t turns = 1;
+        assert_int_equal (ledger_apply (&writer, i + 1,
+                                        (slice_t){commands[i].data, commands[i].size},
+                                        fixture.value, &fixture.error),
+                          0);
+        for (; ledger_backlog_is_open (&backlog); turns++)
+            assert_int_equal (ledger_continue (&writer, &fixture.error), 0);
+        assert_true (turns > MEMBERS / 300);
+        assert_int_equal (tables_commit (&writer.txn, NULL), 0);
+        assert_int_equal (ledger_fixture_apply_bytes (&at_once, commands[i].data, commands[i].size),
+                          0);
+        assert_int_equal (tables_memory_hash (fixture.tables), tables_memory_hash (at_once.tables));
+    }
+    ledger_fixture_clear (&at_once);
+    /*  The actor completes a command before it applies the next one, or commits. */
+    buffer_clear (&commands[1]);
+    command_encode (&end_job_record, &(end_job_t){"j-4000", JOB_CANCELLED}, &commands[1]);
+    apply_entry_t entries[] = {{1, 2, {commands[0].data, commands[0].size}},
+                               {2, 2, {commands[1].data, commands[1].size}}};
+    harness_deliver (harness, NULL, &apply_record, &(apply_t){{entries, 2}});
+    assert_string_equal (expect_results (0, 1, 1)->results.items[0].text, "j-2001");
+    assert_int_equal (expect_results (0, 2, 1)->results.items[0].code, NEXUS_OK);
+    expect_visible (2);
+    ledger_fixture_expect_sound (&fixture);
+    buffer_free (&commands[0]);
+    buffer_free (&commands[1]);
+}
+
 /*  Applies no-ops, a hundred for each message. */
 static void apply_noops (uint64_t first, uint64_t last)
 {
@@ -447,6 +497,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown (test_batches, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_large_array_takes_many_turns, setup, teardown),
         cmocka_unit_test_setup_teardown (test_many, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_request_waits_until_its_index_is_applied, setup,
                                          teardown),

@@ -96,10 +96,10 @@ static int add_job (chunks_t *self, tables_txn_t *txn, const job_t *job, nexus_e
 {
     static const need_t of_run = {.use = USE_OUTPUTS};
     arena_t arena;
-    task_t *tasks;
-    size_t count;
+    task_t *tasks = NULL;
+    size_t count = 0;
     arena_init (&arena, 0, NULL, 0);
-    int rc = ledger_list_tasks (txn, job->id, &arena, &tasks, &count, error);
+    int rc = job->epoch ? ledger_list_tasks (txn, job->id, &arena, &tasks, &count, error) : 0;
     if (!self->args->checkpoints) {
         bool ended = job_phase_ended ((job_phase_t)job->phase);
         add_bundle (&self->collect, &job->spec.bundle,

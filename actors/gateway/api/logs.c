@@ -88,6 +88,13 @@ int api_read_job_logs (call_t *call)
         return -1;
     int found = ledger_get (call->txn, LEDGER_TASKS, ledger_key_number (job.id, query->rank),
                             &call->arena, &task, &call->error);
+    if (found == 0 && !job.epoch &&
+        query->rank < (job.spec.gang.max ? job.spec.gang.max : job.spec.gang.min)) {
+        record_init (&task_record, &task); /* it has no row before its start */
+        task.job_id = job.id;
+        task.rank = query->rank;
+        found = 1;
+    }
     if (found == 0)
         nexus_error_set (&call->error, NEXUS_NOT_FOUND, "job %s has no rank %" PRIu64, job.id,
                          query->rank);
