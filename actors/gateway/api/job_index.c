@@ -36,6 +36,19 @@ static job_entry_t *set_phase (job_index_t *self, const char *id, int phase)
     return job;
 }
 
+static void take_record (job_entry_t *entry, const job_t *job)
+{
+    entry->owner = job_index_hash (job->owner);
+    entry->awaits_outputs = job->spec.outputs.count > 0;
+}
+
+static void note_start (job_index_t *self, job_entry_t *entry)
+{
+    if (entry->awaits_outputs)
+        *array_add (&self->keeping) = (uint64_t)(entry - self->jobs.items) + 1;
+    entry->awaits_outputs = false;
+}
+
 static bool read_job (void *context, slice_t key, slice_t value)
 {
     (void)key;
@@ -44,9 +57,13 @@ static bool read_job (void *context, slice_t key, slice_t value)
     arena_reset (&self->arena);
     self->failed =
         record_decode (&job_record, value.data, value.size, &self->arena, &job, self->error);
-    if (!self->failed)
-        set_phase (self->index, job.id, job.phase)->owner = job_index_hash (job.owner);
-    return !self->failed;
+    if (self->failed)
+        return false;
+    job_entry_t *entry = set_phase (self->index, job.id, job.phase);
+    take_record (entry, &job);
+    if (job.epoch)
+        note_start (self->index, entry);
+    return true;
 }
 
 static bool read_event (void *context, slice_t key, slice_t value)
@@ -65,7 +82,9 @@ static bool read_event (void *context, slice_t key, slice_t value)
     const int found =
         entry->owner ? 0 : ledger_get_job (self->txn, event.name, &self->arena, &job, self->error);
     if (found > 0)
-        entry->owner = job_index_hash (job.owner);
+        take_record (entry, &job);
+    if (phase != JOB_QUEUED && !job_phase_ended ((job_phase_t)phase))
+        note_start (self->index, entry);
     self->failed = found < 0;
     return !self->failed;
 }
@@ -93,5 +112,6 @@ int job_index_refresh (job_index_t *self, tables_txn_t *txn, nexus_error_t *erro
 void job_index_free (job_index_t *self)
 {
     array_free (&self->jobs);
+    array_free (&self->keeping);
     *self = (job_index_t){.event = 0};
 }

@@ -13,12 +13,15 @@ enum { JOB_PHASE_COUNT = JOB_TIMED_OUT + 1 };
 typedef struct {
     char id[64]; /* "": there is no such job */
     job_phase_t phase;
+    bool awaits_outputs; /* it has outputs, and has not started yet */
     uint64_t owner; /* job_index_hash of its name */
 } job_entry_t;
 
 typedef struct {
     ARRAY (job_entry_t) jobs;         /* the job with number n is entry n - 1 */
     uint64_t counts[JOB_PHASE_COUNT]; /* jobs in each phase */
+    /*  Numbers of the jobs whose outputs may be on workers. The reader removes those where they are not. */
+    ARRAY (uint64_t) keeping;
     uint64_t event; /* log index of the newest event that is included; 0: nothing was read */
 } job_index_t;
 

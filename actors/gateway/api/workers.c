@@ -4,6 +4,7 @@
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/users.h"
 #include "actors/protocol/kept.h"
+#include "runtime/key_table.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -20,118 +21,103 @@ static int find_managed (call_t *call, const char *name, worker_t *worker)
 
 /*  ---- showing workers --------------------------------------------------------------- */
 
-typedef struct {
-    worker_status_t *items;
-    size_t count;
-    bool shards;
-    arena_t scratch;
-    call_t *call;
-} load_t;
+enum { JOBS_MAX = 16, KEEPS_MAX = 64 };
 
-/*  Notes which outputs of a rank only a worker has. */
-static void add_kept (load_t *load, const task_t *task)
+/*  Notes which outputs of a rank only a worker has. Returns true if any worker has some, or may say so
+    later. */
+static bool add_kept (call_t *call, const key_table_t *workers, const task_t *task,
+                      arena_t *scratch)
 {
-    enum { KEEPS_MAX = 64 };
-    arena_t *arena = &load->call->arena;
+    bool may_keep = task->phase == TASK_STOPPED && task->runs.count;
     for (size_t k = 0; k < task->runs.count; k++) {
         const task_run_t *run = &task->runs.items[k];
-        if (run->kept.until_ms < context_wall_ms (load->call->ctx) || !kept_is_current (task, k))
+        if (run->kept.until_ms < context_wall_ms (call->ctx) || !kept_is_current (task, k))
             continue;
-        for (size_t i = 0; i < load->count; i++) {
-            record_strings_t *keeps = &load->items[i].keeps;
-            if (!record_key_equal (&load->items[i].worker.key, &run->worker))
-                continue;
-            if (!keeps->items)
-                keeps->items = arena_alloc (arena, KEEPS_MAX * sizeof (char *));
-            if (keeps->items && keeps->count < KEEPS_MAX)
-                keeps->items[keeps->count++] =
-                    arena_printf (arena, "job %s, rank %" PRIu64 ": %s", task->job_id, task->rank,
-                                  kept_describe (&run->kept, run->worker_name, &load->scratch));
-        }
+        may_keep = true;
+        worker_status_t *status = key_table_find (workers, &run->worker);
+        if (status && !status->keeps.items)
+            status->keeps.items = arena_alloc (&call->arena, KEEPS_MAX * sizeof (char *));
+        if (status && status->keeps.items && status->keeps.count < KEEPS_MAX)
+            status->keeps.items[status->keeps.count++] =
+                arena_printf (&call->arena, "job %s, rank %" PRIu64 ": %s", task->job_id,
+                              task->rank, kept_describe (&run->kept, run->worker_name, scratch));
     }
+    return may_keep;
 }
 
-/*  Adds a task or a shard to its worker's count. */
-static bool count_one (void *context, slice_t key, slice_t value)
+static int list_kept (call_t *call, const key_table_t *workers)
 {
-    (void)key;
-    load_t *load = context;
-    arena_reset (&load->scratch);
-    union {
-        task_t task;
-        shard_t shard;
-    } of;
-    const record_t *record = load->shards ? &shard_record : &task_record;
-    if (record_decode (record, value.data, value.size, &load->scratch, &of, NULL))
-        return true;
-    if (!load->shards)
-        add_kept (load, &of.task);
-    if (!load->shards && of.task.phase != TASK_ASSIGNED && of.task.phase != TASK_RUNNING)
-        return true;
-    const record_key_t *worker = load->shards ? &of.shard.worker : &of.task.worker;
-    for (size_t i = 0; i < load->count; i++)
-        if (record_key_equal (&load->items[i].worker.key, worker))
-            ++*(load->shards ? &load->items[i].shards : &load->items[i].tasks);
-    return true;
-}
-
-static void count_load (call_t *call, worker_status_t *items, size_t count)
-{
-    load_t load = {.items = items, .count = count, .call = call};
-    arena_init (&load.scratch, 4 << 20, NULL, 0);
-    for (int shards = 0; shards <= 1; shards++) {
-        load.shards = shards;
-        tables_each (call->txn, shards ? LEDGER_SHARDS : LEDGER_TASKS, (slice_t){NULL, 0},
-                     (slice_t){NULL, 0}, count_one, &load);
+    job_index_t *index = call_list_jobs (call) ? call->jobs : NULL;
+    size_t left = 0;
+    int rc = index ? 0 : -1;
+    for (size_t i = 0; index && i < index->keeping.count; i++) {
+        const job_entry_t *job = &index->jobs.items[index->keeping.items[i] - 1];
+        arena_t scratch = {.limit = 0};
+        task_t *tasks = NULL;
+        size_t count = 0;
+        rc = rc ? rc
+                : ledger_list_tasks (call->txn, job->id, &scratch, &tasks, &count, &call->error);
+        bool may_keep = rc || !job_phase_ended (job->phase);
+        for (size_t rank = 0; rank < count; rank++)
+            may_keep |= add_kept (call, workers, &tasks[rank], &scratch);
+        if (may_keep)
+            index->keeping.items[left++] = index->keeping.items[i];
+        arena_reset (&scratch);
     }
-    arena_reset (&load.scratch);
+    if (index)
+        index->keeping.count = left;
+    return rc;
 }
-
-enum { JOBS_MAX = 16 };
 
 typedef struct {
-    record_strings_t *jobs;
+    worker_status_t *status;
     arena_t *arena;
-} naming_t;
+} load_t;
 
-/*  The rows of a worker are sorted by job. */
-static bool name_job (void *context, slice_t key, slice_t value)
+/*  Counts a rank or an aggregator, and names its job. The rows of a worker are sorted by job. */
+static bool add_load (void *context, slice_t key, slice_t value)
 {
-    const naming_t *self = context;
-    record_strings_t *jobs = self->jobs;
+    const load_t *self = context;
+    record_strings_t *jobs = &self->status->jobs;
     const char *id = (const char *)key.data + sizeof (record_key_t);
-    (void)value;
-    if (jobs->count && !strcmp (jobs->items[jobs->count - 1], id))
+    ++*(value.size ? &self->status->tasks : &self->status->shards);
+    if (jobs->count == JOBS_MAX || (jobs->count && !strcmp (jobs->items[jobs->count - 1], id)))
         return true;
     if (!jobs->items)
         jobs->items = arena_alloc (self->arena, JOBS_MAX * sizeof (char *));
     const char *copy = jobs->items ? arena_strdup (self->arena, id) : NULL;
     if (copy)
         jobs->items[jobs->count++] = copy;
-    return copy && jobs->count < JOBS_MAX;
+    return true;
 }
 
 /*  Adds the load of each worker, and what "registry" knows about it. */
 static int fill_status (call_t *call, worker_status_t *items, size_t count)
 {
     const cluster_view_t *view = call_reply (call, cluster_view);
-    count_load (call, items, count);
-    for (size_t i = 0; i < count; i++)
+    key_table_t workers = {.count = 0};
+    for (size_t i = 0; i < count; i++) {
+        key_table_add (&workers, &items[i].worker.key, &items[i]);
         tables_each (call->txn, LEDGER_PLACEMENTS,
                      (slice_t){items[i].worker.key.bytes, sizeof (record_key_t)},
-                     (slice_t){NULL, 0}, name_job, &(naming_t){&items[i].jobs, &call->arena});
-    for (size_t i = 0; view && i < view->workers.count; i++)
-        for (size_t j = 0; j < count; j++) {
-            const worker_view_t *seen = &view->workers.items[i];
-            if (!record_key_equal (&seen->key, &items[j].worker.key))
-                continue;
-            items[j].alive = seen->alive;
-            items[j].last_contact_ms = seen->last_contact_ms;
-            items[j].load = seen->load;
-            items[j].suspended = seen->suspended;
-            items[j].round_trip_ms = seen->round_trip_ms;
-            items[j].lost_after_ms = seen->lost_after_ms;
-        }
+                     (slice_t){NULL, 0}, add_load, &(load_t){&items[i], &call->arena});
+    }
+    for (size_t i = 0; view && i < view->workers.count; i++) {
+        const worker_view_t *seen = &view->workers.items[i];
+        worker_status_t *status = key_table_find (&workers, &seen->key);
+        if (!status)
+            continue;
+        status->alive = seen->alive;
+        status->last_contact_ms = seen->last_contact_ms;
+        status->load = seen->load;
+        status->suspended = seen->suspended;
+        status->round_trip_ms = seen->round_trip_ms;
+        status->lost_after_ms = seen->lost_after_ms;
+    }
+    const int rc = list_kept (call, &workers);
+    key_table_free (&workers);
+    if (rc)
+        return -1;
     for (size_t i = 0; i < count; i++)
         if (api_find_free (call, &items[i].worker, &items[i].free))
             return -1;
