@@ -11,6 +11,7 @@
 #include "actors/protocol/data.h"
 #include "actors/protocol/drill.h"
 #include "actors/protocol/job_plan.h"
+#include "actors/protocol/job_waits.h"
 #include "actors/protocol/kept.h"
 #include "actors/protocol/parcel.h"
 #include "actors/protocol/plugin.h"
@@ -157,6 +158,8 @@ static const catalog_entry_t entries[] = {
     {&drill_order_record, MASTER},
     {&drill_ask_record, MASTER},
     {&drill_observation_record, MASTER | WORKER},
+    {&job_waits_get_record, MASTER},
+    {&job_waits_record, MASTER},
     {&scaling_get_record, MASTER},
     {&scaling_record, MASTER},
 };

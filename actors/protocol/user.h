@@ -9,8 +9,6 @@
 #include "actors/protocol/ledger.h"
 
 #define USER_DEFAULT "default"
-#define REASON_QUOTA "QuotaExceeded"
-#define REASON_PREEMPTING "Preempting"
 /*  In the table meta: 1 once a user has got a setting. From then on, the ledger counts what users use. */
 #define LEDGER_USERS_COUNTED "users"
 

@@ -208,18 +208,18 @@ int assignment_make (const cluster_state_t *cluster, const cluster_worker_t *wor
                      int64_t clock_ms, arena_t *arena, assignment_t *out, int64_t *next_ms)
 {
     size_t tasks = 1, shards = 1;
-    for (size_t i = 0; i < worker->job_count; i++) {
-        tasks += count_local (cluster->jobs[worker->jobs[i]], &worker->worker.key);
-        shards += cluster->jobs[worker->jobs[i]]->shard_count;
+    for (size_t i = 0; i < worker->jobs.count; i++) {
+        tasks += count_local (worker->jobs.items[i], &worker->worker.key);
+        shards += worker->jobs.items[i]->shard_count;
     }
     record_init (&assignment_record, out);
     out->tasks.items = arena_alloc (arena, tasks * sizeof (task_order_t));
     out->shards.items = arena_alloc (arena, shards * sizeof (shard_order_t));
-    out->groups.items = arena_alloc (arena, (worker->job_count + 1) * sizeof (group_view_t));
+    out->groups.items = arena_alloc (arena, (worker->jobs.count + 1) * sizeof (group_view_t));
     if (!out->tasks.items || !out->shards.items || !out->groups.items)
         return -1;
-    for (size_t i = 0; i < worker->job_count; i++) {
-        const cluster_job_t *job = cluster->jobs[worker->jobs[i]];
+    for (size_t i = 0; i < worker->jobs.count; i++) {
+        const cluster_job_t *job = worker->jobs.items[i];
         size_t before = out->tasks.count + out->shards.count;
         add_ranks (cluster, job, worker, clock_ms, arena, out, next_ms);
         add_shards (job, worker, out);

@@ -14,6 +14,12 @@
 
 /*  ---- what the job has where ------------------------------------------------------------ */
 
+/*  A rank that is placed for a trial, and what its worker had free before. */
+typedef struct {
+    size_t worker;
+    resources_t free;
+} trial_t;
+
 /*  How many ranks and aggregators of the job each worker has, with those that are planned now. */
 typedef struct {
     size_t *ranks;      /* by worker */
@@ -24,21 +30,25 @@ typedef struct {
     size_t *hosts;      /* by shard: its worker, or worker_count if it has none */
     const site_offer_t *offers; /* by site: which ones get its ranks; NULL: all alike */
     host_sites_t *host_sites;
+    trial_t *taken;          /* for each rank in the plan */
+    bool spreads_over_sites; /* cluster_spreads_over_sites */
 } share_t;
 
 /*  With lost, aggregators that may move away from a lost worker count as if they had none. */
 static bool count_share (share_t *self, const cluster_state_t *cluster, const cluster_job_t *job,
                          bool lost, arena_t *arena)
 {
-    size_t size = (cluster->worker_count + 1) * sizeof (size_t);
-    *self = (share_t){.ranks = arena_alloc (arena, size)};
-    self->shards = arena_alloc (arena, size);
-    self->site_ranks = arena_alloc (arena, size);
-    self->detours = arena_alloc (arena, size);
+    const size_t count = cluster->worker_count + 1;
+    memset (cluster->counters, 0, CLUSTER_COUNTERS * count * sizeof (size_t));
+    *self = (share_t){.ranks = cluster->counters,
+                      .shards = cluster->counters + count,
+                      .site_ranks = cluster->counters + 2 * count,
+                      .detours = cluster->counters + 3 * count,
+                      .spreads_over_sites = cluster_spreads_over_sites (job)};
     self->planned = arena_alloc (arena, job->task_count + 1);
+    self->taken = arena_alloc (arena, job->task_count * sizeof (trial_t));
     self->hosts = arena_alloc (arena, (job->shard_count + 1) * sizeof (size_t));
-    if (!self->ranks || !self->shards || !self->site_ranks || !self->detours || !self->planned ||
-        !self->hosts)
+    if (!self->planned || !self->taken || !self->hosts)
         return false;
     for (size_t i = 0; i < job->task_count; i++) {
         const cluster_worker_t *worker = cluster_worker_of_task (cluster, &job->tasks[i]);
@@ -79,9 +89,9 @@ static bool is_better (const cluster_state_t *cluster, const share_t *share,
     if (job->job.epoch && job->shard_count &&
         (x->worker.features ^ y->worker.features) & WORKER_FEATURE_MERGE)
         return x->worker.features & WORKER_FEATURE_MERGE;
-    if (cluster_spreads_over_sites (job) && share->ranks[a] != share->ranks[b])
+    if (share->spreads_over_sites && share->ranks[a] != share->ranks[b])
         return share->ranks[a] < share->ranks[b];
-    if (cluster_spreads_over_sites (job) && at_x != at_y)
+    if (share->spreads_over_sites && at_x != at_y)
         return at_x < at_y;
     if (find_order (share, x) != find_order (share, y))
         return find_order (share, x) < find_order (share, y);
@@ -116,8 +126,10 @@ static size_t choose_worker (const cluster_state_t *cluster, const share_t *shar
     size_t best = cluster->worker_count;
     for (size_t k = 0; k < (site ? site->worker_count : cluster->worker_count); k++) {
         const size_t i = site ? site->workers[k] : k;
-        if (can_run (cluster, share, job, i) &&
-            (best == cluster->worker_count || is_better (cluster, share, job, i, best)))
+        /*  The cheap tests come first: there may be thousands of workers. */
+        if (resources_fit (&cluster->workers[i].free, &job->job.spec.resources) &&
+            (best == cluster->worker_count || is_better (cluster, share, job, i, best)) &&
+            can_run (cluster, share, job, i))
             best = i;
     }
     return best;
@@ -144,6 +156,7 @@ static size_t find_last_worker (const cluster_state_t *cluster, const share_t *s
 static void place_rank (cluster_state_t *cluster, const cluster_job_t *job, size_t rank,
                         size_t worker, share_t *share, place_job_t *plan)
 {
+    share->taken[plan->tasks.count] = (trial_t){worker, cluster->workers[worker].free};
     share->planned[rank] = true;
     share->ranks[worker]++;
     share->site_ranks[cluster->workers[worker].site]++;
@@ -201,12 +214,6 @@ static void fill_ranks (cluster_state_t *cluster, const cluster_job_t *job, size
 }
 
 /*  ---- what the sites offer -------------------------------------------------------------- */
-
-/*  A rank that is placed for a trial, and what its worker had free before. */
-typedef struct {
-    size_t worker;
-    resources_t free;
-} trial_t;
 
 static size_t count_room (const cluster_state_t *cluster, const share_t *share,
                           const cluster_job_t *job, const cluster_site_t *site)
@@ -472,7 +479,7 @@ static const char *explain_sites (const cluster_state_t *cluster, const job_spec
 }
 
 static void explain (const cluster_state_t *cluster, const cluster_job_t *job, bool lost,
-                     size_t placed, arena_t *arena, const char **ret_reason,
+                     size_t placed, arena_t *arena, wait_reason_t *ret_reason,
                      const char **ret_message)
 {
     size_t matching = 0, outdated = 0;
@@ -493,7 +500,7 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
         most.gpus = free->gpus > most.gpus ? free->gpus : most.gpus;
     }
     const char *unmet = matching ? NULL : devices_explain (cluster, &job->job.spec, arena);
-    *ret_reason = matching ? "InsufficientCapacity" : "NoMatchingWorker";
+    *ret_reason = matching ? WAIT_CAPACITY : WAIT_NO_WORKER;
     *ret_message =
         matching
             ? arena_printf (
@@ -536,19 +543,17 @@ static void close_probes (const cluster_state_t *cluster, const place_job_t *pla
     }
 }
 
-static bool fail_memory (const char **ret_reason, const char **ret_message)
+static bool fail_memory (wait_reason_t *ret_reason, const char **ret_message)
 {
-    *ret_reason = "OutOfMemory";
+    *ret_reason = WAIT_NO_MEMORY;
     *ret_message = "the leader has not enough memory to choose workers for this job";
     return false;
 }
 
 static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wish, arena_t *arena,
-                   place_job_t *plan, const char **ret_reason, const char **ret_message)
+                   place_job_t *plan, wait_reason_t *ret_reason, const char **ret_message)
 {
-    size_t count = cluster->worker_count;
     share_t share;
-    resources_t *before = arena_alloc (arena, (count + 1) * sizeof (*before));
     const size_t quota = shares_count_allowed (cluster->shares, job);
     const size_t allowed = quota > wish.least ? quota : wish.least;
     wish.most = wish.most < allowed ? wish.most : allowed;
@@ -557,14 +562,12 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
     plan->epoch = job->job.epoch;
     plan->tasks.items = arena_alloc (arena, (job->task_count + 1) * sizeof (place_t));
     plan->shards.items = arena_alloc (arena, (job->shard_count + 1) * sizeof (place_t));
-    if (!count_share (&share, cluster, job, wish.lost, arena) || !before || !plan->tasks.items ||
+    if (!count_share (&share, cluster, job, wish.lost, arena) || !plan->tasks.items ||
         !plan->shards.items ||
         !choose_sites (cluster, &share, job, wish.lost, wish.least,
                        job_is_elastic (&job->job) || wish.only_hosts ? wish.most : job->task_count,
                        arena))
         return fail_memory (ret_reason, ret_message);
-    for (size_t i = 0; i < count; i++)
-        before[i] = cluster->workers[i].free;
     if (job_is_elastic (&job->job))
         fill_ranks (cluster, job, wish.least, wish.most, &share, plan);
     else if (!wish.only_hosts)
@@ -575,12 +578,12 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
         close_probes (cluster, plan);
         return plan->tasks.count + plan->shards.count > 0;
     }
-    for (size_t i = 0; i < count; i++)
-        cluster->workers[i].free = before[i];
+    for (size_t i = plan->tasks.count; i-- > 0;)
+        cluster->workers[share.taken[i].worker].free = share.taken[i].free;
     if (!has_memory)
         return fail_memory (ret_reason, ret_message);
     if (ranks) {
-        *ret_reason = "NoMatchingWorker";
+        *ret_reason = WAIT_NO_WORKER;
         *ret_message = "no active worker can host its aggregators: start one without --lane none "
                        "(lane.bind: none)";
     } else
@@ -595,7 +598,7 @@ static wish_t make_wish (const cluster_job_t *job, bool lost)
 }
 
 bool choose_workers (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
-                     place_job_t *plan, const char **ret_reason, const char **ret_message)
+                     place_job_t *plan, wait_reason_t *ret_reason, const char **ret_message)
 {
     /*  Ranks whose worker is lost may still run: they move together with the others, or stay. */
     return place (cluster, job, make_wish (job, true), arena, plan, ret_reason, ret_message) ||
@@ -605,7 +608,8 @@ bool choose_workers (cluster_state_t *cluster, const cluster_job_t *job, arena_t
 bool choose_more_workers (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
                           place_job_t *plan)
 {
-    const char *reason, *message;
+    wait_reason_t reason;
+    const char *message;
     const wish_t wish = {true, job->needed, job->task_count, false};
     return place (cluster, job, wish, arena, plan, &reason, &message);
 }
@@ -613,7 +617,8 @@ bool choose_more_workers (cluster_state_t *cluster, const cluster_job_t *job, ar
 bool choose_hosts (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
                    place_job_t *plan)
 {
-    const char *reason, *message;
+    wait_reason_t reason;
+    const char *message;
     /*  Without a rank that fills them, new aggregators are worse than lost ones, which may return. */
     const wish_t wish = {.lost = job->counts.running > 0, .only_hosts = true};
     return place (cluster, job, wish, arena, plan, &reason, &message);

@@ -19,11 +19,11 @@
     for them too, for those whose worker is lost. An elastic job gets only the ranks that it needs. Fills *plan (memory in the arena; the caller sets
     time_ms and clock_ms), takes the resources off the workers in cluster, and returns true.
 
-    If the job must wait, returns false with the reason: a word for programs and a sentence for
+    If the job must wait, returns false with the reason, and a sentence for
     users. If only second copies of aggregators wait, and no worker can host them, returns false and
     leaves the reason as it is. */
 bool choose_workers (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
-                     place_job_t *plan, const char **ret_reason, const char **ret_message);
+                     place_job_t *plan, wait_reason_t *ret_reason, const char **ret_message);
 
 /*  As choose_workers, but an elastic job also gets as many of its vacant ranks as fit. */
 bool choose_more_workers (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,

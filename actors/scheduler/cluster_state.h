@@ -1,8 +1,11 @@
 /*  cluster_state - the scheduler's copy of the ledger: workers with their free resources, and
     active jobs
 
-    Planning works on this copy: it takes resources off the workers, so that each decision sees the
-    ones before it. Read the ledger again before the next plan.
+    A read costs as much as the ledger has changed (cluster_read.c). Jobs that have never run are small
+    entries of an index (queue_index.h); blocked jobs are not here at all. Only the others are loaded.
+
+    A plan works on a scratch copy of the free resources, so that each decision sees the ones before it.
+    Each read makes that copy again.
 */
 #pragma once
 
@@ -10,6 +13,7 @@
 #include "actors/protocol/ledger.h"
 #include "actors/protocol/site_map.h"
 #include "actors/protocol/user.h"
+#include "actors/scheduler/queue_index.h"
 
 #define CLUSTER_NO_SITE SIZE_MAX
 
@@ -38,20 +42,21 @@ typedef struct {
 } cluster_devices_t;
 
 typedef struct {
-    worker_t worker;
-    cluster_devices_t devices;
-    resources_t free;
+    resources_t free;      /* in this plan */
+    resources_t unclaimed; /* in the ledger */
     resources_t reserved; /* taken off free for the job that has the reservation (reservation.h) */
     resources_t gap;    /* free without what is lent; used while the reserved resources are lent */
     worker_gate_t gate; /* whether it gets new ranks */
     size_t site;        /* index in the sites of the cluster */
     unsigned traits;
-    size_t *jobs;       /* indexes of the jobs that it works for, each once */
-    size_t job_count, job_room;
+    bool is_changed; /* it is among the changes of the last read */
+    cluster_devices_t devices;
+    ARRAY (cluster_job_t *) jobs; /* that it works for, by id */
+    worker_t worker;
 } cluster_worker_t;
 
 /*  A job that has not ended, with its ranks and aggregators. */
-typedef struct {
+struct cluster_job {
     uint64_t changed; /* log index of its last change */
     arena_t arena;    /* of all that follows */
     job_t job;
@@ -62,7 +67,9 @@ typedef struct {
     gang_counts_t counts; /* if it is elastic */
     bool lacks_workers; /* some ranks or parts of the parameters have no worker */
     bool waits;         /* ... or their worker is lost, or the second copy of a part has none */
-    bool preempts;      /* ranks of other jobs are stopping for it */
+    bool is_watched;    /* it is among the jobs of the cluster */
+    wait_reason_t reason;       /* in its record */
+    queue_question_t *question; /* during a plan (queue.h); or NULL */
     size_t needed;      /* that many ranks must find resources at once */
     int64_t grace_ms;   /* until then, a lost rank that sent its outputs is not replaced; or 0 */
     bool one_site;      /* all its ranks must run at one site (gang_limits.h) */
@@ -78,7 +85,24 @@ typedef struct {
         *rejected; /* by worker: it could not start the job, and there are others to try; or NULL */
     record_bytes_t secrets;      /* as in a task_order (job_secrets.h) */
     const char *secrets_problem; /* why it cannot get them; or NULL */
-} cluster_job_t;
+};
+
+/*  What the loaded jobs of a user take. */
+typedef struct {
+    char name[64];
+    user_amount_t used;
+    ARRAY (int64_t) starts; /* started_clock_ms of those that are not queued, in ascending order */
+} cluster_usage_t;
+
+/*  What the last read has found. */
+typedef struct {
+    bool of_all;               /* it has read the whole ledger */
+    bool of_workers;           /* it has read all workers again: their indexes may differ */
+    bool of_secrets;           /* or of their root keys */
+    ARRAY (size_t) workers;    /* whose assignments may differ */
+    ARRAY (const char *) jobs; /* IDs of jobs that have had workers, and have changed or ended */
+    size_t reads;              /* jobs that it has read from the ledger */
+} cluster_changes_t;
 
 typedef struct reach_table reach_table_t;
 typedef struct shares shares_t;
@@ -91,27 +115,59 @@ typedef struct {
     resources_t largest_site; /* no site has more of any resource */
     unsigned traits;          /* of all workers that are active or have work */
     site_map_t map;
-    cluster_job_t **jobs; /* by id */
-    size_t job_count;
-    bool has_elastic_job;
-    uint64_t version; /* that all masters have reached (cluster_version.h) */
-    const user_t *users; /* by name */
+    user_amount_t total; /* of the active workers */
+
+    queue_index_t queue;
+    ARRAY (cluster_job_t *) loaded; /* by number */
+    /*  The loaded jobs that a plan looks at, by number: they wait, may give up ranks, or have a time
+        limit or secrets. The others only take resources. */
+    cluster_job_t **jobs;
+    size_t job_count, job_room;
+    ARRAY (cluster_usage_t) usages; /* by name */
+    bool has_elastic_job;           /* among the loaded ones */
+    uint64_t version;               /* that all masters have reached (cluster_version.h) */
+    const user_t *users;            /* by name */
     size_t user_count;
+    cluster_changes_t changes;
+    uint64_t position; /* for tables_each_change */
+
     shares_t *shares;  /* made by queue_plan (shares.h); or NULL */
     const char *asker; /* set by the caller before a preview: the job's owner; or NULL */
-    arena_t arena; /* of the workers */
     const reach_table_t *reach; /* set by the caller before planning; or NULL */
+    size_t *counters;           /* scratch: CLUSTER_COUNTERS times worker_count + 1 */
+    /*  The ranks, fixed and vacant, and the aggregators of all jobs in the index. */
+    ARRAY (task_t) blank_tasks[2];
+    ARRAY (shard_t) blank_shards;
+    arena_t arena; /* until the next read */
+    arena_t worker_arena, map_arena;
 } cluster_state_t;
 
-/*  Reads the ledger; of jobs, only those that have changed since the last call. Returns -1 if the
-    ledger can't be read or is too large for memory. */
+enum { CLUSTER_COUNTERS = 4 };
+/*  The tables whose changes cluster_state_read follows. */
+#define CLUSTER_TABLES                                                                           \
+    (1U << LEDGER_ACTIVE | 1U << LEDGER_WORKERS | 1U << LEDGER_SITES | 1U << LEDGER_SITE_PATHS | \
+     1U << LEDGER_SECRETS | 1U << LEDGER_ROOTS)
+
+/*  Reads what has changed in the ledger since the last call, and undoes the last plan. Returns -1 if
+    the ledger can't be read or is too large for memory. */
 int cluster_state_read (cluster_state_t *self, tables_txn_t *txn, nexus_error_t *error);
+/*  Loads a job of the index, until it changes. Call it with the transaction of the last read. Frees the
+    entry. Returns NULL if the ledger can't be read. */
+cluster_job_t *cluster_load_entry (cluster_state_t *self, queue_entry_t *entry, tables_txn_t *txn,
+                                   nexus_error_t *error);
 /*  Ends each grace_ms that has passed. Returns the next one, or INT64_MAX. */
 int64_t cluster_end_graces (cluster_state_t *self, int64_t clock_ms);
 void cluster_state_clear (cluster_state_t *self);
 
 /*  Returns a job as the ledger would hold it after its submission, or NULL if the arena is full. */
 cluster_job_t *cluster_make_job (const job_spec_t *spec, arena_t *arena);
+
+/*  Makes a job of the index ready for a plan. Its job file is only its shape. It is valid until the next
+    read. */
+void cluster_expand_entry (const cluster_state_t *self, const queue_entry_t *entry,
+                           cluster_job_t *job);
+/*  Sets what follows from the job's record, ranks and aggregators. */
+void cluster_describe_job (cluster_job_t *job);
 
 /*  Returns the index of a site, or CLUSTER_NO_SITE if it has no workers. */
 size_t cluster_find_site (const cluster_state_t *self, const char *name);
@@ -120,7 +176,9 @@ double cluster_round_trip (const cluster_state_t *self, const char *from, const 
 
 /*  Return NULL if there is none. */
 cluster_worker_t *cluster_find_worker (const cluster_state_t *self, const record_key_t *key);
-const cluster_job_t *cluster_find_job (const cluster_state_t *self, const char *id);
+cluster_job_t *cluster_find_job (const cluster_state_t *self, const char *id); /* a loaded one */
+/*  Returns the place that a job with this number has, or would have, in a list by number. */
+size_t cluster_find_number (cluster_job_t *const *jobs, size_t count, uint64_t number);
 
 /*  Return the worker of a rank that has not ended, or of an aggregator; NULL if it has none. */
 cluster_worker_t *cluster_worker_of_task (const cluster_state_t *self, const task_t *task);

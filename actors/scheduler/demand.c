@@ -2,6 +2,7 @@
 #include "actors/scheduler/demand.h"
 
 #include "actors/protocol/user.h"
+#include "actors/scheduler/queue.h"
 #include "actors/scheduler/shares.h"
 #include "runtime/buffer.h"
 
@@ -74,7 +75,7 @@ typedef struct {
     arena_t *arena;
     demand_t **slots; /* a hash table that is at most half full */
     size_t slot_count;
-    shares_t *shares; /* NULL: no job is elastic */
+    shares_t *shares;
 } groups_t;
 
 static int add_to_group (groups_t *self, const demand_t *one)
@@ -87,11 +88,13 @@ static int add_to_group (groups_t *self, const demand_t *one)
         self->slots[i] = arena_copy (self->arena, one, sizeof (*one));
         return self->slots[i] ? 0 : -1;
     }
-    group->jobs++;
+    group->jobs += one->jobs;
     group->ranks += one->ranks;
     if (one->priority > group->priority)
         group->priority = one->priority;
-    if (one->waited_ms > group->waited_ms) {
+    if (one->waited_ms > group->waited_ms ||
+        (one->waited_ms == group->waited_ms &&
+         queue_number_of (one->oldest_job) < queue_number_of (group->oldest_job))) {
         group->waited_ms = one->waited_ms;
         group->since_ms = one->since_ms;
         group->oldest_job = one->oldest_job;
@@ -121,12 +124,6 @@ static demand_t describe_job (const groups_t *self, const cluster_job_t *job, in
 
 /*  ---- what a job needs ------------------------------------------------------------------ */
 
-/*  Returns true if the job waits for something that no new worker gives it. */
-static bool waits_for_other (const cluster_job_t *job)
-{
-    return !strcmp (job->job.reason, REASON_QUOTA) || !strcmp (job->job.reason, REASON_PREEMPTING);
-}
-
 /*  Returns true if a part of the parameters has no copy with a worker. */
 static bool lacks_aggregator (const cluster_job_t *job)
 {
@@ -139,22 +136,69 @@ static bool lacks_aggregator (const cluster_job_t *job)
     return false;
 }
 
-static int add_need (groups_t *self, const cluster_job_t *job)
+/*  A job that was submitted to older masters gets its waiting_clock_ms with its first explanation. */
+static int64_t find_waited (const groups_t *self, int64_t since_ms, int64_t submitted_ms)
+{
+    return since_ms ? self->clock_ms - since_ms : self->time_ms - submitted_ms;
+}
+
+/*  Adds so many jobs like this one, as far as their owner's quota allows. */
+static int add_needs (groups_t *self, const cluster_job_t *job, int64_t waited_ms, size_t jobs)
+{
+    demand_t demand = describe_job (self, job, waited_ms);
+    demand.jobs = job->job.phase == JOB_QUEUED ? shares_take_jobs (self->shares, job, jobs) : jobs;
+    if (demand.jobs < jobs)
+        (void)shares_keep (self->shares, self->cluster, job);
+    demand.gang = job->needed;
+    demand.ranks = demand.jobs * job->needed;
+    demand.aggregators = lacks_aggregator (job);
+    return demand.jobs && (demand.ranks || demand.aggregators) ? add_to_group (self, &demand) : 0;
+}
+
+static int add_loaded (groups_t *self, const cluster_job_t *job)
 {
     const job_t *record = &job->job;
-    /*  A job gets its waiting_clock_ms with its first explanation. A job with a lost worker gets none,
-        and has waited for the end of that worker's time limit already. */
-    const int64_t waited_ms = record->waiting_clock_ms ? self->clock_ms - record->waiting_clock_ms
-                              : record->started_ms     ? DEMAND_AFTER_MS
-                                                       : self->time_ms - record->submitted_ms;
-    if (!job->waits || waited_ms < DEMAND_AFTER_MS)
+    /*  A job with a lost worker has waited for the end of that worker's time limit already. */
+    const int64_t waited_ms =
+        record->started_ms && !record->waiting_clock_ms
+            ? DEMAND_AFTER_MS
+            : find_waited (self, record->waiting_clock_ms, record->submitted_ms);
+    if (job->reason == WAIT_PREEMPTING) { /* it needs no new worker */
+        (void)shares_keep (self->shares, self->cluster, job);
         return 0;
-    demand_t demand = describe_job (self, job, waited_ms);
-    demand.gang = demand.ranks = job->needed;
-    demand.aggregators = lacks_aggregator (job);
-    if (record->phase == JOB_QUEUED)
-        shares_take (self->shares, job, job->needed);
-    return demand.ranks || demand.aggregators ? add_to_group (self, &demand) : 0;
+    }
+    return waited_ms < DEMAND_AFTER_MS ? 0 : add_needs (self, job, waited_ms, 1);
+}
+
+static int add_line (groups_t *self, const queue_line_t *line)
+{
+    const queue_entry_t *oldest = NULL;
+    int64_t longest_ms = 0, priority = 0;
+    size_t jobs = 0;
+    for (const queue_level_t *level = line->levels; level < line->levels + line->level_count;
+         level++) {
+        size_t count = level->count;
+        for (const queue_entry_t *entry = level->last;
+             entry && find_waited (self, entry->since_ms, entry->submitted_ms) < DEMAND_AFTER_MS;
+             entry = entry->previous)
+            count--;
+        if (!count)
+            continue;
+        const int64_t waited_ms = find_waited (self, level->since_ms, level->first->submitted_ms);
+        priority = oldest ? priority : level->priority;
+        jobs += count;
+        if (oldest &&
+            (waited_ms < longest_ms || (waited_ms == longest_ms && level->number > oldest->number)))
+            continue;
+        oldest = level->first;
+        longest_ms = waited_ms;
+    }
+    if (!oldest)
+        return 0;
+    cluster_job_t job;
+    cluster_expand_entry (self->cluster, oldest, &job);
+    job.job.spec.priority = priority;
+    return add_needs (self, &job, longest_ms, jobs);
 }
 
 /*  Adds the ranks that an elastic job could have beyond those that it needs, within its owner's
@@ -197,7 +241,9 @@ static int by_urgency (const void *a, const void *b)
         return x->priority > y->priority ? -1 : 1;
     if (x->waited_ms != y->waited_ms)
         return x->waited_ms > y->waited_ms ? -1 : 1;
-    return strcmp (x->oldest_job, y->oldest_job);
+    const uint64_t first = queue_number_of (x->oldest_job),
+                   second = queue_number_of (y->oldest_job);
+    return (first > second) - (first < second);
 }
 
 static void list_groups (const groups_t *self, scaling_t *out)
@@ -220,22 +266,20 @@ static void list_groups (const groups_t *self, scaling_t *out)
 int demand_list (const cluster_state_t *cluster, int64_t clock_ms, int64_t time_ms, arena_t *arena,
                  scaling_t *out)
 {
-    /*  A job is in two groups at most. */
-    groups_t self = {cluster, clock_ms, time_ms, arena, .slot_count = 4 * cluster->job_count + 1};
+    /*  A line is in one group, and a loaded job in two at most. */
+    groups_t self = {cluster, clock_ms, time_ms, arena,
+                     .slot_count = (2 * cluster->queue.lines.count) + (4 * cluster->job_count) + 1};
     self.slots = arena_alloc (arena, self.slot_count * sizeof (demand_t *));
     out->demand.items = arena_alloc (arena, SCALING_DEMAND_MAX * sizeof (demand_t));
     out->demand.count = out->omitted_jobs = 0;
-    /*  The cluster has shares only after a plan, and wishes must not count in the next one. */
+    /*  The shares of the last plan are used up. */
     cluster_state_t scratch = *cluster;
     arena_init (&scratch.arena, 0, NULL, 0);
-    scratch.shares = NULL;
-    bool failed = !self.slots || !out->demand.items ||
-                  (cluster->has_elastic_job && !shares_begin (&scratch, NULL, 0, "", clock_ms));
+    queue_order (&scratch, clock_ms, arena);
     self.shares = scratch.shares;
-    for (size_t i = 0; i < cluster->job_count && !failed; i++) {
-        const cluster_job_t *job = cluster->jobs[i];
-        failed = !waits_for_other (job) && add_need (&self, job);
-    }
+    bool failed = !self.slots || !out->demand.items || !self.shares || arena->failed;
+    for (const queue_cursor_t *next = NULL; !failed && (next = shares_next (self.shares));)
+        failed = (next->line ? add_line (&self, next->line) : add_loaded (&self, next->job)) != 0;
     /*  Wishes get the quota that is left. */
     for (size_t i = 0; cluster->has_elastic_job && i < cluster->job_count && !failed; i++)
         failed = add_wish (&self, cluster->jobs[i]) != 0;

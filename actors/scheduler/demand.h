@@ -1,6 +1,6 @@
 /*  demand - groups the waiting jobs that more workers would help by what they need
 
-    Pure. It makes one pass over the jobs, and none over the workers.
+    Pure. It passes over the lines of the index (queue_index.h), not over their jobs.
 */
 #pragma once
 

@@ -27,20 +27,22 @@ static void note_used (const cluster_job_t *job, cluster_worker_t *worker)
                 worker->devices.used[(uint64_t)task->gpus.items[i] % GPUS_MAX] = true;
 }
 
-int devices_read (cluster_state_t *cluster)
+int devices_prepare (cluster_worker_t *worker, arena_t *arena)
 {
-    for (size_t i = 0; i < cluster->worker_count; i++) {
-        cluster_worker_t *worker = &cluster->workers[i];
-        if (!is_mixed (&worker->worker))
-            continue;
-        worker->devices.used = arena_alloc (&cluster->arena, GPUS_MAX * sizeof (bool));
-        worker->devices.free = worker->free.gpus;
-        if (!worker->devices.used)
-            return -1;
-        for (size_t k = 0; k < worker->job_count; k++)
-            note_used (cluster->jobs[worker->jobs[k]], worker);
-    }
-    return 0;
+    if (!is_mixed (&worker->worker))
+        return 0;
+    worker->devices.used = arena_alloc (arena, GPUS_MAX * sizeof (bool));
+    return worker->devices.used ? 0 : -1;
+}
+
+void devices_count (cluster_worker_t *worker)
+{
+    if (!worker->devices.used)
+        return;
+    memset (worker->devices.used, 0, GPUS_MAX * sizeof (bool));
+    worker->devices.free = worker->unclaimed.gpus;
+    for (size_t i = 0; i < worker->jobs.count; i++)
+        note_used (worker->jobs.items[i], worker);
 }
 
 static bool accepts (const constraints_t *constraints, const gpu_t *gpu)

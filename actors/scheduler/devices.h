@@ -8,9 +8,10 @@
 
 #include "actors/scheduler/cluster_state.h"
 
-/*  Notes which GPUs are in use on workers with several kinds. Call it when the free resources of all
-    workers are known. Returns -1 if the arena is full. */
-int devices_read (cluster_state_t *cluster);
+/*  Finds out whether a new worker has several kinds of GPUs. Returns -1 if the arena is full. */
+int devices_prepare (cluster_worker_t *worker, arena_t *arena);
+/*  Notes which of them are in use. Call it when the worker's jobs have changed. */
+void devices_count (cluster_worker_t *worker);
 
 /*  Returns what the worker would offer to the job if nothing else ran. */
 resources_t devices_capacity (const cluster_worker_t *worker, const cluster_job_t *job);

@@ -13,6 +13,8 @@ size_t gang_limits_count_at (const cluster_state_t *cluster, const cluster_job_t
     for (size_t i = 0; i < cluster->sites[site].worker_count && ranks < max; i++) {
         const size_t index = cluster->sites[site].workers[i];
         const cluster_worker_t *worker = &cluster->workers[index];
+        if (now && !resources_fit (&worker->free, &job->job.spec.resources))
+            continue;
         const resources_t room = now ? devices_room (worker, job) : devices_capacity (worker, job);
         const size_t fitting = resources_count_fitting (
             &room, &job->job.spec.resources, worker->gate == GATE_PROBE ? 1 : max - ranks);

@@ -3,7 +3,13 @@
 
 #include "actors/protocol/kept.h"
 
-#include <stdio.h>
+static void note_work (worker_idleness_t *known, const cluster_worker_t *worker, int64_t clock_ms)
+{
+    if (worker->jobs.count)
+        known->since_ms = 0;
+    else if (!known->since_ms)
+        known->since_ms = clock_ms;
+}
 
 /*  Both lists are sorted by key. */
 static void follow_workers (idleness_t *self, const cluster_state_t *cluster, int64_t clock_ms)
@@ -17,10 +23,7 @@ static void follow_workers (idleness_t *self, const cluster_state_t *cluster, in
             next++;
         const bool is_known = next < known && record_key_equal (&self->workers[next].key, key);
         workers[i] = is_known ? self->workers[next] : (worker_idleness_t){.key = *key};
-        if (cluster->workers[i].job_count)
-            workers[i].since_ms = 0;
-        else if (!workers[i].since_ms)
-            workers[i].since_ms = clock_ms;
+        note_work (&workers[i], &cluster->workers[i], clock_ms);
     }
     free (self->workers);
     self->workers = workers;
@@ -72,50 +75,33 @@ static void read_tasks (reading_t *self, ledger_key_t prefix)
                  self);
 }
 
-/*  Notes the outputs of the jobs that have changed or ended. Both lists are sorted by id. */
-static void follow_jobs (idleness_t *self, reading_t *reading)
-{
-    const cluster_state_t *cluster = reading->cluster;
-    started_job_t *former = self->started.items;
-    const size_t count = self->started.count;
-    size_t next = 0;
-    memset (&self->started, 0, sizeof (self->started));
-    for (size_t i = 0; i < cluster->job_count; i++) {
-        const cluster_job_t *job = cluster->jobs[i];
-        if (!job->job.started_ms)
-            continue;
-        while (next < count && strcmp (former[next].id, job->job.id) < 0)
-            read_tasks (reading, ledger_key_job (former[next++].id));
-        const bool is_known = next < count && !strcmp (former[next].id, job->job.id);
-        if (!is_known || former[next].changed != job->changed)
-            for (size_t rank = 0; rank < job->task_count; rank++)
-                note_kept (reading, &job->tasks[rank]);
-        next += is_known;
-        started_job_t *started = array_add (&self->started);
-        snprintf (started->id, sizeof (started->id), "%s", job->job.id);
-        started->changed = job->changed;
-    }
-    while (next < count)
-        read_tasks (reading, ledger_key_job (former[next++].id));
-    free (former);
-}
-
 int idleness_follow (idleness_t *self, const cluster_state_t *cluster, tables_txn_t *txn,
                      int64_t clock_ms, nexus_error_t *error)
 {
+    const cluster_changes_t *changes = &cluster->changes;
     reading_t reading = {self, cluster, txn, error, false};
     const bool is_first = !self->workers;
-    follow_workers (self, cluster, clock_ms);
-    if (is_first)
+    if (is_first || changes->of_workers)
+        follow_workers (self, cluster, clock_ms);
+    for (size_t i = 0; i < changes->workers.count; i++) {
+        const size_t index = changes->workers.items[i];
+        note_work (&self->workers[index], &cluster->workers[index], clock_ms);
+    }
+    if (is_first || changes->of_all)
         read_tasks (&reading, (ledger_key_t){.size = 0});
-    follow_jobs (self, &reading);
+    for (size_t i = 0; i < changes->jobs.count; i++) {
+        const cluster_job_t *job = cluster_find_job (cluster, changes->jobs.items[i]);
+        for (size_t rank = 0; job && rank < job->task_count; rank++)
+            note_kept (&reading, &job->tasks[rank]);
+        if (!job)
+            read_tasks (&reading, ledger_key_job (changes->jobs.items[i]));
+    }
     return reading.failed ? -1 : 0;
 }
 
 void idleness_clear (idleness_t *self)
 {
     free (self->workers);
-    array_free (&self->started);
     *self = (idleness_t){.workers = NULL};
 }
 

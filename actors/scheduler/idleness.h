@@ -7,7 +7,6 @@
 
 #include "actors/protocol/scaling.h"
 #include "actors/scheduler/cluster_state.h"
-#include "runtime/array.h"
 
 typedef struct {
     record_key_t key;
@@ -15,20 +14,14 @@ typedef struct {
     int64_t kept_until_ms; /* time of day until which it keeps outputs */
 } worker_idleness_t;
 
-typedef struct {
-    char id[64];
-    uint64_t changed;
-} started_job_t;
-
 /*  All zero: it knows nothing. */
 typedef struct {
     worker_idleness_t *workers; /* in the order of the cluster's workers */
     size_t worker_count;
-    ARRAY (started_job_t) started; /* the active jobs that have had workers, by id */
 } idleness_t;
 
 /*  Call it after each cluster_state_read, with the same transaction. The first call reads all ranks
-    in the ledger; later ones read those of the jobs that have ended since. Returns -1 if a row is
+    in the ledger; later ones read those of the jobs that have changed. Returns -1 if a row is
     damaged. */
 int idleness_follow (idleness_t *self, const cluster_state_t *cluster, tables_txn_t *txn,
                      int64_t clock_ms, nexus_error_t *error);

@@ -3,7 +3,7 @@
 
 #include "actors/protocol/root.h"
 
-enum { PATIENCE_MS = 30000 };
+enum { PATIENCE_MS = 30000, LOADS_MAX = 256 };
 
 static const char *open_secret (job_secrets_t *self, const secret_t *secret, tables_txn_t *txn,
                                 arena_t *arena, nexus_error_t *error)
@@ -61,6 +61,32 @@ static int read_job (job_secrets_t *self, cluster_job_t *job, tables_txn_t *txn,
     return rc < 0 ? -1 : 0;
 }
 
+/*  Loads the queued jobs whose secrets are gone, so that job_secrets_end finds them. A secret is gone for
+    all jobs up to some number, so the first job of each level tells. */
+static int load_doomed (job_secrets_t *self, cluster_state_t *cluster, tables_txn_t *txn,
+                        nexus_error_t *error)
+{
+    ARRAY (queue_entry_t *) doomed = {0};
+    int rc = 0;
+    for (size_t i = 0; cluster->queue.secret_lines && i < cluster->queue.lines.count; i++) {
+        const queue_line_t *line = cluster->queue.lines.items[i];
+        for (size_t k = 0; line->shape.secrets.count && k < line->level_count; k++)
+            for (queue_entry_t *entry = line->levels[k].first;
+                 entry && rc == 0 && doomed.count < LOADS_MAX; entry = entry->next) {
+                cluster_job_t job;
+                cluster_expand_entry (cluster, entry, &job);
+                rc = read_job (self, &job, txn, &cluster->arena, error);
+                if (!job.secrets_problem)
+                    break;
+                *array_add (&doomed) = entry;
+            }
+    }
+    for (size_t i = 0; i < doomed.count && rc == 0; i++)
+        rc = cluster_load_entry (cluster, doomed.items[i], txn, error) ? 0 : -1;
+    array_free (&doomed);
+    return rc;
+}
+
 int job_secrets_read (job_secrets_t *self, cluster_state_t *cluster, tables_txn_t *txn,
                       int64_t now_ns, nexus_error_t *error)
 {
@@ -69,6 +95,8 @@ int job_secrets_read (job_secrets_t *self, cluster_state_t *cluster, tables_txn_
         self->since_ns = now_ns;
     self->read_ns = now_ns;
     self->lacks = false;
+    if (load_doomed (self, cluster, txn, error))
+        return -1;
     for (size_t i = 0; i < cluster->job_count; i++)
         if (read_job (self, cluster->jobs[i], txn, &cluster->arena, error))
             return -1;

@@ -9,10 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum {
-    FAILURES_MAX = 8, /* jobs in a plan for which it looks for room in vain */
-    TRIALS_MAX = 64   /* chosen jobs for which it checks whether the others are enough */
-};
+enum { TRIALS_MAX = 64 }; /* chosen jobs for which it checks whether the others are enough */
 
 /*  An elastic or a preemptible job. */
 typedef struct {
@@ -33,6 +30,13 @@ struct candidate {
     const cluster_job_t *for_job; /* gets its resources; or NULL */
 };
 
+/*  A worker, while room is made for one job. */
+typedef struct {
+    bool is_open;     /* more ranks of the job may fit there */
+    resources_t room; /* free after the chosen ranks have left */
+    size_t ranks;     /* of the job that fit into that */
+} offer_t;
+
 struct preemption {
     cluster_state_t *cluster;
     arena_t *arena;
@@ -44,18 +48,12 @@ struct preemption {
     bool is_sorted;      /* false after a change of which jobs stop */
     donor_t **victims;   /* those that may stop, in the order in which they do */
     size_t victim_count;
-    int64_t lowest;                 /* priority of a donor */
+    const cluster_job_t *helped;    /* the last job that got room */
     const cluster_job_t *stops_for; /* the last job that waits for a whole job */
-    const job_t *failed[FAILURES_MAX];
-    size_t failures;
+    offer_t *offers;                /* for each search */
+    size_t *ranks;
+    bool *is_used;
 };
-
-/*  A worker, while room is made for one job. */
-typedef struct {
-    bool is_open;     /* more ranks of the job may fit there */
-    resources_t room; /* free after the chosen ranks have left */
-    size_t ranks;     /* of the job that fit into that */
-} offer_t;
 
 /*  ---- who could leave --------------------------------------------------------------------- */
 
@@ -121,8 +119,6 @@ static void add_donor (preemption_t *self, const cluster_job_t *job)
                        .stops = job_is_yielding (&job->job)};
     if (donor->may_stop)
         self->victims[self->victim_count++] = donor;
-    if (job->job.spec.priority < self->lowest)
-        self->lowest = job->job.spec.priority;
 }
 
 static void sort_candidates (preemption_t *self)
@@ -135,6 +131,17 @@ static void sort_candidates (preemption_t *self)
         self->first[candidate->worker] = candidate;
     }
     self->is_sorted = true;
+}
+
+int64_t preemption_find_floor (const cluster_state_t *cluster)
+{
+    int64_t floor = INT64_MAX;
+    for (size_t i = 0; i < cluster->job_count; i++) {
+        const int64_t priority = cluster->jobs[i]->job.spec.priority - PLANTED (PREEMPT_EQUALS);
+        if (priority < floor && may_give (cluster->jobs[i]))
+            floor = priority;
+    }
+    return floor;
 }
 
 preemption_t *preemption_new (cluster_state_t *cluster, arena_t *arena)
@@ -155,8 +162,11 @@ preemption_t *preemption_new (cluster_state_t *cluster, arena_t *arena)
         .candidates = arena_alloc (arena, ranks * sizeof (candidate_t)),
         .first = arena_alloc (arena, (cluster->worker_count + 1) * sizeof (candidate_t *)),
         .victims = arena_alloc (arena, jobs * sizeof (donor_t *)),
-        .lowest = INT64_MAX};
-    if (!self->donors || !self->candidates || !self->first || !self->victims)
+        .offers = arena_alloc (arena, (cluster->worker_count + 1) * sizeof (offer_t)),
+        .ranks = arena_alloc (arena, (cluster->site_count + 1) * sizeof (size_t)),
+        .is_used = arena_alloc (arena, jobs)};
+    if (!self->donors || !self->candidates || !self->first || !self->victims || !self->offers ||
+        !self->ranks || !self->is_used)
         return NULL;
     for (size_t i = 0; i < cluster->job_count; i++)
         if (may_give (cluster->jobs[i]))
@@ -340,9 +350,8 @@ static bool choose_victims (preemption_t *self, search_t *search)
     while (enough < self->victim_count &&
            self->victims[enough]->job->job.spec.priority < search->job->job.spec.priority)
         enough++;
-    bool *is_used = enough ? arena_alloc (self->arena, enough) : NULL;
     stop_first (self, enough);
-    if (!is_used || !fits (self, search)) {
+    if (!enough || !fits (self, search)) {
         stop_first (self, 0);
         return false;
     }
@@ -352,7 +361,7 @@ static bool choose_victims (preemption_t *self, search_t *search)
         *(fits (self, search) ? &enough : &too_few) = middle;
     }
     stop_first (self, enough);
-    spare_unused (self, search, is_used, enough);
+    spare_unused (self, search, self->is_used, enough);
     for (size_t i = enough, trials = 0; i-- > 0 && trials < TRIALS_MAX;) {
         donor_t *victim = self->victims[i];
         if (!victim->may_stop || !victim->stops)
@@ -402,31 +411,13 @@ static bool has_host (const cluster_state_t *cluster, const cluster_job_t *job)
     return !job->shard_count;
 }
 
-/*  Members of an array that have never run need the same. So a large one counts as one failure. */
-static bool has_array_failed (const preemption_t *self, const job_t *job)
-{
-    for (size_t i = 0; i < self->failures && *job->array_id && !job->epoch; i++)
-        if (!self->failed[i]->epoch && !strcmp (self->failed[i]->array_id, job->array_id))
-            return true;
-    return false;
-}
-
 size_t preemption_make_room (preemption_t *self, const cluster_job_t *job,
                              const reservation_t *reservation, queue_decisions_t *out)
 {
     cluster_state_t *cluster = self->cluster;
-    if (self->failures == FAILURES_MAX ||
-        self->lowest - PLANTED (PREEMPT_EQUALS) >= job->job.spec.priority ||
-        has_array_failed (self, &job->job) || !has_host (cluster, job) ||
-        !gang_limits_fit (cluster, job, false))
+    if (!has_host (cluster, job))
         return 0;
-    search_t search = {
-        .job = job,
-        .reservation = reservation,
-        .offers = arena_alloc (self->arena, (cluster->worker_count + 1) * sizeof (offer_t)),
-        .ranks = arena_alloc (self->arena, (cluster->site_count + 1) * sizeof (size_t))};
-    if (!search.offers || !search.ranks)
-        return 0;
+    search_t search = {job, reservation, self->offers, self->ranks, CLUSTER_NO_SITE};
     if (!take_ranks (self, &search) && choose_victims (self, &search))
         (void)take_ranks (self, &search);
     size_t leaving = 0;
@@ -437,8 +428,8 @@ size_t preemption_make_room (preemption_t *self, const cluster_job_t *job,
         else
             set_stops (self, donor, false);
     }
-    if (!leaving)
-        self->failed[self->failures++] = &job->job;
+    if (leaving)
+        self->helped = job;
     for (size_t i = 0; leaving && i < cluster->worker_count; i++) {
         const offer_t *offer = &search.offers[i];
         resources_t kept = resources_multiply (&job->job.spec.resources, offer->ranks);
@@ -447,6 +438,11 @@ size_t preemption_make_room (preemption_t *self, const cluster_job_t *job,
             *free = resources_min (*free, resources_subtract (offer->room, kept));
     }
     return leaving;
+}
+
+bool preemption_has_helped (const preemption_t *self, const cluster_job_t *job)
+{
+    return self->helped == job;
 }
 
 bool preemption_stops_jobs (const preemption_t *self, const cluster_job_t *job)

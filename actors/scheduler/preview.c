@@ -4,6 +4,7 @@
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/queue.h"
 #include "actors/scheduler/rank_sites.h"
+#include "runtime/record/units.h"
 
 #include <math.h>
 
@@ -110,8 +111,9 @@ static const char *show_value (const preview_t *self, site_rule_t rule, size_t s
     if (rule == SITE_BY_COST && !self->sites[site].priced)
         return "no price";
     if (rule == SITE_BY_COST)
-        return arena_printf (self->arena, "%.6g",
-                             value * (double)(self->used_sites == 1 ? self->plan->ranks : 1));
+        return arena_strdup (
+            self->arena,
+            figure_price (value * (double)(self->used_sites == 1 ? self->plan->ranks : 1)).text);
     if (isinf (value))
         return "not measured";
     return arena_printf (self->arena, "%.1f ms", fmax (value / 1000, 0.1));
@@ -248,7 +250,7 @@ static void describe (preview_t *self, const queue_decision_t *decision)
         count_aggregators (self, &decision->places);
         list_workers (self);
     } else {
-        self->plan->reason = decision->reason;
+        self->plan->reason = wait_reason_name (decision->reason);
         self->plan->message = decision->message;
     }
     list_sites (self, true);

@@ -2,6 +2,7 @@
 #include "actors/scheduler/queue.h"
 
 #include "actors/protocol/constraints.h"
+#include "actors/protocol/job_waits.h"
 #include "actors/scheduler/choose_workers.h"
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/preemption.h"
@@ -11,49 +12,82 @@
 #include <stdlib.h>
 #include <string.h>
 
-/*  EXPLANATIONS_MAX leaves decisions for jobs that can be placed. */
-enum { AGEING_MS = 60000, AGEING_MAX = 100, EXPLANATIONS_MAX = 32, FAILURES_MAX = 8 };
+/*  WRITES_MAX reasons for the ledger leave decisions for jobs that can be placed. */
+enum { WRITES_MAX = 32, FAILURES_MAX = 8 };
 
 /*  ---- order ----------------------------------------------------------------------------- */
 
 int64_t queue_priority (const job_t *job, int64_t clock_ms)
 {
-    int64_t waited_ms = job->waiting_clock_ms ? clock_ms - job->waiting_clock_ms : 0;
-    int64_t points = (waited_ms + (job_is_preempted (job) ? (int64_t)job->waited_ms : 0)) / AGEING_MS;
-    return job->spec.priority + (points < AGEING_MAX ? points : AGEING_MAX);
+    const int64_t waited_ms = job->waiting_clock_ms ? clock_ms - job->waiting_clock_ms : 0;
+    return queue_age (job->spec.priority,
+                      waited_ms + (job_is_preempted (job) ? (int64_t)job->waited_ms : 0));
 }
 
-static int by_priority_then_age (const void *a, const void *b)
+static queue_cursor_t single_job (cluster_job_t *job, int64_t clock_ms)
 {
-    const shares_entry_t *x = a, *y = b;
-    if (x->priority != y->priority)
-        return x->priority > y->priority ? -1 : 1;
-    return x->job->job.number < y->job->job.number ? -1 : x->job->job.number > y->job->job.number;
+    return (queue_cursor_t){.priority = queue_priority (&job->job, clock_ms),
+                            .number = job->job.number,
+                            .highest = job->job.spec.priority,
+                            .since_ms = job->job.waiting_clock_ms,
+                            .owner = job->job.owner,
+                            .job = job};
 }
 
-/*  Makes cluster->shares. extra is a job that is not in the cluster, or NULL. */
-static void order_jobs (cluster_state_t *cluster, cluster_job_t *extra,
-                        const reservation_t *reservation, int64_t clock_ms, arena_t *arena)
+static queue_cursor_t single_entry (queue_entry_t *entry, int64_t clock_ms)
 {
-    shares_entry_t *entries = arena_alloc (arena, (cluster->job_count + 1) * sizeof (*entries));
+    return (queue_cursor_t){
+        .priority = queue_age (entry->priority, entry->since_ms ? clock_ms - entry->since_ms : 0),
+        .number = entry->number,
+        .highest = entry->priority,
+        .since_ms = entry->since_ms,
+        .owner = entry->line->owner,
+        .entry = entry};
+}
+
+/*  Makes cluster->shares. A job with a question has a cursor of its own, so that the plan comes to it
+    even if it skips its line. extra is a job that is not in the cluster, or NULL. */
+static void order_jobs (cluster_state_t *cluster, const reservation_t *reservation,
+                        const queue_question_t *questions, size_t question_count,
+                        cluster_job_t *extra, int64_t clock_ms, arena_t *arena)
+{
+    const queue_index_t *index = &cluster->queue;
+    queue_cursor_t *cursors = arena_alloc (
+        arena, (index->lines.count + cluster->job_count + question_count + 1) * sizeof (*cursors));
     size_t count = 0;
     int64_t most_gained = 0;
-    for (size_t i = 0; entries && i <= cluster->job_count; i++) {
+    if (!shares_begin (cluster, reservation->job_id, clock_ms) || !cursors)
+        return;
+    for (size_t i = 0; i < index->lines.count; i++)
+        cursors[count++] = queue_cursor_begin (index->lines.items[i], clock_ms);
+    for (size_t i = 0; i < question_count; i++) {
+        queue_entry_t *entry = queue_index_find (index, questions[i].job_id);
+        if (entry && entry->question == &questions[i])
+            cursors[count++] = single_entry (entry, clock_ms);
+    }
+    bool has_preempting = false;
+    for (size_t i = 0; i <= cluster->job_count; i++) {
         cluster_job_t *job = i < cluster->job_count ? cluster->jobs[i] : extra;
         if (!job || !job->waits)
             continue;
-        const int64_t priority = queue_priority (&job->job, clock_ms);
-        entries[count++] = (shares_entry_t){priority, job};
-        if (priority - job->job.spec.priority > most_gained)
-            most_gained = priority - job->job.spec.priority;
+        cursors[count++] = single_job (job, clock_ms);
+        has_preempting |= job->reason == WAIT_PREEMPTING;
     }
-    /*  No job of a lower priority may take the room that is made for a job. */
-    for (size_t i = 0; i < count; i++)
-        if (entries[i].job->preempts)
-            entries[i].priority = entries[i].job->job.spec.priority + most_gained;
-    if (count)
-        qsort (entries, count, sizeof (*entries), by_priority_then_age);
-    (void)shares_begin (cluster, entries, count, reservation->job_id, clock_ms);
+    for (size_t i = 0; has_preempting && i < count; i++) {
+        const int64_t gained = queue_cursor_most_gained (&cursors[i], clock_ms);
+        most_gained = gained > most_gained ? gained : most_gained;
+    }
+    for (size_t i = 0; i < count; i++) {
+        /*  No job of a lower priority may take the room that is made for a job. */
+        if (cursors[i].job && cursors[i].job->reason == WAIT_PREEMPTING)
+            cursors[i].priority = cursors[i].highest + most_gained;
+        shares_add (cluster->shares, &cursors[i]);
+    }
+}
+
+void queue_order (cluster_state_t *cluster, int64_t clock_ms, arena_t *arena)
+{
+    order_jobs (cluster, &(reservation_t){.start_ms = 0}, NULL, 0, NULL, clock_ms, arena);
 }
 
 /*  ---- what did not fit ------------------------------------------------------------------ */
@@ -64,7 +98,8 @@ typedef struct {
     resources_t need;
     size_t ranks;
     bool one_site;
-    const constraints_t *constraints;
+    constraints_t constraints;
+    int64_t priority; /* if it counts; else 0 */
 } shape_t;
 
 typedef struct {
@@ -77,24 +112,25 @@ static bool needs_as_much (const shape_t *a, const shape_t *b)
 {
     return a->ranks >= b->ranks && a->need.cpu >= b->need.cpu && a->need.memory >= b->need.memory &&
            a->need.gpus >= b->need.gpus && a->one_site >= b->one_site &&
-           ((!constraints_are_set (b->constraints) && !b->need.gpus) ||
-            constraints_are_equal (a->constraints, b->constraints));
+           a->priority <= b->priority &&
+           ((!constraints_are_set (&b->constraints) && !b->need.gpus) ||
+            constraints_are_equal (&a->constraints, &b->constraints));
 }
 
-static bool is_hopeless (const failures_t *self, const cluster_job_t *job)
+static bool is_hopeless (const failures_t *self, const cluster_job_t *job, int64_t priority)
 {
     const shape_t wanted = {job->job.spec.resources, job->needed, job->one_site,
-                            &job->job.spec.constraints};
+                            job->job.spec.constraints, priority};
     for (size_t i = 0; i < self->count; i++)
         if (needs_as_much (&wanted, &self->items[i]))
             return true;
     return false;
 }
 
-static void note_failure (failures_t *self, const cluster_job_t *job)
+static void note_failure (failures_t *self, const cluster_job_t *job, int64_t priority)
 {
     const shape_t failure = {job->job.spec.resources, job->needed, job->one_site,
-                             &job->job.spec.constraints};
+                             job->job.spec.constraints, priority};
     size_t kept = 0;
     /*  A job that may run on some workers only proves nothing about the others. */
     if (job->job.epoch || job->avoids || job->unnamed_sites || job->job.spec.sites.count ||
@@ -114,33 +150,35 @@ typedef struct {
     cluster_state_t *cluster;
     reservation_t *reservation;
     const cluster_job_t *reserved; /* has the reservation; NULL: none yet */
-    preemption_t *preemption;      /* NULL: no rank can make room */
+    preemption_t *preemption;      /* made for the first job that may need it */
+    int64_t floor;                 /* preemption_find_floor */
     int64_t clock_ms;
-    bool figures;
     arena_t *arena;
-    failures_t failures, lent_failures;
+    /*  Jobs that did not fit: now, with lent resources, after preemption, into the empty cluster. */
+    failures_t failures, lent_failures, preemption_failures, oversized;
     queue_decisions_t *out;
-    size_t explanations;
-    const char *oversized[FAILURES_MAX]; /* arrays with a member that no workers could run */
-    size_t oversized_count;
+    bool is_asked;             /* it only answers questions */
+    size_t open;               /* questions that have no answer yet */
+    size_t writes;             /* decisions that are reasons */
+    bool has_skipped, is_last; /* it has skipped jobs; no job waits behind the present one */
+    cluster_job_t *spare;      /* memory for a job of the index */
 } planning_t;
 
 /*  Returns false if the job does not fit. The decision may have the reason already. */
 static bool try_place (planning_t *self, const cluster_job_t *job, failures_t *failures,
                        queue_decision_t *decision)
 {
-    if (is_hopeless (failures, job))
+    if (is_hopeless (failures, job, 0))
         return false;
     /*  The hosts of its aggregators are chosen better if all its workers are known. */
-    bool takes_rest =
-        shares_is_done (self->cluster->shares) && job_is_elastic (&job->job) && !job->job.epoch;
+    bool takes_rest = self->is_last && job_is_elastic (&job->job) && !job->job.epoch;
     decision->placed =
         gang_limits_fit (self->cluster, job, true) &&
         ((takes_rest && choose_more_workers (self->cluster, job, self->arena, &decision->places)) ||
          choose_workers (self->cluster, job, self->arena, &decision->places, &decision->reason,
                          &decision->message));
     if (!decision->placed)
-        note_failure (failures, job);
+        note_failure (failures, job, 0);
     return decision->placed;
 }
 
@@ -206,7 +244,7 @@ static void explain_resources (const planning_t *self, const cluster_job_t *job,
     if (!decision->reason)
         choose_workers (self->cluster, job, self->arena, &unused, &decision->reason,
                         &decision->message);
-    if (!possible && !strcmp (decision->reason, "InsufficientCapacity"))
+    if (!possible && decision->reason == WAIT_CAPACITY)
         decision->message = arena_printf (
             self->arena,
             "%s. It would not fit even if no other job ran: add workers, or ask for less",
@@ -221,82 +259,12 @@ static void explain_resources (const planning_t *self, const cluster_job_t *job,
 static void explain_order (const planning_t *self, const cluster_job_t *job,
                            queue_decision_t *decision)
 {
-    decision->reason = "HigherPriorityAhead";
+    decision->reason = WAIT_ORDER;
     decision->message = arena_printf (
         self->arena,
         "needs %s; other jobs are ahead of it in the queue, and it starts as soon as it "
         "delays none of them",
         choose_workers_need (job, job->needed, self->arena));
-}
-
-/*  For the first job that does not fit now, but could. */
-static void reserve (planning_t *self, const cluster_job_t *job, queue_decision_t *decision)
-{
-    explain_resources (self, job, true, decision);
-    if (!reservation_make (self->reservation, self->cluster, job, self->clock_ms))
-        return;
-    size_t workers = self->reservation->places.count;
-    self->reserved = job;
-    decision->message = arena_printf (
-        self->arena, "%s; it is next in the queue: resources are reserved for it on %zu worker%s",
-        decision->message, workers, workers == 1 ? "" : "s");
-}
-
-/*  Returns true if an earlier member of the job's array is known not to fit at all. That one has the
-    reason, which spares a Raft write for each of the others. */
-static bool follows_oversized (const planning_t *self, const job_t *job)
-{
-    for (size_t i = 0; i < self->oversized_count; i++)
-        if (!strcmp (self->oversized[i], job->array_id))
-            return !job->epoch && !strcmp (job->reason, "HigherPriorityAhead");
-    return false;
-}
-
-static void note_oversized (planning_t *self, const job_t *job)
-{
-    const size_t count = self->oversized_count;
-    if (*job->array_id && !job->epoch && count < FAILURES_MAX &&
-        !(count && !strcmp (self->oversized[count - 1], job->array_id)))
-        self->oversized[self->oversized_count++] = job->array_id;
-}
-
-/*  Finds out why the job waits. Leaves the decision without a reason if the job's record has it
-    already. New figures matter only for the next job and for those that are too large. */
-static void explain (planning_t *self, const cluster_job_t *job, queue_decision_t *decision)
-{
-    const char *known = job->job.reason;
-    if (follows_oversized (self, &job->job))
-        return;
-    bool possible = gang_limits_fit (self->cluster, job, false);
-    if (!possible)
-        note_oversized (self, &job->job);
-    if (possible && !decision->reason && !self->reserved)
-        reserve (self, job, decision);
-    else if (possible && !decision->reason) {
-        if (strcmp (known, "HigherPriorityAhead") != 0)
-            explain_order (self, job, decision);
-    } else if (self->figures || (strcmp (known, "InsufficientCapacity") != 0 &&
-                                 strcmp (known, "NoMatchingWorker") != 0))
-        explain_resources (self, job, possible, decision);
-}
-
-/*  Returns true if ranks of other jobs make room for the job. */
-static bool preempt (planning_t *self, const cluster_job_t *job, queue_decision_t *decision)
-{
-    const reservation_t *reservation = self->reserved ? self->reservation : NULL;
-    size_t ranks = self->preemption && !decision->reason && !follows_oversized (self, &job->job)
-                       ? preemption_make_room (self->preemption, job, reservation, self->out)
-                       : 0;
-    if (!ranks)
-        return false;
-    decision->reason = REASON_PREEMPTING;
-    decision->message = arena_printf (
-        self->arena,
-        "needs %s; it starts when %zu rank%s of %sjobs with a lower priority %s stopped",
-        choose_workers_need (job, job->needed, self->arena), ranks, ranks == 1 ? "" : "s",
-        preemption_stops_jobs (self->preemption, job) ? "" : "elastic ",
-        ranks == 1 ? "has" : "have");
-    return true;
 }
 
 /*  Says first why a preempted job, or an elastic job that has run, needs ranks. */
@@ -315,54 +283,209 @@ static const char *add_shortage (const planning_t *self, const cluster_job_t *jo
                          text);
 }
 
-/*  Returns false if the job gets no new reason in this plan. */
-static bool find_reason (planning_t *self, const cluster_job_t *job, bool exceeds_quota,
-                         queue_decision_t *decision)
+/*  ---- jobs that do not fit --------------------------------------------------------------- */
+
+/*  Returns true if the job would fit if no other one ran. */
+static bool is_possible (planning_t *self, const cluster_job_t *job)
 {
-    if (exceeds_quota) {
-        if (self->explanations < EXPLANATIONS_MAX)
-            decision->message =
-                shares_explain (self->cluster->shares, job, self->figures, self->arena);
-        decision->reason = REASON_QUOTA;
-        return decision->message != NULL;
-    }
-    if (preempt (self, job, decision))
-        return true;
-    if (self->reserved && self->explanations == EXPLANATIONS_MAX)
+    if (is_hopeless (&self->oversized, job, 0))
         return false;
-    explain (self, job, decision);
+    const bool possible = gang_limits_fit (self->cluster, job, false);
+    if (!possible)
+        note_failure (&self->oversized, job, 0);
+    return possible;
+}
+
+/*  Returns true if ranks of other jobs make room for the job. */
+static bool preempt (planning_t *self, const cluster_job_t *job, queue_decision_t *decision)
+{
+    const int64_t priority = job->job.spec.priority;
+    if (priority <= self->floor || decision->reason ||
+        is_hopeless (&self->preemption_failures, job, priority) || !is_possible (self, job))
+        return false;
+    if (!self->preemption)
+        self->preemption = preemption_new (self->cluster, self->arena);
+    const reservation_t *reservation = self->reserved ? self->reservation : NULL;
+    const size_t ranks =
+        self->preemption ? preemption_make_room (self->preemption, job, reservation, self->out) : 0;
+    if (!ranks) {
+        note_failure (&self->preemption_failures, job, priority);
+        return false;
+    }
+    decision->reason = WAIT_PREEMPTING;
+    decision->message = arena_printf (
+        self->arena,
+        "needs %s; it starts when %zu rank%s of %sjobs with a lower priority %s stopped",
+        choose_workers_need (job, job->needed, self->arena), ranks, ranks == 1 ? "" : "s",
+        preemption_stops_jobs (self->preemption, job) ? "" : "elastic ",
+        ranks == 1 ? "has" : "have");
     return true;
 }
 
-static void plan_one (planning_t *self, cluster_job_t *job)
+/*  For the first job that does not fit now, but could. */
+static void reserve (planning_t *self, const cluster_job_t *job, bool explains,
+                     queue_decision_t *decision)
+{
+    if (explains)
+        explain_resources (self, job, true, decision);
+    if (!reservation_make (self->reservation, self->cluster, job, self->clock_ms))
+        return;
+    const size_t workers = self->reservation->places.count;
+    self->reserved = job;
+    if (explains)
+        decision->message = arena_printf (
+            self->arena,
+            "%s; it is next in the queue: resources are reserved for it on %zu worker%s",
+            decision->message, workers, workers == 1 ? "" : "s");
+}
+
+/*  Returns true if the reserved job could run on a worker that this job may use. */
+static bool competes (const planning_t *self, const cluster_job_t *job)
+{
+    for (size_t i = 0; i < self->cluster->worker_count; i++)
+        if (cluster_worker_matches (&self->cluster->workers[i], &job->job.spec) &&
+            cluster_worker_matches (&self->cluster->workers[i], &self->reserved->job.spec))
+            return true;
+    return false;
+}
+
+/*  Explains a job that neither preempts nor has the reservation. Without figures, it leaves the decision
+    as it is if the job's record has the reason already. */
+static void explain (planning_t *self, const cluster_job_t *job, bool figures,
+                     queue_decision_t *decision)
+{
+    const bool possible = is_possible (self, job);
+    if (possible && !decision->reason && competes (self, job)) {
+        if (figures || job->reason != WAIT_ORDER)
+            explain_order (self, job, decision);
+    } else if (figures || (job->reason != WAIT_CAPACITY && job->reason != WAIT_NO_WORKER))
+        explain_resources (self, job, possible, decision);
+}
+
+/*  Lets the job preempt others, or gives it the reservation. With explains, it also finds the reason. */
+static void let_wait (planning_t *self, const cluster_job_t *job, bool exceeds_quota, bool explains,
+                      queue_decision_t *decision)
+{
+    if (exceeds_quota) {
+        decision->reason = WAIT_QUOTA;
+        if (explains && (job->question || job->reason != WAIT_QUOTA))
+            decision->message = shares_explain (self->cluster->shares, job, self->arena);
+    } else if (preempt (self, job, decision))
+        return;
+    else if (!self->reserved && !decision->reason && is_possible (self, job))
+        reserve (self, job, explains, decision);
+    else if (explains)
+        explain (self, job, job->question != NULL, decision);
+}
+
+/*  ---- one job after another ------------------------------------------------------------- */
+
+/*  What the jobs behind a job in its line can expect. */
+typedef enum {
+    LINE_GOES_ON,  /* they may get workers, room, or a part of the quota */
+    LINE_FAILS,    /* they fail too, unless a higher priority lets them preempt */
+    LINE_IS_CLOSED /* they exceed the quota too */
+} outlook_t;
+
+/*  Returns true if the job's record should have its reason. */
+static bool keeps_reason (const planning_t *self, const cluster_job_t *job)
+{
+    return job->job.epoch || job->reason == WAIT_PREEMPTING || !job->job.waiting_clock_ms ||
+           self->cluster->version < JOB_WAITS_CLUSTER_VERSION;
+}
+
+static void add_reason (planning_t *self, const cluster_job_t *job, queue_decision_t *decision)
+{
+    const bool is_new = decision->reason != job->reason || !job->job.waiting_clock_ms;
+    if (!decision->reason || !decision->message || (!is_new && !job->question))
+        return;
+    decision->message = add_shortage (self, job, decision->message);
+    if (job->question)
+        job->question->answer = *decision;
+    if (self->is_asked || !is_new || self->out->count == QUEUE_DECISIONS_MAX)
+        return;
+    self->writes++;
+    self->out->items[self->out->count++] = *decision;
+}
+
+static outlook_t plan_one (planning_t *self, cluster_job_t *job)
 {
     queue_decision_t decision = {.job = job};
-    queue_decisions_t *out = self->out;
     shares_t *shares = self->cluster->shares;
     const bool exceeds_quota =
         job->job.phase == JOB_QUEUED && shares_count_allowed (shares, job) < job->needed;
     gang_limits_set (self->cluster, job);
     if (!exceeds_quota && place (self, job, &decision)) {
         shares_take (shares, job, decision.places.tasks.count);
-        out->items[out->count++] = decision;
-        return;
+        self->out->items[self->out->count++] = decision;
+        if (job->question)
+            job->question->answer = decision;
+        return LINE_GOES_ON;
     }
     if (!job->lacks_workers)
-        return; /* its lost workers may return; its record has the reason */
-    out->waiting++;
-    const bool has_reason = find_reason (self, job, exceeds_quota, &decision);
-    shares_keep (shares, self->cluster, job);
-    if (!has_reason)
-        return;
-    decision.message = add_shortage (self, job, decision.message);
-    bool same = decision.reason && !strcmp (job->job.reason, decision.reason);
-    if (!decision.reason ||
-        (same && (!self->figures || !strcmp (job->job.message, decision.message))) ||
-        self->explanations == EXPLANATIONS_MAX || out->count == QUEUE_DECISIONS_MAX)
-        return;
-    self->explanations++;
-    out->items[out->count++] = decision;
+        return LINE_FAILS; /* its lost workers may return; its record has the reason */
+    self->out->waiting++;
+    const bool explains =
+        job->question || (!self->is_asked && self->writes < WRITES_MAX && keeps_reason (self, job));
+    let_wait (self, job, exceeds_quota, explains, &decision);
+    const bool keeps_more = shares_keep (shares, self->cluster, job);
+    const bool preempts = decision.reason == WAIT_PREEMPTING;
+    if (explains || preempts)
+        add_reason (self, job, &decision);
+    if (exceeds_quota)
+        return LINE_IS_CLOSED;
+    return preempts || keeps_more ? LINE_GOES_ON : LINE_FAILS;
 }
+
+static outlook_t plan_entry (planning_t *self, const queue_entry_t *entry)
+{
+    const size_t count = self->out->count;
+    cluster_job_t *job = self->spare ? self->spare : arena_alloc (self->arena, sizeof (*job));
+    if (!job)
+        return LINE_IS_CLOSED;
+    cluster_expand_entry (self->cluster, entry, job);
+    job->question = entry->question;
+    const outlook_t outlook = plan_one (self, job);
+    const bool is_kept = self->out->count > count || job == self->reserved || job->question ||
+                         (self->preemption && preemption_has_helped (self->preemption, job));
+    self->spare = is_kept ? NULL : job;
+    return outlook;
+}
+
+/*  Returns the priority without ageing up to which the rest of a line is skipped. */
+static int64_t find_skipped (const planning_t *self, const queue_cursor_t *cursor,
+                             outlook_t outlook)
+{
+    if (outlook == LINE_GOES_ON)
+        return INT64_MIN;
+    if (outlook == LINE_IS_CLOSED)
+        return INT64_MAX;
+    return cursor->entry->priority > self->floor ? cursor->entry->priority : self->floor;
+}
+
+static void plan_next (planning_t *self)
+{
+    shares_t *shares = self->cluster->shares;
+    queue_cursor_t *cursor = shares_next (shares);
+    const queue_entry_t *entry = cursor->entry;
+    outlook_t outlook = LINE_GOES_ON;
+    self->is_last =
+        shares_is_done (shares) && !self->has_skipped && (!cursor->line || cursor->left == 1);
+    if (!entry)
+        outlook = plan_one (self, cursor->job);
+    else if (!cursor->line || !entry->question)
+        outlook = plan_entry (self, entry);
+    if (!cursor->line) {
+        self->open -= (entry ? entry->question : cursor->job->question) != NULL;
+        return;
+    }
+    self->has_skipped |= outlook != LINE_GOES_ON && cursor->left > 1;
+    if (queue_cursor_advance (cursor, find_skipped (self, cursor, outlook), self->clock_ms,
+                              self->arena))
+        shares_add (shares, cursor);
+}
+
+/*  ---- plans and questions --------------------------------------------------------------- */
 
 /*  An elastic job would keep what it gets, and the reserved workers may stay busy for as long as it runs.
     So unless the start of the reserved job is known, nothing is left on any worker that could run it. */
@@ -376,46 +499,95 @@ static void keep_from_growth (const planning_t *self)
             cluster->workers[i].free = (resources_t){.cpu = 0};
 }
 
+/*  Gives the jobs their questions, or takes these back. Returns how many of the jobs wait. */
+static size_t mark_jobs (const cluster_state_t *cluster, queue_question_t *questions, size_t count,
+                         bool asks)
+{
+    size_t marked = 0;
+    for (size_t i = 0; i < count; i++) {
+        queue_entry_t *entry = queue_index_find (&cluster->queue, questions[i].job_id);
+        cluster_job_t *job = entry ? NULL : cluster_find_job (cluster, questions[i].job_id);
+        if (!entry && (!job || !job->waits))
+            continue;
+        queue_question_t **question = entry ? &entry->question : &job->question;
+        marked += !*question;
+        *question = asks ? &questions[i] : NULL;
+    }
+    return marked;
+}
+
 void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t clock_ms,
-                 bool figures, arena_t *arena, queue_decisions_t *out)
+                 size_t depth, arena_t *arena, queue_decisions_t *out)
 {
     planning_t self = {.cluster = cluster,
                        .reservation = reservation,
+                       .floor = preemption_find_floor (cluster),
                        .clock_ms = clock_ms,
-                       .figures = figures,
                        .arena = arena,
                        .out = out};
-    order_jobs (cluster, NULL, reservation, clock_ms, arena);
+    /*  An undated job begins to gain priority when its record gets a reason. */
+    queue_question_t undated[WRITES_MAX];
+    size_t count = 0;
+    for (; count < WRITES_MAX && count < cluster->queue.undated.count; count++)
+        undated[count].job_id = cluster->queue.undated.items[count]->id;
+    self.open = mark_jobs (cluster, undated, count, true);
+    order_jobs (cluster, reservation, undated, count, NULL, clock_ms, arena);
     out->count = out->waiting = 0;
-    if (!shares_is_done (cluster->shares))
-        self.preemption = preemption_new (cluster, arena);
-    while (!shares_is_done (cluster->shares) && out->count < QUEUE_DECISIONS_MAX)
-        plan_one (&self, shares_next (cluster->shares));
-    if (!self.reserved)
+    while (!shares_is_done (cluster->shares) && out->count < QUEUE_DECISIONS_MAX &&
+           out->waiting < depth)
+        plan_next (&self);
+    (void)mark_jobs (cluster, undated, count, false);
+    out->is_cut = !shares_is_done (cluster->shares);
+    if (!self.reserved && !out->is_cut)
         reservation_clear (reservation);
-    else if (cluster->has_elastic_job)
+    else if (self.reserved && cluster->has_elastic_job)
         keep_from_growth (&self);
+}
+
+/*  Plans until the questions are answered. The jobs ahead only take their resources. */
+static void answer (cluster_state_t *cluster, const reservation_t *reservation, int64_t clock_ms,
+                    size_t open, size_t decisions_max, arena_t *arena)
+{
+    reservation_t copy = reservation_copy (reservation);
+    planning_t self = {.cluster = cluster,
+                       .reservation = &copy,
+                       .floor = preemption_find_floor (cluster),
+                       .clock_ms = clock_ms,
+                       .arena = arena,
+                       .out = memory_grow (NULL, sizeof (queue_decisions_t)),
+                       .is_asked = true,
+                       .open = open};
+    self.out->waiting = 0;
+    for (size_t decisions = 0;
+         self.open && !shares_is_done (cluster->shares) && decisions <= decisions_max;
+         decisions += self.out->count) {
+        self.out->count = 0;
+        plan_next (&self);
+    }
+    free (self.out);
+    reservation_clear (&copy);
+}
+
+void queue_explain (cluster_state_t *cluster, const reservation_t *reservation, int64_t clock_ms,
+                    queue_question_t *questions, size_t count, arena_t *arena)
+{
+    for (size_t i = 0; i < count; i++)
+        questions[i].answer = (queue_decision_t){.job = NULL};
+    const size_t open = mark_jobs (cluster, questions, count, true);
+    if (!open)
+        return;
+    order_jobs (cluster, reservation, questions, count, NULL, clock_ms, arena);
+    answer (cluster, reservation, clock_ms, open, QUEUE_DECISIONS_MAX, arena);
+    (void)mark_jobs (cluster, questions, count, false);
 }
 
 queue_decision_t queue_preview (cluster_state_t *cluster, const reservation_t *reservation,
                                 int64_t clock_ms, cluster_job_t *job, arena_t *arena)
 {
-    reservation_t copy = reservation_copy (reservation);
-    queue_decisions_t out = {.count = 0};
-    order_jobs (cluster, job, reservation, clock_ms, arena);
-    planning_t self = {.cluster = cluster,
-                       .reservation = &copy,
-                       .preemption = preemption_new (cluster, arena),
-                       .clock_ms = clock_ms,
-                       .arena = arena,
-                       .out = &out,
-                       .explanations = EXPLANATIONS_MAX};
-    /*  The jobs ahead only take their resources. */
-    for (cluster_job_t *ahead; (ahead = shares_next (cluster->shares)) && ahead != job;
-         out.count = 0)
-        plan_one (&self, ahead);
-    self.explanations = 0;
-    plan_one (&self, job);
-    reservation_clear (&copy);
-    return out.count ? out.items[out.count - 1] : (queue_decision_t){.job = job};
+    queue_question_t question = {.answer.job = job};
+    job->question = &question;
+    order_jobs (cluster, reservation, NULL, 0, job, clock_ms, arena);
+    answer (cluster, reservation, clock_ms, 1, SIZE_MAX, arena);
+    job->question = NULL;
+    return question.answer;
 }

@@ -6,9 +6,12 @@
     gaps. An elastic job waits here only for the ranks that it needs, and gives up the others for a
     job of a higher priority (preemption.h). shares.h has the order among users, and their quotas.
 
-    Pure: it depends on the cluster state and the cluster clock. It is made for thousands of waiting
-    jobs: a job costs one pass over the workers, or nothing if a job that needs no more has not
-    fitted before.
+    Pure: it depends on the cluster state and the cluster clock. If a job does not fit, a plan skips
+    the rest of its line (queue_index.h). A job that it tries costs one pass over the workers, or nothing
+    if a job that needs no more has not fitted before.
+
+    A plan explains nothing, unless the ledger needs the reason: for a job that has run, for one that
+    preempts others, for one that has no date yet, and while older masters read the reasons there.
 */
 #pragma once
 
@@ -18,14 +21,26 @@
 /*  Returns the job's priority with what it has gained by waiting. */
 int64_t queue_priority (const job_t *job, int64_t clock_ms);
 
-/*  Decides on all waiting jobs. cluster must be as cluster_state_read left it, so call this once
-    for each read. If there are decisions, apply them, read again and call again: there may be more.
-    With figures, a job also gets a new message if only its figures have changed. The decisions'
-    memory is in the arena. Afterwards, the free resources in cluster are those for growth.h. */
-void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t clock_ms,
-                 bool figures, arena_t *arena, queue_decisions_t *out);
+/*  Makes cluster->shares, with a cursor for each line of the index and each loaded job that waits. */
+void queue_order (cluster_state_t *cluster, int64_t clock_ms, arena_t *arena);
 
-/*  Returns what queue_plan would decide on a job that is not in the cluster (cluster_make_job). It uses
-    up cluster as queue_plan does. */
+/*  Decides on the waiting jobs, until depth of them have not fitted. cluster must be as
+    cluster_state_read left it, so call this once for each read. If there are decisions, apply them, read
+    again and call again: there may be more. The decisions' memory is in the arena. Afterwards, unless the
+    plan is cut, the free resources in cluster are those for growth.h. */
+void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t clock_ms,
+                 size_t depth, arena_t *arena, queue_decisions_t *out);
+
+struct queue_question {
+    const char *job_id;
+    queue_decision_t answer; /* neither placed nor a reason: the job's record has the reason */
+};
+
+/*  Says what a plan would decide on these jobs, and why they wait. It uses up cluster as queue_plan
+    does. Jobs behind more than QUEUE_DECISIONS_MAX that can start now get no answer. */
+void queue_explain (cluster_state_t *cluster, const reservation_t *reservation, int64_t clock_ms,
+                    queue_question_t *questions, size_t count, arena_t *arena);
+
+/*  Does the same for a job that is not in the cluster (cluster_make_job). */
 queue_decision_t queue_preview (cluster_state_t *cluster, const reservation_t *reservation,
                                 int64_t clock_ms, cluster_job_t *job, arena_t *arena);

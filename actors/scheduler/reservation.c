@@ -54,16 +54,16 @@ static resources_t placed_now (const cluster_worker_t *worker, resources_t known
 }
 
 /*  Lists the other jobs' ranks on a worker in the order in which they end. Free the result. */
-static release_t *list_releases (const cluster_state_t *cluster, const cluster_worker_t *worker,
-                                 const cluster_job_t *except, int64_t clock_ms, size_t *ret_count)
+static release_t *list_releases (const cluster_worker_t *worker, const cluster_job_t *except,
+                                 int64_t clock_ms, size_t *ret_count)
 {
     size_t count = 0, room = 2;
     resources_t known = {.cpu = 0};
-    for (size_t i = 0; i < worker->job_count; i++)
-        room += cluster->jobs[worker->jobs[i]]->task_count;
+    for (size_t i = 0; i < worker->jobs.count; i++)
+        room += worker->jobs.items[i]->task_count;
     release_t *releases = memory_new (room * sizeof (*releases));
-    for (size_t i = 0; i < worker->job_count; i++) {
-        const cluster_job_t *job = cluster->jobs[worker->jobs[i]];
+    for (size_t i = 0; i < worker->jobs.count; i++) {
+        const cluster_job_t *job = worker->jobs.items[i];
         release_t release = {.used = job->job.spec.resources};
         release.end_ms = find_end (&job->job, clock_ms, &release.certain);
         for (size_t t = 0; t < job->task_count; t++) {
@@ -102,7 +102,7 @@ static void add_slots (slots_t *slots, const cluster_state_t *cluster, size_t in
     const resources_t *need = &job->job.spec.resources;
     const resources_t capacity = devices_capacity (worker, job);
     size_t count, next = 0, needed = resources_count_fitting (&capacity, need, job->needed);
-    release_t *releases = list_releases (cluster, worker, job, clock_ms, &count);
+    release_t *releases = list_releases (worker, job, clock_ms, &count);
     resources_t room = devices_room (worker, job);
     slot_t slot = {.from_ms = clock_ms, .worker = index, .certain = true};
     for (size_t found = 0; found < needed;) {
@@ -186,14 +186,12 @@ static bool choose_places (reservation_t *self, const cluster_state_t *cluster,
 
 /*  Returns what other jobs may use on the worker without a time limit: what is left when the
     reserved ranks run beside all ranks that do not end before them. */
-static resources_t find_gap (const reservation_t *self, const cluster_state_t *cluster,
-                             const cluster_worker_t *worker, const cluster_job_t *job,
-                             resources_t kept, int64_t clock_ms)
+static resources_t find_gap (const reservation_t *self, const cluster_worker_t *worker,
+                             const cluster_job_t *job, resources_t kept, int64_t clock_ms)
 {
     resources_t room = worker->free;
     size_t count = 0;
-    release_t *releases =
-        self->start_ms ? list_releases (cluster, worker, job, clock_ms, &count) : NULL;
+    release_t *releases = self->start_ms ? list_releases (worker, job, clock_ms, &count) : NULL;
     for (size_t i = 0; i < count; i++)
         if (releases[i].certain && releases[i].end_ms <= self->start_ms)
             room = resources_add (room, releases[i].used);
@@ -232,7 +230,7 @@ static void keep_resources (reservation_t *self, cluster_state_t *cluster, const
         cluster_worker_t *worker = cluster_find_worker (cluster, &self->places.items[i].worker);
         resources_t kept = devices_reserve (worker, job, self->places.items[i].ranks);
         share += share_of (kept, worker->free);
-        resources_t left = find_gap (self, cluster, worker, job, kept, clock_ms);
+        resources_t left = find_gap (self, worker, job, kept, clock_ms);
         if (worker->devices.reserved_for) /* the GPUs that become free may be of another kind */
             left.gpus = resources_subtract (worker->free, kept).gpus;
         worker->reserved = resources_subtract (worker->free, left);

@@ -5,8 +5,6 @@
 
 #include <inttypes.h>
 
-#define ROUNDING 1e-9
-
 static uint64_t less (uint64_t a, uint64_t b)
 {
     return a > b ? a - b : 0;
@@ -58,17 +56,11 @@ void resources_take (resources_t *free, const resources_t *need)
     free->gpus = less (free->gpus, need->gpus);
 }
 
-bool resources_fit (const resources_t *free, const resources_t *need)
-{
-    return free->cpu + ROUNDING >= need->cpu && free->memory >= need->memory &&
-           free->gpus >= need->gpus;
-}
-
 size_t resources_count_fitting (const resources_t *free, const resources_t *need, size_t max)
 {
     if (!resources_fit (free, need))
         return 0;
-    double by_cpu = (free->cpu + ROUNDING) / need->cpu;
+    double by_cpu = (free->cpu + RESOURCES_ROUNDING) / need->cpu;
     size_t count = by_cpu < (double)max ? (size_t)by_cpu : max;
     if (need->memory)
         count = smaller (count, free->memory / need->memory);

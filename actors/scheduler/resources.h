@@ -6,6 +6,8 @@
 
 #include "actors/protocol/job.h"
 
+#define RESOURCES_ROUNDING 1e-9
+
 resources_t resources_add (resources_t a, resources_t b);
 /*  Returns a - b, never below 0. */
 resources_t resources_subtract (resources_t a, resources_t b);
@@ -19,7 +21,11 @@ resources_t resources_multiply (const resources_t *need, uint64_t count);
 void resources_take (resources_t *free, const resources_t *need);
 
 /*  Returns true if need fits into free. */
-bool resources_fit (const resources_t *free, const resources_t *need);
+static inline bool resources_fit (const resources_t *free, const resources_t *need)
+{
+    return free->cpu + RESOURCES_ROUNDING >= need->cpu && free->memory >= need->memory &&
+           free->gpus >= need->gpus;
+}
 /*  Returns how many times need fits into free, at most max. */
 size_t resources_count_fitting (const resources_t *free, const resources_t *need, size_t max);
 

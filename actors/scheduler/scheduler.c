@@ -3,6 +3,7 @@
 
 #include "actors/protocol/cluster_clock.h"
 #include "actors/protocol/cluster_version.h"
+#include "actors/protocol/job_waits.h"
 #include "actors/scheduler/growth.h"
 #include "actors/scheduler/job_secrets.h"
 #include "actors/protocol/preparation.h"
@@ -13,9 +14,13 @@
 #include "actors/scheduler/worker_sync.h"
 
 enum {
-    TICK_MS = 100,     /* back-offs, time limits and failed proposals are checked this often */
-    FIGURES_MS = 1000, /* the figures in the messages of waiting jobs are updated this often */
-    PLANS_MAX = 64,    /* proposals in flight */
+    TICK_MS = 100,    /* back-offs, time limits and failed proposals are checked this often */
+    AGEING_MS = 1000, /* while jobs wait, it plans at least this often */
+    PLANS_MAX = QUEUE_DECISIONS_MAX, /* proposals in flight */
+    /*  After a change, a plan ends when so many jobs have not fitted. A timer then starts a plan of the
+        whole queue, and pauses after it for a millisecond for each TRIES_PER_MS jobs. */
+    DEPTH = 2048,
+    TRIES_PER_MS = 50,
     /*  Lag of the cluster clock while there is an elastic job: its times begin at that clock. */
     ELASTIC_LAG_MS = 5000,
     MEMORY_MAX = 1 << 30
@@ -33,20 +38,20 @@ typedef struct {
 
     cluster_state_t cluster; /* the ledger as it was at cluster_index */
     uint64_t cluster_index;
-    int64_t read_ns;           /* when it was read */
     bool stale;                /* the ledger has changed since, or may have */
     bool planned;              /* planning has taken resources off this copy */
-    bool due;                  /* all assignments and plans must be worked out again */
+    bool due;                  /* it must plan again */
     reservation_t reservation; /* for the first job that waits */
 
     uint64_t plans[PLANS_MAX]; /* proposals in flight: the next plans need their results */
     size_t plan_count;
     uint64_t plans_index; /* log index of the last result */
     bool rejected;        /* a plan was rejected: read the ledger again at the next tick */
-    int64_t figures_ns;
-    /*  By the cluster clock: when to plan again, and when to work out the assignments again, if
-        nothing changes before. */
-    int64_t plan_ms, assign_ms;
+    int64_t plan_ms;      /* by the cluster clock: when to plan again, if nothing changes before */
+    bool is_cut;          /* the last plan has not tried all jobs */
+    bool is_thorough;     /* the next one does */
+    int64_t thorough_ms;  /* by the cluster clock: not before */
+    queue_decisions_t decisions;
 } scheduler_t;
 
 /*  ---- planning -------------------------------------------------------------------------- */
@@ -130,13 +135,12 @@ static void complete_cluster (scheduler_t *self, context_t *ctx)
     self->cluster.reach = &self->reach;
 }
 
-/*  Gives workers to the jobs that fit, in the order of the queue, and tells the others why they
-    wait. Elastic jobs get what is left. */
+/*  Gives workers to the jobs that fit, in the order of the queue, and lets others preempt or
+    reserve. Elastic jobs get what is left. */
 static void plan (scheduler_t *self, context_t *ctx)
 {
     int64_t clock_ms = cluster_clock_ms (&self->clock, ctx);
-    bool figures = context_now (ctx) - self->figures_ns >= MS_TO_NS (FIGURES_MS);
-    queue_decisions_t decisions;
+    queue_decisions_t *decisions = &self->decisions;
     arena_t arena;
     self->plan_ms = cluster_end_graces (&self->cluster, clock_ms);
     end_overdue (self, ctx, clock_ms);
@@ -146,12 +150,18 @@ static void plan (scheduler_t *self, context_t *ctx)
         return;
     arena_init (&arena, MEMORY_MAX, NULL, 0);
     complete_cluster (self, ctx);
-    queue_plan (&self->cluster, &self->reservation, clock_ms, figures, &arena, &decisions);
-    plan_at (self, growth_plan (&self->cluster, clock_ms, &arena, &decisions));
-    for (size_t i = 0; i < decisions.count; i++) {
-        queue_decision_t *decision = &decisions.items[i];
+    queue_plan (&self->cluster, &self->reservation, clock_ms, self->is_thorough ? SIZE_MAX : DEPTH,
+                &arena, decisions);
+    if (self->is_thorough)
+        self->thorough_ms = clock_ms + (int64_t)(decisions->waiting / TRIES_PER_MS);
+    self->is_thorough = false;
+    self->is_cut = decisions->is_cut;
+    if (!decisions->is_cut)
+        plan_at (self, growth_plan (&self->cluster, clock_ms, &arena, decisions));
+    for (size_t i = 0; i < decisions->count; i++) {
+        queue_decision_t *decision = &decisions->items[i];
         explain_job_t why = {.job_id = decision->job->job.id,
-                             .reason = decision->reason,
+                             .reason = wait_reason_name (decision->reason),
                              .message = decision->message,
                              .clock_ms = clock_ms};
         decision->places.time_ms = decision->shrink.time_ms = context_wall_ms (ctx);
@@ -160,9 +170,10 @@ static void plan (scheduler_t *self, context_t *ctx)
         if (decision->placed && !decision->job->job.started_ms &&
             reach_table_test (&self->reach, ctx, &self->cluster, &decision->places))
             plan_at (self, clock_ms + TICK_MS);
-        else if (decision->placed)
+        else if (decision->placed) {
             propose_plan (self, ctx, &place_job_record, &decision->places);
-        else if (decision->shrinks)
+            worker_sync_expect (&self->workers, &decision->places);
+        } else if (decision->shrinks)
             propose_plan (self, ctx, &shrink_job_record, &decision->shrink);
         else if (decision->yields_to)
             propose_plan (self, ctx, &preempt_job_record,
@@ -172,10 +183,8 @@ static void plan (scheduler_t *self, context_t *ctx)
             propose_plan (self, ctx, &explain_job_record, &why);
     }
     arena_reset (&arena);
-    if (figures)
-        self->figures_ns = context_now (ctx);
-    if (decisions.waiting)
-        plan_at (self, clock_ms + FIGURES_MS);
+    if (decisions->waiting)
+        plan_at (self, clock_ms + AGEING_MS);
     self->planned = true;
 }
 
@@ -186,6 +195,7 @@ static int read_ledger (scheduler_t *self, context_t *ctx, nexus_error_t *error)
     tables_txn_t *txn = tables_begin (self->tables, false, error);
     if (!txn)
         return -1;
+    const bool lacked_roots = self->secrets.lacks;
     int rc = cluster_state_read (&self->cluster, txn, error) ||
              job_secrets_read (&self->secrets, &self->cluster, txn, context_now (ctx), error);
     self->cluster_index = ledger_number (txn, LEDGER_APPLIED);
@@ -195,9 +205,9 @@ static int read_ledger (scheduler_t *self, context_t *ctx, nexus_error_t *error)
     tables_abort (&txn);
     if (rc)
         return -1;
-    worker_sync_forget_removed (&self->workers, ctx, &self->cluster);
+    worker_sync_follow (&self->workers, ctx, &self->cluster,
+                        lacked_roots || self->cluster.changes.of_secrets);
     self->stale = self->planned = false;
-    self->read_ns = context_now (ctx);
     self->due = true;
     return 0;
 }
@@ -252,6 +262,8 @@ static void take_leadership (scheduler_t *self, context_t *ctx, const leadership
         leadership->term != self->leadership.term) {
         worker_sync_reset (&self->workers, ctx, leadership->leading ? leadership->term : 0);
         self->plan_count = 0;
+        if (!leadership->leading)
+            cluster_state_clear (&self->cluster);
         scaling_watch_clear (&self->scaling);
         self->clock_request = 0;
         self->plans_index = 0;
@@ -260,25 +272,67 @@ static void take_leadership (scheduler_t *self, context_t *ctx, const leadership
     self->leadership = *leadership;
 }
 
+/*  Prepares the cluster for a plan that only answers a question. Returns false if there is no answer. */
+static bool begin_answer (scheduler_t *self, context_t *ctx, const message_t *message)
+{
+    nexus_error_t error;
+    if (!self->leadership.leading) {
+        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE, "the leader has changed: ask again");
+        return false;
+    }
+    if (read_ledger (self, ctx, &error)) {
+        context_fail (ctx, &error);
+        return false;
+    }
+    (void)cluster_end_graces (&self->cluster, cluster_clock_ms (&self->clock, ctx));
+    complete_cluster (self, ctx);
+    self->stale = self->planned = true;
+    return true;
+}
+
+static job_wait_cause_t describe_answer (const queue_decision_t *answer, arena_t *arena)
+{
+    enum { MESSAGE_MAX = 500 };
+    if (answer->placed && !answer->job->job.epoch)
+        return (job_wait_cause_t){"Queued", "waits for the scheduler"};
+    if (answer->placed || !answer->message)
+        return (job_wait_cause_t){"", ""};
+    size_t size = strnlen (answer->message, MESSAGE_MAX);
+    while (size && ((uint8_t)answer->message[size] & 0xc0) == 0x80) /* within a character */
+        size--;
+    return (job_wait_cause_t){wait_reason_name (answer->reason),
+                              arena_strndup (arena, answer->message, size)};
+}
+
+static void answer_waits (scheduler_t *self, context_t *ctx, const message_t *message)
+{
+    const record_strings_t *ids = &message_body (message, job_waits_get)->job_ids;
+    if (!begin_answer (self, ctx, message))
+        return;
+    queue_question_t *questions = memory_new ((ids->count + 1) * sizeof (*questions));
+    job_waits_t waits = {{memory_new ((ids->count + 1) * sizeof (job_wait_cause_t)), ids->count}};
+    arena_t arena = {.limit = MEMORY_MAX};
+    for (size_t i = 0; i < ids->count; i++)
+        questions[i].job_id = ids->items[i];
+    queue_explain (&self->cluster, &self->reservation, cluster_clock_ms (&self->clock, ctx),
+                   questions, ids->count, &arena);
+    for (size_t i = 0; i < ids->count; i++)
+        waits.causes.items[i] = describe_answer (&questions[i].answer, &arena);
+    context_reply (ctx, message, &job_waits_record, &waits);
+    arena_reset (&arena);
+    free (waits.causes.items);
+    free (questions);
+}
+
 static void answer_dry_run (scheduler_t *self, context_t *ctx, const message_t *message)
 {
     const job_spec_t *spec = &message_body (message, job_plan_get)->spec;
     const int64_t clock_ms = cluster_clock_ms (&self->clock, ctx);
     record_faults_t faults = {.count = 0};
-    nexus_error_t error;
     job_plan_t plan;
-    arena_t arena;
-    if (!self->leadership.leading) {
-        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE, "the leader has changed: ask again");
+    arena_t arena = {.limit = MEMORY_MAX};
+    if (!begin_answer (self, ctx, message))
         return;
-    }
-    if (read_ledger (self, ctx, &error)) {
-        context_fail (ctx, &error);
-        return;
-    }
-    arena_init (&arena, MEMORY_MAX, NULL, 0);
-    (void)cluster_end_graces (&self->cluster, clock_ms);
-    complete_cluster (self, ctx);
     self->cluster.asker = message_body (message, job_plan_get)->owner;
     if (job_spec_check (spec, &arena, &faults))
         context_reply_failure (ctx, message, NEXUS_INVALID, "%s",
@@ -290,7 +344,6 @@ static void answer_dry_run (scheduler_t *self, context_t *ctx, const message_t *
         context_reply (ctx, message, &job_plan_record, &plan);
     arena_reset (&arena);
     self->cluster.asker = NULL;
-    self->stale = self->planned = true;
 }
 
 /*  The copy of the ledger is a turn old at most, so a question costs no read. */
@@ -314,6 +367,8 @@ static void scheduler_receive (void *state, context_t *ctx, const message_t *mes
         worker_sync_take_metrics (&self->workers, ctx, message);
     else if (message_body (message, job_plan_get))
         answer_dry_run (self, ctx, message);
+    else if (message_body (message, job_waits_get))
+        answer_waits (self, ctx, message);
     else if (message_body (message, scaling_get))
         answer_scaling (self, ctx, message);
     else if (message->role != ROLE_LOCAL)
@@ -331,35 +386,23 @@ static void scheduler_receive (void *state, context_t *ctx, const message_t *mes
 
 /*  ---- the actor ------------------------------------------------------------------------- */
 
-/*  With thousands of jobs, reading and planning take milliseconds, and each job that ends asks for
-    both. So there is a pause of 10 microseconds a job between them, in which changes gather. */
-static bool must_pause (const scheduler_t *self, const context_t *ctx)
-{
-    enum { MANY = 1000, PAUSE_US = 10 };
-    size_t jobs = self->cluster.job_count;
-    return self->stale && jobs >= MANY &&
-           context_now (ctx) - self->read_ns < (int64_t)jobs * PAUSE_US * 1000;
-}
-
 static void scheduler_end_turn (void *state, context_t *ctx)
 {
     scheduler_t *self = state;
     nexus_error_t error;
-    if (!self->leadership.leading || must_pause (self, ctx))
+    if (!self->leadership.leading)
         return;
     if (self->stale && read_ledger (self, ctx, &error)) {
         context_fail (ctx, &error);
         return;
     }
-    bool all = self->due;
+    const bool is_due = self->due;
     self->due = false;
-    if (all)
-        self->assign_ms = INT64_MAX;
-    worker_sync_run (&self->workers, ctx, &self->cluster, cluster_clock_ms (&self->clock, ctx), all,
-                     &self->assign_ms);
+    worker_sync_run (&self->workers, ctx, &self->cluster, self->cluster_index,
+                     cluster_clock_ms (&self->clock, ctx));
     /*  The reply to a plan may come before the ledger here shows its result; then ledger_changed
         follows. */
-    if (all && !self->planned && !self->plan_count && self->cluster_index >= self->plans_index)
+    if (is_due && !self->planned && !self->plan_count && self->cluster_index >= self->plans_index)
         plan (self, ctx);
 }
 
@@ -375,9 +418,10 @@ static void scheduler_timer (void *state, context_t *ctx, uint64_t id, uint64_t 
     }
     int64_t clock_ms = cluster_clock_ms (&self->clock, ctx);
     self->stale |= self->rejected || self->secrets.waits || clock_ms >= self->plan_ms;
-    self->due |= clock_ms >= self->assign_ms;
+    self->is_thorough |= self->is_cut && clock_ms >= self->thorough_ms;
+    self->stale |= self->is_thorough;
     self->rejected = false;
-    worker_sync_retry (&self->workers);
+    worker_sync_tick (&self->workers, clock_ms);
     if (self->leadership.leading)
         scaling_watch_tick (&self->scaling, ctx, &self->cluster, clock_ms);
     context_after (ctx, MS_TO_NS (TICK_MS), 0);
@@ -391,7 +435,8 @@ static int scheduler_start (void *state, context_t *ctx, const void *args, nexus
     if (keep_clock (self, ctx, error))
         return -1;
     self->stale = true;
-    self->plan_ms = self->assign_ms = INT64_MAX;
+    self->plan_ms = INT64_MAX;
+    tables_watch (self->tables, CLUSTER_TABLES);
     address_t election = address_local ("election", 0), ledger = address_local ("ledger", 0);
     context_send (ctx, &election, &leadership_subscribe_record, &(leadership_subscribe_t){true});
     /*  Plans do not depend on these tables, so their changes are left out. */

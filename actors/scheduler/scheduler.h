@@ -17,11 +17,12 @@
     job_secrets.h     decrypts the secrets of jobs for their workers
     worker_sync.h     sends assignments to workers, and brings their reports into the ledger
     scaling_watch.h   what waits and which workers are idle; deadlines of drains
+    queue_index.h     the queued jobs that have never run
     cluster_state.h   the copy of the ledger that all of these work on
 
     Sends: propose to "election"; assignment to workers' "agent".
     Takes: leadership, ledger_changed; worker_report (from workers, through "registry");
-           worker_metrics; worker_health; job_plan_get; scaling_get.
+           worker_metrics; worker_health; job_plan_get; job_waits_get; scaling_get.
 */
 #pragma once
 

@@ -6,15 +6,6 @@
 
 #include <string.h>
 
-enum { REFRESHED_MAX = 32 }; /* messages of a user that follow a change of the quota */
-
-typedef struct waiting waiting_t;
-struct waiting {
-    shares_entry_t entry;
-    int64_t highest; /* priority without ageing, of this job and the later ones of its user */
-    const waiting_t *next;
-};
-
 typedef struct {
     const char *name;
     user_limits_t limits;
@@ -22,20 +13,23 @@ typedef struct {
     user_amount_t promised; /* used, and kept for waiting jobs */
     double share;
     int64_t started_ms; /* its youngest running job, by the cluster clock */
-    const waiting_t *first;
-    bool is_blocked; /* a job that exceeds the quota keeps a part of it */
-    size_t explained;
+    queue_cursor_t **heap; /* its waiting jobs; the first one goes first */
+    size_t count, room;
+    int64_t highest;      /* priority without ageing, of all these */
+    size_t highest_count; /* cursors that have it; 0: highest is only an upper bound */
+    bool is_blocked;      /* a job that exceeds the quota keeps a part of it */
 } account_t;
 
 struct shares {
-    account_t *accounts; /* by name */
+    account_t **accounts; /* by name */
     size_t count, room;
-    account_t **queues; /* those with waiting jobs */
+    account_t **queues; /* those with waiting jobs; it has the same room */
     size_t queue_count;
     user_limits_t defaults;
     user_amount_t total;
-    char reserved_id[64];
+    uint64_t reserved_number;
     int64_t clock_ms;
+    arena_t *arena;
 };
 
 /*  ---- accounts -------------------------------------------------------------------------- */
@@ -46,7 +40,7 @@ static size_t find_index (const shares_t *self, const char *name)
     size_t low = 0;
     for (size_t high = self->count; low < high;) {
         const size_t middle = (low + high) / 2;
-        if (strcmp (self->accounts[middle].name, name) < 0)
+        if (strcmp (self->accounts[middle]->name, name) < 0)
             low = middle + 1;
         else
             high = middle;
@@ -58,29 +52,45 @@ static account_t *find_account (const shares_t *self, const char *owner)
 {
     const char *name = user_name (owner);
     const size_t i = self ? find_index (self, name) : 0;
-    return self && i < self->count && strcmp (self->accounts[i].name, name) == 0
-               ? &self->accounts[i]
+    return self && i < self->count && strcmp (self->accounts[i]->name, name) == 0
+               ? self->accounts[i]
                : NULL;
 }
 
-static account_t *upsert_account (shares_t *self, const char *owner, arena_t *arena)
+/*  Returns a list with room for so many pointers, or NULL. */
+static void *grow (arena_t *arena, const void *items, size_t count, size_t room)
 {
-    account_t *known = find_account (self, owner);
-    if (known)
-        return known;
-    if (self->count == self->room) {
-        self->room = self->room ? 2 * self->room : 8;
-        account_t *larger = arena_alloc (arena, self->room * sizeof (*larger));
-        if (!larger)
-            return NULL;
-        if (self->count)
-            memcpy (larger, self->accounts, self->count * sizeof (*larger));
-        self->accounts = larger;
+    void *larger = arena_alloc (arena, room * sizeof (void *));
+    return larger && count ? memcpy (larger, items, count * sizeof (void *)) : larger;
+}
+
+static account_t *upsert_account (shares_t *self, const char *owner)
+{
+    account_t *account = find_account (self, owner);
+    if (account)
+        return account;
+    const size_t room = self->count < self->room ? self->room : (2 * self->room) + 8;
+    account_t **accounts = self->accounts, **queues = self->queues;
+    if (room > self->room) {
+        accounts = (account_t **)grow (self->arena, (void *)accounts, self->count, room);
+        queues = (account_t **)grow (self->arena, (void *)queues, self->queue_count, room);
     }
-    const size_t i = find_index (self, user_name (owner));
-    memmove (self->accounts + i + 1, self->accounts + i, (self->count++ - i) * sizeof (account_t));
-    self->accounts[i] = (account_t){.name = user_name (owner), .limits = self->defaults};
-    return &self->accounts[i];
+    account = arena_alloc (self->arena, sizeof (*account));
+    if (!accounts || !queues || !account)
+        return NULL;
+    self->accounts = accounts;
+    self->queues = queues;
+    self->room = room;
+    *account =
+        (account_t){.name = user_name (owner), .limits = self->defaults, .highest = INT64_MIN};
+    const size_t i = find_index (self, account->name);
+    accounts[array_open ((void *)accounts, &self->count, i, sizeof (*accounts))] = account;
+    return account;
+}
+
+static void update_share (const shares_t *self, account_t *account)
+{
+    account->share = user_dominant_share (&account->used, &self->total) / account->limits.share;
 }
 
 static void add_use (const shares_t *self, account_t *account, const cluster_job_t *job,
@@ -88,7 +98,7 @@ static void add_use (const shares_t *self, account_t *account, const cluster_job
 {
     user_amount_add (&account->used, &job->job.spec.resources, (int64_t)ranks);
     user_amount_add (&account->promised, &job->job.spec.resources, (int64_t)ranks);
-    account->share = user_dominant_share (&account->used, &self->total) / account->limits.share;
+    update_share (self, account);
 }
 
 static bool add_settings (shares_t *self, cluster_state_t *cluster)
@@ -98,7 +108,7 @@ static bool add_settings (shares_t *self, cluster_state_t *cluster)
         if (strcmp (cluster->users[i].name, USER_DEFAULT) == 0)
             self->defaults = user_limits_merge (cluster->users[i].limits, &user_limits_none);
     for (size_t i = 0; i < cluster->user_count; i++) {
-        account_t *account = upsert_account (self, cluster->users[i].name, &cluster->arena);
+        account_t *account = upsert_account (self, cluster->users[i].name);
         if (!account)
             return false;
         account->limits = user_limits_merge (cluster->users[i].limits, &self->defaults);
@@ -106,57 +116,31 @@ static bool add_settings (shares_t *self, cluster_state_t *cluster)
     return true;
 }
 
-static bool add_started (shares_t *self, cluster_state_t *cluster)
+static bool add_started (shares_t *self, const cluster_state_t *cluster)
 {
-    for (size_t i = 0; i < cluster->worker_count; i++)
-        if (cluster->workers[i].worker.state == WORKER_ACTIVE)
-            user_amount_add (&self->total, &cluster->workers[i].worker.resources, 1);
-    for (size_t i = 0; i < cluster->job_count; i++) {
-        const cluster_job_t *job = cluster->jobs[i];
-        if (job->job.phase == JOB_QUEUED)
-            continue;
-        account_t *account = upsert_account (self, job->job.owner, &cluster->arena);
+    for (size_t i = 0; i < cluster->usages.count; i++) {
+        const cluster_usage_t *usage = &cluster->usages.items[i];
+        account_t *account = upsert_account (self, usage->name);
         if (!account)
             return false;
-        add_use (self, account, job, user_count_ranks (&job->job, job->tasks, job->task_count));
-        if (job->job.started_clock_ms > account->started_ms)
-            account->started_ms = job->job.started_clock_ms;
+        account->used = account->promised = usage->used;
+        account->started_ms = usage->starts.items[usage->starts.count - 1];
+        update_share (self, account);
     }
     return true;
 }
 
-static bool add_waiting (shares_t *self, const shares_entry_t *entries, size_t count,
-                         arena_t *arena)
-{
-    waiting_t *items = arena_alloc (arena, (count + 1) * sizeof (*items));
-    for (size_t i = count; items && i-- > 0;) {
-        const job_t *job = &entries[i].job->job;
-        account_t *account = upsert_account (self, job->owner, arena);
-        if (!account)
-            return false;
-        items[i] = (waiting_t){entries[i], job->spec.priority, account->first};
-        if (account->first && account->first->highest > items[i].highest)
-            items[i].highest = account->first->highest;
-        account->first = &items[i];
-    }
-    self->queues = arena_alloc (arena, (self->count + 1) * sizeof (account_t *));
-    for (size_t i = 0; self->queues && i < self->count; i++)
-        if (self->accounts[i].first)
-            self->queues[self->queue_count++] = &self->accounts[i];
-    return items && self->queues;
-}
-
-bool shares_begin (cluster_state_t *cluster, const shares_entry_t *entries, size_t count,
-                   const char *reserved_id, int64_t clock_ms)
+bool shares_begin (cluster_state_t *cluster, const char *reserved_id, int64_t clock_ms)
 {
     shares_t *self = arena_alloc (&cluster->arena, sizeof (*self));
     cluster->shares = NULL;
     if (!self)
         return false;
-    *self = (shares_t){.clock_ms = clock_ms};
-    memcpy (self->reserved_id, reserved_id, strnlen (reserved_id, sizeof (self->reserved_id) - 1));
-    if (!add_settings (self, cluster) || !add_started (self, cluster) ||
-        !add_waiting (self, entries, count, &cluster->arena))
+    *self = (shares_t){.total = cluster->total,
+                       .reserved_number = queue_number_of (reserved_id),
+                       .clock_ms = clock_ms,
+                       .arena = &cluster->arena};
+    if (!add_settings (self, cluster) || !add_started (self, cluster))
         return false;
     cluster->shares = self;
     return true;
@@ -168,58 +152,126 @@ double shares_of (const shares_t *self, const cluster_job_t *job)
     return account ? account->share : 0;
 }
 
-/*  ---- order ----------------------------------------------------------------------------- */
+/*  ---- the order of one user's jobs ------------------------------------------------------ */
+
+static bool is_ahead (const queue_cursor_t *a, const queue_cursor_t *b)
+{
+    return a->priority != b->priority ? a->priority > b->priority : a->number < b->number;
+}
+
+static void note_highest (account_t *account, const queue_cursor_t *cursor)
+{
+    if (cursor->highest > account->highest) {
+        account->highest = cursor->highest;
+        account->highest_count = 0;
+    }
+    account->highest_count += cursor->highest == account->highest;
+}
+
+static int64_t find_highest (account_t *account)
+{
+    if (account->highest_count)
+        return account->highest;
+    account->highest = INT64_MIN;
+    for (size_t i = 0; i < account->count; i++)
+        note_highest (account, account->heap[i]);
+    return account->highest;
+}
+
+void shares_add (shares_t *self, queue_cursor_t *cursor)
+{
+    account_t *account = self ? upsert_account (self, cursor->owner) : NULL;
+    if (!account)
+        return;
+    if (account->count == account->room) {
+        void *larger =
+            grow (self->arena, (void *)account->heap, account->count, (2 * account->room) + 8);
+        if (!larger)
+            return;
+        account->heap = (queue_cursor_t **)larger;
+        account->room = (2 * account->room) + 8;
+    }
+    if (!account->count)
+        self->queues[self->queue_count++] = account;
+    size_t i = account->count++;
+    for (; i && is_ahead (cursor, account->heap[(i - 1) / 2]); i = (i - 1) / 2)
+        account->heap[i] = account->heap[(i - 1) / 2];
+    account->heap[i] = cursor;
+    note_highest (account, cursor);
+}
+
+static queue_cursor_t *take_first (account_t *account)
+{
+    queue_cursor_t **heap = account->heap;
+    queue_cursor_t *first = heap[0];
+    queue_cursor_t *last = heap[--account->count];
+    size_t i = 0;
+    for (size_t child = 1; child < account->count; i = child, child = (2 * i) + 1) {
+        child += child + 1 < account->count && is_ahead (heap[child + 1], heap[child]);
+        if (!is_ahead (heap[child], last))
+            break;
+        heap[i] = heap[child];
+    }
+    heap[i] = last;
+    account->highest_count -= first->highest == account->highest;
+    return first;
+}
+
+/*  ---- the order among users ------------------------------------------------------------- */
 
 static bool is_starving (const shares_t *self, const account_t *account)
 {
-    const int64_t since_ms = account->first->entry.job->job.waiting_clock_ms;
+    const int64_t since_ms = account->heap[0]->since_ms;
     return since_ms && self->clock_ms - since_ms >= SHARES_PATIENCE_MS &&
            self->clock_ms - account->started_ms >= SHARES_PATIENCE_MS;
 }
 
-static int64_t find_priority (const account_t *account, int64_t highest)
+static int64_t find_priority (const queue_cursor_t *cursor, int64_t highest)
 {
-    return account->first->entry.priority < highest ? account->first->entry.priority : highest;
+    return cursor->priority < highest ? cursor->priority : highest;
+}
+
+static bool preempts (const queue_cursor_t *cursor)
+{
+    return cursor->job && cursor->job->reason == WAIT_PREEMPTING;
 }
 
 static bool goes_before (const shares_t *self, const account_t *a, const account_t *b,
                          int64_t highest)
 {
-    const cluster_job_t *x = a->first->entry.job;
-    const cluster_job_t *y = b->first->entry.job;
-    if (find_priority (a, highest) != find_priority (b, highest))
-        return find_priority (a, highest) > find_priority (b, highest);
-    if (x->preempts != y->preempts)
-        return x->preempts;
+    const queue_cursor_t *x = a->heap[0];
+    const queue_cursor_t *y = b->heap[0];
+    if (find_priority (x, highest) != find_priority (y, highest))
+        return find_priority (x, highest) > find_priority (y, highest);
+    if (preempts (x) != preempts (y))
+        return preempts (x);
     if (is_starving (self, a) != is_starving (self, b))
         return is_starving (self, a);
     if (is_starving (self, a) || PLANTED (IGNORE_SHARES))
-        return x->job.number < y->job.number;
+        return x->number < y->number;
     if (a->share < b->share || a->share > b->share)
         return a->share < b->share;
-    if (strcmp (y->job.id, self->reserved_id) == 0)
+    if (y->number == self->reserved_number)
         return false;
-    return strcmp (x->job.id, self->reserved_id) == 0 || x->job.number < y->job.number;
+    return x->number == self->reserved_number || x->number < y->number;
 }
 
-cluster_job_t *shares_next (shares_t *self)
+queue_cursor_t *shares_next (shares_t *self)
 {
     int64_t highest = INT64_MIN;
     size_t best = 0;
     if (shares_is_done (self))
         return NULL;
-    for (size_t i = 0; i < self->queue_count; i++)
-        if (self->queues[i]->first->highest > highest)
-            highest = self->queues[i]->first->highest;
+    for (size_t i = 0; self->queue_count > 1 && i < self->queue_count; i++)
+        if (find_highest (self->queues[i]) > highest)
+            highest = self->queues[i]->highest;
     for (size_t i = 1; i < self->queue_count; i++)
         if (goes_before (self, self->queues[i], self->queues[best], highest))
             best = i;
-    account_t *account = self->queues[best];
-    cluster_job_t *job = account->first->entry.job;
-    account->first = account->first->next;
-    if (!account->first)
+    queue_cursor_t *cursor = take_first (self->queues[best]);
+    if (!self->queues[best]->count)
         self->queues[best] = self->queues[--self->queue_count];
-    return job;
+    return cursor;
 }
 
 bool shares_is_done (const shares_t *self)
@@ -261,44 +313,56 @@ void shares_take (shares_t *self, const cluster_job_t *job, size_t ranks)
     account->started_ms = self->clock_ms;
 }
 
-static bool has_quota (const account_t *account)
+size_t shares_take_jobs (shares_t *self, const cluster_job_t *job, size_t jobs)
 {
-    return account->limits.cpu >= 0 || account->limits.memory >= 0 || account->limits.gpus >= 0;
+    account_t *account = find_account (self, job->job.owner);
+    if (!account || !job->needed)
+        return jobs;
+    const size_t ranks = user_count_fitting (&account->limits, &account->promised,
+                                             &job->job.spec.resources, jobs * job->needed);
+    add_use (self, account, job, ranks - (ranks % job->needed));
+    return ranks / job->needed;
 }
 
-void shares_keep (shares_t *self, const cluster_state_t *cluster, const cluster_job_t *job)
+/*  Returns true if the job needs something of which its owner has a quota. */
+static bool is_limited (const account_t *account, const resources_t *rank)
+{
+    return (account->limits.cpu >= 0 && rank->cpu > 0) ||
+           (account->limits.memory >= 0 && rank->memory) ||
+           (account->limits.gpus >= 0 && rank->gpus);
+}
+
+bool shares_keep (shares_t *self, const cluster_state_t *cluster, const cluster_job_t *job)
 {
     account_t *account = find_account (self, job->job.owner);
     const resources_t *rank = &job->job.spec.resources;
-    if (!account || !has_quota (account) || job->job.phase != JOB_QUEUED || PLANTED (QUOTA_STARVES))
-        return;
+    if (!account || !is_limited (account, rank) || job->job.phase != JOB_QUEUED ||
+        PLANTED (QUOTA_STARVES))
+        return false;
     const bool exceeds = shares_count_allowed (self, job) < job->needed;
     /*  A job that can never start must not hold up the others. */
     if ((exceeds && account->is_blocked) ||
         user_count_fitting (&account->limits, &(user_amount_t){0}, rank, job->needed) <
             job->needed ||
         !gang_limits_fit (cluster, job, false))
-        return;
+        return false;
     account->is_blocked |= exceeds;
     user_amount_add (&account->promised, rank, (int64_t)job->needed);
+    return !exceeds && account->count;
 }
 
-const char *shares_explain (shares_t *self, const cluster_job_t *job, bool figures, arena_t *arena)
+const char *shares_explain (const shares_t *self, const cluster_job_t *job, arena_t *arena)
 {
-    account_t *account = find_account (self, job->job.owner);
+    const account_t *account = find_account (self, job->job.owner);
     const resources_t *rank = &job->job.spec.resources;
     user_excess_t excess;
     if (!account)
-        return NULL;
-    const bool is_refreshed = account->explained++ < REFRESHED_MAX && figures;
-    if (!is_refreshed && strcmp (job->job.reason, REASON_QUOTA) == 0)
         return NULL;
     if (user_find_excess (&account->limits, &(user_amount_t){0}, rank, job->needed, &excess))
         return arena_printf (arena,
                              "needs %s at once, and the quota of user %s is now %s: it waits until "
                              "an administrator raises the quota (nexus user set)",
                              excess.needed, account->name, excess.quota);
-    /*  Only the next job has figures that change, because each change is a write. */
     if (!account->is_blocked &&
         user_find_excess (&account->limits, &account->used, rank, job->needed, &excess))
         return arena_printf (arena, "needs %s; user %s uses %s, and its quota is %s", excess.needed,

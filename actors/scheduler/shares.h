@@ -21,19 +21,14 @@
 
 enum { SHARES_PATIENCE_MS = 6000000 };
 
-/*  A waiting job, with its priority after ageing. */
-typedef struct {
-    int64_t priority;
-    cluster_job_t *job;
-} shares_entry_t;
-
-/*  Sets cluster->shares, in the cluster's memory. entries are the waiting jobs in the order of one user;
-    reserved_id names the job that had the reservation. Returns false if memory is short. */
-bool shares_begin (cluster_state_t *cluster, const shares_entry_t *entries, size_t count,
-                   const char *reserved_id, int64_t clock_ms);
-/*  Returns the next waiting job, or NULL after the last one. */
-cluster_job_t *shares_next (shares_t *self);
-/*  Returns true if shares_next has returned all jobs. */
+/*  Sets cluster->shares, in the cluster's memory, with an empty queue. reserved_id names the job that had
+    the reservation. Returns false if memory is short. */
+bool shares_begin (cluster_state_t *cluster, const char *reserved_id, int64_t clock_ms);
+/*  Puts the next job of a cursor into the queue. The cursor must stay where it is. self may be NULL. */
+void shares_add (shares_t *self, queue_cursor_t *cursor);
+/*  Takes the cursor with the next job out of the queue. Returns NULL after the last one. */
+queue_cursor_t *shares_next (shares_t *self);
+/*  Returns true if the queue is empty. */
 bool shares_is_done (const shares_t *self);
 
 /*  Returns how many ranks a plan for the job may have. A job that has started may always replace the ranks
@@ -41,12 +36,14 @@ bool shares_is_done (const shares_t *self);
 size_t shares_count_allowed (const shares_t *self, const cluster_job_t *job);
 /*  Counts a plan with so many ranks for the job's owner. self may be NULL. */
 void shares_take (shares_t *self, const cluster_job_t *job, size_t ranks);
+/*  Counts so many queued jobs like this one, as far as the quota allows. Returns how many. */
+size_t shares_take_jobs (shares_t *self, const cluster_job_t *job, size_t jobs);
 /*  Keeps a part of the quota for a queued job that does not start now. Of the jobs of a user that exceed
-    the quota, only the first does so. */
-void shares_keep (shares_t *self, const cluster_state_t *cluster, const cluster_job_t *job);
-/*  Returns the message of a job that exceeds the quota, or NULL if the one in its record is good enough.
-    Call it before shares_keep. With figures, the first jobs of each user get a new message. */
-const char *shares_explain (shares_t *self, const cluster_job_t *job, bool figures, arena_t *arena);
+    the quota, only the first does so. Returns true if another such job would keep more, and that could
+    matter to a job in the queue. */
+bool shares_keep (shares_t *self, const cluster_state_t *cluster, const cluster_job_t *job);
+/*  Returns the message of a job that exceeds the quota. Call it before shares_keep. */
+const char *shares_explain (const shares_t *self, const cluster_job_t *job, arena_t *arena);
 
 /*  Returns the dominant share of the job's owner, divided by its weight. self may be NULL: 0. */
 double shares_of (const shares_t *self, const cluster_job_t *job);

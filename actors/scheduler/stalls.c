@@ -298,8 +298,8 @@ void stalls_check (stalls_t *self, context_t *ctx, const cluster_state_t *cluste
     if (!self->is_enabled || context_now (ctx) - self->checked_ns < MS_TO_NS (CHECK_MS))
         return;
     self->checked_ns = context_now (ctx);
-    for (size_t i = 0; i < cluster->job_count; i++) {
-        const cluster_job_t *job = cluster->jobs[i];
+    for (size_t i = 0; i < cluster->loaded.count; i++) {
+        const cluster_job_t *job = cluster->loaded.items[i];
         if (!job->job.epoch || job->job.phase == JOB_STOPPING || job_is_preempted (&job->job))
             continue;
         proposals += check_job (self, ctx, job, proposals < PROPOSALS_MAX);

@@ -14,11 +14,14 @@ enum {
     POINT_US = 100,
     POINTS_SAVED_MS = 500,
     STATES_MS = 50,
-    STATES_SAVED_MS = 5000
+    STATES_SAVED_MS = 5000,
+    /*  Beyond that share: changes for each rank that the scheduler gives it, and how many are saved. */
+    RANK_CREDITS = 3,
+    CREDITS_MAX = 3000
 };
 
 /*  What is known of a worker and not in the ledger. */
-typedef struct {
+struct peer {
     record_key_t key;
     const message_t *report; /* its last one, retained; or NULL */
     int64_t report_ns;       /* when it came */
@@ -28,7 +31,11 @@ typedef struct {
     const message_t *unclear;
     int64_t unclear_ns;
     bool unchecked;          /* the report has not been compared with the ledger */
-    bool retry;              /* worker_sync_retry sets unchecked again */
+    bool retry;              /* worker_sync_tick sets unchecked again */
+    bool is_due;             /* it is in the list of that name */
+    bool is_outdated;        /* its assignment must be worked out again */
+    int64_t assign_ms;       /* by the cluster clock: when a back-off ends; 0: none does */
+    uint64_t states_index;   /* of its last changes: until they are visible, they look new */
     worker_gate_t gate;
     buffer_t sent;    /* its last assignment, encoded with version 0 */
     uint64_t version; /* of that assignment; 0: none was sent */
@@ -39,7 +46,21 @@ typedef struct {
     const message_t *metrics; /* the worker's request for metrics_request, retained; or NULL */
     int64_t metrics_ns;       /* for rate_limit_take */
     int64_t states_ns;
-} peer_t;
+    size_t credits;
+};
+
+static void make_due (worker_sync_t *self, peer_t *peer)
+{
+    if (!peer->is_due)
+        *array_add (&self->due) = peer;
+    peer->is_due = true;
+}
+
+static uint64_t note_request (worker_sync_t *self, peer_t *peer, uint64_t correlation)
+{
+    *array_add (&self->requests) = (peer_request_t){correlation, peer};
+    return correlation;
+}
 
 static peer_t *find_or_add_peer (worker_sync_t *self, const record_key_t *key)
 {
@@ -87,8 +108,8 @@ void worker_sync_take_metrics (worker_sync_t *self, context_t *ctx, const messag
     else {
         add_metrics_t command = {.points = {metrics->points.items, metrics->points.count}};
         peer->metrics = message_retain ((message_t *)message);
-        peer->metrics_request =
-            command_propose_for (ctx, &peer->key, &add_metrics_record, &command);
+        peer->metrics_request = note_request (
+            self, peer, command_propose_for (ctx, &peer->key, &add_metrics_record, &command));
     }
 }
 
@@ -147,12 +168,11 @@ static bool is_new_shard_state (const cluster_job_t *job, const peer_t *peer,
 }
 
 /*  Returns the job with this id if the worker works for it, or NULL. */
-static const cluster_job_t *find_job_of (const cluster_state_t *cluster,
-                                         const cluster_worker_t *worker, const char *id)
+static const cluster_job_t *find_job_of (const cluster_worker_t *worker, const char *id)
 {
-    for (size_t i = 0; i < worker->job_count; i++)
-        if (!strcmp (cluster->jobs[worker->jobs[i]]->job.id, id))
-            return cluster->jobs[worker->jobs[i]];
+    for (size_t i = 0; i < worker->jobs.count; i++)
+        if (!strcmp (worker->jobs.items[i]->job.id, id))
+            return worker->jobs.items[i];
     return NULL;
 }
 
@@ -180,8 +200,17 @@ static bool judge_failures (const worker_sync_t *self, const context_t *ctx, pee
     return true;
 }
 
+static bool take_share (const context_t *ctx, peer_t *peer)
+{
+    if (!peer->credits)
+        return rate_limit_take (&peer->states_ns, context_now (ctx), MS_TO_NS (STATES_MS),
+                                MS_TO_NS (STATES_SAVED_MS));
+    peer->credits--;
+    return true;
+}
+
 /*  Proposes what the worker's report says and the ledger does not. */
-static void propose_states (const worker_sync_t *self, context_t *ctx, peer_t *peer,
+static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
                             const cluster_state_t *cluster, const cluster_worker_t *worker,
                             int64_t clock_ms)
 {
@@ -199,19 +228,18 @@ static void propose_states (const worker_sync_t *self, context_t *ctx, peer_t *p
             state.memory_peak = 0;
             state.out_of_memory = false;
         }
-        if (is_new_task_state (find_job_of (cluster, worker, state.job_id), peer, &state))
+        if (is_new_task_state (find_job_of (worker, state.job_id), peer, &state))
             tasks[news.tasks.count++] = state;
     }
     for (size_t i = 0; i < report->shards.count && news.shards.count < NEWS_MAX; i++) {
         const shard_state_t *state = &report->shards.items[i];
-        if (is_new_shard_state (find_job_of (cluster, worker, state->job_id), peer, state))
+        if (is_new_shard_state (find_job_of (worker, state->job_id), peer, state))
             shards[news.shards.count++] = *state;
     }
     bool any = news.tasks.count || news.shards.count;
-    if (any && judge_failures (self, ctx, peer, cluster, &news) &&
-        rate_limit_take (&peer->states_ns, context_now (ctx), MS_TO_NS (STATES_MS),
-                         MS_TO_NS (STATES_SAVED_MS)))
-        peer->states_request = command_propose (ctx, &update_tasks_record, &news);
+    if (any && judge_failures (self, ctx, peer, cluster, &news) && take_share (ctx, peer))
+        peer->states_request =
+            note_request (self, peer, command_propose (ctx, &update_tasks_record, &news));
     else
         peer->retry |= any || peer->unclear;
     if (!any || peer->states_request)
@@ -251,13 +279,14 @@ static bool update_sent (worker_sync_t *self, peer_t *peer, const assignment_t *
 
 static void send_assignment (worker_sync_t *self, context_t *ctx, peer_t *peer,
                              const cluster_state_t *cluster, const cluster_worker_t *worker,
-                             int64_t clock_ms, int64_t *next_ms)
+                             int64_t clock_ms)
 {
+    int64_t next_ms = INT64_MAX;
     arena_t arena;
     assignment_t out;
     bool behind = is_behind (ctx, peer);
     arena_init (&arena, MEMORY_MAX, NULL, 0);
-    if (assignment_make (cluster, worker, clock_ms, &arena, &out, next_ms))
+    if (assignment_make (cluster, worker, clock_ms, &arena, &out, &next_ms))
         log_error (context_log (ctx),
                    "not enough memory for the assignment of a worker: it gets no new ranks",
                    LOG_TEXT ("worker", worker->worker.name));
@@ -269,31 +298,51 @@ static void send_assignment (worker_sync_t *self, context_t *ctx, peer_t *peer,
         context_send (ctx, &agent, &assignment_record, &out);
         peer->sent_ns = context_now (ctx);
     }
+    peer->is_outdated = false;
+    peer->assign_ms = next_ms < INT64_MAX ? next_ms : 0;
     arena_reset (&arena);
 }
 
-void worker_sync_run (worker_sync_t *self, context_t *ctx, const cluster_state_t *cluster,
-                      int64_t clock_ms, bool all, int64_t *next_ms)
+/*  Returns false if the peer stays due. */
+static bool run_peer (worker_sync_t *self, context_t *ctx, peer_t *peer,
+                      const cluster_state_t *cluster, uint64_t index, int64_t clock_ms)
 {
+    const cluster_worker_t *worker =
+        peer->report ? cluster_find_worker (cluster, &peer->key) : NULL;
+    /*  A worker that has restarted since the ledger's record is about to lose its tasks there. */
+    if (!worker || ((const worker_report_t *)peer->report->body)->session != worker->worker.session)
+        return true;
+    const bool checks = peer->unchecked && index >= peer->states_index;
+    if (worker_is_silent (&worker->worker))
+        peer->back_ns = peer->report_ns;
+    peer->unchecked &= !checks;
+    if (checks && !peer->states_request)
+        propose_states (self, ctx, peer, cluster, worker, clock_ms);
+    if (peer->is_outdated || !peer->version || (checks && is_behind (ctx, peer)))
+        send_assignment (self, ctx, peer, cluster, worker, clock_ms);
+    return !peer->unchecked;
+}
+
+void worker_sync_run (worker_sync_t *self, context_t *ctx, const cluster_state_t *cluster,
+                      uint64_t index, int64_t clock_ms)
+{
+    size_t kept = 0;
     stalls_check (&self->stalls, ctx, cluster);
-    for (size_t i = 0; i < self->peers.count; i++) {
-        peer_t *peer = self->peers.items[i].value;
-        const cluster_worker_t *worker = peer->report && (all || peer->unchecked)
-                                             ? cluster_find_worker (cluster, &peer->key)
-                                             : NULL;
-        /*  A worker that has restarted since the ledger's record is about to lose its tasks
-            there. */
-        if (!worker ||
-            ((const worker_report_t *)peer->report->body)->session != worker->worker.session)
-            continue;
-        bool unchecked = peer->unchecked;
-        if (worker_is_silent (&worker->worker))
-            peer->back_ns = peer->report_ns;
-        peer->unchecked = false;
-        if (unchecked && !peer->states_request)
-            propose_states (self, ctx, peer, cluster, worker, clock_ms);
-        if (all || !peer->version || (unchecked && is_behind (ctx, peer)))
-            send_assignment (self, ctx, peer, cluster, worker, clock_ms, next_ms);
+    for (size_t i = 0; i < self->due.count; i++) {
+        peer_t *peer = self->due.items[i];
+        peer->is_due = !run_peer (self, ctx, peer, cluster, index, clock_ms);
+        if (peer->is_due)
+            self->due.items[kept++] = peer;
+    }
+    self->due.count = kept;
+}
+
+void worker_sync_expect (worker_sync_t *self, const place_job_t *plan)
+{
+    for (size_t i = 0; i < plan->tasks.count; i++) {
+        peer_t *peer = key_table_find (&self->peers, &plan->tasks.items[i].worker);
+        if (peer && peer->credits < CREDITS_MAX)
+            peer->credits += RANK_CREDITS;
     }
 }
 
@@ -307,47 +356,59 @@ void worker_sync_take_report (worker_sync_t *self, const context_t *ctx, const m
     peer->report = message_retain ((message_t *)message);
     peer->report_ns = context_now (ctx);
     peer->unchecked = true;
+    make_due (self, peer);
     self->stalls.is_enabled |= ((const worker_report_t *)message->body)->tracks_waits;
 }
 
 void worker_sync_take_health (worker_sync_t *self, const worker_health_t *health)
 {
-    find_or_add_peer (self, &health->key)->gate = (worker_gate_t)health->gate;
+    peer_t *peer = find_or_add_peer (self, &health->key);
+    self->gated -= peer->gate != GATE_OPEN;
+    peer->gate = (worker_gate_t)health->gate;
+    self->gated += peer->gate != GATE_OPEN;
 }
 
 void worker_sync_take_reply (worker_sync_t *self, context_t *ctx, const message_t *reply)
 {
-    bool done = message_body (reply, proposed) != NULL;
-    for (size_t i = 0; i < self->peers.count; i++) {
-        peer_t *peer = self->peers.items[i].value;
-        if (reply->correlation == peer->states_request) {
-            peer->states_request = 0;
-            peer->unchecked |= done;
-            peer->retry |= !done;
-            return;
-        }
-        if (reply->correlation == peer->metrics_request) {
-            take_metrics_reply (ctx, peer, message_body (reply, failure));
-            return;
-        }
+    const proposed_t *proposed = message_body (reply, proposed);
+    size_t i = 0;
+    while (i < self->requests.count && self->requests.items[i].correlation != reply->correlation)
+        i++;
+    if (i == self->requests.count)
+        return;
+    peer_t *peer = self->requests.items[i].peer;
+    array_remove (&self->requests, i);
+    if (reply->correlation == peer->metrics_request) {
+        take_metrics_reply (ctx, peer, message_body (reply, failure));
+        return;
     }
+    peer->states_request = 0;
+    peer->states_index = proposed ? proposed->index : 0;
+    peer->unchecked |= proposed != NULL;
+    peer->retry |= !proposed;
+    make_due (self, peer);
 }
 
-void worker_sync_retry (worker_sync_t *self)
+void worker_sync_tick (worker_sync_t *self, int64_t clock_ms)
 {
     for (size_t i = 0; i < self->peers.count; i++) {
         peer_t *peer = self->peers.items[i].value;
+        const bool has_waited = peer->assign_ms && clock_ms >= peer->assign_ms;
+        if (peer->retry || has_waited)
+            make_due (self, peer);
+        peer->is_outdated |= has_waited;
         peer->unchecked |= peer->retry;
         peer->retry = false;
+        peer->states_index = 0; /* a command that changes nothing is not announced */
     }
 }
 
 /*  ---- gates ----------------------------------------------------------------------------- */
 
-static bool is_starting_rank (const cluster_state_t *cluster, const cluster_worker_t *worker)
+static bool is_starting_rank (const cluster_worker_t *worker)
 {
-    for (size_t i = 0; i < worker->job_count; i++) {
-        const cluster_job_t *job = cluster->jobs[worker->jobs[i]];
+    for (size_t i = 0; i < worker->jobs.count; i++) {
+        const cluster_job_t *job = worker->jobs.items[i];
         for (size_t t = 0; t < job->task_count; t++)
             if (job->tasks[t].phase == TASK_ASSIGNED &&
                 record_key_equal (&job->tasks[t].worker, &worker->worker.key))
@@ -358,19 +419,26 @@ static bool is_starting_rank (const cluster_state_t *cluster, const cluster_work
 
 void worker_sync_apply_gates (const worker_sync_t *self, cluster_state_t *cluster)
 {
-    for (size_t i = 0; i < self->peers.count; i++) {
+    for (size_t i = 0; self->gated && i < self->peers.count; i++) {
         const peer_t *peer = self->peers.items[i].value;
         cluster_worker_t *worker =
             peer->gate == GATE_OPEN ? NULL : cluster_find_worker (cluster, &peer->key);
         if (worker)
-            worker->gate = is_starting_rank (cluster, worker) ? GATE_CLOSED : peer->gate;
+            worker->gate = is_starting_rank (worker) ? GATE_CLOSED : peer->gate;
     }
 }
 
 /*  ---- the list of workers --------------------------------------------------------------- */
 
-static void peer_destroy (context_t *ctx, peer_t *peer)
+static void destroy_peer (worker_sync_t *self, context_t *ctx, peer_t *peer)
 {
+    for (size_t i = self->due.count; i-- > 0 && peer->is_due;)
+        if (self->due.items[i] == peer)
+            array_remove (&self->due, i);
+    for (size_t i = self->requests.count; i-- > 0;)
+        if (self->requests.items[i].peer == peer)
+            array_remove (&self->requests, i);
+    self->gated -= peer->gate != GATE_OPEN;
     drop_metrics (ctx, peer);
     forget_unclear (peer);
     if (peer->report)
@@ -379,21 +447,43 @@ static void peer_destroy (context_t *ctx, peer_t *peer)
     free (peer);
 }
 
-void worker_sync_forget_removed (worker_sync_t *self, context_t *ctx,
-                                 const cluster_state_t *cluster)
+static void forget_removed (worker_sync_t *self, context_t *ctx, const cluster_state_t *cluster)
 {
     size_t kept = 0;
     for (size_t i = 0; i < self->peers.count; i++)
         if (cluster_find_worker (cluster, &self->peers.items[i].key))
             self->peers.items[kept++] = self->peers.items[i];
         else
-            peer_destroy (ctx, self->peers.items[i].value);
+            destroy_peer (self, ctx, self->peers.items[i].value);
     self->peers.count = kept;
+}
+
+static void outdate (worker_sync_t *self, peer_t *peer)
+{
+    if (!peer)
+        return;
+    peer->is_outdated = true;
+    make_due (self, peer);
+}
+
+void worker_sync_follow (worker_sync_t *self, context_t *ctx, const cluster_state_t *cluster,
+                         bool all)
+{
+    const cluster_changes_t *changes = &cluster->changes;
+    if (changes->of_workers)
+        forget_removed (self, ctx, cluster);
+    for (size_t i = 0; all && i < self->peers.count; i++)
+        outdate (self, self->peers.items[i].value);
+    for (size_t i = 0; !all && i < changes->workers.count; i++)
+        outdate (self, key_table_find (&self->peers,
+                                       &cluster->workers[changes->workers.items[i]].worker.key));
 }
 
 void worker_sync_clear (worker_sync_t *self, context_t *ctx)
 {
-    worker_sync_forget_removed (self, ctx, &(cluster_state_t){.worker_count = 0});
+    array_free (&self->due);
+    array_free (&self->requests);
+    forget_removed (self, ctx, &(cluster_state_t){.worker_count = 0});
     key_table_free (&self->peers);
     stalls_clear (&self->stalls);
 }
@@ -402,6 +492,7 @@ void worker_sync_reset (worker_sync_t *self, context_t *ctx, uint64_t term)
 {
     self->term = term;
     self->counter = 0;
+    self->requests.count = 0;
     self->stalls.hear = hear_peer;
     self->stalls.owner = self;
     stalls_clear (&self->stalls);
@@ -409,7 +500,9 @@ void worker_sync_reset (worker_sync_t *self, context_t *ctx, uint64_t term)
         peer_t *peer = self->peers.items[i].value;
         peer->version = 0;
         peer->states_request = 0;
+        peer->states_index = 0;
         peer->unchecked = peer->report != NULL;
+        make_due (self, peer);
         forget_unclear (peer);
         drop_metrics (ctx, peer);
     }

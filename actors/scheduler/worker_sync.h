@@ -16,9 +16,19 @@
 #include "runtime/behaviour.h"
 #include "runtime/key_table.h"
 
+typedef struct peer peer_t;
+
+typedef struct {
+    uint64_t correlation;
+    peer_t *peer;
+} peer_request_t;
+
 /*  All zero: no workers. */
 typedef struct {
     key_table_t peers;
+    ARRAY (peer_t *) due;            /* those that the next run looks at */
+    ARRAY (peer_request_t) requests; /* proposals in flight, the oldest first */
+    size_t gated;                    /* peers whose gate is not open */
     uint64_t term;    /* in which this master leads; 0: it does not */
     uint64_t counter; /* of assignment versions in this term */
     stalls_t stalls;
@@ -28,9 +38,12 @@ typedef struct {
     lead. */
 void worker_sync_reset (worker_sync_t *self, context_t *ctx, uint64_t term);
 void worker_sync_clear (worker_sync_t *self, context_t *ctx);
-/*  Forgets workers that are not in the ledger. */
-void worker_sync_forget_removed (worker_sync_t *self, context_t *ctx,
-                                 const cluster_state_t *cluster);
+/*  Notes the workers whose assignments may differ, or all. Forgets workers that are not in the ledger.
+    Call it after each cluster_state_read. */
+void worker_sync_follow (worker_sync_t *self, context_t *ctx, const cluster_state_t *cluster,
+                         bool all);
+/*  Lets the workers of a plan report the start and the end of its ranks without delay. */
+void worker_sync_expect (worker_sync_t *self, const place_job_t *plan);
 
 void worker_sync_take_report (worker_sync_t *self, const context_t *ctx, const message_t *message);
 /*  Takes worker_metrics, and replies when the ledger has the values. */
@@ -39,12 +52,12 @@ void worker_sync_take_health (worker_sync_t *self, const worker_health_t *health
 /*  Takes the reply to a proposal; ignores other replies. */
 void worker_sync_take_reply (worker_sync_t *self, context_t *ctx, const message_t *reply);
 
-/*  Brings new reports into the ledger and assignments to the workers; with all, works out every
-    assignment again. *next_ms becomes earlier if a back-off ends before it (assignment_make). */
+/*  Brings new reports into the ledger and assignments to the workers. index: up to which cluster has the
+    Raft log. It costs nothing for workers without news. */
 void worker_sync_run (worker_sync_t *self, context_t *ctx, const cluster_state_t *cluster,
-                      int64_t clock_ms, bool all, int64_t *next_ms);
-/*  Lets the next run propose again what was rejected or had to wait. */
-void worker_sync_retry (worker_sync_t *self);
+                      uint64_t index, int64_t clock_ms);
+/*  Lets the next run propose again what was rejected or had to wait, and end back-offs. */
+void worker_sync_tick (worker_sync_t *self, int64_t clock_ms);
 
 /*  Keeps new ranks off workers that could not start their last ones. A worker that is being probed
     gets one rank, and the next when that has started. */

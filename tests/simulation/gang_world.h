@@ -8,7 +8,10 @@
 */
 #pragma once
 
+#include "actors/protocol/cluster_clock.h"
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/job_waits.h"
 #include "actors/scheduler/scheduler.h"
 #include "runtime/array.h"
 #include "runtime/random.h"
@@ -68,6 +71,7 @@ struct world {
     harness_t *harness;
     uint64_t term;
     int64_t now_ms;
+    int64_t clock_lag_ms; /* a new leader's clock begins at that of the ledger */
     machine_t workers[WORLD_WORKERS_MAX];
     size_t worker_count;
     world_job_t jobs[WORLD_JOBS_MAX];
@@ -154,6 +158,10 @@ static inline void world_fail_over (world_t *self)
 {
     world_drop_proposals (self);
     harness_destroy (&self->harness);
+    tables_txn_t *txn = tables_begin (self->ledger.tables, false, NULL);
+    self->clock_lag_ms = self->now_ms + 1 - (int64_t)ledger_number (txn, LEDGER_CLOCK);
+    self->clock_lag_ms -= self->clock_lag_ms > self->now_ms;
+    tables_abort (&txn);
     self->harness = harness_new (&scheduler_behaviour, &self->args, NULL, NULL);
     harness_deliver (self->harness, NULL, &leadership_record,
                      &(leadership_t){.term = ++self->term, .leading = true});
@@ -370,9 +378,29 @@ static inline job_spec_t world_spec (uint64_t min, uint64_t max)
     return spec;
 }
 
+/*  Returns the cluster clock, as the leader has it. */
+static inline int64_t world_clock (const world_t *self)
+{
+    return self->now_ms - self->clock_lag_ms + 1;
+}
+
+/*  Returns why a job waits, as the API says it. */
+static inline job_wait_cause_t world_explain (world_t *self, const world_job_t *job)
+{
+    const char *id = job->id;
+    (void)harness_ask (self->harness, NULL, &job_waits_get_record, &(job_waits_get_t){{&id, 1}});
+    const job_waits_t *waits = harness_find (self->harness, job_waits);
+    const job_wait_cause_t *cause = &waits->causes.items[0];
+    arena_t *arena = &self->ledger.arena;
+    return *cause->reason ? (job_wait_cause_t){arena_strdup (arena, cause->reason),
+                                               arena_strdup (arena, cause->message)}
+                          : (job_wait_cause_t){job->state.job.reason, job->state.job.message};
+}
+
 static inline world_job_t *world_submit (world_t *self, job_spec_t spec, double work_s)
 {
-    assert_int_equal (WORLD_APPLY (self, submit_job, .spec = spec), NEXUS_OK);
+    assert_int_equal (WORLD_APPLY (self, submit_job, .spec = spec, .clock_ms = world_clock (self)),
+                      NEXUS_OK);
     world_job_t *job = &self->jobs[self->job_count++];
     *job = (world_job_t){.spec = spec, .work_s = work_s};
     snprintf (job->id, sizeof job->id, "%.63s", self->ledger.value);
@@ -426,14 +454,21 @@ static inline void world_run (world_t *self, int64_t seconds)
         world_step (self);
 }
 
-static inline void world_init (world_t *self)
+/*  version is that of the oldest master. */
+static inline void world_init_at (world_t *self, uint64_t version)
 {
     memset (self, 0, sizeof *self);
     ledger_fixture_init (&self->ledger);
     self->args.tables = self->ledger.tables;
     world_fail_over (self);
+    assert_int_equal (WORLD_APPLY (self, set_cluster_version, version), NEXUS_OK);
     assert_int_equal (
         WORLD_APPLY (self, add_join_token, .token = {.key = key_of (999), .uses = 100}), NEXUS_OK);
+}
+
+static inline void world_init (world_t *self)
+{
+    world_init_at (self, CLUSTER_VERSION);
 }
 
 static inline void world_clear (world_t *self)

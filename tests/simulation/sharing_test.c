@@ -106,7 +106,6 @@ static void check_command (world_t *self, const world_job_t *job, const job_stat
         EXPECT (now->phase != JOB_RECOVERING, job, "it resumes in part");
         seen.resumed++;
     }
-    seen.over_quota += strcmp (now->reason, "QuotaExceeded") == 0;
     for (const task_t *task = job->state.tasks; task < job->state.tasks + job->state.task_count;
          task++) {
         EXPECT (!task->failures, job, "it has lost an attempt");
@@ -257,15 +256,15 @@ static void a_job_over_quota_holds_up_only_its_owner (void **state)
     const world_job_t *other = submit (1, world_spec (3, 0), 15);
     world_run (&world, 4);
     expect_phase (other, JOB_RUNNING);
-    assert_string_equal (large->state.job.reason, "QuotaExceeded");
-    assert_string_equal (large->state.job.message,
+    assert_string_equal (world_explain (&world, large).reason, "QuotaExceeded");
+    assert_string_equal (world_explain (&world, large).message,
                          "needs 3 cores; user ann uses 1 core, and its quota is 3 cores");
     const uint64_t applied = world.applied;
     world_run (&world, 2);
     assert_in_range (world.applied - applied, 0, 3); /* the end of the other job; no messages */
     world_run (&world, 20);
     expect_phase (large, JOB_RUNNING);
-    assert_string_equal (small->state.job.reason, "QuotaExceeded");
+    assert_string_equal (world_explain (&world, small).reason, "QuotaExceeded");
     world_clear (&world);
 }
 
@@ -300,7 +299,8 @@ static void the_ledger_rejects_a_plan_from_before_a_lower_quota (void **state)
     set_quota (0, 1);
     world_run (&world, 3);
     assert_int_equal (world.rejected, 1);
-    assert_non_null (strstr (job->state.job.message, "until an administrator raises the quota"));
+    assert_non_null (
+        strstr (world_explain (&world, job).message, "until an administrator raises the quota"));
     world_clear (&world);
 }
 
@@ -488,6 +488,13 @@ static const world_job_t *find_active (void)
     return NULL;
 }
 
+static void ask_why (const world_job_t *job)
+{
+    const job_wait_cause_t cause = world_explain (&world, job);
+    EXPECT (*cause.reason && *cause.message, job, "it has no reason");
+    seen.over_quota += strcmp (cause.reason, "QuotaExceeded") == 0;
+}
+
 static void run_seed (void)
 {
     int64_t back_ms[WORLD_WORKERS_MAX] = {0};
@@ -508,6 +515,8 @@ static void run_seed (void)
             set_quota (draw (0, USERS - 1), draw (0, 3) ? (double)draw (3, 4) : -1);
         if (has_faults && !draw (0, 80))
             world_fail_over (&world);
+        if (world.job_count && world.now_ms % 5000 == 0)
+            ask_why (&world.jobs[(size_t)(world.now_ms / 5000) % world.job_count]);
         world_step (&world);
     } while (world.now_ms <= FAULTS_MS || (find_active () && world.now_ms < FAULTS_MS + REST_MS));
     for (size_t i = 0; i < world.job_count; i++)

@@ -2,7 +2,7 @@
     contain */
 #include "actors/scheduler/assignment.h"
 #include "actors/scheduler/choose_workers.h"
-#include "ledger_fixture.h"
+#include "tests/unit/actors/scheduler/planning.h"
 
 #include "runtime/clock.h"
 
@@ -14,7 +14,8 @@
 static ledger_fixture_t fixture;
 static cluster_state_t cluster;
 static place_job_t places;
-static const char *reason, *message;
+static wait_reason_t reason;
+static const char *message;
 
 static int setup (void **state)
 {
@@ -76,18 +77,14 @@ static const char *submit (const job_spec_t *spec)
 
 static void look (void)
 {
-    nexus_error_t error;
-    tables_txn_t *txn = tables_begin (fixture.tables, false, NULL);
-    if (cluster_state_read (&cluster, txn, &error))
-        fail_msg ("%s", error.text);
-    tables_abort (&txn);
+    planning_read (&fixture, &cluster);
 }
 
 /*  Reads the ledger and chooses workers for the job. */
 static bool plan_it (const char *id)
 {
     look ();
-    const cluster_job_t *job = cluster_find_job (&cluster, id);
+    const cluster_job_t *job = planning_find (&fixture, &cluster, id);
     assert_non_null (job);
     assert_true (job->waits);
     return choose_workers (&cluster, job, &fixture.arena, &places, &reason, &message);
@@ -139,11 +136,11 @@ static void test_the_cluster_state_follows_the_ledger (void **state)
     assert_int_equal (COMMAND (&fixture, end_job, .job_id = gone, .ending = JOB_CANCELLED),
                       NEXUS_OK);
     look ();
-    assert_int_equal (cluster.job_count, 3);
-    assert_non_null (cluster_find_job (&cluster, first));
-    assert_non_null (cluster_find_job (&cluster, second));
-    assert_non_null (cluster_find_job (&cluster, third));
-    assert_null (cluster_find_job (&cluster, gone));
+    assert_int_equal (cluster.queue.count, 3);
+    assert_non_null (planning_find (&fixture, &cluster, first));
+    assert_non_null (planning_find (&fixture, &cluster, second));
+    assert_non_null (planning_find (&fixture, &cluster, third));
+    assert_null (planning_find (&fixture, &cluster, gone));
     record_key_t none = key_of (77), one = key_of (1);
     assert_null (cluster_find_worker (&cluster, &none));
     assert_string_equal (cluster_find_worker (&cluster, &one)->worker.name, "w1");
@@ -156,11 +153,11 @@ static void test_the_cluster_state_follows_the_ledger (void **state)
     size_t jobs = 0;
     for (size_t i = 0; i < 3; i++) {
         free += cluster.workers[i].free.cpu;
-        jobs += cluster.workers[i].job_count;
+        jobs += cluster.workers[i].jobs.count;
     }
     assert_true (free > 10.9 && free < 11.1);
     assert_int_equal (jobs, 1);
-    assert_false (cluster_find_job (&cluster, first)->waits);
+    assert_false (planning_find (&fixture, &cluster, first)->waits);
 }
 
 /*  ---- ranks ----------------------------------------------------------------------------- */
@@ -173,7 +170,7 @@ static void test_a_gang_gets_all_its_workers_or_none (void **state)
     job_spec_t spec = spec_of (5, 0);
     const char *job = submit (&spec);
     assert_false (plan_it (job));
-    assert_string_equal (reason, "InsufficientCapacity");
+    assert_int_equal (reason, WAIT_CAPACITY);
     assert_non_null (strstr (message, "needs 5 ranks at the same time, each with 1 core;"));
     assert_non_null (strstr (message, "4 fit now on 2 matching workers"));
     assert_non_null (strstr (message, "most free on one worker: 2 cores"));
@@ -209,7 +206,7 @@ static void test_a_job_waits_if_no_worker_is_at_its_sites (void **state)
     job_spec_t spec = spec_of (1, 0);
     const char *job = submit (&spec);
     assert_false (plan_it (job));
-    assert_string_equal (reason, "NoMatchingWorker");
+    assert_int_equal (reason, WAIT_NO_WORKER);
     assert_non_null (strstr (message, "no worker is active"));
     add_plain (1, "a", 4);
     add_plain (2, "b", 4);
@@ -217,7 +214,7 @@ static void test_a_job_waits_if_no_worker_is_at_its_sites (void **state)
     spec.sites = (record_strings_t){sites, 1};
     job = submit (&spec);
     assert_false (plan_it (job));
-    assert_string_equal (reason, "NoMatchingWorker");
+    assert_int_equal (reason, WAIT_NO_WORKER);
     assert_non_null (
         strstr (message, "asks for site c, where no worker is active; active workers are at: "));
     spec.sites.count = 2;
@@ -245,7 +242,7 @@ static void test_all_resources_must_fit (void **state)
     assert_false (plan_it (submit (&spec)));
     spec.resources = (resources_t){.cpu = 8, .gpus = 2};
     assert_false (plan_it (submit (&spec)));
-    assert_string_equal (reason, "InsufficientCapacity");
+    assert_int_equal (reason, WAIT_CAPACITY);
     spec.resources = (resources_t){.cpu = 8, .memory = 1000, .gpus = 1};
     assert_true (plan_it (submit (&spec)));
     assert_int_equal (ranks_on (1), 1);
@@ -313,7 +310,7 @@ static void test_ranks_wait_for_a_lost_worker_if_replace_lost_is_false (void **s
     set_state (1, WORKER_LOST);
     add_plain (3, "", 4);
     look ();
-    assert_false (cluster_find_job (&cluster, job)->waits);
+    assert_false (planning_find (&fixture, &cluster, job)->waits);
     assert_int_equal (COMMAND (&fixture, remove_worker, .key = key_of (2)), NEXUS_OK);
     assert_true (plan_it (job));
     assert_int_equal (places.tasks.count, 1);
@@ -333,7 +330,7 @@ static void test_aggregators_are_spread_over_workers_with_a_lane (void **state)
     const char *job = submit (&spec);
     set_state (2, WORKER_LOST);
     assert_false (plan_it (job));
-    assert_string_equal (reason, "NoMatchingWorker");
+    assert_int_equal (reason, WAIT_NO_WORKER);
     assert_non_null (strstr (message, "--lane none"));
     assert_true (cluster.workers[0].free.cpu > 3.9); /* its resources are free again */
     set_state (2, WORKER_ACTIVE);
@@ -413,17 +410,17 @@ static void test_a_second_copy_waits_for_a_second_worker (void **state)
     apply_it ();
     assert_int_equal (places.shards.count, 2);
     assert_int_equal (ledger_fixture_job (&fixture, job).phase, JOB_RUNNING);
-    reason = NULL;
+    reason = WAIT_NONE;
     assert_false (plan_it (job));
-    assert_null (reason);
-    assert_false (cluster_find_job (&cluster, job)->lacks_workers);
+    assert_int_equal (reason, WAIT_NONE);
+    assert_false (planning_find (&fixture, &cluster, job)->lacks_workers);
     add_host (3, "", 1);
     assert_true (plan_it (job));
     assert_int_equal (places.tasks.count, 0);
     assert_int_equal (shards_on (3), 2);
     apply_it ();
     look ();
-    assert_false (cluster_find_job (&cluster, job)->waits);
+    assert_false (planning_find (&fixture, &cluster, job)->waits);
 }
 
 static void test_the_copies_of_a_lost_worker (void **state)

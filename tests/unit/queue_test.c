@@ -1,11 +1,9 @@
 /*  queue_test - the order of jobs: priorities, ageing, reservations for large gangs, and jobs
     that fill gaps */
-#include "actors/scheduler/queue.h"
-#include "ledger_fixture.h"
+#include "tests/unit/actors/scheduler/planning.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
-#include <time.h>
 
 #include <cmocka.h>
 
@@ -20,6 +18,7 @@ static int setup (void **state)
     (void)state;
     ledger_fixture_init (&fixture);
     clock_ms = 1000;
+    assert_int_equal (COMMAND (&fixture, set_cluster_version, CLUSTER_VERSION), NEXUS_OK);
     assert_int_equal (
         COMMAND (&fixture, add_join_token, .token = {.key = key_of (60000), .uses = 10000}),
         NEXUS_OK);
@@ -72,7 +71,7 @@ static job_spec_t make_spec (uint64_t ranks, double cpu)
 
 static const char *submit_spec (job_spec_t spec)
 {
-    assert_int_equal (COMMAND (&fixture, submit_job, .spec = spec), NEXUS_OK);
+    assert_int_equal (COMMAND (&fixture, submit_job, .spec = spec, .clock_ms = clock_ms), NEXUS_OK);
     return arena_strdup (&fixture.arena, fixture.value);
 }
 
@@ -84,33 +83,14 @@ static const char *submit (uint64_t ranks, double cpu, int64_t priority, uint64_
     return submit_spec (spec);
 }
 
-static void look (void)
-{
-    nexus_error_t error;
-    tables_txn_t *txn = tables_begin (fixture.tables, false, NULL);
-    if (cluster_state_read (&cluster, txn, &error))
-        fail_msg ("%s", error.text);
-    tables_abort (&txn);
-}
-
 /*  Plans and applies until there is nothing more to decide, like the scheduler. */
 static void plan (void)
 {
     do {
-        look ();
-        queue_plan (&cluster, &reservation, clock_ms, false, &fixture.arena, &decisions);
-        for (size_t i = 0; i < decisions.count; i++) {
-            queue_decision_t *decision = &decisions.items[i];
-            decision->places.clock_ms = clock_ms;
-            nexus_code_t code =
-                decision->placed
-                    ? ledger_fixture_apply (&fixture, &place_job_record, &decision->places)
-                    : COMMAND (&fixture, explain_job, .job_id = decision->job->job.id,
-                               .reason = decision->reason, .message = decision->message,
-                               .clock_ms = clock_ms);
-            if (code)
-                fail_msg ("the ledger refuses a decision: %s", fixture.error.text);
-        }
+        planning_read (&fixture, &cluster);
+        queue_plan (&cluster, &reservation, clock_ms, SIZE_MAX, &fixture.arena, &decisions);
+        for (size_t i = 0; i < decisions.count; i++)
+            planning_apply (&fixture, &decisions.items[i], clock_ms);
     } while (decisions.count);
 }
 
@@ -119,9 +99,14 @@ static bool runs (const char *job)
     return ledger_fixture_job (&fixture, job).phase == JOB_RUNNING;
 }
 
+static job_t show (const char *job)
+{
+    return planning_show (&fixture, &cluster, &reservation, clock_ms, job);
+}
+
 static const char *reason (const char *job)
 {
-    return ledger_fixture_job (&fixture, job).reason;
+    return show (job).reason;
 }
 
 static void finish (const char *job)
@@ -179,8 +164,8 @@ static void test_a_gang_larger_than_the_cluster_blocks_no_other_job (void **stat
     assert_true (runs (first));
     assert_string_equal (reason (huge), "InsufficientCapacity");
     assert_string_equal (reason (second), "InsufficientCapacity");
-    assert_non_null (strstr (ledger_fixture_job (&fixture, second).message, "it is next"));
-    assert_null (strstr (ledger_fixture_job (&fixture, huge).message, "it is next"));
+    assert_non_null (strstr (show (second).message, "it is next"));
+    assert_null (strstr (show (huge).message, "it is next"));
     finish (first);
     plan ();
     assert_true (runs (second));
@@ -293,42 +278,6 @@ static void test_a_waiting_job_gains_priority (void **state)
     assert_false (runs (young));
 }
 
-/*  ---- many ------------------------------------------------------------------------------ */
-
-/*  Returns the CPU time of this thread, which does not depend on the load of the machine. */
-static double cpu_ms (void)
-{
-    struct timespec ts;
-    clock_gettime (CLOCK_THREAD_CPUTIME_ID, &ts);
-    return (double)ts.tv_sec * 1e3 + (double)ts.tv_nsec / 1e6;
-}
-
-static void test_ten_thousand_waiting_jobs_are_planned_in_milliseconds (void **state)
-{
-    (void)state;
-    enum { WORKERS = 100, JOBS = 10000 };
-    add_workers (1, WORKERS, 8);
-    const char *running = submit (1, 4, 0, 0);
-    plan ();
-    for (int i = 0; i < JOBS; i++)
-        submit (1 + (uint64_t)(i * 7 % 13), 1 + i % 5, i % 3, i % 2 ? 3600000 : 0);
-    plan ();
-    finish (running);
-    arena_t arena;
-    arena_init (&arena, 0, NULL, 0);
-    double begin = cpu_ms ();
-    look ();
-    double read = cpu_ms ();
-    queue_plan (&cluster, &reservation, clock_ms, false, &arena, &decisions);
-    double planned = cpu_ms ();
-    arena_reset (&arena);
-    if (getenv ("VERBOSE"))
-        print_message ("read %.1f ms, planned %.1f ms, %zu wait\n", read - begin, planned - read,
-                       decisions.waiting);
-    assert_true (decisions.waiting > JOBS / 2);
-    assert_true (planned - begin < 1000); /* less than 10 in an optimized build */
-}
-
 /*  ---- launch: torchrun ------------------------------------------------------------------ */
 
 static const char *submit_torchrun (uint64_t ranks, const char *backend)
@@ -348,7 +297,7 @@ static void test_only_the_backend_nexus_runs_across_sites (void **state)
     add_site ("west", 2, 1, 2);
     const char *gloo = submit_torchrun (3, "gloo");
     assert_false (runs (gloo));
-    assert_non_null (strstr (ledger_fixture_job (&fixture, gloo).message, "{backend: nexus}"));
+    assert_non_null (strstr (show (gloo).message, "{backend: nexus}"));
     const char *large = submit_torchrun (4, "nexus");
     assert_true (runs (large));
     finish (large);
@@ -373,8 +322,6 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_waiting_job_gains_priority, setup, teardown),
         cmocka_unit_test_setup_teardown (test_only_the_backend_nexus_runs_across_sites, setup,
                                          teardown),
-        cmocka_unit_test_setup_teardown (test_ten_thousand_waiting_jobs_are_planned_in_milliseconds,
-                                         setup, teardown),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

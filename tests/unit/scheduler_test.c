@@ -1,6 +1,7 @@
 /*  scheduler_test - what the scheduler proposes and what it sends to workers
 
     The test applies the proposals to a ledger. */
+#include "actors/protocol/cluster_version.h"
 #include "actors/scheduler/scheduler.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/task_memory.h"
@@ -658,10 +659,10 @@ static void test_many_jobs_are_placed_in_batches (void **state)
     lead (3, true);
     /*  The scheduler proposes one batch at a time. Each plan considers the others of its batch. */
     size_t first = harness_count (harness, &propose_record);
-    assert_in_range (first, 10, 64);
-    const message_t *batch[64];
+    assert_in_range (first, 2 * WORKERS, JOBS);
+    const message_t *batch[JOBS];
     for (size_t i = 0; i < first; i++)
-        batch[i] = expect_proposal (&place_job_record);
+        batch[i] = expect_proposal (i < 2 * WORKERS ? &place_job_record : &explain_job_record);
     for (size_t i = 0; i + 1 < first; i++) {
         commit (batch[i]);
         assert_int_equal (fixture.error.code, NEXUS_OK); /* the plans do not conflict */
@@ -675,25 +676,26 @@ static void test_many_jobs_are_placed_in_batches (void **state)
     assert_int_equal (running, 2 * WORKERS);
 }
 
-static void test_changes_gather_if_thousands_of_jobs_wait (void **state)
+static void test_a_job_behind_thousands_of_shapes_starts_at_the_next_tick (void **state)
 {
     (void)state;
-    enum { JOBS = 2000 };
+    enum { SHAPES = 2100 };
+    static const char *command[] = {"train"};
+    job_spec_t spec;
+    record_init (&job_spec_record, &spec);
+    spec.name = "large";
+    spec.command = (record_strings_t){command, 1};
+    spec.gang.min = 9;
     add_worker (1);
-    for (int i = 0; i < JOBS; i++)
-        submit (9);
+    assert_int_equal (COMMAND (&fixture, set_cluster_version, CLUSTER_VERSION), NEXUS_OK);
+    for (; spec.resources.memory < SHAPES; spec.resources.memory++)
+        assert_int_equal (COMMAND (&fixture, submit_job, .spec = spec, .clock_ms = 1), NEXUS_OK);
     lead (3, true);
-    while (commit_all ())
-        harness_advance (harness, 100);
+    assert_int_equal (commit_all (), 0);
     const char *small = submit (1);
-    harness_advance (harness, 100);
-    changed (); /* this change is read at once */
-    commit_all ();
-    assert_int_equal (phase (small), JOB_RUNNING);
-    small = submit (1);
     changed ();
-    assert_int_equal (harness_count (harness, &propose_record), 0);
-    harness_advance (harness, 200);
+    assert_int_equal (commit_all (), 0);
+    harness_advance (harness, 100);
     commit_all ();
     assert_int_equal (phase (small), JOB_RUNNING);
 }
@@ -1091,8 +1093,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (
             test_a_worker_that_cannot_start_ranks_gets_none_and_then_one, setup, teardown),
         cmocka_unit_test_setup_teardown (test_many_jobs_are_placed_in_batches, setup, teardown),
-        cmocka_unit_test_setup_teardown (test_changes_gather_if_thousands_of_jobs_wait, setup,
-                                         teardown),
+        cmocka_unit_test_setup_teardown (
+            test_a_job_behind_thousands_of_shapes_starts_at_the_next_tick, setup, teardown),
         cmocka_unit_test_setup_teardown (test_the_leader_stores_metric_values_one_request_at_a_time,
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_removed_worker_gets_no_assignment, setup, teardown),

@@ -2,6 +2,7 @@
 #include "actors/gateway/api/job_arrays.h"
 
 #include "actors/gateway/api/handlers.h"
+#include "actors/gateway/api/wait_causes.h"
 
 #include <string.h>
 
@@ -53,15 +54,16 @@ static int describe (call_t *call, const char *id)
         if (call_find_job (call, entry->id, &job))
             return -1;
         detail->owner = job.owner;
-        detail->members.items[detail->members.count++] =
-            (array_member_t){job.array_index, job.id, job.phase, job.reason, job.message};
+        array_member_t *member = &detail->members.items[detail->members.count++];
+        *member = (array_member_t){job.array_index, job.id, job.phase, job.reason, job.message};
+        wait_causes_note (call, &job, &member->reason, &member->message);
     }
     detail->queued = counts[GROUP_QUEUED];
     detail->running = counts[GROUP_RUNNING];
     const bool has_started = detail->running || array->succeeded || array->failed;
     detail->phase = (int)(detail->queued && !has_started ? JOB_QUEUED : job_array_outcome (array));
     detail->index = ledger_number (call->txn, LEDGER_APPLIED);
-    return 0;
+    return wait_causes_ask (call);
 }
 
 static int show_array (call_t *call)

@@ -4,6 +4,7 @@
     ledger. */
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/job_arrays.h"
+#include "actors/gateway/api/wait_causes.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -44,7 +45,9 @@ static bool add_job (call_t *call, const char *id)
     }
     if (call_find_job (call, id, &jobs[list->jobs.count]))
         return false;
-    api_hide_files (call, &jobs[list->jobs.count++]);
+    job_t *job = &jobs[list->jobs.count++];
+    api_hide_files (call, job);
+    wait_causes_note (call, job, &job->reason, &job->message);
     return true;
 }
 
@@ -80,7 +83,7 @@ static int list_jobs (call_t *call)
             (!owner || job->owner == owner) && !add_job (call, job->id))
             break;
     }
-    return call->error.code ? -1 : 0;
+    return call->error.code ? -1 : wait_causes_ask (call);
 }
 
 int api_list_jobs (call_t *call)

@@ -5,12 +5,15 @@
 #include "actors/gateway/api/membership.h"
 #include "actors/gateway/api/sites.h"
 #include "actors/gateway/api/users.h"
+#include "actors/gateway/api/wait_causes.h"
 #include "actors/protocol/batch_counts.h"
 #include "actors/protocol/bundle.h"
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/dependencies.h"
 #include "actors/protocol/job_array.h"
 #include "actors/protocol/job_input.h"
+#include "actors/protocol/job_waits.h"
 #include "actors/protocol/site.h"
 
 #include <inttypes.h>
@@ -41,6 +44,8 @@ static int propose_job (call_t *call)
     submit_job_t command = {.spec = *(const job_spec_t *)call->input,
                             .time_ms = context_wall_ms (call->ctx),
                             .owner = call->request->user};
+    if (ledger_number (call->txn, LEDGER_CLUSTER_VERSION) >= JOB_WAITS_CLUSTER_VERSION)
+        command.clock_ms = call->clock_ms;
     return call_propose (call, &submit_job_record, &command, show_submitted);
 }
 
@@ -203,12 +208,15 @@ static int show_job (call_t *call)
         return -1;
     api_hide_files (call, &detail->job);
     detail->index = ledger_number (call->txn, LEDGER_APPLIED);
-    if (view) {
-        detail->traffic.items = view->traffic.items;
-        detail->traffic.count = view->traffic.count;
-    }
+    const size_t count = view ? view->traffic.count : 0;
+    detail->traffic.items = arena_alloc (&call->arena, (count + 1) * sizeof (task_traffic_t));
+    for (size_t i = 0; detail->traffic.items && i < count; i++)
+        detail->traffic.count +=
+            !record_clone (&task_traffic_record, &view->traffic.items[i], &call->arena,
+                           &detail->traffic.items[detail->traffic.count]);
     sum_traffic (detail);
-    return 0;
+    wait_causes_note (call, &detail->job, &detail->job.reason, &detail->job.message);
+    return wait_causes_ask (call);
 }
 
 static int ask_traffic (call_t *call)

@@ -2,8 +2,7 @@
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/job_array.h"
 #include "actors/protocol/user.h"
-#include "actors/scheduler/queue.h"
-#include "tests/unit/ledger_fixture.h"
+#include "tests/unit/actors/scheduler/planning.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -25,6 +24,7 @@ static int setup (void **state)
     (void)state;
     clock_ms = 1000;
     ledger_fixture_init (&fixture);
+    assert_int_equal (COMMAND (&fixture, set_cluster_version, CLUSTER_VERSION), NEXUS_OK);
     return (int)COMMAND (&fixture, add_join_token, .token = {.key = key_of (999), .uses = 100});
 }
 
@@ -73,7 +73,7 @@ static job_spec_t make_spec (void)
 
 static const char *submit (job_spec_t spec)
 {
-    if (COMMAND (&fixture, submit_job, .spec = spec))
+    if (COMMAND (&fixture, submit_job, .spec = spec, .clock_ms = clock_ms))
         fail_msg ("%s", fixture.error.text);
     return arena_strdup (&fixture.arena, fixture.value);
 }
@@ -95,18 +95,6 @@ static const char *submit_gpus (uint64_t ranks, uint64_t gpus, const char *model
     return submit (spec);
 }
 
-static nexus_code_t apply_decision (const queue_decision_t *decision)
-{
-    const char *id = decision->job->job.id;
-    if (decision->placed)
-        return ledger_fixture_apply (&fixture, &place_job_record, &decision->places);
-    if (decision->yields_to)
-        return COMMAND (&fixture, preempt_job, .job_id = id,
-                        .yields_to = decision->yields_to->job.id, .clock_ms = clock_ms);
-    return COMMAND (&fixture, explain_job, .job_id = id, .reason = decision->reason,
-                    .message = decision->message, .clock_ms = clock_ms);
-}
-
 /*  Plans and applies until there is nothing more to decide, as the scheduler does. */
 static void plan (void)
 {
@@ -116,17 +104,16 @@ static void plan (void)
         tables_txn_t *txn = tables_begin (fixture.tables, false, NULL);
         assert_int_equal (cluster_state_read (&cluster, txn, NULL), 0);
         tables_abort (&txn);
-        queue_plan (&cluster, &reservation, clock_ms, true, &arena, &decisions);
+        queue_plan (&cluster, &reservation, clock_ms, SIZE_MAX, &arena, &decisions);
         for (size_t i = 0; i < decisions.count; i++, commands++)
-            if (apply_decision (&decisions.items[i]))
-                fail_msg ("the ledger refuses a decision: %s", fixture.error.text);
+            planning_apply (&fixture, &decisions.items[i], clock_ms);
         arena_reset (&arena);
     } while (decisions.count);
 }
 
 static job_t get (const char *id)
 {
-    return ledger_fixture_job (&fixture, id);
+    return planning_show (&fixture, &cluster, &reservation, clock_ms, id);
 }
 
 static const char *id_of (uint64_t number)
@@ -400,7 +387,7 @@ static void test_a_large_array_costs_few_commands (void **state)
     assert_int_equal (array.cancelled, 9998);
 }
 
-static void test_an_array_that_cannot_run_has_its_reason_once (void **state)
+static void test_an_array_that_cannot_run_says_why_without_a_command (void **state)
 {
     job_spec_t spec = make_spec ();
     (void)state;
@@ -410,7 +397,8 @@ static void test_an_array_that_cannot_run_has_its_reason_once (void **state)
     submit (spec);
     commands = 0;
     plan ();
-    assert_int_equal (commands, 1);
+    assert_int_equal (commands, 0);
+    assert_string_equal (get ("j-100").reason, "NoMatchingWorker");
     stop ("j-1");
     plan ();
     assert_string_equal (get ("j-2").reason, "NoMatchingWorker");
@@ -645,7 +633,7 @@ int main (void)
         TEST (test_indexes_are_read_or_refused),
         TEST (test_an_array_keeps_its_limit_and_has_one_outcome),
         TEST (test_a_large_array_costs_few_commands),
-        TEST (test_an_array_that_cannot_run_has_its_reason_once),
+        TEST (test_an_array_that_cannot_run_says_why_without_a_command),
         TEST (test_members_age_like_other_jobs),
         TEST (test_an_array_that_still_waits_is_not_written_again),
         TEST (test_an_array_without_room_does_not_prevent_preemption),

@@ -219,8 +219,8 @@ static void test_an_old_worker_gets_nothing_and_is_named (void **state)
     world_add_worker (&world, 4)->features = 0;
     world_hear (&world, &w[0], WORKER_ACTIVE);
     world_job_t *job = start (0, 1, 4);
-    assert_non_null (
-        strstr (job->state.job.message, "worker w1 knows no elastic jobs: upgrade it"));
+    assert_non_null (strstr (world_explain (&world, job).message,
+                             "worker w1 knows no elastic jobs: upgrade it"));
     world_add_worker (&world, 1);
     world_run (&world, 5);
     EXPECT (job, "1---", "running");

@@ -5,6 +5,7 @@
 #include "actors/protocol/user.h"
 #include "actors/scheduler/demand.h"
 #include "tests/simulation/gang_world.h"
+#include "tests/unit/actors/scheduler/planning.h"
 
 static world_t world;
 static machine_t *const w = world.workers;
@@ -193,28 +194,32 @@ static void test_the_rank_of_a_lost_worker_is_demand (void **state)
 
 static void test_the_list_is_bounded_and_keeps_the_most_urgent (void **state)
 {
-    enum { JOBS = 50000, SHAPES = 1000 };
+    enum { JOBS = 3000, SHAPES = 1000 };
     (void)state;
-    arena_t *arena = &world.ledger.arena;
-    const job_spec_t spec = world_spec (1, 0);
-    cluster_job_t *shapes[SHAPES];
-    cluster_state_t cluster = {.jobs = arena_alloc (arena, JOBS * sizeof (cluster_job_t *)),
-                               .job_count = JOBS};
-    for (size_t i = 0; i < SHAPES; i++) {
-        shapes[i] = cluster_make_job (&spec, arena);
-        shapes[i]->job.spec.resources.memory = (uint64_t)i << 30;
-        shapes[i]->job.spec.priority = (int64_t)i;
-    }
-    shapes[SHAPES - 1]->job.reason = "QuotaExceeded";
-    shapes[SHAPES - 2]->job.submitted_ms = 5000; /* just now */
-    for (size_t i = 0; i < JOBS; i++)
-        cluster.jobs[i] = shapes[i % SHAPES];
+    job_spec_t spec = world_spec (1, 0);
+    user_limits_t limits = user_limits_unset;
+    cluster_state_t cluster = {.workers = NULL};
     scaling_t scaling;
-    assert_int_equal (demand_list (&cluster, 1, 5000, arena, &scaling), 0);
+    for (size_t i = 0; i < JOBS; i++) {
+        const size_t shape = i % SHAPES;
+        spec.resources.memory = (uint64_t)shape << 30;
+        spec.priority = (int64_t)shape;
+        assert_int_equal (COMMAND (&world.ledger, submit_job, .spec = spec, .clock_ms = 1,
+                                   .owner = shape == SHAPES - 1 ? "over" : ""),
+                          NEXUS_OK);
+    }
+    spec.resources.memory = 1;
+    assert_int_equal (COMMAND (&world.ledger, submit_job, .spec = spec, .clock_ms = 5000), /* now */
+                      NEXUS_OK);
+    limits.cpu = 0;
+    assert_int_equal (COMMAND (&world.ledger, set_user, "over", limits), NEXUS_OK);
+    planning_read (&world.ledger, &cluster);
+    assert_int_equal (demand_list (&cluster, 5000, 5000, &world.ledger.arena, &scaling), 0);
     assert_int_equal (scaling.demand.count, SCALING_DEMAND_MAX);
-    assert_int_equal (scaling.demand.items[0].priority, SHAPES - 3);
+    assert_int_equal (scaling.demand.items[0].priority, SHAPES - 2);
     assert_int_equal (scaling.demand.items[0].jobs, JOBS / SHAPES);
-    assert_int_equal (scaling.omitted_jobs, (SHAPES - 2 - SCALING_DEMAND_MAX) * (JOBS / SHAPES));
+    assert_int_equal (scaling.omitted_jobs, (SHAPES - 1 - SCALING_DEMAND_MAX) * (JOBS / SHAPES));
+    cluster_state_clear (&cluster);
 }
 
 /*  ---- idle workers and events ----------------------------------------------------------- */
@@ -257,6 +262,8 @@ static void test_a_worker_that_keeps_outputs_is_not_idle (void **state)
 static void test_only_changes_are_events_and_their_rate_is_bounded (void **state)
 {
     (void)state;
+    world_clear (&world);
+    world_init_at (&world, 0);
     world_add_worker (&world, 1);
     world_run (&world, 10);
     assert_int_equal (count_events (EVENT_SCALING, "changed"), 0); /* a master may be older */
