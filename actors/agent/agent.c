@@ -65,6 +65,7 @@ typedef struct {
     known_masters_t masters;
     ARRAY (answer_t) answers; /* at most KNOWN_MASTERS_MAX */
     uint64_t session;
+    int64_t interval_ms; /* between heartbeats */
     const message_t *assignment; /* the newest, retained; or NULL */
     const message_t *tasks;      /* the executor's newest task_states, retained; or NULL */
     const message_t *gpus;       /* the newest gpu_states, retained; or NULL */
@@ -173,7 +174,7 @@ static bool send_report (agent_t *self, context_t *ctx)
     const shard_states_t *shards = self->shards ? self->shards->body : NULL;
     const agent_args_t *args = self->args;
     worker_report_t out = {.session = self->session,
-                           .interval_ms = (uint64_t)args->heartbeat_ms,
+                           .interval_ms = (uint64_t)self->interval_ms,
                            .assignment = get_assignment (self) ? get_assignment (self)->version : 0,
                            .resources = find_resources (self),
                            .labels = args->labels,
@@ -762,6 +763,13 @@ static void agent_end_turn (void *state, context_t *ctx)
     send_metrics (self, ctx);
 }
 
+static int64_t find_interval_ms (const agent_t *self)
+{
+    const answer_t *leader = self->removed_ns ? NULL : find_leader (self);
+    int64_t wanted_ms = leader ? (int64_t)leader->ack.interval_ms : 0;
+    return wanted_ms > self->args->heartbeat_ms ? wanted_ms : self->args->heartbeat_ms;
+}
+
 static void agent_timer (void *state, context_t *ctx, uint64_t id, uint64_t data)
 {
     agent_t *self = state;
@@ -773,13 +781,16 @@ static void agent_timer (void *state, context_t *ctx, uint64_t id, uint64_t data
     if (self->removed_ns)
         end_if_idle (self, ctx);
     self->changed = true;
-    context_after (ctx, MS_TO_NS (self->args->heartbeat_ms), TIMER_HEARTBEAT);
+    /*  The interval changes only here, so that a report announces it before it begins. */
+    self->interval_ms = find_interval_ms (self);
+    context_after (ctx, MS_TO_NS (self->interval_ms), TIMER_HEARTBEAT);
 }
 
 static int agent_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
 {
     agent_t *self = state;
     self->args = args;
+    self->interval_ms = self->args->heartbeat_ms;
     /*  Not 0, and below 2^63, because some JSON readers support only signed numbers. */
     self->session = (context_random (ctx) >> 1) | 1;
     (void)error;

@@ -360,7 +360,8 @@ RECORD_DECLARE (worker_report, WORKER_REPORT)
     F (BOOL, removed, _, .doc = "The worker was removed from the cluster: it stops its tasks and ends.") \
     F (BOOL, alive, _, .since = 1, .doc = "The ledger has the worker as alive, with this session: it can get work.") \
     F (STRING, seen, _, .since = 2, .max = 63, .doc = "The address from which the worker has connected to this master; empty: unknown.") \
-    F (BOOL, restarting, _, .since = 2, .doc = "As in the report: this master waits for the worker.")
+    F (BOOL, restarting, _, .since = 2, .doc = "As in the report: this master waits for the worker.") \
+    F (UINT, interval_ms, _, .since = 2, .max = 60000, .unit = "ms", .doc = "The cluster is large: send heartbeats no more often than this. 0: as configured.")
 RECORD_DECLARE (report_ack, REPORT_ACK)
 
 #define METRIC_REPORT(F) \

@@ -122,7 +122,7 @@ RECORD_DECLARE (task_files_config, TASK_FILES_CONFIG)
     F (MAP, labels, _, .max = 64, .doc = "Free text for users and programs.") \
     F (RECORD, tasks, tasks_config, .doc = "The user of tasks, the files that they can see, and their memory.") \
     F (RECORD, files, task_files_config, .doc = "The files of jobs.") \
-    F (UINT, heartbeat_ms, _, .name = "heartbeat_interval", .def = "500ms", .min = 10, .max = 60000, .unit = "ms", .former = "heartbeat_ms", .doc = "It reports to the masters at least so often.") \
+    F (UINT, heartbeat_ms, _, .name = "heartbeat_interval", .def = "500ms", .min = 10, .max = 60000, .unit = "ms", .former = "heartbeat_ms", .doc = "It reports to the masters at least so often. A cluster of more than 1,000 workers may ask for a longer interval.") \
     F (RECORD, log, log_config, .doc = "Log.") \
     F (RECORD, output, output_config, .doc = "The output of ranks.") \
     F (STRINGS, master_urls, _, .since = 2, .max = 9, .doc = "Further addresses at which the worker tries each master: https://HOST:PORT. nexus worker --master URL writes the one by which it has joined.")

@@ -3,6 +3,12 @@
 
 #define MS INT64_C (1000000)
 
+enum {
+    WORKERS_FEW = 1000,
+    HEARTBEATS_PER_S = 2000, /* of all workers: what so few send by default */
+    INTERVAL_MS_MAX = 4000   /* two of them stay below the times of stalls.c */
+};
+
 static int64_t larger (int64_t a, int64_t b)
 {
     return a > b ? a : b;
@@ -11,6 +17,13 @@ static int64_t larger (int64_t a, int64_t b)
 static int64_t smaller (int64_t a, int64_t b)
 {
     return a < b ? a : b;
+}
+
+int64_t liveness_interval_ms (size_t workers, const liveness_bounds_t *bounds)
+{
+    int64_t most_ms = smaller (INTERVAL_MS_MAX, bounds->max_ms / 2 / LIVENESS_INTERVALS);
+    return workers > WORKERS_FEW ? smaller ((int64_t)workers * 1000 / HEARTBEATS_PER_S, most_ms)
+                                 : 0;
 }
 
 int64_t liveness_limit_ns (const liveness_t *self, const liveness_bounds_t *bounds)

@@ -11,6 +11,7 @@
 #pragma once
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 
 enum {
@@ -48,6 +49,8 @@ void liveness_record_pause (liveness_t *self, int64_t pause_ns);
 /*  Records that the worker's connection is up again, or broke. */
 void liveness_record_connection (liveness_t *self, int64_t now_ns, bool up);
 
+/*  Returns the shortest interval for the workers of a cluster of this size, in ms; 0: any. */
+int64_t liveness_interval_ms (size_t workers, const liveness_bounds_t *bounds);
 /*  Returns after how long without a report the worker is lost, in ns. */
 int64_t liveness_limit_ns (const liveness_t *self, const liveness_bounds_t *bounds);
 /*  Returns true if the worker has been silent for longer than its limit. Time before since_ns does

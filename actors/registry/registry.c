@@ -32,6 +32,7 @@ typedef struct {
     const plugin_key_t *plugins;
     size_t plugin_count;
     worker_monitor_t *monitor;
+    uint64_t interval_ms; /* as in a report_ack */
     join_requests_t joins;
 
     known_masters_t masters;
@@ -290,6 +291,7 @@ static int follow_ledger (registry_t *self, context_t *ctx, nexus_error_t *error
     choose_own_record (self, ctx, &nodes);
     self->master_known = is_own_record_known (self, &nodes) || nodes.applied < self->master_index;
     worker_monitor_set_workers (self->monitor, nodes.workers, nodes.worker_count);
+    self->interval_ms = (uint64_t)liveness_interval_ms (nodes.worker_count, &self->args->lost);
     bool changed = nodes.conf.members.count && may_use_masters (self, ctx, &nodes) &&
                    known_masters_take (&self->masters, ctx, nodes.conf.index, nodes.masters,
                                        nodes.master_count);
@@ -324,7 +326,8 @@ static void acknowledge_report (const registry_t *self, context_t *ctx, const me
                         .alive = worker && !worker_is_silent (worker) &&
                                  worker->session == report->session,
                         .seen = worker_monitor_address (self->monitor, &message->from.node),
-                        .restarting = report->restarting};
+                        .restarting = report->restarting,
+                        .interval_ms = self->interval_ms};
     context_send (ctx, &message->from, &report_ack_record, &ack);
 }
 

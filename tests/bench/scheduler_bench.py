@@ -51,11 +51,10 @@ def parse_options() -> argparse.Namespace:
     add("--slurm-parameters", default="batch_sched_delay=0,sched_min_interval=0", metavar="TEXT",
         help="its SchedulerParameters; default: %(default)s")
     add("--workers", type=int, default=5000, help="simulated workers; default: 5000")
-    add("--heartbeat", type=int, default=500, metavar="MS", help="their heartbeat_interval; default: 500, as a worker's")
     options = parser.parse_args()
     for name in sorted({*options.sections} - {*SECTIONS} | {*options.only} - {*SYSTEMS}):
         parser.error(f"{name} is no section and no system; --help lists them")
-    if options.slots[0] < 4 or min(options.runs, options.jobs, options.workers, options.heartbeat) < 1:
+    if options.slots[0] < 4 or min(options.runs, options.jobs, options.workers) < 1:
         parser.error("--slots must be at least 4, and other numbers at least 1")
     options.sections = options.sections or SECTIONS
     return options
@@ -133,7 +132,7 @@ class Bench:
             return
         print_head(f"{self.options.workers:,} workers", "", "processor time of the master", "its memory, MB")
         with start_nexus(self.folder / "workers-nexus", slots=0) as nexus:
-            for row in many_workers.measure(nexus, self.options.workers, self.options.heartbeat, self.options.runs):
+            for row in many_workers.measure(nexus, self.options.workers, self.options.runs):
                 print_row(*row)
 
 

@@ -169,6 +169,20 @@ static void test_all_masters_get_heartbeats (void **state)
     }
 }
 
+static void test_the_leader_of_a_large_cluster_gets_fewer_heartbeats (void **state)
+{
+    (void)state;
+    seen (0, &(report_ack_t){.leading = true, .interval_ms = 2500});
+    harness_advance (harness, 1000);
+    assert_int_equal (expect_report ()->interval_ms, 2500);
+    seen (0, &(report_ack_t){.leading = true, .interval_ms = 600}); /* less than configured */
+    harness_clear (harness);
+    harness_advance (harness, 2499);
+    assert_int_equal (harness_count (harness, &worker_report_record), 0);
+    harness_advance (harness, 1);
+    assert_int_equal (expect_report ()->interval_ms, 1000);
+}
+
 static void test_each_master_gets_its_own_stamp_back (void **state)
 {
     (void)state;
@@ -548,6 +562,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_the_newest_list_of_masters_counts_and_is_saved, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_all_masters_get_heartbeats, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_the_leader_of_a_large_cluster_gets_fewer_heartbeats,
+                                         setup, teardown),
         cmocka_unit_test_setup_teardown (test_each_master_gets_its_own_stamp_back, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_removed_worker_stops_its_tasks_and_ends, setup,
                                          teardown),

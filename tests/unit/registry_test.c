@@ -529,6 +529,15 @@ static void test_a_worker_that_dies_with_a_new_key_is_lost (void **state)
     assert_int_equal (state_of (1), WORKER_LOST);
 }
 
+static void test_a_large_cluster_has_longer_intervals (void **state)
+{
+    (void)state;
+    assert_int_equal (liveness_interval_ms (1000, &args.lost), 0);
+    assert_int_equal (liveness_interval_ms (5000, &args.lost), 2500);
+    assert_int_equal (liveness_interval_ms (100000, &args.lost), 4000);
+    assert_int_equal (liveness_interval_ms (5000, &(liveness_bounds_t){1000, 4000}), 500);
+}
+
 static void test_a_restart_does_not_make_a_worker_slow (void **state)
 {
     (void)state;
@@ -998,6 +1007,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_worker_with_a_new_key_gets_time_to_reconnect, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_that_dies_with_a_new_key_is_lost, setup,
+                                         teardown),
+        cmocka_unit_test_setup_teardown (test_a_large_cluster_has_longer_intervals, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_restart_does_not_make_a_worker_slow, setup,
                                          teardown),

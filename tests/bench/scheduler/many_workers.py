@@ -46,11 +46,11 @@ class Fleet:
                 sys.exit(f"scheduler_bench: only {self.alive} workers are alive, and {self.started} ranks have started")
 
 
-def measure(nexus: Nexus, workers: int, heartbeat_ms: int, runs: int) -> Iterator[list[str]]:
+def measure(nexus: Nexus, workers: int, runs: int) -> Iterator[list[str]]:
     token = nexus.nexus("worker", "token", "--uses", str(workers))
     master = nexus.status()["masters"][0]
     command = [str(nexus.program.parent / "tests/simulated_workers"), master["endpoint"], master["key"], str(workers),
-               str(CORES), str(heartbeat_ms)]
+               str(CORES)]
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     try:
         print(token.strip(), file=process.stdin, flush=True)

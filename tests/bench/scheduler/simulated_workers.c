@@ -1,4 +1,4 @@
-/*  simulated_workers ENDPOINT KEY COUNT CORES HEARTBEAT_MS - many workers of a real master, in one thread
+/*  simulated_workers ENDPOINT KEY COUNT CORES - many workers of a real master, in one thread
 
     Reads a join token from standard input. Each worker joins, has a key and a connection of its own,
     and sends what an agent, a meter and an auditor send. It starts no process: a rank runs as soon
@@ -12,6 +12,7 @@
 #include "actors/protocol/cluster.h"
 #include "actors/protocol/traffic.h"
 #include "runtime/array.h"
+#include "runtime/behaviour.h"
 #include "runtime/clock.h"
 #include "tests/bench/scheduler/master_connection.h"
 #include "transport/paths/path.h"
@@ -27,9 +28,10 @@
 enum {
     JOINS_AT_ONCE = 16,
     CONNECTS_AT_ONCE = 64,
+    HEARTBEAT_MS = 500,    /* the default of workers */
     SLOW_PERIOD_MS = 5000, /* of credit and of the auditor */
     EVENTS_MAX = 256,
-    STEP_MS = 2
+    STEP_MS = 10
 };
 
 typedef struct {
@@ -48,14 +50,14 @@ typedef struct {
     ranks_t ranks;
     bool alive, changed;
     uint64_t assignment, stamp, meter_reports, audit_size, requests;
-    int64_t stamp_ns;
+    uint64_t interval_ms, wanted_interval_ms; /* between heartbeats */
+    int64_t stamp_ns, beat_ns, audit_ns;
 } simulated_worker_t;
 
 static struct {
     simulated_worker_t *workers;
     size_t count, joined, connected, alive, started;
     double cores;
-    uint64_t heartbeat_ms;
     arena_t arena; /* of one message */
 } fleet;
 
@@ -89,7 +91,7 @@ static void send_report (simulated_worker_t *self)
     }
     worker_report_t report = {
         .session = 1,
-        .interval_ms = fleet.heartbeat_ms,
+        .interval_ms = self->interval_ms,
         .stamp = self->stamp,
         .stamp_age_us = self->stamp ? (uint64_t)(clock_now_ns () - self->stamp_ns) / 1000 : 0,
         .assignment = self->assignment,
@@ -143,6 +145,7 @@ static void take_assignment (simulated_worker_t *self, const assignment_t *assig
 static void take_ack (simulated_worker_t *self, const report_ack_t *ack)
 {
     self->stamp = ack->stamp;
+    self->wanted_interval_ms = ack->interval_ms;
     self->stamp_ns = clock_now_ns ();
     fleet.alive = fleet.alive + ack->alive - self->alive;
     self->alive = ack->alive;
@@ -197,6 +200,9 @@ static void serve (simulated_worker_t *self)
     if (self->connection.open && !was_open) {
         fleet.connected++;
         self->changed = true;
+        self->interval_ms = HEARTBEAT_MS;
+        self->beat_ns = clock_now_ns () + MS_TO_NS (randombytes_uniform (HEARTBEAT_MS));
+        self->audit_ns = clock_now_ns () + MS_TO_NS (randombytes_uniform (SLOW_PERIOD_MS));
     }
     while (self->changed) {
         send_report (self);
@@ -204,17 +210,21 @@ static void serve (simulated_worker_t *self)
     }
 }
 
-static void beat (simulated_worker_t *self)
+static void beat (simulated_worker_t *self, int64_t now_ns)
 {
+    self->interval_ms =
+        self->wanted_interval_ms > HEARTBEAT_MS ? self->wanted_interval_ms : HEARTBEAT_MS;
+    self->beat_ns = now_ns + MS_TO_NS (self->interval_ms);
     self->changed = true;
 }
 
-static void audit (simulated_worker_t *self)
+static void audit (simulated_worker_t *self, int64_t now_ns)
 {
     link_envelope_t request = {.flags = LINK_REQUEST,
                                .to_actor = "gateway",
                                .from_actor = "auditor",
                                .correlation = ++self->requests};
+    self->audit_ns = now_ns + MS_TO_NS (SLOW_PERIOD_MS);
     master_connection_send_credit (&self->connection);
     master_connection_send (&self->connection, request, &audit_proof_get_record,
                             &(audit_proof_get_t){.known = self->audit_size});
@@ -256,24 +266,16 @@ static void join_all (void *zmq, const join_token_t *token)
     zmq_close (connection.socket);
 }
 
-/*  Calls act for each worker once in a period, evenly spread over it. */
-typedef struct {
-    void (*act) (simulated_worker_t *worker);
-    int64_t period_ms;
-    int64_t calls;
-} rota_t;
-
-static void run_rota (rota_t *rota, int64_t elapsed_ns)
+static void run_timers (int64_t now_ns)
 {
-    int64_t count = (int64_t)fleet.count,
-            due = elapsed_ns / 1000 * count / (rota->period_ms * 1000);
-    if (rota->calls < due - count) /* a late timer fires once */
-        rota->calls = due - count;
-    for (; rota->calls < due; rota->calls++) {
-        simulated_worker_t *worker = &fleet.workers[rota->calls % count];
-        if (!worker->connection.open)
+    for (simulated_worker_t *worker = fleet.workers; worker < fleet.workers + fleet.count;
+         worker++) {
+        if (!worker->connection.open || (now_ns < worker->beat_ns && now_ns < worker->audit_ns))
             continue;
-        rota->act (worker);
+        if (now_ns >= worker->beat_ns)
+            beat (worker, now_ns);
+        if (now_ns >= worker->audit_ns)
+            audit (worker, now_ns);
         serve (worker);
     }
 }
@@ -282,8 +284,7 @@ static void run (void *zmq, const join_token_master_t *master)
 {
     int poller = epoll_create1 (EPOLL_CLOEXEC);
     epoll_ctl (poller, EPOLL_CTL_ADD, STDIN_FILENO, &(struct epoll_event){.events = EPOLLIN});
-    rota_t rotas[] = {{beat, (int64_t)fleet.heartbeat_ms, 0}, {audit, SLOW_PERIOD_MS, 0}};
-    int64_t began_ns = clock_now_ns ();
+    int64_t timers_ns = 0;
     size_t opened = 0, alive = 0, started = 0;
     for (;;) {
         for (; opened < fleet.count && opened - fleet.connected < CONNECTS_AT_ONCE; opened++) {
@@ -301,8 +302,10 @@ static void run (void *zmq, const join_token_master_t *master)
                 return;
             serve (events[i].data.ptr);
         }
-        for (size_t i = 0; i < sizeof (rotas) / sizeof (rotas[0]); i++)
-            run_rota (&rotas[i], clock_now_ns () - began_ns);
+        if (clock_now_ns () >= timers_ns) {
+            timers_ns = clock_now_ns () + MS_TO_NS (STEP_MS);
+            run_timers (clock_now_ns ());
+        }
         if (alive != fleet.alive || started != fleet.started) {
             alive = fleet.alive;
             started = fleet.started;
@@ -316,8 +319,8 @@ int main (int argc, char **argv)
     char text[4096];
     join_token_t token;
     nexus_error_t error;
-    if (argc != 6 || !fgets (text, sizeof (text), stdin))
-        bench_fail ("usage", "simulated_workers ENDPOINT KEY COUNT CORES HEARTBEAT_MS <TOKEN");
+    if (argc != 5 || !fgets (text, sizeof (text), stdin))
+        bench_fail ("usage", "simulated_workers ENDPOINT KEY COUNT CORES <TOKEN");
     text[strcspn (text, "\n")] = 0;
     if (join_token_parse (&token, text, &error))
         bench_fail ("token", error.text);
@@ -328,7 +331,6 @@ int main (int argc, char **argv)
         bench_fail (argv[2], "expected the master's key in hex");
     fleet.count = strtoul (argv[3], NULL, 10);
     fleet.cores = strtod (argv[4], NULL);
-    fleet.heartbeat_ms = strtoul (argv[5], NULL, 10);
     fleet.workers = memory_new (fleet.count * sizeof (*fleet.workers));
     struct rlimit files;
     getrlimit (RLIMIT_NOFILE, &files);
