@@ -12,6 +12,38 @@ for line in OOMPolicy=continue LimitMEMLOCK=infinity KillMode=mixed; do
     grep -qx "$line" "$work/nexus-worker.service" || { echo "the unit of a worker lacks $line" >&2; exit 1; }
 done
 
+# An upgrade of the package reloads a worker, and stops nothing. All that the script changes is a mock.
+mkdir "$work/bin" "$work/systemd"
+sed "s|/run/systemd/system|$work/systemd|; s| /var/| $work/|g" "$(dirname "$0")/../../cmake/debian/runtime/postinst" >"$work/postinst"
+for name in getent adduser install id systemctl deb-systemd-invoke; do
+    cat >"$work/bin/$name" <<'END'
+#!/bin/sh
+echo "${0##*/} $*"
+case $1 in
+is-active) case $ACTIVE in *"$3"*) ;; *) exit 3 ;; esac ;;
+reload) exit "$RELOAD" ;;
+esac
+END
+    chmod +x "$work/bin/$name"
+done
+# upgrade ACTIVE_UNITS STATUS_OF_RELOAD WANTED UNWANTED
+upgrade() {
+    ACTIVE=$1 RELOAD=$2 PATH=$work/bin /bin/sh "$work/postinst" configure 0.2.0 >"$work/said"
+    if ! grep -qE "$3" "$work/said" || grep -E "$4|^(systemctl|deb-systemd-invoke) .*(start|stop)" "$work/said"; then
+        echo "with \"$1\" running, the upgrade did this:" >&2
+        cat "$work/said" >&2
+        exit 1
+    fi
+}
+upgrade "" 0 "^systemctl daemon-reload" "invoke"
+upgrade nexus-worker 0 "^deb-systemd-invoke reload nexus-worker" "has not changed"
+upgrade nexus-worker 1 "has not changed.*says why" "nexus-master still"
+upgrade "nexus-master nexus-worker" 0 "waits for the masters" "invoke"
+
+# The unit reloads the worker in the directory in which it starts it.
+directory=$(sed -nE 's/^ExecStart=.* --dir ([^ ]+).*/\1/p' "$work/nexus-worker.service")
+grep -qx "ExecReload=.*/nexus worker reload $directory" "$work/nexus-worker.service"
+
 # A setting that systemd does not know is only a warning.
 if command -v systemd-analyze >/dev/null; then
     systemd-analyze verify --man=no "$work"/*.service >"$work/warnings" 2>&1 || true
