@@ -3,6 +3,7 @@
     A plain folder stands for /proc and /sys. topologies/cgroup_test.sh uses the kernel. */
 #include "actors/executor/cgroup.h"
 #include "actors/executor/kernel_file.h"
+#include "actors/protocol/adopted.h"
 #include "temp_dir.h"
 
 #include <fcntl.h>
@@ -195,6 +196,42 @@ static void test_only_its_own_limit_is_blamed_on_a_task (void **state)
     cgroup_tree_destroy (&tree);
 }
 
+/*  After a restart, the worker is in a group of its own, beside shims: it could not take over anew. */
+static void test_the_next_process_adopts_the_tree (void **state)
+{
+    const resources_t limits = {.cpu = 1, .memory = 1 << 25};
+    nexus_error_t error;
+    cgroup_t group, later;
+    char path[200];
+    (void)state;
+    delegate ();
+    cgroup_tree_t *tree = expect_tree (user);
+    close (cgroup_make (tree, "a-1", 0, &limits, &group, &error));
+    adoption_t *adoption = adoption_new ();
+    assert_int_equal (adoption_prepare (adoption, &error), 0);
+    adoption_begin (adoption);
+    cgroup_tree_leave (tree, adoption);
+    cgroup_tree_destroy (&tree);
+    assert_int_equal (
+        adoption_load (adoption, adoption_end (adoption, &error), adopted_kinds, &error), 0);
+    tree = cgroup_tree_adopt (adoption, true);
+    cgroup_tree_t *lenient = cgroup_tree_adopt (adoption, false);
+    adoption_finish (adoption);
+    adoption_destroy (&adoption);
+
+    snprintf (path, sizeof (path), "%s/memory.events", group.name);
+    put (path, "oom 1\noom_kill 1\n");
+    assert_true (cgroup_hit_limit (tree, &group));
+    close (cgroup_make (tree, "a-1", 0, &limits, &later, &error));
+    assert_string_not_equal (later.name, group.name);
+    expect_file (later.name, "memory.max", "33554432");
+    expect_file (later.name, "cpu.weight", "100");
+    close (cgroup_make (lenient, "b-2", 0, &limits, &later, &error));
+    expect_file (later.name, "memory.max", "");
+    cgroup_tree_destroy (&tree);
+    cgroup_tree_destroy (&lenient);
+}
+
 int main (void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown (name, setup, teardown)
@@ -205,6 +242,7 @@ int main (void)
         TEST (test_a_group_with_other_processes_is_not_used),
         TEST (test_it_needs_the_memory_controller_of_v2),
         TEST (test_a_task_gets_its_limits),
+        TEST (test_the_next_process_adopts_the_tree),
         TEST (test_only_its_own_limit_is_blamed_on_a_task),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
