@@ -17,6 +17,7 @@
 #include "actors/protocol/plugin.h"
 #include "actors/protocol/profile.h"
 #include "actors/protocol/replica.h"
+#include "actors/protocol/restart.h"
 #include "actors/protocol/rotation.h"
 #include "actors/protocol/api.h"
 #include "actors/protocol/root.h"
@@ -160,6 +161,8 @@ static const catalog_entry_t entries[] = {
     {&drill_observation_record, MASTER | WORKER},
     {&job_waits_get_record, MASTER},
     {&job_waits_record, MASTER},
+    {&restart_order_record, MASTER},
+    {&restart_result_record, WORKER},
     {&scaling_get_record, MASTER},
     {&scaling_record, MASTER},
 };

@@ -5,6 +5,7 @@
     of older nodes and older logs. Only new kinds and appended fields may change the file.
     NEXUS_GOLDEN=write writes golden.txt and the seeds of the fuzz target again. */
 #include "actors/ledger/apply.h"
+#include "actors/protocol/adopted.h"
 #include "actors/protocol/catalog.h"
 #include "actors/protocol/cluster.h"
 #include "transport/identity.h"
@@ -253,6 +254,9 @@ static void add_all (void)
         add_record (protocol_catalog.entries[i].kind);
     for (size_t i = 0; i < command_catalog.count; i++)
         add_record (command_catalog.entries[i].kind);
+    for (const record_t *const *kind = adopted_kinds; *kind; kind++)
+        if (strncmp ((*kind)->name, "adopted_", 8) == 0)
+            add_record (*kind);
     add_frame ();
     add_trust ();
 }
