@@ -26,7 +26,12 @@ int64_t queue_priority (const job_t *job, int64_t clock_ms)
 
 static queue_cursor_t single_job (cluster_job_t *job, int64_t clock_ms)
 {
+    /*  A job that has run keeps its age. */
+    const int64_t arrival_ms = job->job.epoch
+                                   ? job->job.started_clock_ms - (int64_t)job->job.waited_ms
+                                   : queue_arrival (job->job.waiting_clock_ms);
     return (queue_cursor_t){.priority = queue_priority (&job->job, clock_ms),
+                            .arrival_ms = arrival_ms,
                             .number = job->job.number,
                             .highest = job->job.spec.priority,
                             .since_ms = job->job.waiting_clock_ms,
@@ -38,6 +43,7 @@ static queue_cursor_t single_entry (queue_entry_t *entry, int64_t clock_ms)
 {
     return (queue_cursor_t){
         .priority = queue_age (entry->priority, entry->since_ms ? clock_ms - entry->since_ms : 0),
+        .arrival_ms = queue_arrival (entry->since_ms),
         .number = entry->number,
         .highest = entry->priority,
         .since_ms = entry->since_ms,

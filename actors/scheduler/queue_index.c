@@ -15,6 +15,11 @@ uint64_t queue_number_of (const char *id)
     return dash ? strtoull (dash + 1, NULL, 10) : 0;
 }
 
+int64_t queue_arrival (int64_t since_ms)
+{
+    return since_ms ? since_ms : INT64_MAX;
+}
+
 int64_t queue_age (int64_t priority, int64_t waited_ms)
 {
     const int64_t points = waited_ms > 0 ? waited_ms / AGEING_MS : 0;
@@ -114,8 +119,8 @@ static void remove_line (queue_index_t *self, queue_line_t *line)
 
 static int compare_arrivals (const queue_entry_t *a, const queue_entry_t *b)
 {
-    const int64_t x = a->since_ms ? a->since_ms : INT64_MAX;
-    const int64_t y = b->since_ms ? b->since_ms : INT64_MAX;
+    const int64_t x = queue_arrival (a->since_ms);
+    const int64_t y = queue_arrival (b->since_ms);
     if (x != y)
         return x < y ? -1 : 1;
     return (a->number > b->number) - (a->number < b->number);
@@ -302,6 +307,20 @@ void queue_index_clear (queue_index_t *self)
 
 /*  ---- cursors --------------------------------------------------------------------------- */
 
+static bool goes_before (int64_t priority, int64_t arrival_ms, uint64_t number,
+                         const queue_cursor_t *other)
+{
+    if (priority != other->priority)
+        return priority > other->priority;
+    return arrival_ms != other->arrival_ms ? arrival_ms < other->arrival_ms
+                                           : number < other->number;
+}
+
+bool queue_cursor_is_ahead (const queue_cursor_t *a, const queue_cursor_t *b)
+{
+    return goes_before (a->priority, a->arrival_ms, a->number, b);
+}
+
 /*  Moves to the best of the levels' next jobs. Returns false if there is none. */
 static bool choose_level (queue_cursor_t *self, int64_t clock_ms)
 {
@@ -316,11 +335,12 @@ static bool choose_level (queue_cursor_t *self, int64_t clock_ms)
         const int64_t priority = queue_age (level->priority, since_ms ? clock_ms - since_ms : 0);
         if (!self->entry)
             self->highest = level->priority;
-        else if (priority < self->priority || (priority == self->priority && number > self->number))
+        else if (!goes_before (priority, queue_arrival (since_ms), number, self))
             continue;
         self->entry = entry;
         self->level = i;
         self->priority = priority;
+        self->arrival_ms = queue_arrival (since_ms);
         self->number = number;
         self->since_ms = since_ms;
     }

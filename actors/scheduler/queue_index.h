@@ -74,6 +74,8 @@ queue_entry_t *queue_index_find (const queue_index_t *self, const char *id);
 
 /*  Returns the number at the end of a job's ID. */
 uint64_t queue_number_of (const char *id);
+/*  Returns when a job that has waited since then has arrived: an undated one last. */
+int64_t queue_arrival (int64_t since_ms);
 /*  Returns a priority with what a job has gained in that time: one point a minute, 100 at most. */
 int64_t queue_age (int64_t priority, int64_t waited_ms);
 
@@ -83,7 +85,8 @@ typedef struct cluster_job cluster_job_t;
 
 /*  The next job of a line, or one job alone. */
 typedef struct {
-    int64_t priority; /* with ageing */
+    int64_t priority;   /* with ageing */
+    int64_t arrival_ms; /* decides among equal priorities, and then number does */
     uint64_t number;
     int64_t highest; /* priority without ageing, of this job and those behind it */
     int64_t since_ms;
@@ -97,6 +100,8 @@ typedef struct {
     queue_entry_t **heads; /* by level; NULL: those of the line */
 } queue_cursor_t;
 
+/*  Returns true if the job of a goes before that of b, which has the same owner. */
+bool queue_cursor_is_ahead (const queue_cursor_t *a, const queue_cursor_t *b);
 /*  Returns a cursor at the first job of a line. */
 queue_cursor_t queue_cursor_begin (const queue_line_t *line, int64_t clock_ms);
 /*  Returns the most that a job of a new cursor has gained by waiting. */

@@ -12,7 +12,7 @@ typedef struct {
     user_amount_t used;
     user_amount_t promised; /* used, and kept for waiting jobs */
     double share;
-    int64_t started_ms; /* its youngest running job, by the cluster clock */
+    int64_t started_ms;    /* its youngest running job, by the cluster clock */
     queue_cursor_t **heap; /* its waiting jobs; the first one goes first */
     size_t count, room;
     int64_t highest;      /* priority without ageing, of all these */
@@ -154,11 +154,6 @@ double shares_of (const shares_t *self, const cluster_job_t *job)
 
 /*  ---- the order of one user's jobs ------------------------------------------------------ */
 
-static bool is_ahead (const queue_cursor_t *a, const queue_cursor_t *b)
-{
-    return a->priority != b->priority ? a->priority > b->priority : a->number < b->number;
-}
-
 static void note_highest (account_t *account, const queue_cursor_t *cursor)
 {
     if (cursor->highest > account->highest) {
@@ -194,7 +189,7 @@ void shares_add (shares_t *self, queue_cursor_t *cursor)
     if (!account->count)
         self->queues[self->queue_count++] = account;
     size_t i = account->count++;
-    for (; i && is_ahead (cursor, account->heap[(i - 1) / 2]); i = (i - 1) / 2)
+    for (; i && queue_cursor_is_ahead (cursor, account->heap[(i - 1) / 2]); i = (i - 1) / 2)
         account->heap[i] = account->heap[(i - 1) / 2];
     account->heap[i] = cursor;
     note_highest (account, cursor);
@@ -207,8 +202,8 @@ static queue_cursor_t *take_first (account_t *account)
     queue_cursor_t *last = heap[--account->count];
     size_t i = 0;
     for (size_t child = 1; child < account->count; i = child, child = (2 * i) + 1) {
-        child += child + 1 < account->count && is_ahead (heap[child + 1], heap[child]);
-        if (!is_ahead (heap[child], last))
+        child += child + 1 < account->count && queue_cursor_is_ahead (heap[child + 1], heap[child]);
+        if (!queue_cursor_is_ahead (heap[child], last))
             break;
         heap[i] = heap[child];
     }

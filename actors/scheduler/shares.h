@@ -2,8 +2,8 @@
 
     The jobs of one user go by priority with ageing, then by age. Among users, the next job is:
 
-    1. The one with the highest priority. Ageing lifts a job up to the highest priority in the queue, but
-       not above it: else a user's old backlog would pass every newcomer.
+    1. The one with the highest priority. Ageing lifts a job up to the highest priority in the rest of the
+       queue, but not above it: else a user's old backlog would pass every newcomer.
     2. One for which others are preempted already.
     3. One that has waited for SHARES_PATIENCE_MS, if no running job of its user has started in that time.
     4. That of the user with the lowest dominant share, divided by its weight (Ghodsi et al., "Dominant
