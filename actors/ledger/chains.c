@@ -3,6 +3,7 @@
 
 #include "actors/protocol/dependencies.h"
 #include "actors/protocol/job_array.h"
+#include "runtime/planted.h"
 #include "actors/protocol/user.h"
 
 #include <inttypes.h>
@@ -154,7 +155,8 @@ static void set_limited (application_t *self, job_t *job, const job_array_t *arr
 
 static bool has_room (const job_array_t *array)
 {
-    return !array->blocked && (!array->limit || array->active < array->limit);
+    return !array->blocked &&
+           (!array->limit || array->active < array->limit + PLANTED (ONE_TOO_MANY));
 }
 
 static void store_wait (application_t *self, const job_t *job)
@@ -341,10 +343,11 @@ static bool follow_end (application_t *self, chore_t *ended)
 {
     const job_phase_t phase = ended->end.phase;
     job_array_t array;
-    review_dependents (self, ended->id, true, ended->time_ms);
+    if (!ended->end.was_blocked || !PLANTED (CHAIN_ENDS_EARLY))
+        review_dependents (self, ended->id, true, ended->time_ms);
     if (!*ended->end.array_id || !get_array (self, ended->end.array_id, &array))
         return true;
-    array.active -= !ended->end.was_blocked;
+    array.active -= !ended->end.was_blocked || PLANTED (STOP_FREES_A_TURN);
     array.succeeded += phase == JOB_SUCCEEDED;
     array.cancelled += phase == JOB_CANCELLED;
     array.failed += phase == JOB_FAILED || phase == JOB_TIMED_OUT;

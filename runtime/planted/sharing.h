@@ -16,5 +16,8 @@
 #define PLANTED_CHAINS_BUGS(B) \
     B (ANY_END_WILL_DO,     "any-end-will-do",     "each end of the other job meets each condition",              "actors/protocol/dependencies.c, find_obstacle") \
     B (WAIT_IN_VAIN,        "wait-in-vain",        "a job waits for the success of an array that cannot succeed", "actors/protocol/dependencies.c, find_obstacle") \
-    B (ONE_OF_SEVERAL,      "one-of-several",      "one condition that is met releases the job",                  "actors/protocol/dependencies.c, dependencies_read")
+    B (ONE_OF_SEVERAL,      "one-of-several",      "one condition that is met releases the job",                  "actors/protocol/dependencies.c, dependencies_read") \
+    B (CHAIN_ENDS_EARLY,    "chain-ends-early",    "what waits for a job that was cancelled in a chain waits on", "actors/ledger/chains.c, chains_settle") \
+    B (ONE_TOO_MANY,        "one-too-many",        "an array runs one member more than its limit",                "actors/ledger/chains.c, has_room") \
+    B (STOP_FREES_A_TURN,   "stop-frees-a-turn",   "a member that is stopped before its turn makes room",         "actors/ledger/chains.c, count_member")
 /* clang-format on */

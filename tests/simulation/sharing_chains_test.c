@@ -150,9 +150,10 @@ static void submit_any (void)
     spec.preemptible = true;
     spec.max_runtime_ms = draw (0, 5) ? 0 : 4000;
     draw_needs (self, &spec);
-    assert_int_equal (
-        WORLD_APPLY (&world, submit_job, .spec = spec, .owner = draw (0, 1) ? "ann" : "bob"),
-        NEXUS_OK);
+    assert_int_equal (WORLD_APPLY (&world, submit_job, .spec = spec,
+                                   .clock_ms = world_clock (&world),
+                                   .owner = draw (0, 1) ? "ann" : "bob"),
+                      NEXUS_OK);
     (void)snprintf (self->id, sizeof (self->id), "%.50s%s", world.ledger.value,
                     is_array ? JOB_ARRAY_SUFFIX : "");
     for (world_job_t *job = self->members; job < self->members + self->count; job++) {
