@@ -169,12 +169,13 @@ RECORD_DECLARE (adopted_sum, ADOPTED_SUM)
     F (UINT, absent, _, .doc = "Ranks that have ended, and are missing in all results ...") \
     F (UINT, since, _, .doc = "... from this step on.")
 RECORD_DECLARE (adopted_series, ADOPTED_SERIES)
-/*  Data: that of the merge_state. */
+/*  Data: that of the merge_state, then the residual of means. */
 #define ADOPTED_MERGE(F) \
     F (RECORD, terms, round_terms, .doc = "The tensor.") \
     F (UINT, chunk, _, .doc = "Which chunk.") \
     F (UINT, stamp, _, .doc = "Names the state.") \
-    F (RECORD, merged, merge_state, .doc = "The state.")
+    F (RECORD, merged, merge_state, .doc = "The state.") \
+    F (UINT, mean_residual, _, .max = 4294967295, .doc = "Floats of what encoded means have lost.")
 RECORD_DECLARE (adopted_merge, ADOPTED_MERGE)
 
 /* clang-format on */

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from conftest import NEXUS, Cluster
+from conftest import BUILD, NEXUS, Cluster
 from restarts import assert_ran_once, assert_same_bits, own_cluster, program_of, restart, show, until  # noqa: F401
 
 SECRET = "correct-horse-battery"
@@ -248,6 +248,33 @@ def test_only_a_running_worker_is_signalled(cluster: Cluster, tmp_path: Path) ->
     assert "w9" in refusal(cluster, "restart", "w9")
 
 
+EMBEDS = """
+import ctypes, sys
+czmq, library = ctypes.CDLL("libczmq.so.4"), ctypes.CDLL(sys.argv[1])
+czmq.zactor_new(library.nexus_worker, (ctypes.c_char_p * 3)(sys.argv[2].encode()))
+sys.stdin.read()
+"""
+
+
+def test_an_embedded_worker_refuses(cluster: Cluster, tmp_path: Path) -> None:
+    (tmp_path / "token").write_text(cluster.nexus("worker", "token"))
+    (tmp_path / "token").chmod(0o600)
+    (tmp_path / "dir").mkdir(0o700)
+    text = (cluster / "w1" / "worker.yaml").read_text().replace(str(cluster / "w1"), str(tmp_path / "dir"))
+    text = re.sub(r"(?m)^token: .*", f"token: {tmp_path}/token", re.sub(r"(?m)^name: .*", "name: inside", text))
+    (tmp_path / "worker.yaml").write_text(text)
+    with subprocess.Popen([sys.executable, "-c", EMBEDS, BUILD / "libnexus.so", tmp_path / "worker.yaml"],
+                          stdin=subprocess.PIPE) as program:
+        try:
+            until(lambda: re.search(r'"features": ?[1-9]', cluster.nexus("worker", "show", "inside", "--json", check=False)))
+            assert "another program embeds it" in refusal(cluster, "restart", "inside")
+            assert "cannot restart itself" in refusal(cluster, "reload", str(tmp_path / "dir"))
+            assert program.poll() is None
+        finally:
+            program.kill()
+    cluster.nexus("worker", "remove", "inside")
+
+
 # ---- trainings ------------------------------------------------------------------------------------------------------
 
 
@@ -285,6 +312,95 @@ def train(stop: str, steps: int, codec: str) -> None:
 def test_a_training_has_the_same_bits(cluster: Cluster, tmp_path: Path, replicas: int, codec: str) -> None:
     assert_same_bits(cluster, train, tmp_path / "stop", codec, ranks=4,
                      aggregation={"shards": 2, "replicas": replicas, "codec": codec, "chunk_size": "64KiB"})
+
+
+def merge(stop: str, steps: int, codec: str) -> None:
+    """Two ranks of an elastic job: the order of their two contributions changes no bit."""
+    import numpy
+
+    import nexus
+
+    group = nexus.join()
+    random = numpy.random.default_rng(group.rank)
+    base = numpy.zeros(100_000, numpy.float32)
+    group.base(base, name="model", timeline=1)
+    for step in itertools.count(1):
+        if group.rank == 0 and stop and os.path.exists(stop):
+            Path(f"{stop}.{step}").touch()  # rank 1 sees it after this round
+        sent = base + random.standard_normal(base.size, numpy.float32)
+        merged = group.merge(base, sent, name="model", learning_rate=0.7, momentum=0.7, codec=codec, timeline=1,
+                             round=step, grace=600, expected=range(2)).wait()
+        assert merged == nexus.Merged(step, late=False, rejected=False)
+        print("step", step)
+        if step == steps or (stop and os.path.exists(f"{stop}.{step}")):
+            break
+    print("result", step, hashlib.sha256(base.tobytes()).hexdigest())
+
+
+@pytest.mark.parametrize(("replicas", "codec"), [(1, "int8"), pytest.param(2, "none", marks=pytest.mark.nightly)])
+def test_an_elastic_job_keeps_its_momentum(cluster: Cluster, tmp_path: Path, replicas: int, codec: str) -> None:
+    """A mean that is encoded for a second copy is rounded at random, so that has no fixed bits."""
+    assert_same_bits(cluster, merge, tmp_path / "stop", codec, ranks=2, gang={"min": 2, "max": 2, "elastic": True},
+                     aggregation={"shards": 2, "replicas": replicas, "chunk_size": "64KiB"})
+
+
+def come_late(folder: str) -> None:
+    """Rank 1 misses the first update. Its gradient waits in the aggregator during the restart."""
+    import nexus
+
+    group = nexus.join()
+    parameters, gradient = group.zeros(100_000), group.zeros(100_000)
+    group.parameters(parameters)
+    for turn, rank in enumerate((0, 1, 0)):
+        if turn == 2:
+            print("waits")
+            await_file(folder, "go")
+        if group.rank == rank:
+            gradient[:] = rank
+            group.push_pull(gradient, parameters, learning_rate=1.0)
+        group.barrier()
+    print("parameters", parameters.min(), parameters.max())
+
+
+def restart_all_when_waiting(cluster: Cluster, job: str, folder: Path) -> None:
+    for rank in (0, 1):
+        cluster.wait_for(job, rank, "waits")
+    for worker in ("w1", "w2"):
+        restart(cluster, worker)
+    (folder / "go").touch()
+    assert_ran_once(cluster, job)
+
+
+def test_a_late_gradient_counts(cluster: Cluster, tmp_path: Path) -> None:
+    job = cluster.submit(come_late, str(tmp_path), aggregation={"shards": 2, "replicas": 1, "quorum": 1})
+    restart_all_when_waiting(cluster, job, tmp_path)
+    assert "parameters -0.5 -0.5" in cluster.logs(job, 0)
+
+
+def join_twice(folder: str) -> None:
+    """Rank 0 begins its second session before the restart, and rank 1 after it."""
+    import numpy
+
+    import nexus
+
+    for session in range(2):
+        if session and os.environ["NEXUS_RANK"] == "1":
+            print("waits")
+            await_file(folder, "go")
+        group = nexus.join()
+        with nexus.Communicator([0, 1]) as pair:
+            numbers = numpy.ones(50_000)
+            call = pair.all_reduce(numbers, "sum", async_op=True)
+            if session and group.rank == 0:
+                print("waits")
+            call.wait()
+            assert (numbers == 2).all()
+        group.leave()
+
+
+def test_communicators_keep_their_sessions(cluster: Cluster, tmp_path: Path) -> None:
+    job = cluster.submit(join_twice, str(tmp_path), aggregation={"shards": 0})
+    restart_all_when_waiting(cluster, job, tmp_path)
 
 
 # ---- the end --------------------------------------------------------------------------------------------------------

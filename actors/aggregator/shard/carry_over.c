@@ -107,7 +107,11 @@ static void write_merged (const part_t *part, const merged_chunk_t *chunk)
     adopted_merge_t item = {
         .terms = chunk->tensor->terms, .chunk = chunk->number, .stamp = chunk->state.stamp};
     payload_t *data = merge_state_write (chunk, &item.merged);
-    put (part, &adopted_merge_record, &item, data);
+    const record_bytes_t parts[] = {bytes_of (data),
+                                    bytes_of_floats (chunk->mean_residual, chunk->count)};
+    item.mean_residual = parts[1].size / sizeof (float);
+    adoption_put_data (part->args->adoption, &adopted_merge_record, &item, owner_of (part), parts,
+                       2);
     merge_state_free (&item.merged);
     payload_release (&data);
 }
@@ -220,8 +224,18 @@ static void read_sum (part_t *part, const message_t *item)
 
 static void read_merged (merge_store_t *merged, const adopted_merge_t *item, const payload_t *data)
 {
-    if (merged && !part_check_round (merged->part, &item->terms, item->chunk))
-        merge_state_read (merged, &item->terms, item->chunk, item->stamp, &item->merged, data);
+    if (!merged || part_check_round (merged->part, &item->terms, item->chunk) ||
+        item->mean_residual * sizeof (float) > data->size)
+        return;
+    const payload_t state = {.data = data->data,
+                             .size = data->size - item->mean_residual * sizeof (float)};
+    const uint8_t *rest = state.data + state.size;
+    merged_chunk_t *chunk =
+        merge_state_read (merged, &item->terms, item->chunk, item->stamp, &item->merged, &state);
+    if (!chunk || item->mean_residual != chunk->count)
+        return;
+    chunk->mean_residual = take_floats (&rest, chunk->count);
+    merge_store_settle (merged, chunk);
 }
 
 bool carry_over_read (part_t *part, merge_store_t *merged)
