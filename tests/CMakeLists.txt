@@ -160,7 +160,8 @@ add_custom_target (diloco_bench)
 add_dependencies (diloco_bench wan_emulator)
 
 # scheduler_bench.py starts these workers.
-add_executable (simulated_workers bench/scheduler/simulated_workers.c bench/scheduler/master_connection.c)
+file (GLOB parts CONFIGURE_DEPENDS bench/scheduler/*.c)
+add_executable (simulated_workers ${parts})
 target_link_libraries (simulated_workers PRIVATE nexus_cli)
 set_target_properties (simulated_workers PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
 add_custom_target (scheduler_bench DEPENDS simulated_workers)

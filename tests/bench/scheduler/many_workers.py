@@ -24,7 +24,7 @@ class Fleet:
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process, self.alive, self.started, self.ended = process, 0, 0, False
-        self.losses = 0
+        self.losses = self.repeated = 0
         self.changed = threading.Condition()
         threading.Thread(target=self.follow, daemon=True).start()
 
@@ -32,7 +32,7 @@ class Fleet:
         assert self.process.stdout
         for line in self.process.stdout:
             with self.changed:
-                alive, self.started = map(int, line.split())
+                alive, self.started, self.repeated = map(int, line.split())
                 self.losses += max(0, self.alive - alive)
                 self.alive = alive
                 self.changed.notify()
@@ -49,8 +49,8 @@ class Fleet:
 def measure(nexus: Nexus, workers: int, runs: int) -> Iterator[list[str]]:
     token = nexus.nexus("worker", "token", "--uses", str(workers))
     master = nexus.status()["masters"][0]
-    command = [str(nexus.program.parent / "tests/simulated_workers"), master["endpoint"], master["key"], str(workers),
-               str(CORES)]
+    command = [str(nexus.program.parent / "tests/simulated_workers"), master["endpoint"].rpartition(":")[2],
+               master["key"], str(workers), str(CORES)]
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     try:
         print(token.strip(), file=process.stdin, flush=True)
@@ -109,4 +109,5 @@ def measure_fleet(nexus: Nexus, fleet: Fleet, workers: int, runs: int) -> Iterat
     yield command("status")
     yield command("worker", "list")
     yield command("job", "list")
+    yield row("assignments that the master sent twice", f"{fleet.repeated:,}")
     yield row("workers that the master took for lost", f"{fleet.losses:,}")

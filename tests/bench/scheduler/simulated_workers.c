@@ -1,12 +1,12 @@
-/*  simulated_workers ENDPOINT KEY COUNT CORES - many workers of a real master, in one thread
+/*  simulated_workers PORT KEY COUNT CORES - many workers of a real master on loopback, in one thread
 
     Reads a join token from standard input. Each worker joins, has a key and a connection of its own,
     and sends what an agent, a meter and an auditor send. It starts no process: a rank runs as soon
     as its order arrives. A rank of the command "true" succeeds when the master has acknowledged that;
     others run until they are stopped. The workers have no data lane and no output.
 
-    After each change it prints a line with two numbers: the workers that the ledger has as alive, and
-    the ranks that have started. It ends with its standard input.
+    After changes it prints a line with three numbers: the workers that the ledger has as alive, the
+    ranks that have started, and the assignments that came twice. It ends with its standard input.
 */
 #include "actors/protocol/audit.h"
 #include "actors/protocol/cluster.h"
@@ -15,6 +15,7 @@
 #include "runtime/behaviour.h"
 #include "runtime/clock.h"
 #include "tests/bench/scheduler/master_connection.h"
+#include "transport/join_token.h"
 #include "transport/paths/path.h"
 
 #include <sodium.h>
@@ -23,12 +24,12 @@
 #include <sys/epoll.h>
 #include <sys/resource.h>
 #include <unistd.h>
-#include <zmq.h>
 
 enum {
     JOINS_AT_ONCE = 16,
     CONNECTS_AT_ONCE = 64,
-    HEARTBEAT_MS = 500,    /* the default of workers */
+    HEARTBEAT_MS = 500, /* the default of workers */
+    PING_MS = 2000,
     SLOW_PERIOD_MS = 5000, /* of credit and of the auditor */
     EVENTS_MAX = 256,
     STEP_MS = 10
@@ -51,12 +52,12 @@ typedef struct {
     bool alive, changed;
     uint64_t assignment, stamp, meter_reports, audit_size, requests;
     uint64_t interval_ms, wanted_interval_ms; /* between heartbeats */
-    int64_t stamp_ns, beat_ns, audit_ns;
+    int64_t stamp_ns, beat_ns, ping_ns, audit_ns;
 } simulated_worker_t;
 
 static struct {
     simulated_worker_t *workers;
-    size_t count, joined, connected, alive, started;
+    size_t count, joined, connected, alive, started, repeated;
     double cores;
     arena_t arena; /* of one message */
 } fleet;
@@ -128,6 +129,7 @@ static rank_t find_or_start_rank (const simulated_worker_t *self, const task_ord
 static void take_assignment (simulated_worker_t *self, const assignment_t *assignment)
 {
     self->changed = true;
+    fleet.repeated += assignment->version <= self->assignment;
     if (assignment->version <= self->assignment)
         return;
     self->assignment = assignment->version;
@@ -195,39 +197,42 @@ static void take_message (void *owner, const link_envelope_t *envelope)
 
 static void serve (simulated_worker_t *self)
 {
-    bool was_open = self->connection.open;
-    master_connection_read (&self->connection, take_message, self);
+    const bool was_open = self->connection.open;
+    master_connection_read (&self->connection);
     if (self->connection.open && !was_open) {
         fleet.connected++;
         self->changed = true;
         self->interval_ms = HEARTBEAT_MS;
         self->beat_ns = clock_now_ns () + MS_TO_NS (randombytes_uniform (HEARTBEAT_MS));
+        self->ping_ns = clock_now_ns () + MS_TO_NS (PING_MS);
         self->audit_ns = clock_now_ns () + MS_TO_NS (randombytes_uniform (SLOW_PERIOD_MS));
     }
-    while (self->changed) {
+    if (self->changed)
         send_report (self);
-        master_connection_read (&self->connection, take_message, self);
+}
+
+static void run_timers (simulated_worker_t *self, int64_t now_ns)
+{
+    if (now_ns >= self->beat_ns) {
+        self->interval_ms =
+            self->wanted_interval_ms > HEARTBEAT_MS ? self->wanted_interval_ms : HEARTBEAT_MS;
+        self->beat_ns = now_ns + MS_TO_NS (self->interval_ms);
+        send_report (self);
     }
-}
-
-static void beat (simulated_worker_t *self, int64_t now_ns)
-{
-    self->interval_ms =
-        self->wanted_interval_ms > HEARTBEAT_MS ? self->wanted_interval_ms : HEARTBEAT_MS;
-    self->beat_ns = now_ns + MS_TO_NS (self->interval_ms);
-    self->changed = true;
-}
-
-static void audit (simulated_worker_t *self, int64_t now_ns)
-{
-    link_envelope_t request = {.flags = LINK_REQUEST,
-                               .to_actor = "gateway",
-                               .from_actor = "auditor",
-                               .correlation = ++self->requests};
-    self->audit_ns = now_ns + MS_TO_NS (SLOW_PERIOD_MS);
-    master_connection_send_credit (&self->connection);
-    master_connection_send (&self->connection, request, &audit_proof_get_record,
-                            &(audit_proof_get_t){.known = self->audit_size});
+    if (now_ns >= self->ping_ns) {
+        self->ping_ns = now_ns + MS_TO_NS (PING_MS);
+        curve_client_ping (&self->connection.client);
+    }
+    if (now_ns >= self->audit_ns) {
+        link_envelope_t request = {.flags = LINK_REQUEST,
+                                   .to_actor = "gateway",
+                                   .from_actor = "auditor",
+                                   .correlation = ++self->requests};
+        self->audit_ns = now_ns + MS_TO_NS (SLOW_PERIOD_MS);
+        master_connection_send_credit (&self->connection);
+        master_connection_send (&self->connection, request, &audit_proof_get_record,
+                                &(audit_proof_get_t){.known = self->audit_size});
+    }
 }
 
 /*  ---- all workers ----------------------------------------------------------------------- */
@@ -241,15 +246,15 @@ static void take_join_reply (void *owner, const link_envelope_t *envelope)
     fleet.joined += envelope->kind == join_reply_record.id;
 }
 
-static void join_all (void *zmq, const join_token_t *token)
+static void join_all (const master_address_t *master, const join_token_t *token)
 {
-    master_connection_t connection;
-    master_connection_open (&connection, zmq, &token->masters[0], &token->pair, "joiner",
-                            fleet.count);
-    for (size_t asked = 0; fleet.joined < fleet.count;) {
-        for (; asked < fleet.count && asked - fleet.joined < JOINS_AT_ONCE; asked++) {
+    master_connection_t connection = {.name = "joiner", .take = take_join_reply};
+    master_connection_open (&connection, master, &token->pair, fleet.count);
+    for (size_t asked = 0; fleet.joined < fleet.count; master_connection_read (&connection))
+        for (; connection.open && asked < fleet.count && asked - fleet.joined < JOINS_AT_ONCE;
+             asked++) {
             simulated_worker_t *worker = &fleet.workers[asked];
-            snprintf (worker->name, sizeof (worker->name), "w%zu", asked);
+            (void)snprintf (worker->name, sizeof (worker->name), "w%zu", asked);
             keypair_generate (&worker->key);
             link_envelope_t envelope = {.flags = LINK_REQUEST,
                                         .to_actor = "registry",
@@ -259,57 +264,46 @@ static void join_all (void *zmq, const join_token_t *token)
                 &connection, envelope, &join_request_record,
                 &(join_request_t){worker->key.public_key, worker->name, "default"});
         }
-        if (zmq_poll (&(zmq_pollitem_t){connection.socket, -1, ZMQ_POLLIN, 0}, 1, 60000) < 1)
-            bench_fail ("a worker cannot join", "the master does not answer");
-        master_connection_read (&connection, take_join_reply, NULL);
-    }
-    zmq_close (connection.socket);
+    close (connection.client.fd);
+    buffer_free (&connection.client.input);
 }
 
-static void run_timers (int64_t now_ns)
+static void connect_worker (const master_address_t *master, size_t number, int poller)
 {
-    for (simulated_worker_t *worker = fleet.workers; worker < fleet.workers + fleet.count;
-         worker++) {
-        if (!worker->connection.open || (now_ns < worker->beat_ns && now_ns < worker->audit_ns))
-            continue;
-        if (now_ns >= worker->beat_ns)
-            beat (worker, now_ns);
-        if (now_ns >= worker->audit_ns)
-            audit (worker, now_ns);
-        serve (worker);
-    }
+    simulated_worker_t *worker = &fleet.workers[number];
+    worker->connection = (master_connection_t){worker->name, take_message, worker};
+    master_connection_open (&worker->connection, master, &worker->key, number);
+    epoll_ctl (poller, EPOLL_CTL_ADD, worker->connection.client.fd,
+               &(struct epoll_event){.events = EPOLLIN, .data.ptr = worker});
 }
 
-static void run (void *zmq, const join_token_master_t *master)
+static void run (const master_address_t *master)
 {
-    int poller = epoll_create1 (EPOLL_CLOEXEC);
-    epoll_ctl (poller, EPOLL_CTL_ADD, STDIN_FILENO, &(struct epoll_event){.events = EPOLLIN});
+    const int poller = epoll_create1 (EPOLL_CLOEXEC);
     int64_t timers_ns = 0;
     size_t opened = 0, alive = 0, started = 0;
+    epoll_ctl (poller, EPOLL_CTL_ADD, STDIN_FILENO, &(struct epoll_event){.events = EPOLLIN});
     for (;;) {
-        for (; opened < fleet.count && opened - fleet.connected < CONNECTS_AT_ONCE; opened++) {
-            simulated_worker_t *worker = &fleet.workers[opened];
-            master_connection_open (&worker->connection, zmq, master, &worker->key, worker->name,
-                                    opened);
-            epoll_ctl (poller, EPOLL_CTL_ADD, worker->connection.fd,
-                       &(struct epoll_event){.events = EPOLLIN, .data.ptr = worker});
-            serve (worker);
-        }
+        while (opened < fleet.count && opened - fleet.connected < CONNECTS_AT_ONCE)
+            connect_worker (master, opened++, poller);
         struct epoll_event events[EVENTS_MAX];
-        int count = epoll_wait (poller, events, EVENTS_MAX, STEP_MS);
+        const int count = epoll_wait (poller, events, EVENTS_MAX, STEP_MS);
         for (int i = 0; i < count; i++) {
             if (!events[i].data.ptr)
                 return;
             serve (events[i].data.ptr);
         }
-        if (clock_now_ns () >= timers_ns) {
-            timers_ns = clock_now_ns () + MS_TO_NS (STEP_MS);
-            run_timers (clock_now_ns ());
-        }
+        const int64_t now_ns = clock_now_ns ();
+        if (now_ns < timers_ns)
+            continue;
+        timers_ns = now_ns + MS_TO_NS (STEP_MS);
+        for (size_t i = 0; i < opened; i++)
+            if (fleet.workers[i].connection.open)
+                run_timers (&fleet.workers[i], now_ns);
         if (alive != fleet.alive || started != fleet.started) {
             alive = fleet.alive;
             started = fleet.started;
-            dprintf (STDOUT_FILENO, "%zu %zu\n", alive, started);
+            dprintf (STDOUT_FILENO, "%zu %zu %zu\n", alive, started, fleet.repeated);
         }
     }
 }
@@ -319,14 +313,15 @@ int main (int argc, char **argv)
     char text[4096];
     join_token_t token;
     nexus_error_t error;
-    if (argc != 5 || !fgets (text, sizeof (text), stdin))
-        bench_fail ("usage", "simulated_workers ENDPOINT KEY COUNT CORES <TOKEN");
+    if (argc != 5 || !fgets (text, sizeof (text), stdin) || sodium_init () < 0)
+        bench_fail ("usage", "simulated_workers PORT KEY COUNT CORES <TOKEN");
     text[strcspn (text, "\n")] = 0;
     if (join_token_parse (&token, text, &error))
         bench_fail ("token", error.text);
-    join_token_master_t *master = &token.masters[0];
-    snprintf (master->endpoint, sizeof (master->endpoint), "%s", argv[1]);
-    if (sodium_hex2bin (master->key.bytes, sizeof (master->key), argv[2], strlen (argv[2]), NULL,
+    master_address_t master = {{.sin_family = AF_INET,
+                                .sin_port = htons ((uint16_t)strtoul (argv[1], NULL, 10)),
+                                .sin_addr = {htonl (INADDR_LOOPBACK)}}};
+    if (sodium_hex2bin (master.key.bytes, sizeof (master.key), argv[2], strlen (argv[2]), NULL,
                         NULL, NULL))
         bench_fail (argv[2], "expected the master's key in hex");
     fleet.count = strtoul (argv[3], NULL, 10);
@@ -336,9 +331,7 @@ int main (int argc, char **argv)
     getrlimit (RLIMIT_NOFILE, &files);
     files.rlim_cur = files.rlim_max;
     setrlimit (RLIMIT_NOFILE, &files);
-    void *zmq = zmq_ctx_new ();
-    zmq_ctx_set (zmq, ZMQ_MAX_SOCKETS, (int)fleet.count + 1);
-    join_all (zmq, &token);
-    run (zmq, master);
-    _Exit (0);
+    join_all (&master, &token);
+    run (&master);
+    return 0;
 }

@@ -23,6 +23,7 @@ from typing import Any
 USERS = 8
 URGENT = 1000  # a priority
 PATIENCE_S = 600
+TRIES = 5  # of a request to a busy master, as its clients make
 
 
 @dataclass(frozen=True)
@@ -114,10 +115,14 @@ class Nexus(System):
         def post(share: int) -> None:
             connection = http.client.HTTPSConnection(address, context=context)
             for user, job in jobs[share::32]:
-                connection.request("POST", "/api/v1/jobs", json.dumps(job).encode(),
-                                   {"Authorization": f"Bearer {self.tokens[user]}", "Content-Type": "application/json"})
-                answer = connection.getresponse()
-                text = answer.read()
+                headers = {"Authorization": f"Bearer {self.tokens[user]}", "Content-Type": "application/json",
+                           "Idempotency-Key": os.urandom(16).hex()}
+                for _ in range(TRIES):
+                    connection.request("POST", "/api/v1/jobs", json.dumps(job).encode(), headers)
+                    answer = connection.getresponse()
+                    text = answer.read()
+                    if answer.status not in (503, 504):
+                        break
                 if answer.status >= 300:
                     sys.exit(f"scheduler_bench: a job was refused: {text.decode()}")
             connection.close()
