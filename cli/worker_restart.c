@@ -79,12 +79,21 @@ static bool awaits_signal (pid_t pid)
     return line && strtoull (line + strlen ("\nSigBlk:"), NULL, 16) >> (SIGUSR2 - 1) & 1;
 }
 
-static int await_result (int dir, const char *path, nexus_error_t *error)
+/*  Returns the process that runs in the directory, or 0. */
+static pid_t find_node (int dir)
+{
+    char text[32];
+    return is_locked (dir) && read_text (dir, "node.lock", text, sizeof (text))
+               ? (pid_t)strtol (text, NULL, 10)
+               : 0;
+}
+
+static int await_result (int dir, pid_t pid, const char *path, nexus_error_t *error)
 {
     char text[600];
     const int64_t end_ns = clock_now_ns () + MS_TO_NS (RELOAD_MS);
     while (!read_text (dir, RESTARTER_RESULT_FILE, text, sizeof (text))) {
-        if (!is_locked (dir))
+        if (find_node (dir) != pid)
             return nexus_error_set (
                 error, NEXUS_IO,
                 "the worker in %s has ended during its restart, and its ranks with "
@@ -102,12 +111,11 @@ static int await_result (int dir, const char *path, nexus_error_t *error)
 
 static int reload (int dir, const char *path, nexus_error_t *error)
 {
-    char text[32];
-    if (!read_text (dir, "node.lock", text, sizeof (text)) && errno == EACCES)
+    if (faccessat (dir, "node.lock", R_OK, 0) && errno == EACCES)
         return nexus_error_set (error, NEXUS_DENIED,
                                 "cannot read in %s: run this as the worker's user", path);
-    const pid_t pid = (pid_t)strtol (text, NULL, 10);
-    if (pid <= 0 || !is_locked (dir))
+    const pid_t pid = find_node (dir);
+    if (pid <= 0)
         return nexus_error_set (error, NEXUS_NOT_FOUND, "no worker runs in %s", path);
     if (!awaits_signal (pid))
         return nexus_error_set (
@@ -119,7 +127,7 @@ static int reload (int dir, const char *path, nexus_error_t *error)
         return nexus_error_set (error, NEXUS_DENIED,
                                 "cannot signal the worker in %s: %s; run this as its user", path,
                                 strerror (errno));
-    return await_result (dir, path, error);
+    return await_result (dir, pid, path, error);
 }
 
 static int run_reload (options_t *options)

@@ -607,14 +607,14 @@ static void leave_state (agent_t *self)
 {
     adoption_t *adoption = self->args->adoption;
     adoption_put (adoption, &adopted_agent_record, &(adopted_agent_t){self->session});
-    if (self->assignment)
+    if (self->assignment && !self->removed_ns)
         adoption_put (adoption, &assignment_record, self->assignment->body);
     if (self->gpus)
         adoption_put (adoption, &gpu_states_record, self->gpus->body);
     for (size_t i = 0; i < self->clients.count; i++) {
         const client_t *client = &self->clients.items[i];
         adoption_put (adoption, &adopted_client_record,
-                      &(adopted_client_t){client->address.node, client->address.actor,
+                      &(adopted_client_t){client->address.node, adopted_text (client->address.actor),
                                           client->job_id, client->rank, client->attempt,
                                           client->pushed, client->pulled, client->has_joined,
                                           client->follows_keys});

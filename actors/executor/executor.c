@@ -876,11 +876,11 @@ static void leave_run (adoption_t *adoption, const run_t *run)
                           .memory_peak = run->memory_peak,
                           .outputs = run->outputs,
                           .copies = run->copies,
-                          .left_out = run->left_out,
+                          .left_out = adopted_text (run->left_out),
                           .ending = (int)run->ending,
                           .copies_last = run->last_request != 0,
                           .stores = run->store_request != 0};
-    item.state.reason = run->reason;
+    item.state.reason = adopted_text (run->reason);
     adoption_put (adoption, &adopted_run_record, &item);
 }
 
@@ -926,6 +926,7 @@ static void resume (executor_t *self, context_t *ctx)
     address_t process = process_address ();
     context_send (ctx, &process, &restart_pause_record, &(restart_pause_t){.on = false});
     self->paused = self->is_adopting = false;
+    self->changed = true;
     for (size_t i = 0; i < self->runs.count; i++) {
         run_t *run = self->runs.items[i];
         if (run->id && run->stopping)

@@ -64,6 +64,8 @@ static void take_order (restarter_t *self, context_t *ctx, const message_t *orde
     if (!reexec)
         refuse (self, ctx, order,
                 "another program embeds it; drain the worker, and restart that program");
+    else if (!*adopted_text (self->args->config->dir))
+        refuse (self, ctx, order, "the path of its directory is not UTF-8");
     else if (self->asked)
         refuse (self, ctx, order, "another restart has begun");
     else if (reexec_check (reexec, &error) || adoption_prepare (reexec->adoption, &error))
@@ -123,7 +125,8 @@ static int restarter_start (void *state, context_t *ctx, const void *args, nexus
     self->result = (restart_result_t){.name = self->args->config->name,
                                       .version = VERSION,
                                       .start = context_random (ctx) >> 11, /* exact in JSON */
-                                      .failure = reexec ? reexec->failure : ""};
+                                      .failure = reexec ? reexec->failure : "",
+                                      .has_adopted = reexec && reexec->state >= 0};
     if (!reexec || (reexec->state < 0 && !*reexec->failure))
         return 0;
     ADOPTION_EACH (item, reexec->adoption, adopted_task, 0)
@@ -134,7 +137,11 @@ static int restarter_start (void *state, context_t *ctx, const void *args, nexus
     else
         log_info (context_log (ctx), "this worker has restarted", LOG_TEXT ("version", VERSION),
                   LOG_UINT ("ranks", self->result.ranks));
-    write_result (self, reexec->failure);
+    char text[501] = "";
+    if (*reexec->failure)
+        (void)snprintf (text, sizeof (text), "worker %.63s is back, but %s", self->result.name,
+                        reexec->failure);
+    write_result (self, text);
     return 0;
 }
 

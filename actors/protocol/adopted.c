@@ -79,3 +79,8 @@ const record_t *const adopted_kinds[] = {
     &worker_metrics_record,
     NULL,
 };
+
+const char *adopted_text (const char *text)
+{
+    return record_text_valid (text, strlen (text)) ? text : "";
+}

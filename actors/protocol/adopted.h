@@ -13,6 +13,8 @@
 
 /*  All kinds of items, for adoption_load. */
 extern const record_t *const adopted_kinds[];
+/*  Returns the text, or "" if it is not UTF-8. One invalid item would make the whole state unusable. */
+const char *adopted_text (const char *text);
 
 /* clang-format off */
 

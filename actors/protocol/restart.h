@@ -25,7 +25,8 @@ RECORD_DECLARE (restart_order, RESTART_ORDER)
     F (STRING, version, _, .since = 2, .max = 63, .doc = "The version of the program that it runs.") \
     F (UINT, start, _, .since = 2, .doc = "A random number that changes with each restart.") \
     F (UINT, ranks, _, .since = 2, .doc = "How many running ranks it has adopted.") \
-    F (STRING, failure, _, .since = 2, .max = 400, .doc = "What has gone wrong in its last restart; empty: nothing.")
+    F (STRING, failure, _, .since = 2, .max = 400, .doc = "What has gone wrong in its last restart; empty: nothing.") \
+    F (BOOL, has_adopted, _, .since = 2, .doc = "It continues the work of its former process. False: it was started anew.")
 RECORD_DECLARE (restart_result, RESTART_RESULT)
 
 /*  With on, a request of "restarter" to another actor of its worker: do nothing that the state for the

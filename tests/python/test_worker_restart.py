@@ -241,6 +241,18 @@ def test_a_broken_program_loses_no_rank(cluster: Cluster, tmp_path: Path) -> Non
     assert_counted(cluster, job, tmp_path)
 
 
+def test_a_program_that_crashes_is_reported(cluster: Cluster, tmp_path: Path) -> None:
+    """The ranks end with the worker. Its supervisor starts it anew, and they start again."""
+    job, worker = start(cluster, leave_daemon, tmp_path)
+    pids = cluster.logs(job, 0).split()[1:]
+    with installed(cluster, after_check("kill -KILL $$")):
+        assert re.search("is back, but.*ranks (were|have) ended", refusal(cluster, "restart", worker))
+    until(lambda: not any(Path("/proc", pid).exists() for pid in pids))
+    until(lambda: len(show(cluster, job)["tasks"][0]["runs"]) == 2)
+    cluster.nexus("job", "stop", job)
+    cluster.wait(job)
+
+
 def test_only_a_running_worker_is_signalled(cluster: Cluster, tmp_path: Path) -> None:
     assert "cannot restart itself" in refusal(cluster, "reload", str(cluster / "m1"))
     (tmp_path / "node.lock").write_text(f"{os.getpid()}\n")

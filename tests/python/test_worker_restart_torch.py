@@ -40,4 +40,4 @@ def train(stop: str, steps: int, backend: str) -> None:
 @pytest.mark.parametrize("backend", ["nexus", pytest.param("gloo", marks=pytest.mark.nightly)])
 def test_same_bits(own_cluster: Cluster, tmp_path: Path, backend: str) -> None:  # noqa: F811
     assert_same_bits(own_cluster, train, tmp_path / "stop", backend, ranks=2, launch="torchrun",
-                     aggregation={"shards": 0})
+                     aggregation={"shards": 0}, resources={"cpu": 3})

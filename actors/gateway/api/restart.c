@@ -33,6 +33,12 @@ static int take_answer (call_t *call)
     if (result && result->start != wait->start && *result->failure)
         return nexus_error_set (&call->error, NEXUS_CONFLICT, "worker %.63s is back, but %s",
                                 name_of (call), result->failure);
+    if (result && result->start != wait->start && !result->has_adopted)
+        return nexus_error_set (
+            &call->error, NEXUS_CONFLICT,
+            "worker %.63s is back, but its process has died during the restart, "
+            "so its ranks have ended: see its log",
+            name_of (call));
     if (result && result->start != wait->start)
         return record_clone (&restart_result_record, result, &call->arena, call->output)
                    ? nexus_error_set (&call->error, NEXUS_EXHAUSTED, "out of memory")

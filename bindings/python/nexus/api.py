@@ -1620,6 +1620,8 @@ class RestartResult(Record):
     """How many running ranks it has adopted."""
     failure: str = ""
     """What has gone wrong in its last restart; empty: nothing."""
+    has_adopted: bool = False
+    """It continues the work of its former process. False: it was started anew."""
 
 
 @dataclass

@@ -110,12 +110,15 @@ import json, sys
 job = json.load(sys.stdin)
 sys.exit(any(one["worker"] == sys.argv[1] for one in job["tasks"] + job["shards"]))' "$1"; }
 for w in w1 w2 w3; do
+    expect 75 "older release.*nexus worker drain $w" "$nexus" worker restart $w
+    expect 75 "cannot restart itself" "$nexus" worker reload "$dir/$w"
     "$nexus" worker drain $w >/dev/null
     until_true 120 "$w is empty" is_empty "$("$nexus" key "$dir/$w/node.key")"
     stop $w
     start "$build" worker $w
     "$nexus" worker undrain $w >/dev/null
     until_true 60 "$w is back" count 3 '"alive": ?true' worker list
+    expect 0 "has restarted" "$nexus" worker restart $w
     check $w
 done
 
