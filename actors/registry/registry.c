@@ -411,7 +411,8 @@ static void registry_timer (void *state, context_t *ctx, uint64_t id, uint64_t d
     self->stale |= self->own_check_ns && context_now (ctx) >= self->own_check_ns;
     propose_own_record (self, ctx);
     worker_monitor_check (self->monitor, ctx);
-    context_after (ctx, MS_TO_NS (TICK_MS), 0);
+    /*  A check looks at each worker, and those of a large cluster report less often. */
+    context_after (ctx, MS_TO_NS (TICK_MS + self->interval_ms / 10), 0);
 }
 
 static void registry_stop (void *state, context_t *ctx)
