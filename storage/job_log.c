@@ -325,7 +325,7 @@ uint64_t job_log_end_offset (const job_log_t *self)
 int job_log_finish (job_log_t *self, nexus_error_t *error)
 {
     /*  Flush the bytes before the file that marks them as complete. */
-    if (fdatasync (self->fd) != 0)
+    if (self->end && fdatasync (self->fd) != 0)
         return file_error (self->path, "write the log to disk", errno, error);
     int fd = job_log_open_file (self->path, "end", O_WRONLY | O_CREAT);
     if (fd < 0)
