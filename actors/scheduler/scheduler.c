@@ -156,6 +156,7 @@ static void plan (scheduler_t *self, context_t *ctx)
         self->thorough_ms = clock_ms + (int64_t)(decisions->waiting / TRIES_PER_MS);
     self->is_thorough = false;
     self->is_cut = decisions->is_cut;
+    self->workers.is_busy = decisions->count == QUEUE_DECISIONS_MAX;
     if (!decisions->is_cut)
         plan_at (self, growth_plan (&self->cluster, clock_ms, &arena, decisions));
     for (size_t i = 0; i < decisions->count; i++) {
@@ -277,7 +278,8 @@ static bool begin_answer (scheduler_t *self, context_t *ctx, const message_t *me
 {
     nexus_error_t error;
     if (!self->leadership.leading) {
-        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE, "the leader has changed: ask again");
+        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
+                               "the leader has changed: ask again");
         return false;
     }
     if (read_ledger (self, ctx, &error)) {
@@ -353,7 +355,8 @@ static void answer_scaling (scheduler_t *self, context_t *ctx, const message_t *
         scaling_watch_answer (&self->scaling, ctx, message, &self->cluster,
                               cluster_clock_ms (&self->clock, ctx));
     else
-        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE, "the leader has changed: ask again");
+        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
+                               "the leader has changed: ask again");
 }
 
 static void scheduler_receive (void *state, context_t *ctx, const message_t *message)
@@ -421,7 +424,7 @@ static void scheduler_timer (void *state, context_t *ctx, uint64_t id, uint64_t 
     self->is_thorough |= self->is_cut && clock_ms >= self->thorough_ms;
     self->stale |= self->is_thorough;
     self->rejected = false;
-    worker_sync_tick (&self->workers, clock_ms);
+    worker_sync_tick (&self->workers, ctx, clock_ms);
     if (self->leadership.leading)
         scaling_watch_tick (&self->scaling, ctx, &self->cluster, clock_ms);
     context_after (ctx, MS_TO_NS (TICK_MS), 0);

@@ -292,15 +292,29 @@ static bool remove_cut_copies (const stalls_t *self, context_t *ctx, const clust
     return shrink.shards.count > 0;
 }
 
+/*  Returns false if no job can begin to stall. */
+static bool has_trouble (const stalls_t *self, const cluster_state_t *cluster)
+{
+    for (size_t i = 0; i < cluster->worker_count; i++) {
+        const worker_t *worker = &cluster->workers[i].worker;
+        const worker_report_t *report = self->hear (self->owner, &worker->key).report;
+        if (worker->state == WORKER_UNREACHABLE || (report && report->missing_paths.count))
+            return true;
+    }
+    return false;
+}
+
 void stalls_check (stalls_t *self, context_t *ctx, const cluster_state_t *cluster)
 {
     size_t proposals = 0;
     if (!self->is_enabled || context_now (ctx) - self->checked_ns < MS_TO_NS (CHECK_MS))
         return;
     self->checked_ns = context_now (ctx);
+    const bool may_begin = has_trouble (self, cluster);
     for (size_t i = 0; i < cluster->loaded.count; i++) {
         const cluster_job_t *job = cluster->loaded.items[i];
-        if (!job->job.epoch || job->job.phase == JOB_STOPPING || job_is_preempted (&job->job))
+        if ((!may_begin && job->job.phase != JOB_RECOVERING) || !job->job.epoch ||
+            job->job.phase == JOB_STOPPING || job_is_preempted (&job->job))
             continue;
         proposals += check_job (self, ctx, job, proposals < PROPOSALS_MAX);
         if (job_is_elastic (&job->job) && proposals < PROPOSALS_MAX)

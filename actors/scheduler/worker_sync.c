@@ -7,7 +7,12 @@
 
 enum {
     RESEND_MS = 300, /* after this time, a worker that does not follow gets its assignment again */
-    NEWS_MAX = 1024, /* task states in a command; the rest follows */
+    /*  If more workers have not confirmed their assignments, the masters or the network are overloaded.
+        Then each worker has one on its way at most, and a millisecond more for each of them. */
+    UNCONFIRMED_MAX = 256,
+    RECENT_MS = 10000, /* only workers that have reported in this time count for that */
+    BUSY_MS = 2000,    /* see is_busy */
+    NEWS_MAX = 1024,   /* task states in a command; the rest follows */
     MEMORY_MAX = 1 << 30,
     /*  Each worker's share of the Raft log: one metric value in 0.1 ms, and one change of its tasks
         in 50 ms. What it did not use is saved up to these times. */
@@ -30,12 +35,13 @@ struct peer {
         the ledger before later ones, which may have the failures that this one has caused. */
     const message_t *unclear;
     int64_t unclear_ns;
-    bool unchecked;          /* the report has not been compared with the ledger */
-    bool retry;              /* worker_sync_tick sets unchecked again */
-    bool is_due;             /* it is in the list of that name */
-    bool is_outdated;        /* its assignment must be worked out again */
-    int64_t assign_ms;       /* by the cluster clock: when a back-off ends; 0: none does */
-    uint64_t states_index;   /* of its last changes: until they are visible, they look new */
+    bool unchecked;        /* the report has not been compared with the ledger */
+    bool retry;            /* worker_sync_tick sets unchecked again */
+    bool is_due;           /* it is in the list of that name */
+    bool is_unconfirmed;   /* its reports have an older assignment */
+    bool is_outdated;      /* its assignment must be worked out again */
+    int64_t assign_ms;     /* by the cluster clock: when a back-off ends; 0: none does */
+    uint64_t states_index; /* of its last changes: until they are visible, they look new */
     worker_gate_t gate;
     buffer_t sent;    /* its last assignment, encoded with version 0 */
     uint64_t version; /* of that assignment; 0: none was sent */
@@ -252,11 +258,11 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
 
 /*  Returns true if the worker has had the time to follow its assignment, and reports an older
     one. */
-static bool is_behind (const context_t *ctx, const peer_t *peer)
+static bool is_behind (const worker_sync_t *self, const context_t *ctx, const peer_t *peer)
 {
-    const worker_report_t *report = peer->report->body;
-    return peer->version && report->assignment < peer->version &&
-           context_now (ctx) - peer->sent_ns > MS_TO_NS (RESEND_MS);
+    const size_t more_ms = self->unconfirmed > UNCONFIRMED_MAX ? self->unconfirmed : 0;
+    return peer->is_unconfirmed &&
+           context_now (ctx) - peer->sent_ns > MS_TO_NS (RESEND_MS + (int64_t)more_ms);
 }
 
 /*  Gives the assignment a new version and returns true, unless it is the one that was sent last. */
@@ -277,6 +283,30 @@ static bool update_sent (worker_sync_t *self, peer_t *peer, const assignment_t *
     return true;
 }
 
+static bool is_starting_rank (const cluster_worker_t *worker)
+{
+    for (size_t i = 0; i < worker->jobs.count; i++) {
+        const cluster_job_t *job = worker->jobs.items[i];
+        for (size_t t = 0; t < job->task_count; t++)
+            if (job->tasks[t].phase == TASK_ASSIGNED &&
+                record_key_equal (&job->tasks[t].worker, &worker->worker.key))
+                return true;
+    }
+    return false;
+}
+
+/*  Returns true if a new assignment waits, and takes later changes along. */
+static bool must_wait (const worker_sync_t *self, const context_t *ctx, const peer_t *peer,
+                       const cluster_worker_t *worker)
+{
+    if (!peer->version || is_behind (self, ctx, peer))
+        return false;
+    if (peer->is_unconfirmed && self->unconfirmed > UNCONFIRMED_MAX)
+        return true;
+    return self->is_busy && context_now (ctx) - peer->sent_ns < MS_TO_NS (BUSY_MS) &&
+           !is_starting_rank (worker);
+}
+
 static void send_assignment (worker_sync_t *self, context_t *ctx, peer_t *peer,
                              const cluster_state_t *cluster, const cluster_worker_t *worker,
                              int64_t clock_ms)
@@ -284,7 +314,7 @@ static void send_assignment (worker_sync_t *self, context_t *ctx, peer_t *peer,
     int64_t next_ms = INT64_MAX;
     arena_t arena;
     assignment_t out;
-    bool behind = is_behind (ctx, peer);
+    bool behind = is_behind (self, ctx, peer);
     arena_init (&arena, MEMORY_MAX, NULL, 0);
     if (assignment_make (cluster, worker, clock_ms, &arena, &out, &next_ms))
         log_error (context_log (ctx),
@@ -297,6 +327,8 @@ static void send_assignment (worker_sync_t *self, context_t *ctx, peer_t *peer,
         address_t agent = address_remote (&peer->key, "agent", 0);
         context_send (ctx, &agent, &assignment_record, &out);
         peer->sent_ns = context_now (ctx);
+        self->unconfirmed += !peer->is_unconfirmed;
+        peer->is_unconfirmed = true;
     }
     peer->is_outdated = false;
     peer->assign_ms = next_ms < INT64_MAX ? next_ms : 0;
@@ -318,7 +350,8 @@ static bool run_peer (worker_sync_t *self, context_t *ctx, peer_t *peer,
     peer->unchecked &= !checks;
     if (checks && !peer->states_request)
         propose_states (self, ctx, peer, cluster, worker, clock_ms);
-    if (peer->is_outdated || !peer->version || (checks && is_behind (ctx, peer)))
+    if ((peer->is_outdated || !peer->version || (checks && is_behind (self, ctx, peer))) &&
+        !must_wait (self, ctx, peer, worker))
         send_assignment (self, ctx, peer, cluster, worker, clock_ms);
     return !peer->unchecked;
 }
@@ -356,6 +389,10 @@ void worker_sync_take_report (worker_sync_t *self, const context_t *ctx, const m
     peer->report = message_retain ((message_t *)message);
     peer->report_ns = context_now (ctx);
     peer->unchecked = true;
+    if (peer->is_unconfirmed &&
+        ((const worker_report_t *)message->body)->assignment >= peer->version)
+        self->unconfirmed -= self->unconfirmed > 0;
+    peer->is_unconfirmed = ((const worker_report_t *)message->body)->assignment < peer->version;
     make_due (self, peer);
     self->stalls.is_enabled |= ((const worker_report_t *)message->body)->tracks_waits;
 }
@@ -389,12 +426,15 @@ void worker_sync_take_reply (worker_sync_t *self, context_t *ctx, const message_
     make_due (self, peer);
 }
 
-void worker_sync_tick (worker_sync_t *self, int64_t clock_ms)
+void worker_sync_tick (worker_sync_t *self, const context_t *ctx, int64_t clock_ms)
 {
+    const int64_t recent_ns = context_now (ctx) - MS_TO_NS (RECENT_MS);
+    self->unconfirmed = 0;
     for (size_t i = 0; i < self->peers.count; i++) {
         peer_t *peer = self->peers.items[i].value;
         const bool has_waited = peer->assign_ms && clock_ms >= peer->assign_ms;
-        if (peer->retry || has_waited)
+        self->unconfirmed += peer->is_unconfirmed && peer->report_ns > recent_ns;
+        if (peer->retry || has_waited || (peer->is_outdated && !self->is_busy))
             make_due (self, peer);
         peer->is_outdated |= has_waited;
         peer->unchecked |= peer->retry;
@@ -404,18 +444,6 @@ void worker_sync_tick (worker_sync_t *self, int64_t clock_ms)
 }
 
 /*  ---- gates ----------------------------------------------------------------------------- */
-
-static bool is_starting_rank (const cluster_worker_t *worker)
-{
-    for (size_t i = 0; i < worker->jobs.count; i++) {
-        const cluster_job_t *job = worker->jobs.items[i];
-        for (size_t t = 0; t < job->task_count; t++)
-            if (job->tasks[t].phase == TASK_ASSIGNED &&
-                record_key_equal (&job->tasks[t].worker, &worker->worker.key))
-                return true;
-    }
-    return false;
-}
 
 void worker_sync_apply_gates (const worker_sync_t *self, cluster_state_t *cluster)
 {
@@ -499,6 +527,7 @@ void worker_sync_reset (worker_sync_t *self, context_t *ctx, uint64_t term)
     for (size_t i = 0; i < self->peers.count; i++) {
         peer_t *peer = self->peers.items[i].value;
         peer->version = 0;
+        peer->is_unconfirmed = false;
         peer->states_request = 0;
         peer->states_index = 0;
         peer->unchecked = peer->report != NULL;

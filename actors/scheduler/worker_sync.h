@@ -28,7 +28,11 @@ typedef struct {
     key_table_t peers;
     ARRAY (peer_t *) due;            /* those that the next run looks at */
     ARRAY (peer_request_t) requests; /* proposals in flight, the oldest first */
-    size_t gated;                    /* peers whose gate is not open */
+    size_t unconfirmed;              /* peers that have not reported their last assignment */
+    /*  Set by the owner: more jobs can start than one plan holds. An assignment is a whole list, so
+        meanwhile one that starts no rank follows the last one only after a pause. */
+    bool is_busy;
+    size_t gated;     /* peers whose gate is not open */
     uint64_t term;    /* in which this master leads; 0: it does not */
     uint64_t counter; /* of assignment versions in this term */
     stalls_t stalls;
@@ -57,7 +61,7 @@ void worker_sync_take_reply (worker_sync_t *self, context_t *ctx, const message_
 void worker_sync_run (worker_sync_t *self, context_t *ctx, const cluster_state_t *cluster,
                       uint64_t index, int64_t clock_ms);
 /*  Lets the next run propose again what was rejected or had to wait, and end back-offs. */
-void worker_sync_tick (worker_sync_t *self, int64_t clock_ms);
+void worker_sync_tick (worker_sync_t *self, const context_t *ctx, int64_t clock_ms);
 
 /*  Keeps new ranks off workers that could not start their last ones. A worker that is being probed
     gets one rank, and the next when that has started. */

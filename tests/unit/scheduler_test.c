@@ -676,6 +676,51 @@ static void test_many_jobs_are_placed_in_batches (void **state)
     assert_int_equal (running, 2 * WORKERS);
 }
 
+/*  Lets all workers report that they have no assignment. Returns how many get one. */
+static size_t report_none (unsigned workers)
+{
+    for (unsigned n = 1; n <= workers; n++)
+        here (n, 0);
+    const size_t count = harness_count (harness, &assignment_record);
+    (void)expect_assignment (0, NULL);
+    return count;
+}
+
+static void test_assignments_are_repeated_more_slowly_if_hundreds_are_late (void **state)
+{
+    (void)state;
+    enum { WORKERS = 600 };
+    for (unsigned n = 1; n <= WORKERS; n++)
+        add_worker (n);
+    lead (3, true);
+    assert_int_equal (report_none (WORKERS), WORKERS);
+    const char *job = submit (1);
+    changed ();
+    commit_all ();
+    assert_int_equal (phase (job), JOB_RUNNING);
+    harness_advance (harness, 500);
+    assert_int_equal (report_none (WORKERS), 0);
+    harness_advance (harness, 500);
+    assert_int_equal (report_none (WORKERS), WORKERS);
+}
+
+static void test_short_jobs_do_not_wait_for_the_rate_limit_of_their_worker (void **state)
+{
+    (void)state;
+    add_worker (1);
+    lead (3, true);
+    here (1, 0);
+    for (int i = 0; i < 200; i++) {
+        task_state_t task = {.job_id = submit (1), .phase = TASK_SUCCEEDED};
+        changed ();
+        commit_all ();
+        report (1, 101, &task, 1);
+        commit_all ();
+        assert_int_equal (phase (task.job_id), JOB_SUCCEEDED);
+        harness_clear (harness);
+    }
+}
+
 static void test_a_job_behind_thousands_of_shapes_starts_at_the_next_tick (void **state)
 {
     (void)state;
@@ -1092,6 +1137,10 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_waiting_job_says_why_it_waits, setup, teardown),
         cmocka_unit_test_setup_teardown (
             test_a_worker_that_cannot_start_ranks_gets_none_and_then_one, setup, teardown),
+        cmocka_unit_test_setup_teardown (
+            test_assignments_are_repeated_more_slowly_if_hundreds_are_late, setup, teardown),
+        cmocka_unit_test_setup_teardown (
+            test_short_jobs_do_not_wait_for_the_rate_limit_of_their_worker, setup, teardown),
         cmocka_unit_test_setup_teardown (test_many_jobs_are_placed_in_batches, setup, teardown),
         cmocka_unit_test_setup_teardown (
             test_a_job_behind_thousands_of_shapes_starts_at_the_next_tick, setup, teardown),
