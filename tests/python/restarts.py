@@ -21,7 +21,7 @@ def own_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One master and two workers, which run a copy of the program beside the cluster's directory."""
     cluster = Cluster(tmp_path_factory.mktemp("restart") / "cluster")
     subprocess.run([shutil.copy(NEXUS, program_of(cluster)), "up", "--port", "0", "--masters", "1", "--workers", "2",
-                    "--cpu", "4", "--detach", "--dir", cluster], check=True, stdout=subprocess.DEVNULL)
+                    "--sites", "1", "--cpu", "4", "--detach", "--dir", cluster], check=True, stdout=subprocess.DEVNULL)
     try:
         yield cluster
     finally:

@@ -424,6 +424,18 @@ def leave_daemon(folder: str) -> None:
     await_file(folder, "never")
 
 
+def test_a_stop_during_a_restart_follows_it(cluster: Cluster, tmp_path: Path) -> None:
+    job, worker = start(cluster, ignore_signal, tmp_path, stop={"grace": "100ms"})
+    pid = pid_of(cluster, worker)
+    with installed(cluster, after_check(f'kill $$; exec {NEXUS} "$@"')):
+        os.kill(pid, signal.SIGUSR2)
+        until(lambda: not Path(f"/proc/{pid}").exists())
+    until(lambda: len(show(cluster, job)["tasks"][0]["runs"]) == 2)
+    cluster.nexus("job", "stop", job)
+    cluster.wait(job)
+    assert "it has asked its tasks to stop" in (cluster / worker / "node.log").read_text()
+
+
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_adopted_ranks_end_with_their_worker(cluster: Cluster, tmp_path: Path, number: int) -> None:
     job, worker = start(cluster, leave_daemon, tmp_path)
