@@ -12,6 +12,8 @@ import pytest
 from conftest import Cluster
 from restarts import assert_same_bits, own_cluster  # noqa: F401
 
+pytestmark = pytest.mark.nightly
+
 
 def train(stop: str, steps: int, backend: str) -> None:
     import torch
@@ -37,7 +39,7 @@ def train(stop: str, steps: int, backend: str) -> None:
     dist.destroy_process_group()
 
 
-@pytest.mark.parametrize("backend", ["nexus", pytest.param("gloo", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("backend", ["nexus", "gloo"])
 def test_same_bits(own_cluster: Cluster, tmp_path: Path, backend: str) -> None:  # noqa: F811
     assert_same_bits(own_cluster, train, tmp_path / "stop", backend, ranks=2, launch="torchrun",
                      aggregation={"shards": 0}, resources={"cpu": 3})
