@@ -1063,6 +1063,9 @@ static void test_workers (void **state)
     put_worker (fixture, "zoe", 11, WORKER_ACTIVE);
     put_worker (fixture, "bob", 12, WORKER_LOST);
     put_task (fixture, "mnist-1", 0, 11, 0, (record_key_t){{0}});
+    const record_key_t worker = KEY (11);
+    put (fixture, LEDGER_PLACEMENTS, ledger_key_placement (&worker, "mnist-1", false, 0),
+         &rank_claim_record, &(rank_claim_t){.cpu = 1});
     uint64_t asked = ask (fixture, "GET", "/api/v1/workers", NULL);
     worker_view_t seen[] = {{.key = KEY (11), .alive = true, .load = 0.5, .last_contact_ms = 20}};
     cluster_view_t view = {.workers = {seen, 1}};

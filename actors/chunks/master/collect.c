@@ -99,7 +99,9 @@ static int add_job (chunks_t *self, tables_txn_t *txn, const job_t *job, nexus_e
     task_t *tasks = NULL;
     size_t count = 0;
     arena_init (&arena, 0, NULL, 0);
-    int rc = job->epoch ? ledger_list_tasks (txn, job->id, &arena, &tasks, &count, error) : 0;
+    int rc = ledger_has_rows (txn, job->id)
+                 ? ledger_list_tasks (txn, job->id, &arena, &tasks, &count, error)
+                 : 0;
     if (!self->args->checkpoints) {
         bool ended = job_phase_ended ((job_phase_t)job->phase);
         add_bundle (&self->collect, &job->spec.bundle,
