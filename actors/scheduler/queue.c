@@ -517,7 +517,10 @@ static size_t mark_jobs (const cluster_state_t *cluster, queue_question_t *quest
             continue;
         queue_question_t **question = entry ? &entry->question : &job->question;
         marked += !*question;
-        *question = asks ? &questions[i] : NULL;
+        if (asks && *question)
+            questions[i].same = *question;
+        else
+            *question = asks ? &questions[i] : NULL;
     }
     return marked;
 }
@@ -578,13 +581,16 @@ void queue_explain (cluster_state_t *cluster, const reservation_t *reservation, 
                     queue_question_t *questions, size_t count, arena_t *arena)
 {
     for (size_t i = 0; i < count; i++)
-        questions[i].answer = (queue_decision_t){.job = NULL};
+        questions[i] = (queue_question_t){.job_id = questions[i].job_id};
     const size_t open = mark_jobs (cluster, questions, count, true);
     if (!open)
         return;
     order_jobs (cluster, reservation, questions, count, NULL, clock_ms, arena);
     answer (cluster, reservation, clock_ms, open, QUEUE_DECISIONS_MAX, arena);
     (void)mark_jobs (cluster, questions, count, false);
+    for (size_t i = 0; i < count; i++)
+        if (questions[i].same)
+            questions[i].answer = questions[i].same->answer;
 }
 
 queue_decision_t queue_preview (cluster_state_t *cluster, const reservation_t *reservation,

@@ -33,7 +33,8 @@ void queue_plan (cluster_state_t *cluster, reservation_t *reservation, int64_t c
 
 struct queue_question {
     const char *job_id;
-    queue_decision_t answer; /* neither placed nor a reason: the job's record has the reason */
+    queue_decision_t answer;      /* neither placed nor a reason: the job's record has the reason */
+    const queue_question_t *same; /* for queue.c: an earlier question about this job */
 };
 
 /*  Says what a plan would decide on these jobs, and why they wait. It uses up cluster as queue_plan

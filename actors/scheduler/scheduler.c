@@ -21,6 +21,7 @@ enum {
         whole queue, and pauses after it for a millisecond for each TRIES_PER_MS jobs. */
     DEPTH = 2048,
     TRIES_PER_MS = 50,
+    QUESTIONS_MAX = 64, /* about waiting jobs, for one plan */
     /*  Lag of the cluster clock while there is an elastic job: its times begin at that clock. */
     ELASTIC_LAG_MS = 5000,
     MEMORY_MAX = 1 << 30
@@ -52,6 +53,7 @@ typedef struct {
     bool is_thorough;     /* the next one does */
     int64_t thorough_ms;  /* by the cluster clock: not before */
     queue_decisions_t decisions;
+    ARRAY (message_t *) questions; /* job_waits_get of this turn, retained */
 } scheduler_t;
 
 /*  ---- planning -------------------------------------------------------------------------- */
@@ -274,14 +276,9 @@ static void take_leadership (scheduler_t *self, context_t *ctx, const leadership
 }
 
 /*  Prepares the cluster for a plan that only answers a question. Returns false if there is no answer. */
-static bool begin_answer (scheduler_t *self, context_t *ctx, const message_t *message)
+static bool begin_answer (scheduler_t *self, context_t *ctx)
 {
     nexus_error_t error;
-    if (!self->leadership.leading) {
-        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
-                               "the leader has changed: ask again");
-        return false;
-    }
     if (read_ledger (self, ctx, &error)) {
         context_fail (ctx, &error);
         return false;
@@ -306,24 +303,51 @@ static job_wait_cause_t describe_answer (const queue_decision_t *answer, arena_t
                               arena_strndup (arena, answer->message, size)};
 }
 
-static void answer_waits (scheduler_t *self, context_t *ctx, const message_t *message)
+static const record_strings_t *ids_of (const message_t *question)
 {
-    const record_strings_t *ids = &message_body (message, job_waits_get)->job_ids;
-    if (!begin_answer (self, ctx, message))
-        return;
-    queue_question_t *questions = memory_new ((ids->count + 1) * sizeof (*questions));
-    job_waits_t waits = {{memory_new ((ids->count + 1) * sizeof (job_wait_cause_t)), ids->count}};
+    return &((const job_waits_get_t *)question->body)->job_ids;
+}
+
+static void forget_questions (scheduler_t *self)
+{
+    for (size_t i = 0; i < self->questions.count; i++)
+        message_release (&self->questions.items[i]);
+    array_free (&self->questions);
+}
+
+/*  One plan answers all questions of a turn, so that many readers do not keep jobs from starting. */
+static void answer_waits (scheduler_t *self, context_t *ctx)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < self->questions.count; i++)
+        count += ids_of (self->questions.items[i])->count;
+    queue_question_t *questions = memory_new ((count + 1) * sizeof (*questions));
+    job_wait_cause_t *causes = memory_new ((count + 1) * sizeof (*causes));
     arena_t arena = {.limit = MEMORY_MAX};
-    for (size_t i = 0; i < ids->count; i++)
-        questions[i].job_id = ids->items[i];
-    queue_explain (&self->cluster, &self->reservation, cluster_clock_ms (&self->clock, ctx),
-                   questions, ids->count, &arena);
-    for (size_t i = 0; i < ids->count; i++)
-        waits.causes.items[i] = describe_answer (&questions[i].answer, &arena);
-    context_reply (ctx, message, &job_waits_record, &waits);
+    for (size_t i = 0, next = 0; i < self->questions.count; i++)
+        for (size_t k = 0; k < ids_of (self->questions.items[i])->count; k++)
+            questions[next++].job_id = ids_of (self->questions.items[i])->items[k];
+    if (self->leadership.leading && begin_answer (self, ctx))
+        queue_explain (&self->cluster, &self->reservation, cluster_clock_ms (&self->clock, ctx),
+                       questions, count, &arena);
+    for (size_t i = 0; i < count; i++)
+        causes[i] = describe_answer (&questions[i].answer, &arena);
+    for (size_t i = 0, next = 0; i < self->questions.count; i++) {
+        const job_waits_t waits = {{causes + next, ids_of (self->questions.items[i])->count}};
+        context_reply (ctx, self->questions.items[i], &job_waits_record, &waits);
+        next += waits.causes.count;
+    }
     arena_reset (&arena);
-    free (waits.causes.items);
+    free (causes);
     free (questions);
+    forget_questions (self);
+}
+
+static void take_question (scheduler_t *self, context_t *ctx, const message_t *message)
+{
+    *array_add (&self->questions) = message_retain ((message_t *)message);
+    if (self->questions.count == QUESTIONS_MAX)
+        answer_waits (self, ctx);
 }
 
 static void answer_dry_run (scheduler_t *self, context_t *ctx, const message_t *message)
@@ -333,8 +357,11 @@ static void answer_dry_run (scheduler_t *self, context_t *ctx, const message_t *
     record_faults_t faults = {.count = 0};
     job_plan_t plan;
     arena_t arena = {.limit = MEMORY_MAX};
-    if (!begin_answer (self, ctx, message))
+    if (!self->leadership.leading || !begin_answer (self, ctx)) {
+        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
+                               "the leader has changed: ask again");
         return;
+    }
     self->cluster.asker = message_body (message, job_plan_get)->owner;
     if (job_spec_check (spec, &arena, &faults))
         context_reply_failure (ctx, message, NEXUS_INVALID, "%s",
@@ -371,7 +398,7 @@ static void scheduler_receive (void *state, context_t *ctx, const message_t *mes
     else if (message_body (message, job_plan_get))
         answer_dry_run (self, ctx, message);
     else if (message_body (message, job_waits_get))
-        answer_waits (self, ctx, message);
+        take_question (self, ctx, message);
     else if (message_body (message, scaling_get))
         answer_scaling (self, ctx, message);
     else if (message->role != ROLE_LOCAL)
@@ -389,12 +416,9 @@ static void scheduler_receive (void *state, context_t *ctx, const message_t *mes
 
 /*  ---- the actor ------------------------------------------------------------------------- */
 
-static void scheduler_end_turn (void *state, context_t *ctx)
+static void lead (scheduler_t *self, context_t *ctx)
 {
-    scheduler_t *self = state;
     nexus_error_t error;
-    if (!self->leadership.leading)
-        return;
     if (self->stale && read_ledger (self, ctx, &error)) {
         context_fail (ctx, &error);
         return;
@@ -407,6 +431,15 @@ static void scheduler_end_turn (void *state, context_t *ctx)
         follows. */
     if (is_due && !self->planned && !self->plan_count && self->cluster_index >= self->plans_index)
         plan (self, ctx);
+}
+
+static void scheduler_end_turn (void *state, context_t *ctx)
+{
+    scheduler_t *self = state;
+    if (self->leadership.leading)
+        lead (self, ctx);
+    if (self->questions.count)
+        answer_waits (self, ctx);
 }
 
 static void scheduler_timer (void *state, context_t *ctx, uint64_t id, uint64_t data)
@@ -445,7 +478,8 @@ static int scheduler_start (void *state, context_t *ctx, const void *args, nexus
     /*  Plans do not depend on these tables, so their changes are left out. */
     const uint64_t others = 1u << LEDGER_META | 1u << LEDGER_KV | 1u << LEDGER_REQUESTS |
                             1u << LEDGER_EVENTS | 1u << LEDGER_COSTS | 1u << LEDGER_ANOMALIES |
-                            1u << LEDGER_NETWORKS;
+                            1u << LEDGER_NETWORKS | 1u << LEDGER_METRICS | 1u << LEDGER_AUDIT |
+                            1u << LEDGER_AUDIT_HASHES;
     const uint64_t all = (UINT64_C (1) << LEDGER_TABLES) - 1;
     context_send (ctx, &ledger, &ledger_subscribe_record,
                   &(ledger_subscribe_t){.on = true, .tables = all & ~others});
@@ -456,6 +490,7 @@ static int scheduler_start (void *state, context_t *ctx, const void *args, nexus
 static void scheduler_stop (void *state, context_t *ctx)
 {
     scheduler_t *self = state;
+    forget_questions (self);
     worker_sync_clear (&self->workers, ctx);
     cluster_state_clear (&self->cluster);
     reservation_clear (&self->reservation);

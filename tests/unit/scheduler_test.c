@@ -2,8 +2,10 @@
 
     The test applies the proposals to a ledger. */
 #include "actors/protocol/cluster_version.h"
+#include "actors/protocol/job_waits.h"
 #include "actors/scheduler/scheduler.h"
 #include "actors/protocol/cluster_version.h"
+#include "actors/protocol/job_waits.h"
 #include "actors/protocol/task_memory.h"
 #include "ledger_fixture.h"
 
@@ -676,6 +678,30 @@ static void test_many_jobs_are_placed_in_batches (void **state)
     assert_int_equal (running, 2 * WORKERS);
 }
 
+static void test_questions_of_one_turn_all_get_their_answers (void **state)
+{
+    (void)state;
+    add_worker (1);
+    const char *running = submit (2), *next = submit (2), *last = submit (2);
+    const char *ids[] = {last, running, "none", next, last};
+    static const char *const reasons[] = {"HigherPriorityAhead", "", "", "InsufficientCapacity",
+                                          "HigherPriorityAhead"};
+    lead (3, true);
+    commit_all ();
+    harness_hold (harness);
+    for (size_t first = 0; first < 2; first++)
+        (void)harness_ask (harness, NULL, &job_waits_get_record,
+                           &(job_waits_get_t){{ids + first, 5 - first}});
+    harness_turn (harness);
+    for (size_t first = 0; first < 2; first++) {
+        const job_waits_t *waits = harness_find (harness, job_waits);
+        assert_int_equal (waits->causes.count, 5 - first);
+        for (size_t i = 0; i < waits->causes.count; i++)
+            assert_string_equal (waits->causes.items[i].reason, reasons[first + i]);
+    }
+    assert_int_equal (commit_all (), 0);
+}
+
 /*  Lets all workers report that they have no assignment. Returns how many get one. */
 static size_t report_none (unsigned workers)
 {
@@ -1141,6 +1167,8 @@ int main (void)
             test_assignments_are_repeated_more_slowly_if_hundreds_are_late, setup, teardown),
         cmocka_unit_test_setup_teardown (
             test_short_jobs_do_not_wait_for_the_rate_limit_of_their_worker, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_questions_of_one_turn_all_get_their_answers, setup,
+                                         teardown),
         cmocka_unit_test_setup_teardown (test_many_jobs_are_placed_in_batches, setup, teardown),
         cmocka_unit_test_setup_teardown (
             test_a_job_behind_thousands_of_shapes_starts_at_the_next_tick, setup, teardown),
