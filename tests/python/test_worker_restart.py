@@ -177,14 +177,14 @@ def await_nothing(folder: str) -> None:
 
 
 def grow(folder: str) -> None:
-    block = b"x" * (100 << 20)
+    blocks = [b"x" * (100 << 20)]
     print("begun")
     await_file(folder, "shrink")
-    del block
+    blocks.clear()
     print("small")
     await_file(folder, "end")
     if Path(folder, "end").read_text():
-        block = b"x" * (300 << 20)
+        blocks.append(b"x" * (300 << 20))
         await_file(folder, "never")
 
 
