@@ -76,18 +76,26 @@ def measure_fleet(nexus: Nexus, fleet: Fleet, workers: int, runs: int) -> Iterat
         goal, before = fleet.started + ranks, nexus.processor_seconds()
         job: dict[str, Any] = {"name": "placed", "command": [command], "gang": {"min": size}, "array": f"1-{members}",
                                "resources": {"cpu": 1, "memory": 1 << 30}}
-        took = seconds(lambda: (nexus.post_jobs([(user, job) for user in range(USERS)]),
-                                fleet.wait(lambda: fleet.started >= goal), done and wait_until(done, name, 0.1)))
-        processor = nexus.processor_seconds() - before
+        began = time.perf_counter()
+        nexus.post_jobs([(user, job) for user in range(USERS)])
+        fleet.wait(lambda: fleet.started >= goal)
+        if done:
+            wait_until(done, name, 0.1)
+        took, processor = time.perf_counter() - began, nexus.processor_seconds() - before
         if fleet.started != goal:
-            sys.exit(f"scheduler_bench: {fleet.started - goal} ranks have started twice")
+            sys.exit(f"scheduler_bench: ranks that have started twice: {fleet.started - goal}")
         return row(f"{ranks:,} {name}", f"{ranks / took:,.0f} a second", f"{processor / ranks * 1e6:,.0f} us each")
 
     def one_job(name: str) -> list[str]:
-        return row(name, f"{milliseconds(lambda: nexus.nexus('job', 'submit', job_file, '--wait'), runs)} ms")
+        outputs: list[str] = []
+        before = fleet.started
+        times = milliseconds(lambda: outputs.append(nexus.nexus("job", "submit", job_file, "--wait")), runs)
+        fleet.wait(lambda: fleet.started >= before + len(outputs))  # the workers print with a delay
+        return row(name, f"{times} ms")
 
     def command(*arguments: str) -> list[str]:
-        return row(f"`nexus {' '.join(arguments)}`", f"{milliseconds(lambda: nexus.nexus(*arguments), min(runs, 5))} ms")
+        times = milliseconds(lambda: nexus.nexus(*arguments), min(runs, 5))
+        return row(f"`nexus {' '.join(arguments)}`", f"{times} ms")
 
     def settle() -> None:
         wait_until(lambda: not nexus.count_jobs()[0], "the start of all jobs", 0.2)

@@ -11,6 +11,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 from scheduler.systems import PATIENCE_S, URGENT, USERS, Gang, System, wait_until
@@ -66,34 +67,37 @@ def wait_until_empty(system: System) -> None:
     wait_until(lambda: system.count_jobs() == (0, 0), "the end of all jobs")
 
 
-def run_and_wait(system: System, work: Work, runs: int, priority: int = 1) -> str:
-    return milliseconds(lambda: (system.run_job(work.script, priority), work.wait_for_starts(1)), runs)
+def time_job(work: Work, start: Callable[[], object], runs: int, settle: Callable[[], object] = lambda: None) -> str:
+    def run() -> None:
+        start()
+        work.wait_for_starts(1)
+
+    return milliseconds(run, runs, settle)
 
 
 def latency(system: System | None, work: Work, runs: int) -> list[str]:
     """Without a system, returns the bare limit."""
     if not system:
-        return [milliseconds(lambda: (work.run_alone(), work.wait_for_starts(1)), runs), ""]
-    return [run_and_wait(system, work, runs),
-            milliseconds(lambda: (system.submit(work.script), work.wait_for_starts(1)), runs,
-                         lambda: wait_until_empty(system))]
+        return [time_job(work, work.run_alone, runs), ""]
+    return [time_job(work, partial(system.run_job, work.script), runs),
+            time_job(work, partial(system.submit, work.script), runs, partial(wait_until_empty, system))]
 
 
 def throughput(system: System | None, work: Work, jobs: int) -> list[str]:
     """Without a system, returns the bare limit."""
-    def repeat(action: Callable[[], None]) -> None:
+    def rate(command: Callable[[], None], times: int) -> str:
+        began = time.perf_counter()
         with ThreadPoolExecutor(COMMANDS) as pool:
-            list(pool.map(lambda _: action(), range(jobs)))
-
-    def rate(submit: Callable[[], None]) -> str:
-        took = seconds(lambda: (submit(), work.wait_for_starts(jobs), system and wait_until_empty(system)))
-        return f"{jobs / took:,.0f}"
+            list(pool.map(lambda _: command(), range(times)))
+        work.wait_for_starts(jobs)
+        if system:
+            wait_until_empty(system)
+        return f"{jobs / (time.perf_counter() - began):,.0f}"
 
     if not system:
-        return [rate(lambda: repeat(work.run_alone)), "", ""]
-    return [rate(lambda: repeat(lambda: system.run_job(work.script))),
-            rate(lambda: repeat(lambda: system.submit(work.script))),
-            rate(lambda: system.submit(work.script, jobs))]
+        return [rate(work.run_alone, jobs), "", ""]
+    return [rate(partial(system.run_job, work.script), jobs), rate(partial(system.submit, work.script), jobs),
+            rate(partial(system.submit, work.script, jobs), 1)]
 
 
 def behind_queue(system: System, work: Work, lengths: Sequence[int], slots: int, runs: int) -> Iterator[list[str]]:
@@ -110,7 +114,7 @@ def behind_queue(system: System, work: Work, lengths: Sequence[int], slots: int,
         rate = f"{len(gangs) / (time.perf_counter() - began):,.0f}" if gangs else ""
         waiting = length
         time.sleep(2 if gangs else 0)
-        urgent = run_and_wait(system, work, runs, URGENT)
+        urgent = time_job(work, partial(system.run_job, work.script, URGENT), runs)
         memory = f"{system.megabytes('VmRSS'):,.0f} ({system.megabytes('RssAnon'):,.0f})"
         peak = f"{system.megabytes('VmHWM'):,.0f}"
         if system.count_jobs()[0] != length:
