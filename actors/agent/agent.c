@@ -82,7 +82,7 @@ typedef struct {
     bool changed;             /* there is something new to report */
     bool alive;               /* a master has said that the ledger has this worker as alive */
     int64_t removed_ns;       /* when this worker learned that it was removed; 0: it is a member */
-    bool restarting;          /* the reports announce a restart */
+    uint64_t restart_ms;      /* that the reports announce; 0: no restart has begun */
     message_t *pause;         /* its restart_pause, until the leader knows it; or NULL */
     bool is_adopting;         /* the executor waits until this process knows the GPUs */
 } agent_t;
@@ -182,7 +182,7 @@ static bool send_report (agent_t *self, context_t *ctx)
                                        WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE |
                                        WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS |
                                        WORKER_FEATURE_METER | WORKER_FEATURE_RESTART,
-                           .restarting = self->restarting,
+                           .restart_ms = self->restart_ms,
                            .load = args->load ? args->load () : 0};
     const gpu_states_t *gpus = self->gpus ? self->gpus->body : NULL;
     out.gpus.items = gpus ? gpus->gpus.items : NULL;
@@ -598,7 +598,9 @@ static void take_ack (agent_t *self, context_t *ctx, const message_t *message)
 
 static void announce_restart (agent_t *self, context_t *ctx, const message_t *message)
 {
-    self->restarting = self->changed = true;
+    const uint64_t bytes = self->args->used_memory ? self->args->used_memory () : 0;
+    self->restart_ms = RESTART_MIN_MS + bytes / RESTART_BYTES_PER_MS;
+    self->changed = true;
     self->pause = message_retain ((message_t *)message);
     context_after (ctx, MS_TO_NS (ANNOUNCE_MS), TIMER_ANNOUNCE);
 }

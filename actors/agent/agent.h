@@ -46,6 +46,8 @@ typedef struct {
     uint64_t masters_index; /* log index of the configuration that has the list; 0: none */
     int64_t heartbeat_ms;
     double (*load) (void);   /* the machine's load average, or NULL */
+    /*  The bytes that the worker's process uses; or NULL. */
+    uint64_t (*used_memory) (void);
     shared_memory_t *memory; /* or NULL: tasks get none */
     bool tells_paths;        /* the actors "paths" and "torchrun" run, and get what they need */
     adoption_t *adoption;    /* keeps its state through a restart of the worker; or NULL */

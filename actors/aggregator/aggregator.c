@@ -184,7 +184,7 @@ static int spawn (aggregator_t *self, context_t *ctx, hosted_t *hosted, const gr
                      .args = hosted->args,
                      .thread = hosted->thread,
                      .restart = RESTART_TEMPORARY,
-                     .shutdown_ms = self->args->adoption ? RESTART_SILENCE_MS : 0,
+                     .shutdown_ms = self->args->adoption ? RESTART_MAX_MS : 0,
                      .mailbox_bytes_max = (size_t)512 << 20};
     int rc = context_spawn (ctx, &child, error);
     hosted->thread &= rc == 0;

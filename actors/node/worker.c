@@ -10,6 +10,7 @@
 #include "actors/collective/p2p/forwarder.h"
 #include "actors/drills/participant.h"
 #include "actors/executor/executor.h"
+#include "actors/executor/kernel_file.h"
 #include "actors/executor/logs.h"
 #include "actors/executor/memory_watch.h"
 #include "actors/executor/process.h"
@@ -40,6 +41,7 @@
 #include "transport/door/tunnel_host.h"
 #include "transport/zap.h"
 
+#include <fcntl.h>
 #include <limits.h>
 #include <math.h>
 #include <stdio.h>
@@ -114,6 +116,13 @@ static double load_average (void)
 {
     double load = 0;
     return getloadavg (&load, 1) == 1 ? load : 0;
+}
+
+static uint64_t used_memory (void)
+{
+    char status[KERNEL_FILE_MAX];
+    kernel_file_read (AT_FDCWD, "/proc/self/status", status);
+    return 1024 * (kernel_file_number (status, "VmRSS:") + kernel_file_number (status, "VmSwap:"));
 }
 
 static const char *path_in (worker_node_t *self, const char *name)
@@ -363,6 +372,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                  .masters_index = self->masters.index,
                                  .heartbeat_ms = (int64_t)config->heartbeat_ms,
                                  .load = load_average,
+                                 .used_memory = used_memory,
                                  .memory = self->memory,
                                  .tells_paths = true,
                                  .adoption = self->adoption};
@@ -449,7 +459,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         {.behaviour = &aggregator_behaviour,
          .name = "aggregator",
          .args = &self->aggregator,
-         .shutdown_ms = self->adoption ? RESTART_SILENCE_MS : 0,
+         .shutdown_ms = self->adoption ? RESTART_MAX_MS : 0,
          .thread = true},
         {.behaviour = &masters_file_behaviour,
          .name = "masters_file",

@@ -351,7 +351,7 @@ RECORD_DECLARE (shard_state, SHARD_STATE)
     F (BOOL, tracks_waits, _, .since = 2, .doc = "It reports missing paths and excused failures. Masters are upgraded first, so all of them know these.") \
     F (RECORDS, missing_paths, missing_path, .since = 2, .max = 16, .doc = "Workers that it or its ranks cannot reach, the longest failures first.") \
     F (UINT, features, _, .since = 2, .doc = "As of a worker.") \
-    F (BOOL, restarting, _, .since = 2, .doc = "It restarts and keeps its ranks, so the next report may take a minute.")
+    F (UINT, restart_ms, _, .since = 2, .unit = "ms", .doc = "It restarts and keeps its ranks, so the next report may take so long; 0: it does not restart.")
 RECORD_DECLARE (worker_report, WORKER_REPORT)
 /*  Acknowledges a worker_report. */
 #define REPORT_ACK(F) \
@@ -360,7 +360,7 @@ RECORD_DECLARE (worker_report, WORKER_REPORT)
     F (BOOL, removed, _, .doc = "The worker was removed from the cluster: it stops its tasks and ends.") \
     F (BOOL, alive, _, .since = 1, .doc = "The ledger has the worker as alive, with this session: it can get work.") \
     F (STRING, seen, _, .since = 2, .max = 63, .doc = "The address from which the worker has connected to this master; empty: unknown.") \
-    F (BOOL, restarting, _, .since = 2, .doc = "As in the report: this master waits for the worker.") \
+    F (BOOL, restarting, _, .since = 2, .doc = "The report has announced a restart, and this master waits for the worker.") \
     F (UINT, interval_ms, _, .since = 2, .max = 60000, .unit = "ms", .doc = "The cluster is large: send heartbeats no more often than this. 0: as configured.")
 RECORD_DECLARE (report_ack, REPORT_ACK)
 

@@ -3,8 +3,9 @@
 
 #include "runtime/message.h"
 
-/*  So long, the masters wait for a worker that has announced its restart. */
-enum { RESTART_SILENCE_MS = 60000 };
+/*  The masters wait for a worker that has announced its restart. Its state is copied twice, so it asks
+    for more time the more memory it uses. The rate is that of an overloaded machine. */
+enum { RESTART_MIN_MS = 60000, RESTART_MAX_MS = 1800000, RESTART_BYTES_PER_MS = 20000 };
 
 #define RESTARTER_ACTOR "restarter"
 

@@ -326,7 +326,7 @@ static void acknowledge_report (const registry_t *self, context_t *ctx, const me
                         .alive = worker && !worker_is_silent (worker) &&
                                  worker->session == report->session,
                         .seen = worker_monitor_address (self->monitor, &message->from.node),
-                        .restarting = report->restarting,
+                        .restarting = report->restart_ms > 0,
                         .interval_ms = self->interval_ms};
     context_send (ctx, &message->from, &report_ack_record, &ack);
 }

@@ -351,8 +351,9 @@ void worker_monitor_take_report (worker_monitor_t *self, context_t *ctx, const m
     member->report = message_retain ((message_t *)message);
     liveness_record_report (&member->liveness, context_now (ctx), MS_TO_NS (report->interval_ms),
                             round_trip_ns (ctx, report), &self->lost_after);
-    if (report->restarting)
-        liveness_record_pause (&member->liveness, MS_TO_NS (RESTART_SILENCE_MS));
+    liveness_record_pause (
+        &member->liveness,
+        MS_TO_NS (report->restart_ms < RESTART_MAX_MS ? report->restart_ms : RESTART_MAX_MS));
     mark_unchecked (self, member);
 }
 

@@ -1,6 +1,7 @@
 /*  registry_test - which keys may connect, which nodes may join, and which workers are lost
 
     The test applies the proposals of the registry to a ledger. */
+#include "actors/protocol/restart.h"
 #include "actors/protocol/rotation.h"
 #include "actors/registry/registry.h"
 #include "ledger_fixture.h"
@@ -538,6 +539,37 @@ static void test_a_large_cluster_has_longer_intervals (void **state)
     assert_int_equal (liveness_interval_ms (5000, &(liveness_bounds_t){1000, 4000}), 500);
 }
 
+static void expect_patience (uint64_t asked_ms, int64_t granted_ms)
+{
+    beat (1, 7, 4);
+    commit_worker ();
+    send_report (1, ROLE_WORKER,
+                 &(worker_report_t){.session = 7,
+                                    .interval_ms = 500,
+                                    .resources = {.cpu = 4},
+                                    .lane = "tcp://1.2.3.4:5",
+                                    .restart_ms = asked_ms});
+    const report_ack_t *ack = harness_find (harness, report_ack);
+    assert_true (ack->restarting);
+    harness_deliver (harness, NULL, &peer_event_record,
+                     &(peer_event_t){.node = key_of (1), .role = ROLE_WORKER, .up = false});
+    harness_advance (harness, granted_ms - 500);
+    assert_int_equal (harness_count (harness, &propose_record), 0);
+    harness_advance (harness, 1500);
+    commit_worker ();
+    assert_int_equal (state_of (1), WORKER_LOST);
+}
+
+static void test_a_restarting_worker_gets_the_time_that_it_asks_for (void **state)
+{
+    (void)state;
+    know_master ();
+    add_worker (1);
+    lead (true);
+    expect_patience (200000, 200000);
+    expect_patience (UINT64_MAX, RESTART_MAX_MS);
+}
+
 static void test_a_restart_does_not_make_a_worker_slow (void **state)
 {
     (void)state;
@@ -1003,6 +1035,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (
             test_a_worker_that_changes_its_offer_often_does_not_fill_the_log, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_is_lost_sooner_if_its_connection_broke,
+                                         setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_restarting_worker_gets_the_time_that_it_asks_for,
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_with_a_new_key_gets_time_to_reconnect, setup,
                                          teardown),
