@@ -65,6 +65,14 @@ if (NEXUS_COVERAGE)
     add_link_options (--coverage)
 endif ()
 
+# Gives a target one search path for libraries, built and installed. With two, CMake pads the first with empty
+# entries, which mean the current directory. Libraries outside the system's folders, such as those of conda, are
+# found where the build found them.
+function (nexus_set_runpath target folders)
+    set_target_properties (${target} PROPERTIES INSTALL_RPATH "${folders}" INSTALL_RPATH_USE_LINK_PATH ON
+                           BUILD_WITH_INSTALL_RPATH ON)
+endfunction ()
+
 # One object library a layer.
 function (nexus_layer name)
     file (GLOB_RECURSE sources CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/${ARGV1}/*.c)

@@ -8,8 +8,8 @@ add_library (nexus::nexus ALIAS nexus_shared)
 set_target_properties (nexus_shared PROPERTIES
     OUTPUT_NAME nexus EXPORT_NAME nexus LINKER_LANGUAGE C
     VERSION ${PROJECT_VERSION} SOVERSION ${PROJECT_VERSION_MAJOR}
-    LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR} LINK_DEPENDS ${NEXUS_MAP}
-    BUILD_RPATH "$ORIGIN" INSTALL_RPATH "$ORIGIN") # for libnexus-cuda.so
+    LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR} LINK_DEPENDS ${NEXUS_MAP})
+nexus_set_runpath (nexus_shared "$ORIGIN") # for libnexus-cuda.so
 target_link_options (nexus_shared PRIVATE -Wl,--version-script=${NEXUS_MAP} -Wl,--enable-new-dtags)
 target_link_libraries (nexus_shared PRIVATE nexus_dependencies)
 

@@ -5,8 +5,8 @@ add_library (nexus_cli STATIC ${sources})
 target_link_libraries (nexus_cli PUBLIC nexus_simulator PkgConfig::CURL)
 add_executable (nexus main.c)
 target_link_libraries (nexus PRIVATE nexus_cli)
-set_target_properties (nexus PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}
-    BUILD_RPATH "$ORIGIN" INSTALL_RPATH "$ORIGIN/../${CMAKE_INSTALL_LIBDIR}") # for libnexus-cuda.so
+set_target_properties (nexus PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR})
+nexus_set_runpath (nexus "$ORIGIN;$ORIGIN/../${CMAKE_INSTALL_LIBDIR}") # for libnexus-cuda.so
 target_link_options (nexus PRIVATE -Wl,--enable-new-dtags)
 install (TARGETS nexus RUNTIME DESTINATION ${CMAKE_INSTALL_BINDIR})
 

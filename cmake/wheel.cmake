@@ -15,9 +15,7 @@ add_executable (nexus_launcher cli/launcher/launcher.c)
 target_link_libraries (nexus_launcher PRIVATE ${CMAKE_DL_LIBS})
 add_dependencies (nexus nexus_launcher)
 if (NEXUS_WHEEL)
-    # Libraries outside the system's folders, such as those of conda, are found where the build found them.
-    set_target_properties (nexus nexus_shared PROPERTIES
-                           INSTALL_RPATH "$ORIGIN" INSTALL_RPATH_USE_LINK_PATH ON BUILD_WITH_INSTALL_RPATH ON)
+    nexus_set_runpath (nexus "$ORIGIN")
 endif ()
 
 foreach (name nexus loomos)

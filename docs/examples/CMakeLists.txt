@@ -11,4 +11,5 @@ target_link_libraries (nexus-embed PRIVATE nexus::nexus PkgConfig::CZMQ)
 
 set_target_properties (nexus-fashion-mnist nexus-embed PROPERTIES
                        RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR})
+nexus_set_runpath (nexus-fashion-mnist "$ORIGIN;$ORIGIN/../${CMAKE_INSTALL_LIBDIR}")
 install (TARGETS nexus-fashion-mnist RUNTIME DESTINATION ${CMAKE_INSTALL_BINDIR} COMPONENT examples)

@@ -11,6 +11,12 @@ if grep -q '^NEXUS_SANITIZE:STRING=.' "$build/CMakeCache.txt"; then
     echo "a sanitized library needs a sanitized program: skipped"
     exit 77
 fi
+for program in nexus nexus-fashion-mnist libnexus.so; do
+    if grep -E 'RUNPATH.*(\[:|::|:\])' <<<"$(readelf -d "$build/$program")"; then
+        echo "$program looks for libraries in the current directory"
+        exit 1
+    fi
+done
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
