@@ -134,15 +134,11 @@ static void set_wait (application_t *self, job_t *job, bool blocked, const char 
 }
 
 /*  With is_dated, the job gains priority from now on. Else the scheduler must date it, with a command. */
-static void set_released (application_t *self, job_t *job, bool is_first, bool is_dated)
+static void set_released (application_t *self, job_t *job, bool is_dated)
 {
     if (is_dated)
         job->waiting_clock_ms = application_clock (self, 1);
-    if (is_first)
-        set_wait (self, job, false, "Queued", "waits for the scheduler");
-    else
-        set_wait (self, job, false, "HigherPriorityAhead",
-                  "earlier members of its array are ahead of it in the queue");
+    set_wait (self, job, false, "Queued", "waits for the scheduler");
 }
 
 static void set_limited (application_t *self, job_t *job, const job_array_t *array)
@@ -165,7 +161,7 @@ static void store_wait (application_t *self, const job_t *job)
     application_note_job (self, job);
 }
 
-/*  Releases the next members, as far as the limit allows. position counts them. */
+/*  Releases the next members, as far as the limit allows. */
 static bool release_member (application_t *self, chore_t *chore)
 {
     job_array_t array;
@@ -173,7 +169,7 @@ static bool release_member (application_t *self, chore_t *chore)
     if (!get_array (self, chore->id, &array) || array.next == array.size || !has_room (&array))
         return true;
     if (get_job (self, job_array_member_id (&array, array.next++).text, &job) && job.blocked) {
-        set_released (self, &job, chore->position++ == 0, true);
+        set_released (self, &job, true);
         store_wait (self, &job);
         array.active++;
     }
@@ -250,7 +246,7 @@ static void review_job (application_t *self, const char *id, int64_t time_ms)
         return;
     }
     if (dependencies.state == DEPENDENCIES_MET)
-        set_released (self, &job, true, true);
+        set_released (self, &job, true);
     else
         set_wait (self, &job, true, REASON_DEPENDENCY, dependencies.message);
     store_wait (self, &job);
@@ -406,7 +402,7 @@ static bool add_member (application_t *self, chore_t *chore)
     arena_reset (&self->scratch);
     make_member (self, &job, array, i, chore->members.indexes[i]);
     if (i < array->next)
-        set_released (self, &job, !i, true);
+        set_released (self, &job, true);
     else if (!array->blocked) {
         set_limited (self, &job, array);
         job.waiting_clock_ms = 0;
@@ -480,7 +476,7 @@ uint64_t chains_submit (application_t *self, const job_t *job, int64_t clock_ms)
         return 0;
     (void)application_clock (self, clock_ms);
     if (dependencies.state == DEPENDENCIES_MET)
-        set_released (self, &model, true, clock_ms != 0);
+        set_released (self, &model, clock_ms != 0);
     else
         set_wait (self, &model, true, REASON_DEPENDENCY, dependencies.message);
     if (is_array)
