@@ -454,6 +454,7 @@ static void scheduler_timer (void *state, context_t *ctx, uint64_t id, uint64_t 
     }
     int64_t clock_ms = cluster_clock_ms (&self->clock, ctx);
     self->stale |= self->rejected || self->secrets.waits || clock_ms >= self->plan_ms;
+    self->stale |= self->cluster_index < self->plans_index; /* a result may have changed nothing */
     self->is_thorough |= self->is_cut && clock_ms >= self->thorough_ms;
     self->stale |= self->is_thorough;
     self->rejected = false;

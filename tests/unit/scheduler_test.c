@@ -545,6 +545,29 @@ static void test_a_job_ends_after_max_runtime (void **state)
     assert_int_equal (phase (other), JOB_RUNNING);
 }
 
+/*  The ledger announces no command that changes nothing. */
+static void test_a_plan_follows_a_proposal_that_has_changed_nothing (void **state)
+{
+    (void)state;
+    job_spec_t spec = spec_of (1);
+    spec.max_runtime_ms = 2000;
+    add_worker (1);
+    lead (3, true);
+    here (1, 0);
+    const end_job_t stop = {submit_spec (&spec), JOB_CANCELLED, "Stopped", "stopped by ann", 1};
+    changed ();
+    commit_all ();
+    harness_advance (harness, 2200);
+    const message_t *overdue = expect_proposal (&end_job_record);
+    assert_int_equal (ledger_fixture_apply (&fixture, &end_job_record, &stop), NEXUS_OK);
+    const char *next = submit (1);
+    changed ();
+    commit (overdue);
+    harness_advance (harness, 200);
+    commit_all ();
+    assert_int_equal (phase (next), JOB_RUNNING);
+}
+
 /*  The second leader starts after 40 of 60 seconds. Its monotonic clock differs from that of the
     first one. */
 static void test_max_runtime_continues_when_another_master_leads (void **state)
@@ -1158,6 +1181,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_rank_starts_again_after_its_back_off, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_job_ends_after_max_runtime, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_plan_follows_a_proposal_that_has_changed_nothing,
+                                         setup, teardown),
         cmocka_unit_test_setup_teardown (test_max_runtime_continues_when_another_master_leads,
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_waiting_job_says_why_it_waits, setup, teardown),
