@@ -37,6 +37,7 @@ typedef struct {
     const worker_t *from;       /* has the path that is missing longest ... */
     const missing_path_t *path; /* ... or NULL */
     int64_t path_ms;
+    bool restarts; /* the worker at the end of that path */
     size_t path_count;
     const char *alone_at;   /* where rank 0 listens in vain (torchrun_check.h); or NULL */
     const worker_t *silent; /* the first unreachable worker, or NULL */
@@ -105,6 +106,8 @@ static void add_paths (const stalls_t *self, const cluster_job_t *job, const wor
         signs->from = worker;
         signs->path = path;
         signs->path_ms = age_ms;
+        const worker_report_t *other = self->hear (self->owner, &path->node).report;
+        signs->restarts = other && other->restart_ms;
     }
 }
 
@@ -177,6 +180,14 @@ static void explain_path (const signs_t *signs, char text[MESSAGE_MAX])
 {
     const char *from = signs->from->name, *to = signs->path->name;
     char remedy[MESSAGE_MAX], others[48] = "";
+    if (signs->restarts) {
+        snprintf (
+            text, MESSAGE_MAX,
+            "worker %s restarts, and keeps its ranks and aggregators. The ranks wait until it "
+            "is back",
+            to);
+        return;
+    }
     if (signs->path_count > 1)
         snprintf (others, sizeof (others), " (%zu paths are missing)", signs->path_count);
     if (signs->path->job_id && *signs->path->job_id)

@@ -21,7 +21,7 @@
 typedef struct {
     const worker_report_t *report; /* the last one; NULL: none */
     int64_t received_ns;
-    int64_t back_ns; /* when it reported last while the ledger had it as silent; 0: never */
+    int64_t back_ns; /* when it was back last from a silence or a restart; 0: never */
 } stalls_heard_t;
 
 typedef struct {

@@ -384,6 +384,8 @@ void worker_sync_expect (worker_sync_t *self, const place_job_t *plan)
 void worker_sync_take_report (worker_sync_t *self, const context_t *ctx, const message_t *message)
 {
     peer_t *peer = find_or_add_peer (self, &message->from.node);
+    if (peer->report && ((const worker_report_t *)peer->report->body)->restart_ms)
+        peer->back_ns = context_now (ctx);
     if (peer->report)
         message_release ((message_t **)&peer->report);
     peer->report = message_retain ((message_t *)message);

@@ -18,6 +18,7 @@ enum { WORKERS = 3, INTERVAL_MS = 500 };
 /*  Each worker has one core, and so one rank. */
 typedef struct {
     bool is_silent;
+    uint64_t restart_ms;
     task_state_t task;
     missing_path_t path; /* without a name: none is missing */
     char waits_for[601]; /* in its last view */
@@ -104,6 +105,7 @@ static void send_report (unsigned n)
                               .assignment = UINT64_MAX,
                               .tasks = {&player->task, player->task.job_id != NULL},
                               .tracks_waits = is_new_release,
+                              .restart_ms = player->restart_ms,
                               .missing_paths = {&player->path, player->path.name != NULL}};
     harness_set_role (harness, ROLE_WORKER);
     harness_deliver (harness, &from, &worker_report_record, &report);
@@ -238,6 +240,51 @@ static void test_a_job_without_a_path_says_why_and_continues (void **state)
     assert_int_equal (count_events ("running", "the job no longer waits"), 1);
     assert_int_equal (stall_writes, 2);
     assert_int_equal (job ().epoch, 1);
+}
+
+static void begin_restart (unsigned n)
+{
+    players[n].restart_ms = 60000;
+    send_report (n);
+    players[n].is_silent = true;
+}
+
+static void end_restart (unsigned n)
+{
+    players[n].restart_ms = 0;
+    players[n].is_silent = false;
+}
+
+static void test_a_slow_restart_is_not_blamed_on_the_network (void **state)
+{
+    (void)state;
+    start_job (1, LAUNCH_PLAIN);
+    begin_restart (2);
+    lose_path (TIMEOUT);
+    pass (17000);
+    assert_string_equal (job ().reason, "NoPath");
+    assert_non_null (strstr (job ().message, "worker w2 restarts"));
+    pass (70000);
+    end_restart (2);
+    pass (3000); /* w1 needs time to connect again */
+    players[1].path.name = NULL;
+    pass (7000);
+    assert_int_equal (job ().phase, JOB_RUNNING);
+    assert_int_equal (stall_writes, 2);
+}
+
+static void test_a_path_that_is_missing_after_a_restart_is_explained (void **state)
+{
+    (void)state;
+    start_job (1, LAUNCH_PLAIN);
+    begin_restart (2);
+    lose_path (TIMEOUT);
+    pass (13000);
+    end_restart (2);
+    pass (13000);
+    assert_int_equal (stall_writes, 0);
+    pass (4000);
+    assert_non_null (strstr (job ().message, "Allow connections from w1 to the lane of w2"));
 }
 
 static void test_a_path_that_comes_and_goes_is_one_stall (void **state)
@@ -425,6 +472,8 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         TEST (test_a_job_without_a_path_says_why_and_continues),
+        TEST (test_a_slow_restart_is_not_blamed_on_the_network),
+        TEST (test_a_path_that_is_missing_after_a_restart_is_explained),
         TEST (test_a_path_that_comes_and_goes_is_one_stall),
         TEST (test_a_new_leader_continues),
         TEST (test_a_long_cause_leaves_room_for_the_remedy),
