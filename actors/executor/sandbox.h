@@ -38,7 +38,7 @@ int sandbox_make_dirs (const char *dir, nexus_error_t *error);
     warning that says what to do. Returns NULL with an error if the system cannot do what the
     configuration requires. */
 sandbox_t *sandbox_new (const sandbox_args_t *args, log_t *log, nexus_error_t *error);
-/*  Frees the sandbox; accepts NULL. Its thread ends, and the tasks end with it. */
+/*  Frees the sandbox; accepts NULL. Its thread ends. Tasks run on while their shims' sockets are open. */
 void sandbox_destroy (sandbox_t **self_p);
 
 /*  Forks from the restricted thread. The child calls run, which must not return and may only use

@@ -652,7 +652,7 @@ void worker_node_destroy (worker_node_t **self_p)
         leave_node (self);
     if (self->door.listen_fd != -1)
         close (self->door.listen_fd);
-    sandbox_destroy (&self->sandbox); /* the tasks end together with the thread of the sandbox */
+    sandbox_destroy (&self->sandbox);
     cgroup_tree_destroy (&self->cgroups);
     gpu_names_destroy (&self->gpus.names);
     zactor_destroy (&self->links);
