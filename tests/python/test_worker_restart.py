@@ -236,6 +236,8 @@ def test_a_broken_program_loses_no_rank(cluster: Cluster, tmp_path: Path) -> Non
     assert re.search("runs on unchanged.*colour", refusal(cluster, "restart", worker))
     config.write_text(re.sub(r"(?m)^dir: .*", f"dir: {tmp_path}/other", text))
     assert re.search("keeps its ranks.*dir has changed", refusal(cluster, "restart", worker))
+    config.write_text(re.sub(r"(?m)^name: .*", "name: other", text))
+    assert cluster.nexus("worker", "restart", worker).startswith(f"{worker} has restarted")
     config.write_text(text)
     assert restart(cluster, worker) == 1
     assert_counted(cluster, job, tmp_path)

@@ -39,10 +39,13 @@ static int take_answer (call_t *call)
             "worker %.63s is back, but its process has died during the restart, "
             "so its ranks have ended: see its log",
             name_of (call));
-    if (result && result->start != wait->start)
-        return record_clone (&restart_result_record, result, &call->arena, call->output)
+    if (result && result->start != wait->start) {
+        restart_result_t named = *result;
+        named.name = name_of (call); /* the name in its file counts only when it joins */
+        return record_clone (&restart_result_record, &named, &call->arena, call->output)
                    ? nexus_error_set (&call->error, NEXUS_EXHAUSTED, "out of memory")
                    : 0;
+    }
     if (context_now (call->ctx) >= wait->end_ns)
         return nexus_error_set (&call->error, NEXUS_CONFLICT,
                                 "worker %.63s has begun to restart, but is not back after %d s. If "
