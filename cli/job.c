@@ -1,4 +1,4 @@
-/*  job - nexus job list, show, watch, stop */
+/*  job - nexus job list, show, watch */
 #include "actors/protocol/preparation.h"
 #include "cli/aggregators.h"
 #include "cli/client.h"
@@ -21,17 +21,18 @@
 #include <sysexits.h>
 #include <time.h>
 
+enum { LIST_MAX = 1000 };
+
 static const option_t list_options[] = {
     {"phase", 'p', "PHASES", .def = "", .doc = "List only jobs in these phases: queued,running"},
     {"array", 0, "ID", .doc = "List all jobs of this array, with their indexes. With --json, at most 1,000."},
     {"owner", 0, "USER", .def = "", .doc = "List only the jobs of this user."},
-    {"limit", 'n', "N", .def = "100", .min = 1, .max = 1000, .doc = "List at most N jobs."},
+    {"limit", 'n', "N", .def = "100", .min = 1, .max = LIST_MAX, .doc = "List at most N jobs."},
     LIST_OPTIONS,
     CLUSTER_OPTIONS,
     {0},
 };
 static const option_t show_options[] = {LIST_OPTIONS, CLUSTER_OPTIONS, {0}};
-static const option_t stop_options[] = {JSON_OPTION, CLUSTER_OPTIONS, {0}};
 static const option_t watch_options[] = {WATCH_OPTIONS, CLUSTER_OPTIONS, {0}};
 
 /*  ---- watch ------------------------------------------------------------------------ */
@@ -75,7 +76,9 @@ static void print_jobs (const void *value)
     if (!list->jobs.count)
         fprintf (stderr, "no jobs\n");
     if (*list->next)
-        fprintf (stderr, "older jobs exist; to list more: --limit N\n");
+        fprintf (stderr, "older jobs exist; %s\n",
+                 list->jobs.count < LIST_MAX ? "to list more: --limit N"
+                                             : "to select some: --phase, --owner or --array");
 }
 
 static int run_list (options_t *options)
@@ -396,22 +399,6 @@ static int run_show (options_t *options)
     return rc;
 }
 
-/*  ---- stop ------------------------------------------------------------------------- */
-
-static void print_phase (const void *value)
-{
-    const job_t *job = value;
-    printf ("%s is %s\n", job->id, record_choice_name (&job_phase_choices, job->phase));
-}
-
-static int run_stop (options_t *options)
-{
-    if (job_array_is_id (options_argument (options, 0)))
-        return job_array_stop (options);
-    return client_run (options, "{}", &job_record, print_phase, "/api/v1/jobs/{}/stop",
-                       options_argument (options, 0));
-}
-
 const command_t command_job_list = {
     .name = "job list",
     .summary = "List jobs, the newest first",
@@ -435,13 +422,4 @@ const command_t command_job_watch = {
     .example = "nexus job watch mnist-1",
     .options = watch_options,
     .run = run_watch,
-};
-const command_t command_job_stop = {
-    .name = "job stop",
-    .arguments = "ID",
-    .summary = "Stop a job, or all jobs of an array",
-    .details = "The job's processes get the stop signal and the time that the job file allows.",
-    .example = "nexus job stop mnist-1",
-    .options = stop_options,
-    .run = run_stop,
 };

@@ -72,10 +72,10 @@ static void print_stopped (const void *value)
         printf ("%s is stopping\n", detail->array.id);
 }
 
-int job_array_stop (const options_t *options)
+int job_array_stop (client_t *client, const char *id)
 {
-    return client_run (options, "{}", &job_array_detail_record, print_stopped,
-                       "/api/v1/job-arrays/{}/stop", options_argument (options, 0));
+    return client_print (client, client_path (client, "/api/v1/job-arrays/{}/stop", id), "{}",
+                         &job_array_detail_record, print_stopped);
 }
 
 static void print_ids (const char *title, const record_strings_t *ids, const char *condition)

@@ -9,7 +9,7 @@
 
 int job_array_list (const options_t *options);
 int job_array_show (const options_t *options);
-int job_array_stop (const options_t *options);
+int job_array_stop (client_t *client, const char *id);
 /*  As watch_job (watch.h). */
 int job_array_watch (client_t *client, const char *id, int64_t timeout_ms, bool quiet);
 

@@ -199,7 +199,8 @@ static int check_job_id (const command_t *command, const options_t *options)
 {
     const char *id = options_argument (options, 0);
     if (!id || strncmp (command->name, "job ", 4) != 0 || !command->arguments ||
-        strncmp (command->arguments, "ID", 2) != 0 || (*id != '.' && !strchr (id, '/')))
+        strncmp (command->arguments + (*command->arguments == '['), "ID", 2) != 0 ||
+        (*id != '.' && !strchr (id, '/')))
         return 0;
     fprintf (stderr, "nexus: \"%s\" is no job ID: write nexus %s %s; nexus job list shows IDs\n",
              id, command->name, command->arguments);

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 from pathlib import Path
 
@@ -115,3 +116,27 @@ def test_python_follows_all_members(cluster: Cluster) -> None:
         never.stop()
         with pytest.raises(nexus.JobFailed, match="2 were cancelled"):
             never.wait(120)
+
+
+def test_stop_all_jobs_of_a_user(cluster: Cluster) -> None:
+    """The array fills more than one page of the list, and no worker has the label."""
+    token = json.loads(cluster.nexus("token", "create", "sweeper", "--role", "submitter", "--json"))["token"]
+
+    def submit(*words: str) -> str:
+        return cluster.nexus("job", "submit", "-", "--worker-label", "disk=tape", *words,
+                             text="name: waits\ncommand: [sleep, '0']\n").strip()
+
+    first = submit("--token", token)
+    others = [submit(), submit()]
+    array = submit("--token", token, "--array", "1-150")
+    last = submit("--token", token, "--after-any", first)
+    for words in (["--owner", ""], ["--owner", "sweeper", first], []):
+        assert run(cluster, "stop", *words)[0] == 64
+    assert run(cluster, "stop", "--owner", "admin", "--token", token)[0] == 77
+    code, said = run(cluster, "stop", "--owner", "sweeper", "--token", token)
+    assert code == 0 and [line.split()[0] for line in said.splitlines()] == [last, array, first]
+    assert "150 cancelled" in said
+    assert run(cluster, "stop", "--owner", "sweeper") == (0, "user sweeper has no jobs that wait or run\n")
+    assert all("queued" in cluster.nexus("job", "show", job) for job in others)
+    code, said = run(cluster, "stop", others[0], "nothing-999999", others[1])
+    assert code == 66 and all(f"{job} is cancelled" in said for job in others)

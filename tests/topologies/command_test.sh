@@ -3,7 +3,7 @@
 . "$(dirname "$0")/lib.sh"
 
 # Commands of other programs, and typing errors. A short word must not match any command.
-for habit in "logs:job logs ID" "jobs:job list" "node:worker list" "ps:job list" "stop:job stop ID" \
+for habit in "logs:job logs ID" "jobs:job list" "node:worker list" "ps:job list" "stop:job stop \[ID...]" \
     "worker ls:worker list" "statsu:status" "rotate-root:cluster rotate-root" "drills:drill list"; do
     expect 64 "did you mean \"nexus ${habit#*:}\"" "$nexus" ${habit%%:*}
 done
