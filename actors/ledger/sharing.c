@@ -9,7 +9,9 @@
     3. It is placed as a whole, within its owner's quota. */
 #include "actors/ledger/sharing.h"
 
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/job_waits.h"
 #include "runtime/array.h"
 #include "runtime/planted.h"
 
@@ -148,7 +150,10 @@ int sharing_check_plan (application_t *self, const job_state_t *state, const pla
 
 void sharing_note_start (application_t *self, job_t *job, const place_job_t *plan)
 {
-    if (!job->spec.preemptible && !job_is_preempted (job))
+    /*  Older masters do not store the wait. */
+    if (!job->spec.preemptible && !job_is_preempted (job) &&
+        application_number (self, ledger_key_text (LEDGER_CLUSTER_VERSION)) <
+            JOB_WAITS_CLUSTER_VERSION)
         return;
     if (job->phase != JOB_QUEUED || !plan->tasks.count)
         return;

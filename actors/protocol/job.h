@@ -190,7 +190,7 @@ RECORD_DECLARE (job_stall, JOB_STALL)
     F (STRING, yields_to, _, .since = 2, .max = 63, .doc = "The job for which it was preempted, until it starts again; else empty.") \
     F (UINT, preemptions, _, .since = 2, .doc = "How many times it was preempted.") \
     F (UINT, preempted_ms, _, .since = 2, .unit = "ms", .doc = "How long it was queued after preemptions. max_runtime does not count this time.") \
-    F (UINT, waited_ms, _, .since = 2, .unit = "ms", .doc = "Of a preemptible job: how long it was queued before its starts. It keeps the priority that it has gained by that.") \
+    F (UINT, waited_ms, _, .since = 2, .unit = "ms", .doc = "How long it was queued before its starts. If it must wait again, it keeps that age.") \
     F (UINT, counted_ranks, _, .since = 2, .doc = "Its ranks that count for its owner's quota; 0 until a user has got a setting.")
 RECORD_DECLARE (job, JOB)
 /*  Returns true if the job waits for the network. */

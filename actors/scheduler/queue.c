@@ -71,14 +71,17 @@ static void order_jobs (cluster_state_t *cluster, const reservation_t *reservati
         if (entry && entry->question == &questions[i])
             cursors[count++] = single_entry (entry, clock_ms);
     }
-    bool has_preempting = false;
+    bool has_preempting = false, has_started = false;
     for (size_t i = 0; i <= cluster->job_count; i++) {
         cluster_job_t *job = i < cluster->job_count ? cluster->jobs[i] : extra;
         if (!job || !job->waits)
             continue;
         cursors[count++] = single_job (job, clock_ms);
         has_preempting |= job->reason == WAIT_PREEMPTING;
+        has_started |= job->job.epoch != 0;
     }
+    if (has_started)
+        shares_keep_places (cluster->shares, cursors, count);
     for (size_t i = 0; has_preempting && i < count; i++) {
         const int64_t gained = queue_cursor_most_gained (&cursors[i], clock_ms);
         most_gained = gained > most_gained ? gained : most_gained;

@@ -17,6 +17,7 @@ typedef struct {
     size_t count, room;
     int64_t highest;      /* priority without ageing, of all these */
     size_t highest_count; /* cursors that have it; 0: highest is only an upper bound */
+    int64_t most_gained;  /* by a job in its lines; only in shares_keep_places */
     bool is_blocked;      /* a job that exceeds the quota keeps a part of it */
 } account_t;
 
@@ -171,6 +172,26 @@ static int64_t find_highest (account_t *account)
     for (size_t i = 0; i < account->count; i++)
         note_highest (account, account->heap[i]);
     return account->highest;
+}
+
+void shares_keep_places (shares_t *self, queue_cursor_t *cursors, size_t count)
+{
+    for (const queue_cursor_t *cursor = cursors; cursor < cursors + count; cursor++) {
+        account_t *account = cursor->line ? upsert_account (self, cursor->owner) : NULL;
+        const int64_t gained = account ? queue_cursor_most_gained (cursor, self->clock_ms) : 0;
+        if (account && gained > account->most_gained)
+            account->most_gained = gained;
+    }
+    for (queue_cursor_t *cursor = cursors; cursor < cursors + count; cursor++) {
+        const account_t *account =
+            cursor->job && cursor->job->job.epoch ? find_account (self, cursor->owner) : NULL;
+        if (!account)
+            continue;
+        const int64_t gained = queue_age (0, self->clock_ms - cursor->arrival_ms);
+        const int64_t lifted =
+            cursor->highest + (gained < account->most_gained ? gained : account->most_gained);
+        cursor->priority = lifted > cursor->priority ? lifted : cursor->priority;
+    }
 }
 
 void shares_add (shares_t *self, queue_cursor_t *cursor)

@@ -24,6 +24,10 @@ enum { SHARES_PATIENCE_MS = 6000000 };
 /*  Sets cluster->shares, in the cluster's memory, with an empty queue. reserved_id names the job that had
     the reservation. Returns false if memory is short. */
 bool shares_begin (cluster_state_t *cluster, const char *reserved_id, int64_t clock_ms);
+/*  Lifts the cursors of jobs that have run. Such a job gains priority for all the time since its arrival,
+    but no more than the jobs of its owner's lines have gained. So those that arrived later stay behind
+    it. Call it before shares_add. */
+void shares_keep_places (shares_t *self, queue_cursor_t *cursors, size_t count);
 /*  Puts the next job of a cursor into the queue. The cursor must stay where it is. self may be NULL. */
 void shares_add (shares_t *self, queue_cursor_t *cursor);
 /*  Takes the cursor with the next job out of the queue. Returns NULL after the last one. */

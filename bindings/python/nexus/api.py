@@ -764,8 +764,7 @@ class JobInfo(Record):
     preempted_ms: int = 0
     """How long it was queued after preemptions. max_runtime does not count this time. (ms)"""
     waited_ms: int = 0
-    """Of a preemptible job: how long it was queued before its starts. It keeps the priority that
-    it has gained by that. (ms)"""
+    """How long it was queued before its starts. If it must wait again, it keeps that age. (ms)"""
     counted_ranks: int = 0
     """Its ranks that count for its owner's quota; 0 until a user has got a setting."""
 

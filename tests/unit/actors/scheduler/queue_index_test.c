@@ -532,6 +532,45 @@ static void test_a_cut_plan_keeps_the_reservation (void **state)
     assert_string_equal (reservation.job_id, next);
 }
 
+/*  The job runs for so long, while the rest of its array waits. Then its worker starts anew. */
+static void expect_place_kept (int64_t run_ms, bool has_urgent_job)
+{
+    job_spec_t spec = make_spec (1, 1, 0);
+    spec.array = "1-5";
+    add_worker (1, 1);
+    submit ("ann", spec);
+    const char *first = id_of (1);
+    clock_ms += 300;
+    plan ();
+    assert_int_equal (ledger_fixture_job (&fixture, first).phase, JOB_RUNNING);
+    clock_ms += run_ms;
+    worker_t worker = describe_worker (1, 1, WORKER_ACTIVE);
+    worker.session++;
+    assert_int_equal (COMMAND (&fixture, set_worker, .worker = worker, .heard = true), NEXUS_OK);
+    assert_int_equal (ledger_fixture_job (&fixture, first).phase, JOB_RECOVERING);
+    const char *next = has_urgent_job ? submit ("ann", make_spec (1, 1, 50)) : first;
+    plan ();
+    assert_int_equal (ledger_fixture_job (&fixture, next).phase, JOB_RUNNING);
+}
+
+static void test_a_job_that_loses_its_worker_keeps_its_age (void **state)
+{
+    (void)state;
+    expect_place_kept (1000, false);
+}
+
+static void test_younger_jobs_gain_nothing_on_a_running_job (void **state)
+{
+    (void)state;
+    expect_place_kept (1800000, false);
+}
+
+static void test_a_higher_priority_passes_a_job_that_has_run (void **state)
+{
+    (void)state;
+    expect_place_kept (1800000, true);
+}
+
 /*  ---- the ledger ------------------------------------------------------------------------ */
 
 static void test_a_user_may_queue_only_so_many_jobs (void **state)
@@ -569,6 +608,9 @@ int main (void)
         TEST (test_an_array_over_its_quota_costs_no_writes),
         TEST (test_jobs_that_preemption_cannot_help_do_not_stop_it),
         TEST (test_a_cut_plan_keeps_the_reservation),
+        TEST (test_a_job_that_loses_its_worker_keeps_its_age),
+        TEST (test_younger_jobs_gain_nothing_on_a_running_job),
+        TEST (test_a_higher_priority_passes_a_job_that_has_run),
         TEST (test_a_user_may_queue_only_so_many_jobs),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
