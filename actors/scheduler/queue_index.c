@@ -4,6 +4,7 @@
 #include "actors/protocol/cluster.h"
 #include "runtime/buffer.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -190,6 +191,7 @@ static void unlink_entry (const queue_entry_t *entry)
 
 static queue_entry_t **find_chain (const queue_index_t *self, uint64_t number)
 {
+    assert (self->table.count);
     return &self->table.items[number % self->table.count];
 }
 
@@ -357,7 +359,9 @@ queue_cursor_t queue_cursor_begin (const queue_line_t *line, int64_t clock_ms)
 
 int64_t queue_cursor_most_gained (const queue_cursor_t *self, int64_t clock_ms)
 {
-    int64_t most = self->line ? 0 : self->priority - self->highest;
+    if (!self->line)
+        return self->priority - self->highest;
+    int64_t most = 0;
     for (size_t i = 0; i < self->level_count; i++) {
         const int64_t since_ms = self->line->levels[i].since_ms;
         const int64_t gained = queue_age (0, since_ms ? clock_ms - since_ms : 0);
