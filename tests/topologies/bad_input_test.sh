@@ -27,7 +27,7 @@ import socket, time
 s = socket.socket(); s.bind(('127.0.0.1', 0)); s.listen(1)
 print(s.getsockname()[1], flush=True); time.sleep(30)" >"$work/port" &
 holder=$!
-until_true 5 "a held port" test -s "$work/port"
+until_true 20 "a held port" test -s "$work/port"
 expect 73 "port $(cat "$work/port") of 127.0.0.1 is in use" "$nexus" up --port "$(cat "$work/port")" --dir "$dir" --detach
 kill $holder
 

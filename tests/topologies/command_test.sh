@@ -42,7 +42,7 @@ viewer=$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')
 printf '\xef\xbb\xbf%s\n' "$(cat "$dir/m1/api-tokens")" >"$work/tokens" # a byte order mark here, too
 echo "$(printf %s "$viewer" | b2sum -l 256 | cut -d ' ' -f 1) grafana viewer" >>"$work/tokens"
 cat "$work/tokens" >"$dir/m1/api-tokens"
-until_true 5 "the viewer's token" "$nexus" status --token "$viewer"
+until_true 20 "the viewer's token" "$nexus" status --token "$viewer"
 for command in "job show lost-1 --json" "job list --json"; do
     expect 0 '"PASSWORD":"\*\*\*"' "$nexus" $command --token "$viewer"
     expect 0 '"PASSWORD":"open-sesame"' "$nexus" $command

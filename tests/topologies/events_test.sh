@@ -37,7 +37,8 @@ stream -H "Accept: text/event-stream" "$endpoint/api/v1/events" >"$work/stream" 
 curl=$!
 until_true 10 "the old events" grep -q '"state":"draining"' "$work/stream"
 "$nexus" worker undrain w1 >/dev/null
-until_true 10 "the new event" grep -q '"state":"active","message":""}' <(tail -n 3 "$work/stream")
+is_undrained() { [[ $(<"$work/stream") == *'"state":"draining"'*'"state":"active","message":""}'*$'\nid: '* ]]; }
+until_true 10 "the new event" is_undrained
 kill "$curl"
 last=$(sed -n 's/^id: //p' "$work/stream" | tail -n 1)
 stream -H "Accept: text/event-stream" -H "Last-Event-ID: $last" "$endpoint/api/v1/events" >"$work/more" &

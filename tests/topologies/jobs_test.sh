@@ -52,7 +52,6 @@ YAML
 "$nexus" job submit "$work/long.yaml" >/dev/null
 until_true 20 "long-5 runs" expect 0 "^rank 1 \| started$" "$nexus" job logs long-5
 "$nexus" job stop long-5 >/dev/null
-until_true 20 "long-5 is stopped" test "$(phase long-5)" = cancelled || true
 until_true 20 "long-5 is cancelled" sh -c "'$nexus' job show long-5 --json | grep -q '\"phase\": *\"cancelled\"'"
 ! pgrep -fx "sleep 987" >/dev/null || fail "long-5 has left a process behind"
 

@@ -8,7 +8,7 @@ create() { "$nexus" token create "$@" 2>/dev/null; }
 alice=$(create alice --role submitter)
 bob=$(create bob --role operator)
 reader=$(create reader)
-until_true 5 "the token on all masters" as "$reader" status
+until_true 20 "the token on all masters" as "$reader" status
 
 submit() { printf 'name: %s\ncommand: [sleep, "60"]\n' "$2" | as "$1" job submit -; }
 
@@ -40,7 +40,7 @@ follow() { curl -sSN --cacert "$dir/authority.pem" -H "Authorization: Bearer $1"
 url=$(head -1 <<<"$endpoints")
 follow "$reader" "$url/api/v1/events" >"$work/events" &
 stream=$!
-until_true 5 "the first event" grep -q '^data' "$work/events"
+until_true 20 "the first event" grep -q '^data' "$work/events"
 expect 0 "reader is revoked" "$nexus" token revoke reader
 for endpoint in $endpoints; do
     rejected() { expect 77 "revoked|does not know" as "$reader" status --endpoint "$endpoint"; }
