@@ -33,7 +33,7 @@ def start(cluster: Cluster, function: Callable[..., None], folder: Path, **field
     """Starts a job with one rank, and returns its ID and its worker when the rank has printed "begun"."""
     job = cluster.submit(function, str(folder), ranks=1, aggregation={"shards": 0}, **fields)
     cluster.wait_for(job, 0, "begun")
-    return job, show(cluster, job)["tasks"][0]["runs"][0]["worker_name"]
+    return job, show(cluster, job)["tasks"][0]["runs"][-1]["worker_name"]
 
 
 def pid_of(cluster: Cluster, worker: str) -> int:
@@ -422,7 +422,7 @@ def test_communicators_keep_their_sessions(cluster: Cluster, tmp_path: Path) -> 
 
 def leave_daemon(folder: str) -> None:
     daemon = subprocess.Popen(["sleep", "600"], start_new_session=True)
-    print("begun", os.getpid(), daemon.pid)
+    print(f"begun {os.getpid()} {daemon.pid}")  # one write: the test reads the numbers when it sees the word
     await_file(folder, "never")
 
 

@@ -47,6 +47,7 @@ start_autoscaler() { "$nexus" autoscale "$1" >>log 2>&1 & autoscaler=$!; }
 logged() { until_true 90 "$1" grep -qE -- "$1" log; }
 has_workers() { [ "$("$nexus" worker list --json | grep -o '"last_contact' | wc -l)" = "$1" ]; }
 has_phase() { [ "$(phase "$1")" = "$2" ]; }
+is_removed() { grep -qx "$(grep -m1 "^$1-" added)" removed; }
 has_ended() { ! grep -qsa . "/proc/$1/cmdline"; }
 
 {
@@ -114,7 +115,7 @@ logged 'fails-.* removing: the add command has ended with exit code 3'
 logged 'hangs-.* removing: the add command has timed out'
 logged 'mute-.* removing: no worker of this name has joined'
 for name in fails hangs mute; do
-    until_true 60 "the removal of $name" grep -qx "$(grep -m1 "^$name-" added)" removed
+    until_true 60 "the removal of $name" is_removed "$name"
 done
 kill "$autoscaler"
 wait "$autoscaler"

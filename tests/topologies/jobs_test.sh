@@ -58,7 +58,7 @@ until_true 20 "long-5 is cancelled" sh -c "'$nexus' job show long-5 --json | gre
 # A job that needs more than the workers have waits and shows the reason; then it is stopped.
 printf 'name: huge\ncommand: ["true"]\ngang: {min: 64}\n' >"$work/huge.yaml"
 expect 2 "" "$nexus" job submit "$work/huge.yaml" --wait --timeout 3
-expect 0 "InsufficientCapacity" "$nexus" job show huge-6
+until_true 20 "the reason of huge-6" expect 0 "InsufficientCapacity" "$nexus" job show huge-6
 "$nexus" job stop huge-6 >/dev/null
 
 # Drain: the worker's task moves.

@@ -90,7 +90,8 @@ done | sort -n >"$work/times"
 # --follow says why there is no output yet.
 printf 'name: large\ncommand: ["true"]\ngang: {min: 500}\n' >"$work/large.yaml"
 large=$("$nexus" job submit "$work/large.yaml")
-expect 124 "$large is queued: needs 500 ranks" timeout 5 "$nexus" job logs "$large" --follow
+until_true 30 "the reason of $large" \
+    expect 124 "$large is queued: needs 500 ranks" timeout 5 "$nexus" job logs "$large" --follow
 
 # While a rank waits for its restart, its last output is shown.
 printf 'name: pause\ncommand: [sh, -c, "echo before; exit 1"]\nrestart: {attempts: 1, delay: 1m}\n' >"$work/pause.yaml"

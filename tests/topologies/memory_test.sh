@@ -35,8 +35,9 @@ first=$(submit first 16MiB 1 40)
 expect 1 "OutOfMemory" "$nexus" job watch "$first"
 shows "$first" "^Memory +[0-9.]+ MiB at the peak"
 
-neighbour=$(submit neighbour 128MiB 1 50)
-unlimited=$(submit unlimited 0 1 100)
+# While a rank runs, the masters may know only 8/9 of its peak.
+neighbour=$(submit neighbour 128MiB 1 56)
+unlimited=$(submit unlimited 0 1 115)
 until_true 60 "the peak of a job that runs" shows "$neighbour" "^Memory +[56][0-9.]+ MiB at the peak, 128"
 until_true 60 "the peak of a job without a limit" shows "$unlimited" "^Memory +1[0-9.]+ MiB at the peak$"
 greedy=$(submit greedy 100MiB 3 40) # no process is above the limit by itself

@@ -30,7 +30,7 @@ until_true 60 "the run after the worker's restart" ran 3
 for rank in 0 1; do
     until_true 30 "the output of rank $rank" expect 0 "rank $rank . downloading" "$nexus" job logs slow-2
 done
-expect 0 "waits for the same set-up" "$nexus" job show slow-2
+until_true 30 "the phase of the other rank" expect 0 "waits for the same set-up" "$nexus" job show slow-2
 touch "$work/go"
 expect 0 "" "$nexus" job watch slow-2
 expect_runs 3
