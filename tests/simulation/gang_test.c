@@ -12,7 +12,7 @@ enum {
     FAULTS_MS = 400000,
     REST_MS = 8000000,
     SOON_MS = 15000, /* in which the masters do what is due, also with changes of the leader */
-    SEEDS = 24,      /* enough for each rare event, and for each planted bug */
+    SEEDS = 40,      /* enough for each rare event, and for each planted bug */
     RANKS_MAX = 16
 };
 
