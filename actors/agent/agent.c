@@ -82,6 +82,7 @@ typedef struct {
     bool changed;             /* there is something new to report */
     bool alive;               /* a master has said that the ledger has this worker as alive */
     int64_t removed_ns;       /* when this worker learned that it was removed; 0: it is a member */
+    int64_t made_ns;          /* of the last report */
     uint64_t restart_ms;      /* that the reports announce; 0: no restart has begun */
     message_t *pause;         /* its restart_pause, until the leader knows it; or NULL */
     bool is_adopting;         /* the executor waits until this process knows the GPUs */
@@ -173,7 +174,10 @@ static bool send_report (agent_t *self, context_t *ctx)
 {
     const shard_states_t *shards = self->shards ? self->shards->body : NULL;
     const agent_args_t *args = self->args;
+    const int64_t now_ns = context_now (ctx);
+    self->made_ns = now_ns > self->made_ns ? now_ns : self->made_ns + 1;
     worker_report_t out = {.session = self->session,
+                           .made_ns = (uint64_t)self->made_ns,
                            .interval_ms = (uint64_t)self->interval_ms,
                            .assignment = get_assignment (self) ? get_assignment (self)->version : 0,
                            .resources = find_resources (self),

@@ -351,7 +351,8 @@ RECORD_DECLARE (shard_state, SHARD_STATE)
     F (BOOL, tracks_waits, _, .since = 2, .doc = "It reports missing paths and excused failures. Masters are upgraded first, so all of them know these.") \
     F (RECORDS, missing_paths, missing_path, .since = 2, .max = 16, .doc = "Workers that it or its ranks cannot reach, the longest failures first.") \
     F (UINT, features, _, .since = 2, .doc = "As of a worker.") \
-    F (UINT, restart_ms, _, .since = 2, .unit = "ms", .doc = "It restarts and keeps its ranks, so the next report may take so long; 0: it does not restart.")
+    F (UINT, restart_ms, _, .since = 2, .unit = "ms", .doc = "It restarts and keeps its ranks, so the next report may take so long; 0: it does not restart.") \
+    F (UINT, made_ns, _, .since = 2, .unit = "ns", .doc = "When it was made, by the worker's monotonic clock. Higher in each report of a session; 0: unknown.")
 RECORD_DECLARE (worker_report, WORKER_REPORT)
 /*  Acknowledges a worker_report. */
 #define REPORT_ACK(F) \

@@ -334,6 +334,8 @@ static void acknowledge_report (const registry_t *self, context_t *ctx, const me
 static void take_report (const registry_t *self, context_t *ctx, const message_t *message)
 {
     address_t scheduler = address_local ("scheduler", 0);
+    if (worker_monitor_is_overtaken (self->monitor, message))
+        return; /* an aggregator that was not ready yet would count as failed */
     worker_monitor_take_report (self->monitor, ctx, message);
     acknowledge_report (self, ctx, message);
     context_forward (ctx, message, &scheduler);

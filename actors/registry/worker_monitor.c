@@ -10,6 +10,7 @@
 
 enum {
     STALLED_MS = 1000,    /* a check that comes this late: this master itself stood still */
+    OVERTAKEN_MS = 30000, /* an older report is from a machine that was set back to a snapshot */
     TRIP_MS_MAX = 600000, /* a longer round trip is an error in the worker's figures */
     RECONNECT_MS = 10000, /* a worker reconnects within this time, whatever its back-off */
     TRAFFIC_MAX = 4096,
@@ -331,6 +332,16 @@ static void update_health (worker_monitor_t *self, context_t *ctx, member_t *mem
             update_gate (self, ctx, other);
         }
     }
+}
+
+bool worker_monitor_is_overtaken (const worker_monitor_t *self, const message_t *message)
+{
+    const worker_report_t *report = message->body;
+    const member_t *member = key_table_find (&self->members, &message->from.node);
+    const worker_report_t *last = member && member->report ? member->report->body : NULL;
+    return last && last->session == report->session && report->made_ns &&
+           report->made_ns < last->made_ns &&
+           last->made_ns - report->made_ns < (uint64_t)MS_TO_NS (OVERTAKEN_MS);
 }
 
 void worker_monitor_take_report (worker_monitor_t *self, context_t *ctx, const message_t *message)

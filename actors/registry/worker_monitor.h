@@ -38,6 +38,8 @@ const worker_t *worker_monitor_find (const worker_monitor_t *self, const record_
 void worker_monitor_send_all (const worker_monitor_t *self, context_t *ctx, const record_t *kind,
                               const void *body);
 
+/*  Returns true if a later worker_report has overtaken this one, as after a new connection. */
+bool worker_monitor_is_overtaken (const worker_monitor_t *self, const message_t *message);
 /*  Takes a worker_report. */
 void worker_monitor_take_report (worker_monitor_t *self, context_t *ctx, const message_t *message);
 /*  Records that a worker's connection is up, or broke. */

@@ -539,6 +539,27 @@ static void test_a_large_cluster_has_longer_intervals (void **state)
     assert_int_equal (liveness_interval_ms (5000, &(liveness_bounds_t){1000, 4000}), 500);
 }
 
+static bool is_forwarded (uint64_t session, int64_t made_ms)
+{
+    send_report (1, ROLE_WORKER,
+                 &(worker_report_t){.session = session,
+                                    .interval_ms = 500,
+                                    .made_ns = (uint64_t)MS_TO_NS (made_ms)});
+    return harness_count (harness, &worker_report_record) && harness_find (harness, worker_report);
+}
+
+static void test_a_report_that_was_overtaken_is_ignored (void **state)
+{
+    (void)state;
+    add_worker (1);
+    assert_true (is_forwarded (7, 9000002));
+    assert_false (is_forwarded (7, 9000001));
+    assert_true (is_forwarded (7, 9000003));
+    assert_true (is_forwarded (8, 9000000)); /* started anew */
+    assert_true (is_forwarded (8, 1000));    /* set back to a snapshot */
+    assert_true (is_forwarded (8, 0));       /* an older release */
+}
+
 static void expect_patience (uint64_t asked_ms, int64_t granted_ms)
 {
     beat (1, 7, 4);
@@ -1038,6 +1059,8 @@ int main (void)
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_restarting_worker_gets_the_time_that_it_asks_for,
                                          setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_report_that_was_overtaken_is_ignored, setup,
+                                         teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_with_a_new_key_gets_time_to_reconnect, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_that_dies_with_a_new_key_is_lost, setup,
