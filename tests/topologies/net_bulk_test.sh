@@ -80,8 +80,9 @@ touch "$work/disturb"
 is_named() { "$nexus" job top "$job" | grep -E '^ +w1 +[1-9][^/]*/s +[1-9][^/]*/s$'; }
 until_true 60 "job top names the checkpoint and the logs" is_named
 
+# The share swings while the pacer finds the rate of the link, so it is taken over half a minute.
 tensors=$(received cloud) others=$(received hq)
-until_true 60 "2 MB of tensors" has_received cloud $((tensors + 2000000))
+until_true 120 "6 MB of tensors" has_received cloud $((tensors + 6000000))
 tensors=$(($(received cloud) - tensors)) others=$(($(received hq) - others))
 percent=$((100 * others / (tensors + others)))
 echo "checkpoint and logs: $percent % of the uplink"
