@@ -96,8 +96,8 @@ static int await_result (int dir, pid_t pid, const char *path, nexus_error_t *er
         if (find_node (dir) != pid)
             return nexus_error_set (
                 error, NEXUS_IO,
-                "the worker in %s has ended during its restart, and its ranks with "
-                "it: see its log",
+                "the worker in %s has ended during its restart, so its ranks have "
+                "ended: see its log",
                 path);
         if (clock_now_ns () > end_ns)
             return nexus_error_set (error, NEXUS_DEADLINE,
@@ -113,7 +113,7 @@ static int reload (int dir, const char *path, nexus_error_t *error)
 {
     if (faccessat (dir, "node.lock", R_OK, 0) && errno == EACCES)
         return nexus_error_set (error, NEXUS_DENIED,
-                                "cannot read in %s: run this as the worker's user", path);
+                                "cannot read %s: run this as the worker's user", path);
     const pid_t pid = find_node (dir);
     if (pid <= 0)
         return nexus_error_set (error, NEXUS_NOT_FOUND, "no worker runs in %s", path);
@@ -162,7 +162,7 @@ const command_t command_worker_restart = {
 const command_t command_worker_reload = {
     .name = "worker reload",
     .arguments = "DIR",
-    .summary = "Do the same for the worker in a local directory",
+    .summary = "Restart a local worker, and keep its ranks",
     .details = "It restarts the worker as nexus worker restart does, but needs no login. Run it as "
                "the worker's user. systemctl reload nexus-worker does that.",
     .example = "nexus worker reload /var/lib/nexus-worker",

@@ -133,7 +133,7 @@ int adoption_prepare (adoption_t *self, nexus_error_t *error)
     struct rlimit files;
     if (getrlimit (RLIMIT_FSIZE, &files) == 0 && files.rlim_cur != RLIM_INFINITY)
         return nexus_error_set (error, NEXUS_EXHAUSTED,
-                                "its limit on the size of files (ulimit -f) could cut its state");
+                                "its file size limit (ulimit -f) could truncate its state");
     if (self->out < 0)
         self->out = memfd_create ("nexus-state", MFD_CLOEXEC);
     if (self->out < 0)
