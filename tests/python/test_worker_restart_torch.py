@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import hashlib
 import itertools
 import os
@@ -36,6 +37,8 @@ def train(stop: str, steps: int, backend: str) -> None:
             break
         time.sleep(0.01 * bool(stop) * (step % 2))
     print("result", step, hashlib.sha256(model.module.weight.detach().numpy().tobytes()).hexdigest())
+    del model  # It holds the group. A thread of gloo that outlives the interpreter can abort the process.
+    gc.collect()
     dist.destroy_process_group()
 
 
