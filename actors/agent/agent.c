@@ -21,8 +21,9 @@ enum {
     METRICS_MS = 10000,      /* timeout of a request with metrics */
     METRICS_AGAIN_MS = 1000, /* pause after a failed request */
     METRICS_BYTES_MAX = 1 << 20,
-    PROFILE_MS = 10000, /* an aggregator that is silent for so long has ended */
-    ANNOUNCE_MS = 3000, /* a restart waits so long for the leader to learn of it */
+    PROFILE_MS = 10000,     /* an aggregator that is silent for so long has ended */
+    EARLY_JOINS_MAX = 1024, /* further tasks ask again */
+    ANNOUNCE_MS = 3000,     /* a restart waits so long for the leader to learn of it */
 };
 
 enum { TIMER_HEARTBEAT, TIMER_ANNOUNCE };
@@ -72,6 +73,7 @@ typedef struct {
     const message_t *shards;     /* the aggregator's newest shard_states, retained; or NULL */
     const message_t *addresses;  /* the newest lane_addresses, retained; or NULL */
     ARRAY (client_t) clients;
+    ARRAY (message_t *) early_joins; /* of tasks that the executor has not reported yet; retained */
     waits_t waits;
     ARRAY (shard_profile_t) profiles;
     pace_traffic_t traffic;
@@ -310,6 +312,44 @@ static client_t *find_or_add_client (agent_t *self, const message_t *message)
     *client = (client_t){.address = message->from, .rank = task->rank, .attempt = task->attempt};
     snprintf (client->job_id, sizeof (client->job_id), "%s", task->job_id);
     return client;
+}
+
+/*  Returns false if the sender is not a task of this worker. */
+static bool answer_join (agent_t *self, context_t *ctx, const message_t *message)
+{
+    client_t *client = find_or_add_client (self, message);
+    if (!client)
+        return false;
+    client->address = message->from;
+    client->has_joined = true;
+    client->follows_keys = ((const task_join_t *)message->body)->follows_keys;
+    update_client (self, ctx, client);
+    return true;
+}
+
+/*  A quick program can ask before the executor has reported its start. It would ask again only
+    after a second, so the request is kept. */
+static void take_join (agent_t *self, context_t *ctx, const message_t *message)
+{
+    if (answer_join (self, ctx, message))
+        return;
+    if (self->early_joins.count < EARLY_JOINS_MAX)
+        *array_add (&self->early_joins) = message_retain ((message_t *)message);
+}
+
+static void answer_early_joins (agent_t *self, context_t *ctx)
+{
+    for (size_t i = self->early_joins.count; i > 0; i--)
+        if (answer_join (self, ctx, self->early_joins.items[i - 1])) {
+            message_release (&self->early_joins.items[i - 1]);
+            array_remove_unordered (&self->early_joins, i - 1);
+        }
+}
+
+static void drop_early_joins (agent_t *self)
+{
+    while (self->early_joins.count)
+        message_release (&self->early_joins.items[--self->early_joins.count]);
 }
 
 static void offer_memory (agent_t *self, context_t *ctx, const message_t *message)
@@ -714,15 +754,9 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
         else if (message_body (message, metrics_request))
             reply_metrics (ctx, message);
     } else if (message->role == ROLE_TASK) {
-        if (message_body (message, task_join)) {
-            client_t *client = find_or_add_client (self, message);
-            if (client) {
-                client->address = message->from;
-                client->has_joined = true;
-                client->follows_keys = ((const task_join_t *)message->body)->follows_keys;
-                update_client (self, ctx, client);
-            }
-        } else if (message_body (message, task_metrics))
+        if (message_body (message, task_join))
+            take_join (self, ctx, message);
+        else if (message_body (message, task_metrics))
             take_metrics (self, ctx, message);
         else if (message_body (message, exchange_profile))
             take_task_profile (self, ctx, message);
@@ -733,6 +767,7 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
             retain (&self->tasks, message);
             tell_paths (self, ctx, &task_states_record, message->body);
             remove_ended_clients (self);
+            answer_early_joins (self, ctx);
             self->changed = true;
         } else if (message_body (message, gpu_states)) {
             retain (&self->gpus, message);
@@ -786,6 +821,7 @@ static void agent_timer (void *state, context_t *ctx, uint64_t id, uint64_t data
     }
     if (self->removed_ns)
         end_if_idle (self, ctx);
+    drop_early_joins (self);
     self->changed = true;
     /*  The interval changes only here, so that a report announces it before it begins. */
     self->interval_ms = find_interval_ms (self);
@@ -826,6 +862,8 @@ static void agent_stop (void *state, context_t *ctx)
             message_release ((message_t **)&self->clients.items[i].profile);
     for (size_t i = 0; i < self->profiles.count; i++)
         message_release ((message_t **)&self->profiles.items[i].message);
+    drop_early_joins (self);
+    array_free (&self->early_joins);
     array_free (&self->profiles);
     array_free (&self->answers);
     array_free (&self->clients);

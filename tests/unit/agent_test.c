@@ -330,6 +330,24 @@ static void test_a_task_that_joins_gets_its_group (void **state)
     assert_int_equal (harness_count (harness, &group_view_record), 0); /* removed */
 }
 
+static void test_a_task_that_joins_before_its_start_is_reported_gets_its_group (void **state)
+{
+    (void)state;
+    assign (100, false);
+    harness_clear (harness);
+    from_task (40, &task_join_record, &(task_join_t){"a-1", 3, 2});
+    from_task (41, &task_join_record, &(task_join_t){"a-1", 3, 2}); /* never runs here */
+    assert_true (harness_quiet (harness));
+    run_task (40, TASK_RUNNING);
+    assert_int_equal (harness_count (harness, &group_view_record), 1);
+    assert_non_null (harness_find (harness, group_view));
+    record_key_t key = KEY (40);
+    assert_memory_equal (&harness_message (harness)->to.node, &key, 32);
+    harness_clear (harness);
+    run_task (40, TASK_RUNNING);
+    assert_int_equal (harness_count (harness, &group_view_record), 0); /* answered once */
+}
+
 static void test_a_task_that_is_not_assigned_must_stop (void **state)
 {
     (void)state;
@@ -575,6 +593,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_messages_of_other_roles_are_ignored, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_task_that_joins_gets_its_group, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_running_task_gets_shared_memory, setup, teardown),
+        cmocka_unit_test_setup_teardown (
+            test_a_task_that_joins_before_its_start_is_reported_gets_its_group, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_task_that_is_not_assigned_must_stop, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_measurements_wait_for_a_master, setup, teardown),
