@@ -39,12 +39,15 @@ expect() {
 }
 
 # until_true SECONDS WHAT COMMAND...: repeats the command until it succeeds. It runs in a subshell: a
-# failed expect must not end the test.
+# failed expect must not end the test. The last try shows its output.
 until_true() {
     local end=$((SECONDS + $1)) what=$2
     shift 2
     until ("$@") >/dev/null 2>&1; do
-        [ $SECONDS -lt $end ] || fail "waited in vain for: $what"
+        if [ $SECONDS -ge $end ]; then
+            ("$@") >&2 || fail "waited in vain for: $what"
+            return 0
+        fi
         sleep 0.1
     done
 }
