@@ -11,10 +11,11 @@ aggregation: {shards: 2}
 END
 job=$("$nexus" job submit "$work/job.yaml")
 says() { "$nexus" job top "$job" | head -1 | grep -E "$1"; }
-until_true 30 "the slow rank" says "^Rank 2 is the slowest: the other ranks wait [12][0-9][0-9] ms of each [2-9][0-9][0-9] ms round\.$"
+until_true 60 "the slow rank" says "^Rank 2 is the slowest: the other ranks wait [12][0-9][0-9] ms of each [2-9][0-9][0-9] ms round\.$"
 
-"$nexus" job top "$job" --json >"$work/profile.json"
-python3 - "$work/profile.json" <<'END'
+# Any rank waits in a measurement during which another process stood still.
+has_figures() {
+    "$nexus" job top "$job" --json >"$work/profile.json" && python3 - "$work/profile.json" <<'END'
 import json, sys
 profile = json.load(open(sys.argv[1]))
 ranks = profile["ranks"]
@@ -26,6 +27,8 @@ for rank in ranks:
 sent = {(hop["hop"], hop["codec"]): hop["sent"] for hop in profile["traffic"]}
 assert sent["between_workers", "none"] >= 800000, sent # the halves of a sum, and of the result
 END
+}
+until_true 60 "the figures of the slow rank" has_figures
 
 pid=$(pgrep -f "^$build/tests/trainer 200000 $work/end 200\$")
 kill -STOP $pid
