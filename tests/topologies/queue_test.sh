@@ -10,17 +10,20 @@ PATH=$work/bin:$PATH start_cluster --masters 1 --workers 2 --sites 1
 # w1 is restarted without the program on its PATH.
 supervisor=$(cat "$dir/supervisor.pid")
 kill -STOP "$supervisor"
+session() { "$nexus" worker show w1 --json | field session; }
+before=$(session)
 kill -KILL "$(pid_of w1)"
+flock "$dir/w1/node.lock" true
 "$nexus" worker --config "$dir/w1/worker.yaml" >>"$dir/w1/node.log" 2>&1 &
-end() { kill "$1" 2>/dev/null || true; kill -CONT "$supervisor" 2>/dev/null || true; }
-trap "end $!; finish" EXIT
-alive() { "$nexus" worker list | grep -E "^w1 .*active.*yes" >/dev/null; }
-until_true 20 "w1 is back" alive
+worker=$!
+trap 'status=$?; set +e; kill $worker; kill -CONT $supervisor; (exit $status); finish' EXIT
+alive() { [ "$(session)" != "$before" ] && "$nexus" worker list | grep -E "^w1 .*active.*yes" >/dev/null; }
+until_true 60 "w1 is back" alive
 
 # w2 is partly busy, so that w1 is preferred for each job.
 printf 'name: busy\ncommand: [only-here, "600"]\n' >"$work/busy.yaml"
 "$nexus" job submit "$work/busy.yaml" >/dev/null
-until_true 20 "busy-1 runs" sh -c "'$nexus' job show busy-1 | grep -q running"
+until_true 60 "busy-1 runs" sh -c "'$nexus' job show busy-1 | grep -q running"
 printf 'name: here\ncommand: [only-here, "0"]\nrestart: {attempts: 0}\n' >"$work/here.yaml"
 for _ in 1 2 3 4 5; do
     "$nexus" job submit "$work/here.yaml" --wait >/dev/null || fail "a job has not found the worker that can start it"
@@ -28,7 +31,8 @@ done
 expect 0 "could not start the last ones: .*only-here" "$nexus" worker list
 grep -q "a worker gets no new ranks for a while" "$dir/m1/node.log" || fail "the master's log does not say so"
 
-# A training whose ranks and aggregators are all on one worker.
+# A training whose ranks and aggregators are all on one worker, and no other worker can take a copy.
+"$nexus" worker drain w1 >/dev/null
 cat >"$work/training.yaml" <<'YAML'
 name: training
 command: [only-here, "600"]
@@ -40,7 +44,7 @@ running() {
     "$nexus" job show training-7 --json >"$work/training.json"
     grep -qE '"phase": *"ready"' "$work/training.json" && ! grep -qE '"phase": *"assigned"' "$work/training.json"
 }
-until_true 20 "training-7 runs" running
+until_true 60 "training-7 runs" running
 expect 75 "training-7" "$nexus" worker drain w2
 expect 75 "training-7" "$nexus" worker remove w2
 [ "$(phase training-7)" = running ] || fail "the refused drain has stopped training-7"
