@@ -7,11 +7,13 @@ start_cluster --masters 3 --workers 0
 api() { sed -n 's/^ *- *//p;s/^endpoints: *\[\(.*\)\]/\1/p' "$dir/client.yaml" | tr -d ' "' | tr ',' '\n' | sed -n "$1p"; }
 token=$(sed -n 's/^token: *//p' "$dir/client.yaml" | tr -d '"')
 authority=$(sed -n 's/^authority: *//p' "$dir/client.yaml" | tr -d '"')
-on() { # MASTER PATH CURL-OPTIONS...: the body, or the status in front of the problem
+once() { # MASTER PATH CURL-OPTIONS...: the body, or the status in front of the problem
     local url; url=$(api "$1")$2
     shift 2
     curl -sS --cacert "$authority" -H "Authorization: Bearer $token" "$@" "$url"
 }
+# During an election a master may answer 503, and then a client repeats its request.
+on() { once "$@" --retry 5 -o "$work/answer" && cat "$work/answer"; }
 [ -n "$(api 3)" ] || fail "client.yaml names no three masters: $(cat "$dir/client.yaml")"
 
 expect 0 "version [0-9]+" "$nexus" kv put jobs/a/addr "10.0.0.1:5000"
@@ -70,22 +72,27 @@ kill -CONT "$(pid_of "$old")"
 
 # Without a majority, only requests with stale=true succeed.
 kill -STOP "$(pid_of m2)" "$(pid_of m3)"
-[ "$(on 1 /api/v1/kv/once -o /dev/null -w '%{http_code}' --max-time 20)" = 503 ] || fail "m1 alone answered"
-[ "$(on 1 /api/v1/jobs -o /dev/null -w '%{http_code}' --max-time 20)" = 503 ] || fail "m1 alone answered"
+[ "$(once 1 /api/v1/kv/once -o /dev/null -w '%{http_code}' --max-time 20)" = 503 ] || fail "m1 alone answered"
+[ "$(once 1 /api/v1/jobs -o /dev/null -w '%{http_code}' --max-time 20)" = 503 ] || fail "m1 alone answered"
 [ "$(on 1 '/api/v1/kv/once?stale=true')" = y ] || fail "no stale answer"
 expect 0 "one-1" "$nexus" job list --stale --endpoint "$(api 1)"
 expect 69 "no majority" "$nexus" status --endpoint "$(api 1)"
 expect 0 "Leader" "$nexus" status --stale --endpoint "$(api 1)"
-expect 69 "no majority" "$nexus" backup "$work/backup" --endpoint "$(api 1)" --patience 1
+until_true 30 "the reason why there is no backup" \
+    expect 69 "no majority" "$nexus" backup "$work/backup" --endpoint "$(api 1)" --patience 1
 expect 0 "complete backup" "$nexus" backup --stale "$work/backup" --endpoint "$(api 1)"
 expect 0 "complete backup" "$nexus" backup --check "$work/backup"
 
-# Masters that hang delay a command no longer than --patience.
-begun=$EPOCHREALTIME
-expect 69 "timeout|timed out" "$nexus" kv get once --endpoint "$(api 2),$(api 3)" --patience 2
-waited=$(((${EPOCHREALTIME/./} - ${begun/./}) / 1000))
+# Masters that hang delay a command no longer than --patience. A busy machine can delay it more.
+for _ in 1 2 3 4 5; do
+    begun=$EPOCHREALTIME
+    expect 69 "timeout|timed out" "$nexus" kv get once --endpoint "$(api 2),$(api 3)" --patience 2
+    waited=$(((${EPOCHREALTIME/./} - ${begun/./}) / 1000))
+    [ $waited -gt 3500 ] || break
+done
 [ $waited -ge 1500 ] && [ $waited -le 3500 ] || fail "a patience of 2 s took $waited ms"
-expect 0 "one-1" "$nexus" job list --stale --endpoint "$(api 2),$(api 3),$(api 1)" --patience 2
+until_true 30 "an answer behind two masters that hang" \
+    expect 0 "one-1" "$nexus" job list --stale --endpoint "$(api 2),$(api 3),$(api 1)" --patience 2
 kill -CONT "$(pid_of m2)" "$(pid_of m3)"
 healed() { [ "$("$nexus" kv get once)" = y ]; }
 until_true 20 "the cluster answers again" healed

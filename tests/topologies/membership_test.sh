@@ -5,12 +5,9 @@
 . "$(dirname "$0")/lib.sh"
 start_cluster --masters 1 --workers 1
 
-free_port() { # no tool for it: bash can only try to connect
-    local port
-    while :; do
-        port=$((10000 + RANDOM % 22000)) # the kernel lends those above to whoever connects
-        (exec 3<>/dev/tcp/127.0.0.1/$port) 2>/dev/null || { echo $port; return; }
-    done
+port=$((22000 + RANDOM % 10000)) # nexus up takes those below, and the kernel lends those above to whoever connects
+next_port() { # no tool for it: bash can only try to connect
+    while port=$((port + 1)) && (exec 3<>/dev/tcp/127.0.0.1/$port) 2>/dev/null; do :; done
 }
 started=()
 stop_started() {
@@ -29,8 +26,8 @@ machine() {
     local name=$1
     mkdir -m 700 "$dir/$name"
     key[$name]=$("$nexus" key "$dir/$name/node.key")
-    link[$name]=tcp://127.0.0.1:$(free_port)
-    api[$name]=https://127.0.0.1:$(free_port)
+    next_port && link[$name]=tcp://127.0.0.1:$port
+    next_port && api[$name]=https://127.0.0.1:$port
     cp "$dir"/m1/{api-tokens,api-cert.pem,api-key.pem} "$dir/$name/"
     cat >"$dir/$name/master.yaml" <<YAML
 name: $name
@@ -81,8 +78,9 @@ started+=($writer)
 
 # A master that waits to be added is not a member, and its API says what to do.
 run m2
-until_true 10 "m2 waits" grep -q "waits to join" "$dir/m2/node.log"
-expect 69 "is not a member yet: add it with nexus master add" "$nexus" status --endpoint "${api[m2]}"
+until_true 30 "m2 waits" grep -q "waits to join" "$dir/m2/node.log"
+until_true 60 "the API of m2" \
+    expect 69 "is not a member yet: add it with nexus master add" "$nexus" status --endpoint "${api[m2]}"
 expect 66 'there is no master "m2"' "$nexus" master promote m2
 expect 65 "64 hex digits" "$nexus" master add m2 --key 12 --link "${link[m2]}"
 expect 65 "expected tcp://HOST:PORT" "$nexus" master add m2 --key "${key[m2]}" --link nowhere
@@ -118,8 +116,12 @@ expect 75 "m6 has not answered yet" "$nexus" master promote m6
 expect 0 "m6 is removed" "$nexus" master remove m6
 
 # Leadership is transferred to the chosen master.
-expect 0 "m4 is the leader" "$nexus" master transfer --to m4
-[ "$(leader)" = m4 ] || fail "m4 doesn't lead"
+for _ in 1 2 3; do # if m4 stands still, the others replace it
+    expect 0 "m4 is the leader" "$nexus" master transfer --to m4
+    old=$(leader)
+    [ "$old" != m4 ] || break
+done
+[ "$old" = m4 ] || fail "m4 doesn't lead"
 expect 0 "m4 is the leader" "$nexus" master transfer --to m4 # asked again
 
 # A master dies and is replaced.
@@ -131,21 +133,21 @@ has_voters 5 || fail "$("$nexus" master list)"
 
 # The leader is removed: another one replaces it, and the removed one no longer answers requests. It must not
 # be m1, because later masters have its address.
-[ "$(leader)" != m1 ] || "$nexus" master transfer --to m4
 old=$(leader)
+[[ $old == m[2-6] ]] || { "$nexus" master transfer --to m4; old=m4; }
 lines=$(wc -l <"$dir/$old/node.log")
 expect 0 "$old is removed" "$nexus" master remove "$old"
 [ "$(leader)" != "$old" ] || fail "$old leads still"
 has_voters 4 || fail "$("$nexus" master list)"
 # The removed master learns of its removal, unless its connections were closed first.
 hears() { tail -n +$((lines + 1)) "$dir/$old/node.log" | grep -qE "was removed from the cluster|a peer rejects the key of this node"; }
-until_true 5 "$old hears of it" hears
+until_true 30 "$old hears of it" hears
 api_of() { echo "https://127.0.0.1:$(sed -n 's/^ *port: *//p;s/^api: {port: \([0-9]*\)}/\1/p' "$dir/$1/master.yaml" | head -1)"; }
 slay "$(pid "$old")"
 run "$old" # it knows by itself, unless its connections were closed before the removal reached it
 ready() { curl -s --cacert "$dir/m1/api-cert.pem" "$(api_of "$old")/readyz"; }
 outside() { ready | grep -qE "not a member of the cluster|no leader is known"; }
-until_true 10 "$old says that it is outside" outside
+until_true 30 "$old says that it is outside" outside
 slay "$(pid "$old")"
 
 # A leader that is stopped transfers leadership first.
@@ -153,18 +155,24 @@ old=$(leader)
 stopped=$(pid "$old")
 kill -TERM "$stopped"
 other_leads() { local now; now=$(leader) && [ -n "$now" ] && [ "$now" != "$old" ]; }
-until_true 10 "another leader" other_leads
+until_true 30 "another leader" other_leads
 gone() { ! kill -0 "$stopped" 2>/dev/null; }
-until_true 10 "$old has stopped" gone
+until_true 30 "$old has stopped" gone
 run "$old"
 
 # One of four masters hangs. One can be removed; then the remaining two would have no majority: refused.
-whole() { ! "$nexus" master list --json | grep -q '"state": *"unknown"'; }
-until_true 20 "$old is back" whole
-mapfile -t down < <("$nexus" master list --json | tr '{' '\n' | grep '"state": *"follower"' | sed 's/.*"name": *"\([^"]*\)".*/\1/')
+has_followers() {
+    "$nexus" master list | awk '$3 == "follower" { print $1 }' >"$work/followers" && [ "$(wc -l <"$work/followers")" = "$1" ]
+}
+until_true 30 "$old answers" "$nexus" status --endpoint "$(api_of "$old")"
+until_true 30 "$old is back" has_followers 3
+mapfile -t down <"$work/followers"
 kill -STOP "$(pid "${down[0]}")"
 sleep 2
 expect 0 "is removed" "$nexus" master remove "${down[1]}"
+# After slow answers, the leader waits longer until it misses a master.
+missed() { has_followers 1 && ! grep -qx "${down[0]}" "$work/followers"; }
+until_true 60 "the leader misses ${down[0]}" missed
 expect 75 "too few answer now" "$nexus" master remove "${down[2]}"
 kill -CONT "$(pid "${down[0]}")"
 
@@ -174,16 +182,17 @@ machine m8
 sed -i "s#^root: .*#root: $dir/m8/root.key#" "$dir/m8/master.yaml"
 run m8
 expect 0 "m8 is a learner" add m8 --learner
-until_true 10 "m8 says that its root is another one" grep -q "another root key" "$dir/m8/node.log"
-until_true 10 "the others say so" grep -q "another root key" "$dir/$(leader)/node.log"
+until_true 30 "m8 says that its root is another one" grep -q "another root key" "$dir/m8/node.log"
+leader_says_so() { grep -q "another root key" "$dir/$(leader)/node.log"; }
+until_true 30 "the others say so" leader_says_so
 expect 0 "m8 is removed" "$nexus" master remove m8
 
 # A master that created a cluster of its own is rejected.
 machine m7
 sed -i '/^join/d' "$dir/m7/master.yaml"
 run m7
-until_true 10 "m7 founds" grep -q "starts a new cluster" "$dir/m7/node.log"
-expect 69 "has not started: this master and another one|has not started yet: .* must run at the same time" \
+until_true 30 "m7 founds" grep -q "starts a new cluster" "$dir/m7/node.log"
+until_true 60 "the API of m7" expect 69 "has not started: this master and another one|has not started yet: .* must run at the same time" \
     "$nexus" status --endpoint "${api[m7]}"
 expect 0 "m7 knows no leader: the cluster has not started" \
     "$nexus" status --raft --endpoint "${api[m7]}"

@@ -73,7 +73,7 @@ done
 start_masters
 run_script fourth
 grep -oE 'https://127.0.0.1:[0-9]+' "$dir/client.yaml" | while read -r endpoint; do
-    expect 0 succeeded "$nexus" job show "$id" --endpoint "$endpoint"
+    expect 0 succeeded "$nexus" job show "$id" --endpoint "$endpoint" --patience 30
 done
 
 touch "$dir/w1/tasks/$waits.0/finish"

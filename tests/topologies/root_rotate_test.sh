@@ -37,6 +37,8 @@ until_true 30 "the rank runs" expect 0 runs "$nexus" job logs holds-1
 expect 75 "only one root key" "$nexus" cluster retire-root --force
 operator=$("$nexus" token create olga --role operator 2>/dev/null)
 until_true 30 "an operator is refused" expect 77 admin env NEXUS_TOKEN="$operator" "$nexus" cluster rotate-root
+api=$(grep -oE 'https://[0-9.:]+' "$dir/client.yaml" | head -1)
+export NEXUS_API_ENDPOINT=$api # only m1: the others cannot write, and later one of them sleeps
 mkdir "$dir"/m{2,3}/roots.key.part
 expect 75 "stays as it is.*only 1 of 3 masters.*roots.key" "$nexus" cluster rotate-root
 rmdir "$dir"/m{2,3}/roots.key.part
@@ -47,8 +49,6 @@ expect 0 "1 +current" roots
 sleeper=w1
 ! compgen -G "$dir/w1/tasks/holds-1*" >/dev/null || sleeper=w2
 cp "$dir/$sleeper/membership" "$work/membership"
-api=$(grep -oE 'https://[0-9.:]+' "$dir/client.yaml" | head -1)
-export NEXUS_API_ENDPOINT=$api # a client would wait for the sleeping master
 kill -STOP "$(pid_of m3)" "$(pid_of $sleeper)"
 expect 0 "2 +current" "$nexus" cluster rotate-root --wait 0
 expect 0 "3 +current" "$nexus" cluster rotate-root --wait 0
@@ -73,8 +73,8 @@ gets first-value
 [ "$("$nexus" job show holds-1 --json | field attempt)" = 0 ] || fail "the rank was restarted"
 "$nexus" job stop holds-1
 cmp "$dir/root.key" "$work/first.key"
-expect 0 "admin .* retireRoot " "$nexus" audit list
-expect 0 "root key +rotated +root 3" "$nexus" events
+expect 0 "admin .* retireRoot " "$nexus" audit list --tail 1000
+expect 0 "root key +rotated +root 3" "$nexus" events --tail 1000
 
 # A master that is invited between a rotation and its retirement gets all roots.
 expect 0 "4 +current" "$nexus" cluster rotate-root
@@ -91,6 +91,7 @@ echo second-value | "$nexus" secret set TOKEN
 "$nexus" backup "$work/after"
 kill "${started[@]}" 2>/dev/null || true
 "$nexus" down >/dev/null
+wait
 
 # Only the files for root keys have their secrets.
 python3 - "$work" <<'END'

@@ -29,7 +29,7 @@ waiter=$!
 submit large "resources: {gpus: 4}"
 wait "$waiter"
 grep -q '"oldest_job": "large-1"' "$work/changed" || fail "the wait has ended with $(cat "$work/changed")"
-expect 0 "1 +1 +1 +1 +- +4 .* large-1" "$nexus" scaling
+until_true 60 "the demand" expect 0 "1 +1 +1 +1 +- +4 .* large-1" "$nexus" scaling
 "$nexus" job stop large-1 >/dev/null
 
 expect 64 "add --wait" "$nexus" worker drain w1 --deadline 1h

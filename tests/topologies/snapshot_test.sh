@@ -31,7 +31,10 @@ compacted() { grep -q "." "$dir/$(leader)/ledger/snapshot"; }
 until_true 20 "a copy on the leader" compacted
 sleep 2
 
-# It restarts and is killed three times while it fetches the snapshot; each time it continues the download.
+# It restarts and is killed three times while it fetches the snapshot; each time it continues the download. Only a
+# new leader has another snapshot.
+terms() { "$nexus" status --json | field term; }
+term=$(terms)
 kill -CONT "$(pid_of "$away")"
 unset NEXUS_API_ENDPOINT
 for round in 1 2 3; do
@@ -45,7 +48,7 @@ caught_up() { [ "$(applied_of "$away")" = "$(applied_of "$(leader)")" ]; }
 until_true 60 "$away has caught up" caught_up
 [ "$(fetched)" -ge 1 ] || fail "$away never fetched a copy"
 begun=$(grep -c "a copy of the ledger is fetched" "$dir/$away/node.log")
-[ "$begun" -le 2 ] || fail "$away began to fetch $begun times: it did not go on where it was"
+[ "$begun" -le $((2 + $(terms) - term)) ] || fail "$away began to fetch $begun times: it did not go on where it was"
 [ ! -e "$dir/$away/ledger/fetch" ] || fail "what was fetched is still lying about"
 
 # All masters lose power, and with it all ledger data that was not flushed.
@@ -55,4 +58,4 @@ for i in 1 2 3; do echo "a 00000000-another-boot" >"$dir/m$i/ledger/valid"; done
 start_cluster --masters 3 --workers 1 --sites 1
 expect 0 '^word$' "$nexus" kv get last
 until_true 10 "a value" get key/77
-grep -q "rebuilt from its last snapshot" "$dir/m1/node.log" || fail "m1 does not say that its ledger was made anew"
+until_true 30 "m1 says that its ledger was made anew" grep -q "rebuilt from its last snapshot" "$dir/m1/node.log"

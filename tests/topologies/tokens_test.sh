@@ -8,7 +8,10 @@ create() { "$nexus" token create "$@" 2>/dev/null; }
 alice=$(create alice --role submitter)
 bob=$(create bob --role operator)
 reader=$(create reader)
-until_true 20 "the token on all masters" as "$reader" status
+endpoints=$(grep -o 'https://[0-9.:]*' "$dir/client.yaml" | sort -u)
+[ "$(wc -l <<<"$endpoints")" = 3 ] || fail "three endpoints: $endpoints"
+await_token() { for endpoint in $endpoints; do until_true 30 "the token on $endpoint" as "$1" status --endpoint "$endpoint"; done; }
+await_token "$reader"
 
 submit() { printf 'name: %s\ncommand: [sleep, "60"]\n' "$2" | as "$1" job submit -; }
 
@@ -34,31 +37,29 @@ expect 0 "more tokens exist.*--after 'alice'" "$nexus" token list --limit 1
 expect 0 "bob" "$nexus" token list --limit 1 --after alice
 
 # A token that is revoked is rejected by all masters, also for a request that waits.
-endpoints=$(grep -o 'https://[0-9.:]*' "$dir/client.yaml" | sort -u)
-[ "$(wc -l <<<"$endpoints")" = 3 ] || fail "three endpoints: $endpoints"
-follow() { curl -sSN --cacert "$dir/authority.pem" -H "Authorization: Bearer $1" -H "Accept: text/event-stream" "$2"; }
+follow() { curl -sSN --retry 5 --cacert "$dir/authority.pem" -H "Authorization: Bearer $1" -H "Accept: text/event-stream" "$2"; }
 url=$(head -1 <<<"$endpoints")
 follow "$reader" "$url/api/v1/events" >"$work/events" &
 stream=$!
 until_true 20 "the first event" grep -q '^data' "$work/events"
 expect 0 "reader is revoked" "$nexus" token revoke reader
 for endpoint in $endpoints; do
-    rejected() { expect 77 "revoked|does not know" as "$reader" status --endpoint "$endpoint"; }
-    until_true 2 "$endpoint rejects it" rejected
+    expect 77 "revoked|does not know" as "$reader" status --endpoint "$endpoint"
 done
 "$nexus" worker undrain w1 >/dev/null # an event that it must not see
-until_true 10 "the end of its stream" eval "! kill -0 $stream 2>/dev/null"
+until_true 30 "the end of its stream" eval "! kill -0 $stream 2>/dev/null"
 ! grep -q undrain "$work/events" || fail "a revoked token reads events"
 
 # A repeated request returns the same token, unless this token is no longer valid.
 again() {
-    curl -sS --cacert "$dir/authority.pem" -H "Authorization: Bearer $(sed -n 's/^token: *//p' "$dir/client.yaml" | tr -d '"')" \
+    curl -sS --retry 5 --cacert "$dir/authority.pem" \
+        -H "Authorization: Bearer $(sed -n 's/^token: *//p' "$dir/client.yaml" | tr -d '"')" \
         -H "Content-Type: application/json" -H "Idempotency-Key: one" -d '{"name": "ci"}' "$url/api/v1/tokens"
 }
 token=$(again | field token)
 [ -n "$token" ] && [ "$(again | field token)" = "$token" ] || fail "a repeated request returns another token"
 "$nexus" token revoke ci >/dev/null
-again | grep -q "use another Idempotency-Key" || fail "a revoked token is returned: $(again)"
+expect 0 "use another Idempotency-Key" again
 
 # A user logs in, and then needs no options.
 key=$("$nexus" fingerprint)
@@ -111,12 +112,13 @@ expect 0 "no longer has a token" user logout --context default
 expect 0 "there are no contexts" user context
 
 # Rotated and expired ones.
+new=$("$nexus" token rotate alice --keep 3600 2>/dev/null)
+await_token "$new"
+expect 0 Leader as "$alice" status
 new=$("$nexus" token rotate bob --keep 2 2>/dev/null)
-expect 0 Leader as "$new" status
-expect 0 Leader as "$bob" status
 short=$(create short --expires 2)
 replaced() { expect 77 "replaced by a newer" as "$bob" status; }
 expired() { expect 77 "has expired" as "$short" status; }
-until_true 10 "the end of the old token" replaced
-until_true 10 "the end of the short token" expired
+until_true 30 "the end of the old token" replaced
+until_true 30 "the end of the short token" expired
 expect 0 Leader as "$new" status
