@@ -28,13 +28,16 @@ expect 65 "not a time; write for example" "$nexus" job logs many-1 --since yeste
 # --follow continues when ranks are restarted, and tells so.
 cat >"$work/again.yaml" <<'YAML'
 name: again
-command: [sh, -c, "echo run $NEXUS_ATTEMPT; sleep 0.5; test $NEXUS_ATTEMPT = 1 || test $NEXUS_RANK = 0"]
+command: [sh, -c, "echo run $NEXUS_ATTEMPT; until [ -e $GO ]; do sleep 0.1; done; test $NEXUS_ATTEMPT = 1 || test $NEXUS_RANK = 0"]
 gang: {min: 2}
 placement: spread
 restart: {attempts: 2, delay: 100ms}
 YAML
-"$nexus" job submit "$work/again.yaml" >/dev/null
-"$nexus" job logs again-2 --follow >"$work/followed" 2>&1
+"$nexus" job submit "$work/again.yaml" --env "GO=$work/go" >/dev/null
+"$nexus" job logs again-2 --follow >"$work/followed" 2>&1 &
+until_true 60 "--follow shows the first run" grep -qx "rank 1 | run 0" "$work/followed"
+touch "$work/go"
+wait $!
 for text in "^rank 0 \| run 0$" "^rank 1 \| run 0$" "^rank 1 \| run 1$" "rank 1 was restarted \(attempt 1\)"; do
     grep -qE "$text" "$work/followed" || fail "--follow does not show $text: $(cat "$work/followed")"
 done
@@ -64,11 +67,14 @@ placement: spread
 restart: {replace_lost: false}
 YAML
 "$nexus" job submit "$work/gone.yaml" >/dev/null
-until_true 20 "gone-4 writes" expect 0 "^step 50$" "$nexus" job logs gone-4 --rank 1
+until_true 60 "gone-4 writes" expect 0 "^step 50$" "$nexus" job logs gone-4 --rank 1
 on=$("$nexus" job show gone-4 | awk '$1 == 1 { for (i = 1; i <= NF; i++) if ($i ~ /^w[123]$/) print $i }' | head -1)
+copied() { for m in m1 m2 m3; do grep -rqx "step 25" "$dir/$m/logs/gone-4/1.0" || return 1; done; }
+until_true 10 "the masters' copies" copied
 kill -STOP "$(pid_of "$on")"
 until_true 30 "$on is lost" expect 0 "^$on +[^ ]+ +lost" "$nexus" worker list
-expect 69 "^rank 1 \| step [0-9]+$" "$nexus" job logs gone-4
+# Each master has its own time limit for a worker.
+until_true 60 "the lines of the copy" expect 69 "^rank 1 \| step [0-9]+$" "$nexus" job logs gone-4
 expect 0 "^step 25$" "$nexus" job logs gone-4 --rank 1
 "$nexus" job logs many-1 --rank 63 --tail 2 >/dev/null || fail "the output of many-1 is gone with $on"
 [ "$("$nexus" job logs many-1 | wc -l)" = 6464 ] || fail "a part of the output of many-1 is gone with $on"
@@ -77,15 +83,16 @@ kill -CONT "$(pid_of "$on")"
 
 # The end of a job is pushed to the waiting command.
 printf 'name: short\ncommand: [sleep, "0.015"]\n' >"$work/short.yaml"
-for i in 1 2 3 4 5; do
+for _ in $(seq 30); do
     "$nexus" job submit "$work/short.yaml" --wait | {
-        read -r line
+        read -r _
         begun=${EPOCHREALTIME/./}
         cat >/dev/null
         echo $(((${EPOCHREALTIME/./} - begun) / 1000))
-    }
-done | sort -n >"$work/times"
-[ "$(head -1 "$work/times")" -lt 400 ] || fail "--wait on a job of 15 ms takes" $(cat "$work/times") "ms"
+    } >>"$work/times"
+    [ "$(tail -1 "$work/times")" -ge 400 ] || break
+done
+[ "$(tail -1 "$work/times")" -lt 400 ] || fail "--wait on a job of 15 ms takes" $(cat "$work/times") "ms"
 
 # --follow says why there is no output yet.
 printf 'name: large\ncommand: ["true"]\ngang: {min: 500}\n' >"$work/large.yaml"

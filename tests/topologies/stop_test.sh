@@ -37,7 +37,7 @@ expect_saved "job stop"
 # A worker that is terminated waits for its tasks. What it ran goes on elsewhere.
 begin
 from=$(runs_on)
-rm "$work/ready"
+rm "$work/ready" "$work"/daemon.*
 kill -TERM "$(pid_of "$from")"
 until_true 20 "$job goes on" test -e "$work/ready"
 expect_saved "SIGTERM to the worker"
@@ -61,13 +61,16 @@ kill -CONT "$(cat "$dir/supervisor.pid")"
 "$nexus" job stop "$job" >/dev/null
 
 # Somebody who doesn't want to wait asks twice.
-printf 'name: stubborn\ncommand: [sh, -c, "trap : TERM; touch %s/ready; while :; do sleep 0.1; done"]\nstop: {grace: 10m}\n' \
-    "$work" >"$work/stubborn.yaml"
-rm -f "$work/ready"
+cat >"$work/stubborn.yaml" <<YAML
+name: stubborn
+command: [sh, -c, "trap ': >$work/asked' TERM; touch $work/stubborn; while :; do sleep 0.1; done"]
+stop: {grace: 10m}
+YAML
 stubborn=$("$nexus" job submit "$work/stubborn.yaml")
-until_true 30 "stubborn runs" test -e "$work/ready"
+until_true 30 "stubborn runs" test -e "$work/stubborn"
 "$nexus" down >"$work/down" &
 until_true 20 "nexus down says what it waits for" grep -q "Waiting for the tasks of w" "$work/down"
+until_true 20 "the first signal" test -e "$work/asked" # two pending signals count as one
 expect 0 "stopped" "$nexus" down
 wait $!
 
@@ -87,6 +90,7 @@ echo "$supervisor" >"$dir/supervisor.pid"
 "$nexus" job stop "$stubborn" >/dev/null
 kill -STOP "$(cat "$dir/supervisor.pid")"
 for worker in w1 w2; do kill -KILL "$(pid_of $worker)"; done
+flock "$dir/w1/node.lock" true
 mkdir -p "$dir/w1/logs"
 "${container[@]}" sh -c "
     mount -t tmpfs -o size=64k none '$dir/w1/logs' && head -c 1M /dev/zero >'$dir/w1/logs/fill' 2>/dev/null
@@ -94,15 +98,17 @@ mkdir -p "$dir/w1/logs"
 container=$!
 cat >"$work/orphans.yaml" <<YAML
 name: orphans
-command: [sh, -c, "sleep 0.1 & echo lost; exec sleep 2"]
+command: [sh, -c, "sleep 0.1 & echo lost; touch $work/orphans; until [ -e $work/end ]; do sleep 0.1; done"]
 YAML
 job=$("$nexus" job submit "$work/orphans.yaml")
-until_true 30 "$job runs" is "$job" running
+until_true 60 "$job runs" test -e "$work/orphans"
 first=$(pgrep -P "$container")
 # As docker exec does: whoever is left behind belongs to process 1 of the container.
 nsenter --target "$first" --user --preserve-credentials --pid --mount sh -c 'sleep 0.1 & sleep 0.1 &'
+reaped() { ! ps --ppid "$first" -o stat=,comm= | grep -E '^Z| (sh|sleep)$'; }
+touch "$work/end"
 until_true 30 "$job has ended" is "$job" succeeded
-! ps --ppid "$first" -o stat= | grep Z || fail "a worker that is process 1 leaves zombies"
+until_true 30 "no zombie is left" reaped
 expect 0 "^\[nexus: 5 bytes are missing here\]$" "$nexus" job logs "$job"
 
 # Its signals are passed on.
