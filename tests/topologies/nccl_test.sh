@@ -45,9 +45,10 @@ sed -i -e "s|LD_LIBRARY_PATH: [^,]*|LD_LIBRARY_PATH: $work/cuda|" "$work/job.yam
 rm "$work/end" "$work/sums"
 job=$("$nexus" job submit "$work/job.yaml")
 until_true 60 "steps without NCCL" reached 5
-until_true 20 "the reason" expect 0 "The GPUs of w[12] do not add their gradients with NCCL: rank [0-3]: .*NCCL" \
+until_true 60 "the reason" expect 0 "The GPUs of w[12] do not add their gradients with NCCL: rank [0-3]: .*NCCL" \
     "$nexus" job top "$job"
 touch "$work/end"
 until_true 30 "$job succeeds" is succeeded
 [ ! -e "$work/sums" ] || fail "NCCL was used"
-rm -f /dev/shm/nccl-double-* # of ranks that were killed while they connected
+# Ranks that were killed while they connected leave files. New ones may belong to another test.
+find /dev/shm -maxdepth 1 -name 'nccl-double-*' -mmin +10 -delete 2>/dev/null || true

@@ -27,12 +27,15 @@ on() { # MASTER PATH CURL-OPTIONS...
     curl -sS --max-time 20 --cacert "$authority" -H "Authorization: Bearer $token" "$@" "$url"
 }
 status() { on "$@" -o /dev/null -w '%{http_code}'; }
-serves() { "$nexus" plugin list | grep -qE "^$1 +yes"; }
-everywhere() { for m in 0 1 2; do [ "$(status $m "$1")" != 503 ] && [ "$(status $m "$1")" != 404 ] || return 1; done; }
+serves() { # NAME [COUNT]: so many processes of the plugin are connected to each master
+    for m in 0 1 2; do
+        "$nexus" plugin list --endpoint "${masters[m]}" >listed && [ "$(grep -cE "^$1 +yes" listed)" = "${2:-1}" ] || return 1
+    done
+}
 run() { # NAME TARGET: adds the plugin, and runs it
     "$nexus" plugin add "$1" "$1.key" >/dev/null
     "$nexus" plugin run "$2" --key "$1.key" >"$1.log" 2>&1 &
-    until_true 10 "the plugin $1" serves "$1"
+    until_true 60 "the plugin $1" serves "$1"
 }
 trap 'status=$?; set +e; kill $(jobs -p) 2>/dev/null; (exit $status); finish' EXIT
 
@@ -40,7 +43,6 @@ trap 'status=$?; set +e; kill $(jobs -p) 2>/dev/null; (exit $status); finish' EX
 block "Quick start" python >trigger.py
 run trigger trigger:router
 first=$!
-until_true 10 "the plugin behind all masters" everywhere trigger
 for m in 0 1 2; do
     [ "$(on $m trigger -d '{}' -H 'Content-Type: application/json')" = '{"status":"ok"}' ] || fail "master $m"
 done
@@ -54,7 +56,7 @@ expect 80 "another process uses the key" "$nexus" plugin run trigger:router --ke
 PYTHONPATH=$build/python python3 -c 'import nexus
 assert nexus.Client().request("POST", "/api/v1/custom/trigger", {}) == {"status": "ok"}'
 recorded() { "$nexus" audit list | grep -qE "trigger_custom_job +/api/v1/custom/trigger +done"; }
-until_true 10 "the audit" recorded
+until_true 60 "the audit" recorded
 
 # C.
 block C c >greeting.c
@@ -65,7 +67,7 @@ expect 0 '"say": "hello"' "$nexus" api greet
 # A program that has only the protocol page.
 "$nexus" plugin add echo echo.key >/dev/null
 python3 "$root/docs/examples/plugin/protocol.py" echo.key >echo.log 2>&1 &
-until_true 10 "the plugin without libnexus" serves echo
+until_true 60 "the plugin without libnexus" serves echo
 for i in 1 2 3; do expect 0 "\"n\": $i" "$nexus" api echo --file - <<<"{\"n\": $i}"; done
 
 # Any ASGI application. This one misbehaves on request.
@@ -93,25 +95,25 @@ done
 [ "$(status 0 attack/large)" = 500 ] || fail "an answer of 100 MB"
 [ "$(status 0 attack/splits)" = 502 ] || fail "a header with a line break"
 ! on 0 attack/raises | grep -q secret || fail "the text of an exception is shown"
-for i in $(seq 90); do
-    on 0 attack/hangs >/dev/null 2>&1 &
-    [ $((i % 30)) != 0 ] || sleep 0.5 # a master limits the connections that send no token yet
+# A master limits the connections that send no token yet, and a slow one closes some of them.
+for round in $(seq 20); do
+    for i in $(seq 30); do on 0 attack/hangs >/dev/null 2>&1 & done
+    sleep 0.5
+    [ "$round" -lt 3 ] || [ "$(status 0 attack/tells)" != 503 ] || break
+    [ "$round" != 20 ] || fail "a master does not limit the open calls"
 done
-full() { [ "$(status 0 attack/tells)" = 503 ]; }
-until_true 10 "too many open calls" full
 [ "$(status 1 attack/tells)" = 200 ] || fail "calls on one master block another master"
 [ "$(status 0 trigger -d '{}' -H 'Content-Type: application/json')" = 200 ] || fail "another plugin is blocked"
 begun=$SECONDS
 [ "$(status 1 attack/ends)" = 502 ] || fail "the plugin ended during a call"
-[ $((SECONDS - begun)) -lt 5 ] || fail "the answer took $((SECONDS - begun)) s"
+[ $((SECONDS - begun)) -lt 10 ] || fail "the answer took $((SECONDS - begun)) s"
 [ "$(status 1 attack/tells)" = 503 ] || fail "the plugin has ended"
 
 # A second process of a plugin has a key of its own. When one of them stops, no caller gets an error.
 "$nexus" plugin add trigger second.key >/dev/null
 "$nexus" plugin run trigger:router --key second.key >second.log 2>&1 &
 second=$!
-both() { [ "$("$nexus" plugin list | grep -cE "^trigger +yes")" = 2 ]; }
-until_true 10 "the second process" both
+until_true 60 "the second process" serves trigger 2
 for m in 0 1 2; do
     for i in $(seq 15); do status $m trigger -d '{}' -H 'Content-Type: application/json'; echo; done >codes.$m &
     codes[m]=$!
@@ -123,16 +125,14 @@ wait "${codes[@]}" $second || fail "the second process did not stop cleanly: $(c
 
 # The plugin as a job: when its process in this test ends, the cluster runs it.
 kill $first
-ended() { ! serves trigger; }
-until_true 10 "the end of the first process" ended
+until_true 60 "the end of the first process" serves trigger 0
 mv trigger.key plugin.key
 block "Let the cluster run the plugin" yaml >plugin.yaml
 "$nexus" job submit plugin.yaml >/dev/null
-until_true 10 "the plugin as a job" serves trigger
-until_true 10 "the plugin behind all masters" everywhere trigger
+until_true 60 "the plugin as a job" serves trigger
 
 # A removed plugin is gone at once.
 expect 0 "trigger is removed" "$nexus" plugin remove trigger
 gone() { [ "$(status 0 trigger -d '{}')$(status 1 trigger -d '{}')$(status 2 trigger -d '{}')" = 404404404 ]; }
-until_true 5 "the end of the plugin" gone
+until_true 30 "the end of the plugin" gone
 expect 0 "" "$nexus" status

@@ -16,13 +16,14 @@ aggregation: {shards: 2, chunk_size: 64KiB, codec: none, learning_rate: 1, momen
 YAML
 is() { [ "$(phase "$job")" = "$1" ]; }
 version() { "$nexus" job metrics "$job" --name version --json | field value | cut -d. -f1; }
+kill_worker() { kill -9 "$(pid_of "$1")"; }
 reached() { [ "$(version)" -ge "$1" ]; }
 
 job=$("$nexus" job submit "$work/job.yaml")
 until_true 60 "the first steps" reached 10
 for worker in w1 w2 w3 w4 w1; do
     before=$(version)
-    kill -9 "$(pid_of $worker)"
+    until_true 30 "a process of $worker" kill_worker $worker # nexus up restarts it after a pause
     until_true 40 "steps after the end of $worker" reached $((before + 20))
     is running || fail "the job has ended: $("$nexus" job logs "$job")"
 done

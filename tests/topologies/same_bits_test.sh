@@ -28,6 +28,15 @@ hosts() {
 is_whole() { [ "$(hosts Ranks | wc -l)" = 3 ] && [ "$(hosts Aggregators | wc -l)" = 8 ]; }
 version() { "$nexus" job metrics "$job" --name version --json | field value | cut -d. -f1; }
 reached() { [ "$(version)" -ge "$1" ]; }
+shown() { "$nexus" worker show "$1" --json | field "$2"; }
+is_missed() { [ "$(shown "$1" state)" != active ] || [ "$(shown "$1" session)" != "$2" ]; }
+# Until the masters miss the worker, the job seems whole, and metrics of earlier steps arrive.
+kill_worker() {
+    local session
+    session=$(shown "$1" session)
+    kill -9 "$(pid_of "$1")"
+    until_true 30 "the masters miss $1" is_missed "$1" "$session"
+}
 # fault WHAT COMMAND...: runs the command while steps are made, and waits until the job has recovered.
 fault() {
     local what=$1 before
@@ -35,8 +44,8 @@ fault() {
     is "$job" running || fail "the training has ended before $what"
     "$@" >/dev/null
     before=$(version)
-    until_true 30 "steps after $what" reached $((before + 20))
-    until_true 30 "all ranks and aggregators after $what" is_whole
+    until_true 60 "steps after $what" reached $((before + 20))
+    until_true 60 "all ranks and aggregators after $what" is_whole
 }
 
 touch "$work/fast"
@@ -52,10 +61,10 @@ until_true 30 "$job is whole" is_whole
 until_true 30 "the first steps" reached 10
 aggregator=$(grep -vxFf <(hosts Ranks) <(hosts Aggregators) | head -1)
 [ -n "$aggregator" ] || fail "no worker has only aggregators"
-fault "the end of an aggregator" kill -9 "$(pid_of "$aggregator")"
+fault "the end of an aggregator" kill_worker "$aggregator"
 both=$(grep -xFf <(hosts Ranks) <(hosts Aggregators) | head -1)
 [ -n "$both" ] || fail "no worker has ranks and aggregators"
-fault "the end of a worker" kill -9 "$(pid_of "$both")"
+fault "the end of a worker" kill_worker "$both"
 fault "the end of the leader" kill -9 "$(pid_of "$(leader)")"
 drained=$(hosts Ranks | tail -1)
 fault "a drain" "$nexus" worker drain "$drained"

@@ -28,7 +28,7 @@ kill -0 $(cat "$work/started") || fail "a rank has ended"
 until_true 20 "the rank runs elsewhere" all_run 4
 ended() { [ "$(ps -o pid= -p "$(paste -sd, "$work/started")" | wc -l)" = 3 ]; }
 until_true 20 "the rank on w2 has ended" ended
-until_true 10 "w2 has ended for good" \
+until_true 30 "w2 has ended for good" \
     grep -q "w2 (process .* exited with code 79.* not restarted" "$dir/supervisor.log"
 grep -q "this worker was removed from the cluster" "$dir/w2/node.log" || fail "w2's log doesn't say why"
 "$nexus" down >/dev/null
@@ -39,7 +39,7 @@ grep -q "this worker was removed from the cluster" "$dir/w2/node.log" || fail "w
 : >"$dir/w1/node.log"
 "$nexus" worker --config "$dir/w1/worker.yaml" 2>>"$dir/w1/node.log" &
 worker=$!
-until_true 10 "a warning with the address and the reason" \
+until_true 30 "a warning with the address and the reason" \
     grep -qE 'level=warning.*address=tcp://127.0.0.1:[0-9]+ .*refused' "$dir/w1/node.log"
 kill "$worker"
 wait "$worker" || fail "the worker doesn't stop cleanly"

@@ -18,8 +18,14 @@ job() {
 }
 ended() { [[ $(phase "$1") =~ ^(succeeded|failed)$ ]]; }
 script=$root/docs/examples/torchrun/train.py
-killed=$(job killed "$python, $script, '3'")
-other=$(job other "$python, $script, '3'")
+# On PyTorch 2, a thread of gloo can abort the process while the interpreter ends.
+cat >"$work/run.py" <<PYTHON
+import os, runpy
+runpy.run_path("$script", run_name="__main__")
+os._exit(0)
+PYTHON
+killed=$(job killed "$python, $work/run.py, '3'")
+other=$(job other "$python, $work/run.py, '3'")
 
 # variable ID NAME: the values that the processes of this job have, each once.
 processes() { grep -lzx "NEXUS_JOB_ID=$1" /proc/[0-9]*/environ 2>/dev/null | cut -d/ -f3; }

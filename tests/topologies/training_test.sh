@@ -16,7 +16,8 @@ reached() { [ "$(epochs)" -ge "$1" ]; }
 until_true 120 "the first epoch" reached 1
 kill -9 "$(pid_of "$(leader)")"
 kill -9 "$(pid_of w2)"
-until_true 200 "the job's end" sh -c "'$nexus' job show $job --json | grep -q '\"phase\": *\"succeeded\"'"
+has_succeeded() { [ "$(phase "$job")" = succeeded ]; }
+until_true 200 "the job's end" has_succeeded
 
 accuracy=$("$nexus" job metrics "$job" --name test_accuracy --json | field value)
 awk -v a="$accuracy" 'BEGIN { exit !(a >= 0.85) }' || fail "test accuracy $accuracy after four epochs, expected at least 0.85"
