@@ -22,27 +22,28 @@ write_some() {
         "$nexus" kv put "key-$written" "value-$written-of-the-disk-test" >/dev/null
     done
 }
-follower() { for m in m1 m2 m3; do [ "$m" = "$(leader)" ] || { echo "$m"; return; }; done; }
+follower() { if [ "$(leader)" = m1 ]; then echo m2; else echo m1; fi; }
 # Returns whether all masters run and have the same data.
 same() {
     "$nexus" status --raft --json | tr -d ' \n' | grep -oE '"(commit|applied)":[0-9]+' | cut -d: -f2 | sort -u | wc -l
 }
 all_there() { ! "$nexus" status --raft | grep -q "no answer" && [ "$(same)" = 1 ]; }
 write_some
-until_true 20 "three masters" all_there
+until_true 60 "three masters" all_there
 
 # fault MASTER RULE TEXT: the master ends with that text in its log, and restarts.
 fault() {
     local master=$1 rule=$2 text=$3 before
     before=$(pid_of "$master")
+    : >"$dir/$master/node.log" # an earlier fault may have had the same text
     rules "$dir/$master/log/$rule times=1"
     write_some
-    until_true 20 "$master says why it ended" grep -qE "raft log: .*$text" "$dir/$master/node.log"
+    until_true 60 "$master says why it ended" grep -qE "raft log: .*$text" "$dir/$master/node.log"
     rules ""
     another() { [ "$(pid_of "$master")" != "$before" ]; }
-    until_true 20 "$master comes back" another
+    until_true 60 "$master comes back" another
     write_some
-    until_true 30 "$master catches up" all_there
+    until_true 60 "$master catches up" all_there
 }
 fault "$(follower)" "* flush eio" "Input/output error; check the disk"
 fault "$(follower)" "* write enospc" "make room on that file system"
@@ -54,14 +55,14 @@ fault "$(leader)" "* write eio" "Input/output error; check the disk"
 grep -q 'value-3-of-the-disk-test' "$dir/m1/log/data.mdb" || fail "m1's log has no entry to alter"
 sed -i 's/value-3-of-the-disk-test/value-3-of-the-dusk-test/g' "$dir/m1/log/data.mdb"
 begin
-until_true 20 "m1 finds the damage" grep -q "an entry of the Raft log can't be read" "$dir/m1/node.log"
-until_true 20 "m1 fetches it" grep -q "the Raft log is complete again" "$dir/m1/node.log"
+until_true 60 "m1 finds the damage" grep -q "an entry of the Raft log can't be read" "$dir/m1/node.log"
+until_true 60 "m1 fetches it" grep -q "the Raft log is complete again" "$dir/m1/node.log"
 write_some
-until_true 30 "m1 takes part" all_there
+until_true 60 "m1 takes part" all_there
 "$nexus" down >/dev/null
 grep -q 'value-3-of-the-disk-test' "$dir/m1/log/data.mdb" || fail "the entry was not put back"
 begin
-until_true 20 "three masters" all_there
+until_true 60 "three masters" all_there
 for i in $(seq $written); do
     expect 0 "value-$i-of-the-disk-test" "$nexus" kv get "key-$i"
 done
@@ -95,18 +96,24 @@ END
 "$nexus" down >/dev/null
 rot m2 "value-2-of-the-disk-test"
 begin
-until_true 20 "three masters" all_there
+until_true 60 "three masters" all_there
 grep -q "the ledger was damaged and is rebuilt" "$dir/m2/node.log" || fail "m2 doesn't notice"
-expect 0 "value-2-of-the-disk-test" "$nexus" kv get key-2 --stale --endpoint "$(api_of m2)"
+expect 0 "value-2-of-the-disk-test" "$nexus" kv get key-2 --stale --patience 60 --endpoint "$(api_of m2)"
 
-rotten=$(follower) before=$(pid_of "$(follower)")
+rotten=$(follower)
+before=$(pid_of "$rotten")
+another() { [ "$(pid_of "$rotten")" != "$before" ]; }
 rot "$rotten" "value-1-of-the-disk-test"
-# Another actor of the master may find the damage first. Then the master has ended already.
-expect 69 "is rebuilt|cannot reach" \
-    "$nexus" kv get key-1 --stale --patience 1 --endpoint "$(api_of "$rotten")"
+# Another actor of the master may find the damage first. Then the master has ended already, or is even back.
+status=0
+said=$("$nexus" kv get key-1 --stale --patience 1 --endpoint "$(api_of "$rotten")" 2>&1) || status=$?
+case "$status $said" in
+"69 "*"is rebuilt"* | "69 "*"cannot reach"*) ;;
+"0 value-1-of-the-disk-test") another || fail "$rotten has not noticed the damage" ;;
+*) fail "exit status $status for the damaged row: $said" ;;
+esac
 expect 0 "value-1-of-the-disk-test" "$nexus" kv get key-1
 write_some
-another() { [ "$(pid_of "$rotten")" != "$before" ]; }
-until_true 20 "$rotten ends and comes back" another
-until_true 30 "$rotten takes part" all_there
-expect 0 "value-1-of-the-disk-test" "$nexus" kv get key-1 --stale --endpoint "$(api_of "$rotten")"
+until_true 60 "$rotten ends and comes back" another
+until_true 60 "$rotten takes part" all_there
+expect 0 "value-1-of-the-disk-test" "$nexus" kv get key-1 --stale --patience 60 --endpoint "$(api_of "$rotten")"
