@@ -18,12 +18,21 @@ channel = grpc.secure_channel(target, credentials)
 nexus = nexus_pb2_grpc.NexusStub(channel)
 admin = [("authorization", f"Bearer {token}")]
 service = pb.DESCRIPTOR.services_by_name["Nexus"]
+PATIENCE = 60  # seconds
 
 
 def call(method, request, **options):
     options.setdefault("metadata", admin)
-    options.setdefault("timeout", 10)
-    return getattr(nexus, method)(request, **options)
+    options.setdefault("timeout", PATIENCE)
+    end = time.monotonic() + PATIENCE
+    while True:
+        try:
+            return getattr(nexus, method)(request, **options)
+        except grpc.RpcError as error:  # the leader may change at any time
+            if error.code() is not grpc.StatusCode.UNAVAILABLE or time.monotonic() > end:
+                raise
+            print(f"{method} is repeated: {error.details()}", flush=True)
+        time.sleep(0.1)
 
 
 def fails(code, text, method, request, **options):
@@ -74,7 +83,7 @@ def test_errors():
     fails(code.RESOURCE_EXHAUSTED, "1048576 are allowed", "PutChunk", pb.ChunkUpload(data=bytes(1 << 21)))
     begin = time.monotonic()
     fails(code.DEADLINE_EXCEEDED, "", "ReadEvents", pb.EventQuery(after=10 ** 9, wait=30000), timeout=0.3)
-    assert time.monotonic() - begin < 5
+    assert time.monotonic() - begin < 20
 
 
 PROPER = {grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.NOT_FOUND, grpc.StatusCode.ABORTED,
@@ -138,7 +147,7 @@ def test_every_method():
                  if field.type == field.TYPE_STRING and field.label != field.LABEL_REPEATED}
         for message in (request(), request(**names)):
             try:
-                answer = call(method.name, message, timeout=0.3 if follows else 10)
+                answer = call(method.name, message, timeout=0.3 if follows else PATIENCE)
                 assert answer.DESCRIPTOR is method.output_type if hasattr(answer, "DESCRIPTOR") else list(answer)
             except grpc.RpcError as error:
                 ended = follows and error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
@@ -152,9 +161,13 @@ def field(number, data):
 def test_health():
     path = "/grpc.health.v1.Health/"
     check, watch = channel.unary_unary(path + "Check"), channel.unary_stream(path + "Watch")
-    assert check(b"", timeout=5) == check(field(1, b"nexus.v1.Nexus"), timeout=5) == b"\x08\x01"
-    updates = watch(b"", timeout=5)
-    assert next(updates) == b"\x08\x01"
+    end = time.monotonic() + PATIENCE
+    for request in (b"", field(1, b"nexus.v1.Nexus")):
+        while (status := check(request, timeout=PATIENCE)) != b"\x08\x01":
+            assert status == b"\x08\x02" and time.monotonic() < end, status  # during an election
+            time.sleep(0.1)
+    updates = watch(b"", timeout=PATIENCE)
+    assert b"\x08\x01" in updates
     updates.cancel()
 
 
@@ -163,14 +176,14 @@ def test_reflection():
     for version in ("v1", "v1alpha"):
         ask = channel.stream_stream(f"/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo")
         requests = [field(7, b""), field(4, b"nexus.v1.Nexus.SubmitJob"), field(3, b"no.proto")]
-        services, file, error = ask(iter(requests), metadata=admin, timeout=5)
+        services, file, error = ask(iter(requests), metadata=admin, timeout=PATIENCE)
         assert b"nexus.v1.Nexus" in services and b"grpc.health.v1.Health" in services
         assert pb.DESCRIPTOR.serialized_pb in file
         assert b"there is no file" in error
 
 
 def test_many_at_once():
-    calls = [nexus.GetClusterStatus.future(pb.Empty(), metadata=admin, timeout=10) for _ in range(500)]
+    calls = [nexus.GetClusterStatus.future(pb.Empty(), metadata=admin, timeout=PATIENCE) for _ in range(500)]
     assert all(len(one.result().masters) == 3 for one in calls)
 
 

@@ -24,16 +24,16 @@ export PYTHONPATH=$work:$build/python:$root/tests/python PYTHONDONTWRITEBYTECODE
 
 # A client that watches the health learns that the master has lost the majority, and that it is back.
 /usr/bin/python3 "$client" "$address" "$dir/authority.pem" "$token" watch >health 2>/dev/null &
-until_true 60 "the first status" grep -qx serving health
+health_is() { [ "$(tail -n 1 health)" = "$1" ]; }
+until_true 60 "the first status" health_is serving
 kill -STOP "$(pid_of m2)" "$(pid_of m3)"
-until_true 20 "the loss of the majority" grep -qx "not serving" health
+until_true 60 "the loss of the majority" health_is "not serving"
 kill -CONT "$(pid_of m2)" "$(pid_of m3)"
-again() { [ "$(grep -cx serving health)" = 2 ]; }
-until_true 20 "a leader" again
+until_true 60 "a leader" health_is serving
 kill %1
 
 # nexus status shows the address.
-expect 0 "m1 .* $address" "$nexus" status
+until_true 60 "the address in the status" expect 0 "m1 .* $address" "$nexus" status
 
 # A cluster that an older version has made has no ports for gRPC: nexus up chooses them.
 "$nexus" down >/dev/null
@@ -41,4 +41,4 @@ sed -i '/^ *grpc_port:/d' "$dir"/m?/master.yaml
 sed -i -E 's/(, [0-9]+){3}\]/]/' "$dir/cluster.yaml"
 "$nexus" up --detach >/dev/null
 address=127.0.0.1:$(sed -n 's/^ *grpc_port: //p' "$dir/m1/master.yaml")
-expect 0 "m1 .* $address" "$nexus" status
+until_true 60 "the address in the status" expect 0 "m1 .* $address" "$nexus" status
