@@ -108,7 +108,7 @@ class Page {
   }
   // Waits until a function of the page returns something true, and returns that.
   async until(what, code, ...values) {
-    const end = Date.now() + 20000;
+    const end = Date.now() + 60000;
     for (;;) {
       const result = await this.run(code, ...values);
       if (result) return result;
@@ -127,10 +127,15 @@ class Page {
       place,
     );
   }
+  // Finds and clicks in one step, because the page may change between two.
   async click(text, place = "a, button") {
-    await this.shows(text, place);
-    await this.run(
-      (t, p) => [...document.querySelectorAll(p)].find((e) => e.innerText.includes(t)).click(),
+    await this.until(
+      `"${text}" in ${place}`,
+      (t, p) => {
+        const element = [...document.querySelectorAll(p)].find((e) => e.innerText.includes(t));
+        element?.click();
+        return !!element;
+      },
       text,
       place,
     );

@@ -24,16 +24,18 @@ coordinator.close()
 sys.exit(group.stopping)
 PY
 job=$("$nexus" job submit rank.py --ranks 2:200 --cpu 1 -- "$work/end")
-shows() { expect 0 "$2" "$nexus" job "$1" "$job"; }
-until_true 60 "three ranks have trained" shows show "^Shares in all 600 batches"
+shows() { until_true 60 "job $1 shows $2" expect 0 "$2" "$nexus" job "$1" "$job"; }
+shows show "^Shares in all 600 batches"
 shows show "^Size +3 \(min 2, max 200\)$"
 shows top "^$job running, size 3 \(min 2, max 200\)"
 expect 0 " 2 to 200 " "$nexus" job list
 "$nexus" job metrics "$job" --json | (! grep batches) || fail "the counts are listed as metrics"
 
-worker=$("$nexus" job top "$job" | awk '/^ +2 .* 50.0 % +300 / { print $2 }')
+find_worker() { "$nexus" job top "$job" | awk '/^ +2 +w[0-9] .* 50.0 % +300 / { print $2 }' >worker && [ -s worker ]; }
+until_true 60 "the worker of rank 2" find_worker
+worker=$(<worker)
 "$nexus" worker drain "$worker" >/dev/null
-until_true 60 "rank 2 has left" shows show "^  and 198 vacant$"
+shows show "^  and 198 vacant$"
 for view in show top; do
     shows $view "^ +2 +$worker +50.0 % +300 +-$"
     shows $view ":[0-9]{2} +2 +joined +worker $worker"
@@ -47,7 +49,7 @@ if [ -n "$chromium" ] && grep -q NEXUS_DASHBOARD "$build/build.ninja"; then
 fi
 
 touch end-soon
-until_true 60 "the speed" shows top "^Rank 0 trains [0-9.]+ batches a second\.$"
+shows top "^Rank 0 trains [0-9.]+ batches a second\.$"
 touch end
 "$nexus" job watch "$job" >/dev/null
 shows show "^ +2 +$worker +[0-9.]+ % +300$"
