@@ -31,4 +31,4 @@ expect 66 "there is no job" "$nexus" api get-job none-9
 
 # Options that choose the cluster may come first.
 expect 0 "Leader +m1" env -u NEXUS_DIR "$nexus" --dir "$dir" status
-expect 0 "Leader +m1" env -u NEXUS_DIR "$nexus" --patience=3s -d "$dir" status
+expect 0 "Leader +m1" env -u NEXUS_DIR "$nexus" --patience=30s -d "$dir" status

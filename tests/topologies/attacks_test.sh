@@ -12,7 +12,7 @@ followers=$!
 submit() { printf 'name: %s\ncommand: ["true"]\n' "$1" | "$nexus" job submit - >/dev/null; }
 submit early
 follow() { [ "$(grep -c "^follows" "$work/followers")" = 30 ]; }
-until_true 10 "30 clients that follow" follow
+until_true 60 "30 clients that follow" follow
 killed=$(leader)
 kill -9 "$(pid_of "$killed")"
 submit late

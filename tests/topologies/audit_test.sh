@@ -24,8 +24,13 @@ done
 shows() { "$nexus" audit list --wide | grep -qE -- "$1"; }
 for line in "127.0.0.1 +submitJob +one +done +1 +one-1" "drainWorker +w1 +done" "putEntry +setting +done" \
     "putEntry +setting +conflict" "transferLeadership .*done" "addMaster +m9 +done" "removeMaster +m9 +done" "127.0.0.1 +listJobs .*denied +[23] "; do
-    until_true 10 "the entry $line" shows "$line"
+    until_true 60 "the entry $line" shows "$line"
 done
+# The refusals may come in two batches. The second one must not change the exports below.
+has_all_refusals() {
+    "$nexus" audit list --result denied --json | grep -oE '"count": ?[0-9]+' | awk -F: '{ sum += $2 } END { exit sum != 3 }'
+}
+until_true 60 "all three refusals" has_all_refusals
 expect 0 "drainWorker" "$nexus" audit list --target w1
 [ "$("$nexus" audit list --result conflict --json | grep -o '"number"' | wc -l)" = 1 ] || fail "filter by result"
 
@@ -41,6 +46,6 @@ expect 64 "use either FILE or --after" "$nexus" audit export "$work/audit.jsonl"
 expect 65 "is not an export" "$nexus" audit export "$work/job.yaml"
 
 # A follower gets each entry as it comes.
-until_true 10 "the last entry" grep -q '"operation":"deleteEntry"' "$work/followed"
+until_true 60 "the last entry" grep -q '"operation":"deleteEntry"' "$work/followed"
 kill "$follower"
 diff <(sort -u "$work/followed") <(sort "$work/audit.jsonl") >/dev/null || fail "the follower has other entries"

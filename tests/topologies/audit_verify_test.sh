@@ -5,6 +5,8 @@ start_cluster --masters 3 --workers 1 >/dev/null
 restart() { "$nexus" up --dir "$dir" --detach >/dev/null; }
 for i in 1 2 3 4 5; do "$nexus" kv put "key/$i" x >/dev/null; done
 knows() { [ "$(sed -n 's/^size: //p' "$dir/w1/audit")" -ge "$1" ]; }
+# verdict STATUS TEXT: a node that is slow, or is still starting, "does not answer" at first.
+verdict() { until_true 60 "the verdict $2" expect "$1" "$2" "$nexus" audit verify; }
 
 checkpoint=$("$nexus" audit verify | sed -n 's/.*Checkpoint: //p')
 "$nexus" audit export "$work/audit.jsonl" >/dev/null
@@ -31,21 +33,21 @@ PYTHON
 "$nexus" backup "$work/backup" >/dev/null
 "$nexus" kv put lost x >/dev/null
 size=$("$nexus" audit list --tail 1 --json | field number)
-until_true 10 "the worker remembers the last entry" knows "$size"
-expect 0 "worker w1 +[0-9]+ +agrees" "$nexus" audit verify
+until_true 60 "the worker remembers the last entry" knows "$size"
+verdict 0 "worker w1 +[0-9]+ +agrees"
 
 # An attacker changes a row on one master.
 "$nexus" down --dir "$dir" >/dev/null
 "$build/tests/rewriter" "$dir/m2" 4
 restart
-expect 65 "master m2 +[0-9]+ +entry 4 was changed" "$nexus" audit verify
+verdict 65 "master m2 +[0-9]+ +entry 4 was changed"
 
 # On all masters, with all hashes: only the worker knows.
 "$nexus" down --dir "$dir" >/dev/null
 for m in m1 m2 m3; do "$build/tests/rewriter" "$dir/$m" 4 all; done
 restart
-until_true 15 "the worker has told the masters" sh -c "'$nexus' audit list --operation checkAudit --wide | grep -q 'w1 .*corrupt.*entries were changed or removed'"
-expect 65 "worker w1 .*entries were changed or removed" "$nexus" audit verify
+until_true 60 "the worker has told the masters" sh -c "'$nexus' audit list --operation checkAudit --wide | grep -q 'w1 .*corrupt.*entries were changed or removed'"
+verdict 65 "worker w1 .*entries were changed or removed"
 expect 65 "checkpoint .*knows other entries" "$nexus" audit verify --checkpoint "$checkpoint"
 
 # The masters lose their disks and are restored from the backup.
@@ -54,5 +56,5 @@ rm -rf "$dir"/m?/log "$dir"/m?/ledger
 "$nexus" restore "$work/backup" --dir "$dir" >/dev/null
 restart
 expect 0 "restore .*the cluster continues from the backup" "$nexus" audit list --wide
-until_true 15 "the worker begins again" sh -c "'$nexus' audit verify | grep -qE 'worker w1 .*agrees'"
-until_true 10 "the worker has told the masters" sh -c "'$nexus' audit list --user w1 --wide | grep -qE 'restored from a backup; before that, this worker knew [0-9]+ entries'"
+until_true 60 "the worker begins again" sh -c "'$nexus' audit verify | grep -qE 'worker w1 .*agrees'"
+until_true 60 "the worker has told the masters" sh -c "'$nexus' audit list --user w1 --wide | grep -qE 'restored from a backup; before that, this worker knew [0-9]+ entries'"

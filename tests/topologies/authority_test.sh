@@ -10,7 +10,7 @@ mapfile -t urls < <(grep -o 'https://[0-9.:]*' "$dir/client.yaml")
 url=${urls[0]}
 old=$("$nexus" fingerprint)
 cp "$dir/authority.pem" old.pem
-"$nexus" token create alice >alice.token
+"$nexus" token create alice --endpoint "$url" >alice.token # another master may know it a little later
 
 as() { env -u NEXUS_DIR HOME="$work/$1" "${@:2}" </dev/null; }
 authorities() { grep -c "BEGIN CERTIFICATE" "$1/.config/nexus/authority.pem"; }
@@ -62,9 +62,9 @@ expect 0 "warning: old.pem lacks the cluster's new authority" "$nexus" job list 
 all_masters both.pem || fail "the file with both authorities does not work before the retirement"
 
 "$nexus" cluster retire-root
+until_true 60 "all masters have retired the old authority" announce "$name -$name"
 new=$("$nexus" fingerprint)
 [ "$new" != "$old" ] || fail "the fingerprint has not changed"
-until_true 60 "all masters have retired the old authority" announce "$name -$name"
 all_masters both.pem || fail "the file with both authorities does not work after the retirement"
 for each in "${urls[@]}"; do expect 60 "certificate" curl -sS --cacert old.pem "$each/healthz"; done
 ask_running 8

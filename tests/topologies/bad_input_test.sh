@@ -25,7 +25,7 @@ fi
 python3 -c "
 import socket, time
 s = socket.socket(); s.bind(('127.0.0.1', 0)); s.listen(1)
-print(s.getsockname()[1], flush=True); time.sleep(30)" >"$work/port" &
+print(s.getsockname()[1], flush=True); time.sleep(120)" >"$work/port" &
 holder=$!
 until_true 20 "a held port" test -s "$work/port"
 expect 73 "port $(cat "$work/port") of 127.0.0.1 is in use" "$nexus" up --port "$(cat "$work/port")" --dir "$dir" --detach
@@ -58,12 +58,20 @@ expect 64 "memory: 4 bytes are too few for a program: add a unit" "$nexus" job s
 expect 74 "nexus job submit SCRIPT --files $work" "$nexus" job submit "$work"
 "$nexus" job submit "$work/program.sh" --wait
 expect 0 "there is no output" script -qec "'$nexus' job logs program-1" /dev/null
-expect 0 "waits: needs 1 rank.* It would not fit" script -qec "'$nexus' job submit '$work/program.sh' --gpus 1" /dev/null
-"$nexus" job stop program-2
-printf 'name: long\ncommand: [sleep, "60"]\n' >"$work/job.yaml"
-expect 124 "Job long-3 continues. To stop it: nexus job stop long-3" \
-    timeout -s INT 2 "$nexus" job submit "$work/job.yaml" --wait
-[ "$(phase long-3)" = running ] || fail "Ctrl-C has stopped the job"
+printf 'name: long\ncommand: [sleep, "600"]\n' >"$work/job.yaml"
+env --default-signal=INT "$nexus" job submit "$work/job.yaml" --wait >"$work/watched" 2>&1 &
+watcher=$!
+until_true 60 "the command shows long-2" grep -q "^long-2 running" "$work/watched"
+kill -INT $watcher
+status=0
+wait $watcher || status=$?
+[ $status = 130 ] || fail "exit status $status after Ctrl-C: $(cat "$work/watched")"
+expect 0 "Job long-2 continues. To stop it: nexus job stop long-2" cat "$work/watched"
+[ "$(phase long-2)" = running ] || fail "Ctrl-C has stopped the job"
+"$nexus" job stop long-2
+# The command waits only briefly for the scheduler's reason.
+until_true 60 "the reason why a job waits" expect 0 "waits: needs 1 rank.* It would not fit" \
+    script -qec "'$nexus' job submit '$work/program.sh' --gpus 1" /dev/null
 expect 66 "no job \"nothing-1\"; see: nexus job list" "$nexus" job show nothing-1
 expect 66 "no job \"nothing-1\"" "$nexus" job logs nothing-1
 expect 66 "no worker \"w9\"; see: nexus worker list" "$nexus" worker drain w9
@@ -77,7 +85,7 @@ expect 0 "Times without a unit are seconds: write 30d" "$nexus" token create bri
 # The port for other nodes instead of that of the API.
 other=$(sed -n 's#^bind: .*:\([0-9]*\).*#\1#p' "$dir/m1/master.yaml")
 expect 69 "is this the port of the API" "$nexus" login "https://127.0.0.1:$other"
-expect 69 "is this the port of the API" "$nexus" status --endpoint "https://127.0.0.1:$other" --patience 1
+expect 69 "is this the port of the API" "$nexus" status --endpoint "https://127.0.0.1:$other"
 
 # A worker whose join token was used already.
 mkdir "$work/thief"

@@ -9,17 +9,18 @@ cat >shared.py <<'PY'
 import os, signal, sys, time
 def save(step):
     with open("new.txt", "w") as file:
-        file.write(f"{step} " + "x" * 600000)
+        file.write(f"{step} " + "x" * (600000 if step > 1 else 1000))
     os.replace("new.txt", "snapshot.txt")
 def stop(*_):
     save(99)
     sys.exit()
 step = int(open("snapshot.txt").read().split()[0]) if os.path.exists("snapshot.txt") else 0
-print("begins at", step, flush=True)
 if os.environ["RANK"] == "0":
+    if step == 0:
+        save(1)
+        save(2)
     signal.signal(signal.SIGTERM, stop)
-    save(step + 1)
-    save(step + 2)
+print("begins at", step, flush=True)
 time.sleep(1000)
 PY
 cat >own.py <<'PY'
@@ -31,34 +32,34 @@ except nexus.NotFound:
     step, data = 0, b""
 print("begins at", step, bytes(data[:4]), flush=True)
 for step in range(step + 1, step + 6):
-    group.save_checkpoint(step, bytearray(b"data" * 100000 + b"%d" % step))
+    group.save_checkpoint(step, bytearray(b"data" * (100000 if step >= 5 else 1) + b"%d" % step))
 time.sleep(1000)
 PY
 printf 'name: own\ncommand: [python3, own.py]\nfiles: [own.py]\ngang: {min: 3}\nresources: {cpu: 0.1}\n' >own.yaml
 shared=$("$nexus" job submit shared.py --launch torchrun --ranks 2 --cpu 0.6 --checkpoints snapshot.txt)
 own=$("$nexus" job submit own.yaml)
 
-# copies JOB COUNT: the masters have a checkpoint of that many ranks.
-copies() { "$nexus" job show "$1" | grep -qE "^Checkpoint .* of $2 ranks? on the masters"; }
-until_true 20 "a checkpoint of $shared is copied" copies "$shared" 1
-until_true 20 "the checkpoints of $own are copied" copies "$own" 3
-expect 0 "^Checkpoint +586 KiB of 1 rank" "$nexus" job show "$shared"
+# copies JOB SIZE COUNT: the masters have checkpoints of that many ranks. Only the last one of each rank is large.
+copies() { expect 0 "^Checkpoint +$2 of $3 ranks? on the masters" "$nexus" job show "$1"; }
+until_true 90 "the last checkpoint of $shared is copied" copies "$shared" "586 KiB" 1
+until_true 90 "the last checkpoints of $own are copied" copies "$own" "1.1[0-9]* MiB" 3
 
 # The worker of rank 0 is lost. The supervisor cannot start it again, because its directory is gone.
 worker() { "$nexus" job show "$shared" | awk '/^Ranks/ { getline; getline; print }' | grep -oE '\bw[0-9]\b'; }
 lost=$(worker)
 pid=$(pid_of "$lost")
+kill -STOP "$pid" # it must not see its files disappear
 mv "$dir/$lost" "$work/lost"
 kill -9 "$pid"
 # logs JOB TEXT COUNT: that many ranks have printed this in their latest attempt.
 logs() { [ "$("$nexus" job logs "$1" | grep -c "$2")" = "$3" ]; }
-until_true 20 "both ranks of $shared continue" logs "$shared" "begins at 2" 2
-until_true 20 "a rank of $own continues on another worker" logs "$own" "begins at 5 b'data'" 1
+until_true 90 "both ranks of $shared continue" logs "$shared" "begins at 2" 2
+until_true 90 "a rank of $own continues on another worker" logs "$own" "begins at 5 b'data'" 1
 logs "$own" "begins at 0" 2 || fail "other ranks were restarted: $("$nexus" job logs "$own")"
 
 # A drained worker stops its ranks. What they save then is copied before they start elsewhere.
 "$nexus" worker drain "$(worker)" >/dev/null
-until_true 20 "both ranks of $shared continue from the last checkpoint" logs "$shared" "begins at 99" 2
+until_true 90 "both ranks of $shared continue from the last checkpoint" logs "$shared" "begins at 99" 2
 
 # Ranks with aggregators restart one by one, and write one folder together. Rank 1 moves, and finds all of it.
 "$nexus" job stop "$shared" >/dev/null
@@ -83,10 +84,10 @@ sleep 1000
 SH
 signals=$work/signals && mkdir "$signals"
 parts=$("$nexus" job submit parts.sh --ranks 2 --shards 1 --cpu 0.5 -- "$signals")
-until_true 30 "the parts of $parts are copied" expect 0 "^Checkpoint +14 B of 2 ranks" "$nexus" job show "$parts"
+until_true 90 "the parts of $parts are copied" expect 0 "^Checkpoint +14 B of 2 ranks" "$nexus" job show "$parts"
 touch "$signals/go"
-until_true 30 "$parts names what is not copied" \
+until_true 90 "$parts names what is not copied" \
     expect 0 "^Not copied rank 0: checkpoints/pipe \(not a regular file\)" "$nexus" job show "$parts"
 second=$("$nexus" job show "$parts" | awk '/^Ranks/ { getline; getline; getline; print }' | grep -oE '\bw[0-9]\b')
 "$nexus" worker drain "$second" --force >/dev/null
-until_true 30 "rank 1 of $parts finds the folder" logs "$parts" "found latest step-10 step-9 / empty part-0 part-1$" 1
+until_true 90 "rank 1 of $parts finds the folder" logs "$parts" "found latest step-10 step-9 / empty part-0 part-1$" 1

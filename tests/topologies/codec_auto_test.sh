@@ -26,7 +26,8 @@ sends() { "$nexus" job top "$job" | tee "$work/top" | grep -qE "^ *between worke
 start 2
 until_true 30 "a measurement" sends none
 sleep 8 # four reports of the link
-sends none || fail "there is no measurement: $(cat "$work/top")"
+until_true 30 "another measurement" sends "[a-z0-9]+"
+expect 0 "^ *between workers +none " cat "$work/top"
 grep "encoded as" "$work/top" && fail "gradients are encoded on a fast network"
 "$nexus" job stop "$job"
 
@@ -34,6 +35,6 @@ start_worker home w3
 until_true 60 "the worker behind the slow link" workers_are_up w3
 start 3
 until_true 40 "encoded gradients" sends int4
-grep -E "^Gradients between workers are encoded as int4: .* at [12]?[0-9] Mbit/s would take [3-9][0-9] %" "$work/top" ||
-    fail "the reason is missing: $(cat "$work/top")"
+until_true 40 "the reason" \
+    expect 0 "^Gradients between workers are encoded as int4: .* at [12]?[0-9] Mbit/s would take [3-9][0-9] %" "$nexus" job top "$job"
 "$nexus" job stop "$job"

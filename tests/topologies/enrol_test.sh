@@ -59,14 +59,17 @@ start() { # NAME OPTIONS: runs a worker that must join
     until_true 30 "$name is ready" grep -q "this worker is ready for work" "$work/$name.log"
 }
 
+# A worker is ready before the ledger has what it offers.
+listed() { until_true 30 "the worker $1" expect 0 "$1" "$nexus" worker list; }
+
 start one --master "$url" --token "$token" --site munich --gpus 4 --labels rack=7
 ! grep -q nexus-join- "/proc/$(cat "$work/one/node.lock")/cmdline" || fail "every user can read the token"
-expect 0 "^one +munich +active +yes +[0-9]+ +[0-9.]+ GiB +4 " "$nexus" worker list
+listed "^one +munich +active +yes +[0-9]+ +[0-9.]+ GiB +4 "
 
 # The same command starts it again, without the token. A directory without a membership needs one.
 kill "${workers[0]}" && wait "${workers[0]}" || true
 start one --master "$url" --gpus 2
-expect 0 "^one +munich .* 2 " "$nexus" worker list
+listed "^one +munich .* GiB +2 "
 expect 65 "a join token is missing" join two --master "$url"
 
 # Tokens.
@@ -83,11 +86,12 @@ expect 77 "the join token is used up" join two --master "$url" --token "$once"
 # An attacker in the middle, with a certificate of its own.
 attack() {
     coproc attacker { exec python3 "$root/tests/topologies/changing_proxy.py" "${url##*:}" "$1" "$work/server.crt" "$work/server.key" 2>"$work/attacker.log"; }
-    workers+=("$attacker_PID")
+    proxy=$attacker_PID # the shell unsets that variable when the process ends
+    workers+=("$proxy")
     read -r port <&"${attacker[0]}"
     between=https://127.0.0.1:$port
 }
-stop_attack() { kill "$attacker_PID"; wait "$attacker_PID" 2>/dev/null || true; }
+stop_attack() { kill "$proxy"; wait "$proxy" 2>/dev/null || true; }
 attack change
 expect 77 "not signed by the cluster's root key" join two --master "$between" --token "$token"
 expect 77 "is not trusted" join two --master "$between" --token "$token" --authority "$dir/authority.pem"

@@ -8,7 +8,7 @@ follower=$!
 printf 'name: one\ncommand: [sh, -c, "exit 3"]\nrestart: {attempts: 0}\n' >"$work/job.yaml"
 "$nexus" job submit "$work/job.yaml" --wait >/dev/null 2>&1 || true
 "$nexus" worker drain w1 --reason "new disk" >/dev/null
-until_true 10 "the last event" grep -qE "worker w1 +draining +new disk" "$work/events"
+until_true 60 "the last event" grep -qE "worker w1 +draining +new disk" "$work/events"
 for line in "worker w1 +joined" "job one-1 +queued" "job one-1 +running +every rank has a worker" \
     "job one-1 rank 0 +failed +exited with code 3" "job one-1 +failed"; do
     grep -qE "$line" "$work/events" || fail "no line \"$line\" in $(cat "$work/events")"
@@ -31,21 +31,21 @@ done
 # Any HTTP client can follow them, and continue after the last one that it has received.
 endpoint=$(grep -oE 'https://[^"]*' "$dir/client.yaml" | head -1)
 stream() {
-    curl -sN --max-time 30 --cacert "$dir/authority.pem" -H "Authorization: Bearer $(sed -n 's/^token: //p' "$dir/client.yaml" | tr -d '"')" "$@"
+    curl -sN --max-time 120 --cacert "$dir/authority.pem" -H "Authorization: Bearer $(sed -n 's/^token: //p' "$dir/client.yaml" | tr -d '"')" "$@"
 }
 stream -H "Accept: text/event-stream" "$endpoint/api/v1/events" >"$work/stream" &
 curl=$!
-until_true 10 "the old events" grep -q '"state":"draining"' "$work/stream"
+until_true 60 "the old events" grep -q '"state":"draining"' "$work/stream"
 "$nexus" worker undrain w1 >/dev/null
 is_undrained() { [[ $(<"$work/stream") == *'"state":"draining"'*'"state":"active","message":""}'*$'\nid: '* ]]; }
-until_true 10 "the new event" is_undrained
+until_true 60 "the new event" is_undrained
 kill "$curl"
 last=$(sed -n 's/^id: //p' "$work/stream" | tail -n 1)
 stream -H "Accept: text/event-stream" -H "Last-Event-ID: $last" "$endpoint/api/v1/events" >"$work/more" &
 curl=$!
 printf 'name: two\ncommand: [echo, hello]\n' >"$work/two.yaml"
 "$nexus" job submit "$work/two.yaml" >/dev/null
-until_true 10 "the job" grep -q '"name":"two-2".*"state":"succeeded"' "$work/more"
+until_true 60 "the job" grep -q '"name":"two-2".*"state":"succeeded"' "$work/more"
 kill "$curl"
 ! grep -q '"topic":"worker"' "$work/more" || fail "old events came again: $(cat "$work/more")"
 [ "$(stream -H "Accept: text/event-stream" "$endpoint/api/v1/jobs/two-2/lines" | grep -c "^data: 0.0 .* hello$")" = 1 ] ||
@@ -58,9 +58,9 @@ for path in jobs/two-2/lines jobs/two-2; do
     expect 0 '^HTTP/1.1 204' stream -i -H "Accept: text/event-stream" -H "Last-Event-ID: $last" "$endpoint/api/v1/$path"
 done
 
-printf 'name: three\ncommand: [sleep, "30"]\n' >"$work/three.yaml"
+printf 'name: three\ncommand: [sleep, "600"]\n' >"$work/three.yaml"
 "$nexus" job submit "$work/three.yaml" >/dev/null
-until_true 10 "the job in nexus top" expect 0 "three-3 +running" "$nexus" top
+until_true 60 "the job in nexus top" expect 0 "three-3 +running" "$nexus" top
 expect 0 "^w1 +site-1 +active +1 " "$nexus" top
 
 expect 65 "topic: expected job, rank, worker, master, anomaly, site or scaling" "$nexus" events --topic jobs

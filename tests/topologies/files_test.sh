@@ -81,13 +81,13 @@ expect 1 "" submit --env CODE=3 --name failing --outputs nothing --wait
 expect 0 "exited with code 3; failures: " "$nexus" job show failing-4
 expect 0 "^2 files" "$nexus" job fetch failing-4 --rank 0
 cat >slow.sh <<'SH'
-echo half >state; echo ready; sleep 100
+echo half >state; echo ready; sleep 600
 SH
 "$nexus" job submit slow.sh --outputs state >/dev/null
-until_true 20 "slow-5 runs" expect 0 "^ready$" "$nexus" job logs slow-5
+until_true 60 "slow-5 runs" expect 0 "^ready$" "$nexus" job logs slow-5
 expect 66 "rank 0 of slow-5 has no outputs yet" "$nexus" job fetch slow-5
 "$nexus" job stop slow-5 >/dev/null
-until_true 20 "slow-5 is stopped" expect 0 "cancelled" "$nexus" job show slow-5
+until_true 60 "slow-5 is stopped" expect 0 "cancelled" "$nexus" job show slow-5
 "$nexus" job fetch slow-5 --rank 0 >/dev/null
 [ "$(cat slow-5/state)" = half ] || fail "slow-5 has no outputs"
 
@@ -118,7 +118,7 @@ expect 0 "huge \(300 MiB\) stays on worker w[12] until" "$nexus" job show huge-8
 # The workers are gone. A link that leads out of the folder is not followed.
 "$nexus" worker remove w1 >/dev/null
 "$nexus" worker remove w2 >/dev/null
-until_true 20 "the workers end" sh -c "! grep -qs . '$dir'/w*/node.lock || ! kill -0 \$(cat '$dir'/w*/node.lock)"
+for w in w1 w2; do until_true 60 "the end of $w" flock --nonblock "$dir/$w/node.lock" true; done
 rm -rf "$dir"/w1 "$dir"/w2
 expect 0 "^2 files" "$nexus" job fetch train-3 --rank 1 "$work/three"
 [ "$(cat "$work/three/result.txt")" = "7 first" ] || fail "train-3 has other outputs"

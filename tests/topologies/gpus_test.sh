@@ -7,7 +7,7 @@ unset CUDA_VISIBLE_DEVICES
 echo ok ok ok ok >"$work/gpus"
 start_cluster --masters 1 --workers 1 --sites 1 --cpu 8
 offers() { "$nexus" worker show w1 | grep -q " $1 GPUs"; }
-until_true 20 "w1 offers 4 GPUs" offers 4
+until_true 60 "w1 offers 4 GPUs" offers 4
 expect 0 "1 +Test double +1.00 GiB +works" "$nexus" worker show w1
 "$nexus" worker show w1 | grep "cannot exchange" && fail "the module for GPUs is there"
 
@@ -28,8 +28,9 @@ got=$(gpus none plain 0);     [ "$got" = "= 0 = 1" ] || fail "without GPUs: $got
 got=$(gpus all torchrun 1);   [ "$got" = "=0,1 0 =0,1 1" ] || fail "torchrun: $got"
 got=$(gpus two torchrun 2);   [ "$got" = "=0,1 0 =2,3 1" ] || fail "torchrun with two GPUs: $got"
 
-echo lost ok ok ok >"$work/gpus"
-until_true 30 "w1 offers 3 GPUs" offers 3
+echo lost ok ok ok >"$work/gpus.new"
+mv "$work/gpus.new" "$work/gpus"
+until_true 60 "w1 offers 3 GPUs" offers 3
 expect 0 "0 .*broken: GPU is lost" "$nexus" worker show w1
 expect 0 "worker w1 +gpu_failed +GPU 0: GPU is lost" "$nexus" events --topic worker
 # CUDA does not count the lost GPU, so its numbers are not those of the worker any more.

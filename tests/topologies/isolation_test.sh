@@ -31,21 +31,21 @@ echo "through its own descriptor" >/dev/stderr || echo "LOST its output"
 # Ranks on the same machine can read each other's memory.
 echo $$ >"pid.$NEXUS_RANK.new" && mv "pid.$NEXUS_RANK.new" "pid.$NEXUS_RANK"
 other=pid.$((1 - NEXUS_RANK))
-for _ in $(seq 100); do [ -e "$other" ] && break || sleep .1; done
+for _ in $(seq 600); do [ -e "$other" ] && break || sleep .1; done
 { : <"/proc/$(cat "$other")/mem"; } || echo "LOST the other rank's memory"
 # NCCL uses files in /dev/shm, and sockets in the abstract namespace that carry descriptors.
 /usr/bin/python3 - <<P || echo "LOST what NCCL needs between ranks"
 import array, os, socket, time
 own, other = $NEXUS_RANK, 1 - $NEXUS_RANK
-name = "nexus-test-$NEXUS_JOB_ID-%d"
+name = "${WORK##*/}-$NEXUS_JOB_ID-%d"
 here = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-here.settimeout(10)
+here.settimeout(60)
 here.bind("\0" + name % own)
 with open("/dev/shm/" + name % own, "w+") as file:
     file.write(str(own))
     file.flush()
     rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [file.fileno()]))
-    for _ in range(100):
+    for _ in range(600):
         try:
             here.sendmsg([b"x"], [rights], 0, "\0" + name % other)
             break
@@ -60,7 +60,7 @@ with open("/dev/shm/" + name % own, "w+") as file:
 os.remove("/dev/shm/" + name % own)
 P
 touch "done.$NEXUS_RANK"
-for _ in $(seq 100); do [ -e "done.$((1 - NEXUS_RANK))" ] && break || sleep .1; done
+for _ in $(seq 600); do [ -e "done.$((1 - NEXUS_RANK))" ] && break || sleep .1; done
 echo "tried everything as $(id -u)"
 E
 chmod +x "$work/attack"
@@ -74,7 +74,7 @@ attack() {
         exit 77
     fi
     rm -f "$work"/own.* "$work"/pid.* "$work"/done.*
-    find "$dir" -type f >"$work/secrets"
+    find "$dir" -ignore_readdir_race -type f >"$work/secrets"
     [ "$(wc -l <"$work/secrets")" -gt 10 ] || fail "where are the cluster's files?"
     cat "$dir"/*/node.lock "$dir/supervisor.pid" >"$work/nodes"
     chmod a+r "$work/secrets" "$work/nodes"

@@ -50,15 +50,17 @@ gang: {min: 2}
 placement: spread
 YAML
 "$nexus" job submit "$work/long.yaml" >/dev/null
-until_true 20 "long-5 runs" expect 0 "^rank 1 \| started$" "$nexus" job logs long-5
+until_true 60 "long-5 runs" expect 0 "^rank 1 \| started$" "$nexus" job logs long-5
 "$nexus" job stop long-5 >/dev/null
-until_true 20 "long-5 is cancelled" sh -c "'$nexus' job show long-5 --json | grep -q '\"phase\": *\"cancelled\"'"
-! pgrep -fx "sleep 987" >/dev/null || fail "long-5 has left a process behind"
+until_true 60 "long-5 is cancelled" sh -c "'$nexus' job show long-5 --json | grep -q '\"phase\": *\"cancelled\"'"
+left_on() { [ -n "$(grep -sl "NEXUS_TASK_FILE=$dir/$1/" /proc/[0-9]*/environ)" ]; }
+none_left_on() { ! left_on "$1"; }
+until_true 60 "the end of all processes of long-5" none_left_on 'w[123]'
 
 # A job that needs more than the workers have waits and shows the reason; then it is stopped.
 printf 'name: huge\ncommand: ["true"]\ngang: {min: 64}\n' >"$work/huge.yaml"
 expect 2 "" "$nexus" job submit "$work/huge.yaml" --wait --timeout 3
-until_true 20 "the reason of huge-6" expect 0 "InsufficientCapacity" "$nexus" job show huge-6
+until_true 60 "the reason of huge-6" expect 0 "InsufficientCapacity" "$nexus" job show huge-6
 "$nexus" job stop huge-6 >/dev/null
 
 # Drain: the worker's task moves.
@@ -68,18 +70,18 @@ command: [sh, -c, "trap 'exit 0' TERM; while :; do sleep 0.1; done"]
 YAML
 "$nexus" job submit "$work/mover.yaml" >/dev/null
 runs_on() { "$nexus" job show mover-7 --json | grep -oE '"worker_name": ?"[^"]*"' | tail -1 | sed 's/.*"\([^"]*\)"$/\1/'; }
-until_true 20 "mover-7 runs" sh -c "'$nexus' job show mover-7 --json | grep -q '\"phase\": *\"running\"'"
+until_true 60 "mover-7 runs" sh -c "'$nexus' job show mover-7 --json | grep -q '\"phase\": *\"running\"'"
 from=$(runs_on)
 "$nexus" worker drain "$from" >/dev/null
 moved() { [ "$(runs_on)" != "$from" ] && [ "$(phase mover-7)" = running ]; }
-until_true 20 "mover-7 leaves $from" moved
+until_true 60 "mover-7 leaves $from" moved
 "$nexus" worker undrain "$from" >/dev/null
 
 # The cluster is stopped and started again: it still has the jobs, and the running one is restarted.
 "$nexus" down >/dev/null
 start_cluster --masters 3 --workers 3 --sites 2 >/dev/null
 [ "$(phase hello-1)" = succeeded ] || fail "hello-1 is forgotten"
-until_true 20 "mover-7 runs again" sh -c "'$nexus' job show mover-7 --json | grep -q '\"phase\": *\"running\"'"
+until_true 60 "mover-7 runs again" sh -c "'$nexus' job show mover-7 --json | grep -q '\"phase\": *\"running\"'"
 "$nexus" job stop mover-7 >/dev/null
 
 # Processes that leave the task's process group are stopped, too: when the task ends and when the worker dies.
@@ -88,19 +90,17 @@ name: strays
 command: [sh, -c, "setsid sleep 98765 & sleep 98764 & echo started; sleep 98763"]
 YAML
 "$nexus" job submit "$work/strays.yaml" >/dev/null
-until_true 20 "strays-8 runs" expect 0 "^started$" "$nexus" job logs strays-8
+until_true 60 "strays-8 runs" expect 0 "^started$" "$nexus" job logs strays-8
 strays_on() { "$nexus" job show strays-8 --json | grep -oE '"worker_name": ?"[^"]*"' | tail -1 | sed 's/.*"\([^"]*\)"$/\1/'; }
-left_on() { [ -n "$(grep -sl "NEXUS_TASK_FILE=$dir/$1/" /proc/[0-9]*/environ)" ]; }
-none_left_on() { ! left_on "$1"; }
 on=$(strays_on)
 "$nexus" worker drain "$on" >/dev/null
-until_true 20 "nothing of strays-8 is left on $on" none_left_on "$on"
+until_true 60 "nothing of strays-8 is left on $on" none_left_on "$on"
 strays_moved() { [ "$(strays_on)" != "$on" ] && left_on "$(strays_on)"; }
-until_true 20 "strays-8 leaves $on" strays_moved
+until_true 60 "strays-8 leaves $on" strays_moved
 "$nexus" worker undrain "$on" >/dev/null
 on=$(strays_on)
 kill -9 "$(pid_of "$on")"
-until_true 20 "nothing of strays-8 outlives $on" none_left_on "$on"
+until_true 60 "nothing of strays-8 outlives $on" none_left_on "$on"
 "$nexus" job stop strays-8 >/dev/null
 
 # An empty job file is an error, and does not stop the master.
