@@ -60,6 +60,12 @@ start_at() {
     nsenter --net="/run/netns/$1" -- "${@:3}" >>"$dir/$2/node.log" 2>&1 &
     disown
 }
+# stop_process SIGNAL PID: its ports and locks are free afterwards. The last thread holds them, and /proc shows a process
+# as ended when its first thread has ended.
+stop_process() {
+    kill "-$1" "$2"
+    until_true 30 "the end of process $2" test ! -e "/proc/$2"
+}
 add_machine() {
     ip netns add "$1"
     ip -n "$1" link set lo up

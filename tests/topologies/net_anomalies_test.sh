@@ -44,8 +44,7 @@ restart() { # MACHINE NAME
     local pid command
     pid=$(pid_of "$2")
     mapfile -d '' command <"/proc/$pid/cmdline"
-    kill -9 "$pid"
-    until_true 30 "the end of $2" bash -c "! grep -qs . /proc/$pid/cmdline"
+    stop_process KILL "$pid"
     start_at "$1" "$2" "${command[@]}"
 }
 connections() { grep -c "peer connected.*[= ]$1\b" "$dir/m1/node.log" || true; }

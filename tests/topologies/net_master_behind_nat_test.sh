@@ -17,8 +17,7 @@ await_workers w1 w2
 start_training 2
 advances 60
 
-kill -9 "$master"
-until_true 30 "the end of the master" test ! -e "/proc/$master/fd/0"
+stop_process KILL "$master"
 start_at server m1 "$nexus" master --config "$dir/m1/master.yaml"
 is_back() { [ "$(grep -c 'peer connected.* peer=m1 ' "$dir/w1/node.log")" -ge 3 ]; } # first as a joiner
 until_true 30 "w1 connects again" is_back

@@ -36,10 +36,9 @@ session_of() { admin worker show "$1" --json | field session; }
 has_other_session() { local now; now=$(session_of "$1") && [ "$now" != "$2" ]; }
 # The worker starts with a key that is not its ID.
 restart_worker() {
-    local pid session
-    pid=$(pid_of "$1") session=$(session_of "$1")
-    kill "$pid"
-    until_true 30 "$1 stops" test ! -e "/proc/$pid/fd/1"
+    local session
+    session=$(session_of "$1")
+    stop_process TERM "$(pid_of "$1")"
     start_at "$1" "$1" "$nexus" worker --master "$url" --name "$1" --dir "$dir/$1" --cpu 1
     until_true 60 "$1 is back" has_other_session "$1" "$session"
     await_workers "$1"

@@ -42,9 +42,3 @@ runs_job() {
 
 master_dir() { echo "$work/homes/$1/.local/share/nexus/master.d"; }
 master_pid() { cat "$(master_dir "$1")/node.lock"; }
-has_ended() { [ ! -e "/proc/$1" ] || grep -q "^State:.Z" "/proc/$1/status"; }
-# stop_process SIGNAL PID
-stop_process() {
-    kill "-$1" "$2"
-    until_true 30 "the end of process $2" has_ended "$2"
-}
