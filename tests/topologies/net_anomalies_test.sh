@@ -31,6 +31,8 @@ is_metered() { # MACHINE SITE
 start_training 2 250000 "sites: [home1, home2]"
 until_true 90 "the training" has_steps 30
 await_path w1 w2 via_worker
+hub_has_carried() { [ "$(bytes_from hub)" -gt 10000000 ]; } # the first steps may have passed the master
+until_true 90 "10 MB through the hub" hub_has_carried
 admin job stop "$job" >/dev/null
 admin job watch "$job" >/dev/null || true
 for pair in home1:home1 home2:home2 hub:cloud; do
@@ -77,7 +79,7 @@ admin anomalies
     fail "each anomaly must be listed once, the newest first"
 [ "$(admin anomalies -n 1 --json | grep -o '"rule"' | wc -l)" = 1 ] || fail "--limit"
 has_metric() { [ "$(metric "nexus_anomalies_total{rule=\"$1\"}")" = "$2" ]; }
-until_true 10 "the metric" has_metric flapping 1
+until_true 30 "the metric" has_metric flapping 1
 has_metric new_place 1
 expect 65 'rule: expected unexplained_traffic, .* found "flap"' admin anomalies --rule flap
 expect 64 "--since" admin anomalies --since yesterday

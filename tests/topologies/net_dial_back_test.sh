@@ -13,10 +13,9 @@ start_worker w2 west
 await_workers w1 w2
 start_training 2 150000
 advances 60
-await_path w1 w2 direct
+lane=$(via_of w1 w2 direct)
 
 # The firewall closes only now. Else w2 might get no aggregator, and nobody would call it.
-lane=$(has_path w1 w2 direct | awk '{ print $4 }')
 drop_new w2 input
 at w2 nft "add rule inet firewall input iifname wan tcp dport ${lane##*:} reject with tcp reset"
 await_path w1 w2 dialled_back 198.51.100.12

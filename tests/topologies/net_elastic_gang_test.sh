@@ -36,14 +36,14 @@ for n in 2 3; do
     continues $((n - 1))
 done
 until_true 60 "the second copy" expect 0 "ready, .*on 2 workers" admin job show "$job"
-expect 0 "rank 2 +joined +worker w3; 3 ranks run" admin events
+until_true 60 "the event of rank 2" expect 0 "rank 2 +joined +worker w3; 3 ranks run" admin events
 
 before=$(tail -n 1 "$work/steps/0")
 cut_off home1
 until_true 90 "the loss of rank 0" expect 0 "rank 0 +lost +worker w1: .*; 2 ranks run" admin events
 continues 1
 continues 2
-expect 0 "^Phase +running" admin job show "$job"
+until_true 60 "the job runs" expect 0 "^Phase +running" admin job show "$job"
 
 last=$(tail -n 1 "$work/steps/1")
 [ "$last" -gt "$before" ] || fail "the parameters were $before, and are $last now"

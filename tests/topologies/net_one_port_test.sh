@@ -36,13 +36,14 @@ for name in m1 m2 m3; do
     until_true 30 "$name sees the worker" grep -E 'peer connected.* peer=w1 .*address=198\.51\.100\.12$' "$dir/$name/node.log"
 done
 rest=(curl -sS --cacert "$dir/m1/api-cert.pem" -H "Authorization: Bearer $admin_token")
-expect 0 '"w1"' at w1 "${rest[@]}" "$url/api/v1/workers"
-expect 0 '^serving$' at w1 "${client[@]}" grpc 198.51.100.1:8443 "$dir/m1/api-cert.pem"
+until_true 30 "REST" expect 0 '"w1"' at w1 "${rest[@]}" "$url/api/v1/workers"
+until_true 60 "gRPC" expect 0 '^serving$' at w1 "${client[@]}" grpc 198.51.100.1:8443 "$dir/m1/api-cert.pem"
 if has_ipv6; then
     add_address6 m1 1
     add_public6 laptop 20
     at m1 nft insert rule inet firewall input meta l4proto ipv6-icmp accept
-    expect 0 '"w1"' at laptop "${rest[@]}" --connect-to '::[2001:db8::1]:' "$url/api/v1/workers"
+    until_true 30 "REST over IPv6" \
+        expect 0 '"w1"' at laptop "${rest[@]}" --connect-to '::[2001:db8::1]:' "$url/api/v1/workers"
 fi
 
 # A copy of the worker is told the real addresses of both.

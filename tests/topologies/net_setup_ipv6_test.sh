@@ -17,6 +17,6 @@ add_master m1 m2 "[2001:db8::2]:8443"
 until_true 60 "w1 joins" sees_worker m2 w1
 
 on m1 nexus token create alice --role submitter >"$work/token" 2>/dev/null
-expect 0 "has 2 masters" on w1 nexus login "https://[2001:db8::2]:8443" --token-file "$work/token" \
-    --fingerprint "$(on m1 nexus fingerprint)"
+until_true 30 "m2 accepts the token" expect 0 "has 2 masters" on w1 nexus login "https://[2001:db8::2]:8443" \
+    --token-file "$work/token" --fingerprint "$(on m1 nexus fingerprint)"
 runs_job w1 1

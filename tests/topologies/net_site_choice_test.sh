@@ -18,9 +18,10 @@ start_worker near ''
 export HTTPS_PROXY=198.51.100.2:8888
 start_worker w1 ''
 start_worker w2 ''
+await_workers w1 w2 # else they might follow w3, which has the same public address
 start_worker w3 '' --site attic
 unset HTTPS_PROXY
-await_workers near w1 w2 w3
+await_workers near w3
 for row in 'near +cloud' 'w1 +net-198-51-100-2' 'w2 +net-198-51-100-2' 'w3 +attic'; do
     expect 0 "^$row " admin worker list
 done

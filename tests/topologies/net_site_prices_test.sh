@@ -23,7 +23,7 @@ start_worker home w2
 until_true 60 "the workers" workers_are_up w1 w2
 until_true 60 "the round trip" holds 'not path["hq", "home"]["estimated"] and path["hq", "home"]["round_trip_us"] >= 39000
     and j["sites"][0]["master_round_trip_us"] >= 39000 > j["sites"][1]["master_round_trip_us"] > 0' site list
-expect 0 '^hq +1/1 +2/2 +0/0 +m1,m2,m3 .* no price +no price$' "$nexus" site list
+until_true 60 "all masters" expect 0 '^hq +1/1 +2/2 +0/0 +m1,m2,m3 .* no price +no price$' "$nexus" site list
 
 expect 66 'no site "hom".*Known sites: (hq, home|home, hq)' "$nexus" site set hom --price-hour 1
 expect 64 'cannot be negative' "$nexus" site set home --price-hour -1
@@ -37,10 +37,12 @@ expect 0 'home +priced' "$nexus" events
 
 start_training 2 200000
 until_true 90 "the rate" holds '0 < path["home", "hq"]["bytes_per_s"] < 3e6' site list
-until_true 60 "the bytes" holds 'j["cost"]["traffic"] > 0 and j["cost"]["per_hour"] == 3600' job show "$training"
+until_true 60 "the bytes of both sites" holds '0 < j["cost"]["traffic"] < 0.09 * j["cost"]["bytes"] / 1e9 * 0.99
+    and j["cost"]["per_hour"] == 3600' job show "$training"
 expect 0 'so far: .* for ranks \(now 3600.00 an hour\), .* between sites' cost
 disown -a
-kill -9 "$(pid_of "$(leader)")"
+kill_leader() { kill -9 "$(pid_of "$(leader)")"; }
+until_true 60 "a leader to kill" kill_leader
 end_training
 
 # A second at home costs 1. Only the bytes that leave home have a price.

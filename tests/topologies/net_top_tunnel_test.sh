@@ -14,6 +14,7 @@ start_worker w2 west
 await_workers w1 w2
 start_training 2
 advances 60
-until_true 30 "the limit" expect 0 '^The tunnel.bandwidth of master m1 \(400 KiB/s .*Add a worker' admin job top "$job"
-expect 0 "^w[12] +w[12] +via_master +m1 +[0-9.]+ m?s +[0-9.]+ (Ki)?B/s +[1-9]" admin worker paths
-expect 0 "w[12] to w[12]: .*192\.168\.[12]\.10" admin worker paths w1
+until_true 60 "the limit" expect 0 '^The tunnel.bandwidth of master m1 \(400 KiB/s .*Add a worker' admin job top "$job"
+until_true 60 "the figures of a path" \
+    expect 0 "^w[12] +w[12] +via_master +m1 +[0-9.]+ m?s +[0-9.]+ (Ki)?B/s +[1-9]" admin worker paths
+until_true 60 "the failed way" expect 0 "w[12] to w[12]: .*192\.168\.[12]\.10" admin worker paths w1

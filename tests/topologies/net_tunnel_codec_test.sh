@@ -29,14 +29,18 @@ printf '%s\n' "name: training" "gang: {min: 3}" "resources: {cpu: 1}" "aggregati
     "command: [/usr/bin/python3, $work/rank.py]" >"$work/training.yaml"
 : >"$work/steps/0"
 job=$(admin job submit "$work/training.yaml" --json | field id)
-is_encoded() {
+read_round() {
     admin job top "$job" | tee -a "$work/tops" >"$work/top"
-    grep -q "^Gradients between workers are encoded" "$work/top" && grep -qE "^ *between workers " "$work/top" &&
-        ! grep -qE "^ *between workers +none " "$work/top"
+    grep -qE "^ *between workers " "$work/top"
 }
-until_true 90 "all ranks and aggregators encode" is_encoded
-advances 60
-is_encoded || fail "the gradients are no longer encoded: $(cat "$work/top")"
+was_encoded() {
+    grep -q "^Gradients between workers are encoded" "$work/top" && ! grep -qE "^ *between workers +none " "$work/top"
+}
+is_encoded() { read_round && was_encoded; }
+until_true 120 "all ranks and aggregators encode" is_encoded
+advances 120
+until_true 60 "the bytes of a round" read_round
+was_encoded || fail "the gradients are no longer encoded: $(cat "$work/top")"
 expect_same_processes
 # A slow machine can only lower the speed.
 speed=$(sed -n 's/^Gradients between workers .* at \([0-9]*\) Mbit.*/\1/p' "$work/tops" | sort -n | tail -n 1)

@@ -19,7 +19,7 @@ advances 60
 await_path w1 w2 via_worker
 await_path w2 w1 via_worker
 
-first=$(host_of w1)
+first=$(via_of w1 w2 via_worker)
 second=$([ "$first" = h1 ] && echo h2 || echo h1)
 kill -9 "$(pid_of "$first")"
 await_path w1 w2 via_worker "$second"

@@ -11,19 +11,24 @@ new_cluster m1 198.51.100.1
 add_master m1 m2 198.51.100.2
 add_master m1 m3 198.51.100.3
 admin() { on m1 nexus "$@"; }
+status_field() {
+    until_true 60 "the $1" save_status
+    field "$1" <"$work/status"
+}
+save_status() { admin status --json >"$work/status" && [ -n "$(field leader <"$work/status")" ]; }
 add_worker w1
 add_worker w2
 await_workers w1 w2
-term=$(admin status --json | field term)
+term=$(status_field term)
 start_training 2
 advances 60
 await_path w1 w2 via_master
 await_path w2 w1 via_master
 
-leader=$(admin status --json | field leader)
-host=$(host_of w1)
+leader=$(status_field leader)
+host=$(via_of w1 w2 via_master)
 if [ "$host" = "$leader" ]; then
-    [ "$(admin status --json | field term)" != "$term" ] || fail "the leader $leader hosts a tunnel"
+    [ "$(status_field term)" != "$term" ] || fail "the leader $leader hosts a tunnel"
     leader=$([ "$host" = m1 ] && echo m2 || echo m1) # a busy machine has caused an election
 fi
 breaks() { grep -c "a detour has ended.* via=$host " "$dir/w1/node.log" || true; }

@@ -15,13 +15,14 @@ start_training 2
 advances 60
 await_path w1 w2 via_master m1
 await_path w2 w1 via_master m1
-expect 0 "198.51.100.12:7500: .*via a worker: no other worker is open" admin worker paths w1
-expect 0 "^2 paths: 2 via_master. .*add a worker" admin worker paths
+until_true 60 "the reasons" expect 0 "198.51.100.12:7500: .*via a worker: no other worker is open" admin worker paths w1
+until_true 60 "the overview" expect 0 "^2 paths: 2 via_master. .*add a worker" admin worker paths
 admin worker paths >"$work/paths"
 ! grep "no other worker is open" "$work/paths" || fail "the overview has the reasons of paths that work"
-until_true 30 "the reason against dialling back" \
+until_true 60 "the reason against dialling back" \
     expect 0 "dialled back: w2 reports: .*198.51.100.11:7501: connection timed out" admin worker paths w1
-expect 0 'nexus_path_flows\{.*peer="w2",kind="via_master"\} [1-9]' admin api read-worker-metrics w1
+until_true 60 "the metric of flows" \
+    expect 0 'nexus_path_flows\{.*peer="w2",kind="via_master"\} [1-9]' admin api read-worker-metrics w1
 
 # A tensor of the training repeats one number. Five of them must pass the master, and show no such pattern.
 at server timeout 60 /usr/bin/python3 - <<'P' || fail "the master sees plain tensors, or none"

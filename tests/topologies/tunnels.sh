@@ -13,4 +13,10 @@ add_two_homes() {
 has_path() { admin worker paths "$1" | grep -E "^$1 +$2 +$3 +${4:-}"; }
 # The limit includes the first search for a better path, after a minute.
 await_path() { until_true 100 "the path $*" has_path "$@"; }
-host_of() { admin worker paths "$1" | awk -v from="$1" '$1 == from && $3 ~ /^via_/ { print $4 }'; }
+# via_of FROM TO KIND: awaits that path, and prints its host or address.
+# One list is not enough: it lacks a worker that needs a second to answer.
+via_of() {
+    until_true 100 "the path $*" save_path "$@"
+    awk '{ print $4 }' "$work/path"
+}
+save_path() { has_path "$@" >"$work/path"; }

@@ -16,7 +16,8 @@ steps() { grep -c ^step "$work/out.1"; }
 began=$(steps)
 sleep 12
 echo "full uplink: $((($(steps) - began) * 5)) steps a minute"
-[ "$(steps)" -gt $((began + 3)) ] || fail "the training does not advance"
+is_beyond() { [ "$(steps)" -gt "$1" ]; }
+until_true 30 "the training advances" is_beyond $((began + 3))
 grep "worker is lost" "$dir/m1/node.log" && fail "a worker was taken for lost"
 
 cut_site home
@@ -24,8 +25,7 @@ sleep 6
 before=$(steps)
 mend_site
 began=$SECONDS
-goes_on() { [ "$(steps)" -gt $((before + 3)) ]; }
-until_true 60 "the training goes on" goes_on
+until_true 60 "the training goes on" is_beyond $((before + 3))
 echo "it goes on after $((SECONDS - began)) s"
 [ "$(cat "$work"/out.? | grep -c "^rank")" = 2 ] || fail "a rank was started again: $(grep -h ^rank "$work"/out.?)"
 end_training
