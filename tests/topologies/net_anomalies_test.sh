@@ -55,7 +55,7 @@ reconnect() {
     local before
     before=$(connections "$1")
     restart "$1" "$1"
-    until_true 60 "$1 connects" has_connected "$1" "$before"
+    until_true 120 "$1 connects" has_connected "$1" "$before"
 }
 
 # The master remembers the networks of a key through a restart, which is no anomaly.

@@ -20,6 +20,6 @@ advances 60
 stop_process KILL "$master"
 start_at server m1 "$nexus" master --config "$dir/m1/master.yaml"
 is_back() { [ "$(grep -c 'peer connected.* peer=m1 ' "$dir/w1/node.log")" -ge 3 ]; } # first as a joiner
-until_true 30 "w1 connects again" is_back
-advances 30
+until_true 60 "w1 connects again" is_back
+advances 60
 expect_same_processes

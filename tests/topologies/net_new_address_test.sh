@@ -15,7 +15,7 @@ start_training 2
 advances 60
 
 set_address home 42
-advances 30
+advances 60
 set_address w1 41
-advances 30
+advances 60
 expect_same_processes

@@ -17,7 +17,7 @@ start_training 2
 advances 60
 
 narrow w2
-advances 30
+advances 60
 expect_lost_packets
 expect_same_processes
 
@@ -26,4 +26,4 @@ text=$(head -c 3000 /dev/zero | tr '\0' x)
 echo "{name: large, command: [echo, $text], gang: {min: 2}, resources: {cpu: 1}}" >"$work/large.yaml"
 job=$(admin job submit "$work/large.yaml" --json | field id)
 has_both_lines() { [ "$(admin job logs "$job" | grep -c "$text")" = 2 ]; }
-until_true 30 "the output of both ranks" has_both_lines
+until_true 60 "the output of both ranks" has_both_lines

@@ -24,9 +24,9 @@ second=$([ "$first" = h1 ] && echo h2 || echo h1)
 kill -9 "$(pid_of "$first")"
 await_path w1 w2 via_worker "$second"
 await_path w2 w1 via_worker "$second"
-advances 30
+advances 60
 
 cut_off "$second"
-advances 30
+advances 60
 await_path w1 w2 via_master
 expect_same_processes

@@ -35,9 +35,9 @@ breaks() { grep -c "a detour has ended.* via=$host " "$dir/w1/node.log" || true;
 before=$(breaks)
 stop_process KILL "$(master_pid "$leader")"
 until_true 60 "another leader" admin kv put leader gone
-advances 30
+advances 60
 [ "$(breaks)" = "$before" ] || fail "a tunnel through $host has ended with the leader"
 
 stop_process KILL "$(master_pid "$host")"
-advances 30
+advances 60
 expect_same_processes
