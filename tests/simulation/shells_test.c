@@ -27,9 +27,13 @@ RECORD_DECLARE (cargo, CARGO)
 RECORD_DEFINE (cargo, 60006, RECORD_DATA_PLANE, "A message of the data lane.", CARGO)
 #undef RECORD_SELF
 
+/*  A timer with data above COUNTDOWN starts itself again, with one less. */
+enum { PATIENCE_MS = 30000, COUNTDOWN = 1000 };
+
 /*  All actors run on one thread, so they can share the page. */
 static char page[16384];
 static size_t page_size;
+static bool worker_holds;
 
 static void put (const context_t *ctx, const char *format, ...)
     __attribute__ ((format (printf, 2, 3)));
@@ -101,6 +105,7 @@ static void worker_receive (void *state, context_t *ctx, const message_t *messag
         context_reply (ctx, message, &order_record, order);
     } else if (strcmp (order->verb, "hold") == 0) {
         self->held = message_retain ((message_t *)message);
+        worker_holds = true;
     } else if (strcmp (order->verb, "answer") == 0) {
         context_reply (ctx, self->held, &order_record, order);
         message_release (&self->held);
@@ -150,6 +155,7 @@ static const behaviour_t worker_behaviour = {
 typedef struct {
     int step;
     unsigned waiting; /* number of replies, downs and timers that it waits for */
+    size_t mark;      /* the size of the page before the request that the worker holds */
 } director_t;
 
 static void request (director_t *self, context_t *ctx, const address_t *to, const char *verb,
@@ -191,20 +197,34 @@ static void step_requests (director_t *self, context_t *ctx, const address_t *to
     address_t nobody = address_local ("nobody", 3);
     record_key_t far = {{1, 2, 3, 4}};
     address_t nowhere = address_remote (&far, "worker", 0);
-    request (self, ctx, to, "echo", 1000);
-    request (self, ctx, to, "refuse", 1000);
-    request (self, ctx, &nobody, "echo", 1000);
-    request (self, ctx, &nowhere, "echo", 1000);
+    request (self, ctx, to, "echo", PATIENCE_MS);
+    request (self, ctx, to, "refuse", PATIENCE_MS);
+    request (self, ctx, &nobody, "echo", PATIENCE_MS);
+    request (self, ctx, &nowhere, "echo", PATIENCE_MS);
+}
+
+static void step_hold (director_t *self, context_t *ctx, const address_t *to)
+{
+    self->mark = page_size;
+    worker_holds = false;
     request (self, ctx, to, "hold", 30);
+}
+
+/*  Waits for so many timers, one after another. The other actors have a turn after each of them,
+    however long the thread stands still. */
+static void let_others_run (director_t *self, context_t *ctx, uint64_t turns)
+{
+    context_after (ctx, MS_TO_NS (1), COUNTDOWN + turns);
+    self->waiting++;
 }
 
 static void step_overflow (director_t *self, context_t *ctx, const address_t *to)
 {
     for (uint64_t i = 1; i <= 4; i++)
         context_send (ctx, to, &cargo_record, &(cargo_t){.number = i});
-    context_request (ctx, to, &cargo_record, &(cargo_t){.number = 5}, 1000);
+    context_request (ctx, to, &cargo_record, &(cargo_t){.number = 5}, PATIENCE_MS);
     self->waiting++;
-    request (self, ctx, to, "echo", 1000);
+    request (self, ctx, to, "echo", PATIENCE_MS);
 }
 
 static void step_timers (director_t *self, context_t *ctx)
@@ -234,7 +254,7 @@ static void step_watches (director_t *self, context_t *ctx)
 static void step_fails (director_t *self, context_t *ctx, const address_t *to)
 {
     tell (ctx, to, "fail");
-    request (self, ctx, to, "echo", 1000);
+    request (self, ctx, to, "echo", PATIENCE_MS);
     self->waiting++; /* for the down message */
 }
 
@@ -242,6 +262,11 @@ static void step (director_t *self, context_t *ctx)
 {
     address_t to = address_local ("worker", 0), child = address_local ("helper", 5);
     address_t second = address_local ("second", 0);
+    if (self->step == 2 && !worker_holds) { /* the request has expired before the worker got it */
+        page_size = self->mark;
+        step_hold (self, ctx, &to);
+        return;
+    }
     put (ctx, "step %d", self->step);
     switch (self->step++) {
     case 0:
@@ -252,57 +277,55 @@ static void step (director_t *self, context_t *ctx)
         step_requests (self, ctx, &to);
         break;
     case 1:
-        request (self, ctx, &to, "answer", 1000); /* answers the kept request, too */
+        step_hold (self, ctx, &to);
         break;
     case 2:
-        step_overflow (self, ctx, &to);
+        request (self, ctx, &to, "answer", PATIENCE_MS); /* answers the kept request, too */
         break;
     case 3:
-        step_timers (self, ctx);
+        step_overflow (self, ctx, &to);
         break;
     case 4:
-        step_watches (self, ctx);
+        step_timers (self, ctx);
         break;
     case 5:
-        request (self, ctx, &to, "spawn", 1000);
+        step_watches (self, ctx);
         break;
     case 6:
-        context_reply (ctx, &(message_t){0}, &order_record, &(order_t){0}); /* not a request */
-        request (self, ctx, &to, "repeat", 1000);
+        request (self, ctx, &to, "spawn", PATIENCE_MS);
         break;
     case 7:
+        context_reply (ctx, &(message_t){0}, &order_record, &(order_t){0}); /* not a request */
+        request (self, ctx, &to, "repeat", PATIENCE_MS);
+        break;
+    case 8:
         context_stop_child (ctx, &child); /* it is not a child of this actor, so nothing happens */
         context_stop_child (ctx, &to);
         self->waiting++;
         break;
-    case 8:
+    case 9:
         spawn (ctx, &worker);
         step_fails (self, ctx, &to);
         break;
-    case 9:
-        spawn (ctx, &crew_supervisor);
-        request (self, ctx, &second, "echo", 1000);
-        break;
     case 10:
-        tell (ctx, &second, "fail");
-        context_after (ctx, MS_TO_NS (50), 0);
-        self->waiting++;
+        spawn (ctx, &crew_supervisor);
+        request (self, ctx, &second, "echo", PATIENCE_MS);
         break;
     case 11:
-        tell (ctx, &second, "end"); /* a transient child is not restarted after a normal end */
-        context_after (ctx, MS_TO_NS (50), 0);
-        self->waiting++;
+        tell (ctx, &second, "fail");
+        let_others_run (self, ctx, 20);
         break;
     case 12:
-        to = address_local ("first", 0);
-        for (int i = 0; i < 2; i++) {
-            tell (ctx, &to, "fail");
-            context_after (ctx, MS_TO_NS (50 * (i + 1)), 0);
-        }
-        tell (ctx, &to, "fail");
-        self->waiting += 2;
+        tell (ctx, &second, "end"); /* a transient child is not restarted after a normal end */
+        let_others_run (self, ctx, 20);
         break;
     case 13:
+        to = address_local ("first", 0);
+        for (int i = 0; i < 3; i++)
+            tell (ctx, &to, "fail");
+        let_others_run (self, ctx, 20);
+        break;
+    case 14:
         tell (ctx, &to, "nobody is there");
         to = address_local ("first", 0);
         tell (ctx, &to, "fail"); /* the third failure within the period */
@@ -336,6 +359,10 @@ static void director_receive (void *state, context_t *ctx, const message_t *mess
 static void director_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
 {
     (void)timer;
+    if (data > COUNTDOWN) {
+        context_after (ctx, MS_TO_NS (1), data - 1);
+        return;
+    }
     put (ctx, "timer %u", (unsigned)data);
     finish_one (state, ctx);
 }
@@ -412,7 +439,7 @@ static void both_worlds_agree (void **state)
     page[page_size] = 0;
     if (getenv ("VERBOSE"))
         fprintf (stderr, "%s", page);
-    assert_non_null (strstr (page, "director: step 14"));
+    assert_non_null (strstr (page, "director: step 15"));
     compare (host, page);
 }
 

@@ -4,6 +4,7 @@
     without threads, sockets, and calls from other threads. */
 #include "runtime/host.h"
 
+#include <glob.h>
 #include <pthread.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -315,43 +316,53 @@ static void test_request_reply_and_deadline (void **state)
     runtime_destroy (&runtime);
 }
 
-static void late_timer (script_t *self, context_t *ctx, uint64_t timer, uint64_t data)
-{
-    (void)timer;
-    (void)data;
-    answer (ctx, self->held, 7);
-    message_t *held = (message_t *)(uintptr_t)self->held;
-    message_release (&held);
-    self->held = NULL;
-}
-
+/*  Holds step 14. Answers it at the next step, whose own answer says whether it has held one. */
 static void answering_late (script_t *self, context_t *ctx, const message_t *message)
 {
-    self->held = message_retain ((message_t *)(uintptr_t)message);
-    context_after (ctx, MS_TO_NS (100), 0);
+    if (message_body (message, step)->number == 14) {
+        self->held = message_retain ((message_t *)(uintptr_t)message);
+        return;
+    }
+    message_t *held = (message_t *)(uintptr_t)self->held;
+    self->held = NULL;
+    if (held)
+        answer (ctx, held, 7);
+    answer (ctx, message, held != NULL);
+    message_release (&held);
+}
+
+/*  Lets "slow" answer. Returns false if the request has expired before it came there. */
+static bool answer_late (runtime_t *runtime)
+{
+    double before = dead (runtime, "late");
+    if (!call_number (runtime, "slow", 1))
+        return false;
+    for (int i = 0; i < 30000 && dead (runtime, "late") == before; i++)
+        usleep (1000);
+    assert_true (dead (runtime, "late") == before + 1);
+    return true;
 }
 
 static void test_late_reply_is_a_dead_letter (void **state)
 {
     (void)state;
     runtime_t *runtime = make_runtime ();
-    script_t server = {.receive = answering_late, .timer = late_timer};
+    script_t server = {.receive = answering_late};
     script_t client = {.receive = relaying, .target = address_local ("slow", 0)};
     zactor_t *host = make_host (runtime, &server, "slow");
     zactor_t *other = make_host (runtime, &client, "client");
-    assert_int_equal (call_number (runtime, "client", 14), 1000 + NEXUS_DEADLINE);
-    for (int i = 0; i < 30000 && dead (runtime, "late") == 0; i++)
-        usleep (1000);
-    assert_true (dead (runtime, "late") == 1);
+    do
+        assert_int_equal (call_number (runtime, "client", 14), 1000 + NEXUS_DEADLINE);
+    while (!answer_late (runtime));
 
     /* The same for a caller that is not an actor. It has ended when the answer arrives. */
     nexus_error_t error;
     address_t to = address_local ("slow", 0);
-    assert_null (runtime_call (runtime, &to, &step_record, &(step_t){.number = 1}, 10, &error));
-    assert_int_equal (error.code, NEXUS_DEADLINE);
-    for (int i = 0; i < 30000 && dead (runtime, "late") == 1; i++)
-        usleep (1000);
-    assert_true (dead (runtime, "late") == 2);
+    do {
+        assert_null (
+            runtime_call (runtime, &to, &step_record, &(step_t){.number = 14}, 10, &error));
+        assert_int_equal (error.code, NEXUS_DEADLINE);
+    } while (!answer_late (runtime));
     end_host (runtime, &other);
     end_host (runtime, &host);
     runtime_destroy (&runtime);
@@ -623,6 +634,13 @@ static void parenting (script_t *self, context_t *ctx, const message_t *message)
         answer (ctx, message, 1);
 }
 
+static void tell_child (runtime_t *runtime, const address_t *child, uint64_t number)
+{
+    message_t *message =
+        message_new (&step_record, &(step_t){.number = number}, NULL, child, child);
+    runtime_send (runtime, &message);
+}
+
 static void children (bool thread)
 {
     runtime_t *runtime = make_runtime ();
@@ -643,17 +661,17 @@ static void children (bool thread)
         runtime_call (runtime, &kid, &step_record, &(step_t){.number = 5}, 30000, &error);
     assert_non_null (reply);
     message_release (&reply);
-    assert_null (runtime_call (runtime, &kid, &step_record, &(step_t){.number = 1}, 30, &error));
+    tell_child (runtime, &kid, 1);
     wait_flag (&parent, 1);
     assert_string_equal (parent.text, "kid/7 ended: done");
     assert_int_equal (atomic_load (&grown.flag), 1);
 
     /* The child fails. */
     call_number (runtime, "parent", 0);
-    assert_null (runtime_call (runtime, &kid, &step_record, &(step_t){.number = 2}, 30, &error));
+    tell_child (runtime, &kid, 2);
     wait_flag (&parent, 2);
     assert_string_equal (parent.text, "kid/7 failed: the disk lied");
-    assert_null (runtime_call (runtime, &kid, &step_record, &(step_t){.number = 5}, 30, &error));
+    assert_null (runtime_call (runtime, &kid, &step_record, &(step_t){.number = 5}, 30000, &error));
     assert_int_equal (error.code, NEXUS_UNAVAILABLE);
 
     /* The parent stops the child. */
@@ -762,6 +780,23 @@ static void stuck (script_t *self, context_t *ctx)
     atomic_store (&self->flag, 6);
 }
 
+static bool has_thread (const char *name)
+{
+    glob_t files;
+    bool has = false;
+    assert_int_equal (glob ("/proc/self/task/*/comm", 0, NULL, &files), 0);
+    for (size_t i = 0; i < files.gl_pathc; i++) {
+        char found[16] = "";
+        FILE *file = fopen (files.gl_pathv[i], "re");
+        if (!file)
+            continue;
+        has |= fscanf (file, "%15s", found) == 1 && strcmp (found, name) == 0;
+        fclose (file);
+    }
+    globfree (&files);
+    return has;
+}
+
 static void test_thread_that_does_not_stop (void **state)
 {
     (void)state;
@@ -779,12 +814,14 @@ static void test_thread_that_does_not_stop (void **state)
     /* Its name can be used again. */
     script_t second = {.receive = mortal};
     child.args = &second;
+    child.shutdown_ms = 30000;
     call_number (runtime, "parent", 0);
     assert_int_equal (call_number (runtime, "kid", 5), 5);
     atomic_store (&grown.flag, 5);
     end_host (runtime, &host);
     wait_flag (&grown, 6);
-    usleep (200000); /* the abandoned thread ends now */
+    for (int i = 0; i < 30000 && has_thread ("kid"); i++)
+        usleep (1000);
     runtime_destroy (&runtime);
 }
 
