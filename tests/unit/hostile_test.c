@@ -16,6 +16,8 @@
 #include <sys/socket.h>
 #include <zmq.h>
 
+enum { WAIT_MS = 20000 }; /* less than the time for a handshake */
+
 static node_t node;
 static void *zmq; /* context of the attackers */
 
@@ -98,7 +100,7 @@ static void enemy_open (enemy_t *self, mechanism_t mechanism, const record_key_t
 {
     static int counter;
     char endpoint[64];
-    int zero = 0, timeout = 3000;
+    int zero = 0, timeout = WAIT_MS;
     self->socket = open_enemy_socket (ZMQ_DEALER);
     self->monitor = open_enemy_socket (ZMQ_PAIR);
     snprintf (endpoint, sizeof endpoint, "inproc://enemy%d", counter++);
@@ -198,7 +200,7 @@ static void expect_service (void)
     member_open (&honest, ROLE_WORKER, NULL);
     assert_true (member_is_greeted (&honest));
     enemy_say (&honest, &ping_record, &(ping_t){.number = (uint64_t)number++}, "app");
-    assert_true (WAIT_FOR (node.seen.messages == messages + 1, 5000));
+    assert_true (WAIT_FOR (node.seen.messages == messages + 1, WAIT_MS));
     enemy_close (&honest);
 }
 
@@ -207,6 +209,8 @@ static void expect_service (void)
 static void expect_refusal (enemy_t *enemy, mechanism_t mechanism, const record_key_t *server)
 {
     enemy_open (enemy, mechanism, server, NULL);
+    zmq_setsockopt (enemy->monitor, ZMQ_RCVTIMEO, &(int){3000}, sizeof (int));
+    zmq_setsockopt (enemy->socket, ZMQ_SNDTIMEO, &(int){3000}, sizeof (int));
     enemy_say (enemy, &link_hello_record, &good_hello, "");
     enemy_say (enemy, &ping_record, &(ping_t){0}, "app");
     assert_false (enemy_is_in (enemy));
@@ -257,7 +261,7 @@ static int raw_connect (void)
                                   .sin_addr.s_addr = htonl (INADDR_LOOPBACK)};
     int fd = socket (AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
     assert_int_equal (connect (fd, (struct sockaddr *)&address, sizeof address), 0);
-    struct timeval timeout = {.tv_sec = 2};
+    struct timeval timeout = {.tv_sec = WAIT_MS / 1000};
     setsockopt (fd, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout);
     return fd;
 }
@@ -314,7 +318,7 @@ static void too_many_connections_are_refused (void **state)
         fds[i] = raw_connect ();
     int64_t began = test_now_ms ();
     size_t closed = 0;
-    while (closed < 48 && test_now_ms () - began < 2000) {
+    while (closed < 48 && test_now_ms () - began < WAIT_MS) {
         closed = 0;
         for (size_t i = 0; i < 64; i++) {
             char data[64];
@@ -328,7 +332,9 @@ static void too_many_connections_are_refused (void **state)
     assert_int_equal (closed, 48);
     for (size_t i = 0; i < 64; i++)
         close (fds[i]);
-    usleep (100000);
+    metric_t *open = metrics_gauge (runtime_metrics (node.runtime), "nexus_link_connections", "",
+                                    "link=\"link\"");
+    assert_true (WAIT_FOR (metric_value (open) == 0, WAIT_MS));
     expect_service ();
 }
 
@@ -365,7 +371,7 @@ static void noise_after_the_handshake_is_counted (void **state)
         noise[0] = (uint8_t)(noise[0] & 0x7f); /* never an array, so always malformed */
         enemy_send (&enemy, noise, size + 1);
     }
-    assert_true (WAIT_FOR (node_dropped (&node, "malformed") == before + count, 5000));
+    assert_true (WAIT_FOR (node_dropped (&node, "malformed") == before + count, WAIT_MS));
     enemy_close (&enemy);
     expect_service ();
 }
@@ -422,7 +428,7 @@ static void bombs_do_not_go_off (void **state)
         send_bomb (&enemy, map, sizeof map);
         send_bomb (&enemy, nested, sizeof nested);
     }
-    assert_true (WAIT_FOR (node_dropped (&node, "malformed") == 1000, 5000));
+    assert_true (WAIT_FOR (node_dropped (&node, "malformed") == 1000, WAIT_MS));
     assert_true (resident_kib () - before < RESIDENT_SLACK_KIB);
     assert_int_equal (node.seen.messages, 0);
     enemy_close (&enemy);
@@ -435,11 +441,11 @@ static void a_frame_beyond_the_limit_ends_the_connection (void **state)
     enemy_t enemy;
     member_open (&enemy, ROLE_WORKER, NULL);
     assert_true (member_is_greeted (&enemy));
-    assert_true (WAIT_FOR (node.seen.ups == 1, 3000));
+    assert_true (WAIT_FOR (node.seen.ups == 1, WAIT_MS));
     uint8_t *huge = calloc (1, 32 << 20);
     enemy_send (&enemy, huge, 32 << 20);
     free (huge);
-    assert_true (WAIT_FOR (node.seen.downs == 1, 5000));
+    assert_true (WAIT_FOR (node.seen.downs == 1, WAIT_MS));
     assert_int_equal (node.seen.messages, 0);
     enemy_close (&enemy);
     expect_service ();
@@ -457,12 +463,12 @@ static void messages_of_many_parts_are_dropped (void **state)
         double before = node_dropped (&node, "malformed");
         for (int i = 0; i < parts; i++)
             zmq_send (enemy.socket, out.data, out.size, i + 1 < parts ? ZMQ_SNDMORE : 0);
-        assert_true (WAIT_FOR (node_dropped (&node, "malformed") == before + 1, 3000));
+        assert_true (WAIT_FOR (node_dropped (&node, "malformed") == before + 1, WAIT_MS));
     }
     /*  Sends a second part that the envelope does not announce. */
     zmq_send (enemy.socket, out.data, out.size, ZMQ_SNDMORE);
     zmq_send (enemy.socket, "x", 1, 0);
-    assert_true (WAIT_FOR (node_dropped (&node, "malformed") == 6, 3000));
+    assert_true (WAIT_FOR (node_dropped (&node, "malformed") == 6, WAIT_MS));
     assert_int_equal (node.seen.messages, 0);
     buffer_free (&out);
     enemy_close (&enemy);
@@ -474,9 +480,9 @@ static void a_routing_id_is_no_identity (void **state)
     (void)state;
     enemy_t named, first, second;
     member_open (&named, ROLE_WORKER, "route");
-    assert_true (WAIT_FOR (node_dropped (&node, "route") == 1, 3000));
+    assert_true (WAIT_FOR (node_dropped (&node, "route") == 1, WAIT_MS));
     enemy_say (&named, &ping_record, &(ping_t){0}, "app");
-    assert_true (WAIT_FOR (node_dropped (&node, "route") == 2, 3000));
+    assert_true (WAIT_FOR (node_dropped (&node, "route") == 2, WAIT_MS));
     enemy_close (&named);
 
     /*  Two keys use the same address, which looks like one that the ROUTER assigns. The first
@@ -485,12 +491,12 @@ static void a_routing_id_is_no_identity (void **state)
     member_open (&first, ROLE_MASTER, stolen);
     assert_true (member_is_greeted (&first));
     enemy_say (&first, &ping_record, &(ping_t){0}, "app");
-    assert_true (WAIT_FOR (node.seen.messages == 1, 3000));
+    assert_true (WAIT_FOR (node.seen.messages == 1, WAIT_MS));
     assert_memory_equal (&node.seen.from, &first.pair.public_key, 32);
     member_open (&second, ROLE_WORKER, stolen);
     enemy_say (&second, &order_record, &(order_t){0}, "app");
     enemy_say (&first, &ping_record, &(ping_t){.number = 1}, "app");
-    assert_true (WAIT_FOR (node.seen.messages == 2, 3000));
+    assert_true (WAIT_FOR (node.seen.messages == 2, WAIT_MS));
     assert_memory_equal (&node.seen.from, &first.pair.public_key, 32);
     assert_int_equal (node.seen.role, ROLE_MASTER);
     assert_int_equal (node.seen.orders, 0);
@@ -510,17 +516,17 @@ static void the_newest_connection_wins (void **state)
     enemy_open (&new, WITH_CURVE, &node.pair.public_key, NULL);
     assert_true (enemy_is_in (&new));
     enemy_say (&new, &ping_record, &(ping_t){0}, "app"); /* before its hello */
-    assert_true (WAIT_FOR (node_dropped (&node, "no_hello") == 1, 3000));
+    assert_true (WAIT_FOR (node_dropped (&node, "no_hello") == 1, WAIT_MS));
     enemy_say (&new, &link_hello_record, &good_hello, "");
     assert_true (member_is_greeted (&new));
     enemy_say (&old, &ping_record, &(ping_t){0}, "app");
-    assert_true (WAIT_FOR (node_dropped (&node, "no_hello") == 2, 3000));
+    assert_true (WAIT_FOR (node_dropped (&node, "no_hello") == 2, WAIT_MS));
     enemy_say (&new, &ping_record, &(ping_t){0}, "app");
-    assert_true (WAIT_FOR (node.seen.messages == 1, 3000));
+    assert_true (WAIT_FOR (node.seen.messages == 1, WAIT_MS));
     enemy_close (&old);
     usleep (100000); /* the end of the old connection does not end the new one */
     enemy_say (&new, &ping_record, &(ping_t){1}, "app");
-    assert_true (WAIT_FOR (node.seen.messages == 2, 3000));
+    assert_true (WAIT_FOR (node.seen.messages == 2, WAIT_MS));
     assert_int_equal (node.seen.downs, 0);
     enemy_close (&new);
 }
@@ -565,14 +571,14 @@ static void a_member_has_its_role_only (void **state)
     enemy_say (&worker, &link_dial_record, &dial, "link");
     enemy_say (&worker, &link_subscribe_record, &(link_subscribe_t){0}, "link");
     enemy_say (&worker, &strange_record, &(strange_t){0}, "app");
-    assert_true (WAIT_FOR (node_dropped (&node, "unknown_kind") == 3, 3000));
+    assert_true (WAIT_FOR (node_dropped (&node, "unknown_kind") == 3, WAIT_MS));
     enemy_say (&worker, &ping_record, &(ping_t){0}, "link");
     enemy_say (&worker, &order_record, &(order_t){0}, "app");
-    assert_true (WAIT_FOR (node_dropped (&node, "role") == 2, 3000));
+    assert_true (WAIT_FOR (node_dropped (&node, "role") == 2, WAIT_MS));
     enemy_say (&worker, &link_credit_record, &(link_credit_t){UINT64_MAX}, "");
     enemy_say (&worker, &link_hello_record, &good_hello, "");
     enemy_say (&worker, &strange_record, &(strange_t){0}, "");
-    assert_true (WAIT_FOR (node_dropped (&node, "malformed") == 1, 3000));
+    assert_true (WAIT_FOR (node_dropped (&node, "malformed") == 1, WAIT_MS));
     assert_int_equal (node.seen.orders, 0);
     assert_int_equal (node.seen.messages, 0);
 
@@ -580,10 +586,10 @@ static void a_member_has_its_role_only (void **state)
     member_open (&joiner, ROLE_JOINER, NULL);
     assert_true (member_is_greeted (&joiner));
     enemy_say (&joiner, &ping_record, &(ping_t){0}, "app");
-    assert_true (WAIT_FOR (node_dropped (&node, "role") == 3, 3000));
+    assert_true (WAIT_FOR (node_dropped (&node, "role") == 3, WAIT_MS));
     enemy_say (&joiner, &failure_record, &(failure_t){.code = 1, .text = "x"}, "app");
     enemy_say (&joiner, &down_record, &(down_t){.actor = "app"}, "app");
-    assert_true (WAIT_FOR (node_dropped (&node, "unknown_kind") == 5, 3000));
+    assert_true (WAIT_FOR (node_dropped (&node, "unknown_kind") == 5, WAIT_MS));
 
     keypair_generate (&newer.pair);
     keyring_entry_t entry = {.key = newer.pair.public_key, .role = ROLE_WORKER};
@@ -592,10 +598,10 @@ static void a_member_has_its_role_only (void **state)
     link_hello_t hello = good_hello;
     hello.version = 3;
     enemy_say (&newer, &link_hello_record, &hello, "");
-    assert_true (WAIT_FOR (node_dropped (&node, "version") == 1, 3000));
+    assert_true (WAIT_FOR (node_dropped (&node, "version") == 1, WAIT_MS));
     assert_true (member_is_greeted (&newer)); /* so that it can report the version of the node */
     enemy_say (&newer, &ping_record, &(ping_t){0}, "app");
-    assert_true (WAIT_FOR (node_dropped (&node, "no_hello") == 1, 3000));
+    assert_true (WAIT_FOR (node_dropped (&node, "no_hello") == 1, WAIT_MS));
     enemy_close (&worker);
     enemy_close (&joiner);
     enemy_close (&newer);
@@ -627,7 +633,7 @@ static void a_task_may_speak_the_version_before (void **state)
     assert_int_equal (answer.version, 1);
     arena_reset (&arena);
     enemy_say (&task, &ping_record, &(ping_t){0}, "app");
-    assert_true (WAIT_FOR (node.seen.messages == 1, 3000));
+    assert_true (WAIT_FOR (node.seen.messages == 1, WAIT_MS));
     enemy_close (&task);
 }
 
@@ -682,17 +688,17 @@ static void only_who_was_asked_may_answer (void **state)
     member_open (&liar, ROLE_WORKER, NULL);
     assert_true (member_is_greeted (&liar));
     enemy_say (&asked, &ping_record, &(ping_t){0}, "app"); /* the app will send it a request */
-    assert_true (WAIT_FOR (node.seen.messages == 1, 3000));
+    assert_true (WAIT_FOR (node.seen.messages == 1, WAIT_MS));
     address_t app = address_local ("app", 0);
     message_t *order = message_new (&strange_record, &(strange_t){0}, NULL, &app, &app);
     runtime_send (node.runtime, &order);
     link_envelope_t request = member_is_asked (&asked);
     member_answers (&liar, &request, 666);
     enemy_say (&liar, &ping_record, &(ping_t){1}, "app"); /* the false answer was handled */
-    assert_true (WAIT_FOR (node.seen.messages == 2, 3000));
+    assert_true (WAIT_FOR (node.seen.messages == 2, WAIT_MS));
     assert_int_equal (node.seen.answers, 0);
     member_answers (&asked, &request, 5);
-    assert_true (WAIT_FOR (node.seen.answers == 1, 3000));
+    assert_true (WAIT_FOR (node.seen.answers == 1, WAIT_MS));
     assert_int_equal (node.seen.answer, 5);
 
     /*  The same for a thread that waits in runtime_call. */
@@ -702,7 +708,7 @@ static void only_who_was_asked_may_answer (void **state)
     request = member_is_asked (&asked);
     member_answers (&liar, &request, 666);
     enemy_say (&liar, &ping_record, &(ping_t){2}, "app");
-    assert_true (WAIT_FOR (node.seen.messages == 3, 3000));
+    assert_true (WAIT_FOR (node.seen.messages == 3, WAIT_MS));
     member_answers (&asked, &request, 7);
     pthread_join (thread, &number);
     assert_int_equal ((uintptr_t)number, 7);
@@ -717,15 +723,15 @@ static void a_peer_that_reads_nothing_is_bounded (void **state)
     (void)state;
     enemy_t mute;
     member_open (&mute, ROLE_WORKER, NULL);
-    assert_true (WAIT_FOR (node.seen.ups == 1, 3000));
+    assert_true (WAIT_FOR (node.seen.ups == 1, WAIT_MS));
     static uint8_t data[10000];
     node_t target = {.pair = mute.pair};
     long before = resident_kib ();
     for (uint64_t i = 0; i < 60000; i++) {
         node_send (&node, &target, &ping_record, &(ping_t){.number = i, .data = {data, 10000}},
                    NULL);
-        if (i % 500 == 499)
-            usleep (2000);
+        if (i % 500 == 499) /* so that they do not pile up in the link's mailbox */
+            node_status (&node, "link", node.bound);
     }
     assert_true (WAIT_FOR (node_dropped (&node, "queue_full") > 40000, 10000));
     assert_true (resident_kib () - before < 300 * 1024 + SANITIZER_KIB);

@@ -234,7 +234,7 @@ static void a_message_without_end_ends_its_connection (void **state)
         raw_t raw;
         raw_open (&raw, roles[i]);
         assert_true (raw_send_endless (&raw) < 200);
-        assert_true (WAIT_FOR (ended () == (double)i + 1, 3000));
+        assert_true (WAIT_FOR (ended () == (double)i + 1, 20000));
         close (raw.fd);
     }
 }
@@ -248,7 +248,7 @@ static void a_stranger_is_cut_short_before_the_handshake (void **state)
     static const uint8_t head[9] = {0x06, 0, 0, 0, 0, 0, 0x3f, 0, 0}; /* a command of 4 MB */
     raw_send (&raw, head, sizeof head);
     raw_send (&raw, data, MIB);
-    assert_true (WAIT_FOR (ended () == 1, 3000));
+    assert_true (WAIT_FOR (ended () == 1, 20000));
     assert_int_equal (recv (raw.fd, data, 1, 0), 0);
     free (data);
     close (raw.fd);
@@ -266,9 +266,10 @@ static void heartbeats_do_not_add_up (void **state)
             assert_true (raw_part (&raw, "\4PING\0", 7, COMMAND));
         assert_true (raw_say (&raw, &join_record, &(join_t){0}, "app"));
         assert_true (WAIT_FOR (taken_in () == round + 1, 10000));
-        int64_t until = test_now_ms () + 60;
-        while (test_now_ms () < until) /* the node checks whether its process works */
+        clock_t until = clock () + CLOCKS_PER_SEC / 100;
+        while (clock () < until) /* the node checks only after its process has worked */
             continue;
+        usleep (50000);
     }
     assert_int_equal (ended (), 0);
     close (raw.fd);

@@ -96,12 +96,13 @@ static inline int64_t test_now_ms (void)
 }
 
 /*  Until the expression holds, at most so long; its value. */
-#define WAIT_FOR(expression, ms)                         \
-    ({                                                   \
-        int64_t until_ = test_now_ms () + (ms);          \
-        while (!(expression) && test_now_ms () < until_) \
-            usleep (1000);                               \
-        (expression);                                    \
+#define WAIT_FOR(expression, ms)                                                           \
+    ({                                                                                     \
+        int64_t until_ = test_now_ms () + (ms);                                            \
+        bool late_, holds_;                                                                \
+        while (late_ = test_now_ms () >= until_, holds_ = (expression), !holds_ && !late_) \
+            usleep (1000);                                                                 \
+        holds_;                                                                            \
     })
 
 /*  ---- the actor ------------------------------------------------------------ */

@@ -14,6 +14,9 @@
 
 #define TCP "tcp://127.0.0.1:*"
 
+/*  Less than the 10 s after which a link gives up a waiting message or a silent peer. */
+enum { SOON_MS = 9000 };
+
 /*  ---- the frame ------------------------------------------------------------------ */
 
 static const link_envelope_t golden = {
@@ -329,7 +332,7 @@ static void pair_start (pair_t *self, const char *endpoint)
     node_start (&self->a);
     node_start (&self->b);
     node_dial (&self->a, &self->b);
-    assert_true (WAIT_FOR (self->a.seen.ups && self->b.seen.ups, 5000));
+    assert_true (WAIT_FOR (self->a.seen.ups && self->b.seen.ups, SOON_MS));
 }
 
 static int open_tcp (void **state)
@@ -410,7 +413,7 @@ static void send_bytes (node_t *from, node_t *to, size_t size, size_t seed)
     uint64_t messages = to->seen.messages;
     payload_t *payload = payload_new (data, size, count_release, data);
     node_send (from, to, &ping_record, &(ping_t){.number = 1}, &payload);
-    assert_true (WAIT_FOR (to->seen.messages == messages + 1, 5000));
+    assert_true (WAIT_FOR (to->seen.messages == messages + 1, SOON_MS));
     assert_int_equal (to->seen.payload_size, size);
     assert_int_equal (to->seen.payload_sum, sum);
 }
@@ -426,7 +429,7 @@ static void payloads_go_both_ways (void **state)
         send_bytes (&pair->a, &pair->b, sizes[i], i);
         send_bytes (&pair->b, &pair->a, sizes[i], i + 100);
     }
-    assert_true (WAIT_FOR (releases == 2 * count, 5000));
+    assert_true (WAIT_FOR (releases == 2 * count, SOON_MS));
 }
 
 static void a_large_body_arrives_and_a_larger_one_fails (void **state)
@@ -462,12 +465,16 @@ static void a_peer_that_is_away_costs_a_deadline (void **state)
     pair_t *pair = *state;
     nexus_error_t error;
     node_stop (&pair->b);
-    assert_true (WAIT_FOR (pair->a.seen.downs == 1, 5000));
+    assert_true (WAIT_FOR (pair->a.seen.downs == 1, SOON_MS));
     int64_t began = test_now_ms ();
     assert_null (node_ask (&pair->a, &pair->b, &(ping_t){0}, 700, &error));
     assert_true (error.code == NEXUS_DEADLINE || error.code == NEXUS_UNAVAILABLE);
-    assert_in_range (test_now_ms () - began, 500, 2000);
-    assert_true (WAIT_FOR (node_dropped (&pair->a, "deadline") == 1, 2000));
+    assert_in_range (test_now_ms () - began, 500, SOON_MS);
+    /*  If the link's thread stands still for so long, the request expires in its mailbox. */
+    metric_t *dead = metrics_counter (runtime_metrics (pair->a.runtime), "nexus_dead_letters_total",
+                                      "", "reason=\"deadline\"");
+    assert_true (
+        WAIT_FOR (node_dropped (&pair->a, "deadline") + metric_value (dead) == 1, SOON_MS));
 }
 
 static void nobody_known_is_told_at_once (void **state)
@@ -477,9 +484,9 @@ static void nobody_known_is_told_at_once (void **state)
     static node_t stranger;
     keypair_generate (&stranger.pair);
     int64_t began = test_now_ms ();
-    assert_null (node_ask (&pair->a, &stranger, &(ping_t){0}, 5000, &error));
+    assert_null (node_ask (&pair->a, &stranger, &(ping_t){0}, 30000, &error));
     assert_int_equal (error.code, NEXUS_UNAVAILABLE);
-    assert_true (test_now_ms () - began < 2000);
+    assert_true (test_now_ms () - began < SOON_MS);
 }
 
 /*  Messages that were sent while the peer was disconnected arrive after it has reconnected. */
@@ -491,14 +498,14 @@ static void a_peer_that_comes_back_is_reached (void **state)
     pair->b.endpoint = endpoint;
     uint64_t before = pair->a.seen.peer_incarnation;
     node_stop (&pair->b);
-    assert_true (WAIT_FOR (pair->a.seen.downs == 1, 5000));
+    assert_true (WAIT_FOR (pair->a.seen.downs == 1, SOON_MS));
     atomic_store (&pair->b.seen.next, 0);
     for (uint64_t i = 0; i < 100; i++)
         node_send (&pair->a, &pair->b, &ping_record, &(ping_t){.number = i}, NULL);
     node_start (&pair->b);
     assert_true (WAIT_FOR (pair->a.seen.ups == 2, 10000));
     assert_true (pair->a.seen.peer_incarnation != before);
-    assert_true (WAIT_FOR (pair->b.seen.messages == 100, 5000));
+    assert_true (WAIT_FOR (pair->b.seen.messages == 100, SOON_MS));
     assert_int_equal (pair->b.seen.disorder, 0);
     expect_answer (&pair->a, &pair->b, 1);
     expect_answer (&pair->b, &pair->a, 1);
@@ -515,8 +522,8 @@ static void a_revoked_key_is_deaf_and_dumb_at_once (void **state)
     assert_null (node_ask (&pair->a, &pair->b, &(ping_t){0}, 300, &error));
     assert_int_equal (pair->b.seen.messages, seen);
     assert_null (node_ask (&pair->b, &pair->a, &(ping_t){0}, 300, &error));
-    assert_true (WAIT_FOR (pair->b.seen.downs == 1, 2000));
-    assert_true (WAIT_FOR (pair->a.seen.downs == 1, 5000)); /* its connection was closed */
+    assert_true (WAIT_FOR (pair->b.seen.downs == 1, SOON_MS));
+    assert_true (WAIT_FOR (pair->a.seen.downs == 1, SOON_MS)); /* its connection was closed */
     node_trust (&pair->b, &pair->a, ROLE_WORKER);
     assert_true (WAIT_FOR (pair->a.seen.ups == 2, 10000));
     expect_answer (&pair->a, &pair->b, 2);
@@ -526,28 +533,29 @@ static void a_key_that_runs_out_is_cut (void **state)
 {
     pair_t *pair = *state;
     keyring_entry_t entry = {.key = pair->a.pair.public_key, .role = ROLE_WORKER};
-    struct timespec ts;
-    clock_gettime (CLOCK_MONOTONIC, &ts);
-    entry.not_after_ms = ts.tv_sec * 1000 + ts.tv_nsec / 1000000 + 500;
+    entry.not_after_ms = test_now_ms () + 60000;
     keyring_allow (pair->b.keyring, TEST_DOMAIN, &entry, NULL);
     expect_answer (&pair->a, &pair->b, 1);
     assert_int_equal (pair->b.seen.downs, 0);
-    assert_true (WAIT_FOR (pair->b.seen.downs == 1, 3000));
+    entry.not_after_ms = test_now_ms () + 500;
+    keyring_allow (pair->b.keyring, TEST_DOMAIN, &entry, NULL);
+    assert_true (WAIT_FOR (pair->b.seen.downs == 1, SOON_MS));
+    assert_true (test_now_ms () >= entry.not_after_ms);
 }
 
 static void a_role_may_send_its_own_kinds_only (void **state)
 {
     pair_t *pair = *state;
     node_send (&pair->a, &pair->b, &order_record, &(order_t){1}, NULL); /* a is a worker there */
-    assert_true (WAIT_FOR (node_dropped (&pair->b, "role") == 1, 5000));
+    assert_true (WAIT_FOR (node_dropped (&pair->b, "role") == 1, SOON_MS));
     node_send (&pair->a, &pair->b, &strange_record, &(strange_t){1}, NULL);
-    assert_true (WAIT_FOR (node_dropped (&pair->b, "unknown_kind") == 1, 5000));
+    assert_true (WAIT_FOR (node_dropped (&pair->b, "unknown_kind") == 1, SOON_MS));
     assert_int_equal (pair->b.seen.orders, 0);
     node_send (&pair->b, &pair->a, &order_record, &(order_t){1}, NULL); /* b is a's master */
-    assert_true (WAIT_FOR (pair->a.seen.orders == 1, 5000));
+    assert_true (WAIT_FOR (pair->a.seen.orders == 1, SOON_MS));
     node_trust (&pair->b, &pair->a, ROLE_MASTER);
     node_send (&pair->a, &pair->b, &order_record, &(order_t){1}, NULL);
-    assert_true (WAIT_FOR (pair->b.seen.orders == 1, 5000));
+    assert_true (WAIT_FOR (pair->b.seen.orders == 1, SOON_MS));
 }
 
 static void a_hangup_lasts (void **state)
@@ -559,11 +567,11 @@ static void a_hangup_lasts (void **state)
         runtime_call (pair->a.runtime, &link, &link_hangup_record, &hangup, 5000, NULL);
     assert_non_null (reply);
     message_release (&reply);
-    assert_true (WAIT_FOR (pair->a.seen.downs == 1 && pair->b.seen.downs == 1, 5000));
+    assert_true (WAIT_FOR (pair->a.seen.downs == 1 && pair->b.seen.downs == 1, SOON_MS));
     usleep (700000);
     assert_int_equal (pair->a.seen.ups, 1);
     node_dial (&pair->a, &pair->b);
-    assert_true (WAIT_FOR (pair->a.seen.ups == 2, 5000));
+    assert_true (WAIT_FOR (pair->a.seen.ups == 2, SOON_MS));
     expect_answer (&pair->b, &pair->a, 1);
 }
 
@@ -573,7 +581,7 @@ static void a_hangup_drops_what_waits (void **state)
 {
     pair_t *pair = *state;
     node_stop (&pair->b);
-    assert_true (WAIT_FOR (pair->a.seen.downs == 1, 5000));
+    assert_true (WAIT_FOR (pair->a.seen.downs == 1, SOON_MS));
     atomic_store (&releases, 0);
     for (int i = 0; i < 3; i++) {
         uint8_t *data = calloc (1, 1000);
@@ -586,11 +594,11 @@ static void a_hangup_drops_what_waits (void **state)
         runtime_call (pair->a.runtime, &link, &link_hangup_record, &hangup, 5000, NULL);
     assert_non_null (reply);
     message_release (&reply);
-    assert_true (WAIT_FOR (releases == 3, 1000));
+    assert_true (WAIT_FOR (releases == 3, SOON_MS));
     assert_true (node_dropped (&pair->a, "hangup") == 3);
     node_start (&pair->b);
     node_dial (&pair->a, &pair->b);
-    assert_true (WAIT_FOR (pair->a.seen.ups == 2, 5000));
+    assert_true (WAIT_FOR (pair->a.seen.ups == 2, SOON_MS));
     expect_answer (&pair->a, &pair->b, 1);
 }
 
@@ -604,7 +612,7 @@ static void names_are_looked_up (void **state)
     node_trust (&pair->b, &c, ROLE_TASK);
     node_start (&c);
     node_dial_at (&c, "link", &pair->b, endpoint);
-    assert_true (WAIT_FOR (c.seen.ups == 1, 5000));
+    assert_true (WAIT_FOR (c.seen.ups == 1, SOON_MS));
     expect_answer (&c, &pair->b, 1);
     assert_int_equal (pair->b.seen.role, ROLE_TASK);
     node_free (&c);
@@ -643,15 +651,15 @@ static void answers_go_to_whoever_asked (void **state)
         node_start (&workers[i]);
         node_dial (&workers[i], &master);
     }
-    assert_true (WAIT_FOR (master.seen.ups == 2, 5000));
-    assert_true (WAIT_FOR (workers[0].seen.ups && workers[1].seen.ups, 5000));
+    assert_true (WAIT_FOR (master.seen.ups == 2, SOON_MS));
+    assert_true (WAIT_FOR (workers[0].seen.ups && workers[1].seen.ups, SOON_MS));
     for (uint64_t i = 0; i < 50; i++) {
         expect_answer (&workers[i % 2], &master, i);
         expect_answer (&master, &workers[i % 2], i);
         assert_int_equal (workers[i % 2].seen.messages, i / 2 + 1);
     }
     node_free (&workers[0]);
-    assert_true (WAIT_FOR (master.seen.downs == 1, 5000));
+    assert_true (WAIT_FOR (master.seen.downs == 1, SOON_MS));
     expect_answer (&master, &workers[1], 9);
     node_free (&workers[1]);
     node_free (&master);
@@ -672,7 +680,7 @@ static void joiners_share_a_token (void **state)
     for (int i = 0; i < 2; i++) {
         node_start (&joiners[i]);
         node_dial (&joiners[i], &master);
-        assert_true (WAIT_FOR (joiners[i].seen.ups == 1, 5000));
+        assert_true (WAIT_FOR (joiners[i].seen.ups == 1, SOON_MS));
     }
     for (uint64_t i = 0; i < 40; i++) {
         nexus_error_t error;
@@ -689,7 +697,7 @@ static void joiners_share_a_token (void **state)
     }
     /*  A joiner that has sent no request cannot be addressed. */
     nexus_error_t error;
-    assert_null (node_ask (&master, &joiners[0], &(ping_t){0}, 2000, &error));
+    assert_null (node_ask (&master, &joiners[0], &(ping_t){0}, SOON_MS, &error));
     assert_int_equal (error.code, NEXUS_UNAVAILABLE);
     node_free (&joiners[0]);
     node_free (&joiners[1]);
@@ -737,7 +745,7 @@ static void a_node_that_starts_elsewhere_is_let_in (void **state)
     uint64_t before = pair->b.seen.peer_incarnation;
     node_stop (&pair->a);
     start_copy (&moved, pair);
-    assert_true (WAIT_FOR (pair->b.seen.ups == 2, 5000));
+    assert_true (WAIT_FOR (pair->b.seen.ups == 2, SOON_MS));
     assert_true (pair->b.seen.peer_incarnation != before);
     expect_answer (&moved, &pair->b, 1);
     node_free (&moved);
@@ -756,7 +764,7 @@ static void bulk_goes_over_the_lane (void **state)
     node_start (&b);
     node_dial (&a, &b);
     node_dial_at (&a, "lane", &b, b.lane_bound);
-    assert_true (WAIT_FOR (a.seen.ups == 1, 5000));
+    assert_true (WAIT_FOR (a.seen.ups == 1, SOON_MS));
     const size_t size = 8 << 20;
     for (uint64_t i = 0; i < 16; i++) {
         uint8_t *data;

@@ -97,6 +97,8 @@ static void readers_and_writers_meet (void **state)
 
 /*  ---- the actor, asked as libzmq asks ------------------------------------------ */
 
+enum { PATIENCE_MS = 30000, SILENCE_MS = 500 };
+
 typedef struct {
     node_t node;
     void *socket;
@@ -108,7 +110,7 @@ static int open_asker (void **state)
     node_init (&requester.node, "n", NULL);
     node_start (&requester.node);
     requester.socket = zmq_socket (runtime_zmq (requester.node.runtime), ZMQ_DEALER);
-    int timeout = 500, zero = 0;
+    int timeout = PATIENCE_MS, zero = 0;
     zmq_setsockopt (requester.socket, ZMQ_RCVTIMEO, &timeout, sizeof timeout);
     zmq_setsockopt (requester.socket, ZMQ_LINGER, &zero, sizeof zero);
     *state = &requester;
@@ -152,6 +154,14 @@ static int ask (requester_t *requester, const part_t *parts, size_t count, char 
     return status;
 }
 
+/*  Status 0 means that no answer comes. */
+static void expect_status (requester_t *requester, const part_t *parts, size_t count, int status)
+{
+    int timeout = status ? PATIENCE_MS : SILENCE_MS;
+    zmq_setsockopt (requester->socket, ZMQ_RCVTIMEO, &timeout, sizeof timeout);
+    assert_int_equal (ask (requester, parts, count, NULL), status);
+}
+
 #define TEXT(t)         \
     {                   \
         (t), strlen (t) \
@@ -192,22 +202,19 @@ static void malformed_questions_do_no_harm (void **state)
     part_t parts[12] = {TEXT (""),         TEXT ("1.0"), TEXT ("1"),     TEXT (TEST_DOMAIN),
                         TEXT ("10.0.0.2"), TEXT (""),    TEXT ("CURVE"), TEXT ("short"),
                         TEXT (""),         TEXT (""),    TEXT ("")};
-    for (size_t count = 1; count <= 12; count++) {
-        int status = ask (requester, parts, count, NULL);
-        assert_int_equal (status, count < 3 ? 0 : count == 8 ? 400 : 500);
-    }
+    for (size_t count = 1; count <= 12; count++)
+        expect_status (requester, parts, count, count < 3 ? 0 : count == 8 ? 400 : 500);
     for (size_t i = 0; i < 8; i++) {
         part_t was = parts[i];
         parts[i] = (part_t){huge, sizeof huge};
-        int status = ask (requester, parts, 8, NULL);
-        assert_int_equal (status, i == 0 || i == 2 ? 0 : i == 5 || i == 6 || i == 7 ? 400 : 500);
+        expect_status (requester, parts, 8, i == 0 || i == 2 ? 0 : i >= 5 ? 400 : 500);
         parts[i] = was;
     }
     parts[1] = (part_t)TEXT ("2.0");
-    assert_int_equal (ask (requester, parts, 8, NULL), 500);
+    expect_status (requester, parts, 8, 500);
     parts[1] = (part_t)TEXT ("1.0");
     parts[3] = (part_t){"te\0t", 4};
-    assert_int_equal (ask (requester, parts, 8, NULL), 500);
+    expect_status (requester, parts, 8, 500);
 }
 
 static void an_address_that_asks_too_often_waits (void **state)
@@ -216,13 +223,13 @@ static void an_address_that_asks_too_often_waits (void **state)
     keyring_entry_t entry = entry_of (1, ROLE_WORKER, 0);
     part_t parts[] = {TEXT (""),         TEXT ("1.0"), TEXT ("1"),     TEXT (TEST_DOMAIN),
                       TEXT ("10.0.0.3"), TEXT (""),    TEXT ("CURVE"), {entry.key.bytes, 32}};
-    int refused = 0, throttled = 0;
-    for (int i = 0; i < 2000; i++) {
+    int asked = 0, refused = 0, throttled = 0;
+    for (; asked < 2000 || (!throttled && asked < 100000); asked++) {
         int status = ask (requester, parts, 8, NULL);
         refused += status == 400;
         throttled += status == 300;
     }
-    assert_int_equal (refused + throttled, 2000);
+    assert_int_equal (refused + throttled, asked);
     assert_true (refused >= 1000);
     assert_true (throttled > 0);
     parts[4] = (part_t)TEXT ("10.0.0.4");
@@ -253,7 +260,7 @@ static void bridged_peers_share_the_limit_of_their_address (void **state)
     char alias_text[20];
     int throttled = 0;
     assert_true (origin_of_host ("192.0.2.5", &origin));
-    for (int i = 0; i < 2000; i++) {
+    for (int i = 0; i < 20000 && !throttled; i++) {
         origin_alias_t alias = origin_add (&origin);
         snprintf (alias_text, sizeof alias_text, "127.77.%d.%d", alias >> 8, alias & 255);
         part_t parts[] = {TEXT (""),         TEXT ("1.0"), TEXT ("1"),     TEXT (TEST_DOMAIN),

@@ -291,8 +291,10 @@ static void a_detour_gives_way_to_a_direct_path_and_both_sides_learn_it (void **
 {
     (void)state;
     const char *direct = peer.bound;
-    set_directory (stranger.bound, forwarder.endpoint);
+    set_directory (stranger.bound, ""); /* the detour must not win before the stranger answers */
     dial ((const char *[]){stranger.bound}, 1);
+    assert_true (WAIT_FOR (has_reported (true, "", "another key"), WAIT_MS));
+    set_directory (stranger.bound, forwarder.endpoint);
     expect_connection (1);
     assert_true (WAIT_FOR (has_reported (true, forwarder.endpoint, "another key"), WAIT_MS));
     set_directory (direct, forwarder.endpoint);

@@ -332,7 +332,11 @@ static void *write_numbers (void *argument)
 static void expect_numbers (int fd)
 {
     static uint32_t numbers[WORDS];
-    assert_int_equal (recv (fd, numbers, sizeof numbers, MSG_WAITALL), sizeof numbers);
+    for (size_t got = 0; got < sizeof numbers;) {
+        ssize_t size = recv (fd, (char *)numbers + got, sizeof numbers - got, MSG_WAITALL);
+        assert_true (size > 0);
+        got += (size_t)size;
+    }
     for (uint32_t i = 0; i < WORDS; i++)
         if (numbers[i] != i)
             fail_msg ("number %u is wrong", i);

@@ -54,6 +54,14 @@ static int show_ticket (door_node_t *self, unsigned ticket)
     return fd;
 }
 
+/*  The door may pass connections on in another order than that in which they came. */
+static void wait_for_door (door_node_t *self, unsigned ends)
+{
+    assert_true (
+        WAIT_FOR (counter (self, "nexus_door_connections_total", "protocol=\"tunnel\"") >= ends,
+                  PATIENCE_MS));
+}
+
 static void expect_joined (int a, int b)
 {
     assert_int_equal (next_byte (a), TUNNEL_JOINED);
@@ -99,8 +107,7 @@ static void test_an_end_may_come_early (void **state)
     door_node_t *self = *state;
     int a = show_ticket (self, 10);
     put (a, "x", 1);
-    assert_true (WAIT_FOR (
-        counter (self, "nexus_door_connections_total", "protocol=\"tunnel\"") > 0, PATIENCE_MS));
+    wait_for_door (self, 1);
     assert_int_equal (announce (self, "job", 1, 2, 10), 0);
     assert_true (is_quiet (a));
     int b = show_ticket (self, 11);
@@ -115,7 +122,9 @@ static void test_a_ticket_is_valid_once (void **state)
 {
     door_node_t *self = *state;
     assert_int_equal (announce (self, "job", 1, 2, 10), 0);
-    int a = show_ticket (self, 10), wrong = show_ticket (self, 99), twice = show_ticket (self, 10);
+    int a = show_ticket (self, 10);
+    wait_for_door (self, 1);
+    int wrong = show_ticket (self, 99), twice = show_ticket (self, 10);
     int b = show_ticket (self, 11);
     expect_joined (a, b);
     assert_int_equal (announce (self, "job", 1, 2, 10), 0); /* a repeated request */
@@ -147,6 +156,7 @@ static void test_wrong_tickets_have_a_budget (void **state)
     int fds[2];
     for (unsigned i = 0; i < 3 * DOOR_WAITING_PER_ADDRESS_MAX; i++)
         show_ticket (self, i);
+    wait_for_door (self, 3 * DOOR_WAITING_PER_ADDRESS_MAX);
     open_tunnel (self, "job", 1, 2, fds); /* from the same address */
     assert_true (counter (self, "nexus_tunnel_tickets_refused_total", NULL) >=
                  2 * DOOR_WAITING_PER_ADDRESS_MAX);
