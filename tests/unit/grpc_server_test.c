@@ -13,6 +13,7 @@
 #include <pthread.h>
 #include <setjmp.h>
 #include <stdarg.h>
+#include <stdatomic.h>
 #include <sys/socket.h>
 
 #include <cmocka.h>
@@ -22,8 +23,11 @@
 static cluster_root_t root;
 static roots_t *roots; /* the next test frees it */
 
+static atomic_int unanswered; /* calls with the key "never" */
+
 typedef struct {
-    message_t *held;
+    message_t *held[8];
+    size_t count;
 } fake_t;
 
 static void answer_value (context_t *ctx, const message_t *message)
@@ -39,6 +43,16 @@ static void answer_value (context_t *ctx, const message_t *message)
     buffer_free (&output);
 }
 
+static void answer_held (void *state, context_t *ctx)
+{
+    fake_t *self = state;
+    while (self->count) {
+        answer_value (ctx, self->held[--self->count]);
+        message_release (&self->held[self->count]);
+    }
+}
+
+/*  Answers "slow" after a time, and "held" before the next call with another key. */
 static void fake_receive (void *state, context_t *ctx, const message_t *message)
 {
     fake_t *self = state;
@@ -51,10 +65,14 @@ static void fake_receive (void *state, context_t *ctx, const message_t *message)
     assert_int_equal (
         record_decode (&kv_name_record, call->input.data, call->input.size, &arena, &name, NULL),
         0);
-    if (strcmp (name.key, "slow") == 0) {
-        self->held = message_retain ((message_t *)(uintptr_t)message);
-        context_after (ctx, MS_TO_NS (200), 0);
-    } else if (strcmp (name.key, "never") != 0) {
+    if (strcmp (name.key, "slow") == 0 || strcmp (name.key, "held") == 0) {
+        self->held[self->count++] = message_retain ((message_t *)(uintptr_t)message);
+        if (strcmp (name.key, "slow") == 0)
+            context_after (ctx, MS_TO_NS (200), 0);
+    } else if (strcmp (name.key, "never") == 0) {
+        unanswered++;
+    } else {
+        answer_held (self, ctx);
         answer_value (ctx, message);
     }
     arena_reset (&arena);
@@ -63,9 +81,7 @@ static void fake_receive (void *state, context_t *ctx, const message_t *message)
 static void fake_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
 {
     (void)timer, (void)data;
-    fake_t *self = state;
-    answer_value (ctx, self->held);
-    message_release (&self->held);
+    answer_held (state, ctx);
 }
 
 static int fake_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
@@ -78,7 +94,8 @@ static const behaviour_t fake_behaviour = {.name = "gateway",
                                            .state_size = sizeof (fake_t),
                                            .start = fake_start,
                                            .receive = fake_receive,
-                                           .timer = fake_timer};
+                                           .timer = fake_timer,
+                                           .stop = answer_held};
 
 /*  ---- the fixture ------------------------------------------------------------------------ */
 
@@ -226,11 +243,12 @@ static void test_vanishing_clients (void **state)
 {
     const fixture_t *self = *state;
     for (int i = 0; i < 3; i++) {
-        call_t call = {self, "secret", "slow", .timeout_ms = 100};
+        call_t call = {self, "secret", "held", .timeout_ms = 100};
         run_call (&call);
         assert_int_equal (call.code, CURLE_OPERATION_TIMEDOUT);
-        usleep (150000);
     }
+    usleep (100000); /* the server has usually seen the end of the connections by then */
+    expect_status ((call_t){self, "secret", "x"}, "0", "getEntry");
     expect_status ((call_t){self, "secret", "x"}, "0", "getEntry");
 }
 
@@ -243,7 +261,8 @@ static void test_stop_with_waiting_calls (void **state)
         calls[i] = (call_t){self, "secret", "never"};
         pthread_create (&threads[i], NULL, run_call, &calls[i]);
     }
-    usleep (300000);
+    for (int i = 0; i < 20000 && unanswered < 3; i++)
+        usleep (1000);
     zactor_destroy (&self->grpc);
     for (size_t i = 0; i < 3; i++) {
         pthread_join (threads[i], NULL);
@@ -283,6 +302,8 @@ static void test_port_in_use (void **state)
                                   .sin_port = htons ((uint16_t)defaults.grpc_port),
                                   .sin_addr.s_addr = htonl (INADDR_LOOPBACK)};
     int fd = socket (AF_INET, SOCK_STREAM, 0);
+    /*  As the server does; otherwise a closed connection of an earlier test makes bind fail. */
+    setsockopt (fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof (int));
     /*  If that fails, another program has the port already, which serves as well. */
     (void)(bind (fd, (struct sockaddr *)&address, sizeof (address)) || listen (fd, 1));
     uint64_t port = start_second (self, defaults.grpc_port, &error);

@@ -117,8 +117,19 @@ static void fake_timer (void *state, context_t *ctx, uint64_t timer, uint64_t da
     fake_release (state, ctx, 1);
 }
 
-static const behaviour_t fake_behaviour = {
-    .name = "gateway", .state_size = sizeof (fake_t), .receive = fake_receive, .timer = fake_timer};
+static void fake_stop (void *state, context_t *ctx)
+{
+    (void)ctx;
+    fake_t *self = state;
+    while (self->count)
+        message_release (&self->held[--self->count]);
+}
+
+static const behaviour_t fake_behaviour = {.name = "gateway",
+                                           .state_size = sizeof (fake_t),
+                                           .receive = fake_receive,
+                                           .timer = fake_timer,
+                                           .stop = fake_stop};
 
 /*  ---- the fixture ----------------------------------------------------------------- */
 
@@ -649,7 +660,7 @@ static void test_vanishing_clients (void **state)
     CURL *curl = curl_easy_init ();
     char url[300];
     struct curl_slist *headers = curl_slist_append (NULL, "Authorization: Bearer admin-token");
-    snprintf (url, sizeof (url), "%s" KV "/slow", fixture->url);
+    snprintf (url, sizeof (url), "%s" KV "/long", fixture->url);
     curl_easy_setopt (curl, CURLOPT_URL, url);
     curl_easy_setopt (curl, CURLOPT_CAINFO, fixture->authority);
     curl_easy_setopt (curl, CURLOPT_CAPATH, NULL); /* loading them takes 0.1 s */
@@ -659,7 +670,8 @@ static void test_vanishing_clients (void **state)
     assert_int_equal (curl_easy_perform (curl), CURLE_OPERATION_TIMEDOUT);
     curl_easy_cleanup (curl);
     curl_slist_free_all (headers);
-    usleep (300000); /* the client has disconnected before the answer */
+    usleep (100000); /* the server has usually seen the end of the connection by then */
+    assert_int_equal (fetch (fixture, admin, KV "/last", NULL, 0).status, 200);
     assert_int_equal (fetch (fixture, admin, KV "/x", NULL, 0).status, 200);
 }
 
@@ -854,11 +866,14 @@ static void test_replaced_certificate (void **state)
     tls_files_t files = {other, key, none, others, false};
     assert_int_equal (tls_files_ensure (&files, time (NULL), NULL), 0);
     roots_destroy (&others);
+    fixture_t early = *fixture; /* a client that trusts the new one too early */
+    snprintf (early.authority, sizeof (early.authority), "%s", other);
+    assert_int_equal (fetch (&early, admin, KV "/x", NULL, 0).code, CURLE_PEER_FAILED_VERIFICATION);
     assert_int_equal (rename (other, fixture->authority), 0);
     int tries = 0; /* the client already trusts only the new one */
     while (fetch (fixture, admin, KV "/x", NULL, 0).status != 200 && tries++ < 40)
         usleep (100000);
-    assert_in_range (tries, 1, 39);
+    assert_true (tries < 40);
 }
 
 int main (void)
