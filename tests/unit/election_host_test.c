@@ -9,17 +9,35 @@
 
 #include <cmocka.h>
 
+/*  The leader may change at any time on a busy machine. Then a barrier fails, and for a moment
+    nobody leads. So the tests try again, up to so many times. */
+enum { TRIES = 600, PAUSE_US = 50000 };
+
 static uint64_t log_barrier (election_node_t *node)
 {
     nexus_error_t error = {0};
-    message_t *reply =
-        election_node_call (node, "election", &read_barrier_record, &(read_barrier_t){0}, &error);
-    if (!reply)
-        fail_msg ("read barrier: %s", error.text);
+    message_t *reply;
+    for (int i = 0; !(reply = election_node_call (node, "election", &read_barrier_record,
+                                                  &(read_barrier_t){0}, &error));
+         i++) {
+        if (i == TRIES)
+            fail_msg ("read barrier: %s", error.text);
+        usleep (PAUSE_US);
+    }
     assert_non_null (message_body (reply, done));
     uint64_t index = message_body (reply, done)->value;
     message_release (&reply);
     return index;
+}
+
+static int await_leader (election_nodes_t *nodes)
+{
+    int leader;
+    for (int i = 0; (leader = election_nodes_leader (nodes)) < 0; i++) {
+        assert_true (i < TRIES);
+        usleep (PAUSE_US);
+    }
+    return leader;
 }
 
 /*  A single master leads at once and keeps everything over a restart. */
@@ -50,6 +68,42 @@ static const raft_view_t *view_of (election_node_t *node, message_t **ret_reply)
     return message_body (*ret_reply, raft_view);
 }
 
+/*  Returns whether the node follows that leader, or is it, and has everything up to index. */
+static bool has_settled (election_nodes_t *nodes, int node, int leader, uint64_t index)
+{
+    message_t *reply;
+    const raft_view_t *view = view_of (&nodes->nodes[node], &reply);
+    bool settled = view->role == (node == leader ? RAFT_VIEW_LEADER : RAFT_VIEW_FOLLOWER) &&
+                   record_key_equal (&view->leader, &nodes->keys[leader]) && view->voter &&
+                   view->commit >= index && view->durable >= index && view->flush_p99_us > 0 &&
+                   view->log_limit_bytes > 0 && view->peers.count == (node == leader ? 2 : 0);
+    assert_in_range (view->election_timeout_ms, 150, 10000);
+    for (size_t i = 0; i < view->peers.count; i++) {
+        const raft_peer_view_t *peer = &view->peers.items[i];
+        assert_int_equal (peer->lag, view->last - peer->match);
+        settled &= peer->state == RAFT_VIEW_REPLICATE && peer->active && peer->match >= index &&
+                   peer->round_trip_us > 0 && peer->round_trip_p99_us >= peer->round_trip_us &&
+                   peer->last_contact_ms <= 5000;
+    }
+    message_release (&reply);
+    return settled;
+}
+
+/*  Waits until all three have settled, and returns the leader. */
+static int await_settled (election_nodes_t *nodes, uint64_t index)
+{
+    for (int i = 0;; i++) {
+        int leader = await_leader (nodes), node = 0;
+        while (node < 3 && has_settled (nodes, node, leader, index))
+            node++;
+        if (node == 3)
+            return leader;
+        if (i == TRIES)
+            fail_msg ("the view of m%d does not settle; m%d leads", node + 1, leader + 1);
+        usleep (PAUSE_US);
+    }
+}
+
 /*  The leader reports the progress and the round trips of its peers. */
 static void test_view (void **state)
 {
@@ -58,28 +112,8 @@ static void test_view (void **state)
     uint64_t index = 0;
     for (unsigned i = 0; i < 20; i++)
         index = election_nodes_propose (nodes, 0, 200);
-    usleep (300000);
-    int leader = election_nodes_leader (nodes);
-    assert_true (leader >= 0);
-    for (int i = 0; i < 3; i++) {
-        message_t *reply;
-        const raft_view_t *view = view_of (&nodes->nodes[i], &reply);
-        assert_int_equal (view->role, i == leader ? RAFT_VIEW_LEADER : RAFT_VIEW_FOLLOWER);
-        assert_memory_equal (&view->leader, &nodes->keys[leader], sizeof (record_key_t));
-        assert_true (view->voter && view->commit >= index && view->durable >= index);
-        assert_true (view->flush_p99_us > 0 && view->log_limit_bytes > 0);
-        assert_in_range (view->election_timeout_ms, 150, 10000);
-        assert_int_equal (view->peers.count, i == leader ? 2 : 0);
-        for (size_t j = 0; j < view->peers.count; j++) {
-            const raft_peer_view_t *peer = &view->peers.items[j];
-            assert_int_equal (peer->state, RAFT_VIEW_REPLICATE);
-            assert_true (peer->active && peer->match >= index);
-            assert_int_equal (peer->lag, view->last - peer->match);
-            assert_true (peer->round_trip_us > 0 && peer->round_trip_p99_us >= peer->round_trip_us);
-            assert_in_range (peer->last_contact_ms, 0, 5000);
-        }
-        message_release (&reply);
-    }
+    assert_int_not_equal (index, 0);
+    await_settled (nodes, index);
     election_nodes_destroy (&nodes);
 }
 
@@ -93,8 +127,7 @@ static void test_three (void **state)
         assert_int_not_equal (index, 0);
         assert_true (log_barrier (&nodes->nodes[(i + 1) % 3]) >= index);
     }
-    int leader = election_nodes_leader (nodes);
-    assert_true (leader >= 0);
+    int leader = await_leader (nodes);
     election_node_stop (&nodes->nodes[leader]);
     unsigned other = (unsigned)(leader + 1) % 3;
     uint64_t index = election_nodes_propose (nodes, other, 200);
@@ -135,21 +168,21 @@ static void test_damaged_log (void **state)
 {
     (void)state;
     election_nodes_t *nodes = election_nodes_new (3);
-    uint64_t index = 0;
+    uint64_t indexes[20]; /* a new leader adds an entry between them */
     for (unsigned i = 0; i < 20; i++)
-        index = election_nodes_propose (nodes, 0, 200);
-    int leader = election_nodes_leader (nodes);
-    assert_true (leader >= 0);
+        indexes[i] = election_nodes_propose (nodes, 0, 200);
+    uint64_t index = indexes[19];
+    int leader = await_settled (nodes, index);
     unsigned victim = (unsigned)(leader + 1) % 3;
     assert_true (log_barrier (&nodes->nodes[victim]) >= index);
     election_node_stop (&nodes->nodes[victim]);
-    rot_entry (nodes->nodes[victim].dir, index - 5);
+    rot_entry (nodes->nodes[victim].dir, indexes[14]);
     rot_entry (nodes->nodes[victim].dir, index);
     election_node_open (nodes, victim);
     election_node_begin (nodes, victim);
     raft_log_state_t log = {.damaged = 1};
-    for (int i = 0; i < 200 && log.damaged; i++) {
-        usleep (50000);
+    for (int i = 0; i < TRIES && log.damaged; i++) {
+        usleep (PAUSE_US);
         raft_log_state (nodes->nodes[victim].raft_log, &log);
     }
     assert_int_equal (log.damaged, 0);

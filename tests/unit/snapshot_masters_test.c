@@ -31,17 +31,20 @@ typedef struct {
     log_t *log;
     FILE *log_file;
     master_node_t *masters[MASTERS];
+    int reserved[MASTERS]; /* sockets */
 } cluster_t;
 
-static int free_port (void)
+/*  While *ret_fd is open, the kernel gives the port to nobody who asks for any port. A master can
+    still bind it. */
+static int reserve_port (int *ret_fd)
 {
     struct sockaddr_in address = {.sin_family = AF_INET,
                                   .sin_addr.s_addr = htonl (INADDR_LOOPBACK)};
     socklen_t size = sizeof address;
-    int fd = socket (AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    int fd = *ret_fd = socket (AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
     assert_int_equal (bind (fd, (struct sockaddr *)&address, size), 0);
     getsockname (fd, (struct sockaddr *)&address, &size);
-    close (fd);
+    setsockopt (fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof (int));
     return ntohs (address.sin_port);
 }
 
@@ -72,7 +75,7 @@ static cluster_t *cluster_new (unsigned entries)
         strcat (path, "/node.key");
         assert_int_equal (keypair_load_or_generate (&key, path, &error), 0);
         key_to_hex (&key.public_key, hex);
-        ports[i] = free_port ();
+        ports[i] = reserve_port (&self->reserved[i]);
         snprintf (peers + strlen (peers), sizeof peers - strlen (peers),
                   "  - {name: m%u, key: \"%s\", endpoint: \"tcp://127.0.0.1:%d\"}\n", i + 1, hex,
                   ports[i]);
@@ -102,8 +105,10 @@ static void stop (cluster_t *self, unsigned i)
 static void cluster_destroy (cluster_t **self_p)
 {
     cluster_t *self = *self_p;
-    for (unsigned i = 0; i < MASTERS; i++)
+    for (unsigned i = 0; i < MASTERS; i++) {
         stop (self, i);
+        close (self->reserved[i]);
+    }
     log_destroy (&self->log);
     fclose (self->log_file);
     arena_reset (&self->arena);
@@ -220,6 +225,22 @@ static double gauge (cluster_t *self, unsigned master, const char *name)
         runtime_metrics (master_node_runtime (self->masters[master])), name, "", NULL));
 }
 
+/*  Waits until the log of the master starts after this index. */
+static void await_compaction (cluster_t *self, unsigned master, uint64_t index)
+{
+    address_t election = address_local ("election", 0);
+    for (int i = 0; i < 1200; i++, usleep (50000)) {
+        message_t *reply = runtime_call (master_node_runtime (self->masters[master]), &election,
+                                         &raft_view_get_record, &(raft_view_get_t){0}, 30000, NULL);
+        assert_non_null (reply);
+        uint64_t first = message_body (reply, raft_view)->first;
+        message_release (&reply);
+        if (first > index)
+            return;
+    }
+    fail_msg ("m%u never compacted its log", master + 1);
+}
+
 /*  All masters are stopped. Ledgers at the same index must be equal. Returns false if a master
     has stopped before an entry that the leader has added by itself, such as a measurement. */
 static bool check_equal (cluster_t *self)
@@ -289,10 +310,9 @@ static void test_away (void **state)
     put_surely (cluster, 0, 0, 2); /* with any leader */
     put_many (cluster, 0, 100000, count);
     put_surely (cluster, 1, 4999, 7777777);
-    /* Wait until the log starts after the last entry of the third master. */
-    for (int i = 0; i < 200 && gauge (cluster, 0, "nexus_snapshot_index") < count / 2; i++)
-        usleep (50000);
-    assert_true (gauge (cluster, 0, "nexus_snapshot_index") >= count / 2);
+    /* Whichever master leads, its log must start after the last entry of the third one. */
+    await_compaction (cluster, 0, count / 2);
+    await_compaction (cluster, 1, count / 2);
     start (cluster, 2);
     await (cluster, 2, 4999, 7777777);
     assert_true (gauge (cluster, 2, "nexus_snapshot_index") >= count / 2);
