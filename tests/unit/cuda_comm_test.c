@@ -29,7 +29,7 @@ static nexus_error_t error;
 
 /*  Shared by the processes. */
 static struct {
-    sem_t has_id;
+    sem_t has_id, has_checked;
     uint8_t id[CUDA_COMM_ID_SIZE];
 } * shared;
 
@@ -164,6 +164,7 @@ static void run (void (*function) (int number))
 {
     pid_t children[PROCESSES];
     assert_int_equal (sem_init (&shared->has_id, 1, 0), 0);
+    assert_int_equal (sem_init (&shared->has_checked, 1, 0), 0);
     fflush (NULL);
     for (int i = 0; i < PROCESSES; i++)
         if ((children[i] = fork ()) == 0) {
@@ -248,6 +249,10 @@ static void wait_for_one (int number)
     must (module->comm_check (self->comm, &error) == 0);
     start_sum (self);
     must (!wait_ms (&self->done, 100));
+    if (number == 0) /* its abort makes the id invalid */
+        must (wait_ms (&shared->has_checked, 30000));
+    else
+        sem_post (&shared->has_checked);
     module->comm_abort (&self->comm, 5000);
     must (wait_ms (&self->done, 0));
     leave (self);

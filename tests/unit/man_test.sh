@@ -21,4 +21,4 @@ command -v groff >/dev/null || exit 0
 warnings=$(groff -k -man -Tutf8 -ww -z "$work"/man1/*.1 2>&1)
 [ -z "$warnings" ] || fail "$warnings"
 # An example can be copied into a shell.
-groff -man -Tutf8 -P-cbou "$work/man1/nexus-worker-drain.1" | grep -qF 'nexus worker drain w3 --reason "new disk"'
+groff -man -Tutf8 -P-cbou "$work/man1/nexus-worker-drain.1" | grep -F 'nexus worker drain w3 --reason "new disk"' >/dev/null

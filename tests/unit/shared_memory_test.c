@@ -9,6 +9,7 @@
 #include <fcntl.h>
 #include <assert.h>
 #include <netinet/in.h>
+#include <poll.h>
 #include <sched.h>
 #include <setjmp.h>
 #include <signal.h>
@@ -200,7 +201,6 @@ static void open_hand (hand_t *self, const memory_offer_t *offer)
                                          .sin_port = htons ((uint16_t)offer->port),
                                          .sin_addr = {htonl (INADDR_LOOPBACK)}};
     struct sockaddr_un address;
-    struct timeval timeout = {.tv_usec = 300000};
     *self =
         (hand_t){.port_fd = socket (AF_INET, SOCK_DGRAM, 0), .fd = socket (AF_UNIX, SOCK_DGRAM, 0)};
     memcpy (self->knock.ticket, offer->ticket.bytes, sizeof (self->knock.ticket));
@@ -208,11 +208,10 @@ static void open_hand (hand_t *self, const memory_offer_t *offer)
     socklen_t size = memory_knock_address (&self->knock, &address);
     EXPECT (!bind (self->fd, (struct sockaddr *)&address, size));
     EXPECT (!connect (self->port_fd, (struct sockaddr *)&worker_address, sizeof (worker_address)));
-    setsockopt (self->fd, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof (timeout));
 }
 
 /*  Returns the number of descriptors in the answer, or -1 if there is none. */
-static int knock (hand_t *self, uint8_t mapped, int fds[2])
+static int knock_and_wait (hand_t *self, uint8_t mapped, int fds[2], int wait_ms)
 {
     union {
         struct cmsghdr header;
@@ -226,13 +225,25 @@ static int knock (hand_t *self, uint8_t mapped, int fds[2])
                              .msg_controllen = sizeof (control)};
     self->knock.mapped = mapped;
     EXPECT (send (self->port_fd, &self->knock, sizeof (self->knock), 0) > 0);
-    if (recvmsg (self->fd, &message, 0) < 0)
+    if (poll (&(struct pollfd){.fd = self->fd, .events = POLLIN}, 1, wait_ms) != 1 ||
+        recvmsg (self->fd, &message, 0) < 0)
         return -1;
     const struct cmsghdr *header = CMSG_FIRSTHDR (&message);
     if (!header)
         return 0;
     memcpy (fds, CMSG_DATA (header), 2 * sizeof (int));
     return (int)((header->cmsg_len - CMSG_LEN (0)) / sizeof (int));
+}
+
+static int knock (hand_t *self, uint8_t mapped, int fds[2])
+{
+    return knock_and_wait (self, mapped, fds, 30000);
+}
+
+static bool is_ignored (hand_t *self, uint8_t mapped)
+{
+    int fds[2];
+    return knock_and_wait (self, mapped, fds, 300) == -1;
 }
 
 /*  Tries everything that could change the files after the worker reads them. */
@@ -286,13 +297,13 @@ static void map_nothing (int fd, const memory_offer_t *offer)
     hand_t hand;
     int fds[2];
     open_hand (&hand, offer);
-    EXPECT (knock (&hand, 1, fds) == -1); /* too early */
+    EXPECT (is_ignored (&hand, 1)); /* too early */
     EXPECT (knock (&hand, 0, fds) == 2);
-    EXPECT (knock (&hand, 0, fds) == -1); /* valid once */
+    EXPECT (is_ignored (&hand, 0)); /* valid once */
     tell (fd, 0);
     hear (fd);
     EXPECT (knock (&hand, 1, fds) == 0);
-    EXPECT (knock (&hand, 1, fds) == -1);
+    EXPECT (is_ignored (&hand, 1));
     tell (fd, 0);
     hear (fd);
 }
@@ -325,7 +336,7 @@ static void seal_first (int fd, const memory_offer_t *offer)
     open_hand (&hand, offer);
     EXPECT (knock (&hand, 0, fds) == 2);
     EXPECT (!fcntl (fds[0], F_ADD_SEALS, F_SEAL_SEAL));
-    EXPECT (knock (&hand, 1, fds) == -1);
+    EXPECT (is_ignored (&hand, 1));
     tell (fd, 0);
 }
 
@@ -526,6 +537,7 @@ static void test_unused_results_go_back_to_the_system (void **state)
     uint8_t *data;
     payload_t *large = NULL, *small = NULL;
     hear (task.fd);
+    zactor_destroy (&worker.host); /* it would tidy, too */
     small = shared_memory_alloc (worker.memory, "job", 1 << 20, &data);
     large = shared_memory_alloc (worker.memory, "job", 100 << 20, &data);
     memset (data, 1, 100 << 20);

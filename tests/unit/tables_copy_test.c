@@ -378,6 +378,7 @@ typedef struct {
     atomic_bool stop;
     atomic_int contradictions;
     atomic_int reads;
+    atomic_int writes; /* since the last copy began */
 } readers_t;
 
 static void *read_on (void *arg)
@@ -419,7 +420,8 @@ static void test_replace_under_readers (void **state)
     pthread_t threads[3];
     for (size_t i = 0; i < 3; i++)
         assert_int_equal (pthread_create (&threads[i], NULL, read_on, &readers), 0);
-    for (int i = 0; i < 60; i++) {
+    int i = 0;
+    for (; i < 60 || atomic_load (&readers.reads) <= 10; i++) {
         /*  This reader started before the change, so it continues to see the old data. */
         tables_txn_t *before = tables_begin (tables, false, NULL);
         uint64_t number = get_number (before, PEOPLE);
@@ -438,13 +440,12 @@ static void test_replace_under_readers (void **state)
         assert_int_equal (number_of (tables), (uint64_t)i + 100);
     }
     atomic_store (&readers.stop, true);
-    for (size_t i = 0; i < 3; i++)
-        pthread_join (threads[i], NULL);
+    for (size_t k = 0; k < 3; k++)
+        pthread_join (threads[k], NULL);
     assert_int_equal (atomic_load (&readers.contradictions), 0);
-    assert_true (atomic_load (&readers.reads) > 10);
     tables_close (&tables);
     tables = open_cache (dir, TABLES_KEPT);
-    assert_int_equal (number_of (tables), 159);
+    assert_int_equal (number_of (tables), 99 + i);
     tables_close (&tables);
     temp_dir_remove (dir);
 }
@@ -452,10 +453,10 @@ static void test_replace_under_readers (void **state)
 static void *write_on (void *arg)
 {
     readers_t *self = arg;
-    for (uint64_t i = 1; !atomic_load (&self->stop); i++) {
-        if (put_number (self->tables, i) != 0)
+    for (uint64_t i = 1; !atomic_load (&self->stop); usleep (20)) {
+        /*  A copy prevents the reuse of pages, so a slow one must not fill the map. */
+        if (atomic_fetch_add (&self->writes, 1) < 300 && put_number (self->tables, i++) != 0)
             atomic_fetch_add (&self->contradictions, 1);
-        usleep (20); /* copies prevent the reuse of pages, so do not fill the map */
     }
     return NULL;
 }
@@ -472,7 +473,8 @@ static void test_copy_under_a_writer (void **state)
     pthread_t thread;
     assert_int_equal (pthread_create (&thread, NULL, write_on, &writer), 0);
     uint64_t last = 0;
-    for (int i = 0; i < 30; i++) {
+    for (int i = 0; i < 30 || (last == 0 && i < 30000); i++) {
+        atomic_store (&writer.writes, 0);
         assert_int_equal (tables_copy (tables, file, NULL), 0);
         tables_t *copy = tables_open_copy (file, names, TABLES, NULL);
         uint64_t number = number_of (copy);
