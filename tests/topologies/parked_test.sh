@@ -65,7 +65,7 @@ echo "another worker appears"
 logged 'draining: it only has aggregators of preempted jobs'
 logged 'removed: '
 expect 0 '^pool-' cat removed
-expect 0 'has aggregation.replicas: 2 from now on' "$nexus" events
+expect 0 'has aggregation.replicas: 2 from now on' "$nexus" events --tail 1000
 
 echo "a drain of the last worker says why it waits"
 "$nexus" worker drain w1 --wait >>log 2>&1 &

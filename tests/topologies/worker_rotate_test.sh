@@ -56,7 +56,7 @@ for w in w1 w2; do expect 0 "^$w has a new key: $(key $w)$" cat rotated; done
 if [ "$(key w2)" = "$id" ] || ! has w2 key "$id"; then fail "the key of w2 must change, and its ID must stay"; fi
 if grep -rqsF "$(sed -n 2p first.key)" "$dir"; then fail "the retired secret is still on the disk"; fi
 expect 0 "^Key +$(key w2)" "$nexus" worker show w2
-expect 0 'w2 .*key_rotated' "$nexus" events
+expect 0 'w2 .*key_rotated' "$nexus" events --tail 1000
 expect 0 'olga .*rotateWorkers' "$nexus" audit list
 for task in "$dir"/w?/tasks/"$job".0; do touch "$task/finish"; done
 "$nexus" job watch "$job" --timeout 60 >/dev/null || fail "the job does not succeed"
