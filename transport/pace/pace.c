@@ -184,7 +184,8 @@ static void observe (paced_path_t *path, int64_t now_ms)
     pace_step_t *step = &path->step;
     memmove (path->queues_us + 1, path->queues_us, (PACE_STEPS - 1) * sizeof (int64_t));
     path->queues_us[0] = measure_queue (path);
-    *step = (pace_step_t){.queue = recent_queue (path)};
+    *step = (pace_step_t){.queue = recent_queue (path),
+                          .clear = path->queues_us[0] >= 0 && path->queues_us[0] <= PACE_QUEUE_US};
     double tensor_bytes = 0; /* on their way; each of many flows has only few */
     path->tensors = false;
     for (size_t i = 0; i < path->sockets.count; i++) {
@@ -245,6 +246,7 @@ static pace_step_t observe_uplink (const pace_t *self, int64_t now_ms)
             continue;
         uplink.rate += path->step.rate;
         uplink.busy |= path->step.busy;
+        uplink.clear |= path->step.clear;
         for (size_t k = 0; k < path->sockets.count; k++) {
             const paced_socket_t *socket = &path->sockets.items[k];
             uplink.pressing |= is_pressing (socket) && socket->limit < socket->path_limit;

@@ -8,6 +8,7 @@ enum {
     HALF = PACE_STEPS / 2,
     BUSY_STEPS = 7,       /* of the last second, before its rate counts */
     FASTEST = 16 << 20,   /* a faster link has no deep queue */
+    SPARSE = 256 << 10,   /* below this limit, segments of 64 KB leave most steps empty */
     DRAIN_MS = 1200,      /* a drain may take this long, and twice the length of the queue ... */
     DRAIN_MS_MAX = 10000, /* ... but not longer */
     FOREIGN_MS = 30000,
@@ -119,6 +120,13 @@ static void rise (pace_limit_t *self, const pace_queue_t *queue)
     self->limit = fmax (self->limit, fmin (1.3 * self->limit, 0.9 * self->best));
 }
 
+/*  The limit is kept for the next round, unless it is itself the reason why so few steps have data. */
+static void rise_if_sparse (pace_limit_t *self, const pace_step_t *step)
+{
+    if (step->pressing && step->clear && self->limit < SPARSE)
+        self->limit *= 1.5;
+}
+
 /*  The best rate is a maximum of measurements, so it lies a little above the true one. */
 static void ease (pace_limit_t *self)
 {
@@ -144,7 +152,7 @@ void pace_limit_step (pace_limit_t *self, const pace_step_t *step, int64_t now_m
     if (self->drain_until_ms)
         drain (self, queue, now_ms);
     else if (!queue->known)
-        return; /* the limit is kept for the next round */
+        rise_if_sparse (self, step);
     else if (is_long (self, queue, queue->lowest_us) && is_steady (self)) {
         self->capacity = pace_limit_rate (self);
         self->best = fmax (self->capacity, 0.8 * self->best);

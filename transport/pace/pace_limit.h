@@ -42,6 +42,7 @@ typedef struct {
     double rate;   /* that arrived */
     bool busy;     /* much data was waiting or on its way */
     bool pressing; /* the limit held data back */
+    bool clear;    /* data arrived, and it had met no queue */
 } pace_step_t;
 
 /*  All zero at the start. */

@@ -426,6 +426,41 @@ static void only_slow_links_have_a_limit_and_keep_it (void **state)
     tell (slow_link, 5, 20);
 }
 
+/*  The kernel sends whole segments: up to 64 KB on a short path, and two packets on a long one. Under
+    a low limit, most steps then carry nothing. Returns the limit after that time. */
+static double send_segments (network_t *self, double segment, int64_t queue_ms, int seconds)
+{
+    sender_t *sender = &self->senders[0];
+    double credit = 0;
+    sender->smooth_us = 1000 * (double)(self->base_ms[0] + queue_ms);
+    for (int i = 0; i < seconds * PACE_STEPS && sender->limit > 0; i++) {
+        credit += sender->limit / PACE_STEPS;
+        sender->in_step = floor (credit / segment) * segment;
+        credit -= sender->in_step;
+        sender->unsent = sender->in_step > 0 ? 1e9 : 0; /* as pace_socket_measure sees it */
+        self->now_ms += PACE_STEP_MS;
+        control (self);
+    }
+    return sender->limit > 0 ? sender->limit : INFINITY;
+}
+
+static void link_that_becomes_fast (network_t *self)
+{
+    sender_t *sender = add_sender (self, PACE_FILES, 0);
+    run (self, 30);
+    assert_between (sender->limit, PACE_SLOWEST, 2 * self->uplink.rate);
+    assert_between (send_segments (self, 65160, 500, 60), PACE_SLOWEST, 2 * self->uplink.rate);
+    assert_true (send_segments (self, 65160, 0, 40) > 10 * MBIT);
+}
+
+static void a_low_limit_rises_although_segments_are_rare (void **state)
+{
+    (void)state;
+    tell (link_that_becomes_fast, 0.2, 0);
+    tell (link_that_becomes_fast, 0.2, 20);
+    tell (link_that_becomes_fast, 1, 0);
+}
+
 static sender_t *add_rounds (network_t *self, uint8_t peer, double bytes)
 {
     sender_t *sender = add_sender (self, PACE_TUNNEL, peer);
@@ -554,6 +589,7 @@ int main (void)
         cmocka_unit_test (a_slow_peer_does_not_hold_the_others_back),
         cmocka_unit_test (files_get_a_fifth_while_tensors_wait),
         cmocka_unit_test (only_slow_links_have_a_limit_and_keep_it),
+        cmocka_unit_test (a_low_limit_rises_although_segments_are_rare),
         cmocka_unit_test (a_burst_is_not_the_rate_of_the_link),
         cmocka_unit_test (many_flows_count_as_one_connection),
         cmocka_unit_test (the_rate_counts_only_the_time_of_sending),
