@@ -40,6 +40,7 @@ static void set_masters (auditor_t *self, const master_t *masters, size_t count)
 {
     self->master_count = 0;
     self->asked = NULL;
+    self->correlation = 0;
     for (size_t i = 0; i < count && i < MASTERS_MAX; i++) {
         auditor_master_t *master = &self->masters[self->master_count++];
         master->rewritten = false;

@@ -178,6 +178,19 @@ static void test_files (void **state)
     assert_int_equal (memory_of (self).size, 6);
 }
 
+static void test_new_masters_during_a_question (void **state)
+{
+    fixture_t *self = *state;
+    master_t others[] = {{.key = {{3}}, .name = "m3"}};
+    assert_int_equal (harness_count (self->harness, &audit_proof_get_record), 1);
+    harness_deliver (self->harness, NULL, &master_list_record,
+                     &(master_list_t){.masters = {others, 1}});
+    answer (self, 0, 5, 99, 0); /* of a former master */
+    assert_int_equal (memory_of (self).size, 0);
+    answer (self, 0, 6, 99, 0);
+    assert_int_equal (memory_of (self).size, 6);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -185,6 +198,7 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_changed_entry, setup, teardown),
         cmocka_unit_test_setup_teardown (test_restored, setup, teardown),
         cmocka_unit_test_setup_teardown (test_files, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_new_masters_during_a_question, setup, teardown),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
