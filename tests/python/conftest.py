@@ -32,6 +32,27 @@ def user_cache(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["XDG_CACHE_HOME"] = str(tmp_path_factory.mktemp("user-cache"))
 
 
+def until(condition: Callable[[], object]) -> None:
+    end = time.monotonic() + 120
+    while not condition():
+        assert time.monotonic() < end, f"waited in vain for line {condition.__code__.co_firstlineno}"
+        time.sleep(0.05)
+
+
+def make_holds(folder: Path, *holds: tuple[int, int, int]) -> list[Path]:
+    """Names the moments that ranks must not pass, each as rank, attempt and epoch. Removing a file frees its rank."""
+    paths = [folder / f"hold-{rank}-{attempt}-{epoch}" for rank, attempt, epoch in holds]
+    for path in paths:
+        path.touch()
+    return paths
+
+
+def hold(folder: str, epoch: int) -> None:
+    """Keeps a rank from running ahead of a test that is slow to kill it."""
+    while folder and Path(folder, f"hold-{os.environ['NEXUS_RANK']}-{os.environ['NEXUS_ATTEMPT']}-{epoch}").exists():
+        time.sleep(0.02)
+
+
 class Cluster(PosixPath):
     """The directory of a running cluster. Functions of test files can run in it as ranks of a job."""
 

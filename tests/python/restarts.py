@@ -7,13 +7,12 @@ import os
 import re
 import shutil
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from conftest import NEXUS, Cluster
+from conftest import NEXUS, Cluster, until
 
 
 @pytest.fixture(scope="module")
@@ -32,13 +31,6 @@ def own_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 def program_of(cluster: Cluster) -> Path:
     return Path(cluster).parent / "nexus"
-
-
-def until(condition: Callable[[], object]) -> None:
-    end = time.monotonic() + 120
-    while not condition():
-        assert time.monotonic() < end, f"waited in vain for line {condition.__code__.co_firstlineno}"
-        time.sleep(0.05)
 
 
 def show(cluster: Cluster, job: str) -> dict[str, Any]:

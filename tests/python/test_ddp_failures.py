@@ -5,10 +5,11 @@ from __future__ import annotations
 import hashlib
 import random
 import time
+from pathlib import Path
 
 import pytest
 import torch
-from conftest import Cluster
+from conftest import Cluster, hold, make_holds
 from torch import nn
 from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
@@ -16,7 +17,7 @@ from torch.utils.data import DataLoader, TensorDataset
 import nexus.torch
 
 
-def train(epochs: int, pause: float = 0.0, workers: int = 0) -> None:
+def train(epochs: int, pause: float = 0.0, workers: int = 0, holds: str = "") -> None:
     """A script with dropout, BatchNorm and schedulers. It knows nothing of ranks and restarts."""
     nexus.torch.loans.BYTES_MIN = 0  # as for a large model
     torch.manual_seed(1)
@@ -40,6 +41,7 @@ def train(epochs: int, pause: float = 0.0, workers: int = 0) -> None:
             right = sum(int((ddp(x).argmax(1) == y).sum()) for x, y in DataLoader(data, 500))
         print(f"epoch {epoch} loss {loss.item():.4f} accuracy {right / 10:.1f} %", flush=True)
         scheduler.step()
+        hold(holds, epoch)
     state = b"".join(tensor.numpy().tobytes() for tensor in model.state_dict().values())
     print("final", hashlib.sha256(state).hexdigest()[:16], *scheduler.get_last_lr(), flush=True)
 
@@ -56,9 +58,10 @@ def final(cluster: Cluster, job: str, ranks: int = 2) -> str:
     return found[0]
 
 
-def test_killed_ranks_return_with_the_same_bits(cluster: Cluster) -> None:
+def test_killed_ranks_return_with_the_same_bits(cluster: Cluster, tmp_path: Path) -> None:
     undisturbed = cluster.submit(train, 6)
-    job = cluster.submit(train, 6, 0.01, restart=RESTART)
+    make_holds(tmp_path, (1, 0, 1), (0, 0, 4))
+    job = cluster.submit(train, 6, 0.01, 0, str(tmp_path), restart=RESTART)
     for rank, moment in ((1, "epoch 0 "), (0, "epoch 2 ")):
         cluster.wait_for(job, rank, moment)
         cluster.kill(job, rank)

@@ -11,7 +11,7 @@ from typing import Any
 import numpy
 import pytest
 import torch
-from conftest import Cluster
+from conftest import Cluster, hold
 from torch import nn
 from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
@@ -33,7 +33,8 @@ def data(count: int = 1200) -> TensorDataset:
     return TensorDataset(x, x[:, :4].argmax(1))
 
 
-def train(epochs: int = 3, workers: int = 0, every: int | None = None, overlap: int | None = None) -> None:
+def train(epochs: int = 3, workers: int = 0, every: int | None = None, overlap: int | None = None,
+          holds: str = "") -> None:
     """A script with dropout, BatchNorm and a scheduler. It knows nothing of ranks and restarts."""
     torch.manual_seed(1)
     loader = DataLoader(data(), batch_size=16, shuffle=True, num_workers=workers)
@@ -53,6 +54,7 @@ def train(epochs: int = 3, workers: int = 0, every: int | None = None, overlap: 
             right = sum(int((model(x).argmax(1) == y).sum()) for x, y in DataLoader(data(), 400))
         print(f"epoch {epoch} loss {loss.item():.4f} right {right}", flush=True)
         scheduler.step()
+        hold(holds, epoch)
     print("final", digest(model), *scheduler.get_last_lr(), flush=True)
 
 

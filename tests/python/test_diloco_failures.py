@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 import torch
-from conftest import Cluster
+from conftest import Cluster, make_holds
 from test_assumptions import RANK, lose_files
 from test_diloco import find, train
 from torch.utils.data import DataLoader
@@ -31,9 +31,10 @@ RESTART = {"attempts": 30, "delay": "100ms"}
 
 
 @pytest.mark.parametrize("overlap", [0, 3])
-def test_killed_ranks_return_with_the_same_bits(cluster: Cluster, overlap: int) -> None:
+def test_killed_ranks_return_with_the_same_bits(cluster: Cluster, tmp_path: Path, overlap: int) -> None:
     undisturbed = cluster.submit(train, 16, 0, 7, overlap)
-    job = cluster.submit(train, 16, 0, 7, overlap, restart=RESTART)
+    make_holds(tmp_path, (1, 0, 3), (0, 0, 8), (1, 1, 14))
+    job = cluster.submit(train, 16, 0, 7, overlap, str(tmp_path), restart=RESTART)
     for rank, moment in ((1, "epoch 1 "), (0, "epoch 4 "), (1, "epoch 9 ")):
         cluster.wait_for(job, rank, moment)
         cluster.kill(job, rank)
@@ -42,8 +43,9 @@ def test_killed_ranks_return_with_the_same_bits(cluster: Cluster, overlap: int) 
     assert "rank 1 continues at step" in cluster.logs(job, 1)
 
 
-def test_a_rank_without_its_state_gets_that_of_another(cluster: Cluster) -> None:
-    job = cluster.submit(train, 16, 0, 7, restart=RESTART)
+def test_a_rank_without_its_state_gets_that_of_another(cluster: Cluster, tmp_path: Path) -> None:
+    make_holds(tmp_path, (1, 0, 14))
+    job = cluster.submit(train, 16, 0, 7, None, str(tmp_path), restart=RESTART)
     cluster.wait_for(job, 1, "epoch 3 ")
     cluster.kill(job, 1)
     for file in list(cluster.glob(f"w*/tasks/{job}.1/state-{job}/*")):
@@ -52,12 +54,14 @@ def test_a_rank_without_its_state_gets_that_of_another(cluster: Cluster) -> None
     assert "rank 1 continues at step" in cluster.logs(job, 1)
 
 
-def test_a_rank_moves_after_the_aggregator_of_the_start_is_gone(cluster: Cluster) -> None:
-    job = cluster.submit(train, 40, 0, 7, restart=RESTART)
+def test_a_rank_moves_after_the_aggregator_of_the_start_is_gone(cluster: Cluster, tmp_path: Path) -> None:
+    holds = make_holds(tmp_path, (0, 0, 38), (1, 0, 38))
+    job = cluster.submit(train, 40, 0, 7, None, str(tmp_path), restart=RESTART)
     cluster.wait_for(job, 1, "epoch 1 ")
     detail = json.loads(cluster.nexus("job", "show", job, "--json"))
     task = next(task for task in detail["tasks"] if task["worker"] == detail["shards"][0]["worker"])
     worker = task["runs"][-1]["worker_name"]
+    holds[1 - task["rank"]].unlink()
     cluster.nexus("worker", "drain", worker)
     try:
         assert len(finals(cluster, job)) == 1

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from conftest import BUILD, NEXUS, Cluster
-from restarts import assert_ran_once, assert_same_bits, own_cluster, program_of, restart, show, until  # noqa: F401
+from conftest import BUILD, NEXUS, Cluster, until
+from restarts import assert_ran_once, assert_same_bits, own_cluster, program_of, restart, show  # noqa: F401
 
 SECRET = "correct-horse-battery"
 
@@ -106,6 +106,8 @@ def test_a_rank_keeps_its_process_and_its_output(cluster: Cluster, tmp_path: Pat
 
 
 def test_nothing_leaks(cluster: Cluster) -> None:
+    from nexus import Client
+
     def leftovers() -> list[str]:
         names = []
         for link in Path(f"/proc/{pid_of(cluster, 'w1')}/fd").iterdir():
@@ -114,10 +116,14 @@ def test_nothing_leaks(cluster: Cluster) -> None:
         return sorted(name for name in names if name.startswith("/") and "/logs/" not in name)
 
     restart(cluster, "w1")
-    before = leftovers()
+    until(lambda: not any("memfd" in name for name in leftovers()))
+    before = []
+    with Client(dir=cluster) as client:
+        for _ in range(5):  # a single look may find a file that is open only for a moment
+            client.read_worker_metrics("w1")  # the worker has run since the last look
+            before.append(leftovers())
     restart(cluster, "w1")
-    until(lambda: leftovers() == before)
-    assert not [name for name in before if "memfd" in name]
+    until(lambda: leftovers() in before)
 
 
 def end_meanwhile(folder: str) -> None:
@@ -207,7 +213,7 @@ def test_the_peak_and_the_limit_of_memory_stay(cluster: Cluster, tmp_path: Path,
 
 def ignore_signal(folder: str) -> None:
     signal.signal(signal.SIGTERM, lambda *_: print("signalled"))
-    print("begun")
+    os.write(1, b"begun\n")  # print writes the end of the line by itself, and the signal may come first
     await_file(folder, "never")
 
 
