@@ -2,6 +2,7 @@
 
 import json
 import os
+import sys
 import time
 from pathlib import Path
 
@@ -15,6 +16,12 @@ FOLDER = Path("checkpoints")
 
 def attempt():
     return int(os.environ["NEXUS_ATTEMPT"])
+
+
+def end():
+    """A thread of gloo that outlives the interpreter can abort the process, and libraries keep its group alive."""
+    sys.stdout.flush()
+    os._exit(0)
 
 
 def worker_of(cluster, job, rank):
@@ -31,7 +38,7 @@ def sharded():
         state = {"part-0": torch.zeros(3), "part-1": torch.zeros(3)}
         dcp.load(state, checkpoint_id=newest)
         print("found", sorted(os.listdir(FOLDER)), [int(part[0]) for part in state.values()])
-        return
+        end()
     for step in (1, 2):
         dcp.save({f"part-{rank}": torch.full((3,), 10.0 * step + rank)}, checkpoint_id=FOLDER / f"step-{step}")
     (FOLDER / "step-3").mkdir()
@@ -76,6 +83,7 @@ def trainer():
     run = Trainer(Model(4, 1), arguments, train_dataset=[{"x": torch.ones(4)}] * 200, callbacks=[Stop()])
     run.train(resume_from_checkpoint=attempt() > 0)
     print("ended at", run.state.global_step)
+    end()
 
 
 def test_trainer_after_a_killed_rank(cluster):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import hashlib
 import os
 import signal
@@ -15,6 +16,7 @@ from typing import Any
 import pytest
 import torch
 import torch.distributed as dist
+import torch.distributed.nn  # imported after init_process_group, its default arguments would keep gloo alive
 from conftest import Cluster
 from torch import nn
 
@@ -97,6 +99,12 @@ STYLES: tuple[tuple[str, dict[str, Any], int], ...] = (
 )
 
 
+def end_gloo() -> None:
+    """A thread of gloo that outlives the interpreter can abort the process."""
+    gc.collect()  # models hold the group
+    dist.destroy_process_group()
+
+
 def compare_with_gloo(store: str) -> None:
     """Both average two ranks' gradients with the same rounding, so all bits are equal."""
     rank = nexus.join().rank
@@ -104,6 +112,7 @@ def compare_with_gloo(store: str) -> None:
     for style, options, steps in STYLES:
         expected = train(nn.parallel.DistributedDataParallel, style, steps, rank, **options)
         assert train(nexus.torch.DistributedDataParallel, style, steps, rank, **options) == expected, style
+    end_gloo()
     print("done")
 
 
@@ -130,7 +139,8 @@ def reduce_in_place(store: str) -> None:
                 model(torch.randn(2, 512)).square().mean().backward()
         return model, [parameter.grad for parameter in net.parameters() if parameter.dtype == torch.float32]
 
-    _, expected = gradients(nn.parallel.DistributedDataParallel)
+    expected = gradients(nn.parallel.DistributedDataParallel)[1]
+    end_gloo()
     for options in ({}, {"find_unused_parameters": True}, {"gradient_as_bucket_view": True}):
         model, found = gradients(nexus.torch.DistributedDataParallel, **options)
         assert not rank or all(map(torch.equal, found, expected)), options
@@ -240,10 +250,10 @@ def interrupt() -> None:
     model = nexus.torch.DistributedDataParallel(nn.Linear(4, 4))
     loss = model(torch.ones(2, 4)).sum()
     if rank:
-        time.sleep(60)
-    threading.Timer(0.5, os.kill, (os.getpid(), signal.SIGINT)).start()
+        time.sleep(600)
     began = time.monotonic()
     try:
+        threading.Timer(0.5, os.kill, (os.getpid(), signal.SIGINT)).start()
         loss.backward()
     except KeyboardInterrupt:
         print("interrupted", time.monotonic() - began < 20, flush=True)
@@ -252,6 +262,7 @@ def interrupt() -> None:
 
 def test_ctrl_c_ends_backward(cluster: Cluster) -> None:
     job = cluster.submit(interrupt)
+    cluster.wait_for(job, 0, "interrupted")
     assert cluster.wait(job, 30) == "failed"
     assert "interrupted True" in cluster.logs(job, 0)
 

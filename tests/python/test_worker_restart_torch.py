@@ -19,6 +19,7 @@ pytestmark = pytest.mark.nightly
 def train(stop: str, steps: int, backend: str) -> None:
     import torch
     import torch.distributed as dist
+    import torch.distributed.nn  # imported after init_process_group, its default arguments would keep gloo alive
 
     if backend == "nexus":
         import nexus.torch  # noqa: F401 - registers the backend
