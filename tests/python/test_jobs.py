@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import re
 import subprocess
 import sys
 import types
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
@@ -15,7 +17,7 @@ from xml.etree import ElementTree
 import pytest
 
 import nexus
-from conftest import NEXUS
+from conftest import NEXUS, until
 from nexus import Client, Job, _bundle, _connection, _download, _files, _msgpack, _notebook
 from nexus.api import MetricPoint
 
@@ -173,11 +175,12 @@ def test_a_worker_gives_no_rights(folder: Path) -> None:
 
 
 REPORT = """
-import nexus, time
+import nexus, os, sys, time
 group = nexus.join()
 for step in range(1, 4):
     group.report(step, loss=1 / step)
-    time.sleep(1.1)
+    while not os.path.exists(f'{sys.argv[1]}/{step}'):
+        time.sleep(0.02)
 """
 
 
@@ -188,15 +191,24 @@ def test_wrong_fields_are_named() -> None:
         Job("a", ["true"], restart={"delay": 2})
 
 
-def test_metrics_and_notebook(cluster: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_metrics_and_notebook(cluster: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    def confirm_values() -> None:
+        """A value can replace one that the rank has not sent yet, and can arrive after the end of the job."""
+        for step in range(1, 4):
+            with contextlib.suppress(AssertionError):  # the job must end, and then the test names what is missing
+                until(lambda: len(list(job.metrics("loss"))) == step)  # noqa: B023 - it is called at once
+            (tmp_path / str(step)).touch()
+
     shown: list[str] = []
     display = types.ModuleType("IPython.display")
     handle = types.SimpleNamespace(update=shown.append)
     vars(display).update(HTML=str, display=lambda page, display_id: (shown.append(page), handle)[1])
     monkeypatch.setitem(sys.modules, "IPython.display", display)
-    with Client(dir=cluster) as client:
-        job = client.submit(Job("report", ["/usr/bin/python3", "-c", REPORT]))
+    with Client(dir=cluster) as client, ThreadPoolExecutor(1) as pool:
+        job = client.submit(Job("report", ["/usr/bin/python3", "-c", REPORT, str(tmp_path)]))
+        confirmed = pool.submit(confirm_values)
         job.curve("loss")
+        confirmed.result()
         assert shown[0] == "waiting for values" and "loss: 0.3333" in shown[-1]
         assert [(p.step, round(p.value, 2)) for p in job.metrics("loss")] == [(1, 1), (2, 0.5), (3, 0.33)]
         page = job._repr_html_()

@@ -5,6 +5,7 @@ from xml.etree import ElementTree
 
 import nexus
 import pytest
+from conftest import until
 
 NAMES = ["train/loss", "eval/top-5 accuracy", "lr-AdamW/pg1", "recall@10", "grad_2.0_norm", "λ <a&b=c>#+%"]
 
@@ -22,6 +23,7 @@ def test_names_of_trainers(cluster, tmp_path):
     job = cluster.submit(report_all, ranks=1)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
     with nexus.Client(dir=cluster) as client:
+        until(lambda: {point.name for point in client.job(job).metrics() if point.step == 2} >= set(NAMES))
         for index, name in enumerate(NAMES):
             assert list(client.job(job).metrics(name))[-1].value == index + 2
             points = json.loads(cluster.nexus("job", "metrics", job, "--name", name, "--json"))["points"]

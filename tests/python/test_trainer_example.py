@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import torch
 import yaml
+from conftest import until
 
 transformers = pytest.importorskip("transformers")
 
@@ -32,6 +33,9 @@ def test_the_model_comes_back(cluster, tmp_path):
     def tasks():
         return json.loads(cluster.nexus("job", "show", job, "--json"))["tasks"]
 
+    def losses():
+        return json.loads(cluster.nexus("job", "metrics", job, "--name", "loss", "--all", "--json"))["points"]
+
     wait_for_reports(3)
     cluster.kill(job, 1)
     cluster.wait_for(job, 1, "rank 1 continues at step")
@@ -40,8 +44,8 @@ def test_the_model_comes_back(cluster, tmp_path):
     first = tasks()[0]["runs"]
     assert first[0]["worker_name"] != first[-1]["worker_name"] and "rank 0 continues at step" in cluster.logs(job, 0)
 
-    points = json.loads(cluster.nexus("job", "metrics", job, "--name", "loss", "--all", "--json"))["points"]
-    assert points[-1]["step"] == 240 and points[-1]["value"] < points[0]["value"]
+    until(lambda: losses()[-1]["step"] == 240)
+    assert losses()[-1]["value"] < losses()[0]["value"]
     cluster.nexus("job", "fetch", job, str(tmp_path / "result"))
     model = transformers.AutoModelForCausalLM.from_pretrained(tmp_path / "result/rank-0/model")
     tokenizer = transformers.AutoTokenizer.from_pretrained(tmp_path / "result/rank-0/model")

@@ -7,6 +7,7 @@ import time
 
 import pytest
 import torch
+from conftest import until
 from test_assumptions import DATA, RANK, RESTART, die, finals, lose_files, loss, make, show
 from torch.utils.data import DataLoader, IterableDataset
 
@@ -18,25 +19,27 @@ def needs(package):
 
 
 def run(cluster, function, *arguments):
-    """Returns what the ranks have printed, and the reported values by name."""
+    """Returns what the ranks have printed, and the job."""
     job = cluster.submit(function, *arguments, restart=RESTART)
     phase = cluster.wait(job, 300)
     printed = [cluster.nexus("job", "logs", job, "--rank", str(rank)) for rank in range(2)]
     assert phase == "succeeded", "\n".join(printed)
-    values = {}
-    for point in json.loads(cluster.nexus("job", "metrics", job, "--json"))["points"]:
-        values.setdefault(point["name"], []).append(point["value"])
-    return printed, values
+    return printed, job
+
+
+def newest_values(cluster, job):
+    points = json.loads(cluster.nexus("job", "metrics", job, "--json"))["points"]
+    return {point["name"]: point["value"] for point in points}
 
 
 def check(cluster, function, steps, *arguments):
-    """Trains with and without a killed rank. Returns the reported values."""
-    calm, values = run(cluster, function, "", *arguments)
+    """Trains with and without a killed rank. Returns the job without one. Its last values may come after its end."""
+    calm, job = run(cluster, function, "", *arguments)
     assert len(finals(calm)) == 1 and f"{steps} steps and" in calm[0], calm
-    assert 0 < values["loss"][-1] < 1  # about 2 at first
+    until(lambda: 0 < newest_values(cluster, job).get("loss", 0) < 1)  # about 2 at first
     printed, _ = run(cluster, function, "kill", *arguments)
     assert "rank 1 continues at step" in printed[1] and finals(printed) == finals(calm), printed
-    return values
+    return job
 
 
 def fail(how, now):
@@ -82,7 +85,8 @@ def hugging_face(how, stream=False, moment=19):
 
 @needs("transformers")
 def test_hugging_face(cluster):
-    assert check(cluster, hugging_face, 33)["eval_loss"]  # 32 batches in a pass, so 11 steps
+    job = check(cluster, hugging_face, 33)  # 32 batches in a pass, so 11 steps
+    until(lambda: "eval_loss" in newest_values(cluster, job))
 
 
 def accelerate(how):
@@ -106,7 +110,8 @@ def accelerate(how):
 
 @needs("accelerate")
 def test_accelerate(cluster):
-    assert check(cluster, accelerate, 18)["train/epoch"][-1] == 2
+    job = check(cluster, accelerate, 18)
+    until(lambda: newest_values(cluster, job).get("train/epoch") == 2)
 
 
 def lightning(how, stream=False, moment=22):
@@ -146,7 +151,8 @@ def lightning(how, stream=False, moment=22):
 
 @needs("lightning")
 def test_lightning(cluster):
-    assert len(check(cluster, lightning, 48)["val/loss"]) >= 1
+    job = check(cluster, lightning, 48)
+    until(lambda: "val/loss" in newest_values(cluster, job))
 
 
 TRAINERS = [pytest.param(hugging_face, 33, marks=needs("transformers")), pytest.param(lightning, 48, marks=needs("lightning"))]
