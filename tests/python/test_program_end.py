@@ -10,13 +10,13 @@ import nexus.communicator
 
 def exit_with_open_calls():
     nexus.communicator._PATIENCE = 0.3
-    pair, other = nexus.Communicator(), nexus.Communicator(name="other")
+    pair = nexus.Communicator()
     pair.barrier()
     if pair.rank == 0:
         pair.send(bytearray(1 << 20), 1, async_op=True)
         pair.all_reduce(array.array("f", [1]), async_op=True)
         sys.exit(3)
-    other.receive(bytearray(1), 0)
+    time.sleep(600)  # if this rank failed, the end of the job could stop rank 0 before its warning
 
 
 def end_before_the_receive():

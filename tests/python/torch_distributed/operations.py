@@ -57,7 +57,7 @@ def check_communicator():
             with pytest.raises(nexus.Invalid, match=text):
                 wrong()
         three.barrier()
-        never = three.receive(x, tag=9, async_op=True)
+        never = three.receive(x, three.rank, tag=9, async_op=True)  # one from others fails when they leave
     with pytest.raises(nexus.Cancelled):
         never.wait()
     with pytest.raises(nexus.Cancelled, match="closed"):
