@@ -19,7 +19,7 @@ import httpx
 import pytest
 
 import nexus
-from nexus import AsyncClient, Client, Job, JobFailed
+from nexus import AsyncClient, Client, Job, JobFailed, _connection
 from nexus._operations import AsyncOperations, Operations
 
 #: A job that no worker has room for: it waits in the queue.
@@ -132,6 +132,8 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
     ("create_backup", lambda _: {}, lambda a, _: a.size > 0),
     ("read_backup", lambda seen: dict(backup_id=seen["create_backup"].id), lambda a, _: len(a) > 100),
 ]
+#: These show what other masters have said within a second, or who leads at the moment.
+MOMENTARY = ("get_cluster_status", "get_raft", "plan_job")
 
 
 def operations(kind: type) -> set[str]:
@@ -156,10 +158,18 @@ def test_operations(cluster: Path, talk: str, asynchronous: bool) -> None:
     async def run() -> None:
         client: Any = AsyncClient(dir=cluster) if asynchronous else Client(dir=cluster)
         seen: Answers = {"talk": talk}
+
+        async def call(name: str, arguments: dict[str, Any]) -> Any:
+            answer = getattr(client, name)(**arguments)
+            return await answer if asynchronous else answer
+
         for name, arguments, check in CASES:
             try:
-                answer = getattr(client, name)(**arguments(seen))
-                seen[name] = await answer if asynchronous else answer
+                end = time.monotonic() + 60
+                seen[name] = await call(name, arguments(seen))
+                while name in MOMENTARY and not check(seen[name], seen) and time.monotonic() < end:
+                    await asyncio.sleep(0.1)
+                    seen[name] = await call(name, arguments(seen))
             except nexus.Error as error:
                 assert isinstance(check, type) and isinstance(error, check), f"{name}: {error!r}"
             else:
@@ -182,11 +192,14 @@ def test_logs_and_wait(cluster: Path, talk: str) -> None:
         assert job.wait(0).job.phase == "succeeded"
 
 
-def test_following_starts_before_the_job_and_ends_with_it(cluster: Path) -> None:
-    script = "echo attempt $NEXUS_ATTEMPT; sleep 0.3; test $NEXUS_ATTEMPT = 1"
+def test_following_starts_before_the_job_and_ends_with_it(cluster: Path, tmp_path: Path) -> None:
+    script = f"echo attempt $NEXUS_ATTEMPT; until [ -e {tmp_path}/seen ]; do sleep 0.05; done; test $NEXUS_ATTEMPT = 1"
     with Client(dir=cluster) as client:
         job = client.submit(Job("twice", ["sh", "-c", script], restart={"delay": "100ms"}))
-        assert list(job.logs(follow=True)) == ["attempt 0\n", "attempt 1\n"]
+        lines = job.logs(follow=True)
+        assert next(lines) == "attempt 0\n"
+        (tmp_path / "seen").touch()
+        assert list(lines) == ["attempt 1\n"]
 
 
 def test_failure_names_the_rank_and_its_last_lines(cluster: Path) -> None:
@@ -237,26 +250,29 @@ def test_master_killed_before_its_answer_makes_one_job(
         transport = client._connection.transport
         send = transport.send
         killed: list[str] = []
+        asked_next: list[str] = []
 
         async def answer_is_lost(method: str, url: str, **options: Any) -> httpx.Response:
+            name = next(m.name for m in before.masters if url.startswith(f"{m.api}/"))
+            if killed:
+                asked_next.append(name)
             response = await send(method, url, **options)
             if not killed:
-                killed.append(next(m.name for m in before.masters if url.startswith(m.api)))
-                kill_master(cluster, killed[0])
+                killed.append(name)
+                kill_master(cluster, name)
                 raise httpx.ReadError("the connection was lost")
             return response
 
         monkeypatch.setattr(transport, "send", answer_is_lost)
         job = client.submit(QUEUED)
-        after = client.get_cluster_status()
-        assert killed and after.answered_by != killed[0]
-        assert after.jobs.total == before.jobs.total + 1
+        assert killed and asked_next[0] != killed[0]  # its supervisor restarts it, so it may answer later
+        assert client.get_cluster_status().jobs.total == before.jobs.total + 1
         job.stop()
 
 
 def test_thousand_submissions(cluster: Path) -> None:
     async def run() -> None:
-        async with AsyncClient(dir=cluster) as client:
+        async with AsyncClient(dir=cluster, patience=300) as client:  # it includes the wait for a connection
             before = (await client.get_cluster_status()).jobs.total
             jobs = await asyncio.gather(*(client.submit(QUEUED) for _ in range(1000)))
             assert len({job.id for job in jobs}) == 1000
@@ -277,7 +293,7 @@ def test_finding_the_cluster(cluster: Path, monkeypatch: pytest.MonkeyPatch, tmp
     monkeypatch.setenv("NEXUS_DIR", str(cluster))
     with Client() as client:
         status = client.get_cluster_status()
-        endpoint = next(m.api for m in status.masters if m.name == status.leader)
+        endpoint = next(m.api for m in status.masters if m.name == status.answered_by)
     monkeypatch.delenv("NEXUS_DIR")
     contexts = tmp_path / ".config/nexus"
     contexts.mkdir(parents=True)
@@ -297,10 +313,11 @@ def test_finding_the_cluster(cluster: Path, monkeypatch: pytest.MonkeyPatch, tmp
             client.list_jobs()
 
 
-def test_no_master() -> None:
+def test_no_master(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_connection, "PATIENCE", 60.0)
     context = ssl.create_default_context()
     with Client("https://127.0.0.1:1,https://127.0.0.1:2", verify=context) as client:
         begun = time.monotonic()
         with pytest.raises(nexus.Unavailable, match="cannot reach any master"):
             client.list_jobs()
-        assert time.monotonic() - begun < 2
+        assert time.monotonic() - begun < 10

@@ -6,6 +6,7 @@ import time
 from pathlib import Path
 
 import pytest
+from conftest import until
 
 import nexus
 from nexus import Client, Job
@@ -19,6 +20,7 @@ def test_report(cluster: Path) -> None:
         with pytest.raises(nexus.Invalid, match="duration"):
             client.start_drill(site="site-2", duration="2h")
 
+        until(lambda: all(master.reachable for master in client.get_cluster_status().masters))
         started = client.start_drill(site="site-2", duration="1s")
         assert (started.id, started.phase, started.user) == ("1", "cutting", "admin")
         with pytest.raises(nexus.Conflict, match="only one runs at a time"):

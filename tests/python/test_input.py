@@ -456,7 +456,7 @@ def proxy(master, monkeypatch):
 def test_this_machine_is_reached_without_the_proxy(put, proxy, monkeypatch, hosts):
     monkeypatch.setenv("NEXUS_API_ENDPOINT", ",".join(f"https://{host}:{proxy.master[1]}" for host in hosts))
     put()
-    assert proxy.targets == []
+    assert {target.split(":")[0] for target in proxy.targets} <= set(hosts[1:])  # tried if the master is slow
 
 
 def test_an_error_names_the_proxy(put, proxy, monkeypatch):

@@ -1,24 +1,31 @@
 """Masters and workers as child processes: errors, restarts, and their end."""
 
 import asyncio
+import contextlib
+import itertools
 import os
 import signal
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
+from conftest import until
 
 import nexus
 from nexus.node import Master, Worker, find_local_cluster
 
 
+#: Below those that the kernel gives to other programs, because a master binds its ports late and more than once.
+PORTS = itertools.count(20000 + os.getpid() % 500 * 20)
+
+
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+    while True:
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("", next(PORTS)))
+            return int(probe.getsockname()[1])
 
 
 @pytest.fixture
@@ -79,8 +86,5 @@ asyncio.run(run())
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert done.returncode == -signal.SIGKILL, done.stderr
-    master = Path("/proc") / done.stdout.strip()
-    end = time.monotonic() + 10
-    while master.exists() and "Z" not in (master / "stat").read_text().split()[2]:
-        assert time.monotonic() < end, "the master still runs"
-        time.sleep(0.05)
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it is gone
+        until(lambda: Path(f"/proc/{int(done.stdout)}/stat").read_text().split()[2] == "Z")

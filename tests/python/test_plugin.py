@@ -164,7 +164,8 @@ def test_failures(behave: Callable[[Send], Awaitable[None]], status: int, proble
         assert scope["type"] == "http"
         await behave(send)
 
-    monkeypatch.setattr(_asgi, "_SECONDS", 0.2)
+    if behave is _hangs:
+        monkeypatch.setattr(_asgi, "_SECONDS", 0.2)
     caplog.set_level(logging.CRITICAL)
     (answer,) = run(application, ("GET", "/api/v1/custom/shop/a", "get"))
     assert answer[0] == status and problem in answer[3] and "secret" not in answer[3]

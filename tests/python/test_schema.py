@@ -57,7 +57,7 @@ class Description:
 @pytest.fixture(scope="module")
 def http(cluster: Path) -> Iterator[httpx.Client]:
     access = _access.find(None, None, None, cluster, False, None)
-    with httpx.Client(base_url=access.endpoints[0], verify=access.trust,
+    with httpx.Client(base_url=access.endpoints[0], verify=access.trust, timeout=60,
                       headers={"Authorization": f"Bearer {access.token}"}) as client:
         yield client
 

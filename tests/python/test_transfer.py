@@ -69,9 +69,9 @@ class Link:
             while data := source.recv(CHUNK):
                 while self.bytes >= self.limit and source in self.connections:
                     time.sleep(0.01)
+                with self._lock:  # first, because the receiver may end before this thread runs again
+                    self.bytes += len(data) * (source in self.connections)
                 target.sendall(data)
-                with self._lock:
-                    self.bytes += len(data)
             target.shutdown(socket.SHUT_WR)
 
     def start_until(self, limit, command):
@@ -88,7 +88,8 @@ class Link:
         for end in list(self.connections):
             with contextlib.suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
-        self.connections, self.bytes, self.limit = [], 0, float("inf")
+        with self._lock:
+            self.connections, self.bytes, self.limit = [], 0, float("inf")
 
     def close(self):
         self._server.shutdown(socket.SHUT_RDWR)
