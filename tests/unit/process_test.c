@@ -841,7 +841,9 @@ static void test_a_task_that_cannot_start_says_why (void **state)
     task_init (&task, "");
     task.command[0] = "no-such-command";
     expect_refusal (&task, NEXUS_NOT_FOUND, "\"no-such-command\" is not on this worker's PATH");
-    expect_refusal (&task, NEXUS_NOT_FOUND, getenv ("PATH"));
+    char searched[100]; /* the error cuts a long PATH */
+    snprintf (searched, sizeof (searched), "%.99s", getenv ("PATH"));
+    expect_refusal (&task, NEXUS_NOT_FOUND, searched);
     task.command[0] = "/no/such/command";
     expect_refusal (&task, NEXUS_IO, "No such file");
     task.command[0] = "/etc/passwd";
