@@ -612,35 +612,43 @@ static void test_cheap_key_exchange (void **state)
     assert_false (shakes_hands (fixture, "NORMAL:-VERS-ALL:+VERS-TLS1.1"));
 }
 
+static void announce_body (const fixture_t *fixture, tls_t *client)
+{
+    static const char head[] =
+        "PUT " KV "/x HTTP/1.1\r\nHost: h\r\n" AUTH "Content-Length: 1048576\r\n\r\n";
+    assert_true (tls_open (client, fixture, "NORMAL"));
+    assert_true (gnutls_record_send (client->session, head, sizeof (head) - 1) > 0);
+}
+
 /*  The announced size of a body is reserved. If no memory is left, other requests are rejected
     until one of these ends. */
 static void test_memory_for_bodies (void **state)
 {
-    /*  Each body has 1 MiB. A fetch below may use the memory before a late body does. */
-    enum { FIT = 64, BODIES = 72 };
+    enum { FIT = 64, BODIES_MAX = 200 }; /* of 1 MiB */
     fixture_t *fixture = *state;
-    static const char head[] =
-        "PUT " KV "/x HTTP/1.1\r\nHost: h\r\n" AUTH "Content-Length: 1048576\r\n\r\n";
-    static tls_t clients[BODIES];
-    for (size_t i = 0; i < BODIES; i++) {
-        assert_true (tls_open (&clients[i], fixture, "NORMAL"));
-        assert_true (gnutls_record_send (clients[i].session, head, sizeof (head) - 1) > 0);
-    }
+    static tls_t clients[BODIES_MAX];
     static char large[100000] = "force: true\n";
     memset (large + 12, '#', sizeof (large) - 12);
-    int tries = 0;
-    while (fetch (fixture, admin, DRAIN, large, sizeof (large)).status != 503 && tries++ < 100)
+    size_t count = 0;
+    while (count < FIT)
+        announce_body (fixture, &clients[count++]);
+    /*  A body is rejected if another request has some of the memory at that moment. */
+    while (fetch (fixture, admin, DRAIN, large, sizeof (large)).status != 503) {
+        assert_true (count < BODIES_MAX);
+        announce_body (fixture, &clients[count++]);
         usleep (50000);
-    assert_true (tries < 100);
+    }
     assert_int_equal (fetch (fixture, admin, KV "/x", "small", 5).status, 200);
-    for (size_t i = 0; i <= BODIES - FIT; i++)
-        tls_close (&clients[i]);
-    for (tries = 0;
-         fetch (fixture, admin, DRAIN, large, sizeof (large)).status != 202 && tries < 100; tries++)
+    /*  At least one of the first bodies has memory. Rejected ones free none. */
+    size_t closed = 0;
+    while (closed < count - FIT + 2)
+        tls_close (&clients[closed++]);
+    int tries = 0;
+    while (fetch (fixture, admin, DRAIN, large, sizeof (large)).status != 202 && tries++ < 100)
         usleep (50000);
     assert_true (tries < 100);
-    for (size_t i = BODIES - FIT + 1; i < BODIES; i++)
-        tls_close (&clients[i]);
+    while (closed < count)
+        tls_close (&clients[closed++]);
 }
 
 /*  A client that disconnects during a request causes no problem. */
