@@ -5,7 +5,7 @@
 . "$(dirname "$0")/lib.sh"
 start_cluster --masters 1 --workers 1
 
-port=$((22000 + RANDOM % 10000)) # nexus up takes those below, and the kernel lends those above to whoever connects
+port=$((22000 + RANDOM % 10000)) # nexus up uses lower ports; outgoing connections use higher ones
 next_port() { # no tool for it: bash can only try to connect
     while port=$((port + 1)) && (exec 3<>/dev/tcp/127.0.0.1/$port) 2>/dev/null; do :; done
 }

@@ -80,8 +80,8 @@ touch "$work/disturb"
 is_named() { "$nexus" job top "$job" | grep -E '^ +w1 +[1-9][^/]*/s +[1-9][^/]*/s$'; }
 until_true 60 "job top names the checkpoint and the logs" is_named
 
-# The share swings while the pacer finds the rate of the link, so it is taken over half a minute, or over up to twice
-# that from the same beginning. The checkpoint outlasts this.
+# The share varies while the pacer finds the rate of the link. So the measurement takes 30 s, and up to 60 s if needed.
+# The upload of the checkpoint takes longer.
 is_a_fifth() { ((percent >= 10 && percent <= 30)); }
 tensors_before=$(received cloud) others_before=$(received hq)
 for megabytes in 6 9 12; do

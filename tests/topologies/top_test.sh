@@ -13,7 +13,7 @@ job=$("$nexus" job submit "$work/job.yaml")
 says() { "$nexus" job top "$job" | head -1 | grep -E "$1"; }
 until_true 60 "the slow rank" says "^Rank 2 is the slowest: the other ranks wait [12][0-9][0-9] ms of each [2-9][0-9][0-9] ms round\.$"
 
-# Any rank waits in a measurement during which another process stood still.
+# If another process stands still, the slow rank waits too. Then the next measurement counts.
 has_figures() {
     "$nexus" job top "$job" --json >"$work/profile.json" && python3 - "$work/profile.json" <<'END'
 import json, sys

@@ -316,7 +316,7 @@ static void test_request_reply_and_deadline (void **state)
     runtime_destroy (&runtime);
 }
 
-/*  Holds step 14. Answers it at the next step, whose own answer says whether it has held one. */
+/*  Holds the request of step 14 until the next step. That step's answer says if one was held. */
 static void answering_late (script_t *self, context_t *ctx, const message_t *message)
 {
     if (message_body (message, step)->number == 14) {

@@ -537,7 +537,7 @@ static void test_unused_results_go_back_to_the_system (void **state)
     uint8_t *data;
     payload_t *large = NULL, *small = NULL;
     hear (task.fd);
-    zactor_destroy (&worker.host); /* it would tidy, too */
+    zactor_destroy (&worker.host); /* it would also clean up */
     small = shared_memory_alloc (worker.memory, "job", 1 << 20, &data);
     large = shared_memory_alloc (worker.memory, "job", 100 << 20, &data);
     memset (data, 1, 100 << 20);

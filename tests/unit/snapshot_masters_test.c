@@ -34,7 +34,7 @@ typedef struct {
     int reserved[MASTERS]; /* sockets */
 } cluster_t;
 
-/*  While *ret_fd is open, the kernel gives the port to nobody who asks for any port. A master can
+/*  While *ret_fd is open, the kernel does not choose this port for other sockets. A master can
     still bind it. */
 static int reserve_port (int *ret_fd)
 {

@@ -120,7 +120,7 @@ static void rise (pace_limit_t *self, const pace_queue_t *queue)
     self->limit = fmax (self->limit, fmin (1.3 * self->limit, 0.9 * self->best));
 }
 
-/*  The limit is kept for the next round, unless it is itself the reason why so few steps have data. */
+/*  A low limit leaves too few steps with data to measure the queue. It must still be able to rise. */
 static void rise_if_sparse (pace_limit_t *self, const pace_step_t *step)
 {
     if (step->pressing && step->clear && self->limit < SPARSE)

@@ -54,7 +54,7 @@ static int show_ticket (door_node_t *self, unsigned ticket)
     return fd;
 }
 
-/*  The door may pass connections on in another order than that in which they came. */
+/*  The door may change the order of connections. */
 static void wait_for_door (door_node_t *self, unsigned ends)
 {
     assert_true (
