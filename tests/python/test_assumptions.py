@@ -17,7 +17,7 @@ from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Su
 
 import nexus
 import nexus.torch
-from nexus.torch.share import agree
+from nexus.torch.core.share import agree
 from nexus.torch.fixed.store import Store
 
 RANK = int(os.environ.get("NEXUS_RANK", "0"))
@@ -252,7 +252,7 @@ def count_steps(method, slow_disk=False):
 @pytest.mark.parametrize(("method", "slow_disk"), [("diloco", False), ("diloco", True), ("ddp", False)])
 def test_a_rate_that_a_restart_has_changed_fails_the_job(cluster, method, slow_disk):
     printed = failure(cluster, count_steps, method, slow_disk, restart={"attempts": 1, "delay": "100ms"})
-    assert "learning rate" in printed and "name an object with state_dict in also" in printed
+    assert "learning rate" in printed and "state={" in printed
 
 
 # ---- only the optimizer changes the weights ---------------------------------------------------------------------

@@ -18,16 +18,17 @@ from torch.utils.data import (DataLoader, RandomSampler, Sampler, SubsetRandomSa
                               WeightedRandomSampler)
 
 import nexus
-from nexus.torch import generators
-from nexus.torch.holders import Holders, find_schedulers
-from nexus.torch.passes import Passes, Position
-from nexus.torch.share import Division, divide
-from nexus.torch.snapshots import pack, unpack
-from nexus.torch.steps import call_after_step
+from nexus.torch.core import generators
+from nexus.torch.auto.holders import FoundHolders, find_schedulers
+from nexus.torch.auto.passes import ScriptPasses
+from nexus.torch.core.passes import Position
+from nexus.torch.core.share import Division, divide
+from nexus.torch.core.snapshots import pack, unpack
+from nexus.torch.auto.steps import call_after_step
 
 
 class Loop:
-    """Notes what :class:`Passes` tells a run."""
+    """Notes what :class:`ScriptPasses` tells a run."""
 
     def __init__(self, returning: bool = False):
         self.returning, self.calls = returning, Counter[str]()
@@ -60,7 +61,7 @@ def make(samples: int = 1003, **options: Any) -> DataLoader[Any]:
 
 def observe(loader: DataLoader[Any], rank: int, world: int, target: Position | None = None) -> Loop:
     loop = Loop(target is not None)
-    Passes(loader, divide(loader, rank, world, Division(7)), loop, target)
+    ScriptPasses(loader, divide(loader, rank, world, Division(7)), loop, target)
     return loop
 
 
@@ -146,7 +147,7 @@ def test_a_rank_returns_to_its_position(workers: int) -> None:
 
     loader = start()
     loop = Loop()
-    passes = Passes(loader, divide(loader, 1, 2, Division(7)), loop, None)
+    passes = ScriptPasses(loader, divide(loader, 1, 2, Division(7)), loop, None)
     whole = [[batch.tolist() for batch, in loader] for _ in range(2)]
     third = iter(loader)
     for _ in range(5):
@@ -171,7 +172,7 @@ def test_a_rank_returns_to_the_end_of_a_pass() -> None:
 
 def test_a_pass_that_was_left_is_over() -> None:
     loader = make()
-    passes = Passes(loader, divide(loader, 0, 2, Division(7)), Loop(), None)
+    passes = ScriptPasses(loader, divide(loader, 0, 2, Division(7)), Loop(), None)
     for batch in loader:
         break
     assert passes.position.ended and passes.position.given == 1
@@ -257,20 +258,20 @@ def test_state_of_objects_that_are_no_schedulers_of_torch() -> None:
     def build():
         model = nn.Linear(2, 2)
         optimizer = torch.optim.SGD(model.parameters(), 0.1)
-        return Holders([optimizer], []), Warmup(optimizer), torch.optim.swa_utils.AveragedModel(model)
+        return FoundHolders([optimizer], []), Warmup(optimizer), torch.optim.swa_utils.AveragedModel(model)
 
     holders, warmup, average = build()
     warmup.state = {"rate": numpy.cos(1.0), "losses": deque([1.0], 3), "weights": numpy.arange(3)}
     weight = average.module.weight.clone()
-    saved = unpack(pack({"found": holders.read_found(), "kinds": holders.kinds}))
+    saved = unpack(pack({**holders.read(), "optimizers": []}))
     del holders, warmup, average
     holders, warmup, average = build()
-    holders.write([], saved["found"], [], saved["kinds"])
+    holders.write(saved)
     assert torch.equal(average.module.weight, weight) and warmup.state["rate"] == numpy.cos(1.0)
     assert warmup.state["losses"].maxlen == 3 and warmup.state["weights"].tolist() == [0, 1, 2]
     del warmup
     with pytest.raises(nexus.Invalid, match="has a Warmup, but the restarted script has not made it"):
-        holders.write([], saved["found"], [], saved["kinds"])
+        holders.write(saved)
 
 
 class Child(torch.optim.Adam):

@@ -124,7 +124,7 @@ def reduce_in_place(store: str) -> None:
     """A model of several parts, which are lent. Only the part with two types needs an array of its own."""
     rank = nexus.join().rank
     dist.init_process_group("gloo", init_method=f"file://{store}", rank=rank, world_size=2)
-    nexus.torch.loans.BYTES_MIN = 0
+    nexus.torch.ddp.loans.BYTES_MIN = 0
 
     def gradients(wrap: Wrap, **options: Any) -> tuple[Any, list[torch.Tensor]]:
         torch.manual_seed(0)
@@ -160,7 +160,7 @@ def test_a_bucket_is_filled_again_as_torch_fills_it() -> None:
 
     def hook(_: Any, bucket: Any) -> Any:
         again = torch.full_like(bucket.buffer(), 7)
-        nexus.torch.buckets.refill(again, bucket.parameters())
+        nexus.torch.ddp.buckets.refill(again, bucket.parameters())
         seen.append(torch.equal(again, bucket.buffer()))
         future: Any = torch.futures.Future()
         future.set_result(bucket.buffer())

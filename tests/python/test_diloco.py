@@ -17,8 +17,8 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.exchange import Signs
-from nexus.torch.holders import longest
+from nexus.torch.fixed.exchange import Signs
+from nexus.torch.auto.holders import longest
 from nexus.torch.legacy.agreed import Notes, encode_signs
 
 

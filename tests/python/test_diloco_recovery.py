@@ -17,14 +17,14 @@ import torch
 from fake_job import Job, Rank
 
 from nexus.errors import Invalid
-from nexus.torch import budget, fragments, mapped
-from nexus.torch.exchange import Cycle, Signs
+from nexus.torch.core import budget, fragments, mapped
+from nexus.torch.fixed.exchange import Cycle, Signs
 from nexus.torch.fixed import handover, notes, store, streaming
 from nexus.torch.fixed.store import Store
 from nexus.torch.fixed.window import busy_seconds, plan
-from nexus.torch.recipe import Wishes
-from nexus.torch.state_file import write_state
-from nexus.torch.tensors import Tensors
+from nexus.torch.core.recipe import Wishes
+from nexus.torch.core.state_file import write_state
+from nexus.torch.core.tensors import Tensors
 
 STEPS = 16
 MOMENTUM, MEAN = Wishes(3, 2, 0.7, 0.9), Wishes(3, 2, 1.0, 0.0)

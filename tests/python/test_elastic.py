@@ -20,12 +20,12 @@ from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Su
 import nexus.torch
 from nexus.elastic import Lease
 from nexus.torch.elastic.batches import Batches, Leases, StreamBatches
-from nexus.torch.elastic.epochs import find_step
+from nexus.torch.trainers.epochs import find_step
 from nexus.torch.elastic.notes import Note
-from nexus.torch.elastic.rates import Rates
-from nexus.torch.elastic.replay import Replay
-from nexus.torch.holders import Holders
-from nexus.torch.share import find_divider
+from nexus.torch.auto.elastic_learner import ScriptRates
+from nexus.torch.auto.replay import Replay
+from nexus.torch.auto.holders import FoundHolders
+from nexus.torch.core.share import find_divider
 from nexus.torch.trainers.meter import Meter
 
 ATTEMPT = int(os.environ.get("NEXUS_ATTEMPT", "0"))
@@ -110,7 +110,7 @@ def curve(schedule, steps):
 @pytest.mark.parametrize(("schedule", "period"), [(cycle, 1), (warm_cosine, 3)])
 def test_a_scheduler_follows_the_progress_of_the_group(schedule, period):
     expected, optimizer, progress = curve(schedule, 40), make()[1], 0
-    scheduler, rates = schedule(optimizer), Rates(Holders([optimizer], []), lambda: progress)
+    scheduler, rates = schedule(optimizer), ScriptRates(FoundHolders([optimizer], []), lambda: progress)
     optimizer.step()
     rates.search()
     rates.follow(0)
@@ -128,7 +128,7 @@ def test_a_scheduler_follows_the_progress_of_the_group(schedule, period):
 
 def test_a_repeated_batch_does_not_advance_the_scheduler():
     optimizer, progress = make()[1], 0
-    scheduler, rates = linear(optimizer, 40), Rates(Holders([optimizer], []), lambda: progress)
+    scheduler, rates = linear(optimizer, 40), ScriptRates(FoundHolders([optimizer], []), lambda: progress)
     optimizer.step()
     rates.search()
     rates.follow(0)
@@ -140,12 +140,12 @@ def test_a_repeated_batch_does_not_advance_the_scheduler():
 
 def test_the_rate_of_a_new_optimizer_rises_and_the_script_does_not_see_it():
     optimizer = make()[1]
-    rates, used = Rates(Holders([optimizer], []), int), []
+    rates, used = ScriptRates(FoundHolders([optimizer], []), int), []
     rates.warm_up()
     for _ in range(32):
-        rates.before_step(optimizer)
+        rates.lower(optimizer)
         used.append(optimizer.param_groups[0]["lr"])
-        rates.after_step()
+        rates.raise_again(True)
         assert optimizer.param_groups[0]["lr"] == 0.01
     assert used == pytest.approx([0.01 * min(step / 30, 1) for step in range(1, 33)])
 
@@ -404,7 +404,7 @@ def loss_of_all(folder, moment):
         time.sleep(0.1 if isinstance(moment, tuple) and moment[0] == 1 and not ATTEMPT else 0)
         return
     mark(folder, str(moment))
-    run = nexus.torch.entry._learners[0]
+    run = nexus.torch.auto.entry._learners[0]
     if moment == (1, 20):
         run.merge()
         run._timeline.save(run.update())

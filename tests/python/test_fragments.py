@@ -4,7 +4,7 @@ import pytest
 import torch
 
 import nexus
-from nexus.torch import fragments
+from nexus.torch.core import fragments
 
 
 @pytest.fixture

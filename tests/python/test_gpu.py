@@ -216,8 +216,8 @@ def through_main_memory() -> None:
     """Without the module, torch tensors on a GPU still work."""
     import torch
 
-    from nexus.torch.gradients import Gradients
-    from nexus.torch.loans import Loans
+    from nexus.torch.ddp.gradients import Gradients
+    from nexus.torch.ddp.loans import Loans
 
     group = nexus.join()
     tensor = GpuTensor(torch.full((5,), float(group.rank)))

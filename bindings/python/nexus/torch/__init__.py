@@ -1,6 +1,6 @@
 """PyTorch on all ranks of a Nexus job.
 
-:func:`diloco` lets a training loop or a trainer run on many machines, also over slow networks.
+:class:`DiLoCo` trains on many machines, also over slow networks. :func:`diloco` does that for an unchanged loop or trainer.
 :class:`DistributedDataParallel` averages the gradients in every step.
 ``torch.distributed.init_process_group("nexus")`` works as soon as this module is imported.
 """
@@ -8,10 +8,11 @@
 from __future__ import annotations
 
 from nexus.torch import backend as _backend
+from nexus.torch.auto.entry import diloco
+from nexus.torch.core.run import Run
 from nexus.torch.ddp import DistributedDataParallel
-from nexus.torch.entry import diloco
-from nexus.torch.run import Run
+from nexus.torch.explicit import DiLoCo
 
-__all__ = ["DistributedDataParallel", "Run", "diloco"]
+__all__ = ["DiLoCo", "DistributedDataParallel", "Run", "diloco"]
 
 _backend.register()

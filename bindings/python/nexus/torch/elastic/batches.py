@@ -15,17 +15,10 @@ from typing import Any
 
 from nexus.elastic import Coordinator, Lease
 from nexus.errors import Invalid
-from nexus.torch import share
+from nexus.torch.core import share
 
 #: A unit of a lease: that lease, the pass whose order it is in, and its number in that order.
 Unit = tuple[Lease | None, int, int]
-
-
-def copy_as(thing: Any, kind: Any, **attributes: Any) -> Any:
-    """Returns a shallow copy. Loaders forbid assignments, and Accelerate's hide their class."""
-    copy = object.__new__(kind)
-    vars(copy).update(vars(thing), **attributes)
-    return copy
 
 
 class _Sampler:
@@ -43,8 +36,8 @@ class Batches:
     """
 
     def __init__(self, loader: Any, world: int, size: int = 1, limit: int | None = None):
-        self._kind, self._size, self._limit = type(loader), size, limit
-        self._loader = copy_as(loader, self._kind)  # a reference would keep the script's loader and its workers alive
+        self._size, self._limit = size, limit
+        self._loader = share.copy_as(loader, type(loader))  # a reference would keep the script's loader and its workers alive
         self._orders: dict[tuple[int, int], list[Any]] = {}  # by seed and pass
         self._spare: Any = None  # a copy with running workers
         self._share = share.Share(share.base_loader(self._loader), 0, 1, share.Division(0))
@@ -72,9 +65,8 @@ class Batches:
 
     def _copy(self) -> tuple[Any, _Sampler]:
         base, sampler = share.base_loader(self._loader), _Sampler()
-        copy = copy_as(base, type(base), **{share.sampler_name(base): sampler}, _iterator=None, in_order=True,
-                       persistent_workers=base.num_workers > 0)
-        return copy if base is self._loader else copy_as(self._loader, self._kind, base_dataloader=copy), sampler
+        return share.copy_loader(self._loader, **{share.sampler_name(base): sampler}, in_order=True,
+                                 persistent_workers=base.num_workers > 0), sampler
 
     def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
         """Yields each unit with its batches."""

@@ -1,6 +1,6 @@
 """A rank of an elastic job. It trains at its own speed, and merges when the coordinator opens a round.
 
-A :class:`Learner` does not know the loop around it. ``loops.py`` and the callbacks of trainers tell it what happens.
+A :class:`Learner` does not know the loop around it. ``loop.py``, the two lines or a trainer tell it what happens.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 from itertools import groupby
 from typing import Any, NoReturn
 
@@ -23,52 +22,46 @@ import torch
 from nexus.elastic import Coordinator, Lease, Pace, Status
 from nexus.errors import Conflict, Error, Invalid, NotFound, Unavailable
 from nexus.group import Group
-from nexus.torch import _same_model, ending, generators, recipe
+from nexus.torch.core import ending, generators, mapped, recipe, same_model
+from nexus.torch.core.ending import Refusal
+from nexus.torch.core.fragments import Fragments
+from nexus.torch.core.messages import log
+from nexus.torch.core.named import count_bytes
+from nexus.torch.core.run import JobRun, Options
+from nexus.torch.core.state import Holders, is_scheduler, list_state, tell_restored
+from nexus.torch.core.tensors import Tensors, optimized
+from nexus.torch.core.weights import UNDONE, Loads, Undoing, differ, sample
 from nexus.torch.elastic.merger import Merger
 from nexus.torch.elastic.notes import Note
 from nexus.torch.elastic.rates import Rates
-from nexus.torch.elastic.replay import Replay
 from nexus.torch.elastic.stop import StopSignal
 from nexus.torch.elastic.timeline import Timeline, Waiting
-from nexus.torch.ending import Refusal
-from nexus.torch.fragments import Fragments
-from nexus.torch.learner import Options
-from nexus.torch.messages import log
-from nexus.torch.run import JobRun, unwrap
-from nexus.torch.steps import call_after_step
-from nexus.torch.task_files import task_path
-from nexus.torch.tensors import Tensors, optimized
-from nexus.torch.weights import Loads, differ, sample
 
-#: So many steps may happen without a batch of the loader.
-_STEPS_OUTSIDE_MAX = 20
 _AGE_MAX = 2  # cycles
+_NOTED_BYTES_MAX = 16 << 10  # of a named value
 
 
 class Learner(JobRun):
-    """A *void* batch does not change the model: the optimizers get no gradients.
+    """The step of a *void* batch does not count, and the model does not keep it.
 
     status: of the coordinator, as last seen. note: the newest one in it.
     total: the batches of the whole training, if a trainer tells them.
     is_finished: the script may do with its model what it wants.
     has_batch: the loop has a batch. seed: of the order of the data, if this rank founds the timeline.
-    on_position: is called with "steps" or "progress" before the script reads that. replayed: the progress that a
-    replaying script sees. on_step: is called before each step. on_stepped: after the step of the last optimizer.
+    replayed: the progress at the pass in which a returning script is.
     """
 
-    def __init__(self, group: Group, options: Options):
-        self.on_position: Callable[[str], None] = lambda name: None
-        super().__init__(group, options.also)
-        if not options.average_buffers:
+    def __init__(self, group: Group, options: Options, holders: Holders):
+        super().__init__(group, holders)
+        if options.buffers != "mean":
             raise Refusal('with gang.elastic a rank can be replaced at any time, so it cannot keep buffers="local": '
                           "remove one of the two")
-        self.on_step: Callable[[], None] = lambda: None
-        self.on_stepped: Callable[[], None] = lambda: None
         self.total: int | None = None
         self.replayed = 0
         self.note: Note | None = None
         self.rates = Rates(self.holders, lambda: self.status.progress)
         self.has_trainer = False
+        self._kept: dict[str, Any] | None = None  # the state in the checkpoint, while this rank returns
         self.has_stepped = False  # in the present batch
         self._options, self._seed = options, torch.initial_seed()
         self.seed = self._seed & 0xffffff
@@ -78,19 +71,17 @@ class Learner(JobRun):
         self._entered = 0  # in this cycle
         self._note_of = (0, -1)  # timeline and pass
         self._pending: list[Lease | None] = []  # batches whose gradients wait for a step
-        self._trained = self._steps_outside = 0
+        self._trained = 0
         self._step_seconds: deque[float] = deque(maxlen=15)
         self._batch_began: float | None = None
         self._common: torch.Tensor | None = None  # a sample of the weights, as the last pass has left them
         self._has_joined = self._trains = self._unmerged = self.has_batch = self._drained = self.is_finished = False
-        self._error: BaseException | None = None  # that the script has not got yet
         self.stop_signal = StopSignal(lambda: self._unmerged)
 
     # ---- what the script sees ----------------------------------------------------------------------
 
     @property
     def steps(self) -> int:
-        self.on_position("steps")
         return self.own_steps
 
     @steps.setter
@@ -99,8 +90,7 @@ class Learner(JobRun):
 
     @property
     def progress(self) -> int:
-        self.on_position("progress")
-        return self.status.progress if self.timeline and not self.returning else self.replayed
+        return self.status.progress if self.timeline else 0
 
     @property
     def version(self) -> int:
@@ -122,10 +112,6 @@ class Learner(JobRun):
         if not (self.returning if self.has_trainer else self.is_void):  # trainers also test within a batch
             self.group.report(self.status.progress if self.timeline else 0, **values)
 
-    def step(self) -> None:
-        self._before_step(None)
-        self._after_step(True)
-
     def merge(self) -> None:
         self.raise_postponed()
         if self._unmerged and not self.is_finished:
@@ -135,30 +121,23 @@ class Learner(JobRun):
         self.merge()
         self._end()
 
-    def save(self, path: str | os.PathLike[str]) -> None:
-        if not (self.returning and self.replay.is_spared(path)):
-            super().save(path)
-
-    def _state_dict(self, model: torch.nn.Module) -> dict[str, Any]:
+    def _find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
         if not self.timeline:
-            return model.state_dict()
+            return None
         self._land()
-        state = model.state_dict(keep_vars=True)
-        for name, tensor in state.items():
-            common = self._fragments.find(tensor)
-            state[name] = tensor.detach() if common is None else common.to(tensor.dtype)
-        return state
+        return self._fragments.find(tensor)
 
     # ---- joining -----------------------------------------------------------------------------------
 
     def join(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
         """Meets the coordinator. The model stays as it is until ``enter``, so the script may still load weights."""
-        self._models, self.holders.optimizers = [unwrap(model) for model in models], list(optimizers)
+        self.take(models, optimizers)
         tensors = self._tensors = Tensors.find(self._models, 2, True, optimizers)
         for name in [name for name, buffer in tensors.averaged.items() if not bool(torch.isfinite(buffer).all())]:
             tensors.own[name] = tensors.averaged.pop(name)  # a mask
         self._fragments, self._loads = Fragments(tensors.trained, tensors.averaged), Loads(self._models)
-        facts = [*map(_same_model.checksum, self._models), len(self._fragments.base), int(tensors.frozen_checksum())]
+        self._undoing = Undoing(tensors.trained)
+        facts = [*map(same_model.checksum, self._models), len(self._fragments.base), int(tensors.frozen_checksum())]
         model = int.from_bytes(hashlib.sha256(repr(facts).encode()).digest()[:8], "little")
         try:
             self.coordinator = Coordinator(self.group, model=model, seed=self.seed,
@@ -168,14 +147,8 @@ class Learner(JobRun):
                           "call torch.manual_seed before the model is made") from None
         self.status, self._has_joined = self.coordinator.status(), True
         self._merger = Merger(self.group, self.coordinator, self._fragments, self._options.codec)
-        self._timeline = Timeline(self.group, self.coordinator, self._fragments, model)
-        self.replay = Replay(self._models, task_path(self.group, "trained"))
+        self._timeline = Timeline(self.group, self.coordinator, self._fragments, model, self._read_state)
         self.returning = self.attempt > 0 or self.status.note_pass > 0
-        if self.returning:
-            self.replay.spare_files()
-        for optimizer in optimizers:
-            call_after_step(optimizer, partial(self._after_step, optimizer is optimizers[-1]),
-                            partial(self._before_step, optimizer))
         self._seed_generators()
         ending.call_at_exit(self.group, self._finish_at_exit, self._clean_up)
         atexit.register(self._drain_at_exit, os.getpid())
@@ -223,15 +196,50 @@ class Learner(JobRun):
             self.settle(request=True)
         self.train()
 
+    # ---- the state ---------------------------------------------------------------------------------
+
+    def _read_state(self) -> dict[str, Any]:
+        """Schedulers travel apart, because each rank takes them at each pass."""
+        named = self.holders.named
+        return {"named": {name: saved for name, saved in named.read().items() if not is_scheduler(named.values[name])},
+                "model rest": self.holders.rest.read()}
+
+    def make_note(self, number: int, progress: int, **fields: Any) -> Note:
+        """Returns what ranks that come later need of this one."""
+        state = self._read_state()
+        small = {name: saved for name, saved in state["named"].items() if count_bytes(saved) <= _NOTED_BYTES_MAX}
+        return Note(number, progress, self.own_steps, self.rates.read(), named=small, unsaved=self.holders.find_unsaved(),
+                    has_more=len(small) < len(state["named"]) or bool(state["model rest"]), **fields)
+
+    def load(self, note: Note) -> dict[str, Any]:
+        """Gives the script the state of the group, and returns it."""
+        if self._kept is None:
+            # The note of the first pass cannot know yet whether the training changes frozen parameters.
+            may_have_more = self.status.progress and (note.has_more or not note.number and self._tensors.frozen)
+            found = self._timeline.checkpoint.newest() if may_have_more else None
+            self._kept = mapped.mark(found[1].get("state", {})) if found else {}
+        state = {**self._kept, "named": {**self._kept.get("named", {}), **note.named}}
+        self.own_steps = note.steps
+        self.holders.named.write(state["named"])
+        self.holders.rest.write(state.get("model rest", {}))
+        return state
+
     def arrive(self, note: Note | None) -> None:
-        """The script is where the group is. note: whose variables it gets."""
+        """The script is where the group is. note: whose state it gets."""
         self.returning = False
-        self.replay.end()
-        if note:
-            self.own_steps = note.steps
-            self.replay.arrive(note, [*self.holders.found, *self.holders.also])
-            if self.holders.also and note.progress:
-                log.warning("rank %d has joined late, so the objects of also begin anew", self.rank)
+        if not note:
+            return
+        state = self.load(note)
+        if self.status.progress:
+            kinds = [type(scheduler).__name__ for scheduler in self.rates.schedulers]
+            tell_restored(self.rank, ["the model", *list_state({**state, "kinds": kinds}), "the position in the data"],
+                          [*note.unsaved, *(["the objects of also"] if self.holders.also else [])])
+            if note.has_more and not self._kept:
+                log.warning("the group has no checkpoint yet, so rank %d has not got the large parts of its state", self.rank)
+        self._kept = None
+
+    def repeat_pass(self, note: Note) -> None:
+        """A returning script has ended a pass that the group has finished."""
 
     def update(self) -> Status:
         """Asks the coordinator. If there is a newer timeline, the model gets its parameters."""
@@ -281,7 +289,7 @@ class Learner(JobRun):
     def begin_batch(self, lease: Lease | None, void: bool = False) -> None:
         """The loop gets a batch. lease: None if the data has no leases."""
         self.rates.batches += 1
-        self.rates.is_void, self.has_batch, self.has_stepped, self._steps_outside = void, True, False, 0
+        self.rates.is_void, self.has_batch, self.has_stepped = void, True, False
         if not void:
             self._pending.append(lease)
 
@@ -309,40 +317,22 @@ class Learner(JobRun):
     def leave_batch(self) -> None:
         self.has_batch, self._batch_began = False, None
 
-    def _before_step(self, optimizer: Any) -> None:
-        if self.is_finished:
-            return
-        self.raise_postponed()
-        self.on_step()
-        if not self.has_batch:
-            self.rates.is_void = self.returning
-            self._steps_outside += 1
-            if self._steps_outside > _STEPS_OUTSIDE_MAX * max(len(self.holders.optimizers), 1):
-                raise Refusal("the optimizer makes steps without batches of the loader that Nexus has got, so the ranks "
-                              "cannot train together. Give Nexus the loader that the loop uses; with Accelerate, call it "
-                              "after accelerator.prepare. Instead of itertools.cycle or a list of batches, iterate over "
-                              "the loader again")
-        if self.rates.is_void:
-            if getattr(optimizer, "scaler", None):  # Accelerate's scaler steps later, and must have seen gradients
-                with suppress(RuntimeError):  # it has seen them
-                    optimizer.scaler.unscale_(optimizer.optimizer)
-            self.drop_gradients()
-        elif self._loads and self.timeline:
+    def before_step(self) -> None:
+        """An optimizer is about to change the weights."""
+        if not self.rates.is_void and self._loads and self.timeline:
             self._refuse_weights()
-        self.rates.before_step(optimizer)
+        self.holders.rest.begin()
+        self._undoing.before_step()
 
-    def _after_step(self, is_last: bool) -> None:
+    def after_step(self, is_last: bool = True) -> None:
         """is_last: of the optimizers."""
-        if self.is_finished:
-            return
-        self.rates.after_step()
         self.has_stepped = True
         if not self.rates.is_void and self.timeline:
             self.report_trained()
             self.status, self._common = self.coordinator.status(), None
             self.own_steps += is_last
-        if is_last:
-            self.on_stepped()
+            if is_last and self._undoing.after_step():
+                self.refuse(UNDONE)
 
     def report_trained(self) -> None:
         for lease, batches in groupby(self._pending):
@@ -464,18 +454,6 @@ class Learner(JobRun):
         self._common = sample(self._tensors.trained.values())
 
     # ---- the end -----------------------------------------------------------------------------------
-
-    def postpone(self, action: Callable[[], None]) -> None:
-        """Does something where Python ignores exceptions. The script gets them later."""
-        try:
-            action()
-        except BaseException as error:
-            self._error = error
-
-    def raise_postponed(self) -> None:
-        error, self._error = self._error, None
-        if error:
-            raise error
 
     def _drain(self) -> None:
         """The rank must stop. It sends all fragments, and the leader saves the position."""

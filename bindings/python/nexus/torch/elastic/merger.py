@@ -13,7 +13,7 @@ import torch
 from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
 from nexus.group import Group
-from nexus.torch.fragments import Fragment, Fragments
+from nexus.torch.core.fragments import Fragment, Fragments
 
 BUFFERS = 2  # fragments that travel at the same time
 _AHEAD = 2  # steps that a rank makes before it waits for a result; a larger delay would cost quality

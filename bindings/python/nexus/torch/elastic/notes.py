@@ -6,8 +6,8 @@ import zlib
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from nexus.torch.ending import Refusal
-from nexus.torch.snapshots import pack, unpack
+from nexus.torch.core.ending import Refusal
+from nexus.torch.core.snapshots import pack, unpack
 
 _BYTES_MAX = 64 << 10
 
@@ -25,6 +25,9 @@ class Note:
     ended: bool = False  # without leases: it has finished this pass
     rank: int = 0
     refusal: str = ""  # why no rank may train on
+    named: dict[str, Any] = field(default_factory=dict)  # the small values of the named state
+    has_more: bool = False  # the checkpoints have more state, which is too large for a note
+    unsaved: list[str] = field(default_factory=list)  # what the training changes, and no rank can get
 
     def encode(self) -> bytes:
         data = zlib.compress(pack(vars(self)))
@@ -32,6 +35,8 @@ class Note:
             return data
         if self.variables:
             return replace(self, variables={}).encode()
+        if self.named:
+            return replace(self, named={}, has_more=True).encode()
         raise Refusal(f"the states of the schedulers take {len(data)} bytes, and the ranks of an elastic job share at most "
                       f"{_BYTES_MAX}: compute the rates with a function instead of a table, or remove gang.elastic")
 

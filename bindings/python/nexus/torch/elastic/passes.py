@@ -11,13 +11,12 @@ from collections.abc import Generator
 from contextlib import closing
 from typing import Any
 
-from nexus.torch import share
+from nexus.torch.core import share
+from nexus.torch.core.ending import Refusal
+from nexus.torch.core.messages import log
 from nexus.torch.elastic.batches import Batches, Leases, StreamBatches
 from nexus.torch.elastic.learner import Learner
 from nexus.torch.elastic.notes import Note
-from nexus.torch.ending import Refusal
-from nexus.torch.messages import log
-from nexus.torch.variables import Values
 
 _REMEDY = "give each rank all the data, because Nexus divides it; or remove gang.elastic"
 _VOID_STEPS_MAX = 3
@@ -32,9 +31,10 @@ def check_loader(learner: Learner, loader: Any) -> None:
 
 
 class Pass:
-    """variables: of the script, as the pass begins. None: a trainer runs the loop. origin: the progress at that time."""
+    """variables: of the script, as the pass begins. None: they are not restored. origin: the progress at that time."""
 
-    def __init__(self, learner: Learner, batches: Batches | StreamBatches, number: int, variables: Values | None = None):
+    def __init__(self, learner: Learner, batches: Batches | StreamBatches, number: int,
+                 variables: dict[str, Any] | None = None):
         self._learner, self._batches, self.number, self._variables = learner, batches, number, variables
         self._leases = Leases(learner.coordinator, number)
         self._timeline = 0  # in which it was opened
@@ -84,8 +84,8 @@ class Pass:
         if not self._own:
             learner.rates.search()
             order = zlib.crc32(repr(batches.order(self.number)[:16]).encode())
-            self._own = Note(self.number, learner.status.progress, learner.own_steps, learner.rates.read(),
-                             self._variables or {}, batches.identity, order)
+            self._own = learner.make_note(self.number, learner.status.progress, variables=self._variables or {},
+                                          data=batches.identity, order=order)
         if not self.is_over:
             learner.catch_up()
             learner.coordinator.begin_pass(self.number, len(batches), self._own.encode())
@@ -186,4 +186,4 @@ class Pass:
         learner.write_model()
         learner.rates.release(self.progress)
         if learner.returning and learner.note and self._variables is not None:
-            learner.replay.repeat_pass(learner.note)
+            learner.repeat_pass(learner.note)

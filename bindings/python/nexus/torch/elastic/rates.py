@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import functools
 from collections import Counter
 from collections.abc import Callable
+from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from nexus.torch.holders import Holders, last_step
-from nexus.torch.messages import log
-from nexus.torch.state_file import plain
+from nexus.torch.core.messages import log
+from nexus.torch.core.state import Holders, last_step
+from nexus.torch.core.state_file import plain
 
 #: The rate of a rank whose optimizer begins anew rises over so many steps.
 WARM_UP_STEPS = 30
@@ -44,11 +44,10 @@ class Rates:
     def __init__(self, holders: Holders, progress: Callable[[], int]):
         self._holders, self._progress = holders, progress
         self._calls: WeakKeyDictionary[Any, _Calls] = WeakKeyDictionary()
-        self._wrapped: set[type] = set()
         self._origin: int | None = None  # the progress at which this pass began; None: schedulers run as written
         self._is_stepping = self._has_warned = False
         self._warm_steps: dict[int, int] = {}  # by optimizer
-        self._rates: list[tuple[dict[str, Any], Any]] = []  # of the script, during a step of the warm-up
+        self._rates: list[tuple[Any, ...]] = []  # in the warm-up: optimizer, group, the rate of the script, the lower one
         self.batches, self.is_void = 0, False
         self.position = 0
 
@@ -69,30 +68,25 @@ class Rates:
         return all(calls.gaps for calls in self._calls.values() if calls.last is not None)
 
     def search(self) -> None:
-        """Finds the schedulers. The method of their class is replaced: one of the object would be part of its state."""
+        """Takes the schedulers that the script has now."""
         self._holders.forget()
         for scheduler in self.schedulers:
             self._calls.setdefault(scheduler, _Calls())
-            kind = type(scheduler)
-            if kind not in self._wrapped and hasattr(kind, "step"):
-                self._wrapped.add(kind)
-                kind.step = self._wrap(kind.step)
 
-    def _wrap(self, written: Callable[..., Any]) -> Callable[..., Any]:
-        @functools.wraps(written)
-        def step(scheduler: Any, *arguments: Any, **options: Any) -> Any:
-            if arguments or options or self._is_stepping or self._origin is None or scheduler not in self._calls:
-                return written(scheduler, *arguments, **options)
-            calls = self._calls[scheduler]
-            if calls.last is not None and calls.last < self.batches:
-                calls.gaps[self.batches - calls.last] += 1
-            progress = self._progress()
-            is_repeat = calls.last != self.batches and progress == calls.progress  # of batches that were counted before
-            calls.last, calls.progress = self.batches, progress
-            calls.own += not self.is_void and not is_repeat
-            return self._advance(scheduler, calls, progress)
+    def follows(self, scheduler: Any) -> bool:
+        """Returns whether a call of its ``step()`` belongs to the script, and to a pass."""
+        return not self._is_stepping and self._origin is not None and scheduler in self._calls
 
-        return step
+    def step(self, scheduler: Any) -> None:
+        """Takes the place of such a call."""
+        calls = self._calls[scheduler]
+        if calls.last is not None and calls.last < self.batches:
+            calls.gaps[self.batches - calls.last] += 1
+        progress = self._progress()
+        is_repeat = calls.last != self.batches and progress == calls.progress  # of batches that were counted before
+        calls.last, calls.progress = self.batches, progress
+        calls.own += not self.is_void and not is_repeat
+        self._advance(scheduler, calls, progress)
 
     def _advance(self, scheduler: Any, calls: _Calls, progress: int) -> None:
         assert self._origin is not None
@@ -138,7 +132,7 @@ class Rates:
     def read(self) -> dict[str, Any]:
         """Returns the rates and the states of the schedulers. Some schedulers also change the momentum."""
         names = ("lr", "momentum", "betas")
-        return {"groups": [plain({name: group[name] for name in names if name in group}) for group in self._groups()],
+        return {"groups": [plain({name: deepcopy(group[name]) for name in names if name in group}) for group in self._groups()],
                 "kinds": [type(scheduler).__name__ for scheduler in self.schedulers],
                 "states": [plain(scheduler.state_dict()) for scheduler in self.schedulers]}
 
@@ -151,6 +145,9 @@ class Rates:
         else:
             log.warning("this rank has the schedulers %s, and another one has %s, so their learning rates may differ: "
                         "make the schedulers before the training loop", kinds, state["kinds"])
+        self.write_groups(state)
+
+    def write_groups(self, state: dict[str, Any]) -> None:
         for group, saved in zip(self._groups(), state["groups"]):
             for name, value in saved.items():
                 if hasattr(group.get(name), "fill_"):  # a compiled step knows this tensor
@@ -164,15 +161,17 @@ class Rates:
         """The optimizers know nothing of the trained model, so their first steps would damage it."""
         self._warm_steps = {id(optimizer): 0 for optimizer in self._holders.optimizers}
 
-    def before_step(self, optimizer: Any) -> None:
+    def lower(self, optimizer: Any) -> None:
+        """Gives the optimizer the rates for its next step."""
         steps = self._warm_steps.get(id(optimizer), WARM_UP_STEPS) + 1
         if steps < WARM_UP_STEPS and not self.is_void:
-            self._warm_steps[id(optimizer)] = steps
-            self._rates = [(group, group["lr"]) for group in optimizer.param_groups if group.get("lr") is not None]
-            for group, rate in self._rates:
-                group["lr"] = rate * steps / WARM_UP_STEPS
+            for group in (group for group in optimizer.param_groups if group.get("lr") is not None):
+                rate, group["lr"] = group["lr"], group["lr"] * steps / WARM_UP_STEPS
+                self._rates.append((optimizer, group, rate, group["lr"]))
 
-    def after_step(self) -> None:
-        for group, rate in self._rates:
-            group["lr"] = rate
+    def raise_again(self, has_stepped: bool) -> None:
+        """Returns to the rates of the script, unless it has set others."""
+        for optimizer, group, rate, lowered in self._rates:
+            group["lr"] = rate if group["lr"] is lowered else group["lr"]
+            self._warm_steps[id(optimizer)] += has_stepped and group is optimizer.param_groups[0]
         self._rates = []

@@ -6,14 +6,16 @@ The founder begins with the newest checkpoint of the group. If there is none, it
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
+from typing import Any
 
 from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, NotFound
 from nexus.group import Group
-from nexus.torch.ending import Refusal
-from nexus.torch.fragments import Fragments
-from nexus.torch.group_checkpoint import GroupCheckpoint
-from nexus.torch.messages import log
+from nexus.torch.core.ending import Refusal
+from nexus.torch.core.fragments import Fragments
+from nexus.torch.core.group_checkpoint import GroupCheckpoint
+from nexus.torch.core.messages import log
 
 _NOTICE_S = 15.0
 
@@ -35,9 +37,12 @@ class Waiting:
 
 
 class Timeline:
-    """model: the hash that the coordinator has got. checkpoint: the files of the group."""
+    """model: the hash that the coordinator has got. checkpoint: the files of the group.
+    read_state: returns what they contain beside the model and the position."""
 
-    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, model: int):
+    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, model: int,
+                 read_state: Callable[[], dict[str, Any]]):
+        self._read_state = read_state
         self._group, self._coordinator, self._fragments, self._model = group, coordinator, fragments, model
         self._parts = [fragment for fragment in fragments if len(fragment.base)]
         self._saved = 0  # the progress of the last checkpoint
@@ -101,4 +106,5 @@ class Timeline:
         if position:
             self._saved = status.progress
             self.checkpoint.write(status.progress, {"model": self._model, "position": position, "base": self._fragments.base,
-                                                    "buffers": self._fragments.buffers.base, "time": time.time()})
+                                                    "buffers": self._fragments.buffers.base, "time": time.time(),
+                                                    "state": self._read_state()})

@@ -1,1 +1,1 @@
-"""The exchange of a job of a fixed size. ``streaming.py`` puts the parts together."""
+"""DiLoCo in a job of a fixed size. ``streaming.py`` puts the parts of its exchange together."""

@@ -7,11 +7,11 @@ from collections.abc import Callable
 import torch
 
 from nexus.group import Group
-from nexus.torch.exchange import Check, Cycle, Signs, State
+from nexus.torch.core.group_checkpoint import GroupCheckpoint
+from nexus.torch.core.recipe import INTERVALS, Wishes
 from nexus.torch.fixed import checkpoints
+from nexus.torch.fixed.exchange import Check, Cycle, Signs, State
 from nexus.torch.fixed.store import Store
-from nexus.torch.group_checkpoint import GroupCheckpoint
-from nexus.torch.recipe import INTERVALS, Wishes
 
 _RESULT = {"seconds": 0.0}
 

@@ -9,10 +9,10 @@ import torch
 from nexus._call import Call
 from nexus.errors import Corrupt, NotFound
 from nexus.group import Group
-from nexus.torch import mapped
-from nexus.torch.exchange import State
+from nexus.torch.core import mapped
+from nexus.torch.core.fragments import Fragment, Fragments
+from nexus.torch.fixed.exchange import State
 from nexus.torch.fixed.notes import Notes
-from nexus.torch.fragments import Fragment, Fragments
 
 _PIECE = 1 << 18  # elements
 

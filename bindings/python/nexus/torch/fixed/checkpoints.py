@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from nexus.errors import IoError
-from nexus.torch import generators, mapped
-from nexus.torch.exchange import State
+from nexus.torch.core import generators, mapped
+from nexus.torch.core.group_checkpoint import GroupCheckpoint
+from nexus.torch.core.messages import log
+from nexus.torch.fixed.exchange import State
 from nexus.torch.fixed.store import Store, Trail
-from nexus.torch.group_checkpoint import GroupCheckpoint
-from nexus.torch.messages import log
 
 
 def write(checkpoint: GroupCheckpoint, cycle: int, state: State, result: State) -> None:

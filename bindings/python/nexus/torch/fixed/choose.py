@@ -6,16 +6,16 @@ import torch
 
 from nexus.errors import NotFound
 from nexus.group import Group
-from nexus.torch.exchange import Exchange
+from nexus.torch.core.recipe import Wishes
+from nexus.torch.core.task_files import task_path
+from nexus.torch.core.tensors import Tensors
 from nexus.torch.fixed import notes
 from nexus.torch.fixed.alone import Alone
+from nexus.torch.fixed.exchange import Exchange
 from nexus.torch.fixed.store import Store
 from nexus.torch.fixed.streaming import Streaming
 from nexus.torch.legacy.exchange import LegacyExchange, describe_notes
 from nexus.torch.legacy.snapshots import Snapshots
-from nexus.torch.recipe import Wishes
-from nexus.torch.task_files import task_path
-from nexus.torch.tensors import Tensors
 
 
 def _exists(group: Group, name: str, length: int) -> bool:

@@ -21,16 +21,16 @@ import torch
 
 from nexus.errors import Corrupt, Invalid
 from nexus.group import Group
-from nexus.torch import mapped
-from nexus.torch.exchange import State
+from nexus.torch.core import mapped
+from nexus.torch.core.fragments import Fragment
+from nexus.torch.core.group_checkpoint import GroupCheckpoint
+from nexus.torch.core.messages import log
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base
+from nexus.torch.fixed.exchange import State
 from nexus.torch.fixed.notes import Board, Kind, Note, Notes
 from nexus.torch.fixed.store import Store, Trail
 from nexus.torch.fixed.window import Window
-from nexus.torch.fragments import Fragment
-from nexus.torch.group_checkpoint import GroupCheckpoint
-from nexus.torch.messages import log
 
 #: A replay may take this share of the time for which the other ranks wait.
 _REPLAY_SHARE = 0.5

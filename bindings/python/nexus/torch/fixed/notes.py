@@ -16,8 +16,8 @@ import torch
 from nexus._call import Call
 from nexus.errors import Deadline
 from nexus.group import Group
-from nexus.torch.exchange import Signs
-from nexus.torch.messages import log
+from nexus.torch.core.messages import log
+from nexus.torch.fixed.exchange import Signs
 
 NAME = "notes"
 _ROW = struct.Struct("<B???BB6I5f")

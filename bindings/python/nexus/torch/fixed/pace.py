@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from dataclasses import astuple
 from typing import Any
 
+from nexus.torch.core.recipe import Choice, Situation, Wishes, choose, describe
 from nexus.torch.fixed.notes import Notes
-from nexus.torch.recipe import Choice, Situation, Wishes, choose, describe
 
 _SMOOTHED = 5  # cycles
 

@@ -14,11 +14,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from nexus.errors import Corrupt
-from nexus.torch import mapped
-from nexus.torch.budget import Budget
-from nexus.torch.exchange import State
-from nexus.torch.messages import log
-from nexus.torch.state_file import flush_files, write_state
+from nexus.torch.core import mapped
+from nexus.torch.core.budget import Budget
+from nexus.torch.core.messages import log
+from nexus.torch.core.state_file import flush_files, write_state
+from nexus.torch.fixed.exchange import State
 
 #: The shares of the time for snapshots, and for waiting until results are written.
 SNAPSHOT_SHARE, LOG_SHARE, LOG_FREE_SECONDS = 0.02, 0.005, 5.0

@@ -13,21 +13,21 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.group import Group
-from nexus.torch import mapped
-from nexus.torch.exchange import Check, Cycle, Signs, State
+from nexus.torch.core import mapped
+from nexus.torch.core.fragments import Fragments
+from nexus.torch.core.group_checkpoint import GroupCheckpoint
+from nexus.torch.core.messages import log
+from nexus.torch.core.recipe import Wishes
+from nexus.torch.core.state_file import write_state
+from nexus.torch.core.tensors import Tensors
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base, checksum
+from nexus.torch.fixed.exchange import Check, Cycle, Signs, State
 from nexus.torch.fixed.joining import Joining
 from nexus.torch.fixed.notes import Board, Kind, Note, Notes
 from nexus.torch.fixed.pace import Clock, Pace
 from nexus.torch.fixed.store import Store
 from nexus.torch.fixed.window import Window
-from nexus.torch.fragments import Fragments
-from nexus.torch.group_checkpoint import GroupCheckpoint
-from nexus.torch.messages import log
-from nexus.torch.recipe import Wishes
-from nexus.torch.state_file import write_state
-from nexus.torch.tensors import Tensors
 
 #: The short cycles at the start of a training get no log. They follow measured times, so no bits are promised.
 _LOGGED_STEPS_MIN = 4

@@ -14,10 +14,10 @@ from typing import Any, NamedTuple
 import torch
 
 from nexus._call import Call
-from nexus.torch.exchange import State
+from nexus.torch.core.fragments import Fragment
 from nexus.torch.fixed.base import Base
+from nexus.torch.fixed.exchange import State
 from nexus.torch.fixed.notes import Board, Notes
-from nexus.torch.fragments import Fragment
 
 #: If the first result is due within so many batches, a rank waits for the notes, and does not lose a batch of these.
 _SHORT = 4

@@ -27,7 +27,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.group import Group
-from nexus.torch.exchange import Signs
+from nexus.torch.fixed.exchange import Signs
 
 #: A checksum consists of this many numbers with 12 bits each. Their sums over all ranks are exact.
 CHECKSUM = 3

@@ -7,16 +7,16 @@ from collections.abc import Callable
 import torch
 
 from nexus.group import Group
-from nexus.torch import generators
-from nexus.torch.exchange import Check, Cycle, Signs, State
+from nexus.torch.core import generators
+from nexus.torch.core.messages import log
+from nexus.torch.core.recipe import Wishes
+from nexus.torch.core.snapshots import pack, unpack
+from nexus.torch.core.task_files import task_path
+from nexus.torch.core.tensors import Tensors
+from nexus.torch.fixed.exchange import Check, Cycle, Signs, State
 from nexus.torch.legacy.agreed import Agreed, Note, Notes
 from nexus.torch.legacy.pace import Pace
 from nexus.torch.legacy.snapshots import Snapshot, Snapshots
-from nexus.torch.messages import log
-from nexus.torch.recipe import Wishes
-from nexus.torch.snapshots import pack, unpack
-from nexus.torch.task_files import task_path
-from nexus.torch.tensors import Tensors
 
 _OUTER_LR, _OUTER_MOMENTUM = 0.8, 0.5
 

@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
-from nexus.torch.learner import Learner
-from nexus.torch.trainers import hugging_face, lightning
-from nexus.torch.trainers.accelerator import connect as connect_accelerator
+from nexus.torch.trainers import elastic_hugging_face, elastic_lightning, hugging_face, lightning
 
-__all__ = ["connect_accelerator", "find"]
-
-_CONNECTORS: dict[str, Callable[[Learner, Any], None]] = {
-    "transformers.trainer": hugging_face.connect,
-    "lightning.pytorch.trainer.trainer": lightning.connect,
-    "pytorch_lightning.trainer.trainer": lightning.connect,
+_MODULES: dict[str, tuple[Any, Any]] = {  # for fixed and for elastic jobs
+    "transformers.trainer": (hugging_face, elastic_hugging_face),
+    "lightning.pytorch.trainer.trainer": (lightning, elastic_lightning),
+    "pytorch_lightning.trainer.trainer": (lightning, elastic_lightning),
 }
 
 
-def find(thing: Any) -> Callable[[Learner, Any], None] | None:
-    """Returns the function that connects this trainer, or None if it is no trainer."""
-    return next((_CONNECTORS[kind.__module__] for kind in type(thing).__mro__ if kind.__module__ in _CONNECTORS), None)
+def find(thing: Any) -> tuple[Any, Any] | None:
+    """Returns the modules that connect this trainer, or None if it is no trainer."""
+    return next((_MODULES[kind.__module__] for kind in type(thing).__mro__ if kind.__module__ in _MODULES), None)

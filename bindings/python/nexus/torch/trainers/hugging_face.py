@@ -16,10 +16,10 @@ from typing import Any
 from torch.utils.data import IterableDataset
 
 from nexus.errors import Invalid
-from nexus.torch.learner import Learner
-from nexus.torch.messages import log
-from nexus.torch.share import Share
-from nexus.torch.task_files import task_path
+from nexus.torch.core.messages import log
+from nexus.torch.core.share import Share
+from nexus.torch.core.task_files import task_path
+from nexus.torch.fixed.learner import Learner
 from nexus.torch.trainers.meter import Meter
 
 

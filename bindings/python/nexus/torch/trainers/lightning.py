@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from nexus.errors import Invalid
-from nexus.torch.learner import Learner
-from nexus.torch.messages import log
-from nexus.torch.share import Share
+from nexus.torch.core.messages import log
+from nexus.torch.core.share import Share
+from nexus.torch.fixed.learner import Learner
 from nexus.torch.trainers.meter import Meter
 
 

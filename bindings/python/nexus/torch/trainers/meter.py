@@ -9,7 +9,7 @@ from typing import Any
 
 import torch
 
-from nexus.torch.run import JobRun
+from nexus.torch.core.run import JobRun
 
 _NAME_MAX = 63  # bytes
 

@@ -1,0 +1,163 @@
+"""Connects a :class:`Learner` with a training loop that a script has written itself."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import torch
+
+from nexus.torch.auto.holders import find_schedulers, longest
+from nexus.torch.auto.passes import ScriptPasses
+from nexus.torch.auto.script import Script
+from nexus.torch.auto.steps import call_after_step
+from nexus.torch.auto.variables import Variables
+from nexus.torch.core import generators
+from nexus.torch.core.messages import log
+from nexus.torch.core.passes import Position
+from nexus.torch.core.share import can_divide
+from nexus.torch.core.tensors import read_gradients
+from nexus.torch.fixed.learner import Learner
+
+
+class LoaderLoop:
+    """A loop over a loader. Its batches decide about exchanges."""
+
+    def __init__(self, learner: Learner, loader: Any):
+        self._learner, self._optimizers = learner, learner.holders.optimizers
+        self.begin_pass, self.after_batch = learner.begin_pass, learner.after_batch
+        self.merge, self.leave_pass, self.restore_model = learner.merge, learner.leave_pass, learner.restore_model
+        learner.seed()
+        before = len(loader) if can_divide(loader) else 0
+        share = learner.divide(loader)
+        self._batches = len(loader) if share else 0  # of a pass
+        target = Position(*learner.saved["position"]) if learner.returning else None
+        self._script = Script(learner.group, learner.models)
+        self._script.expect(learner.saved.get("script", {}))
+        learner.clean_up = self._script.history.delete
+        self._passes = ScriptPasses(loader, share, self, target, self._script)
+        learner.read_loop, learner.on_step = self._read, self._after_step
+        learner.is_in_batch = lambda: not self._passes.position.ended
+        for optimizer in self._optimizers:
+            call_after_step(optimizer, self._after_step, learner.before_step)
+        if target:
+            log.info("rank %d was restarted. It runs the script again, but skips most batches before step %d: "
+                     "ignore the losses that it prints again", learner.rank, learner.saved["steps"])
+        elif share and not learner.rank:
+            self._check_schedulers(before, len(loader))
+
+    @property
+    def returning(self) -> bool:
+        return self._learner.returning
+
+    def _check_schedulers(self, before: int, now: int) -> None:
+        """Warns of schedulers that seem to count the batches of the undivided loader."""
+        for scheduler in find_schedulers(self._optimizers):
+            steps = longest(scheduler)
+            if steps >= before > now:
+                log.warning("%s was made for %d steps. If it steps after each batch, make it after the call "
+                            "of diloco: then len(loader) is %d instead of %d", type(scheduler).__name__,
+                            steps, now, before)
+
+    def _after_step(self) -> None:
+        self._passes.count_step(max(len(self._optimizers), 1))
+        self._learner.after_step()
+
+    def _read(self) -> dict[str, Any]:
+        position = self._passes.position
+        return {"position": position.encode(),
+                "gradients": read_gradients(self._optimizers) if position.pending else None,
+                "script": self._script.read(for_others=self._learner.is_asked)}
+
+    def restore(self) -> None:
+        """The loop gets its first new batch: undoes what the script did on its way there. At the first start,
+        saves the state instead."""
+        if not self.returning:
+            self._learner.save_state(first=True)
+            return
+        position = self._passes.position = Position(*self._learner.saved["position"])
+        self._learner.saved.setdefault("gradients", None)
+        self._learner.restore()
+        if position.ended or self._passes.share and position.given >= self._batches:
+            position.ended = True
+            self._learner.leave_pass()  # the state may be from before the last exchange of the pass
+
+
+def _call_before_forward(function: Callable[[], None]) -> Callable[[], None]:
+    """Calls a function once: before the next forward pass that computes gradients, or when the result is called."""
+    def call(*_: Any) -> None:
+        if hooks and torch.is_grad_enabled():
+            hooks.pop().remove()
+            function()
+
+    compiler = getattr(torch, "compiler", None)
+    hooks = [torch.nn.modules.module.register_module_forward_pre_hook(compiler.disable(call) if compiler else call)]
+
+    def call_now() -> None:
+        with torch.enable_grad():
+            call()
+
+    return call_now
+
+
+class StepLoop:
+    """A loop without a loader. The steps of its last optimizer decide about exchanges.
+
+    Schedulers follow after a step, so the state is saved just before the next one. The loop begins at ``run.steps``,
+    but the script may load weights and make schedulers before it. So a restarted rank gets its state again with the
+    first forward pass, and its variables with the first step.
+    """
+
+    def __init__(self, learner: Learner):
+        self._learner = learner
+        self._after_exchange: dict[str, Any] = {}  # what the next batch and forward pass change
+        self._variables, self._at_step = Variables(learner.models), learner.saved.get("at step")
+        self._has_begun = False
+        optimizers = learner.holders.optimizers
+        learner.seed()
+        learner.on_step, learner.read_loop, learner.on_deferred = self._after_step, self._read, self._keep_state
+        learner.defers_saving = bool(optimizers)
+        for optimizer in optimizers:
+            last = optimizer is optimizers[-1]
+            call_after_step(optimizer, self._after_step if last else learner.after_step, self._before_step)
+        if learner.returning:
+            learner.restore_model()
+            learner.steps = learner.saved["steps"]
+            generators.set(learner.saved["generators"])
+            learner.resume = _call_before_forward(self._restore)
+        else:
+            learner.save_state(first=True)
+
+    def _restore(self) -> None:
+        self._learner.saved["generators"] = generators.get()  # the loop has drawn a batch with the saved ones
+        self._learner.restore()
+
+    def _read(self) -> dict[str, Any]:
+        return self._after_exchange
+
+    def _before_step(self) -> None:
+        self._learner.resume()
+        if not self._has_begun:
+            self._has_begun = True
+            self._variables.begin()
+            if self._at_step:
+                self._variables.write(self._at_step["variables"])
+                generators.set(self._at_step["generators"])  # the script may have seeded them again
+                self._at_step = None
+        if self._after_exchange:
+            self._after_exchange["at step"] = {"variables": self._variables.describe(self._variables.read()),
+                                               "generators": generators.get()}
+        self._learner.save_state()
+        self._after_exchange = {}
+        self._learner.before_step()
+
+    def _after_step(self) -> None:
+        learner = self._learner
+        learner.resume()
+        learner.after_step()
+        learner.after_batch()
+
+    def _keep_state(self) -> None:
+        own = {name: tensor.detach() if isinstance(tensor, torch.nn.Parameter) else tensor.clone()
+               for name, tensor in self._learner.own_tensors().items()}
+        self._after_exchange = {"generators": generators.get(), "own": own}

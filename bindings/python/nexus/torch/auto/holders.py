@@ -1,0 +1,116 @@
+"""Finds the objects whose state a restarted rank needs: optimizers, schedulers, scalers and moving averages."""
+
+from __future__ import annotations
+
+import gc
+import re
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+import torch
+
+from nexus.errors import Invalid
+from nexus.torch.core.messages import log
+from nexus.torch.core.state import Holders
+from nexus.torch.core.state_file import plain
+
+#: What changes in a scheduler. The rest of its attributes tells schedulers of one kind apart.
+_CHANGING = {"last_epoch", "_step_count", "_last_lr", "best", "num_bad_epochs", "cooldown_counter",
+             "T_cur", "T_i", "_is_initial", "_get_lr_called_within_step"}
+#: Names of classes that have a state, but no reference to the optimizer.
+_OTHERS = re.compile(r"GradScaler|AveragedModel|ExponentialMovingAverage|EMA(Model)?$|Ema(V\d)?$")
+
+
+def _inner(optimizer: Any) -> Any:
+    """Returns the optimizer that Accelerate has wrapped."""
+    return getattr(optimizer, "optimizer", optimizer)
+
+
+def _with_state() -> Iterable[Any]:
+    things = gc.get_objects()
+    kinds = {kind for kind in set(map(type, things))
+             if any("state_dict" in vars(base) for base in kind.__mro__)
+             and any("load_state_dict" in vars(base) for base in kind.__mro__)}
+    return (thing for thing in things if type(thing) in kinds)
+
+
+def _order(thing: Any) -> str:
+    constants = {name: value for name, value in getattr(thing, "__dict__", {}).items()
+                 if name not in _CHANGING and isinstance(value, (int, float, str, list, tuple))}
+    return f"{type(thing).__name__} {sorted(plain(constants).items()) if _is_scheduler(thing) else ''}"
+
+
+def _is_scheduler(thing: Any) -> bool:
+    return "optimizer" in getattr(thing, "__dict__", ()) and not isinstance(thing, (torch.optim.Optimizer,
+                                                                                    torch.nn.Module))
+
+
+def _find(optimizers: Sequence[Any], others: bool) -> list[Any]:
+    """Returns the objects in an order that is the same after a restart. Scripts often make them later, and
+    nothing leads from an optimizer to them."""
+    ours = {id(_inner(optimizer)) for optimizer in optimizers}
+
+    def is_wanted(thing: Any) -> bool:
+        if _is_scheduler(thing):
+            return id(_inner(thing.optimizer)) in ours
+        return others and bool(_OTHERS.search(type(thing).__name__))
+
+    return sorted(filter(is_wanted, _with_state()), key=_order)
+
+
+def find_schedulers(optimizers: Sequence[Any]) -> list[Any]:
+    """Returns the learning rate schedulers of the optimizers, whatever their class."""
+    return _find(optimizers, False)
+
+
+def longest(scheduler: Any) -> int:
+    """Returns the largest integer that a scheduler was made with, also in its functions."""
+    values = list(vars(scheduler).values())
+    for function in getattr(scheduler, "lr_lambdas", ()):
+        values += getattr(function, "keywords", {}).values()
+        values += [cell.cell_contents for cell in getattr(function, "__closure__", None) or ()]
+    return max(value for value in [0, *values] if isinstance(value, int))
+
+
+class FoundHolders(Holders):
+    """Also has the objects that the script has not named."""
+
+    _found: list[Any] | None = None
+
+    def forget(self) -> None:
+        self._found = None
+
+    @property
+    def found(self) -> list[Any]:
+        if self._found is None:
+            self._found = self._search()
+            if len(set(self.kinds)) < len(self._found):  # one may be a replaced one that is not freed yet
+                self._found = None
+                gc.collect()
+                self._found = self._search()
+        return self._found
+
+    def _search(self) -> list[Any]:
+        return [thing for thing in _find(self.optimizers, True) if not any(thing is one for one in self.given)]
+
+    def find_unsaved(self) -> list[str]:
+        return []
+
+    def match_found(self, count: int, kinds: list[str] | None) -> list[Any]:
+        """kinds: None if release 0.1.0 has saved the states."""
+        self.forget()
+        if kinds is None:
+            schedulers = [thing for thing in self.found if _is_scheduler(thing)]
+            if len(schedulers) == count:
+                return schedulers
+            log.warning("the saved state is from Nexus 0.1.0, which did not save all schedulers: they begin anew")
+            return []
+        left, things = list(self.found), []
+        for kind in kinds:
+            thing = next((thing for thing in left if type(thing).__name__ == kind), None)
+            if thing is None:
+                raise Invalid(f"the saved state has a {kind}, but the restarted script has not made it yet: make it "
+                              "before the training loop")
+            left = [other for other in left if other is not thing]
+            things.append(thing)
+        return things

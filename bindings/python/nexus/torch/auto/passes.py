@@ -1,0 +1,146 @@
+"""Watches a loop over a loader, and knows its position in the data.
+
+A rank that restarts runs the script from its beginning. There each pass that was finished before gives a single
+batch, so that the script soon reaches the right pass, and ``restore`` then undoes what it did on its way.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Generator, Iterator
+from functools import partial
+from itertools import chain, islice
+from typing import Any, Protocol
+
+import torch
+
+from nexus.errors import Invalid
+from nexus.torch.auto import frames
+from nexus.torch.auto.script import Script
+from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, replace_iteration
+from nexus.torch.core.passes import Passes, Position
+from nexus.torch.core.share import Share
+
+#: So many steps may happen with a single batch.
+STEPS_OF_BATCH_MAX = 1000
+
+
+class Owner(Protocol):
+    """What :class:`ScriptPasses` tells a run."""
+
+    @property
+    def returning(self) -> bool: ...
+    def begin_pass(self) -> None: ...
+    def restore_model(self) -> None: ...
+    def restore(self) -> None: ...
+    def after_batch(self) -> None: ...
+    def merge(self) -> None: ...
+    def leave_pass(self) -> None: ...
+
+
+class ScriptPasses(Passes):
+    """Takes over the iteration of a loader, and tells its owner what happens between the batches.
+
+    target: the position to which a restarted rank returns. script: None outside a job.
+    """
+
+    def __init__(self, loader: Any, share: Share | None, owner: Owner, target: Position | None,
+                 script: Script | None = None):
+        # Without a reference to the loader, it ends its workers as soon as the script drops it.
+        super().__init__(share)
+        self.owner, self.target, self._script = owner, target, script
+        self._open = False  # the loop has a batch
+        iterate = type(loader).__iter__
+        replace_iteration(loader, lambda watched: self._begin(watched, partial(iterate, watched)))
+
+    def count_step(self, optimizers: int = 1) -> None:
+        """An optimizer has made a step. Raises :class:`Invalid` if the loop does not use the loader."""
+        self.steps += 1
+        self.position.trains = True
+        if self.steps > optimizers * (STEPS_OF_BATCH_MAX if self._open else STEPS_OUTSIDE_MAX):
+            raise Invalid(STEPS_OUTSIDE)
+
+    def _begin(self, loader: Any, start: Callable[[], Iterator[Any]]) -> Iterator[Any]:
+        self.owner.merge()  # what a pass has left whose end was not seen
+        self.owner.begin_pass()
+        number, target = self.position.number + 1, self.target if self.owner.returning else None
+        if self._script:
+            self._script.begin_pass(number, self.position.trains)
+        self.begin(trains=False)
+        if target:
+            if hasattr(loader, "iteration"):  # Accelerate counts only passes that reach their end
+                loader.set_epoch(number)
+            if number < target.number or target.ended or self.share and target.given >= len(loader):
+                self.position.trains = not self._script or self._script.has_trained(number)
+                return self._give_one(start, number >= target.number)
+        return self._give(*self.open(start, target))
+
+    def _give_one(self, start: Callable[[], Iterator[Any]], last: bool) -> Iterator[Any]:
+        """A pass that was finished before gives one batch: scripts use the loop's variables after it."""
+        if self.share:
+            self.share.begin(self.position.number)
+        position, script = self.position, self._script
+        try:
+            for batch in islice(start(), 1):
+                self.steps, self._open = 0, True
+                yield batch
+        finally:
+            self._open = False
+            if self.owner.returning and last:
+                self._restore()
+                self._end_pass()
+            elif self.owner.returning and position.trains:
+                self.owner.restore_model()
+                if script:
+                    script.repeat_pass(position.number)
+
+    def _restore(self) -> None:
+        if self._script and self.owner.returning:
+            self._script.restore()
+        self.owner.restore()
+
+    def _end_pass(self) -> None:
+        if self._script and self.position.trains:
+            self._script.history.write(self.position.number)
+
+    def _repeat(self, batch: Any, target: Position) -> Generator[Any, None, int]:
+        """A loop that accumulates gradients may count its batches from 0 again. Gives it a batch until it is as far
+        from its next step as it was before the restart. Returns how often."""
+        pending, given = -math.inf, 0  # until a step is seen
+        while pending != target.pending and given < min(target.given, 2 * target.period + target.pending):
+            self.steps, given = 0, given + 1
+            yield batch
+            pending = 0 if self.steps else pending + 1
+        return given
+
+    def _give(self, batches: Iterator[Any], skipped: list[Any]) -> Iterator[Any]:
+        position, self._open = self.position, True
+        try:
+            missing = position.given if self.owner.returning else 0
+            if missing and (position.period > 1 or position.pending):
+                first = [] if skipped else list(islice(batches, 1))
+                missing -= yield from self._repeat((skipped or first)[0], position)
+                batches = chain(first, batches)
+            if missing:
+                frames.advance_enumerate(missing)
+            self._restore()
+            position = self.position
+            for batch in batches:
+                self.begin_batch(position)
+                yield batch
+                if position.trains or torch.is_grad_enabled():  # otherwise the script tests the model
+                    self.end_batch(position)
+                    self.owner.after_batch()
+        except GeneratorExit:
+            complete = self.share is not None and position.given == len(self.share) and self.steps
+            if position is self.position and not self.owner.returning and (complete or frames.left_by_break()):
+                position.ended = True
+                self.owner.leave_pass()
+                self._end_pass()
+            raise
+        finally:
+            position.ended = True
+            if position is self.position:
+                self._open, self.steps = False, 0
+        self.owner.merge()
+        self._end_pass()

@@ -1,0 +1,49 @@
+"""Finds out when an optimizer changes the parameters, and when a loop takes batches."""
+
+from __future__ import annotations
+
+import functools
+import types
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from nexus.torch.core.compiling import uncompiled
+
+#: So many steps may happen without a batch of the loader.
+STEPS_OUTSIDE_MAX = 20
+STEPS_OUTSIDE = ("the optimizer makes steps without batches of the loader that Nexus has got, so the ranks cannot train "
+                 "together. Give Nexus the loader that the loop uses; with Accelerate, call it after accelerator.prepare. "
+                 "Instead of itertools.cycle or a list of batches, iterate over the loader again")
+
+
+def call_after_step(optimizer: Any, function: Callable[[], None], before: Callable[[], None] = lambda: None) -> None:
+    """Calls a function after each step of an optimizer, and another one before it. Schedulers may be made before and
+    after this call.
+
+    The method of the instance is replaced. The hooks of torch 2 run twice where a user's optimizer calls
+    the step of its parent, and torch 1 has none.
+    """
+    old, function, before = optimizer.step, uncompiled(function), uncompiled(before)
+    accumulation = getattr(optimizer, "gradient_state", None)  # Accelerate's optimizer ignores some calls
+
+    @functools.wraps(old)  # copies the marks of schedulers too
+    def step(_: Any, *args: Any, **options: Any) -> Any:
+        if accumulation is not None and not accumulation.sync_gradients:
+            return old(*args, **options)
+        before()
+        result = old(*args, **options)
+        function()
+        return result
+
+    optimizer.step = types.MethodType(step, optimizer)  # schedulers ask for __self__ and __func__
+
+
+def replace_iteration(loader: Any, iterate: Callable[[Any], Iterator[Any]]) -> None:
+    """Lets a loop over the loader call a function with it. Only a subclass can change what a for loop calls, and
+    Accelerate hides the attribute ``__class__``."""
+    def method(self: Any) -> Iterator[Any]:
+        return iterate(self)
+
+    kind = type(loader)
+    watched = type(kind.__name__, (kind,), {"__iter__": method, "__module__": kind.__module__})
+    vars(object)["__class__"].__set__(loader, watched)

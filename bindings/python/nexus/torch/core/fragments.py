@@ -1,0 +1,156 @@
+"""Divides a model into fragments that travel one by one, and keeps the parameters that the ranks have in common.
+
+The *base* holds the last common parameters, as float32 in main memory. To exchange a fragment, a rank copies it from the
+model into a buffer ``sent``, and merges ``base - sent``. It may train on. When the base has the result, the model gets
+``base + (model - sent)``: the common parameters, and what the rank has not sent yet.
+
+This is Streaming DiLoCo (Douillard et al. 2025). It needs no memory on a GPU.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+import torch
+
+from nexus.errors import Invalid
+from nexus.torch.core.tensors import Named
+
+#: A model has one fragment for so many parameters (16 MiB), and at most so many fragments.
+FRAGMENT_ELEMENTS, FRAGMENTS_MAX = 4 << 20, 16
+_PIECE = 1 << 18  # elements that are converted at once
+
+
+@dataclass(frozen=True, eq=False)
+class Fragment:
+    """A range of the elements of some tensors, which are counted one tensor after the other."""
+
+    name: str  # on the aggregators
+    tensors: Named  # the owner may replace a tensor by one of the same shape
+    start: int
+    base: torch.Tensor  # of this range
+
+    def _pieces(self, writes: bool) -> Iterator[tuple[str, torch.Tensor, slice]]:
+        """Yields the name of a tensor, some of its elements, and their place in the fragment."""
+        end = -self.start
+        for name, tensor in self.tensors.items():
+            begin, end = end, end + tensor.numel()
+            first, last = max(begin, 0), min(end, len(self.base))
+            if first >= last:
+                continue
+            whole = tensor.detach()
+            flat = whole.view(-1) if whole.is_contiguous() else whole.cpu().contiguous().view(-1)
+            for at in range(first, last, _PIECE):
+                stop = min(at + _PIECE, last)
+                yield name, flat[at - begin:stop - begin], slice(at, stop)
+            if writes and not whole.is_contiguous():
+                whole.copy_(flat.view(whole.shape))
+
+    def read(self, into: torch.Tensor) -> None:
+        """Copies the model's values."""
+        for _, piece, place in self._pieces(writes=False):
+            into[place].copy_(piece)
+
+    def write(self, values: torch.Tensor) -> None:
+        """Copies values into the model."""
+        for _, piece, place in self._pieces(writes=True):
+            piece.copy_(values[place])
+
+    def apply(self, sent: torch.Tensor, base: torch.Tensor | None = None) -> bool:
+        """Gives the model ``base + (model - sent)``. Overwrites ``sent``. Returns whether the model had the values of
+        ``sent``, and so has those of the base now. base: another one than that of the fragment."""
+        base = self.base if base is None else base
+        is_common = True
+        for _, piece, place in self._pieces(writes=True):
+            present, values = piece.to("cpu", torch.float32), sent[place]
+            is_common = is_common and torch.equal(present, values)
+            piece.copy_(base[place] if is_common else torch.sub(present, values, out=values).add_(base[place]))
+        return is_common
+
+    def find_changes(self) -> list[str]:
+        """Returns the names of the tensors that differ from the base. A conversion to another type is no change."""
+        return list(dict.fromkeys(name for name, piece, place in self._pieces(writes=False)
+                                  if not torch.equal(piece.cpu(), self.base[place].to(piece.dtype))))
+
+    def check_numbers(self, values: torch.Tensor, rank: int) -> None:
+        """Raises :class:`Invalid` if values that were read contain NaN or infinity."""
+        if bool(torch.isfinite(values.sum())):
+            return
+        for name, _, place in self._pieces(writes=False):
+            if not bool(torch.isfinite(values[place]).all()):
+                raise Invalid(f"rank {rank}: {name} contains NaN or infinite numbers. The training has diverged: try a "
+                              "lower learning rate")
+
+
+def _count(tensors: Named) -> int:
+    return sum(tensor.numel() for tensor in tensors.values())
+
+
+class Fragments:
+    """The fragments of a model. Their base begins with the model's values.
+
+    base: of all trained parameters. trained: their fragments, at least one. buffers: a fragment with the buffers of the
+    model, which get a plain mean; it may be empty.
+    """
+
+    def __init__(self, parameters: Named, buffers: Named):
+        total = _count(parameters)
+        count = min(max(-(-total // FRAGMENT_ELEMENTS), 1), FRAGMENTS_MAX)
+        bounds = [total * number // count for number in range(count + 1)]
+        self.base = torch.empty(total, dtype=torch.float32, device="cpu")
+        self.trained = [Fragment(f"fragment {number}", parameters, start, self.base[start:stop])
+                        for number, (start, stop) in enumerate(zip(bounds, bounds[1:]))]
+        self.buffers = Fragment("buffers", buffers, 0, self.base.new_empty(_count(buffers)))
+        self._size = -(-total // count)
+        self._free: list[torch.Tensor] = []
+        for fragment in self:
+            fragment.read(fragment.base)
+
+    def __iter__(self) -> Iterator[Fragment]:
+        return iter([*self.trained, self.buffers])
+
+    def lend(self, fragment: Fragment) -> torch.Tensor:
+        """Returns a buffer of the size of a fragment, until ``release``."""
+        size = len(fragment.base)
+        if fragment is self.buffers:
+            return self.base.new_empty(size)
+        return (self._free.pop() if self._free else self.base.new_empty(self._size)).resize_(size)
+
+    def take(self, fragment: Fragment, rank: int) -> torch.Tensor:
+        """Returns ``sent``: a copy of the model's values. Raises :class:`Invalid` if they are not finite."""
+        sent = self.lend(fragment)
+        fragment.read(sent)
+        if fragment is not self.buffers:
+            fragment.check_numbers(sent, rank)
+        return sent
+
+    def apply(self, fragment: Fragment, sent: torch.Tensor) -> None:
+        """Gives the model the result of a merge, and releases ``sent``."""
+        fragment.apply(sent)
+        self.release(fragment, sent)
+
+    def release(self, fragment: Fragment, sent: torch.Tensor) -> None:
+        """Keeps ``sent`` for a later ``take``."""
+        if fragment is not self.buffers:
+            self._free.append(sent)
+
+    def write_model(self) -> None:
+        """Copies the base into the model."""
+        for fragment in self:
+            fragment.write(fragment.base)
+
+    def find(self, tensor: torch.Tensor, bases: Sequence[torch.Tensor] = ()) -> torch.Tensor | None:
+        """Returns the base of a tensor of the model, or None if it is not exchanged. bases: other ones, of the
+        parameters and of the buffers."""
+        for tensors, base in zip((self.trained[0].tensors, self.buffers.tensors), bases or (self.base, self.buffers.base)):
+            start = 0
+            for other in tensors.values():
+                if other is tensor:
+                    return base[start:start + tensor.numel()].view(tensor.shape)
+                start += other.numel()
+        return None
+
+    def find_changes(self) -> list[str]:
+        """Returns the names of the parameters that differ from the base."""
+        return list(dict.fromkeys(name for fragment in self.trained for name in fragment.find_changes()))

@@ -1,0 +1,155 @@
+"""The checkpoint from which a training continues when ranks and aggregators have lost their state.
+
+The worker copies these files to the masters, and fetches one when a rank asks for it. That side is
+actors/chunks/worker/group_files.h."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import re
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from nexus.errors import Cancelled, Corrupt
+from nexus.group import Group
+from nexus.torch.core.messages import log
+from nexus.torch.core.state_file import read_state, write_state
+
+_FOLDER = ".nexus-group"
+_NAME = re.compile(r"(\d+)-(\d+)\.state")  # progress, rank
+_NO_LIMIT = 2**63 - 1
+
+_FIRST_S = 2.0
+_PAUSE_MIN_S = 5.0
+_PAUSE_MAX_S = 600.0
+_OLD_WORKER_S = 5.0  # a worker of an older release never answers
+_NOTICE_S = 30.0
+
+
+def choose_pause(writing_s: float, before_s: float = math.inf, age_s: float = math.inf) -> float:
+    """Returns the seconds until the next checkpoint. Writing takes 2 % of the time, or up to 10 % if the checkpoints
+    would be more than ten minutes or age_s apart, or if the one before took less time (before_s)."""
+    return max(_PAUSE_MIN_S, min(50 * writing_s, 50 * before_s, age_s, _PAUSE_MAX_S), 10 * writing_s)
+
+
+def checkpoint_folder() -> Path:
+    """Returns the folder of ``nexus_checkpoint_save``: in the rank's own directory, or below ``checkpoint.dir``."""
+    lines = Path(os.environ["NEXUS_TASK_FILE"]).read_text(encoding="utf-8").split("\n")
+    value = next(line.split(": ", 1)[1] for line in lines if line.startswith("checkpoints: "))
+    return Path(json.loads(value) if value.startswith('"') else value)
+
+
+class GroupCheckpoint:
+    """Any rank may write one. The one with the highest progress counts."""
+
+    def __init__(self, group: Group):
+        self._group = group
+        own, named = Path(os.environ["NEXUS_TASK_FILE"]).parent, checkpoint_folder()
+        self._is_shared = named.parent.resolve() != own.resolve()
+        self._folder = (named if self._is_shared else own) / _FOLDER
+        self._began = time.monotonic()
+        self._due, self._writing_s = self._began + _FIRST_S, 0.0
+        # The ranks of an elastic job can begin late, but never before rank 0.
+        self._is_beginning = group.attempt == 0 and (group.rank == 0 or not getattr(group, "min_ranks", 0))
+
+    def is_due(self) -> bool:
+        """Tells whether it is time for :meth:`write`. The answer depends on the clock, so ranks do not agree on it.
+        The worker limits the share of the uplink by itself: it skips files."""
+        return time.monotonic() >= self._due
+
+    def write(self, progress: int, state: dict[str, Any]) -> None:
+        """Writes a state of plain values and tensors, and deletes all older ones of this rank except one. Logs a
+        warning if the disk refuses."""
+        began = time.monotonic()
+        path = self._folder / f"{progress}-{self._group.rank}.state"
+        self._is_beginning = False
+        try:
+            self._delete_own(spare=self._list_own()[:1])
+            write_state(path, state)
+        except OSError as error:
+            log.warning("cannot write the checkpoint %s: %s. After a failure of all ranks, the training continues "
+                        "from an older one, or begins again", path, error.strerror or error)
+        now = time.monotonic()
+        # An elastic job has no snapshots. So it pauses no longer than it has trained, and loses at most half of its work.
+        age_s = now - self._began if getattr(self._group, "min_ranks", 0) else math.inf
+        self._due, self._writing_s = now + choose_pause(now - began, self._writing_s, age_s), now - began
+
+    def newest(self) -> tuple[int, dict[str, Any]] | None:
+        """Returns the progress and the state of the newest whole checkpoint of any rank; see :func:`read_state` for
+        its tensors. Waits while the worker fetches it from the masters, so call it only if the state is needed."""
+        asks = not self._is_shared and not self._is_beginning
+        self._is_beginning = False
+        damaged: dict[Path, int] = {}
+        found, below = self._read_newest(damaged), _NO_LIMIT
+        while asks and (lowest := found[0] + 1 if found else 0) < below:
+            self._fetch(lowest, below)
+            damaged.clear()
+            found = self._read_newest(damaged, lowest) or found
+            asks = bool(damaged) and max(damaged.values()) < below
+            below = max(damaged.values(), default=0)
+        return found
+
+    def remove(self) -> None:
+        """Deletes the files when the training is over. The copies on the masters stay until the job has ended. On a
+        shared disk, only rank 0 deletes."""
+        if self._is_shared and self._group.rank:
+            return
+        with suppress(OSError):
+            for path in self._folder.iterdir():
+                path.unlink(missing_ok=True)
+            self._folder.rmdir()
+
+    def _list(self) -> list[tuple[int, Path]]:
+        """Returns progress and path of the files, the newest first."""
+        matches = ((_NAME.fullmatch(path.name), path) for path in self._folder.glob("*.state"))
+        return sorted(((int(match[1]), path) for match, path in matches if match), reverse=True)
+
+    def _list_own(self) -> list[Path]:
+        """On a disk of its own, a rank also owns the files that it has fetched."""
+        return [path for _, path in self._list()
+                if not self._is_shared or path.name.endswith(f"-{self._group.rank}.state")]
+
+    def _delete_own(self, spare: list[Path]) -> None:
+        for path in [*self._list_own(), *self._folder.glob(f"*-{self._group.rank}.state.partial")]:
+            if path not in spare:
+                path.unlink(missing_ok=True)
+
+    def _read_newest(self, damaged: dict[Path, int], lowest: int = 0) -> tuple[int, dict[str, Any]] | None:
+        """Deletes damaged files, and notes their progress."""
+        for progress, path in self._list():
+            if progress < lowest:
+                break
+            try:
+                return progress, read_state(path)
+            except FileNotFoundError:  # its rank has replaced it on a shared disk
+                return self._read_newest(damaged, lowest)
+            except Corrupt as error:
+                log.warning("a checkpoint is skipped: %s", error)
+                damaged[path] = progress
+                with suppress(OSError):
+                    path.unlink()
+        return None
+
+    def _fetch(self, lowest: int, below: int) -> None:
+        """Lets the worker fetch the newest checkpoint with a progress in this range, if the masters have one."""
+        wanted, fetching = (self._folder / f"{verb}-{lowest}-{below}" for verb in ("wanted", "fetching"))
+        self._folder.mkdir(exist_ok=True)
+        for stale in [*self._folder.glob("wanted-*"), *self._folder.glob("fetching-*")]:
+            stale.unlink(missing_ok=True)
+        wanted.touch()
+        began = noticed = time.monotonic()
+        while wanted.exists() or fetching.exists():
+            now = time.monotonic()
+            if self._group.stopping:
+                raise Cancelled("the rank must stop, and does not have its checkpoint yet")
+            if getattr(self._group, "has_old_worker", False) and now - began > _OLD_WORKER_S and wanted.exists():
+                wanted.unlink(missing_ok=True)
+            if now - noticed > _NOTICE_S:
+                noticed = now
+                log.info("rank %d has waited %d s for the newest checkpoint from the masters; the log of its worker "
+                         "has the details", self._group.rank, now - began)
+            time.sleep(0.05)

@@ -1,0 +1,210 @@
+"""What a training script sees of its job."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+
+from nexus import _durable_file
+from nexus.errors import Invalid
+from nexus.group import CODECS, Group, choose, join
+from nexus.torch.core import ending
+from nexus.torch.core.messages import show_log
+from nexus.torch.core.recipe import INTERVALS, Wishes
+from nexus.torch.core.state import Holders
+
+_joined: list[Group] = []  # a process has one run
+
+
+@dataclass
+class Options:
+    """The options of DiLoCo. Raises :class:`Invalid` for wrong ones."""
+
+    every: int | None
+    overlap: int | None
+    outer_lr: float | None
+    outer_momentum: float | None
+    codec: str
+    buffers: str
+
+    def __post_init__(self) -> None:
+        if self.every is not None and self.every < 1:
+            raise Invalid(f"every: expected 1 or more steps, found {self.every}")
+        if self.overlap is not None and not 0 <= self.overlap < (self.every or INTERVALS[0]):
+            raise Invalid(f"overlap: expected less than the {self.every or INTERVALS[0]} steps between two exchanges, "
+                          f"found {self.overlap}")
+        choose("codec", CODECS, self.codec)
+        choose("buffers", ("mean", "local"), self.buffers)
+
+    @property
+    def wishes(self) -> Wishes:
+        return Wishes(self.every, self.overlap, self.outer_lr, self.outer_momentum)
+
+
+def as_list(name: str, things: Any, attribute: str) -> list[Any]:
+    """Takes an argument that may be one object, several or None. ``attribute`` is what each must have."""
+    found = [] if things is None else list(things) if isinstance(things, (list, tuple)) else [things]
+    for thing in found:
+        if not hasattr(thing, attribute):
+            raise Invalid(f"{name}: found an object of type {type(thing).__name__}; the order is model, optimizer, loader")
+    return found
+
+
+def join_once() -> Group:
+    """Joins the job for the one run of this process."""
+    if _joined:
+        raise Invalid("diloco was called before: pass models and optimizers that train together as lists")
+    show_log()
+    ending.show_errors()
+    _joined.append(join())
+    return _joined[0]
+
+
+def unwrap(model: torch.nn.Module) -> torch.nn.Module:
+    """Returns the model that the user has written: without torch.compile and DataParallel, which change
+    the names of the parameters."""
+    wrappers = (torch.nn.DataParallel, torch.nn.parallel.DistributedDataParallel)
+    while True:
+        if hasattr(model, "_orig_mod"):
+            model = model._orig_mod  # type: ignore[assignment]
+        elif isinstance(model, wrappers):
+            model = model.module
+        else:
+            return model
+
+
+class Run:
+    """A training on the ranks of a job. Outside a job, there is one rank, and nothing is exchanged.
+
+    rank, world: this rank, and how many there are. attempt: how often this rank was started before.
+    steps: how many steps this rank has done, also before a restart.
+    state: the dict of named state, which a restarted rank gets back.
+    """
+
+    def __init__(self, models: list[torch.nn.Module]):
+        self.rank, self.world, self.attempt = 0, 1, 0
+        self.steps = 0
+        self.state: dict[str, Any] = {}
+        self._models = [unwrap(model) for model in models]
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} rank {self.rank} of {self.world}, step {self.steps}>"
+
+    @property
+    def progress(self) -> int:
+        """How many batches all ranks have trained together; without a loader or with a trainer, how many steps."""
+        return self.steps * self.world
+
+    @property
+    def version(self) -> int:
+        """How many exchanges the parameters include."""
+        return 0
+
+    @property
+    def stopping(self) -> bool:
+        """Whether the job is being stopped: save what you need, and exit."""
+        return False
+
+    @property
+    def replaying(self) -> bool:
+        """Whether this rank was restarted, and its script is still on the way to where it was."""
+        return False
+
+    def report(self, **values: float) -> None:
+        """Reports measured values of this step, for example ``report(loss=0.3)``. ``nexus job
+        metrics`` shows them."""
+
+    def step(self) -> None:
+        """Counts a step. Call it after each update in a loop without an optimizer object."""
+
+    def merge(self) -> None:
+        """Exchanges now what the ranks have learned since the last exchange. Every rank must call it at
+        the same step. It happens by itself at the end of each pass over the data; call it after a
+        loop without a loader."""
+
+    def finish(self) -> None:
+        """Ends the training: merges, and compares the models of all ranks. Raises :class:`Invalid` if they differ.
+        Without this call, that happens at the end of the script. Call it on all ranks if the script then changes
+        the model on some of them."""
+
+    def _state_dict(self, model: torch.nn.Module) -> dict[str, Any]:
+        return model.state_dict()
+
+    def save(self, path: str | os.PathLike[str]) -> None:
+        """Writes the ``state_dict`` of the model, as the ranks have agreed on it in the last exchange.
+        ``load_state_dict(torch.load(path))`` reads it, with or without Nexus. For several models it
+        is a list. The file is replaced when the new one is complete."""
+        if not self._models:
+            raise Invalid("this run belongs to a trainer: let the trainer save the model")
+        states = [self._state_dict(model) for model in self._models]
+        torch.save(states[0] if len(states) == 1 else states, f"{path}.new")
+        _durable_file.replace(f"{path}.new", path)
+
+
+class JobRun(Run):
+    """What the learners of fixed and of elastic jobs have in common.
+
+    returning: until the script of a restarted or new rank is where the training is.
+    """
+
+    def __init__(self, group: Group, holders: Holders):
+        super().__init__([])
+        self.group = group
+        self.rank, self.world, self.attempt = group.rank, group.world_size, group.attempt
+        self.holders, self.state = holders, holders.named.values
+        self.returning = False
+        self._error: BaseException | None = None  # that the script has not got yet
+
+    @property
+    def stopping(self) -> bool:
+        return self.group.stopping
+
+    @property
+    def replaying(self) -> bool:
+        return self.returning
+
+    @property
+    def is_void(self) -> bool:
+        """Whether the present batch does not train, so that its loss says nothing."""
+        return self.returning
+
+    @property
+    def models(self) -> list[torch.nn.Module]:
+        return self._models
+
+    def report(self, **values: float) -> None:
+        if not self.returning:
+            self.group.report(self.steps, **values)
+
+    def take(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
+        """Takes the objects that train."""
+        self._models = [unwrap(model) for model in models]
+        self.holders.rest.models, self.holders.optimizers = self._models, list(optimizers)
+
+    def postpone(self, action: Callable[[], None]) -> None:
+        """Does something where Python ignores exceptions. The script gets them later."""
+        try:
+            action()
+        except BaseException as error:
+            self._error = error
+
+    def raise_postponed(self) -> None:
+        error, self._error = self._error, None
+        if error:
+            raise error
+
+    def _find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
+        """Returns the values that the ranks have in common, or None if the tensor is not exchanged."""
+        raise NotImplementedError
+
+    def _state_dict(self, model: torch.nn.Module) -> dict[str, Any]:
+        state = model.state_dict(keep_vars=True)
+        for name, tensor in state.items():
+            if isinstance(tensor, torch.Tensor):
+                common = self._find_common(tensor)
+                state[name] = tensor.detach() if common is None else common.to(tensor.dtype)
+        return state

@@ -1,0 +1,197 @@
+"""All that a restarted rank needs beside the trained weights and the position in the data.
+
+Fixed, elastic and synchronous training save and restore it in this one way.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Sequence
+from typing import Any
+
+import torch
+
+from nexus.errors import Invalid
+from nexus.torch.core import mapped
+from nexus.torch.core.messages import log
+from nexus.torch.core.named import Named, is_stateful
+from nexus.torch.core.state_file import plain
+from nexus.torch.core.weights import sample
+
+#: What schedulers call their length. LinearLR and ConstantLR have total_iters, but mostly only warm up.
+_ENDS = ("total_steps", "T_max", "num_training_steps")
+REMEDY = 'name it, as in state={"name": value}'
+
+
+def is_scheduler(thing: Any) -> bool:
+    attributes = getattr(thing, "__dict__", ())
+    return (("optimizer" in attributes or "optimizers" in attributes and "scheduler" in attributes)  # Accelerate's
+            and not isinstance(thing, (torch.optim.Optimizer, torch.nn.Module)))
+
+
+def last_step(scheduler: Any) -> int | None:
+    """Returns the step at which the curve of a scheduler ends, if the scheduler tells it."""
+    values = dict(vars(scheduler))
+    for function in getattr(scheduler, "lr_lambdas", ()):
+        values.update(getattr(function, "keywords", {}))
+    return next((values[name] for name in _ENDS if isinstance(values.get(name), int)), None)
+
+
+class Rest:
+    """The state of models that no optimizer trains and no exchange carries: frozen parameters, buffers that
+    ``state_dict`` leaves out, and extra state. Of the tensors, only those are saved that the training has changed."""
+
+    def __init__(self, models: Sequence[torch.nn.Module]):
+        self.models = models
+        self._first: dict[str, tuple[int, torch.Tensor]] | None = None  # the count of writes, and a sample
+        self._changed: set[str] = set()
+
+    def _find_tensors(self, every_parameter: bool = False) -> dict[str, torch.Tensor]:
+        found: dict[str, torch.Tensor] = {}
+        for index, model in enumerate(self.models):
+            prefix = f"{index}:" if index else ""
+            found.update({prefix + name: one for name, one in model.named_parameters()
+                          if every_parameter or not one.requires_grad})
+            for path, module in model.named_modules():
+                found.update({f"{prefix}{path}.{name}": one for name, one in module.named_buffers(recurse=False)
+                              if name in getattr(module, "_non_persistent_buffers_set", ())})
+        return found
+
+    def _find_modules(self) -> dict[str, torch.nn.Module]:
+        plain_module = torch.nn.Module.get_extra_state
+        return {f"{index}:{path}": module for index, model in enumerate(self.models) for path, module in model.named_modules()
+                if getattr(type(module), "get_extra_state", plain_module) is not plain_module}
+
+    @staticmethod
+    def _look(tensor: torch.Tensor) -> tuple[int, torch.Tensor]:
+        """A write through ``data`` is not counted, and a sample can miss one."""
+        return 0 if tensor.is_inference() else tensor._version, sample([tensor]).view(torch.int32)
+
+    def begin(self) -> None:
+        """The training has not changed anything yet. Only the first call counts."""
+        if self._first is None:
+            self._first = {name: self._look(tensor) for name, tensor in self._find_tensors().items()}
+
+    def read(self) -> dict[str, Any]:
+        self.begin()
+        assert self._first is not None
+        tensors = self._find_tensors()
+        for name in tensors.keys() - self._changed:
+            first, now = self._first.get(name), self._look(tensors[name])
+            if not first or first[0] != now[0] or not torch.equal(first[1], now[1]):
+                self._changed.add(name)
+        return {**{name: tensor.detach() for name, tensor in tensors.items() if name in self._changed},
+                **{name: plain({"extra": module.get_extra_state()}) for name, module in self._find_modules().items()}}
+
+    def write(self, saved: dict[str, Any]) -> None:
+        self.begin()
+        present = self._find_tensors(every_parameter=True)  # the script may freeze some later
+        for name, tensor in present.items():
+            if isinstance(saved.get(name), torch.Tensor):
+                self._changed.add(name)
+                if tensor.shape != saved[name].shape:  # a cache has grown
+                    tensor.data = torch.empty_like(saved[name], device=tensor.device)
+                mapped.copy(tensor, saved[name])
+        for name, module in self._find_modules().items():
+            if isinstance(saved.get(name), dict) and "extra" in saved[name]:
+                module.set_extra_state(mapped.load(saved[name]["extra"]))
+
+
+class Holders:
+    """The objects that have the state.
+
+    also: objects without a name. libraries: those of libraries that the script uses, by the name of the library.
+    """
+
+    def __init__(self, optimizers: Sequence[Any] = (), also: Sequence[Any] = (), state: dict[str, Any] | None = None):
+        for thing in also:
+            if not is_stateful(thing):
+                raise Invalid(f"also: expected objects with state_dict and load_state_dict, found a "
+                              f"{type(thing).__name__}; for other values, {REMEDY}")
+        self.optimizers, self.also = list(optimizers), list(also)
+        self.named, self.rest = Named({} if state is None else state), Rest([])
+        self.libraries: dict[str, Any] = {}
+
+    @property
+    def found(self) -> list[Any]:
+        """Objects that the script has not given to Nexus."""
+        return []
+
+    def forget(self) -> None:
+        """The script may have made more of them."""
+
+    @property
+    def kinds(self) -> list[str]:
+        return [type(thing).__name__ for thing in self.found]
+
+    @property
+    def given(self) -> list[Any]:
+        """The objects that the script has given to Nexus, without the optimizers."""
+        return [*self.also, *filter(is_stateful, self.named.values.values())]
+
+    @property
+    def schedulers(self) -> list[Any]:
+        things = (getattr(thing, "scheduler", thing) if "optimizer" not in vars(thing) else thing
+                  for thing in [*self.found, *self.given] if is_scheduler(thing))
+        return list({id(thing): thing for thing in things}.values())
+
+    @property
+    def rates(self) -> int:
+        """A checksum of the learning rates."""
+        rates = [f"{float(group.get('lr') or 0):.5g}" for one in self.optimizers for group in one.param_groups]
+        return zlib.crc32(" ".join(rates).encode())
+
+    @property
+    def follow_metrics(self) -> bool:
+        """Whether a scheduler follows a measured value, which may differ between the ranks."""
+        return any(hasattr(thing, "patience") for thing in [*self.found, *self.given])
+
+    def find_unsaved(self) -> list[str]:
+        """Returns what the training changes, and ``read`` leaves out."""
+        scheduled = any("initial_lr" in group for one in self.optimizers for group in one.param_groups)
+        return ["the scheduler of the optimizer"] if scheduled and not self.schedulers else []
+
+    # ---- saving and restoring ----
+
+    def read_found(self) -> list[Any]:
+        return [plain(thing.state_dict()) for thing in self.found]
+
+    def read(self) -> dict[str, Any]:
+        """Returns plain values and the tensors themselves."""
+        return {"optimizers": [one.state_dict() for one in self.optimizers], "schedulers": self.read_found(),
+                "kinds": self.kinds, "also": [one.state_dict() for one in self.also], "named": self.named.read(),
+                "model rest": self.rest.read(), "unsaved": self.find_unsaved(),
+                "libraries": {name: one.state_dict() for name, one in self.libraries.items()}}
+
+    def match_found(self, count: int, kinds: list[str] | None) -> list[Any]:
+        """Returns the objects for so many saved states of ``found``."""
+        return []
+
+    def write(self, saved: dict[str, Any]) -> None:
+        """Takes a result of ``read``, also one of an earlier release."""
+        if len(saved["also"]) != len(self.also):
+            raise Invalid(f"also: the saved state has {len(saved['also'])} objects, but the restarted script has "
+                          f"{len(self.also)}")
+        found = self.match_found(len(saved["schedulers"]), saved.get("kinds"))
+        for optimizer, state in zip(self.optimizers, saved["optimizers"]):
+            optimizer.load_state_dict(mapped.load_optimizer(optimizer, state))
+        libraries = [(self.libraries[name], state) for name, state in saved.get("libraries", {}).items()]
+        for thing, state in [*zip(found, saved["schedulers"]), *zip(self.also, saved["also"]), *libraries]:
+            thing.load_state_dict(mapped.load(state))
+        self.named.write(saved.get("named", {}))
+        self.rest.write(saved.get("model rest", {}))
+
+
+def list_state(saved: dict[str, Any]) -> list[str]:
+    """Names the parts of a result of :meth:`Holders.read`."""
+    parts = {"optimizers": "the optimizer", "also": "the objects of also", "model rest": "the untrained state of the model"}
+    return [*(name for key, name in parts.items() if saved.get(key)), *(saved.get("kinds") or ()),
+            *(f"state[{name!r}]" for name in saved.get("named", ()))]
+
+
+def tell_restored(rank: int, restored: Sequence[str], unsaved: Sequence[str]) -> None:
+    """Logs what a restarted rank has got back, and what it has lost."""
+    log.info("rank %d has restored: %s", rank, ", ".join(restored))
+    if unsaved:
+        log.warning("the training has changed what rank %d has not restored: %s. If the training needs it, %s", rank,
+                    ", ".join(unsaved), REMEDY)

@@ -1,0 +1,122 @@
+"""Which tensors of a model the ranks exchange."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import torch
+
+from nexus.errors import Invalid
+from nexus.torch.core import mapped
+
+Named = dict[str, torch.Tensor]
+
+
+def _name(models: Sequence[torch.nn.Module], index: int, name: str) -> str:
+    """If the first model is a ``Sequential``, "1.weight" may be one of its own names."""
+    if not index:
+        return name
+    twin: Any = models[0]
+    for part in f"{index}.{name}".split("."):
+        twin = getattr(twin, part, None)
+    return f"{index}.{name}" if twin is None else f"{index}:{name}"
+
+
+def optimized(optimizers: Sequence[Any]) -> Named:
+    """Returns the tensors that the optimizers change."""
+    return {f"parameter {index} of optimizer {number}": tensor for number, optimizer in enumerate(optimizers)
+            for index, tensor in enumerate(tensor for group in optimizer.param_groups for tensor in group["params"])}
+
+
+@dataclass
+class Tensors:
+    """The tensors of some models, by name. Tied ones are there once."""
+
+    trained: Named = field(default_factory=dict)  # exchanged
+    averaged: Named = field(default_factory=dict)  # buffers, which become the mean of the ranks' buffers
+    own: Named = field(default_factory=dict)  # of each rank; all trained ones, if there is one rank
+    frozen: Named = field(default_factory=dict)  # parameters that the script itself makes equal
+    alone: bool = False  # there is one rank
+
+    @property
+    def exchanged(self) -> Named:
+        return {**self.trained, **self.averaged}
+
+    @staticmethod
+    def find(models: Sequence[torch.nn.Module], world: int, average_buffers: bool,
+             optimizers: Sequence[Any] = ()) -> Tensors:
+        """Divides the tensors of the models and other ones that the optimizers train, and checks that they can be
+        exchanged."""
+        found = Tensors(alone=world == 1)
+        seen: set[int] = set()
+        for index, model in enumerate(models):
+            for name, tensor in model.state_dict(keep_vars=True).items():
+                if isinstance(tensor, torch.Tensor) and id(tensor) not in seen:
+                    seen.add(id(tensor))
+                    found._place(_name(models, index, name), tensor, isinstance(tensor, torch.nn.Parameter), average_buffers)
+        for name, tensor in optimized(optimizers).items():
+            if id(tensor) not in seen:
+                seen.add(id(tensor))
+                found._place(name, tensor, True, False)
+        return found
+
+    def _place(self, name: str, tensor: torch.Tensor, parameter: bool, average: bool) -> None:
+        if parameter and not tensor.requires_grad:
+            self.frozen[name] = tensor
+        elif self.alone or not (parameter or average and tensor.is_floating_point()):
+            self.own[name] = tensor
+        elif tensor.dtype not in (torch.float32, torch.float16, torch.bfloat16):
+            raise Invalid(f"{name} is {tensor.dtype}, and parameters are exchanged in float32: convert the "
+                          "model with .float ()")
+        else:
+            (self.trained if parameter else self.averaged)[name] = tensor
+
+    def frozen_checksum(self) -> torch.Tensor:
+        """Returns a number that differs if a frozen parameter differs."""
+        total = torch.zeros((), dtype=torch.int64)
+        for number, tensor in enumerate(self.frozen.values(), 1):
+            data = tensor.detach().cpu().contiguous().reshape(-1).view(torch.uint8)
+            total += number * data.sum(dtype=torch.int64)
+        return total
+
+    def refresh(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
+        """Follows tensors that the script has replaced, for example with ``model.to(device)``. Raises
+        :class:`Invalid` if it trains parameters that are not exchanged: their changes would stay here."""
+        present = {_name(models, index, name): tensor for index, model in enumerate(models)
+                   for name, tensor in (*model.named_parameters(), *model.named_buffers())}
+        kinds = self.trained, self.averaged, self.own, self.frozen
+        for tensors in kinds:
+            for name in tensors.keys() & present.keys():
+                if not self.alone and tensors is not self.own and present[name].shape != tensors[name].shape:
+                    raise Invalid(f"{name} has changed its size after the call of diloco: call diloco when the model "
+                                  "is complete")
+                tensors[name] = present[name]
+        known = {id(tensor) for tensors in kinds for tensor in tensors.values()}
+        thawed = {name: tensor for name, tensor in self.frozen.items() if tensor.requires_grad}
+        added = {name: tensor for name, tensor in optimized(optimizers).items() if id(tensor) not in known}
+        if self.alone:
+            self.own.update({**thawed, **added})
+        elif thawed:
+            raise Invalid(f"parameter {next(iter(thawed))} was frozen when diloco was called, and is trained now: "
+                          "freeze it after that call")
+        elif added:
+            raise Invalid(f"{next(iter(added))} was not in the model when diloco was called: call diloco when the "
+                          "model is complete")
+
+
+def read_gradients(optimizers: Sequence[Any]) -> Named:
+    """Returns the gradients that are accumulated for the next step."""
+    return {name: tensor.grad for name, tensor in optimized(optimizers).items() if tensor.grad is not None}
+
+
+def write_gradients(optimizers: Sequence[Any], gradients: Named | None) -> None:
+    """Replaces the accumulated gradients by those of :func:`read_gradients`, or by zeros."""
+    for name, tensor in optimized(optimizers).items():
+        if gradients and name in gradients:
+            tensor.grad = None  # frees the memory first
+            saved = gradients[name]
+            tensor.grad = mapped.copy(torch.empty_like(saved, device=tensor.device), saved)
+        elif tensor.grad is not None:
+            tensor.grad.zero_()

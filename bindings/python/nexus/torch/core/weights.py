@@ -1,0 +1,162 @@
+"""Tells weights that a script has set from weights that an optimizer has learned.
+
+The outer optimizer of DiLoCo goes further in the direction in which the weights have changed. That would damage
+weights that were loaded from a file.
+"""
+
+from __future__ import annotations
+
+import operator
+import zlib
+from collections.abc import Iterable, Sequence
+from functools import partial
+from typing import Any
+
+import torch
+
+jit: Any = torch.jit  # its type hints lack much of what it has
+_SAMPLE = 64  # values of each tensor
+
+
+def sample(tensors: Iterable[torch.Tensor]) -> torch.Tensor:
+    """Returns a table with some values of each tensor in a row."""
+    rows = []
+    for tensor in tensors:
+        values = tensor.detach().reshape(-1)
+        if not len(values):
+            values = values.new_zeros(1)
+        places = torch.arange(_SAMPLE, device=values.device) * (len(values) - 1) // (_SAMPLE - 1)
+        rows.append(values[places].float().cpu())
+    return torch.stack(rows) if rows else torch.zeros(0, _SAMPLE)
+
+
+def differ(one: torch.Tensor, other: torch.Tensor, tolerance: Any = 1e-4) -> torch.Tensor:
+    """Returns for each row of two samples whether it differs by more than rounding explains."""
+    close: torch.Tensor = torch.linalg.norm(one - other, dim=1) <= tolerance * torch.linalg.norm(one, dim=1) + 1e-7
+    return ~close
+
+
+def _mark(weights: torch.Tensor) -> int:
+    return 1 + zlib.crc32(weights.numpy().tobytes()) % 255
+
+
+class Loads:
+    """Notices ``load_state_dict`` of some models or their parts."""
+
+    def __init__(self, models: Sequence[torch.nn.Module]):
+        self._modules: dict[Any, Any] = {}
+        # A model is copied and pickled with its hooks. This one needs no Nexus to be loaded again.
+        hook = partial(operator.setitem, self._modules)
+        for module in (module for model in models for module in model.modules()):
+            if not isinstance(module, jit.ScriptModule) and any(True for _ in module.parameters(False)):
+                module.register_load_state_dict_post_hook(hook)  # type: ignore[no-untyped-call]
+
+    def __bool__(self) -> bool:
+        return bool(self._modules)
+
+    def clear(self) -> None:
+        self._modules.clear()
+
+
+class Watch:
+    """Knows whether the script has set the weights since the ranks last had a common model.
+
+    It has if it called ``load_state_dict``, or if the weights changed before the first step. But if they also change
+    between the first two steps, that is part of the training, as with clipped weights.
+    """
+
+    def __init__(self, models: Sequence[torch.nn.Module], tensors: dict[str, torch.Tensor]):
+        self.loads, self._tensors = Loads(models), tensors
+        self.begin(True)
+
+    def begin(self, common: bool) -> None:
+        """The weights are as Nexus wants them. common: they are equal on all ranks."""
+        self.loads.clear()
+        self._common, self._steps, self._changed = common, 0, False
+        self._first = self._sample = sample(self._tensors.values())
+        self.mark = 0
+        """If the script has set the weights of the common model: a checksum of them, from 1 to 255."""
+
+    @property
+    def is_set(self) -> bool:
+        return self._changed or bool(self.loads)
+
+    def present_mark(self) -> int:
+        """Returns a checksum of the present weights, from 1 to 255."""
+        return _mark(sample(self._tensors.values()))
+
+    def learned(self) -> int:
+        """Returns a checksum of the present weights, or 0 if the steps since ``begin`` have not changed them."""
+        now = sample(self._tensors.values())
+        return 0 if torch.equal(now, self._first) else zlib.crc32(now.numpy().tobytes())
+
+    def before_step(self) -> None:
+        if self._steps > 1:
+            return
+        now = sample(self._tensors.values())
+        if not self._steps:
+            self._first = now
+        if not differ(self._sample, now).any():
+            if not self._steps:
+                self.loads.clear()  # the same weights were loaded
+        elif not self._steps:
+            self._changed = True
+            self.mark = _mark(now) if self._common else 0
+        elif not self.loads:
+            self._changed, self.mark = False, 0
+
+    def after_step(self) -> None:
+        self._steps += 1
+        if self._steps == 1:
+            self._sample = sample(self._tensors.values())
+
+
+class Undoing:
+    """Notices an optimizer that undoes the exchanges, because it writes its own copy of the weights into the model.
+
+    Its first step after an exchange leads back to the weights before it, and its second step is much shorter.
+    """
+
+    _STRIKES, _CHECKS = 3, 16
+
+    def __init__(self, tensors: dict[str, torch.Tensor]):
+        self._tensors = tensors
+        self._name = max(tensors, key=lambda name: tensors[name].numel(), default="")
+        self._checks = self._CHECKS if self._name else 0
+        self._strikes = self._writes = 0
+        self._last: torch.Tensor | None = None  # after the last step
+        self._exchanged: torch.Tensor | None = None  # before this step, if something else has written since
+        self._leap: tuple[float, bool] | None = None  # the length of the last step if it came first, and if it led back
+
+    def _look(self) -> torch.Tensor:
+        """Does not wait for a GPU."""
+        values = self._tensors[self._name].detach()
+        while values.numel() > 1024:
+            values = values.transpose(0, max(range(values.dim()), key=values.size))[::2]
+        return values.to(torch.promote_types(values.dtype, torch.float32), copy=True)
+
+    def before_step(self) -> None:
+        if self._checks and self._last is not None and self._tensors[self._name]._version != self._writes:
+            self._exchanged = self._look()
+
+    def after_step(self) -> bool:
+        """Returns whether the exchanges are undone."""
+        if not self._checks:
+            return False
+        now, last, exchanged = self._look(), self._last, self._exchanged
+        self._last, self._exchanged, self._writes = now, None, self._tensors[self._name]._version
+        if last is None or (now.device, now.dtype) != (last.device, last.dtype):
+            return False
+        if exchanged is not None and not torch.equal(exchanged, last):
+            length = float(torch.dist(now, exchanged))
+            self._leap = length, float(torch.dist(now, last)) < 0.3 * length
+        elif self._leap:
+            (length, led_back), self._leap = self._leap, None
+            self._strikes = self._strikes + 1 if led_back and float(torch.dist(now, last)) < 0.5 * length else 0
+            self._checks -= not self._strikes
+        return self._strikes >= self._STRIKES
+
+
+UNDONE = ("the optimizer undoes each exchange, so the ranks do not learn from each other: its first step leads back to the "
+          "weights before the exchange. It probably keeps its own copy of them. Use an optimizer that reads the model's "
+          "weights, with autocast for mixed precision; or use DistributedDataParallel")

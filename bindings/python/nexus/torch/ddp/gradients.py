@@ -1,0 +1,335 @@
+"""Averages the gradients of all ranks while ``backward`` runs.
+
+Every gradient has a fixed place in one of a few float32 arrays, the *parts*. A part travels as soon as its gradients
+are there. If a bucket of torch is exactly a part, it is reduced in place. Otherwise the part is an array of its own.
+
+The *notes* travel beside them, never encoded:
+
+    header    1 from a rank that has data, otherwise 0; then a checksum and its square. In the first steps it is
+              that of the gradients, and shows whether the ranks train on the same data; later that of the learning
+              rates
+    usage     which parameters the rank uses, if some may be unused
+    buffers   how the model's buffers have changed since the last exchange
+"""
+
+from __future__ import annotations
+
+import itertools
+import warnings
+import zlib
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import torch
+
+from nexus._call import Call
+from nexus.errors import Cancelled, Invalid
+from nexus.group import Group
+from nexus.torch.core.ending import disagree
+from nexus.torch.core.state import REMEDY
+from nexus.torch.ddp import buckets
+from nexus.torch.ddp.loans import Loans
+from nexus.torch.ddp.rounds import Rounds
+
+HEADER = 3
+#: After so many equal checksums in a row, the ranks train on the same data.
+EQUAL_MAX = 5
+#: A rank that will confirm results adds this to the 1 in its header; those of release 0.1 don't. It shows in the mean of
+#: up to so many ranks.
+CONFIRMS, CONFIRMS_WORLD_MAX = 2**-12, 512
+
+_numbers = itertools.count()  # of the models: all ranks make them in the same order
+
+
+def _future(tensor: torch.Tensor) -> Any:
+    """Returns a future for this tensor, which may be on a GPU."""
+    devices: Any = [tensor.device] if tensor.is_cuda else None
+    return torch.futures.Future(devices=devices)
+
+
+class Gradients:
+    """The gradients of one model.
+
+    parameters: those that get a gradient. buffers: returns the buffers to average. some_unused: whether
+    a step may leave parameters unused. rounds: let ranks restart, or None. in_place: whether buckets may be
+    overwritten before an exchange counts.
+    """
+
+    def __init__(self, group: Group, parameters: Sequence[torch.Tensor],
+                 buffers: Callable[[], Sequence[torch.Tensor]], some_unused: bool,
+                 rounds: Rounds | None, codec: str, loans: Loans, in_place: bool):
+        self._group, self._buffers = group, buffers
+        self._rounds, self._codec, self._loans = rounds, codec, loans
+        self._name = f"gradients {next(_numbers)}"
+        self._known = [buffer.detach().clone() for buffer in buffers()]
+        self._members = buckets.divide(parameters)  # the parameters of each part
+        self._places: dict[int, tuple[int, slice]] = {}  # the part of a parameter, and its elements
+        self._sizes = self._arrange()
+        device, *others = {parameter.device for parameter in parameters}
+        on_gpu = device.type == "cuda" and not others and group.uses_in_place(parameters[0].new_zeros(1))
+        self._device = device if on_gpu else torch.device("cpu")  # of the parts
+        self._may_use_buckets = in_place
+        self._arrays: dict[int, torch.Tensor] = {}  # of the parts that are no buckets
+        usage = HEADER + len(parameters) * some_unused
+        self._usage = slice(HEADER, usage)
+        self._changes = slice(usage, usage + sum(known.numel() for known in self._known))
+        self._notes = torch.zeros(self._changes.stop)
+        self._used = torch.ones(len(parameters) * some_unused)
+        self._sample = torch.empty(0)  # the first gradients of the step
+        self._equal = 0
+        self._failed = False
+        confirms = loans.enabled and not rounds and group.world_size <= CONFIRMS_WORLD_MAX
+        self._mark = CONFIRMS * confirms  # until the first exchange has ended
+        loans.enabled &= bool(rounds or confirms)
+        self._begin()
+        self.exchanged: Callable[[], None] = lambda: None
+        """Is called after each exchange."""
+        self.steps = 0
+        """How many exchanges this rank has had data for."""
+        self.active = group.world_size
+        """How many ranks had data in the last exchange."""
+        self.mean_of_active = False
+        """Whether gradients are divided by ``active``, or by the number of all ranks."""
+        self.needs_all = False
+        """Whether a rank without data is an error."""
+        self.waits_for_usage = False
+        """Whether torch reports the usage in each step, after the last bucket."""
+
+    def _arrange(self) -> list[int]:
+        """Gives each parameter its place. Returns the sizes of the parts."""
+        sizes = [0] * len(self._members)
+        for part, members in enumerate(self._members):
+            for parameter in members:
+                self._places[id(parameter)] = (part, slice(sizes[part], sizes[part] + parameter.numel()))
+                sizes[part] += parameter.numel()
+        return sizes
+
+    def _begin(self) -> None:
+        """Prepares for the gradients of the next step."""
+        self._missing = [len(members) for members in self._members]
+        self._parts: dict[int, torch.Tensor] = {}  # those that have gradients
+        self._in_place: list[int] = []  # parts that are buckets
+        self._calls: list[Call[Any]] = []  # one for each part that travels
+        self._delivered: list[tuple[torch.Tensor, torch.Tensor]] = []  # gradients, and their places
+        self._buckets: list[tuple[Any, torch.Tensor]] = []
+        self._reported: tuple[torch.Tensor, Any] | None = None
+
+    # ---- what torch calls ----
+
+    def add(self, bucket: Any) -> Any:
+        """Takes a bucket of gradients, and returns a future of the averaged bucket. With the last bucket
+        it waits for all results, here in Python, where Ctrl-C works."""
+        buffer = bucket.buffer()
+        future = _future(buffer)
+        if self._rounds and self._rounds.progress.returning:
+            future.set_result(buffer)  # these steps will be undone
+            return future
+        self._buckets.append((future, buffer))
+        if not self._use_bucket(buffer, bucket.parameters()):
+            for parameter, gradient in zip(bucket.parameters(), bucket.gradients()):
+                self._copy_gradient(parameter, gradient)
+        while len(self._calls) < len(self._sizes) and not self._missing[len(self._calls)]:
+            self._send(len(self._calls))
+        self._complete()
+        return future
+
+    def _use_bucket(self, buffer: torch.Tensor, parameters: Sequence[torch.Tensor]) -> bool:
+        """Makes a bucket the array of a part, if it is exactly that."""
+        part, _ = self._places[id(parameters[0])]
+        if not (self._may_use_buckets and buffer.dtype == torch.float32 and buffer.device == self._device
+                and buffer.numel() == self._sizes[part] and [*map(id, parameters)] == [*map(id, self._members[part])]):
+            return False
+        self._parts[part], self._missing[part] = buffer, 0
+        self._in_place.append(part)
+        return True
+
+    def _copy_gradient(self, parameter: torch.Tensor, gradient: torch.Tensor) -> None:
+        part, elements = self._places[id(parameter)]
+        if part not in self._arrays:
+            size = self._sizes[part]
+            on_gpu = self._device.type == "cuda"
+            self._arrays[part] = torch.zeros(size, device=self._device) if on_gpu else self._group.zeros(size, torch.float32)
+        self._parts[part] = self._arrays[part]
+        place = self._parts[part][elements].view(gradient.shape)
+        place.copy_(gradient)
+        self._delivered.append((gradient, place))
+        self._missing[part] -= 1
+
+    def report_usage(self, used: torch.Tensor) -> Any:
+        """Takes 1 for each parameter that this rank has used, otherwise 0. Returns a future, at
+        whose end ``used`` says the same about all ranks."""
+        future = _future(used)
+        if self._rounds and self._rounds.progress.returning:
+            future.set_result([used])
+            return future
+        self._used = used.float().cpu()
+        self._reported = (used, future)
+        self._complete()
+        return future
+
+    def _complete(self) -> None:
+        """If all gradients are there, exchanges them and gives torch the results."""
+        if any(self._missing) or self.waits_for_usage and not self._reported:
+            return
+        waiting, reported = self._buckets, self._reported
+        try:
+            if self._failed:
+                raise Cancelled("an exchange of gradients was interrupted, so this rank has missed a "
+                                "step: restart the program")
+            self._failed = True
+            self._exchange()
+            self._failed = False
+        except BaseException as error:
+            self._loans.end()
+            self._raise_later(error)
+        self._begin()
+        for future, buffer in waiting:
+            future.set_result(buffer)
+        if reported:
+            reported[1].set_result([reported[0]])
+
+    def _raise_later(self, error: BaseException) -> None:
+        """Raises an error at the end of backward. From here it would get there as a RuntimeError."""
+        def throw() -> None:
+            raise error
+
+        engine: Any = torch.autograd.Variable._execution_engine
+        engine.queue_callback(throw)
+
+    # ---- the exchange ----
+
+    def _reduce(self, name: str, array: torch.Tensor, codec: str) -> Call[Any]:
+        call: Call[Any] = self._group.all_reduce(array, name=f"{self._name}.{name}", codec=codec, async_op=True,
+                                                 step=self._rounds.ended + 1 if self._rounds else None)
+        return call
+
+    def _send(self, part: int) -> None:
+        if not part:
+            self._sample = self._parts[0][:1024].clone()
+        self._loans.lend(self._parts[part])
+        self._calls.append(self._reduce(str(part), self._parts[part], self._codec))
+
+    def _exchange(self) -> None:
+        """Sends the notes, waits for the results, and writes them into the buckets."""
+        while True:
+            checksum = 1 + self._checksum() % 64  # small: sums are exact
+            self._notes[:HEADER] = torch.tensor([1 + self._mark, checksum, checksum**2])
+            self._write_end()
+            for call in [self._reduce("notes", self._notes, "none"), *self._calls]:
+                call.wait()
+            if self._rounds.end() if self._rounds else self._confirm():
+                break
+            self._calls = []
+            for part in self._in_place:
+                buckets.refill(self._parts[part], self._members[part])
+            for gradient, place in self._delivered:
+                place.copy_(gradient)
+            for part in range(len(self._sizes)):
+                self._send(part)
+        self._read_header()
+        self.exchanged()
+        scale = self._group.world_size / self.active
+        for gradient, place in self._delivered:
+            gradient.copy_(place)
+        if self.mean_of_active and scale != 1:
+            for _, buffer in self._buckets:
+                buffer.mul_(scale)
+        self._read_end(scale)
+        if self._rounds:
+            self._rounds.progress.count()
+
+    def _confirm(self) -> bool:
+        """Ends an exchange without a vote. If the parts are lent, waits until all ranks have the results."""
+        if self._mark:  # all ranks have the same notes, so they decide alike
+            world = self._group.world_size
+            self._loans.enabled, self._mark = round((float(self._notes[0]) - 1) / CONFIRMS * world) == world, 0
+        if self._loans.enabled:
+            self._reduce("received", torch.zeros(1), "none").wait()
+        self._loans.end()
+        return True
+
+    def _checksum(self) -> int:
+        if self._rounds and self._rounds.progress.steps >= EQUAL_MAX:
+            return self._rounds.progress.holders.rates
+        return zlib.crc32(self._sample.cpu().numpy().tobytes())
+
+    def _read_header(self) -> None:
+        self._count_active()
+        world = self._group.world_size
+        total, squares = (round(mean * world) for mean in self._notes[1:HEADER].tolist())
+        equal = total * total == squares * self.active
+        progress = self._rounds.progress if self._rounds else None
+        if progress and progress.steps >= EQUAL_MAX:
+            if not equal and not progress.has_old_rank:
+                raise disagree(self._group, "the ranks have different learning rates, so their models drift apart. "
+                               "The rate must depend neither on a rank's own loss nor on an object that a restarted "
+                               f"rank loses: use a scheduler, or {REMEDY}")
+        else:
+            self._equal += equal and self.active == world
+        self.steps += 1
+        if self.steps == self._equal == EQUAL_MAX and self._group.world_size > 1:
+            warnings.warn("all ranks train on the same data: give the loader to "
+                          "nexus.torch.DistributedDataParallel, or use a DistributedSampler", stacklevel=1)
+
+    def _count_active(self) -> None:
+        world = self._group.world_size
+        self.active = round(float(self._notes[0]) * world)
+        if self.needs_all and 0 < self.active < world:
+            raise RuntimeError(f"{world - self.active} of {world} ranks have no more data")
+
+    def _write_end(self) -> None:
+        self._notes[self._usage] = self._used
+        if self._known:
+            self._notes[self._changes] = torch.cat(
+                [(buffer.detach() - known).flatten().float().cpu()
+                 for buffer, known in zip(self._buffers(), self._known)])
+
+    def _read_end(self, scale: float) -> None:
+        """Changes the buffers by the mean of all ranks' changes: what no rank has changed keeps its
+        bits."""
+        start = self._changes.start
+        for buffer, known in zip(self._buffers(), self._known):
+            change = self._notes[start:start + known.numel()].view(known.shape)
+            known += change.to(known.device, known.dtype) * scale
+            buffer.data.copy_(known)  # backward may still need the old one: .data hides the change
+            start += known.numel()
+        if self._reported:
+            self._reported[0].copy_(self._notes[self._usage] > 0)
+
+    def read_buffers(self) -> None:
+        """Takes the buffers as they are now: equal on all ranks."""
+        self._known = [buffer.detach().clone() for buffer in self._buffers()]
+
+    # ---- ranks without gradients ----
+
+    def send_zeros(self, active: bool = True, ending: bool = False) -> bool:
+        """Takes part in an exchange without gradients. Returns False if no rank is active. ending: raises
+        :class:`Invalid` if a rank has data."""
+        self._notes.zero_()
+        self._notes[0] = active
+        self._reduce("notes", self._notes, "none").wait()
+        if not self._notes[0]:
+            return False
+        if ending and self._notes[1]:
+            raise Invalid(f"the script of rank {self._group.rank} has ended, but other ranks train on. All ranks must "
+                          "train on the same number of batches, or their loop must be in \"with model.join():\"")
+        self._calls = []
+        for part, size in enumerate(self._sizes):
+            own = self._arrays.get(part)
+            self._parts[part] = torch.zeros(size, dtype=torch.float32, device=self._device) if own is None else own.zero_()
+            self._send(part)
+        for call in self._calls:
+            call.wait()
+        self._begin()
+        return True
+
+    def follow(self, ending: bool = False) -> bool:
+        """Takes part in an exchange without data. Returns False when no rank has data."""
+        if not self.send_zeros(False, ending):
+            return False
+        if not self._rounds:
+            self._confirm()
+        self._count_active()
+        if self._rounds:
+            self._rounds.vote()
+        return True

@@ -1,0 +1,280 @@
+"""``DiLoCo``: a training that is told its model, optimizer, data and state."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import closing
+from itertools import repeat
+from types import TracebackType
+from typing import Any, Literal, Protocol
+
+import torch
+
+from nexus.errors import Invalid
+from nexus.group import in_job
+from nexus.torch.core import share
+from nexus.torch.core.messages import log
+from nexus.torch.core.run import Options, Run, as_list, join_once
+from nexus.torch.core.state import REMEDY, Holders
+from nexus.torch.elastic import learner as elastic_learner
+from nexus.torch.elastic import loop as elastic_loop
+from nexus.torch.fixed import learner as fixed_learner
+from nexus.torch.fixed import loop as fixed_loop
+
+#: So many batches may pass without a call of ``step``.
+_BATCHES_WITHOUT_STEP_MAX = 4096
+_NO_STEP = ("the loop over run.batches does not call run.step(): call it after each step of the optimizer. To test the "
+            "model, iterate over the loader itself")
+
+
+class Loop(Protocol):
+    """What differs between a fixed job, an elastic one, and a run outside a job."""
+
+    @property
+    def epoch(self) -> int:
+        """The first epoch that has not ended."""
+
+    @property
+    def is_over(self) -> bool:
+        """Whether an earlier attempt of this rank has finished the training."""
+
+    def divide(self, data: Any) -> tuple[Any, int | None]:
+        """Returns the arguments of ``give``: the data, and the batches that a scheduler must count in an epoch."""
+
+    def start(self) -> None:
+        """Restores the state, if the training has begun before."""
+
+    def end_epoch(self, number: int) -> None:
+        """The script has done all that belongs to the epochs up to this one."""
+
+    def give(self, data: Any, length: int | None, /) -> Generator[Any, None, None]:
+        """Yields the batches that this rank must train in the epoch."""
+
+    def step(self) -> None: ...
+
+    def finish(self) -> None: ...
+
+
+class _Alone(Run):
+    """A run outside a job, and its :class:`Loop`."""
+
+    epoch = _batches = 0
+    is_over = False
+
+    @property
+    def progress(self) -> int:
+        return self._batches
+
+    def divide(self, data: Any) -> tuple[Any, int | None]:
+        return data, data if isinstance(data, int) else share.find_length(data)
+
+    def start(self) -> None:
+        pass
+
+    def end_epoch(self, number: int) -> None:
+        self.epoch = number + 1
+
+    def give(self, data: Any, length: int | None) -> Generator[Any, None, None]:
+        for batch in repeat(None, data) if isinstance(data, int) else data:
+            yield batch
+            self._batches += 1
+
+    def step(self) -> None:
+        self.steps += 1
+
+
+class Batches:
+    """The batches of one rank. Each iteration is an epoch. ``len`` is what a scheduler must count in it."""
+
+    def __init__(self, run: DiLoCo, data: Any, length: int | None):
+        self._run, self._data, self._length = run, data, length
+
+    def __len__(self) -> int:
+        if self._length is None:
+            raise TypeError("the data has no length")
+        return self._length
+
+    def __iter__(self) -> Iterator[Any]:
+        return self._run._give(self._data, self._length)
+
+
+class DiLoCo(Run):
+    """Trains a model on all ranks of a job, fixed or elastic. Outside a job, the loop trains alone.
+
+        with nexus.torch.DiLoCo(model, optimizer, state={"scheduler": scheduler}) as run:
+            for epoch in run.epochs(10):
+                for x, y in run.batches(loader):
+                    ...
+                    optimizer.step()
+                    scheduler.step()
+                    run.step()
+
+    A restarted rank gets its state back at the ``with`` statement, and begins at the saved epoch and batch. After the
+    block, all ranks have the same model. The class does not look into the script, and replaces no method of any object.
+
+    model, optimizer: one, or lists of them that train together, as in a GAN.
+    state: all else that the training changes, by name: objects with ``state_dict`` and ``load_state_dict``, tensors,
+        random generators, plain values, and dicts and lists of these. They are restored in place; read and set numbers
+        in ``run.state``, which is this dict. Objects must be in it before the ``with`` statement.
+    every, overlap, outer_lr, outer_momentum, codec, buffers: as for :func:`diloco`.
+
+    The constructor waits for the other ranks of a fixed job, gives the model the weights of rank 0, and gives the random
+    generators of the ranks different seeds. Raises :class:`nexus.Invalid` if the models of the ranks differ.
+    """
+
+    def __init__(self, model: torch.nn.Module | Sequence[torch.nn.Module],
+                 optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None, *,
+                 state: dict[str, Any] | None = None, every: int | None = None, overlap: int | None = None,
+                 outer_lr: float | None = None, outer_momentum: float | None = None, codec: str = "auto",
+                 buffers: Literal["mean", "local"] = "mean"):
+        models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
+        options = Options(every, overlap, outer_lr, outer_momentum, codec, buffers)
+        self._holders = Holders(optimizers, (), state)
+        self._run: Run
+        self._loop: Loop
+        if not in_job():
+            self._run = self._loop = _Alone(models)
+        elif (group := join_once()).min_ranks:
+            self._run = elastic = elastic_learner.Learner(group, options, self._holders)
+            elastic.join(models, optimizers)
+            self._loop = elastic_loop.Loop(elastic)
+        else:
+            self._run = fixed = fixed_learner.Learner(group, options, self._holders)
+            fixed.join(models, optimizers)
+            self._loop = fixed_loop.Loop(fixed)
+        self.rank, self.world, self.attempt = self._run.rank, self._run.world, self._run.attempt
+        self.state = self._holders.named.values
+        self._last: tuple[Any, Batches] | None = None  # the data of the last call of ``batches``, and its result
+        self._epoch: int | None = None  # that ``epochs`` has given
+        self._passed = -1  # the last epoch in which the script has taken batches
+        self._open: Generator[Any, None, None] | None = None  # its batches
+        self._unstepped = 0  # batches since the last step
+        self._has_started = self._has_stepped = self._has_finished = False
+
+    # ---- the life cycle ----
+
+    def __enter__(self) -> DiLoCo:
+        self.start()
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
+                 traceback: TracebackType | None) -> None:
+        if kind is None:
+            self.finish()
+
+    def start(self) -> None:
+        """Restores the state, if the training has begun before. The ``with`` statement calls it."""
+        if self._has_started:
+            return
+        self._has_started = True
+        self._holders.named.complete()
+        if in_job() and not self.rank and (unsaved := self._holders.find_unsaved()):
+            log.warning("a restarted rank would lose %s: %s", ", ".join(unsaved), REMEDY)
+        self._loop.start()
+
+    def finish(self) -> None:
+        """Ends the training: gives all ranks the common model. The end of the ``with`` statement calls it."""
+        self.start()
+        if not self._has_finished and not self.stopping:
+            self._close_batches()
+            if self._unstepped and not self.steps:
+                raise Invalid(_NO_STEP)
+            self._has_finished = True
+            self._loop.finish()
+
+    # ---- the loop ----
+
+    def epochs(self, count: int) -> Iterator[int]:
+        """Yields the numbers below ``count`` of the epochs that have not ended. Each has one loop over ``batches``."""
+        self.start()
+        try:
+            while not self._loop.is_over and (number := self._end_epoch()) < count:
+                self._epoch = number
+                yield number
+                if self._passed != number:
+                    raise Invalid(f"epoch {number} has no loop over run.batches, so a restarted rank could not continue in it")
+        finally:
+            self._epoch = None
+
+    def _end_epoch(self) -> int:
+        """Returns the next one."""
+        self._close_batches()
+        number = max(self._loop.epoch, self._passed + 1)
+        self._loop.end_epoch(number - 1)
+        return number
+
+    def batches(self, data: Iterable[Any] | int) -> Batches:
+        """Returns this rank's batches of a ``DataLoader``, which itself stays unchanged. After a loop over them, the
+        model is the common one; after ``break``, call ``merge`` for that.
+
+        data: or the number of batches of all ranks together, for a loop that draws them itself; it gets None for each.
+        """
+        if isinstance(data, bool) or not (data > 0 if isinstance(data, int) else hasattr(data, "__iter__")):
+            raise Invalid(f"run.batches: expected a DataLoader or a number of batches above 0, found {data!r:.60}")
+        if not self._last or self._last[0] is not data:
+            self._last = data, Batches(self, *self._loop.divide(data))
+        return self._last[1]
+
+    def _give(self, data: Any, length: int | None) -> Iterator[Any]:
+        self.start()
+        if self._has_finished:
+            raise Invalid("the run has finished: to test the model, iterate over the loader itself")
+        if self._epoch == self._passed:
+            raise Invalid(f"epoch {self._epoch} has a second loop over run.batches, but a restarted rank can continue only "
+                          "in one: join the data, or iterate over the loader itself to test the model")
+        if self._loop.is_over:
+            return iter(())
+        self._passed = self._end_epoch() if self._epoch is None else self._epoch
+        self._open = self._count(self._loop.give(data, length))
+        return self._open
+
+    def _count(self, batches: Generator[Any, None, None]) -> Generator[Any, None, None]:
+        with closing(batches):
+            for batch in batches:
+                self._unstepped += 1
+                yield batch
+                if self._unstepped > _BATCHES_WITHOUT_STEP_MAX:
+                    raise Invalid(_NO_STEP)
+
+    def _close_batches(self) -> None:
+        batches, self._open = self._open, None
+        if batches:
+            batches.close()
+
+    def step(self) -> None:
+        """Says that the optimizers have made a step, or that a ``GradScaler`` has skipped one."""
+        if not self._open or self._has_finished:
+            raise Invalid("run.step() belongs into a loop over run.batches(loader). A loop that draws its batches itself "
+                          "runs over run.batches(count)")
+        if not self._has_stepped:
+            self._holders.named.read()  # raises an error now, not at the first save
+        self._unstepped, self._has_stepped = 0, True
+        self._loop.step()
+
+    # ---- as in any run ----
+
+    @property
+    def steps(self) -> int:  # type: ignore[override]
+        return self._run.steps
+
+    @property
+    def progress(self) -> int:
+        return self._run.progress
+
+    @property
+    def version(self) -> int:
+        return self._run.version
+
+    @property
+    def stopping(self) -> bool:
+        return self._run.stopping
+
+    def report(self, **values: float) -> None:
+        self._run.report(**values)
+
+    def merge(self) -> None:
+        self._run.merge()
+
+    def save(self, path: str | os.PathLike[str]) -> None:
+        self._run.save(path)

@@ -1,0 +1,436 @@
+"""Local steps on each rank, and an exchange of what they have learned now and then.
+
+A :class:`Learner` does not know the loop around it. ``loop.py``, the two lines or a trainer tell it what happens there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import astuple
+from typing import Any
+
+import torch
+
+from nexus.errors import Invalid
+from nexus.group import Group
+from nexus.torch.core import ending, generators, mapped, same_model
+from nexus.torch.core.messages import log
+from nexus.torch.core.once import gather_once
+from nexus.torch.core.run import JobRun, Options
+from nexus.torch.core.share import Division, Share, agree, divide
+from nexus.torch.core.state import REMEDY, Holders, last_step, list_state, tell_restored
+from nexus.torch.core.task_files import task_path
+from nexus.torch.core.tensors import Tensors, write_gradients
+from nexus.torch.core.weights import UNDONE, Loads, Undoing, Watch
+from nexus.torch.fixed.choose import choose_exchange
+from nexus.torch.fixed.exchange import Cycle, Exchange, Signs, State
+
+_COUNTS = f"If the loop depends on a count or an object that a restarted rank loses, use run.steps, or {REMEDY}"
+
+
+class Learner(JobRun):
+    """A rank of a fixed job that trains by local steps.
+
+    saved: the state that a restarted rank returns to; empty otherwise.
+    total: the batches of the whole training, as ``after_batch`` counts them; 0: not known.
+    read_loop: returns what the loop needs in the saved state.
+    on_step: is called by ``run.step()``. resume: restores the saved state, if the loop can't tell when it begins.
+    clean_up: is called when this rank will not be restarted.
+    defers_saving: the loop calls ``save_state`` after an exchange, at a moment at which it can continue.
+    on_deferred: is called after an exchange whose state is saved in that way.
+    is_in_batch: tells that the script has merged in the body of its loop, where a restarted rank could not continue.
+    """
+
+    _exchange: Exchange  # from join on
+
+    def __init__(self, group: Group, options: Options, holders: Holders):
+        super().__init__(group, holders)
+        ending.check_group(group)
+        self.saved: State = {}
+        self.total = 0.0
+        self.defers_saving = False
+        self.read_loop: Callable[[], State] = dict
+        self.on_step: Callable[[], None] = lambda: None
+        self.on_deferred: Callable[[], None] = lambda: None
+        self.is_in_batch: Callable[[], bool] = lambda: False
+        self.resume: Callable[[], None] = lambda: None
+        self.clean_up: Callable[[], None] = lambda: None
+        self._options = options
+        self._division: Division | None = None
+        self._found_total = 0.0  # from a scheduler
+        self._batches = 0  # before the last exchange
+        self._since = 0  # batches since it began; without a loader steps
+        self._learned = False  # there were steps since then
+        self._travels = False  # an exchange runs in the background
+        self._has_rest = False  # the last exchange has left something in the model that the rank has not sent
+        self._unsaved = False
+        self._stepped = False  # in the present batch
+        self._same_rates = False  # the ranks had equal learning rates in the last exchange
+        self._expects_rates = False  # and this rank was restarted since then
+        self._sent_rates = 0  # their checksum in this rank's last note
+        self._warned = False
+        self._joined = self._divided = self._finished = False
+        self._sealed: list[str] | None = None
+
+    @property
+    def version(self) -> int:
+        return self._exchange.version if self._joined else 0
+
+    @property
+    def progress(self) -> int:
+        if self.returning:  # a loop without a loader begins at the saved step
+            return int(self.saved.get("batches", self.steps) + self.saved["since"]) * self.world
+        return (self._batches + self._since) * self.world
+
+    @property
+    def is_asked(self) -> bool:
+        """Whether a rank that has moved waits for the state."""
+        return self._exchange.is_asked
+
+    def _find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
+        return self._exchange.find(tensor)
+
+    # ---- joining -----------------------------------------------------------------------------------
+
+    def join(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any] = ()) -> None:
+        """Gets the parameters of the group, and finds the state of this rank if it was restarted."""
+        options = self._options
+        self.take(models, optimizers)
+        self._tensors = Tensors.find(self._models, self.world, options.buffers == "mean", optimizers)
+        self._exchange = choose_exchange(self.group, self._tensors, options.wishes, options.codec)
+        saved, self._joined = self._exchange.join(self._compare), True
+        self._exchange.write_model()
+        self._watch, self._undoing = Watch(self._models, self._tensors.trained), Undoing(self._tensors.trained)
+        if saved or self._exchange.has_old_ranks:
+            self._division = Division(*saved.get("division") or [self._exchange.seed])
+        self.returning = bool(saved) and self.version > 0  # otherwise the script reaches that state itself
+        self.saved = saved if self.returning else {}
+        if self.attempt and not saved:
+            log.warning("rank %d was restarted, but finds no saved state: it begins anew", self.rank)
+        elif self.attempt and not self.returning:
+            log.info("rank %d continues at step 0", self.rank)
+        ending.call_at_exit(self.group, self._finish_at_exit, self._remove_files)
+
+    def _compare(self) -> None:
+        """Raises :class:`Invalid` on all ranks if their models differ."""
+        if self._exchange.has_old_ranks:
+            for model in self._models:
+                same_model.compare(self.group, model)
+            frozen = self.group.all_gather(self._tensors.frozen_checksum()).tolist()
+        else:
+            numbers = [int(self._tensors.frozen_checksum()), *map(same_model.checksum, self._models)]
+            frozen, *layouts = zip(*gather_once(self.group, "models", numbers))
+            for model, layout in zip(self._models, layouts):
+                if len(set(layout)) > 1:
+                    same_model.compare(self.group, model)
+        if len(set(frozen)) > 1:
+            raise Invalid("the ranks have different frozen parameters, which are not exchanged: call "
+                          "torch.manual_seed before the model is made")
+
+    def follow(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
+        """Takes the objects that a trainer has made after ``join``."""
+        before = self._models
+        self.take(models, optimizers)
+        if any(new is not old for new, old in zip(self._models, before)):
+            self._watch.loads = Loads(self._models)
+        self._tensors.refresh(self._models, optimizers)
+
+    def divide(self, loader: Any) -> Share | None:
+        """Lets a loader give this rank's share. The ranks compare the first one."""
+        first = self._division or agree(self.group, loader, self._exchange.seed)
+        division = Division(first.seed, first.own) if self._division and self._divided else first
+        self._division, self._divided = first, True
+        return divide(loader, self.rank, self.world, division)
+
+    def seed(self) -> None:
+        """Gives the ranks different random numbers, for dropout and augmentation."""
+        if self.rank:
+            generators.seed(torch.initial_seed() + self.rank)
+
+    # ---- steps -----------------------------------------------------------------------------------------
+
+    def before_step(self) -> None:
+        """An optimizer is about to change the weights."""
+        self.raise_postponed()
+        if not self._learned and not self.returning:
+            self._tensors.refresh(self._models, self.holders.optimizers)
+        self.holders.rest.begin()
+        self._watch.before_step()
+        self._undoing.before_step()
+
+    def after_step(self) -> None:
+        self._stepped = self._learned = True
+        self._watch.after_step()
+        if not self.returning and self._undoing.after_step():
+            raise ending.Refusal(UNDONE)
+
+    def step(self) -> None:
+        self.on_step()
+
+    def begin_pass(self) -> None:
+        self.raise_postponed()
+        self.holders.forget()
+        self._exchange.resume()
+
+    def after_batch(self) -> None:
+        """The loop has finished a batch, with its steps and schedulers.
+
+        Batches decide about exchanges, because their number is equal on all ranks. Steps are not: a
+        GradScaler skips some.
+        """
+        self._count_batch()
+        self._offer_state()
+
+    def _count_batch(self) -> None:
+        self._since += 1
+        self.steps += self._stepped
+        self._stepped = False
+        if self.returning or self._finished:
+            return
+        if self._since >= self._exchange.every and not self._travels:
+            self._begin(is_closing=False)
+        if self._travels:
+            self._advance(hurry=False)
+
+    def merge(self) -> None:
+        self.raise_postponed()
+        self.resume()
+        version = self.version
+        if self._stepped:  # the loop was left in this batch
+            self._count_batch()
+        if self._travels:
+            self._advance(hurry=True)
+        if self.returning or self._finished:
+            return
+        if self._since:
+            self._begin(is_closing=True)
+            self._advance(hurry=True)
+        elif self._has_rest and not self._watch.loads:
+            self._exchange.write_model()
+            self._watch.begin(True)
+            self._has_rest = False
+        if self.version > version and not self.is_in_batch():
+            self._offer_state()
+
+    def leave_pass(self) -> None:
+        """The loop has dropped its iterator. Python ignores exceptions there, so the script gets them later."""
+        if not self.stopping:
+            self.postpone(self.merge)
+
+    def _signs(self, finished: bool, weights: int) -> Signs:
+        self._sent_rates = self.holders.rates % 64
+        return Signs(finished, self._sent_rates, weights)
+
+    def _find_total(self) -> float:
+        """Returns the batches of the whole training, if a scheduler tells its length and has begun."""
+        ends = [(last, self._batches / scheduler.last_epoch) for scheduler in self.holders.schedulers
+                if (last := last_step(scheduler)) and 0 < getattr(scheduler, "last_epoch", 0) < last]
+        # Rounded, the batches of a scheduler's step are the same whether it has made its step for this batch or not.
+        return max((float(last * (round(batches) or batches)) for last, batches in ends), default=0.0)
+
+    def _begin(self, is_closing: bool) -> None:
+        """Begins an exchange."""
+        self._save(can_continue=False)
+        self._finished = True  # if this fails
+        self._batches += self._since
+        cycle = Cycle(self._signs(False, self._watch.mark), self._since, self._watch.is_set, is_closing)
+        if not self.version & self.version + 1:  # what costs time is done ever more rarely
+            self.holders.forget()  # a loop without passes may make schedulers at any time
+            cycle.learned = self._watch.learned() if self._learned and not self._warned else 0
+            self._found_total = 0.0 if self.total or self.world == 1 else self._find_total()
+        cycle.total = self.total or self._found_total
+        if self.world > 1:
+            self._tensors.refresh(self._models, self.holders.optimizers)
+        self._exchange.begin(cycle, self._check_signs)
+        self._watch.loads.clear()
+        self._since, self._learned = 0, False
+        self._travels, self._finished = True, False
+
+    def _advance(self, hurry: bool) -> None:
+        """Does what is due of the exchange."""
+        exchange, applies = self._exchange, not self._watch.loads  # otherwise the script has loaded other weights
+        finished, self._travels, self._finished = self._finished, False, True  # if this fails
+        self._travels, self._finished = not exchange.advance(self._since, hurry, applies), finished
+        if self._travels:
+            if not self._since:
+                self._watch.begin(False)
+            return
+        self._has_rest, self._unsaved = not exchange.is_common, exchange.wants_state
+        if applies:
+            self._watch.begin(exchange.is_common)
+        if exchange.learned_the_same and not self._warned:
+            self._warned = True
+            if not self.rank:
+                log.warning("all ranks have learned the same: they train on the same data. Give diloco the "
+                            "loader, or divide the data by run.rank and run.world")
+
+    def _check_signs(self, signs: dict[int, Signs]) -> None:
+        """Checks what the ranks say in an exchange."""
+        ended = [rank for rank, one in signs.items() if one.finished]
+        if ended:
+            if self.rank not in ended:
+                log.warning("the script of rank %d has ended, but this rank trains on: it waits for a restart", ended[0])
+            return
+        if len({one.weights for one in signs.values()}) > 1:
+            raise Invalid("the ranks have loaded or set different weights after the call of diloco. Load the same "
+                          "weights on all ranks, or set them before that call: then all ranks get those of rank 0")
+        self._same_rates = len({one.rates for one in signs.values()}) == 1
+        expected, self._expects_rates = self._expects_rates, False
+        # If this rank repeats an exchange, the result has the note of its earlier attempt, not the one just sent.
+        differs = any(one.rates != self._sent_rates for one in signs.values())
+        if expected and differs and not self.holders.follow_metrics:
+            raise ending.disagree(self.group, f"rank {self.rank} was restarted, and now has another learning rate "
+                                              f"than the others. {_COUNTS}")
+
+    # ---- the state of this rank --------------------------------------------------------------------------
+
+    def own_tensors(self) -> dict[str, torch.Tensor]:
+        """Returns the tensors that differ from the agreed ones."""
+        return {**self._tensors.own, **(self._tensors.exchanged if self._since or self._has_rest else {})}
+
+    def _read_state(self) -> State:
+        held = self.holders.read()
+        held["holders"] = [*held.pop("optimizers"), *held.pop("schedulers"), *held.pop("also")]
+        return {"position": (), "steps": self.steps, "since": self._since, "pace": self._exchange.pace_state,
+                "batches": self._batches, "total": self._found_total, "rest": self._has_rest,
+                "division": self._division and astuple(self._division), "same rates": self._same_rates,
+                "own": {name: tensor.detach() for name, tensor in self.own_tensors().items()},
+                "generators": generators.get(), **held, **self.read_loop()}
+
+    def _find_held(self) -> State:
+        """Returns the saved state as the holders have read it. A snapshot has their lists in one."""
+        state, first = self.saved, len(self.holders.optimizers)
+        also = max(len(state["holders"]) - len(self.holders.also), first)
+        return {**state, "optimizers": state["holders"][:first], "schedulers": state["holders"][first:also],
+                "also": state["holders"][also:],
+                "kinds": [] if state.get("ended") else state.get("kinds")}  # a trainer may not make its schedulers again
+
+    def _save(self, can_continue: bool) -> None:
+        if self._unsaved:
+            self._unsaved = False
+            self._exchange.save(self._read_state, can_continue)
+
+    def _offer_state(self) -> None:
+        """Saves the state after the last exchange, or lets the loop do that soon."""
+        if self._unsaved and self.defers_saving:
+            self.on_deferred()
+        else:
+            self.save_state()
+
+    def save_state(self, first: bool = False) -> None:
+        """Saves the state after an exchange, if that is due. first: or that before the first step."""
+        self._unsaved = self._unsaved or first and not self.version and not self.steps and not self._batches
+        self._save(can_continue=True)
+
+    def restore_model(self) -> None:
+        """Gives the model the weights and buffers of the saved state."""
+        self._tensors.refresh(self._models, self.holders.optimizers)
+        self._since, self._has_rest = self.saved["since"], self.saved.get("rest", False)
+        self._exchange.write_model()
+        for name, tensor in self.own_tensors().items():
+            mapped.copy(tensor, self.saved["own"].get(name, tensor))
+        self.holders.rest.write(self.saved.get("model rest", {}))
+        self._watch.begin(not self._since and not self._has_rest)
+
+    def load(self) -> None:
+        """Gives the script all of the saved state."""
+        state = self.saved
+        self.restore_model()
+        self.holders.write(self._find_held())
+        if "gradients" in state:
+            write_gradients(self.holders.optimizers, state["gradients"])
+        self._exchange.pace_state = state["pace"]
+        self._exchange.resume()
+        self._batches, self._found_total = state.get("batches", state["steps"]), state.get("total", 0.0)
+        self.steps, self._stepped, self._learned = state["steps"], False, self._since > 0
+        self._same_rates = self._expects_rates = state.get("same rates", False)
+        generators.set(state["generators"])
+
+    def restore(self) -> None:
+        """The restarted script is where it was. Undoes what it did on its way there."""
+        self.load()
+        held, self.saved, self.returning = self._find_held(), {}, False
+        log.info("rank %d continues at step %d", self.rank, self.steps)
+        tell_restored(self.rank, ["the model", *list_state(held), "the random generators", "the position in the data"],
+                      held.get("unsaved", ()))
+
+    # ---- the end -----------------------------------------------------------------------------------------
+
+    def seal(self) -> None:
+        """The training is over. The script may change the model from now on."""
+        self.merge()
+        self.save_state()
+        self._sealed = self._find_changes()
+
+    def _find_changes(self) -> list[str]:
+        """Returns the names of the parameters that should have the agreed values, but do not."""
+        may_differ = self._since or self._stepped or self._has_rest or self._watch.loads
+        return [] if may_differ else self._exchange.find_changes()
+
+    def finish(self) -> None:
+        self.merge()
+        self._compare_at_end()
+
+    def _finish_at_exit(self) -> None:
+        if self._error:
+            raise Invalid(f"the last exchange has failed: {self._error!r}")
+        if not self._watch.loads:
+            self.resume()
+        self._compare_at_end()
+
+    def _compare_at_end(self) -> None:
+        if self._finished:
+            return
+        self._finished = True
+        if self.returning:
+            raise Invalid(f"rank {self.rank} was restarted, and has ended before step {self.saved['steps']}, where it was. "
+                          "A script must not skip epochs to resume, and must not stop early while run.replaying is true")
+        unmerged = self._since + self._stepped + self._travels
+        if self._travels:
+            self._advance(hurry=True)
+        self.save_state()
+        version = self.version
+        self._meet(self._find_changes() if self._sealed is None else self._sealed)
+        if unmerged and not version and self.world > 1:
+            raise Invalid(f"the script has ended after {self.steps} steps, before the first exchange, so each rank "
+                          "has trained alone: call run.merge() before the model is saved")
+        if self.rank == 0 and unmerged and self.world > 1:
+            log.warning("the script has ended between two exchanges, so the last steps of the ranks were not merged: "
+                        "call run.merge() before the model is saved")
+        if self.rank == 0:
+            log.info("%d steps and %d exchanges, for which rank 0 waited %.1f s", self.steps, version,
+                     self._exchange.waited_seconds)
+
+    def _explain_early_end(self, other: int) -> Invalid:
+        """The script may have given up because of a passing fault. If it ends at the same step again, it has not."""
+        text = (f"the script of rank {self.rank} has ended at step {self.steps}, but rank {other} trains on. All ranks must "
+                "train on the same number of batches. So early stopping must follow a test of the common model, not the "
+                f"training loss of a rank. {_COUNTS}")
+        path = task_path(self.group, f"ended-at-{self.steps}")
+        is_repeated = path.exists()
+        path.touch()
+        return ending.Refusal(text) if is_repeated else Invalid(text)
+
+    def _meet(self, changes: list[str]) -> None:
+        """Waits until the scripts of all ranks have ended, and compares the models."""
+        loaded: set[int] = set()
+
+        def check(signs: dict[int, Signs]) -> None:
+            training = [rank for rank, one in signs.items() if not one.finished]
+            if training:
+                raise self._explain_early_end(training[0])
+            loaded.update(one.weights for one in signs.values())
+
+        mark = self._watch.present_mark() if self._watch.loads or self._sealed is not None else 0
+        same = self._exchange.meet(self._signs(True, mark), bool(changes), check, self._read_state)
+        if len(loaded) > 1 and 0 not in loaded and not self.rank:
+            log.warning("the ranks agreed when the training ended, but have different weights now, for example their "
+                        "own best or averaged ones")
+        if not same:
+            found = f"rank {self.rank} has changed {changes[0]}" if changes else "a rank has changed parameters"
+            raise ending.disagree(self.group, f"the ranks end with different models: {found} after the last exchange. "
+                                              "If the script does that on purpose, call run.finish() before")
+
+    def _remove_files(self) -> None:
+        self._exchange.remove_files()
+        self.clean_up()
