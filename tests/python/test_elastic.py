@@ -364,14 +364,15 @@ def freeze(folder, moment):
 @nightly
 @pytest.mark.parametrize(("accumulation", "workers"), [(1, 0), (2, 2)])
 def test_nobody_waits_for_a_slow_rank(cluster, tmp_path, accumulation, workers):
-    job = submit(cluster, train, str(tmp_path), "freeze", 6, accumulation, workers, ranks=(3, 3))
+    epochs = 6 * accumulation  # the steps suffice also if two ranks share them evenly
+    job = submit(cluster, train, str(tmp_path), "freeze", epochs, accumulation, workers, ranks=(3, 3))
     logs = finish(cluster, job, ranks=3, attempts=1)
     if accumulation == 1:  # otherwise the script prints no batch after its last step of a pass
         check_samples(logs, 6, repeats=BATCHES)
     check_schedule({key: text for key, text in logs.items() if key[0] != 1}, accumulation)
     assert {step[0] for step in steps(logs[1, 0])} <= {0, 1}
     assert all(float(lines(text, "tested")[-1].split()[1]) < 0.2 for text in logs.values())
-    assert {lines(text, "final")[0].split(maxsplit=1)[1] for text in logs.values()} == {f"{6 * BATCHES // accumulation} 6"}
+    assert {lines(text, "final")[0].split(maxsplit=1)[1] for text in logs.values()} == {f"{6 * BATCHES} {epochs}"}
 
 
 def stroll(folder, moment):
