@@ -22,7 +22,7 @@ enum {
 #define PURGE_JOBS(F) \
     F (STRINGS, jobs, _, .since = 3, .max = PURGE_JOBS_MAX, .doc = "IDs of jobs that have ended.") \
     F (INT, time_ms, _, .since = 3, .doc = "When; not 0.") \
-    F (STRING, user, _, .since = 3, .max = 63, .doc = "Who asks for it.")
+    F (STRING, user, _, .since = 3, .max = 63, .doc = "The user of the request.")
 RECORD_DECLARE (purge_jobs, PURGE_JOBS)
 
 /*  ---- messages to "chunks" and "checkpoints" on the same master ------------------------- */

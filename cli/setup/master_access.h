@@ -1,6 +1,6 @@
 /*  master_access - the admin's token with which a machine manages its own master
 
-    DIR/client.yaml has the token, and the master's file api-tokens has its hash. So whoever may
+    DIR/client.yaml has the token, and the master's file api-tokens has its hash. So a user that may
     write in a master's directory can always get in, also if the masters have no majority.
 */
 #pragma once
