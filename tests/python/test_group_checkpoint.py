@@ -103,6 +103,7 @@ class Rank:
         self.folder = (shared or folder) / ".nexus-group"
         self.masters: dict[int, bool] = {}  # progress: it is whole
         self.fetched: list[int | None] = []
+        self.answer = ""  # the name that a request to send gets in the end
 
     def serve(self) -> None:
         for request in self.folder.glob("wanted-*"):
@@ -114,6 +115,10 @@ class Rank:
                 if not self.masters[best]:
                     os.truncate(self.folder / f"{best}-9.state", 40)
             request.unlink()
+        if self.answer and (self.folder / "send").exists():
+            (self.folder / "send").rename(self.folder / "sending")
+        elif self.answer:
+            (self.folder / "sending").rename(self.folder / self.answer)
 
 
 @pytest.mark.parametrize(("own", "masters", "expected", "fetched"), [
@@ -158,9 +163,32 @@ def test_two_files_of_each_rank_stay_until_the_end(tmp_path: Path, monkeypatch: 
     assert not first.folder.exists()
 
 
+@pytest.mark.parametrize(("answer", "warning"), [("done", ""), ("unsent", "raise files.checkpoints"),
+                                                 ("", "does not answer"), ("sending", "takes more than")])
+def test_the_final_state_is_sent_or_the_log_says_why_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: str,
+                                                         warning: str) -> None:
+    rank, warnings = Rank(tmp_path, monkeypatch), []
+    monkeypatch.setattr(group_checkpoint.log, "warning", lambda text, *values: warnings.append(text % values))
+    monkeypatch.setenv("NEXUS_TIMEOUT", "0.1" if answer == "sending" else "300")
+    rank.answer = answer
+    rank.checkpoint.write_final(7, {"at": 7})
+    assert [warning in text for text in warnings] == [True] * bool(warning)
+    assert sorted(os.listdir(rank.folder)) == ["7-0.state", answer or "send"]
+
+
+def test_the_final_state_on_a_shared_disk_serves_only_its_job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    rank = Rank(tmp_path / "0", monkeypatch, tmp_path / "job")
+    rank.checkpoint.write(6, {})
+    rank.checkpoint.write_final(7, {"at": 7})
+    assert sorted(os.listdir(rank.folder)) == ["7-0.state", "final"]
+    assert Rank(tmp_path / "1", monkeypatch, tmp_path / "job", rank=1).checkpoint.newest() == (7, {"at": 7})
+    assert Rank(tmp_path / "2", monkeypatch, tmp_path / "job", attempt=0).checkpoint.newest() is None
+
+
 def test_a_disk_that_refuses_causes_a_warning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     rank, warnings = Rank(tmp_path, monkeypatch), []
     monkeypatch.setattr(group_checkpoint.log, "warning", lambda text, *values: warnings.append(text % values))
+    rank.folder.rmdir()
     rank.folder.touch()
     rank.checkpoint.write(1, {})
     assert len(warnings) == 1 and "cannot write the checkpoint" in warnings[0]

@@ -9,6 +9,7 @@ import json
 import math
 import os
 import re
+import shutil
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -28,12 +29,19 @@ _PAUSE_MIN_S = 5.0
 _PAUSE_MAX_S = 600.0
 _OLD_WORKER_S = 5.0  # a worker of an older release never answers
 _NOTICE_S = 30.0
+_POLL_S = 0.05
+_ANSWER_POLLS = 200  # a worker that knows a request answers it within a second
 
 
 def choose_pause(writing_s: float, before_s: float = math.inf, age_s: float = math.inf) -> float:
     """Returns the seconds until the next checkpoint. Writing takes 2 % of the time, or up to 10 % if the checkpoints
     would be more than ten minutes or age_s apart, or if the one before took less time (before_s)."""
     return max(_PAUSE_MIN_S, min(50 * writing_s, 50 * before_s, age_s, _PAUSE_MAX_S), 10 * writing_s)
+
+
+def patience_s() -> float:
+    """Returns for how long a rank may keep the others waiting."""
+    return 0.5 * float(os.environ.get("NEXUS_TIMEOUT") or 300)
 
 
 def checkpoint_folder() -> Path:
@@ -55,28 +63,71 @@ class GroupCheckpoint:
         self._due, self._writing_s = self._began + _FIRST_S, 0.0
         # The ranks of an elastic job can begin late, but never before rank 0.
         self._is_beginning = group.attempt == 0 and (group.rank == 0 or not getattr(group, "min_ranks", 0))
+        if self._is_beginning and (self._folder / "final").exists():  # of an earlier job with the same ID
+            shutil.rmtree(self._folder, ignore_errors=True)
+        with suppress(OSError):  # it tells the worker to delete the states of this rank when the job has ended
+            (own / _FOLDER).mkdir(exist_ok=True)
 
     def is_due(self) -> bool:
         """Tells whether it is time for :meth:`write`. The answer depends on the clock, so ranks do not agree on it.
         The worker limits the share of the uplink by itself: it skips files."""
         return time.monotonic() >= self._due
 
-    def write(self, progress: int, state: dict[str, Any]) -> None:
+    def write(self, progress: int, state: dict[str, Any]) -> bool:
         """Writes a state of plain values and tensors, and deletes all older ones of this rank except one. Logs a
-        warning if the disk refuses."""
-        began = time.monotonic()
+        warning and returns False if the disk refuses."""
+        began, is_written = time.monotonic(), True
         path = self._folder / f"{progress}-{self._group.rank}.state"
         self._is_beginning = False
         try:
             self._delete_own(spare=self._list_own()[:1])
             write_state(path, state)
         except OSError as error:
+            is_written = False
             log.warning("cannot write the checkpoint %s: %s. After a failure of all ranks, the training continues "
                         "from an older one, or begins again", path, error.strerror or error)
         now = time.monotonic()
         # An elastic job has no snapshots. So it pauses no longer than it has trained, and loses at most half of its work.
         age_s = now - self._began if getattr(self._group, "min_ranks", 0) else math.inf
         self._due, self._writing_s = now + choose_pause(now - began, self._writing_s, age_s), now - began
+        return is_written
+
+    def write_final(self, progress: int, state: dict[str, Any], seconds: float = math.inf) -> None:
+        """Writes the state of the finished training. Returns when a rank that starts anywhere will find it with
+        :meth:`newest`, or logs why it may not. That takes a few seconds, and at most :func:`patience_s`, so the other
+        ranks can wait for this one in any call. They must not leave before.
+
+        A rank that has a file with the same progress on its disk takes that one. seconds: shortens the wait;
+        with 0, the worker copies the file while the rank goes on."""
+        began, seconds = time.monotonic(), min(seconds, patience_s())
+        if not self.write(progress, state):
+            return
+        try:
+            if self._is_shared:
+                (self._folder / "final").touch()
+                self._delete_own(spare=self._list_own()[:1])
+                return
+            (self._folder / "unsent").unlink(missing_ok=True)
+            (self._folder / "send").touch()
+            why = self._wait_until_sent(began, seconds) if seconds else None
+        except OSError as error:
+            why = f"{error.strerror or error} in {self._folder}"
+        if why:
+            log.warning("the final model is not on the masters: %s. A rank that loses its worker now may not get it", why)
+
+    def _wait_until_sent(self, began: float, seconds: float) -> str | None:
+        """Returns the reason if the masters do not have the newest file."""
+        polls = 0
+        while (is_unseen := (self._folder / "send").exists()) or (self._folder / "sending").exists():
+            polls += 1
+            if self._group.stopping:
+                return "the rank must stop"
+            if is_unseen and polls > _ANSWER_POLLS:
+                return "the worker does not answer; upgrade it if it runs an older release"
+            if time.monotonic() - began > seconds:
+                return f"the copy takes more than {seconds:.0f} s, and goes on while this rank runs"
+            time.sleep(_POLL_S)
+        return "they have no room for it; raise files.checkpoints" if (self._folder / "unsent").exists() else None
 
     def newest(self) -> tuple[int, dict[str, Any]] | None:
         """Returns the progress and the state of the newest whole checkpoint of any rank; see :func:`read_state` for
@@ -152,4 +203,4 @@ class GroupCheckpoint:
                 noticed = now
                 log.info("rank %d has waited %d s for the newest checkpoint from the masters; the log of its worker "
                          "has the details", self._group.rank, now - began)
-            time.sleep(0.05)
+            time.sleep(_POLL_S)
