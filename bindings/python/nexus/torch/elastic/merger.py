@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import torch
@@ -13,11 +13,15 @@ import torch
 from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
 from nexus.group import Group
+from nexus.torch.core import outliers
 from nexus.torch.core.fragments import Fragment, Fragments
 
 BUFFERS = 2  # fragments that travel at the same time
 _AHEAD = 2  # steps that a rank makes before it waits for a result; a larger delay would cost quality
 _POLL_S = 0.02  # while this rank waits for a result, it looks for new rounds so often
+#: A rank may be alone in a round, and then its weight does not matter. So it refuses a jump of so many times the bound,
+#: except in its first sends: a model may begin far from its scale, and a step that a restart repeats is no accident.
+_EXCESS_MAX, _FIRST_SENDS = 4.0, 4
 
 
 @dataclass
@@ -27,6 +31,7 @@ class _Flight:
     round: Round
     began: float
     parts: list[tuple[Fragment, torch.Tensor, Any]]
+    jumps: list[tuple[outliers.Jump, float]] = field(default_factory=list)  # each with its outer rate
     ended: float = 0.0  # the rank itself notices that only after its next step
     steps: int = 0  # since it began
 
@@ -75,20 +80,31 @@ class Merger:
             parts = [(fragments.trained[round.fragment], round.learning_rate, round.momentum, self._codec)]
             if round.fragment == len(self.sends) - 1 and len(fragments.buffers.base):
                 parts.append((fragments.buffers, 1.0, 0.0, "none"))
-            buffers = [fragments.take(fragment, self._group.rank) for fragment, *_ in parts]
+            taken = [self._take(fragment, self.sends[round.fragment]) for fragment, *_ in parts]
             weight, flight = self._coordinator.send(round), _Flight(round, time.monotonic(), [])
             self._flights.append(flight)
             self.sends[round.fragment] += 1
-            for (fragment, rate, momentum, codec), sent in zip(parts, buffers):
+            for (fragment, rate, momentum, codec), (sent, jump) in zip(parts, taken):
+                if jump:
+                    flight.jumps.append((jump, rate))
                 flight.parts.append((fragment, sent, self._group.merge(
-                    fragment.base, sent, name=fragment.name, learning_rate=rate, momentum=momentum, weight=weight,
-                    codec=codec, timeline=self.timeline, round=round.number, grace=round.grace, expected=round.expected)))
+                    fragment.base, sent, name=fragment.name, learning_rate=rate, momentum=momentum,
+                    weight=weight * outliers.JUMP_WEIGHT if jump else weight, codec=codec, timeline=self.timeline,
+                    round=round.number, grace=round.grace, expected=round.expected)))
             flight.parts[0][2].add_done_callback(flight.end)
+
+    def _take(self, fragment: Fragment, sends: int) -> tuple[torch.Tensor, outliers.Jump | None]:
+        sent, jump = outliers.take(self._fragments, fragment, self._group.rank)
+        if jump and jump.excess > _EXCESS_MAX and sends >= _FIRST_SENDS:
+            raise jump.refusal()
+        return sent, jump
 
     def collect(self) -> None:
         """Gives the model the results that have arrived."""
         for flight in [one for one in self._flights if all(call.done() for _, _, call in one.parts)]:
             results = [call.wait() for _, _, call in flight.parts]
+            for jump, rate in flight.jumps:
+                jump.check_result(rate)
             self._seconds.append((flight.ended or time.monotonic()) - flight.began)
             self._flights.remove(flight)
             for fragment, sent, _ in flight.parts:

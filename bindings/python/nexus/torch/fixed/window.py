@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import torch
 
 from nexus._call import Call
+from nexus.torch.core import outliers
 from nexus.torch.core.fragments import Fragment
 from nexus.torch.fixed.base import Base
 from nexus.torch.fixed.exchange import State
@@ -65,6 +66,7 @@ class Window:
         self._events = deque(event for event in events if len(event[2].base))
         self._notes: Notes | None = None
         self._sent: dict[Fragment, torch.Tensor] = {}
+        self._jumps: dict[Fragment, outliers.Jump | None] = {}
         self._calls: dict[Fragment, Call[Any]] = {}
         self._began = time.perf_counter()
         self._spans: list[tuple[float, float]] = []
@@ -92,7 +94,7 @@ class Window:
         while self._events and (hurry or self._events[0][0] <= batches):
             _, leaves, fragment = self._events.popleft()
             if leaves:
-                self._sent[fragment] = self._take(fragment)
+                self._sent[fragment], self._jumps[fragment] = self._take(fragment)
                 self._send(wait=False)
             else:
                 self._send(wait=True)
@@ -106,9 +108,17 @@ class Window:
         for call in self._calls.values():
             call.wait()
 
-    def _take(self, fragment: Fragment) -> torch.Tensor:
+    def _take(self, fragment: Fragment) -> tuple[torch.Tensor, outliers.Jump | None]:
         fragments = self._base.fragments
-        return fragments.lend(fragment).copy_(fragment.base) if self._is_lost else fragments.take(fragment, self._rank)
+        if self._is_lost:
+            return fragments.lend(fragment).copy_(fragment.base), None
+        return outliers.take(fragments, fragment, self._rank, has_base=fragment not in self._merged)
+
+    def _rule(self, fragment: Fragment) -> tuple[float, float]:
+        """Returns the outer rate and momentum."""
+        notes = self.notes
+        is_plain = notes.is_set or fragment is self._base.fragments.buffers
+        return (1.0, 0.0) if is_plain else (notes.first.outer_lr, notes.first.outer_momentum)
 
     def _send(self, wait: bool) -> None:
         """Sends the fragments that have left, as soon as the notes say how they are merged."""
@@ -118,11 +128,10 @@ class Window:
         for fragment, sent in self._sent.items():
             if fragment in self._calls or fragment in self._merged:
                 continue
-            is_plain = notes.is_set or fragment is self._base.fragments.buffers
             is_exact = fragment is self._base.fragments.buffers or any(note.weights for note in notes.training.values())
-            rule = (1.0, 0.0) if is_plain else (notes.first.outer_lr, notes.first.outer_momentum)
             codec = "none" if is_exact else "int8" if self._codec == "top_k" and notes.first.is_closing else self._codec
-            self._calls[fragment] = self._base.merge(fragment, sent, *rule, float(not self._is_lost), codec)
+            weight = outliers.JUMP_WEIGHT if self._jumps[fragment] else float(not self._is_lost)
+            self._calls[fragment] = self._base.merge(fragment, sent, *self._rule(fragment), weight, codec)
             if self._overlap:
                 self._measure(self._calls[fragment])
 
@@ -133,6 +142,8 @@ class Window:
     def _receive(self, fragment: Fragment, applies: bool, replaces: bool) -> None:
         if fragment in self._calls:
             self._calls[fragment].wait()
+        if jump := self._jumps.pop(fragment):
+            jump.check_result(self._rule(fragment)[0])
         sent = self._sent.pop(fragment)
         values = self._base.select(self.result, fragment) if self.result else fragment.base
         if applies and replaces:
