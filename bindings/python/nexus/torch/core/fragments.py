@@ -4,6 +4,9 @@ The *base* holds the last common parameters, as float32 in main memory. To excha
 model into a buffer ``sent``, and merges ``base - sent``. It may train on. When the base has the result, the model gets
 ``base + (model - sent)``: the common parameters, and what the rank has not sent yet.
 
+Weights of 16 bits can hold only the rounded base. What the rounding drops is no part of what a rank has learned, so
+``sent`` has it again. So the base collects steps that are too small for the model, as master weights do.
+
 This is Streaming DiLoCo (Douillard et al. 2025). It needs no memory on a GPU.
 """
 
@@ -15,16 +18,20 @@ from dataclasses import dataclass
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.core.tensors import Named
+from nexus.torch.core.tensors import Named, as_real
 
 #: A model has one fragment for so many parameters (16 MiB), and at most so many fragments.
 FRAGMENT_ELEMENTS, FRAGMENTS_MAX = 4 << 20, 16
 _PIECE = 1 << 18  # elements that are converted at once
 
 
+def _size(tensor: torch.Tensor) -> int:
+    return tensor.numel() * (1 + tensor.is_complex())
+
+
 @dataclass(frozen=True, eq=False)
 class Fragment:
-    """A range of the elements of some tensors, which are counted one tensor after the other."""
+    """A range of the elements of some tensors, which are counted one tensor after the other. A complex number is two."""
 
     name: str  # on the aggregators
     tensors: Named  # the owner may replace a tensor by one of the same shape
@@ -35,11 +42,11 @@ class Fragment:
         """Yields the name of a tensor, some of its elements, and their place in the fragment."""
         end = -self.start
         for name, tensor in self.tensors.items():
-            begin, end = end, end + tensor.numel()
+            begin, end = end, end + _size(tensor)
             first, last = max(begin, 0), min(end, len(self.base))
             if first >= last:
                 continue
-            whole = tensor.detach()
+            whole = as_real(tensor)
             flat = whole.view(-1) if whole.is_contiguous() else whole.cpu().contiguous().view(-1)
             for at in range(first, last, _PIECE):
                 stop = min(at + _PIECE, last)
@@ -52,6 +59,14 @@ class Fragment:
         for _, piece, place in self._pieces(writes=False):
             into[place].copy_(piece)
 
+    def add_rounded_off(self, values: torch.Tensor) -> None:
+        """Adds to values that were read what their type has dropped of the base, unless they would round differently."""
+        for _, piece, place in self._pieces(writes=False):
+            if piece.element_size() < 4:
+                base, read = self.base[place], values[place]
+                exact = torch.sub(base, base.to(piece.dtype)).add_(read)
+                read.copy_(torch.where(exact.to(piece.dtype) == read, exact, read))
+
     def write(self, values: torch.Tensor) -> None:
         """Copies values into the model."""
         for _, piece, place in self._pieces(writes=True):
@@ -63,9 +78,11 @@ class Fragment:
         base = self.base if base is None else base
         is_common = True
         for _, piece, place in self._pieces(writes=True):
-            present, values = piece.to("cpu", torch.float32), sent[place]
+            present, values, common = piece.to("cpu", torch.float32), sent[place], base[place]
+            if piece.element_size() < 4:  # as the model had them, and will have them
+                values, common = values.to(piece.dtype).float(), common.to(piece.dtype)
             is_common = is_common and torch.equal(present, values)
-            piece.copy_(base[place] if is_common else torch.sub(present, values, out=values).add_(base[place]))
+            piece.copy_(common if is_common else torch.sub(present, values, out=values).add_(common))
         return is_common
 
     def find_changes(self) -> list[str]:
@@ -84,7 +101,7 @@ class Fragment:
 
 
 def _count(tensors: Named) -> int:
-    return sum(tensor.numel() for tensor in tensors.values())
+    return sum(map(_size, tensors.values()))
 
 
 class Fragments:
@@ -121,6 +138,7 @@ class Fragments:
         """Returns ``sent``: a copy of the model's values. Raises :class:`Invalid` if they are not finite."""
         sent = self.lend(fragment)
         fragment.read(sent)
+        fragment.add_rounded_off(sent)
         if fragment is not self.buffers:
             fragment.check_numbers(sent, rank)
         return sent
@@ -147,8 +165,9 @@ class Fragments:
             start = 0
             for other in tensors.values():
                 if other is tensor:
-                    return base[start:start + tensor.numel()].view(tensor.shape)
-                start += other.numel()
+                    values = base[start:start + _size(tensor)].view(as_real(tensor).shape)
+                    return torch.complex(values[..., 0], values[..., 1]) if tensor.is_complex() else values
+                start += _size(other)
         return None
 
     def find_changes(self) -> list[str]:

@@ -64,12 +64,26 @@ def copy(target: torch.Tensor, source: torch.Tensor) -> torch.Tensor:
     return target
 
 
-def load(state: Any, device: torch.device | str = "cpu") -> Any:
-    """Returns a part of a state with its large tensors in memory, for ``load_state_dict``."""
+def _fits(tensor: torch.Tensor, parameter: torch.Tensor) -> bool:
+    return tensor.shape == parameter.shape and tensor.layout == parameter.layout == torch.strided
+
+
+def copy_beside(parameter: torch.Tensor, source: torch.Tensor, device: torch.device | str) -> torch.Tensor:
+    """Returns a copy of a gradient or a moment, with the strides of its parameter. A state file has no strides, and a
+    fused optimizer pairs elements by their place in memory."""
+    if source.is_sparse:
+        return source.to(device, copy=True)
+    like = parameter if _fits(source, parameter) else source
+    return copy(torch.empty_like(like, dtype=source.dtype, device=device), source)
+
+
+def load(state: Any, parameter: torch.Tensor | None = None, device: torch.device | str = "cpu") -> Any:
+    """Returns a part of a state with its large tensors in memory, for ``load_state_dict``. parameter: whose state it is."""
     def take(tensor: torch.Tensor) -> torch.Tensor:
-        if not is_mapped(tensor):
+        like = tensor if parameter is None else parameter
+        if not is_mapped(tensor) and (not _fits(tensor, like) or like.stride() == tensor.stride()):
             return tensor
-        loaded = copy(torch.empty_like(tensor, device=device), tensor)
+        loaded = copy_beside(like, tensor, device)
         alias = loaded.detach()
         vars(alias)["__deepcopy__"] = lambda _: loaded  # the optimizers of torch 1 copy what they get
         return alias if torch.__version__ < "2" else loaded
@@ -80,9 +94,13 @@ def load(state: Any, device: torch.device | str = "cpu") -> Any:
 def load_optimizer(optimizer: Any, state: dict[str, Any]) -> dict[str, Any]:
     """As :func:`load`. Frees the present state of the optimizer first, and puts the new one beside the parameters."""
     inner = getattr(optimizer, "optimizer", optimizer)  # Accelerate wraps it
-    if type(inner).load_state_dict is not torch.optim.Optimizer.load_state_dict:
+    is_plain = type(inner).load_state_dict is torch.optim.Optimizer.load_state_dict  # others may keep it in main memory
+    if is_plain:
+        inner.state.clear()
+    elif not isinstance(state.get("state"), dict) or "param_groups" not in state:
         return dict(load(state))
-    inner.state.clear()
-    devices = {number: tensor.device for saved, group in zip(state["param_groups"], inner.param_groups)
-               for number, tensor in zip(saved["params"], group["params"])}
-    return {**state, "state": {key: load(value, devices.get(key, "cpu")) for key, value in state["state"].items()}}
+    parameters = {number: tensor for saved, group in zip(state["param_groups"], inner.param_groups)
+                  for number, tensor in zip(saved.get("params", ()), group["params"])}
+    moments = {key: load(value, parameters.get(key), parameters[key].device if is_plain and key in parameters else "cpu")
+               for key, value in state["state"].items()}
+    return {key: moments if key == "state" else load(value) for key, value in state.items()}

@@ -25,7 +25,7 @@ class _Pickler(pickle.Pickler):
         if isinstance(thing, deque):
             return "deque", plain(list(thing)), thing.maxlen
         if type(thing).__name__ == "ndarray":
-            return "array", torch.tensor(thing)
+            return "array", torch.tensor(thing, device="cpu")
         if not isinstance(thing, torch.Tensor):
             return None
         self.tensors.append(thing)

@@ -94,15 +94,15 @@ class _Describer(pickle.Pickler):
         if not isinstance(thing, torch.Tensor):
             return None
         if thing.layout != torch.strided:
-            return "sparse", thing.to_dense()
+            return "sparse", thing.to_dense(), thing.sparse_dim() if thing.is_sparse else thing.dim()
         offset, size = self._size, thing.numel() * thing.element_size()
         self._size += size + _pad(size)
         self.tensors.append(thing if is_mapped(thing) else thing.detach())
         return "tensor", str(thing.dtype).split(".")[1], tuple(thing.shape), offset
 
 
-def _cut(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
-    """Yields views of at most one piece, in the order of the elements."""
+def cut(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
+    """Yields views of at most 1 MiB, in the order of the elements."""
     most = _PIECE_BYTES // tensor.element_size()
     if tensor.numel() <= most:
         yield tensor
@@ -112,7 +112,7 @@ def _cut(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
         yield from torch.split(tensor, most // tensor[0].numel())
     else:
         for row in tensor:
-            yield from _cut(row)
+            yield from cut(row)
 
 
 def _encode(description: bytes, tensors: list[torch.Tensor]) -> Iterator[bytes | memoryview]:
@@ -121,7 +121,7 @@ def _encode(description: bytes, tensors: list[torch.Tensor]) -> Iterator[bytes |
     yield description + bytes(_pad(_HEADER.size + len(description)))
     buffer = bytearray(_PIECE_BYTES)
     for tensor in tensors:
-        for piece in _cut(tensor) if tensor.numel() else ():
+        for piece in cut(tensor) if tensor.numel() else ():
             torch.frombuffer(buffer, dtype=piece.dtype, count=piece.numel()).view(piece.shape).copy_(piece)
             yield memoryview(buffer)[:piece.numel() * piece.element_size()]
             if is_mapped(tensor):
@@ -188,7 +188,7 @@ class _Reader(pickle.Unpickler):
         if kind == "array":
             return arguments[0].numpy()
         if kind == "sparse":
-            return arguments[0].to_sparse()
+            return arguments[0].to_sparse(*arguments[1:])  # earlier releases have not saved the dimensions
         type_name, shape, offset = arguments
         dtype = vars(torch).get(type_name)
         if not isinstance(dtype, torch.dtype):

@@ -10,8 +10,14 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.core import mapped
+from nexus.torch.core.state_file import cut
 
 Named = dict[str, torch.Tensor]
+
+
+def as_real(tensor: torch.Tensor) -> torch.Tensor:
+    """Returns a view without a gradient, in which a complex number is two real ones."""
+    return torch.view_as_real(tensor.detach()) if tensor.is_complex() else tensor.detach()
 
 
 def _name(models: Sequence[torch.nn.Module], index: int, name: str) -> str:
@@ -28,6 +34,12 @@ def optimized(optimizers: Sequence[Any]) -> Named:
     """Returns the tensors that the optimizers change."""
     return {f"parameter {index} of optimizer {number}": tensor for number, optimizer in enumerate(optimizers)
             for index, tensor in enumerate(tensor for group in optimizer.param_groups for tensor in group["params"])}
+
+
+def _sum_bytes(tensor: torch.Tensor) -> int:
+    """Adds in pieces on the tensor's device, because ``sum`` first converts each byte to eight."""
+    pieces = (piece.clone(memory_format=torch.contiguous_format).view(-1) for piece in cut(tensor) if piece.numel())
+    return int(sum(piece.view(torch.uint8).sum(dtype=torch.int64) for piece in pieces))
 
 
 @dataclass
@@ -65,21 +77,19 @@ class Tensors:
     def _place(self, name: str, tensor: torch.Tensor, parameter: bool, average: bool) -> None:
         if parameter and not tensor.requires_grad:
             self.frozen[name] = tensor
-        elif self.alone or not (parameter or average and tensor.is_floating_point()):
+        elif self.alone or not (parameter or average and tensor.is_floating_point() and not tensor.is_sparse):
             self.own[name] = tensor
-        elif tensor.dtype not in (torch.float32, torch.float16, torch.bfloat16):
-            raise Invalid(f"{name} is {tensor.dtype}, and parameters are exchanged in float32: convert the "
-                          "model with .float ()")
+        elif tensor.dtype not in (torch.float32, torch.float16, torch.bfloat16, torch.complex64):
+            advice = "torch.complex64" if tensor.is_complex() else "torch.float32, or convert the model with .float ()"
+            raise Invalid(f"{name} is {tensor.dtype}, and parameters are exchanged in float32: create it with dtype={advice}")
         else:
             (self.trained if parameter else self.averaged)[name] = tensor
 
     def frozen_checksum(self) -> torch.Tensor:
-        """Returns a number that differs if a frozen parameter differs."""
-        total = torch.zeros((), dtype=torch.int64)
-        for number, tensor in enumerate(self.frozen.values(), 1):
-            data = tensor.detach().cpu().contiguous().reshape(-1).view(torch.uint8)
-            total += number * data.sum(dtype=torch.int64)
-        return total
+        """Returns a number that differs if a frozen parameter has other values, but not if only their order differs.
+        Ranks of earlier releases compare it, and elastic checkpoints depend on it, so it must not change."""
+        total = sum(number * _sum_bytes(tensor.detach()) for number, tensor in enumerate(self.frozen.values(), 1))
+        return torch.tensor(total, dtype=torch.int64, device="cpu")
 
     def refresh(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
         """Follows tensors that the script has replaced, for example with ``model.to(device)``. Raises
@@ -116,7 +126,6 @@ def write_gradients(optimizers: Sequence[Any], gradients: Named | None) -> None:
     for name, tensor in optimized(optimizers).items():
         if gradients and name in gradients:
             tensor.grad = None  # frees the memory first
-            saved = gradients[name]
-            tensor.grad = mapped.copy(torch.empty_like(saved, device=tensor.device), saved)
+            tensor.grad = mapped.copy_beside(tensor, gradients[name], tensor.device)
         elif tensor.grad is not None:
             tensor.grad.zero_()

@@ -14,6 +14,8 @@ from typing import Any
 
 import torch
 
+from nexus.torch.core.tensors import as_real
+
 jit: Any = torch.jit  # its type hints lack much of what it has
 _SAMPLE = 64  # values of each tensor
 
@@ -22,12 +24,12 @@ def sample(tensors: Iterable[torch.Tensor]) -> torch.Tensor:
     """Returns a table with some values of each tensor in a row."""
     rows = []
     for tensor in tensors:
-        values = tensor.detach().reshape(-1)
+        values = as_real(tensor._values() if tensor.is_sparse else tensor).reshape(-1)
         if not len(values):
             values = values.new_zeros(1)
         places = torch.arange(_SAMPLE, device=values.device) * (len(values) - 1) // (_SAMPLE - 1)
         rows.append(values[places].float().cpu())
-    return torch.stack(rows) if rows else torch.zeros(0, _SAMPLE)
+    return torch.stack(rows) if rows else torch.zeros(0, _SAMPLE, device="cpu")
 
 
 def differ(one: torch.Tensor, other: torch.Tensor, tolerance: Any = 1e-4) -> torch.Tensor:
@@ -130,7 +132,7 @@ class Undoing:
 
     def _look(self) -> torch.Tensor:
         """Does not wait for a GPU."""
-        values = self._tensors[self._name].detach()
+        values = as_real(self._tensors[self._name])
         while values.numel() > 1024:
             values = values.transpose(0, max(range(values.dim()), key=values.size))[::2]
         return values.to(torch.promote_types(values.dtype, torch.float32), copy=True)
