@@ -16,10 +16,10 @@ def get() -> dict[str, Any]:
     """Returns the state of all generators, in types that ``torch.load`` accepts from untrusted files."""
     version, words, gauss = random.getstate()
     state: dict[str, Any] = {"torch": torch.get_rng_state(),
-                             "random": (version, torch.tensor(words), gauss)}
+                             "random": (version, torch.tensor(words, device="cpu"), gauss)}
     cuda: Any = torch.cuda
     if cuda.is_initialized():
-        state["cuda"] = cuda.get_rng_state_all()
+        state["cuda"], state["current gpu"] = cuda.get_rng_state_all(), cuda.current_device()
     numpy = sys.modules.get("numpy")
     if numpy:
         name, keys, *rest = numpy.random.get_state()
@@ -27,13 +27,24 @@ def get() -> dict[str, Any]:
     return state
 
 
+def _set_gpus(states: list[torch.Tensor], current: int | None) -> None:
+    """A restarted rank may see more or fewer GPUs than before, and its own may have another number."""
+    if not states or not torch.cuda.device_count():
+        return
+    torch.cuda.set_rng_state_all(states[:torch.cuda.device_count()])
+    if current is not None:
+        torch.cuda.set_rng_state(states[current], torch.cuda.current_device())
+
+
 def set(state: dict[str, Any]) -> None:
     """Continues where :func:`get` was called."""
     torch.set_rng_state(state["torch"])
     version, words, gauss = state["random"]
     random.setstate((version, tuple(words.tolist()), gauss))
-    if "cuda" in state and len(state["cuda"]) == torch.cuda.device_count():
-        torch.cuda.set_rng_state_all(state["cuda"])
+    if "gpu seed" in state:
+        torch.cuda.manual_seed_all(state["gpu seed"])
+    else:
+        _set_gpus(state.get("cuda", []), state.get("current gpu"))
     numpy = sys.modules.get("numpy")
     if numpy and "numpy" in state:
         name, keys, *rest = state["numpy"]
@@ -71,10 +82,16 @@ def seeded(number: int) -> Iterator[None]:
         set(before)
 
 
+def _get_with_gpu_seed(number: int) -> dict[str, Any]:
+    """Has a seed for the GPUs instead of their state: the script may not have used one yet."""
+    return {**get(), "cuda": [], "gpu seed": number % 2**64}
+
+
 def replace(state: dict[str, Any], offset: int) -> None:
     """Gives the saved state of another rank generators of its own. offset: is added to the seed of the script."""
-    with seeded(torch.initial_seed() + offset):
-        state["generators"] = get()
+    number = torch.initial_seed() + offset
+    with seeded(number):
+        state["generators"] = _get_with_gpu_seed(number)
         if state.get("at step"):
-            torch.rand(1)  # a loop without a loader draws a batch between the two
-            state["at step"]["generators"] = get()
+            torch.rand(1, device="cpu")  # a loop without a loader draws a batch between the two
+            state["at step"]["generators"] = _get_with_gpu_seed(~number)
