@@ -1,9 +1,29 @@
 """nexus.torch with tensors on the device "cuda". That is a test double, not a GPU: see device.py."""
 # ruff: noqa: F811 - the fixtures are imported
 
+import contextlib
+import hashlib
+import os
+import re
+import shutil
+import signal
+from pathlib import Path
+
 import pytest
 import torch
-from device import on_device, standin_path  # noqa: F401
+from conftest import until
+from device import device_cluster, on_device, standin_path  # noqa: F401
+from torch import nn
+from torch.utils.data import DataLoader, TensorDataset
+
+import nexus.torch
+from nexus.torch.core import generators
+from nexus.torch.core.tensors import Tensors
+
+RANK, ATTEMPT = int(os.environ.get("NEXUS_RANK", "0")), int(os.environ.get("NEXUS_ATTEMPT", "0"))
+RESTART = {"attempts": 1, "delay": "100ms"}
+
+# ---- one process ---------------------------------------------------------------------------------------------
 
 
 def draw():
@@ -22,5 +42,161 @@ def check_the_standin():
     assert draw() != draw() and torch.equal(torch.get_rng_state(), before)
 
 
-def test_the_standin(on_device):
-    on_device(check_the_standin)
+def check_the_checksum():
+    import standin
+
+    weights = torch.randn(300_000)
+    there = weights.to("cuda")
+    standin.waits.clear()
+    assert Tensors(frozen={"one": there}).frozen_checksum() == Tensors(frozen={"one": weights}).frozen_checksum()
+    assert standin.waits["bytes"] == 8
+
+
+def check_the_generators():
+    torch.manual_seed(1)
+    own = generators.get()
+    first = draw()
+    other = torch.cuda.get_rng_state()
+    earlier = {key: value for key, value in own.items() if key != "current gpu"}
+    for state in (own, earlier, {**earlier, "cuda": [*own["cuda"], other]},  # the rank has seen two GPUs
+                  {**own, "cuda": [other, *own["cuda"]], "current gpu": 1}):
+        generators.set(state)
+        assert draw() == first
+    drawn = [first]
+    for offset in (1, 2):  # two ranks get the state of a third one
+        state = {"generators": own, "at step": {"generators": own}}
+        generators.set(own)
+        generators.replace(state, offset)
+        assert draw() == first
+        for part in (state, state["at step"]):
+            generators.set(part["generators"])
+            drawn.append(draw())
+    assert len(set(map(tuple, drawn))) == 5
+
+
+def check_alone():
+    check_the_standin()
+    check_the_checksum()
+    check_the_generators()
+
+
+def test_checksums_and_generators(on_device):
+    on_device(check_alone)
+
+
+# ---- jobs ----------------------------------------------------------------------------------------------------
+
+
+class Net(nn.Module):
+    """Has each kind of tensor: channels_last, complex, bfloat16, frozen, and buffers."""
+
+    def __init__(self):
+        super().__init__()
+        self.convolution = nn.Conv2d(2, 3, 2).to(memory_format=torch.channels_last)
+        self.waves = nn.Parameter(torch.randn(3, dtype=torch.complex64, device="cpu"))
+        self.short = nn.Parameter(torch.ones(3, dtype=torch.bfloat16))
+        self.frozen = nn.Parameter(torch.ones(3), requires_grad=False)
+        self.register_buffer("mean", torch.zeros(3))
+
+    def forward(self, x):
+        # PyTorch would choose another kernel for a convolution on each device.
+        x = (x.view(-1, 1, 2, 2, 2) * self.convolution.weight).sum((2, 3, 4)) + self.convolution.bias
+        self.mean.lerp_(x.detach().mean(0), 0.1)
+        return (x * self.short * self.frozen * self.waves).sum(1)
+
+
+def digest(tensors):
+    return hashlib.sha256(repr([tensor.tolist() for tensor in tensors]).encode()).hexdigest()[:16]
+
+
+def disturb(story, folder, epoch, index):
+    """Rank 1 is killed, loses its files with that, or comes late."""
+    if story in ("killed", "moved") and (RANK, ATTEMPT, epoch, index) == (1, 0, 1, 4):
+        if story == "moved":
+            shutil.rmtree(next(Path(os.environ["NEXUS_TASK_FILE"]).parent.glob("**/state-*/")))
+        os.kill(os.getpid(), signal.SIGKILL)
+    if story == "late" and (epoch, index) == (1, 1):
+        Path(folder, f"rank {RANK}").touch()
+        until(Path(folder, "rank 1").exists)
+
+
+def train(device, form, story="", folder="", is_default=False):
+    torch.manual_seed(1)
+    inputs = torch.randn(128, 8)
+    loader = DataLoader(TensorDataset(inputs, inputs[:, 0] * (1 + 2j)), 8, shuffle=not is_default)
+    model = Net().to(device)
+    if is_default:
+        torch.set_default_device(device)
+    optimizers = [torch.optim.AdamW(model.convolution.parameters(), 0.05, fused=True),
+                  torch.optim.SGD([model.waves, model.short], 0.02, momentum=0.5, foreach=False)]
+    state = {"total": torch.zeros(2, device=device)}
+    options = {"every": 3, "codec": "none", "state": state}
+    if story == "late" and RANK:
+        until(Path(folder, "rank 0").exists)
+    if form == "explicit":
+        run = nexus.torch.DiLoCo(model, optimizers, **options)
+        block, epochs, batches, step = run, run.epochs(3), run.batches(loader), run.step
+    else:
+        run = nexus.torch.diloco(model, optimizers, loader, **options)
+        block, epochs, batches, step = contextlib.nullcontext(), range(3), loader, lambda: None
+    with block:
+        for epoch in epochs:
+            print("epoch", epoch, "begins with", state["total"].tolist())
+            for index, (x, y) in enumerate(batches):
+                model.zero_grad()
+                loss = (model(x.to(device)) - y.to(device)).abs().square().mean()
+                loss.backward()
+                for optimizer in optimizers:
+                    optimizer.step()
+                state["total"] = state["total"] + torch.stack([loss.detach(), loss.new_ones(())])
+                step()
+                disturb(story, folder, epoch, index)
+    run.save("model.pt")
+    saved = torch.load("model.pt", map_location="cpu")
+    assert digest(saved.values()) == digest(model.state_dict().values()) and saved["waves"].dtype == torch.complex64
+    assert state["total"].device.type == device
+    print("final", digest(saved.values()), digest([state["total"]]))
+    print("loss", float((model(inputs.to(device)).detach().cpu() - inputs[:, 0] * (1 + 2j)).abs().square().mean()))
+
+
+def find(text, word):
+    return re.findall(rf"^{word} (.*)$", text, re.MULTILINE)
+
+
+def finals(printed):
+    """Returns the model and the named tensor of each rank."""
+    assert all(float(find(text, "loss")[-1]) < 0.5 for text in printed), printed  # about 5 at first
+    found = [find(text, "final")[-1].split() for text in printed]
+    assert found[0][0] == found[1][0]
+    return found
+
+
+@pytest.fixture(scope="module")
+def on_processor(device_cluster):
+    return finals(device_cluster.run(train, "cpu", "explicit"))
+
+
+@pytest.mark.parametrize("form", ["explicit", pytest.param("two lines", marks=pytest.mark.nightly)])
+def test_a_killed_rank_returns_with_the_bits_of_the_processor(device_cluster, on_processor, form):
+    printed = device_cluster.run(train, "cuda", form, "killed", restart=RESTART)
+    assert "rank 1 continues at step" in printed[1] and finals(printed) == on_processor
+
+
+@pytest.mark.nightly
+def test_a_moved_rank_returns_with_the_bits_of_the_processor(device_cluster):
+    there, here = (device_cluster.run(train, device, "explicit", "moved", restart=RESTART) for device in ("cuda", "cpu"))
+    assert "has got the state of rank 0" in there[1] and finals(there) == finals(here)
+
+
+def run_elastic(cluster, *arguments):
+    return cluster.run(train, "cuda", *arguments, gang={"min": 1, "max": 2, "elastic": True})
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("form", ["explicit", "two lines"])
+def test_a_late_rank_gets_the_model_and_a_named_tensor(device_cluster, tmp_path, form):
+    """Elastic rounds follow the clock, so two runs have different bits."""
+    printed = run_elastic(device_cluster, form, "late", str(tmp_path))
+    assert "rank 1 joins after" in printed[1] and finals(printed)
+    if form == "explicit":
+        assert find(printed[1], "epoch")[0] == find(printed[0], "epoch")[1]
