@@ -135,7 +135,12 @@ static void print_tasks (const job_detail_t *detail)
         table_cell (table, "%s", pulled ? figure_bytes (pulled).text : "");
         /*  After some seconds, the reason tells how far the outputs are. */
         bool sends = task->finishing && !task->lost && !strncmp (task->reason, "exited", 6);
-        table_cell (table, "%s%s", task->reason, sends ? "; it sends its outputs" : "");
+        if (task->idle_since_ms)
+            table_cell (table, "%s for %s%s%s", task->blocked ? "has waited" : "no progress",
+                        figure_duration (clock_wall_ms () - task->idle_since_ms).text,
+                        *task->reason ? "; " : "", task->reason);
+        else
+            table_cell (table, "%s%s", task->reason, sends ? "; it sends its outputs" : "");
     }
     table_show (&table, 2);
     if (vacant)

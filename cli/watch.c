@@ -1,6 +1,7 @@
 /*  watch - shows the progress of a job until it ends */
 #include "cli/watch.h"
 
+#include "actors/protocol/failures.h"
 #include "actors/protocol/preparation.h"
 #include "cli/aggregators.h"
 #include "cli/client/kept.h"
@@ -204,7 +205,8 @@ static void fill (block_t *block, const view_t *view)
         add_progress (block, view);
     if (detail->shards.count)
         add_traffic (block, detail);
-    if (job->phase != JOB_RUNNING && job->reason && *job->reason) {
+    if (job->reason && *job->reason &&
+        (job->phase != JOB_RUNNING || !strcmp (job->reason, REASON_NO_PROGRESS))) {
         new_line (block);
         add (block, "%s: %s", job->reason, job->message ? job->message : "");
     }

@@ -47,6 +47,8 @@ static const char *find_reason (const worker_status_t *status)
     const worker_t *worker = &status->worker;
     if (*status->suspended)
         return status->suspended;
+    if (!*worker->reason && *worker->mark.reason)
+        return "marked: a rank kept failing here, and ran well elsewhere";
     return *worker->reason ? worker->reason : find_lack (worker);
 }
 
@@ -151,6 +153,16 @@ static void print_drain (const drain_wait_t *wait)
         printf ("%-11sjobs may finish; there is no deadline\n", "Drain");
 }
 
+static void print_mark (const worker_t *worker)
+{
+    if (!*worker->mark.reason)
+        return;
+    printable_print (stdout, "%-11s%s\n", "Marked", worker->mark.reason);
+    printable_print (stdout,
+                     "%-11sother workers go first until %s; to end that: nexus worker undrain %s\n",
+                     "", figure_date (worker->mark.until_ms).text, worker->name);
+}
+
 static void print_worker (const void *value)
 {
     const worker_status_t *status = value;
@@ -166,6 +178,7 @@ static void print_worker (const void *value)
                      record_choice_name (&worker_state_choices, worker->state), *reason ? " (" : "",
                      reason, *reason ? ")" : "");
     print_drain (&worker->drain_wait);
+    print_mark (worker);
     printable_print (stdout, "%-11s%s\n", "Address", worker->address);
     printf ("%-11s%g core%s, %s of memory, %" PRIu64 " GPU%s\n", "Offers", offer->cpu,
             offer->cpu == 1 ? "" : "s", figure_bytes (offer->memory).text, offer->gpus,
@@ -292,6 +305,7 @@ const command_t command_worker_undrain = {
     .name = "worker undrain",
     .arguments = "NAME",
     .summary = "Let a drained worker get work again",
+    .details = "It also removes the mark of a worker on which a rank kept failing.",
     .example = "nexus worker undrain w3",
     .options = undrain_options,
     .run = run_undrain,

@@ -1,6 +1,7 @@
 /*  agent - the actor that represents a worker to the masters */
 #include "actors/agent/agent.h"
 
+#include "actors/agent/rank_progress.h"
 #include "actors/agent/waits.h"
 #include "actors/protocol/logs_unsent.h"
 #include "actors/protocol/adopted.h"
@@ -39,6 +40,7 @@ typedef struct {
     bool has_joined;
     bool follows_keys;        /* as in its task_join */
     const message_t *profile; /* its last exchange_profile, retained; or NULL */
+    rank_progress_t progress;
 } client_t;
 
 typedef struct {
@@ -133,7 +135,7 @@ static answer_t *find_answer (agent_t *self, const record_key_t *master)
     return NULL;
 }
 
-static void list_tasks (const agent_t *self, worker_report_t *out)
+static void list_tasks (const agent_t *self, int64_t now_ns, worker_report_t *out)
 {
     const task_states_t *tasks = self->tasks ? self->tasks->body : NULL;
     size_t count = tasks ? tasks->tasks.count : 0;
@@ -147,6 +149,7 @@ static void list_tasks (const agent_t *self, worker_report_t *out)
                 continue;
             task->bytes_pushed = client->pushed;
             task->bytes_pulled = client->pulled;
+            rank_progress_report (&client->progress, now_ns, task);
         }
     }
 }
@@ -196,7 +199,7 @@ static bool send_report (agent_t *self, context_t *ctx)
     const gpu_states_t *gpus = self->gpus ? self->gpus->body : NULL;
     out.gpus.items = gpus ? gpus->gpus.items : NULL;
     out.gpus.count = gpus ? gpus->gpus.count : 0;
-    list_tasks (self, &out);
+    list_tasks (self, now_ns, &out);
     arena_t arena;
     arena_init (&arena, 0, NULL, 0);
     list_addresses (self, &arena, &out);
@@ -403,6 +406,7 @@ static void take_metrics (agent_t *self, context_t *ctx, const message_t *messag
                                "the worker does not know this task yet: send the values again");
         return;
     }
+    rank_progress_take_metrics (&client->progress, metrics, context_now (ctx));
     client->pushed = metrics->bytes_pushed;
     client->pulled = metrics->bytes_pulled;
     size_t count = self->points.count + metrics->points.count;
@@ -489,6 +493,7 @@ static void take_task_profile (agent_t *self, context_t *ctx, const message_t *m
         return;
     retain (&client->profile, message);
     const exchange_profile_t *profile = message->body;
+    rank_progress_take_profile (&client->progress, profile, context_now (ctx));
     tell_drill (self, ctx, &exchange_profile_record,
                 &(exchange_profile_t){
                     .job_id = client->job_id, .rank = client->rank, .stalled_ms = profile->stalled_ms});
@@ -818,6 +823,17 @@ static int64_t find_interval_ms (const agent_t *self)
     return wanted_ms > self->args->heartbeat_ms ? wanted_ms : self->args->heartbeat_ms;
 }
 
+/*  A wait whose cause the cluster knows is not a lack of progress. */
+static void excuse_waits (agent_t *self, int64_t now_ns)
+{
+    char text[WAITS_TEXT_MAX];
+    for (size_t i = 0; i < self->clients.count; i++) {
+        const group_view_t *view = find_group (self, self->clients.items[i].job_id);
+        if (view && *waits_explain (&self->waits, view, text))
+            rank_progress_excuse (&self->clients.items[i].progress, now_ns);
+    }
+}
+
 static void agent_timer (void *state, context_t *ctx, uint64_t id, uint64_t data)
 {
     agent_t *self = state;
@@ -829,6 +845,7 @@ static void agent_timer (void *state, context_t *ctx, uint64_t id, uint64_t data
     if (self->removed_ns)
         end_if_idle (self, ctx);
     drop_early_joins (self);
+    excuse_waits (self, context_now (ctx));
     self->changed = true;
     /*  The interval changes only here, so that a report announces it before it begins. */
     self->interval_ms = find_interval_ms (self);

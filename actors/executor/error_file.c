@@ -41,16 +41,6 @@ static json_t *load (const char *task_file)
     return json;
 }
 
-/*  Copies a text, shortened. Line ends and other control characters become spaces. */
-static void copy_line (const char *from, char *text, size_t size)
-{
-    for (char *c = shorten_text (from, text, size); *c; c++)
-        if ((unsigned char)*c < ' ' || *c == 127)
-            *c = ' ';
-    if (!record_text_valid (text, strlen (text)))
-        *text = 0;
-}
-
 void error_file_read (const char *task_file, const record_bytes_t *secrets, char *text, size_t size)
 {
     json_t *root = load (task_file);
@@ -59,7 +49,7 @@ void error_file_read (const char *task_file, const record_bytes_t *secrets, char
         message = json_object_get (message, "message");
     /*  A secret is masked first, because a shortened one would not be found. */
     char *masked = mask_text (secrets, json_is_string (message) ? json_string_value (message) : "");
-    copy_line (masked, text, size);
+    shorten_to_line (masked, text, size);
     free (masked);
     json_decref (root);
 }

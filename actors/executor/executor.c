@@ -724,6 +724,7 @@ static void take_ended (executor_t *self, context_t *ctx, const process_ended_t 
     /*  A program that loses a child to SIGKILL may still exit with 0 before it is killed itself. */
     run->state.exit_code = run->state.out_of_memory ? 128 + SIGKILL : ended->exit_code;
     run->state.memory_peak = run->memory_peak;
+    run->state.unrunnable = ended->unrunnable;
     explain_end (self, run, ended, reason, sizeof (reason));
     run->ending = run->stopped                ? TASK_STOPPED
                   : run->state.exit_code == 0 ? TASK_SUCCEEDED

@@ -22,6 +22,7 @@
     setup/          requirements and setup commands (preparer.h)
     environment.h   the environment variables of a task
     error_file.h    the exception that has ended a program
+    error_line.h    the line of its output that says why it has failed
     process.h       watches, signals and reaps the processes of tasks
     shim.h          the process above each task, which holds all its processes together
     memory_watch.h  measures the memory of tasks

@@ -1,6 +1,7 @@
 /*  logs - the I/O actor that stores the output of a worker's tasks */
 #include "actors/executor/logs.h"
 
+#include "actors/executor/error_line.h"
 #include "actors/executor/log_copies.h"
 #include "actors/executor/log_relay.h"
 #include "actors/executor/mask.h"
@@ -19,6 +20,7 @@
 
 enum {
     PIECE = 65536,              /* bytes that are read from a pipe in one turn */
+    PIPE_PIECES = 17,           /* the largest pipe of a task, and its end */
     READERS_MAX = 4096,         /* reads that wait for more output */
     LINES_BYTES_MAX = 64 << 20, /* memory of an answer with lines */
     ENDED_MAX = 1024,           /* ended runs whose logs are not completely on disk */
@@ -454,6 +456,52 @@ static void take_capture (logs_t *self, context_t *ctx, const log_capture_t *ord
     context_poll (ctx, NULL, add_capture (self, order)->fd, POLLIN, readable);
 }
 
+/*  ---- the error of a program ------------------------------------------------------------ */
+
+/*  Stores what the processes of an ended run have left in their pipe. */
+static void drain_rest (logs_t *self, context_t *ctx, capture_t *capture)
+{
+    struct pollfd pipe = {.fd = capture->fd, .events = POLLIN};
+    for (int i = 0; i < PIPE_PIECES && poll (&pipe, 1, 0) > 0; i++)
+        if (!drain (self, ctx, capture)) {
+            end_capture (self, ctx, capture);
+            return;
+        }
+}
+
+/*  Reads the end of a log into self->piece, and returns its size. */
+static size_t read_end (logs_t *self, const job_log_run_t *run)
+{
+    job_log_position_t position;
+    nexus_error_t error;
+    uint64_t end = 0;
+    if (job_log_find (self->args->dir, run, 0, 0, &end, NULL))
+        return 0;
+    size_t used = 0;
+    for (uint64_t at = end > PIECE ? end - PIECE : 0; at < end; at = position.next) {
+        const int64_t size =
+            read_log (self, run, at, self->piece + used, PIECE - used, &position, &error);
+        if (size <= 0)
+            return 0;
+        used += (size_t)size;
+    }
+    return used;
+}
+
+static void explain_end (logs_t *self, context_t *ctx, process_ended_t ended)
+{
+    const address_t executor = address_local ("executor", 0);
+    const job_log_run_t run = {ended.job_id, ended.rank, ended.attempt};
+    capture_t *capture = find_capture (self, &run);
+    if (capture && capture->fd >= 0)
+        drain_rest (self, ctx, capture);
+    const error_line_t line =
+        error_line_find ((record_bytes_t){self->piece, read_end (self, &run)}, ended.exit_code);
+    ended.error = *ended.error ? ended.error : line.text;
+    ended.unrunnable = line.is_unrunnable;
+    context_send (ctx, &executor, &process_ended_record, &ended);
+}
+
 /*  ---- a restart of the worker ----------------------------------------------------------- */
 
 static void leave_capture (adoption_t *adoption, const capture_t *capture)
@@ -657,6 +705,8 @@ static void logs_receive (void *state, context_t *ctx, const message_t *message)
         take_peer (self, message->body);
     else if (local && message_body (message, log_capture))
         take_capture (self, ctx, message->body);
+    else if (local && message_body (message, process_ended))
+        explain_end (self, ctx, *(const process_ended_t *)message->body);
     else if (local && message_body (message, logs_flush))
         take_flush (self, ctx, message);
     else if (local && message_body (message, restart_pause))

@@ -4,7 +4,8 @@
     (output.h). It answers log_read requests of the masters, because they cannot read a worker's
     disk. A read at the end of a log waits for more output, for at most wait_ms. Slow readers and a
     full disk never block a task, because its pipe is always read. If output cannot be stored, the
-    log says so.
+    log says so. It passes the end of a failed program on to "executor", with the line of its error
+    (error_line.h).
 
     On a worker it also copies the output to the masters (log_copies.h), and tells "agent" and the
     stopping node whether they have the end of each log. On a master the same actor stores these

@@ -25,12 +25,17 @@ RECORD_DECLARE (process_started, PROCESS_STARTED)
 #define MAIN_PROCESS_ENDED(F) \
     F (INT, id, _, .doc = "Number of the task.")
 RECORD_DECLARE (main_process_ended, MAIN_PROCESS_ENDED)
-/*  "process" to "executor": no process of the task is left. */
+/*  "process" to "executor": no process of the task is left. If a program has exited with an error, the
+    message passes "logs", which adds what the output says about that. */
 #define PROCESS_ENDED(F) \
     F (INT, id, _, .doc = "Number of the task.") \
     F (INT, exit_code, _, .doc = "Exit code of the first process; 128 + n: signal n killed it.") \
     F (STRING, error, _, .max = 200, .doc = "The exception that ended the program, if the program has said it; or why a preparer has failed.") \
-    F (BOOL, out_of_memory, _, .since = 2, .doc = "The kernel has killed it at the limit of its cgroup.")
+    F (BOOL, out_of_memory, _, .since = 2, .doc = "The kernel has killed it at the limit of its cgroup.") \
+    F (STRING, job_id, _, .since = 3, .max = 63, .doc = "Job.") \
+    F (UINT, rank, _, .since = 3, .doc = "Rank.") \
+    F (UINT, attempt, _, .since = 3, .doc = "Attempt of the rank.") \
+    F (BOOL, unrunnable, _, .since = 3, .doc = "As of a task_run.")
 RECORD_DECLARE (process_ended, PROCESS_ENDED)
 /*  "process" to "executor": a preparer has reached another phase. */
 #define PREPARATION_PHASE(F) \

@@ -2,6 +2,7 @@
 #include "actors/executor/process.h"
 
 #include "actors/executor/error_file.h"
+#include "actors/executor/error_line.h"
 #include "actors/executor/memory_watch.h"
 #include "actors/executor/orphans.h"
 #include "actors/executor/setup/preparation.h"
@@ -24,8 +25,7 @@ enum {
     END_TIMEOUT_MS = 4000, /* for killed tasks to end when the worker stops; the host allows 5 s */
     CHECK_MS = 20,         /* until the first check of killed tasks; later ones are less frequent */
     CHECK_MAX_MS = 200,
-    TASKS_MAX = 4096,
-    EXCEPTION_MAX = 150 /* bytes in a reason */
+    TASKS_MAX = 4096
 };
 
 typedef struct {
@@ -42,6 +42,8 @@ typedef struct {
     buffer_t secrets;           /* as in its order */
     cgroup_t cgroup;
     uint64_t memory_limit;
+    char job_id[64];
+    uint64_t rank, attempt;
 } task_process_t;
 
 typedef struct {
@@ -192,8 +194,11 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
                              .key = launched.key,
                              .cgroup = launched.cgroup,
                              .memory_limit = order->spec.resources.memory,
+                             .rank = order->rank,
+                             .attempt = order->attempt,
                              .preparation = *preparation_p,
                              .prepares = start->prepare};
+    (void)snprintf (task->job_id, sizeof (task->job_id), "%s", order->job_id);
     *preparation_p = NULL;
     if (task->prepares)
         context_poll (ctx, NULL, task->preparation->reports, POLLIN, read_preparer);
@@ -272,23 +277,29 @@ static bool read_report (task_process_t *task)
     takes minutes under valgrind. */
 static void end_task (process_t *self, context_t *ctx, size_t i)
 {
-    address_t executor = address_local ("executor", 0);
+    task_process_t *task = &self->tasks.items[i];
     char text[PREPARATION_TEXT_MAX];
-    const buffer_t *secrets = &self->tasks.items[i].secrets;
-    if (self->tasks.items[i].prepares)
-        end_preparer (self, ctx, &self->tasks.items[i], text);
+    if (task->prepares)
+        end_preparer (self, ctx, task, text);
     else
-        error_file_read (self->tasks.items[i].file, &(record_bytes_t){secrets->data, secrets->size},
-                         text, EXCEPTION_MAX);
-    process_ended_t ended = {.id = self->tasks.items[i].shim,
-                             .exit_code = self->tasks.items[i].exit_code,
-                             .error = text};
-    ended.out_of_memory =
-        cgroup_hit_limit (self->args->launch.cgroups, &self->tasks.items[i].cgroup);
-    shim_reap (self->tasks.items[i].shim, 0);
+        error_file_read (task->file, &(record_bytes_t){task->secrets.data, task->secrets.size},
+                         text, ERROR_LINE_MAX);
+    char job_id[sizeof (task->job_id)];
+    const process_ended_t ended = {.id = task->shim,
+                                   .exit_code = task->exit_code,
+                                   .error = text,
+                                   .out_of_memory =
+                                       cgroup_hit_limit (self->args->launch.cgroups, &task->cgroup),
+                                   .job_id = memcpy (job_id, task->job_id, sizeof (job_id)),
+                                   .rank = task->rank,
+                                   .attempt = task->attempt};
+    const bool may_explain =
+        !task->prepares && *job_id && ended.exit_code > 0 && ended.exit_code < 128;
+    const address_t to = address_local (may_explain ? "logs" : "executor", 0);
+    shim_reap (task->shim, 0);
     remove_task (self, ctx, i);
     if (!self->stopping)
-        context_send (ctx, &executor, &process_ended_record, &ended);
+        context_send (ctx, &to, &process_ended_record, &ended);
 }
 
 static void schedule_check (process_t *self, context_t *ctx, int64_t delay_ms)
@@ -430,7 +441,10 @@ static void leave_task (const process_t *self, const task_process_t *task)
                                     .file = task->file,
                                     .secrets = {task->secrets.data, task->secrets.size},
                                     .cgroup = task->cgroup.name,
-                                    .memory_limit = task->memory_limit});
+                                    .memory_limit = task->memory_limit,
+                                    .job_id = task->job_id,
+                                    .rank = task->rank,
+                                    .attempt = task->attempt});
     if (task->preparation)
         preparation_leave (task->preparation, adoption, (uint64_t)task->shim);
 }
@@ -464,7 +478,10 @@ static void adopt_task (process_t *self, const adopted_task_t *former)
                              .killed = former->killed,
                              .key = former->key,
                              .prepares = former->prepares,
-                             .memory_limit = former->memory_limit};
+                             .memory_limit = former->memory_limit,
+                             .rank = former->rank,
+                             .attempt = former->attempt};
+    (void)snprintf (task->job_id, sizeof (task->job_id), "%s", former->job_id);
     snprintf (task->file, sizeof (task->file), "%s", former->file);
     snprintf (task->cgroup.name, sizeof (task->cgroup.name), "%s", former->cgroup);
     if (former->secrets.size)

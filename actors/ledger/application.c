@@ -5,7 +5,9 @@
 #include "actors/ledger/chains.h"
 #include "actors/ledger/sharing.h"
 #include "actors/protocol/cluster_clock.h"
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/constraints.h"
+#include "actors/protocol/failures.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/ledger_check.h"
 #include "actors/protocol/preparation.h"
@@ -75,6 +77,11 @@ static void put_number (application_t *self, ledger_table_t table, ledger_key_t 
 void application_put_number (application_t *self, ledger_key_t key, uint64_t number)
 {
     put_number (self, LEDGER_META, key, number);
+}
+
+bool application_has_version (application_t *self, uint64_t version)
+{
+    return application_number (self, ledger_key_text (LEDGER_CLUSTER_VERSION)) >= version;
 }
 
 int64_t application_clock (application_t *self, int64_t clock_ms)
@@ -163,8 +170,12 @@ void application_place_task (application_t *self, const job_state_t *state, task
         task->attempt = job->restarts;
     else {
         task->attempt += task->runs.count > 0;
-        task->not_before_ms = 0;
+        if (!task_is_moving (task)) /* a move does not shorten the back-off */
+            task->not_before_ms = 0;
     }
+    if (task->runs.count &&
+        !record_key_equal (&task->runs.items[task->runs.count - 1].worker, &worker->key))
+        task->strikes = 0;
     task->worker = worker->key;
     task->phase = TASK_ASSIGNED;
     task->vacant = false;
@@ -219,6 +230,8 @@ void application_end_run (application_t *self, const job_state_t *state, task_t 
         task->not_before_ms = 0;
     task->lost = task->leaving = task->finishing = task->preparing = task->prepared = false;
     task->yields_to = "";
+    task->idle_since_ms = 0;
+    task->blocked = false;
     task->vacant = is_elastic && (phase == TASK_WAITING || phase == TASK_FAILED);
     if (phase == TASK_WAITING)
         task->worker = (record_key_t){{0}};
@@ -305,7 +318,8 @@ static void free_leaving (application_t *self, job_state_t *state)
 
 void application_note_job (application_t *self, const job_t *job)
 {
-    bool names_reason = job_is_stalled (job) && !strcmp (job->reason, job->stall.reason);
+    bool names_reason = (job_is_stalled (job) && !strcmp (job->reason, job->stall.reason)) ||
+                        !strcmp (job->reason, REASON_NO_PROGRESS);
     application_add_event (
         self, EVENT_JOB, job->id, -1, record_choice_name (&job_phase_choices, job->phase),
         names_reason ? arena_printf (&self->arena, "%s: %s", job->reason, job->message)
@@ -336,6 +350,9 @@ static void note_preparation (application_t *self, job_state_t *state)
 void application_update_phase (application_t *self, job_state_t *state, int64_t time_ms)
 {
     job_t *job = &state->job;
+    const bool was_idle = !strcmp (job->reason, REASON_NO_PROGRESS);
+    if (was_idle)
+        application_explain (self, job, "Placed", "every rank has a worker");
     free_leaving (self, state);
     application_wait_together (self, state);
     application_settle_gang (self, state);
@@ -363,10 +380,11 @@ void application_update_phase (application_t *self, job_state_t *state, int64_t 
     if (job_phase_ended (phase) && self->phase_before < (int)JOB_SUCCEEDED)
         chains_note_end (self, job);
     note_preparation (self, state);
+    const bool is_idle = application_explain_no_progress (self, state);
     sharing_update (self, state);
     application_put_job (self, job);
     application_price_job (self, state);
-    if (job->phase != self->phase_before)
+    if (job->phase != self->phase_before || (is_idle && !was_idle))
         application_note_job (self, job);
     self->phase_before = job->phase;
     if (!self->fatal && ledger_check_job (state, self->error)) {

@@ -45,6 +45,9 @@ void application_erase (application_t *self, ledger_table_t table, ledger_key_t 
 uint64_t application_number (application_t *self, ledger_key_t key);
 void application_put_number (application_t *self, ledger_key_t key, uint64_t number);
 
+/*  Returns true if all masters have reached this version (cluster_version.h). */
+bool application_has_version (application_t *self, uint64_t version);
+
 /*  Advances the cluster clock to the value that a command has carried, and returns the clock. */
 int64_t application_clock (application_t *self, int64_t clock_ms);
 
@@ -134,6 +137,20 @@ void application_settle_gang (application_t *self, job_state_t *state);
 /*  Sets the reason of an elastic job that has this phase now, if its ranks are the reason. */
 void application_explain_gang (application_t *self, job_state_t *state, job_phase_t phase);
 
+/*  ---- ranks without progress (no_progress.c) ------------------------------------- */
+
+/*  Sets the reason of a running job that has made no progress for a long time. Returns true if so. */
+bool application_explain_no_progress (application_t *self, job_state_t *state);
+/*  Returns "rank 0 on worker w1". */
+const char *application_name_rank (application_t *self, const task_t *task);
+
+/*  ---- workers that may be broken (marks.c) ---------------------------------------- */
+
+/*  Marks the suspect of a rank that has now run well on another worker, if the signs are clear. */
+void application_judge_suspect (application_t *self, const job_state_t *state, task_t *task);
+/*  Removes the mark of a worker, if it has one. The caller writes the worker. */
+void application_unmark (application_t *self, worker_t *worker, const char *why);
+
 /*  ---- the job's phase ---------------------------------------------------------- */
 
 /*  Asks all ranks to stop; application_update_phase must follow. */
@@ -174,6 +191,7 @@ int apply_add_metrics (application_t *self, const void *body);
 int apply_add_worker (application_t *self, const void *body);
 int apply_set_worker (application_t *self, const void *body);
 int apply_expire_drain (application_t *self, const void *body);
+int apply_expire_mark (application_t *self, const void *body);
 int apply_note_scaling (application_t *self, const void *body);
 int apply_remove_worker (application_t *self, const void *body);
 int apply_ask_rotation (application_t *self, const void *body);

@@ -7,6 +7,7 @@
 #include "actors/ledger/sharing.h"
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/cluster_version.h"
+#include "actors/protocol/failures.h"
 #include "actors/protocol/purge.h"
 #include "actors/protocol/rotation.h"
 #include "actors/protocol/scaling.h"
@@ -30,6 +31,7 @@ static const struct {
     {&add_worker_record, apply_add_worker},
     {&set_worker_record, apply_set_worker},
     {&expire_drain_record, apply_expire_drain},
+    {&expire_mark_record, apply_expire_mark},
     {&note_scaling_record, apply_note_scaling},
     {&remove_worker_record, apply_remove_worker},
     {&ask_rotation_record, apply_ask_rotation},

@@ -567,6 +567,8 @@ static void take_drain (application_t *self, worker_t *worker, const set_worker_
         wait->blocked = "";
     }
     worker->drain = said->state == WORKER_DRAINING;
+    if (!worker->drain)
+        application_unmark (self, worker, "an operator has removed the mark");
     if (worker_is_silent (worker))
         return;
     worker->state = said->state;

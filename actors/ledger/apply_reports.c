@@ -1,6 +1,8 @@
 /*  apply_reports - commands with reports of tasks, aggregators and metrics */
 #include "actors/ledger/application.h"
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/constraints.h"
+#include "actors/protocol/failures.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/preparation.h"
@@ -78,10 +80,30 @@ static bool has_run (const job_state_t *state)
     return false;
 }
 
-/*  After a run of this length, the next failure counts as the first one again. */
-enum { HEALTHY_RUN_MS = 600000 };
+/*  Returns true if the program has asked not to be restarted. Older masters obey only in elastic jobs. */
+static bool is_refusal (application_t *self, const job_t *job, const task_state_t *report)
+{
+    return report->phase == TASK_FAILED && report->exit_code == GANG_EXIT_REFUSED &&
+           !report->setup_failed &&
+           (job_is_elastic (job) || application_has_version (self, CLUSTER_VERSION_0_3));
+}
 
-/*  Handles the failure of a rank: starts another attempt on the same worker, or ends the job if no
+/*  Lets a rank whose run has just ended wait for another worker. */
+static void move_task (application_t *self, task_t *task, const record_key_t *worker)
+{
+    task_run_t *run = &task->runs.items[task->runs.count - 1];
+    run->moved = true;
+    if (!run->unrunnable)
+        task->suspect = *worker;
+    application_add_event (
+        self, EVENT_RANK, task->job_id, (int64_t)task->rank, "moves",
+        run->unrunnable
+            ? arena_printf (&self->arena, "its program cannot run on worker %s", run->worker_name)
+            : arena_printf (&self->arena, "it has failed %" PRIu64 " times in a row on worker %s",
+                            task->strikes, run->worker_name));
+}
+
+/*  Handles the failure of a rank: starts another attempt (failures.h says where), or ends the job if no
     attempts are left and the job needs the rank. An excused failure uses no attempt, but the next
     start waits longer, too. */
 static void fail_task (application_t *self, job_state_t *state, task_t *task, int64_t clock_ms,
@@ -89,7 +111,7 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
 {
     const bool not_started = report->not_started;
     const restart_policy_t *policy = &state->job.spec.restart;
-    bool healthy = task->running_clock_ms && clock_ms - task->running_clock_ms >= HEALTHY_RUN_MS;
+    bool healthy = task_has_run_long (task, clock_ms);
     task->failures += !report->excused;
     task->consecutive_failures = healthy ? 1 : task->consecutive_failures + 1;
     const char *reason = not_started             ? "StartFailed"
@@ -102,9 +124,12 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
         error. Later, a fault of the network must not end a long job. */
     bool is_optional = job_is_elastic (&state->job) && task->rank;
     bool is_hopeless = report->setup_failed && !report->excused && !is_optional && !has_run (state);
-    bool is_refused = job_is_elastic (&state->job) && !report->setup_failed &&
-                      report->exit_code == GANG_EXIT_REFUSED;
-    bool forgiven = failures <= policy->attempts && !is_hopeless && !is_refused;
+    bool is_refused = is_refusal (self, &state->job, report);
+    const remedy_t remedy = application_has_version (self, CLUSTER_VERSION_0_3)
+                                ? failures_take (state, task, report, healthy, failures)
+                                : REMEDY_RESTART;
+    bool forgiven =
+        failures <= policy->attempts && !is_hopeless && !is_refused && remedy != REMEDY_NONE;
     int64_t not_before_ms = clock_ms + job_backoff_ms (policy, task->consecutive_failures);
     if (task->runs.count)
         task->runs.items[task->runs.count - 1].counted = !report->excused;
@@ -124,7 +149,12 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
                                               ", restart.attempts: %" PRIu64,
                                               task->rank, *task->reason ? task->reason : "failed",
                                               failures, policy->attempts);
-    if (report->excused || is_refused)
+    if (remedy == REMEDY_NONE)
+        message = arena_printf (&self->arena,
+                                "rank %" PRIu64 ": %s; a restart has not helped: correct the "
+                                "command, the program or its requirements",
+                                task->rank, task->reason);
+    else if (report->excused || is_refused)
         message = arena_printf (&self->arena, "rank %" PRIu64 ": %s", task->rank, ending);
     else if (report->setup_failed && task->runs.count)
         message = arena_printf (&self->arena, "rank %" PRIu64 " on worker %s: %s", task->rank,
@@ -136,7 +166,10 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     }
     if (forgiven &&
         !(is_optional && gang_count (&state->job, state->tasks, state->task_count).is_finished)) {
-        application_place_again (self, state, task, &key);
+        if (remedy == REMEDY_MOVE)
+            move_task (self, task, &key);
+        else
+            application_place_again (self, state, task, &key);
         task->not_before_ms = not_before_ms;
     }
     state->job.epoch++;
@@ -235,6 +268,15 @@ static bool is_preempted_run (const job_state_t *state, const task_state_t *repo
             (state->task_count > 1 && !PLANTED (SUCCEED_ON_SIGNAL)));
 }
 
+static void note_progress (const update_tasks_t *command, task_t *task, const task_state_t *report)
+{
+    if (!report->idle_ms)
+        task->idle_since_ms = 0;
+    else if (!task->idle_since_ms)
+        task->idle_since_ms = (int64_t)((uint64_t)command->time_ms - report->idle_ms);
+    task->blocked = report->blocked;
+}
+
 /*  Applies a worker's report about a task. Returns true if it changes the job. */
 static bool take_task (application_t *self, const update_tasks_t *command, job_state_t *state,
                        const task_state_t *report)
@@ -268,6 +310,9 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
         task->key = report->key;
         task->finishing = report->finishing;
         task->running_clock_ms = task->running_clock_ms ? task->running_clock_ms : clock_ms;
+        note_progress (command, task, report);
+        if (task_has_run_long (task, clock_ms))
+            application_judge_suspect (self, state, task);
     } else if (stopping)
         application_end_run (self, state, task, TASK_STOPPED,
                              report->exit_code == 128 + SIGKILL ? task->reason : "stopped");
@@ -278,11 +323,12 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
     else if (task->leaving &&
              (report->phase != TASK_SUCCEEDED || task_is_restarting (&state->job, task))) {
         application_leave (self, state, task);
-    } else if (task_is_restarting (&state->job, task))
+    } else if (task_is_restarting (&state->job, task) && !is_refusal (self, &state->job, report))
         application_rejoin (self, state, task);
-    else if (report->phase == TASK_SUCCEEDED)
+    else if (report->phase == TASK_SUCCEEDED) {
         application_end_run (self, state, task, TASK_SUCCEEDED, "succeeded");
-    else if (report->phase == TASK_FAILED)
+        application_judge_suspect (self, state, task);
+    } else if (report->phase == TASK_FAILED)
         fail_task (self, state, task, clock_ms, report);
     else {
         /*  The worker stopped the rank, but not because of the job: another worker gets it. */

@@ -3,6 +3,7 @@
     actors/protocol/gang.h has the rules. A rank leaves in two steps, so that it can send its work:
     first it is `leaving` and gets the order to stop; when its worker reports the end, it is vacant. */
 #include "actors/ledger/application.h"
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/preparation.h"
 #include "runtime/planted.h"
@@ -211,7 +212,11 @@ void application_explain_gang (application_t *self, job_state_t *state, job_phas
                                            GANG_ENDING_MS / 1000));
     else if (phase == JOB_RUNNING && counts.is_finished)
         application_explain (self, job, "Finishing",
-                             "a rank has succeeded; the job ends with rank 0");
+                             application_has_version (self, CLUSTER_VERSION_0_3)
+                                 ? arena_printf (&self->arena,
+                                                 "a rank has succeeded; the job ends with %s",
+                                                 application_name_rank (self, &state->tasks[0]))
+                                 : "a rank has succeeded; the job ends with rank 0");
     else if (phase == JOB_RUNNING)
         application_explain (
             self, job, "Placed",

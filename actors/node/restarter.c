@@ -14,8 +14,8 @@
 
 enum { PAUSE_MS = 600000 }; /* "process" may have many starts before it */
 
-/*  The second answer of "executor" shows that it has all that "process" has sent. */
-static const char *const paused_actors[] = {"executor", "process", "executor", "logs", "agent"};
+/*  The second answer of "executor" shows that it has all that "process" has sent, also through "logs". */
+static const char *const paused_actors[] = {"executor", "process", "logs", "executor", "agent"};
 
 typedef struct {
     const restarter_args_t *args;

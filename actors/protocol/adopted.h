@@ -88,7 +88,10 @@ RECORD_DECLARE (adopted_run, ADOPTED_RUN)
     F (STRING, file, _, .max = 1199, .doc = "Its NEXUS_TASK_FILE.") \
     F (BYTES, secrets, _, .flags = RECORD_SECRET, .doc = "As in its order.") \
     F (STRING, cgroup, _, .max = 127, .doc = "Name of its cgroup; empty: none.") \
-    F (UINT, memory_limit, _, .doc = "In bytes; 0: none.")
+    F (UINT, memory_limit, _, .doc = "In bytes; 0: none.") \
+    F (STRING, job_id, _, .since = 3, .max = 63, .doc = "Job; empty: unknown.") \
+    F (UINT, rank, _, .since = 3, .doc = "Rank.") \
+    F (UINT, attempt, _, .since = 3, .doc = "Attempt of the rank.")
 RECORD_DECLARE (adopted_task, ADOPTED_TASK)
 /*  Its owner is the shim of its task; 0: the rank is between its preparer and its program. */
 #define ADOPTED_PREPARATION(F) \

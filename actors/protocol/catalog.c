@@ -10,6 +10,7 @@
 #include "actors/protocol/coordination.h"
 #include "actors/protocol/data.h"
 #include "actors/protocol/drill.h"
+#include "actors/protocol/failures.h"
 #include "actors/protocol/job_plan.h"
 #include "actors/protocol/job_waits.h"
 #include "actors/protocol/kept.h"
@@ -181,14 +182,14 @@ static const catalog_entry_t command_entries[] = {
     {&use_api_token_record, 0},       {&user_command_record, 0},     {&add_audit_record, 0},
     {&add_plugin_record, 0},          {&remove_plugin_record, 0},    {&report_masters_record, 0},
     {&set_stall_record, 0},           {&set_secret_record, 0},       {&remove_secret_record, 0},
-    {&set_cluster_version_record, 0}, {&shrink_job_record, 0},       {&set_site_record, 0},
-    {&measure_sites_record, 0},       {&charge_traffic_record, 0},   {&raise_anomalies_record, 0},
-    {&note_networks_record, 0},       {&ask_rotation_record, 0},     {&offer_key_record, 0},
-    {&retire_key_record, 0},          {&explain_rotation_record, 0}, {&set_roots_record, 0},
-    {&note_root_holder_record, 0},    {&reseal_secret_record, 0},    {&renew_membership_record, 0},
-    {&start_drill_record, 0},         {&advance_drill_record, 0},    {&set_user_record, 0},
-    {&preempt_job_record, 0},         {&note_scaling_record, 0},     {&expire_drain_record, 0},
-    {&purge_jobs_record, 0},
+    {&set_cluster_version_record, 0}, {&expire_mark_record, 0},      {&shrink_job_record, 0},
+    {&set_site_record, 0},            {&measure_sites_record, 0},    {&charge_traffic_record, 0},
+    {&raise_anomalies_record, 0},     {&note_networks_record, 0},    {&ask_rotation_record, 0},
+    {&offer_key_record, 0},           {&retire_key_record, 0},       {&explain_rotation_record, 0},
+    {&set_roots_record, 0},           {&note_root_holder_record, 0}, {&reseal_secret_record, 0},
+    {&renew_membership_record, 0},    {&start_drill_record, 0},      {&advance_drill_record, 0},
+    {&set_user_record, 0},            {&preempt_job_record, 0},      {&note_scaling_record, 0},
+    {&expire_drain_record, 0},        {&purge_jobs_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

@@ -17,6 +17,9 @@ RECORD_DEFINE (gpu_states, 119, 0, "The GPUs of a worker.", GPU_STATES)
 #define RECORD_SELF drain_wait_t
 RECORD_DEFINE (drain_wait, 0, 0, "How long a drain lets jobs finish.", DRAIN_WAIT)
 #undef RECORD_SELF
+#define RECORD_SELF worker_mark_t
+RECORD_DEFINE (worker_mark, 0, 0, "Why a worker may be broken.", WORKER_MARK)
+#undef RECORD_SELF
 #define RECORD_SELF worker_t
 RECORD_DEFINE (worker, 0, 0, "A worker, as the ledger keeps it.", WORKER)
 #undef RECORD_SELF

@@ -51,6 +51,13 @@ enum {
     F (STRING, blocked, _, .max = 500, .doc = "Why the work stays although the deadline has passed; else empty.")
 RECORD_DECLARE (drain_wait, DRAIN_WAIT)
 
+/*  Says that a worker may be broken (failures.h). */
+#define WORKER_MARK(F) \
+    F (STRING, reason, _, .since = 3, .max = 400, .doc = "Which rank kept failing there, and ran well on another worker; empty: the worker is not marked.") \
+    F (INT, until_ms, _, .since = 3, .unit = "ms since 1970", .doc = "When the mark expires.") \
+    F (INT, due_clock_ms, _, .since = 3, .unit = "ms of the cluster clock", .doc = "The same; 0: the worker is not marked.")
+RECORD_DECLARE (worker_mark, WORKER_MARK)
+
 #define WORKER(F) \
     F (KEY, key, _, .doc = "Its identity: its first CURVE public key.") \
     F (STRING, name, _, .flags = RECORD_COLUMN, .min = 1, .max = 63, .doc = "Unique in the cluster.") \
@@ -75,7 +82,8 @@ RECORD_DECLARE (drain_wait, DRAIN_WAIT)
     F (UINT, rotations, _, .since = 2, .doc = "How often its key was replaced.") \
     F (UINT, rotations_wanted, _, .since = 2, .doc = "A rotation is pending while this is above rotations.") \
     F (STRING, rotation_waits, _, .since = 2, .max = 300, .doc = "Why a pending rotation waits; empty: it does not.") \
-    F (RECORD, drain_wait, drain_wait, .since = 2, .doc = "With drain: whether and how long its jobs may finish.")
+    F (RECORD, drain_wait, drain_wait, .since = 2, .doc = "With drain: whether and how long its jobs may finish.") \
+    F (RECORD, mark, worker_mark, .since = 3, .doc = "Why it may be broken. Other workers get new work first.")
 RECORD_DECLARE (worker, WORKER)
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
@@ -321,7 +329,11 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (BOOL, prepared, _, .since = 2, .doc = "Its program could start: only task_order.hold has kept it from that.") \
     F (BOOL, setup_failed, _, .since = 2, .doc = "With failed: its requirements or its setup command have failed, so its program never ran.") \
     F (UINT, memory_peak, _, .since = 2, .unit = "bytes", .doc = "The most memory that its processes have used together; 0: not measured.") \
-    F (BOOL, out_of_memory, _, .since = 2, .doc = "It was killed because it has exceeded resources.memory.")
+    F (BOOL, out_of_memory, _, .since = 2, .doc = "It was killed because it has exceeded resources.memory.") \
+    F (BOOL, unrunnable, _, .since = 3, .doc = "With failed: as of a task_run.") \
+    F (BOOL, can_move, _, .since = 3, .doc = "With failed: another worker has room for the rank. The leader sets it.") \
+    F (UINT, idle_ms, _, .since = 3, .unit = "ms", .max = 31536000000, .doc = "With running: how long its training has made no progress, if that is unusually long; else 0.") \
+    F (BOOL, blocked, _, .since = 3, .doc = "With idle_ms: it waits in a call, for other ranks or for aggregators.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

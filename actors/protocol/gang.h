@@ -23,7 +23,7 @@ enum {
     GANG_ENDING_MS = 60000  /* that the other ranks get after rank 0 has succeeded */
 };
 
-/*  A rank that exits with this code is not restarted (EX_CONFIG of sysexits.h). */
+/*  A rank of any job that exits with this code is not restarted (EX_CONFIG of sysexits.h). */
 enum { GANG_EXIT_REFUSED = 78 };
 
 /*  Ranks of an elastic job. Ranks on lost workers count in none of these. */

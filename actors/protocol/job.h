@@ -30,7 +30,7 @@ RECORD_DECLARE (gang, GANG)
 #define RESTART(F) \
     F (UINT, attempts, _, .def = "3", .max = 1000, .doc = "Failures of the application that are forgiven, per rank; with launch: torchrun, for all ranks together. The loss of a worker or of a path costs none.") \
     F (UINT, delay_ms, _, .name = "delay", .def = "500ms", .max = 3600000, .unit = "ms", .former = "delay_ms", .doc = "Wait before the first restart, at least 100 ms. It doubles with each failure, up to a minute, and starts again after a run of 10 minutes.") \
-    F (BOOL, replace_lost, _, .def = "true", .doc = "true: when a worker is lost, its ranks and aggregators start again on other workers with free resources. false: they wait until the worker returns.")
+    F (BOOL, replace_lost, _, .def = "true", .doc = "true: when a worker is lost, its ranks and aggregators start again on other workers with free resources. false: they wait until the worker returns, and a rank that keeps failing stays on its worker.")
 RECORD_DECLARE (restart_policy, RESTART)
 
 #define STOP(F) \
@@ -235,7 +235,9 @@ RECORD_DECLARE (kept_outputs, KEPT_OUTPUTS)
     F (BOOL, counted, _, .since = 1, .doc = "It failed, and restart.attempts counts that.") \
     F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on its worker.") \
     F (UINT, memory_peak, _, .since = 2, .unit = "bytes", .doc = "The most memory that its processes have used together; 0: not measured. While it runs, this lags behind by some seconds and by up to an eighth.") \
-    F (BOOL, out_of_memory, _, .since = 2, .doc = "It was killed because it has exceeded resources.memory.")
+    F (BOOL, out_of_memory, _, .since = 2, .doc = "It was killed because it has exceeded resources.memory.") \
+    F (BOOL, unrunnable, _, .since = 3, .doc = "Its program has reported a wrong argument, a syntax error, or a missing module or command.") \
+    F (BOOL, moved, _, .since = 3, .doc = "After this failure the rank gave up its worker, to try another one.")
 RECORD_DECLARE (task_run, TASK_RUN)
 
 /*  The checkpoint of a rank that the masters have a copy of. */
@@ -274,7 +276,11 @@ RECORD_DECLARE (checkpoint_copy, CHECKPOINT_COPY)
     F (BOOL, vacant, _, .since = 2, .doc = "It is a rank of an elastic job that has no place now. Its phase is waiting; failed if it has no restart left; stopped when the job ends.") \
     F (STRING, yields_to, _, .since = 2, .max = 63, .doc = "With leaving: the job of a higher priority that gets its resources, or its own job if rank 0 gets them. Empty: its worker is drained.") \
     F (INT, changed_clock_ms, _, .since = 2, .unit = "ms of the cluster clock", .doc = "In an elastic job: when it last joined, was lost, returned or ended; 0: never.") \
-    F (UINT, local_rank, _, .since = 2, .max = 4095, .doc = "In an elastic job: the lowest number that no other rank on its worker had when it was placed.")
+    F (UINT, local_rank, _, .since = 2, .max = 4095, .doc = "In an elastic job: the lowest number that no other rank on its worker had when it was placed.") \
+    F (UINT, strikes, _, .since = 3, .doc = "Failures in a row that its present worker may have caused.") \
+    F (KEY, suspect, _, .since = 3, .doc = "The worker that it has left after such failures, until it fails again or runs well; else zero.") \
+    F (INT, idle_since_ms, _, .since = 3, .unit = "ms since 1970", .doc = "Since when its training has made no progress, if that is unusually long; else 0.") \
+    F (BOOL, blocked, _, .since = 3, .doc = "With idle_since_ms: it waits in a call, for other ranks or for aggregators.")
 RECORD_DECLARE (task, TASK)
 
 /*  Returns true if the rank uses resources of a worker: it is assigned or running. */

@@ -2,6 +2,7 @@
 #include "actors/scheduler/choose_workers.h"
 
 #include "actors/protocol/constraints.h"
+#include "actors/protocol/failures.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/host_sites.h"
 #include "actors/scheduler/rank_sites.h"
@@ -20,6 +21,9 @@ typedef struct {
     resources_t free;
 } trial_t;
 
+/*  How much speaks against a worker. */
+enum { DOUBT_NONE, DOUBT_SOME, DOUBT_JUST_LEFT };
+
 /*  How many ranks and aggregators of the job each worker has, with those that are planned now. */
 typedef struct {
     size_t *ranks;      /* by worker */
@@ -28,11 +32,39 @@ typedef struct {
     size_t *detours;    /* by worker: how much tunnelling it would need as a host */
     bool *planned;      /* by rank: it has a worker in the plan */
     size_t *hosts;      /* by shard: its worker, or worker_count if it has none */
+    uint8_t *doubts;    /* by worker; NULL: no rank of the job has left one after failures */
     const site_offer_t *offers; /* by site: which ones get its ranks; NULL: all alike */
     host_sites_t *host_sites;
     trial_t *taken;          /* for each rank in the plan */
     bool spreads_over_sites; /* cluster_spreads_over_sites */
 } share_t;
+
+/*  Returns false if the arena is full. */
+static bool add_doubts (share_t *self, const cluster_state_t *cluster, const task_t *task,
+                        arena_t *arena)
+{
+    for (size_t i = 0; i < task->runs.count; i++) {
+        const task_run_t *run = &task->runs.items[i];
+        const cluster_worker_t *worker =
+            run->moved ? cluster_find_worker (cluster, &run->worker) : NULL;
+        if (!worker)
+            continue;
+        self->doubts = self->doubts ? self->doubts : arena_alloc (arena, cluster->worker_count);
+        if (!self->doubts)
+            return false;
+        uint8_t *doubt = &self->doubts[worker - cluster->workers];
+        if (*doubt != DOUBT_JUST_LEFT)
+            *doubt = i + 1 == task->runs.count ? DOUBT_JUST_LEFT : DOUBT_SOME;
+    }
+    return true;
+}
+
+static int find_doubt (const cluster_state_t *cluster, const share_t *share, size_t worker)
+{
+    if (share->doubts && share->doubts[worker])
+        return share->doubts[worker];
+    return cluster->workers[worker].worker.mark.due_clock_ms ? DOUBT_SOME : DOUBT_NONE;
+}
 
 /*  With lost, aggregators that may move away from a lost worker count as if they had none. */
 static bool count_share (share_t *self, const cluster_state_t *cluster, const cluster_job_t *job,
@@ -56,6 +88,8 @@ static bool count_share (share_t *self, const cluster_state_t *cluster, const cl
             self->ranks[worker - cluster->workers]++;
             self->site_ranks[worker->site]++;
         }
+        if (!add_doubts (self, cluster, &job->tasks[i], arena))
+            return false;
     }
     for (size_t i = 0; i < job->shard_count; i++) {
         const cluster_worker_t *worker = cluster_shard_waits (job, i, lost)
@@ -76,8 +110,8 @@ static size_t find_order (const share_t *share, const cluster_worker_t *worker)
 }
 
 /*  Returns true if worker a is a better choice than b.
-    A training that has begun may not continue on an older release, so newer workers go first. Then the
-    sites are filled in their order (rank_sites.h), and within a site:
+    A training that has begun may not continue on an older release, so newer workers go first. Those
+    that may be broken go last. Then the sites are filled in their order (rank_sites.h), and within a site:
     spread: the worker with the fewest ranks of this job, then the one with the most free cores.
     pack: the site, then the worker, with the most ranks of this job, then the fullest worker.
     A job that is spread over sites takes the worker, then the site, with the fewest ranks. */
@@ -89,6 +123,8 @@ static bool is_better (const cluster_state_t *cluster, const share_t *share,
     if (job->job.epoch && job->shard_count &&
         (x->worker.features ^ y->worker.features) & WORKER_FEATURE_MERGE)
         return x->worker.features & WORKER_FEATURE_MERGE;
+    if (find_doubt (cluster, share, a) != find_doubt (cluster, share, b))
+        return find_doubt (cluster, share, a) < find_doubt (cluster, share, b);
     if (share->spreads_over_sites && share->ranks[a] != share->ranks[b])
         return share->ranks[a] < share->ranks[b];
     if (share->spreads_over_sites && at_x != at_y)
@@ -143,12 +179,13 @@ static const cluster_worker_t *find_worker_of_last_run (const cluster_state_t *c
                : NULL;
 }
 
-/*  Returns the worker of the rank's last run, or worker_count if it can't run the rank now. That
-    worker has the rank's files and checkpoints. */
+/*  Returns the worker of the rank's last run, or worker_count if it can't run the rank now, or the rank
+    has left it. That worker has the rank's files and checkpoints. */
 static size_t find_last_worker (const cluster_state_t *cluster, const share_t *share,
                                 const cluster_job_t *job, const task_t *task)
 {
-    const cluster_worker_t *worker = find_worker_of_last_run (cluster, task);
+    const cluster_worker_t *worker =
+        task_is_moving (task) ? NULL : find_worker_of_last_run (cluster, task);
     size_t i = worker ? (size_t)(worker - cluster->workers) : cluster->worker_count;
     return worker && can_run (cluster, share, job, i) ? i : cluster->worker_count;
 }
@@ -332,13 +369,15 @@ static int compare_distances (const cluster_worker_t *first, const cluster_worke
            (to_b > tolerance_limit (&tolerance_of_round_trips, to_a));
 }
 
-/*  Returns true if worker a is a better choice than b. The one that more ranks reach directly wins.
-    Else a second copy goes to the site of the first one; to a worker with ranks of the job, which then
-    need no new connections for it; and to the nearest site. Apart from that, the worker with the fewest
-    aggregators is the best; of those, the one with the most ranks. */
+/*  Returns true if worker a is a better choice than b. One that may be broken loses. Else the one that
+    more ranks reach directly wins. Else a second copy goes to the site of the first one; to a worker with
+    ranks of the job, which then need no new connections for it; and to the nearest site. Apart from that,
+    the worker with the fewest aggregators is the best; of those, the one with the most ranks. */
 static bool is_better_host (const cluster_state_t *cluster, const share_t *share, size_t first,
                             size_t a, size_t b)
 {
+    if (find_doubt (cluster, share, a) != find_doubt (cluster, share, b))
+        return find_doubt (cluster, share, a) < find_doubt (cluster, share, b);
     if (share->detours[a] != share->detours[b])
         return share->detours[a] < share->detours[b];
     if (first < cluster->worker_count) {
@@ -628,4 +667,22 @@ bool choose_hosts (cluster_state_t *cluster, const cluster_job_t *job, arena_t *
     /*  Without a rank that fills them, new aggregators are worse than lost ones, which may return. */
     const wish_t wish = {.lost = job->counts.running > 0, .only_hosts = true};
     return place (cluster, job, wish, arena, plan, &reason, &message);
+}
+
+bool choose_has_other_worker (const cluster_state_t *cluster, const cluster_job_t *job,
+                              const cluster_worker_t *worker)
+{
+    const job_spec_t *spec = &job->job.spec;
+    for (size_t i = 0; i < cluster->worker_count; i++) {
+        const cluster_worker_t *other = &cluster->workers[i];
+        if (other == worker || !resources_fit (&other->free, &spec->resources))
+            continue;
+        const resources_t room = devices_room (other, job);
+        if (resources_fit (&room, &spec->resources) && other->gate != GATE_CLOSED &&
+            (other->site == worker->site || !job_restarts_together (&job->job)) &&
+            worker_has_features (&other->worker, spec) && cluster_worker_matches (other, spec) &&
+            !job_could_not_start (job->tasks, job->task_count, &other->worker.key))
+            return true;
+    }
+    return false;
 }

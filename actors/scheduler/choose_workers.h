@@ -5,7 +5,7 @@
     the second copy.
 
     rank_sites.h chooses the sites of the ranks, and host_sites.h those of the aggregators. This module
-    chooses within them.
+    chooses within them. Workers that may be broken (failures.h) come last.
 
     Ranks and aggregators that lost their worker get another one, and the rest of the job stays
     where it is. The ledger checks each plan again when it is applied, so an outdated one is
@@ -31,6 +31,10 @@ bool choose_more_workers (cluster_state_t *cluster, const cluster_job_t *job, ar
 /*  As choose_workers, but only for the aggregators: of an elastic or preempted job that waits for ranks. */
 bool choose_hosts (cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
                    place_job_t *plan);
+
+/*  Returns true if another worker than this one could run a rank of the job now. */
+bool choose_has_other_worker (const cluster_state_t *cluster, const cluster_job_t *job,
+                              const cluster_worker_t *worker);
 
 /*  Returns "9 ranks at the same time, each with 2 cores, 1 GPU" in the arena. */
 const char *choose_workers_need (const cluster_job_t *job, size_t ranks, arena_t *arena);

@@ -92,8 +92,9 @@ static bool *find_broken_workers (growth_t *self, const cluster_job_t *job)
         size_t failed = task_failed_starts (task, &runs);
         for (size_t r = 0; r < failed && !has_lasted (self, task, RETRY_MS); r++)
             add_strikes (self, &runs[r].worker, STRIKES_MAX, strikes);
-        if (task->phase == TASK_FAILED &&
-            task->consecutive_failures > job->job.spec.restart.attempts)
+        if (task->phase == TASK_FAILED && task->runs.count &&
+            (task->consecutive_failures > job->job.spec.restart.attempts ||
+             task->runs.items[task->runs.count - 1].unrunnable))
             add_strikes (self, &task->worker, 1, strikes);
     }
     for (size_t i = 0; broken && i < count; i++)

@@ -1,6 +1,7 @@
 /*  scaling_watch - the leader's part in adding and removing workers */
 #include "actors/scheduler/scaling_watch.h"
 
+#include "actors/protocol/failures.h"
 #include "actors/scheduler/demand.h"
 
 #include <inttypes.h>
@@ -103,7 +104,8 @@ static void announce (scaling_watch_t *self, context_t *ctx, const cluster_state
 static const worker_t *find_expired (const cluster_state_t *cluster, int64_t clock_ms)
 {
     for (size_t i = 0; i < cluster->worker_count; i++)
-        if (worker_drain_is_due (&cluster->workers[i].worker, clock_ms))
+        if (worker_drain_is_due (&cluster->workers[i].worker, clock_ms) ||
+            worker_mark_is_due (&cluster->workers[i].worker, clock_ms))
             return &cluster->workers[i].worker;
     return NULL;
 }
@@ -121,8 +123,12 @@ void scaling_watch_tick (scaling_watch_t *self, context_t *ctx, const cluster_st
     if (!worker)
         return;
     self->proposed = self->announced;
-    self->request = command_propose (
-        ctx, &expire_drain_record, &(expire_drain_t){worker->key, context_wall_ms (ctx), clock_ms});
+    const int64_t time_ms = context_wall_ms (ctx);
+    self->request = worker_drain_is_due (worker, clock_ms)
+                        ? command_propose (ctx, &expire_drain_record,
+                                           &(expire_drain_t){worker->key, time_ms, clock_ms})
+                        : command_propose (ctx, &expire_mark_record,
+                                           &(expire_mark_t){worker->key, time_ms, clock_ms});
 }
 
 bool scaling_watch_take_reply (scaling_watch_t *self, const message_t *reply)

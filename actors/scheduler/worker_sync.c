@@ -1,8 +1,11 @@
 /*  worker_sync - keeps the workers and the ledger in agreement */
 #include "actors/scheduler/worker_sync.h"
 
+#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/failures.h"
 #include "actors/protocol/task_memory.h"
 #include "actors/scheduler/assignment.h"
+#include "actors/scheduler/choose_workers.h"
 #include "runtime/rate_limit.h"
 
 enum {
@@ -143,7 +146,7 @@ static void drop_metrics (context_t *ctx, peer_t *peer)
 /*  ---- from reports to the ledger -------------------------------------------------------- */
 
 static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
-                               const task_state_t *state)
+                               const task_state_t *state, int64_t clock_ms)
 {
     if (!job || state->rank >= job->task_count)
         return false;
@@ -155,6 +158,8 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
     if (state->phase == TASK_RUNNING)
         return task->phase != TASK_RUNNING || explained || task->finishing != state->finishing ||
                !record_key_equal (&task->key, &state->key) ||
+               !task->idle_since_ms != !state->idle_ms || task->blocked != state->blocked ||
+               (!record_key_is_zero (&task->suspect) && task_has_run_long (task, clock_ms)) ||
                (task->runs.count && state->memory_peak > task_memory_peak (task));
     bool has_moved_on = state->phase == TASK_ASSIGNED &&
                         (task->preparing != state->preparing || task->prepared != state->prepared);
@@ -234,8 +239,16 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
             state.memory_peak = 0;
             state.out_of_memory = false;
         }
-        if (is_new_task_state (find_job_of (worker, state.job_id), peer, &state))
-            tasks[news.tasks.count++] = state;
+        if (cluster->version < CLUSTER_VERSION_0_3) {
+            state.idle_ms = 0;
+            state.blocked = false;
+        }
+        const cluster_job_t *job = find_job_of (worker, state.job_id);
+        if (!is_new_task_state (job, peer, &state, clock_ms))
+            continue;
+        state.can_move =
+            state.phase == TASK_FAILED && choose_has_other_worker (cluster, job, worker);
+        tasks[news.tasks.count++] = state;
     }
     for (size_t i = 0; i < report->shards.count && news.shards.count < NEWS_MAX; i++) {
         const shard_state_t *state = &report->shards.items[i];

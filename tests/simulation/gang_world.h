@@ -44,6 +44,9 @@ typedef struct {
     bool cannot_start;   /* ranks */
     bool breaks_ranks;   /* each fails at once */
     int exit_code;       /* of those */
+    bool is_unrunnable;  /* their programs say so */
+    uint64_t idle_ms;    /* that its running ranks report ... */
+    bool is_blocked;     /* ... and this */
     bool keeps_ranks;    /* of elastic jobs: only rank 0 ends when the work is done */
     unsigned cut_from;   /* bit n: it has no path to worker n ... */
     int64_t cut_ms;      /* ... since then */
@@ -349,6 +352,9 @@ static inline void world_report (world_t *self, const machine_t *machine)
                 .reason = process->phase == TASK_FAILED ? "exited with code 1" : "",
                 .exit_code = process->phase == TASK_FAILED ? machine->exit_code : 0,
                 .not_started = process->not_started,
+                .unrunnable = process->phase == TASK_FAILED && machine->is_unrunnable,
+                .idle_ms = process->phase == TASK_RUNNING ? machine->idle_ms : 0,
+                .blocked = process->phase == TASK_RUNNING && machine->is_blocked,
                 .preparing = is_assigned && self->now_ms < process->due_ms,
                 .prepared = is_assigned && self->now_ms >= process->due_ms};
     }

@@ -40,7 +40,11 @@ static int recorder_start (void *state, context_t *ctx, const void *args, nexus_
 static void recorder_receive (void *state, context_t *ctx, const message_t *message)
 {
     recorder_t *self = *(recorder_t **)state;
-    (void)ctx;
+    const address_t executor = address_local ("executor", 0);
+    if (message_body (message, process_ended) && !strcmp (message->to.actor, "logs")) {
+        context_send (ctx, &executor, message->kind, message->body);
+        return;
+    }
     pthread_mutex_lock (&self->lock);
     if (self->count < RECORDED_MAX)
         self->messages[self->count++] = message_retain ((message_t *)message);

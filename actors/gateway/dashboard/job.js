@@ -29,9 +29,9 @@ function describeConstraints({ constraints }) {
 export const ended = (phase) => ["succeeded", "failed", "cancelled", "timed_out"].includes(phase);
 const isVacant = (task) => task.vacant && task.phase !== "failed";
 const phaseOf = (task) => (task.lost ? "lost" : isVacant(task) ? "vacant" : task.preparing ? "preparing" : task.phase);
-// The message of a job that runs or has succeeded says nothing new.
+// The message of a job that runs or has succeeded says nothing new, unless it waits.
 export const whyOf = (job) =>
-  job.reason === "Preparing" ? `Preparing ${job.message}` : ["running", "succeeded"].includes(job.phase) ? "" : job.message;
+  job.reason === "Preparing" ? `Preparing ${job.message}` : ["running", "succeeded"].includes(job.phase) && job.reason !== "NoProgress" ? "" : job.message;
 const isZero = (key) => !key || /^0+$/.test(key);
 
 function StopButton({ job }) {

@@ -62,8 +62,11 @@ function troubles(status, workers, anomalies, jobs) {
         suspended || worker.reason || "It sends no heartbeats.",
         "#/workers",
       ]);
+    else if (worker.mark?.reason) list.push(["marked", worker.name, worker.mark.reason, "#/workers"]);
   for (const { rule, subject, message } of anomalies) list.push([rule, subject, message, "#/events?anomaly"]);
-  for (const job of jobs) if (job.phase !== "running") list.push([job.phase, job.id, job.message, jobLink(job)]);
+  for (const job of jobs)
+    if (job.phase !== "running") list.push([job.phase, job.id, job.message, jobLink(job)]);
+    else if (job.reason === "NoProgress") list.push(["waiting", job.id, job.message, jobLink(job)]);
   return list;
 }
 

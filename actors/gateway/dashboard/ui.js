@@ -22,6 +22,7 @@ const TONES = {
     "waiting",
     "stopping",
     "suspended",
+    "marked",
     "candidate",
     "pre-candidate",
     "rotation_waits",

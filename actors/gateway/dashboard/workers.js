@@ -51,7 +51,7 @@ function Drain({ status }) {
 }
 
 const state = ({ worker, alive, suspended }) =>
-  suspended ? "suspended" : alive || worker.state !== "active" ? worker.state : "unreachable";
+  suspended ? "suspended" : worker.state !== "active" ? worker.state : !alive ? "unreachable" : worker.mark?.reason ? "marked" : "active";
 
 function describeWait({ drain_wait: wait, reason, state }) {
   if (!wait?.active || state !== "draining") return "";
@@ -87,7 +87,7 @@ const columns = (caller) => [
     title: "Why",
     class: "grows wide",
     show: ({ worker, suspended }) =>
-      html`<${Cut}>${suspended || describeWait(worker) || worker.reason || worker.gpus.find((gpu) => gpu.fault)?.fault || worker.rotation_waits}<//>`,
+      html`<${Cut}>${suspended || describeWait(worker) || worker.reason || worker.mark?.reason || worker.gpus.find((gpu) => gpu.fault)?.fault || worker.rotation_waits}<//>`,
   },
   { title: "", class: "slim right", show: (status) => mayManage(caller, status.worker) && html`<${Drain} status=${status} />` },
 ];

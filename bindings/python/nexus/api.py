@@ -527,7 +527,8 @@ class RestartPolicy(Record):
     minute, and starts again after a run of 10 minutes. (ms)"""
     replace_lost: bool = False
     """true: when a worker is lost, its ranks and aggregators start again on other workers with
-    free resources. false: they wait until the worker returns."""
+    free resources. false: they wait until the worker returns, and a rank that keeps failing
+    stays on its worker."""
 
 
 @dataclass
@@ -904,6 +905,10 @@ class TaskRun(Record):
     this lags behind by some seconds and by up to an eighth. (bytes)"""
     out_of_memory: bool = False
     """It was killed because it has exceeded resources.memory."""
+    unrunnable: bool = False
+    """Its program has reported a wrong argument, a syntax error, or a missing module or command."""
+    moved: bool = False
+    """After this failure the rank gave up its worker, to try another one."""
 
     _converters = dict(kept=KeptOutputs.from_json)
 
@@ -988,6 +993,16 @@ class Task(Record):
     local_rank: int = 0
     """In an elastic job: the lowest number that no other rank on its worker had when it was
     placed."""
+    strikes: int = 0
+    """Failures in a row that its present worker may have caused."""
+    suspect: str = ""
+    """The worker that it has left after such failures, until it fails again or runs well; else
+    zero."""
+    idle_since_ms: int = 0
+    """Since when its training has made no progress, if that is unusually long; else 0. (ms since
+    1970)"""
+    blocked: bool = False
+    """With idle_since_ms: it waits in a call, for other ranks or for aggregators."""
 
     _converters = dict(runs=TaskRun.from_json, checkpoint=CheckpointCopy.from_json)
 
@@ -1419,6 +1434,19 @@ class DrainWait(Record):
 
 
 @dataclass
+class WorkerMark(Record):
+    """Why a worker may be broken."""
+
+    reason: str = ""
+    """Which rank kept failing there, and ran well on another worker; empty: the worker is not
+    marked."""
+    until_ms: int = 0
+    """When the mark expires. (ms since 1970)"""
+    due_clock_ms: int = 0
+    """The same; 0: the worker is not marked. (ms of the cluster clock)"""
+
+
+@dataclass
 class Worker(Record):
     """A worker, as the ledger keeps it."""
 
@@ -1473,9 +1501,11 @@ class Worker(Record):
     """Why a pending rotation waits; empty: it does not."""
     drain_wait: DrainWait = field(default_factory=DrainWait)
     """With drain: whether and how long its jobs may finish."""
+    mark: WorkerMark = field(default_factory=WorkerMark)
+    """Why it may be broken. Other workers get new work first."""
 
     _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json,
-                       drain_wait=DrainWait.from_json)
+                       drain_wait=DrainWait.from_json, mark=WorkerMark.from_json)
 
 
 @dataclass

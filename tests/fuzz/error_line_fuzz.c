@@ -1,0 +1,17 @@
+/*  The output of a task. Its error goes into the ledger, which takes only valid text. */
+#include "actors/executor/error_line.h"
+
+#include <assert.h>
+#include <string.h>
+
+int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
+{
+    static const int64_t exit_codes[] = {1, 2, 127};
+    for (size_t i = 0; i < sizeof (exit_codes) / sizeof (*exit_codes); i++) {
+        const error_line_t line = error_line_find ((record_bytes_t){data, size}, exit_codes[i]);
+        assert (record_text_valid (line.text, strlen (line.text)) && !strchr (line.text, '\n'));
+    }
+    return 0;
+}
