@@ -3,6 +3,7 @@
 #include "actors/protocol/purge.h"
 #include "cli/client/download.h"
 #include "cli/client/missing_outputs.h"
+#include "cli/client/old_checkpoints.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"
@@ -40,6 +41,7 @@ typedef struct {
     bool outdated;    /* a later run has stored the same directory */
 } output_t;
 typedef ARRAY (output_t) outputs_t;
+typedef ARRAY (const output_t *) choices_t;
 
 typedef struct {
     const options_t *options;
@@ -73,15 +75,12 @@ static void report_failure (fetch_t *self, const keeper_t *keeper, const char *p
         printable_print (stderr, "nexus: cannot fetch %s: %s\n", path, error->text);
 }
 
-static void add_entry (fetch_t *self, const task_t *task, const bundle_file_t *file,
-                       keeper_t *keeper)
+/*  Returns what begins the paths of a rank's files. */
+static const char *find_folder (fetch_t *self, const task_t *task)
 {
-    const char *path = options_source (self->options, "rank") == OPTION_UNSET
-                           ? arena_printf (&self->arena, "%srank-%" PRIu64 "/%s", self->folder,
-                                           task->rank, file->path)
-                           : arena_printf (&self->arena, "%s%s", self->folder, file->path);
-    *array_add (&self->entries) =
-        (download_entry_t){.path = path, .file = *file, .source = keeper ? &keeper->source : NULL};
+    return options_source (self->options, "rank") == OPTION_UNSET
+               ? arena_printf (&self->arena, "%srank-%" PRIu64 "/", self->folder, task->rank)
+               : self->folder;
 }
 
 /*  Returns true if the entries have a file or link in place of a folder of this path. */
@@ -216,10 +215,48 @@ static const output_t *find_newest (output_t *outputs, size_t count)
     return newest;
 }
 
-/*  Adds the newest output of each path, and names what was left out. files counts them for each run. */
+/*  Adds the entries of a rank. files counts for each run those that arrive at their own paths. */
+static void add_entries (fetch_t *self, const task_t *task, const choices_t *choices, size_t *files)
+{
+    const char *folder = find_folder (self, task), *example = NULL;
+    chosen_output_t *chosen = memory_new ((choices->count + 1) * sizeof (*chosen));
+    for (size_t i = 0; i < choices->count; i++) {
+        const output_t *output = choices->items[i];
+        chosen[i] = (chosen_output_t){output->file, output->run, output->written, false};
+    }
+    size_t old = task->runs.count > 1
+                     ? old_checkpoints_mark (chosen, choices->count, &self->arena, &example)
+                     : 0;
+    for (size_t i = 0; i < choices->count; i++) {
+        const bundle_file_t *file = &chosen[i].file;
+        keeper_t *keeper = choices->items[i]->keeper;
+        files[chosen[i].run] +=
+            !chosen[i].is_old && (file->kind == BUNDLE_REGULAR || file->kind == BUNDLE_LINK);
+        if (bundle_is_content (file))
+            *array_add (&self->entries) = (download_entry_t){
+                .path = arena_printf (&self->arena, "%s%s%s", folder,
+                                      chosen[i].is_old ? OLD_CHECKPOINTS_FOLDER : "", file->path),
+                .file = *file,
+                .source = keeper ? &keeper->source : NULL};
+        else
+            report_failure (self, keeper, file->path, &keeper->source.error);
+    }
+    if (old)
+        printable_print (
+            stderr,
+            "nexus: %srank %" PRIu64
+            " has left older checkpoints on another worker; they arrive in " OLD_CHECKPOINTS_FOLDER
+            ": %s%s\n",
+            self->about, task->rank, example,
+            old > 1 ? arena_printf (&self->arena, " and %zu more", old - 1) : "");
+    free (chosen);
+}
+
+/*  Adds the newest output of each path, and names what was left out. */
 static void add_newest (fetch_t *self, const task_t *task, outputs_t *outputs, size_t *files)
 {
     bundle_entries_t chosen = {0};
+    choices_t choices = {0};
     output_t *items = outputs->items;
     if (outputs->count)
         qsort (items, outputs->count, sizeof (*items), compare_outputs);
@@ -238,13 +275,10 @@ static void add_newest (fetch_t *self, const task_t *task, outputs_t *outputs, s
         if (!newest)
             continue;
         *array_add (&chosen) = newest->file;
-        files[newest->run] +=
-            newest->file.kind == BUNDLE_REGULAR || newest->file.kind == BUNDLE_LINK;
-        if (bundle_is_content (&newest->file))
-            add_entry (self, task, &newest->file, newest->keeper);
-        else
-            report_failure (self, newest->keeper, path, &newest->keeper->source.error);
+        *array_add (&choices) = newest;
     }
+    add_entries (self, task, &choices, files);
+    array_free (&choices);
     array_free (&chosen);
 }
 
@@ -487,7 +521,9 @@ const command_t command_job_fetch = {
     .details =
         "These are the files that the job's outputs name. The masters keep them for a week, "
         "also if the worker is gone. If a rank has run on several workers, the files of all "
-        "are fetched; of files with the same path, the one that was written last.\n\n"
+        "are fetched; of files with the same path, the one that was written last. Older "
+        "checkpoints that it has left on another worker arrive in the folder "
+        "earlier-checkpoints.\n\n"
         "The files of rank N are written into DIR/rank-N, or with --rank directly into DIR. "
         "For an array, each member that has ended has such a folder, DIR/index-N. "
         "The default of DIR is ID. Nothing is written outside of DIR, and no file is "

@@ -134,6 +134,7 @@ def test_a_huge_file_is_refused_unread(cluster, project):
 
 OUTPUTS = """
 mkdir -p out/empty; echo $NEXUS_ATTEMPT | tee out/part-$NEXUS_ATTEMPT >out/last
+mkdir out/checkpoint-$NEXUS_ATTEMPT; touch out/checkpoint-$NEXUS_ATTEMPT/model
 ln -s $PWD/out/last out/best; ln -s /etc/passwd out/outside; touch -d @1000 out/last out/empty
 echo written; [ $NEXUS_ATTEMPT != 0 ] || sleep 1000
 """
@@ -153,11 +154,13 @@ def test_outputs_of_all_attempts(cluster, project, caplog):
         cluster.nexus("worker", "undrain", worker)
         paths = job.fetch("python", rank=0)
         assert job.fetch("python", rank=0) == paths
-    assert [path.name for path in paths] == ["best", "last", "part-0", "part-1"]
+    assert [path.name for path in paths] == ["best", "model", "model", "last", "part-0", "part-1"]
     done = command(cluster, "job", "fetch", job.id, "command", "--rank", "0")
-    assert "4 unchanged" in cluster.nexus("job", "fetch", job.id, "command", "--rank", "0")
+    assert "6 unchanged" in cluster.nexus("job", "fetch", job.id, "command", "--rank", "0")
     for out, said in ((project / "python/out", caplog.text), (project / "command/out", done.stderr)):
-        assert sorted(os.listdir(out)) == ["best", "empty", "last", "part-0", "part-1"]
+        assert sorted(os.listdir(out)) == ["best", "checkpoint-1", "empty", "last", "part-0", "part-1"]
+        assert (out.parent / "earlier-checkpoints/out/checkpoint-0/model").exists()
+        assert "they arrive in earlier-checkpoints/: out/checkpoint-0\n" in said
         assert os.readlink(out / "best") == "last" and (out / "best").read_text() == "1\n"
         assert (out / "last").stat().st_mtime == (out / "empty").stat().st_mtime == 1000
         assert "left out out/outside: a link that leads out" in said

@@ -6,7 +6,9 @@ import logging
 from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
+from nexus._client import old_checkpoints
 from nexus._client.bundle import FOLDER, LEFT_OUT, LINK, REGULAR, File, Keeper, read_bundle
+from nexus._client.old_checkpoints import OLD_FOLDER, Chosen
 from nexus.errors import Error
 
 if TYPE_CHECKING:
@@ -74,12 +76,23 @@ async def _read_runs(connection: Connection, task: Task) -> dict[str, list[_Outp
     return outputs
 
 
+def _move_old_checkpoints(task: Task, outputs: list[Chosen]) -> set[str]:
+    """Puts old checkpoints into their own folder. Returns the new paths."""
+    old = old_checkpoints.find(outputs)
+    files = {part.file.path: part.file for parts in old.values() for part in parts}
+    for file in files.values():
+        file.path = OLD_FOLDER + file.path
+    if old:
+        logger.warning("rank %d has left older checkpoints on another worker; they arrive in %s: %s%s", task.rank,
+                       OLD_FOLDER, next(iter(old)), f" and {len(old) - 1} more" if len(old) > 1 else "")
+    return {file.path for file in files.values()}
+
+
 async def read_outputs(connection: Connection, task: Task) -> list[File]:
     """Gets the entries that a rank has stored on all its workers; of those with one path, the one that
     was written last. Logs what is left out."""
-    found: list[File] = []
+    found: list[Chosen] = []
     data: set[str] = set()  # the paths among them that are no folders
-    counts: Counter[int] = Counter()  # of files, by attempt
     for path, outputs in sorted((await _read_runs(connection, task)).items()):
         if any(path[:at] in data for at, letter in enumerate(path) if letter == "/"):
             continue
@@ -88,13 +101,14 @@ async def read_outputs(connection: Connection, task: Task) -> list[File]:
             if file.kind > LINK and not file.keeper:
                 logger.warning("rank %d has left out %s: %s", task.rank, path, file.text)
                 continue
-            found.append(file)
-            counts[attempt] += file.kind in (REGULAR, LINK)
+            found.append(Chosen(file, attempt, _find_writer(file, outputs)))
             if file.kind != FOLDER:
                 data.add(path)
             break
+    moved = _move_old_checkpoints(task, found) if len(task.runs) > 1 else set()
+    counts = Counter(attempt for file, attempt, _ in found if file.kind in (REGULAR, LINK) and file.path not in moved)
     for run in task.runs[:-1]:
         if counts[run.attempt]:
             logger.warning("rank %d: %d of its files are from its earlier attempt %d on worker %s", task.rank,
                            counts[run.attempt], run.attempt, run.worker_name)
-    return found
+    return [output.file for output in found]
