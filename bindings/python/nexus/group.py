@@ -11,6 +11,7 @@ from __future__ import annotations
 import atexit
 import ctypes
 import dis
+import json
 import math
 import os
 import sys
@@ -18,6 +19,8 @@ import threading
 import warnings
 import weakref
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
 from types import FrameType
 from typing import Any, NamedTuple
 
@@ -32,6 +35,7 @@ CODECS = ("auto", "none", "bfloat16", "float16", "int8", "int4", "top_k")
 OPTIMIZERS = ("sgd", "nesterov", "adam", "adamw")
 
 _INT32 = list(TYPES).index("int32")
+_EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/gang.h
 
 
 def choose(what: str, names: Sequence[str], name: str) -> int:
@@ -479,11 +483,27 @@ def _has_returned(frame: FrameType | None) -> bool:
     return frame is None or dis.opname[frame.f_code.co_code[frame.f_lasti]].startswith("RETURN")
 
 
+def _refuse_without_aggregators(group: Group) -> None:
+    """Ends the process if the lack of aggregators has ended the program: a restart brings none. The text tells that,
+    because PyTorch passes on only the text of an error in a hook."""
+    error = getattr(sys, "last_value", None)
+    if f"job {group.job} has no aggregators: " not in str(error):
+        return
+    with suppress(OSError, ValueError):
+        Path(os.environ["NEXUS_TASK_FILE"] + ".error").write_text(json.dumps({"message": str(error)}))  # for job show
+        sys.stdout.flush()
+        sys.stderr.flush()
+    os._exit(_EXIT_REFUSED)
+
+
 def _leave_at_exit(group: Group, program: FrameType | None) -> None:
     """Leaves the group. If an exception has ended the program, the rank must restart soon: then nothing is
     waited for. After ``sys.exit``, whose code is unknown here, communicators get a short time. But open calls
     must end, and bases be released, before Python frees their buffers."""
-    if os.getpid() != group._pid or not group._handle:
+    if os.getpid() != group._pid:
+        return
+    _refuse_without_aggregators(group)
+    if not group._handle:
         return
     if getattr(sys, "last_value", None) is None and (
             _has_returned(program) or all(each._flush_while_data_moves() for each in list(group._communicators))):
