@@ -5,6 +5,7 @@
 #include "cli/client/files.h"
 #include "cli/client/job_backend.h"
 #include "cli/client/job_needs.h"
+#include "cli/client/module.h"
 #include "cli/client/printable.h"
 #include "cli/client/program.h"
 #include "cli/command.h"
@@ -66,12 +67,19 @@ typedef struct {
     const options_t *options;
     const char *file;
     program_t program;
-    buffer_t text;            /* of a job file */
+    const char *main; /* the file of a program or a module; NULL: it is not on this machine */
+    bool has_shards;  /* a job file sets aggregation.shards, if only to 0 */
+    buffer_t text;    /* of a job file */
     record_strings_t command; /* of a job file, without the arguments */
     const char *script;       /* that command, if it is a line for the shell */
     arena_t *arena;
     record_faults_t faults;
 } reader_t;
+
+static bool is_from_job_file (const reader_t *self, const char *option)
+{
+    return options_source (self->options, option) != OPTION_COMMAND_LINE;
+}
 
 /*  ---- programs ---------------------------------------------------------------------------- */
 
@@ -114,6 +122,7 @@ static json_t *describe_program (reader_t *self, nexus_error_t *error)
         return NULL;
     }
     const program_t *program = &self->program;
+    self->main = self->file;
     json_t *job =
         json_pack ("{s:s, s:[s*, s*, s]}", "name", make_name (self->file, self->arena), "command",
                    program->interpreter, program->argument,
@@ -124,6 +133,45 @@ static json_t *describe_program (reader_t *self, nexus_error_t *error)
                          self->file);
     json_object_set_new (job, "files", json_pack ("[s]", self->file));
     free (place);
+    return job;
+}
+
+/*  Returns whether --files names the current folder. Then git decides what stays behind in a package, too. */
+static bool sends_all (const options_t *options)
+{
+    const char *name;
+    for (size_t i = 0; (name = options_repeated (options, "files", i)); i++)
+        if (!strcmp (name, ".") || !strcmp (name, "./"))
+            return true;
+    return false;
+}
+
+/*  Returns "train" for "package.train" and "train.__main__". */
+static const char *find_last_name (const char *module, arena_t *arena)
+{
+    char *name = arena_strdup (arena, module);
+    if (ends_with (name, ".__main__"))
+        *strrchr (name, '.') = 0;
+    return strrchr (name, '.') ? strrchr (name, '.') + 1 : name;
+}
+
+static json_t *describe_module (reader_t *self, nexus_error_t *error)
+{
+    module_t module;
+    if (module_find (".", self->file, self->arena, &module, error))
+        return NULL;
+    self->main = module.main;
+    json_t *job = json_pack ("{s:s, s:[s, s, s], s:[s*]}", "name",
+                             make_name (find_last_name (self->file, self->arena), self->arena),
+                             "command", "python3", "-m", self->file, "files",
+                             sends_all (self->options) ? NULL : module.top);
+    if (!job)
+        nexus_error_set (error, NEXUS_INVALID, "the name of the module is not UTF-8 text");
+    /*  An installed module may be a launcher, as in "-m nexus.torch train.py". */
+    const char *word;
+    for (size_t i = 1; !module.main && (word = options_argument (self->options, i)); i++)
+        if (ends_with (word, ".py") && *word != '/' && !strstr (word, "..") && !access (word, R_OK))
+            json_array_append_new (json_object_get (job, "files"), json_string (word));
     return job;
 }
 
@@ -139,16 +187,17 @@ static void add_aggregators (job_spec_t *spec)
 
 /*  Sets what the options have left open. With the word "nexus", the program imports the package or
     is linked to libnexus, and needs aggregators. Otherwise init_process_group needs the variables
-    of torchrun, as it does with the backend "nexus". */
+    of torchrun, as it does with the backend "nexus". A module that cannot be read here may use
+    Nexus, and idle aggregators cost little. */
 static void choose_defaults (const reader_t *self, job_draft_t *source)
 {
-    bool uses_nexus = program_contains (self->file, "nexus");
-    source->chooses_shards = options_source (self->options, "shards") == OPTION_UNSET;
-    if (uses_nexus && source->chooses_shards)
+    bool uses_nexus = !self->main || program_contains (self->main, "nexus");
+    if (uses_nexus && source->wants_aggregators)
         add_aggregators (&source->spec);
     if (options_source (self->options, "launch") == OPTION_UNSET &&
-        (uses_nexus ? job_backend_is_nexus (self->file)
-                    : program_contains (self->file, "init_process_group")))
+        (!self->main  ? !strcmp (self->file, "nexus.torch")
+         : uses_nexus ? job_backend_is_nexus (self->main)
+                      : program_contains (self->main, "init_process_group")))
         source->spec.launch = LAUNCH_TORCHRUN;
 }
 
@@ -156,8 +205,9 @@ void job_source_inspect (job_draft_t *source, const job_files_t *files)
 {
     size_t count;
     const job_chunk_t *chunks = job_files_chunks (files, &count);
-    for (size_t i = 0; i < count && source->chooses_shards && !source->spec.aggregation.shards; i++)
-        if (!chunks[i].offset && program_uses_nexus (chunks[i].path))
+    for (size_t i = 0; i < count && source->wants_aggregators && !source->spec.aggregation.shards;
+         i++)
+        if (!chunks[i].offset && source->wants_aggregators (chunks[i].path))
             add_aggregators (&source->spec);
 }
 
@@ -174,29 +224,61 @@ static json_t *read_json (reader_t *self)
     return json;
 }
 
+static int read_fields (reader_t *self, const record_t *record, job_spec_t *ret_spec)
+{
+    /*  Only the reader of YAML knows UTF-16, whose first byte is 0xfe or 0xff. */
+    if (!ends_with (self->file, ".json") || (self->text.size && *self->text.data >= 0xfe))
+        return record_from_yaml (record, (const char *)self->text.data, self->text.size, 0,
+                                 self->arena, ret_spec, &self->faults);
+    json_t *json = read_json (self);
+    int rc = json ? record_from_json (record, json, 0, self->arena, ret_spec, &self->faults) : -1;
+    json_decref (json);
+    return rc;
+}
+
+/*  Gives a record a table of its own, and returns a field of it to change. */
+static record_field_t *edit_field (record_t *record, const char *name, arena_t *arena)
+{
+    record_field_t *table =
+        arena_copy (arena, record->fields, record->field_count * sizeof (*table));
+    record_field_t *field = table + (record_find_field (record, name) - record->fields);
+    record->fields = table;
+    return field;
+}
+
+/*  Returns whether a valid job file has "shards: 0": then another default does not show. */
+static bool has_zero_shards (reader_t *self, record_t record)
+{
+    job_spec_t spec;
+    record_t aggregation = aggregation_record;
+    edit_field (&aggregation, "shards", self->arena)->def = "1";
+    edit_field (&record, "aggregation", self->arena)->record = &aggregation;
+    return !read_fields (self, &record, &spec) && !spec.aggregation.shards;
+}
+
 /*  Reads a job file, and returns all of its fields as JSON, or NULL with faults. */
 static json_t *read_job_file (reader_t *self, nexus_error_t *error)
 {
     job_spec_t spec;
-    int rc = -1;
+    record_t record = job_spec_record;
     if (file_read (self->file, JOB_FILE_MAX, &self->text, error))
         return NULL;
-    /*  Only the reader of YAML knows UTF-16, whose first byte is 0xfe or 0xff. */
-    if (ends_with (self->file, ".json") && !(self->text.size && *self->text.data >= 0xfe)) {
-        json_t *json = read_json (self);
-        if (json)
-            rc = record_from_json (&job_spec_record, json, 0, self->arena, &spec, &self->faults);
-        json_decref (json);
-    } else
-        rc = record_from_yaml (&job_spec_record, (const char *)self->text.data, self->text.size, 0,
-                               self->arena, &spec, &self->faults);
-    if (rc) {
+    /*  The file need not have what an option replaces. The whole job is checked later. */
+    for (size_t i = 0; i < FIELDS; i++)
+        if (!fields[i].section && !is_from_job_file (self, fields[i].option)) {
+            record_field_t *field = edit_field (&record, fields[i].field, self->arena);
+            if (field->flags & RECORD_REQUIRED)
+                field->min = 0;
+            field->flags &= ~(unsigned)RECORD_REQUIRED;
+        }
+    if (read_fields (self, &record, &spec)) {
         nexus_error_set (error, NEXUS_INVALID, "%s is no valid job file", self->file);
         return NULL;
     }
+    self->has_shards = spec.aggregation.shards || has_zero_shards (self, record);
     self->command = spec.command;
     self->script = words_find_script (&spec.command);
-    return record_to_json (&job_spec_record, &spec, RECORD_SHOW_SECRETS | RECORD_REQUEST);
+    return record_to_json (&record, &spec, RECORD_SHOW_SECRETS | RECORD_REQUEST);
 }
 
 /*  ---- options ----------------------------------------------------------------------------- */
@@ -427,12 +509,16 @@ static const char *find_folder (const char *file, arena_t *arena)
     return slash ? arena_strndup (arena, file, slash > file ? (size_t)(slash - file) : 1) : ".";
 }
 
-/*  Explains "nexus job submit python3 train.py" and "nexus job submit src". */
+/*  Explains "nexus job submit python3 train.py", "nexus job submit src" and "nexus job submit package.train". */
 static void print_advice (const reader_t *self, const nexus_error_t *error)
 {
     struct stat status;
     const char *next = options_argument (self->options, 1);
-    if (stat (self->file, &status) == 0 && S_ISDIR (status.st_mode))
+    module_t module;
+    if (!self->faults.count && !module_find (".", self->file, self->arena, &module, NULL) &&
+        module.main)
+        fprintf (stderr, "To run a module: nexus job submit -m %s\n", self->file);
+    else if (stat (self->file, &status) == 0 && S_ISDIR (status.st_mode))
         fprintf (stderr, "To send a folder with a script: nexus job submit SCRIPT --files %s\n",
                  self->file);
     if (!self->faults.count && error->code == NEXUS_NOT_FOUND && next && access (next, R_OK) == 0)
@@ -453,16 +539,20 @@ static void print_notes (const reader_t *self, const job_draft_t *source)
                      lists[i], lists[i]);
     if (!self->program.is_program)
         left_behind_explain_command (self->file, &self->command, source, self->arena);
-    else if (program_has_sbatch_lines (self->file))
+    else if (!self->main && strcmp (self->file, "nexus.torch") != 0)
+        printable_print (stderr,
+                         "nexus: the module %s is not in the current folder, so it must be "
+                         "installed on the workers%s\n",
+                         self->file,
+                         is_from_job_file (self, "launch") && !source->spec.gang.elastic &&
+                                 source->spec.gang.min > 1
+                             ? "; if it calls init_process_group, add --launch torchrun"
+                             : "");
+    else if (self->main && program_has_sbatch_lines (self->main))
         fprintf (stderr,
                  "nexus: the #SBATCH lines of %s are not read; use --ranks, --gpus, --cpu and "
                  "--memory, and max_runtime in a job file\n",
-                 self->file);
-}
-
-static bool is_from_job_file (const reader_t *self, const char *option)
-{
-    return options_source (self->options, option) != OPTION_COMMAND_LINE;
+                 self->main);
 }
 
 /*  Adds the files that requirements and setup need. requirements is the path that the user wrote. */
@@ -485,17 +575,26 @@ static int add_needs (const reader_t *self, job_draft_t *source, const char *req
 static int read_source (reader_t *self, job_draft_t *source)
 {
     nexus_error_t error;
-    if (strcmp (self->file, "-") != 0 && !is_job_file (self->file) &&
+    const bool is_module = options_flag (self->options, "module");
+    if (options_argument_after (self->options, "module"))
+        return command_fail_usage ("-m stands after FILE. To run a module: nexus job submit -m "
+                                   "MODULE. To give -m to a program, write -- before it");
+    if (!is_module && strcmp (self->file, "-") != 0 && !is_job_file (self->file) &&
         program_read (self->file, self->arena, &self->program, &error))
         return command_fail (&error);
-    bool is_program = self->program.is_program;
-    json_t *job = is_program ? describe_program (self, &error) : read_job_file (self, &error);
+    const bool is_program = self->program.is_program |= is_module;
+    json_t *job = (is_module    ? describe_module
+                   : is_program ? describe_program
+                                : read_job_file) (self, &error);
     if (!job) {
         int rc = self->faults.count ? print_faults (self) : command_fail (&error);
-        print_advice (self, &error);
+        if (!is_module)
+            print_advice (self, &error);
         return rc;
     }
-    source->chooses_shards = false;
+    source->wants_aggregators = self->has_shards || !is_from_job_file (self, "shards") ? NULL
+                                : is_program ? program_uses_nexus
+                                             : program_needs_aggregators;
     source->folder = is_program ? "." : find_folder (self->file, self->arena);
     source->folder_files = json_array_size (json_object_get (job, "files"));
     apply_arguments (self, job);

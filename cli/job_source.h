@@ -1,7 +1,7 @@
 /*  job_source - the job that a command line describes
 
-    FILE is a program or a job file. A program (program.h) travels with the job. The options set
-    fields of the job, also of a job file.
+    FILE is a program, a module or a job file. A program (program.h) travels with the job, and so does
+    the package of a module (module.h). The options set fields of the job, also of a job file.
 */
 #pragma once
 
@@ -13,6 +13,7 @@
 /*  The options that set fields of the job: lines of the command's table. */
 /* clang-format off */
 #define JOB_FIELD_OPTIONS \
+    {"module", 'm', .doc = "Run FILE as python3 -m does: it is the name of a module, such as package.train. If its package is in the current folder, that travels with the job."}, \
     {"ranks", 'r', "N[:MAX]", .doc = "Start N processes (ranks) together. With N:MAX the job is elastic: it starts with at least N ranks, grows up to MAX when workers appear, and shrinks when they go. Default: 1."}, \
     {"cpu", 0, "CORES", .doc = "Reserve this many CPU cores for each rank. Default: 1."}, \
     {"gpus", 0, "N", .doc = "Reserve N GPUs for each rank."}, \
@@ -24,7 +25,7 @@
     {"after-any", 0, "ID", .doc = "Start after this job or array has ended in any way."}, \
     {"after-failure", 0, "ID", .doc = "Start after this job or array has failed or timed out."}, \
     {"array", 0, "INDEXES", .doc = "Submit one job for each index, and print the ID of the array: 0-99, 1,5,7 or 0-90:10. With 0-99%10, at most 10 run at once. Each job has its index in NEXUS_ARRAY_INDEX."}, \
-    {"shards", 0, "N", .doc = "Start N aggregators, which exchange gradients between ranks. Default for a program that uses nexus: one for each core or GPU of its ranks, at most 16. An elastic job counts as many ranks as the square root of N times MAX of --ranks."}, \
+    {"shards", 0, "N", .doc = "Start N aggregators, which exchange gradients between ranks. Default for a program that uses nexus, and for a module that is not in the current folder: one for each core or GPU of its ranks, at most 16. An elastic job counts as many ranks as the square root of N times MAX of --ranks."}, \
     {"launch", 0, "STYLE", .doc = "torchrun: start the ranks as PyTorch's torchrun does. Default for a program that uses init_process_group without nexus, or with the backend nexus. plain: only start them."}, \
     {"site", 0, "SITE", .doc = "Use only workers of this site. Repeat the option for several sites."}, \
     {"prefer", 0, "GOAL", .doc = "fast: take the site with the shortest round trips. cheap: take the one where the ranks cost least. Default: fast."}, \
@@ -32,7 +33,7 @@
     {"preemptible", 0, .doc = "Let jobs of a higher priority stop this one. It continues later from its checkpoints."}, \
     {"near", 0, "SITE", .doc = "Take this site, or else the one with the shortest round trip to it."}, \
     {"placement", 0, "STYLE", .doc = "spread: spread the ranks over sites and workers. pack: use few workers. Default: the fewest sites, and many workers in each."}, \
-    {"name", 0, "NAME", .doc = "Set the job's name. Default for a program: the name of FILE."}, \
+    {"name", 0, "NAME", .doc = "Set the job's name. Default for a program or a module: the last name in FILE."}, \
     {"env", 0, "NAME=VALUE", .doc = "Set an environment variable. Repeat the option for several."}, \
     {"files", 'f', "PATH", .doc = "Send this file or folder with the job. Repeat the option for several."}, \
     {"requirements", 0, "FILE", .doc = "Install the Python packages of this requirements.txt or pyproject.toml on each worker, in a virtual environment. The file travels with the job."}, \
@@ -48,6 +49,6 @@
     the arena. */
 int job_source_read (const options_t *options, arena_t *arena, job_draft_t *ret_source);
 
-/*  Gives a program aggregators if one of the files that travel with it uses Nexus. Call it after
+/*  Gives the job aggregators if one of the files that travel with it needs them. Call it after
     job_files_name. */
 void job_source_inspect (job_draft_t *source, const job_files_t *files);

@@ -139,7 +139,9 @@ void left_behind_explain (const options_t *options, const job_files_t *files,
                           const bundle_t *bundle)
 {
     const char *argument;
-    check_imports (options_argument (options, 0), files, bundle);
+    /*  A module imports from the current folder, as a script there does. */
+    bool is_module = options_known (options, "module") && options_flag (options, "module");
+    check_imports (is_module ? "__main__.py" : options_argument (options, 0), files, bundle);
     for (size_t i = 1; (argument = options_argument (options, i)); i++)
         check_argument (argument, bundle);
 }

@@ -1,5 +1,6 @@
 #include "cli/client/job_backend.h"
 
+#include "cli/client/module.h"
 #include "cli/client/program.h"
 
 #include <stdio.h>
@@ -41,6 +42,12 @@ static bool runs_on_nexus (const job_spec_t *spec, const char *folder, arena_t *
         for (const char *at = spec->command.items[i]; *(at += strspn (at, blanks));) {
             const size_t size = strcspn (at, blanks);
             if (is_module && is_word (at, size, "nexus.torch"))
+                return true;
+            module_t module;
+            if (is_module &&
+                !module_find (folder, arena_strndup (arena, at, size), arena, &module, NULL) &&
+                module.main &&
+                job_backend_is_nexus (arena_printf (arena, "%s/%s", folder, module.main)))
                 return true;
             if (size > 3 && memcmp (at + size - 3, ".py", 3) == 0 &&
                 job_backend_is_nexus (

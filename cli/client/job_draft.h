@@ -8,5 +8,6 @@ typedef struct {
     const char *folder;  /* the first files of spec are relative to it; the others to "." */
     size_t folder_files; /* how many these are */
     record_strings_t named_files; /* those of them that the user has named (job_needs.h) */
-    bool chooses_shards; /* FILE is a program, and no option says how many aggregators it gets */
+    /*  Returns whether a file of the job is a reason for aggregators. NULL: the user has set their number. */
+    bool (*wants_aggregators) (const char *path);
 } job_draft_t;

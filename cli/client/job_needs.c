@@ -3,6 +3,7 @@
 
 #include "cli/client/ignore.h"
 #include "cli/client/job_files.h"
+#include "cli/client/module.h"
 #include "cli/client/printable.h"
 #include "cli/client/requirements.h"
 
@@ -250,14 +251,20 @@ record_strings_t job_needs_find_named (const record_strings_t *command, const ch
     const char **items = arena_alloc (arena, NAMED_MAX * sizeof (*items));
     record_strings_t found = {items, 0};
     struct stat status;
+    bool is_module = false;
     for (size_t i = 0; i < command->count; i++)
         for (const char *at = command->items[i]; *at; at += strspn (at, separators)) {
             const char *word = arena_strndup (arena, at, strcspn (at, separators));
             at += strlen (word);
             word += strncmp (word, "./", 2) ? 0 : 2;
+            module_t module = {NULL, NULL};
+            if (is_module)
+                (void)module_find (folder, word, arena, &module, NULL);
+            is_module = !strcmp (word, "-m");
+            word = module.top ? module.top : word;
             if (*word != '/' && *word != '.' && found.count < NAMED_MAX &&
                 !stat (arena_printf (arena, "%s/%s", folder, word), &status) &&
-                S_ISREG (status.st_mode) && !has_word (&found, word))
+                (module.top || S_ISREG (status.st_mode)) && !has_word (&found, word))
                 items[found.count++] = word;
         }
     return found;

@@ -25,7 +25,8 @@ void job_needs_explain_secrets (const job_spec_t *spec);
     is the path of the submitted program, or NULL. */
 void job_needs_explain_unused (const job_draft_t *source, const char *program, arena_t *arena);
 
-/*  Returns the words of a command that are files in the folder, each once. They are in the arena. */
+/*  Returns the words of a command that are files in the folder, and the packages there that it runs with
+    -m, each once. They are in the arena. */
 record_strings_t job_needs_find_named (const record_strings_t *command, const char *folder,
                                        arena_t *arena);
 /*  Returns whether the path is one of the job's files, or in one of its folders. */

@@ -198,3 +198,23 @@ bool program_uses_nexus (const char *path)
     unmap_file (content);
     return uses;
 }
+
+static bool contains_any (const char *path, const char *const *words)
+{
+    while (*words && !program_contains (path, *words))
+        words++;
+    return *words;
+}
+
+bool program_needs_aggregators (const char *path)
+{
+    static const char *const trains[] = {"diloco", "push_pull", "nexus.elastic",
+                                         "nexus_elastic_new", NULL};
+    static const char *const sums[] = {"all_reduce", "DistributedDataParallel", NULL};
+    /*  These have calls of the same names, and need none. */
+    static const char *const others[] = {"Communicator", "nexus_comm_", "torch.distributed",
+                                         "init_process_group", NULL};
+    return program_uses_nexus (path) &&
+           (contains_any (path, trains) ||
+            (contains_any (path, sums) && !contains_any (path, others)));
+}

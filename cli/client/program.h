@@ -30,3 +30,6 @@ bool program_has_sbatch_lines (const char *path);
 bool program_imports_nexus (const char *source, size_t size);
 /*  Returns whether a file is such a module, or a binary that is linked to libnexus. */
 bool program_uses_nexus (const char *path);
+/*  Returns whether such a file names a call that fails without aggregators. A job file gets them only
+    then, because they change where a job can run, and which of its files are copied. */
+bool program_needs_aggregators (const char *path);

@@ -240,6 +240,7 @@ NEXUS_LABEL = {"backend": "nexus"}
     ("labels:\n  team: a\n" + WRAPPED + "colour: red", "6: colour: unknown field"),
     (TORCHRUN + "command: date && python3 -m  nexus.torch gloo.py", NEXUS_LABEL),
     (TORCHRUN + "command: python3 own.py; date", NEXUS_LABEL),
+    (TORCHRUN + "command: python3 -m own", NEXUS_LABEL),
     (TORCHRUN + "command: [python3, gloo.py, missing.py]", {}),
     (TORCHRUN + "command: [python3, -c, import nexus.torch]", {}),
     ("name: a\ncommand: [python3, own.py]", {}),
@@ -315,6 +316,45 @@ def test_a_chosen_number_of_aggregators_stays(master):
             lambda: Job.program("a.py", files="b.py", shards=0), {"aggregation.shards": 0})
 
 
+TRAINS = "import nexus.torch; nexus.torch.diloco(trainer)"
+
+
+@pytest.mark.parametrize(("name", "files", "expected"), [
+    ("p.my_train", {"p/my_train.py": "import nexus"},
+     {"name": "my-train", "command": ["python3", "-m", "p.my_train", "-x", "t.py"], "files": ["p"], "aggregation.shards": 2}),
+    ("p.__main__", {"p/__main__.py": "import p.a", "p/a.py": "import nexus"}, {"name": "p", "aggregation.shards": 2}),
+    ("a", {"a.py": "init_process_group()"}, {"files": ["a.py"], "launch": "torchrun", "aggregation.shards": 0}),
+    ("p", {"p/__main__.py": "init_process_group('nexus')"}, {"launch": "torchrun", "labels": NEXUS_LABEL}),
+    ("installed.train", {}, {"name": "train", "bundle": False, "launch": "plain", "aggregation.shards": 2}),
+    ("nexus.torch", {"t.py": ""}, {"files": ["t.py"], "launch": "torchrun", "labels": NEXUS_LABEL}),
+    ("p.trian", {"p/train.py": ""}, "there is no file p/trian.py"),
+    ("p/train.py", {"p/train.py": ""}, "expected the name of a module"),
+])
+def test_modules(master, name, files, expected):
+    save(files)
+    compare(master, ["-m", name, "--ranks", "2", "--", "-x", "t.py"], lambda: Job.module(name, "-x", "t.py", ranks=2), expected)
+
+
+@pytest.mark.parametrize(("text", "shards"), [
+    ("gang: {min: 2}\nresources:\n  cpu: 2000m", 4),
+    ("gang: {min: 2, max: 16, elastic: yes}\naggregation:\n  codec: none", 6),
+    ("aggregation: {shards: 0}", 0),
+    ("x-a: &a {shards: 0}\naggregation: {<<: *a}", 0),
+    ("aggregation: {shards: 3}", 3),
+])
+def test_a_job_file_that_trains_gets_aggregators(master, text, shards):
+    save({"p/train.py": TRAINS, "a.yaml": f"name: a\ncommand: python -m p.train\nfiles: p\n{text}"})
+    compare(master, ["a.yaml"], lambda: "a.yaml", {"aggregation.shards": shards})
+
+
+@pytest.mark.parametrize(("program", "shards"), [(TRAINS, 1), ("from nexus import Client", 0)])
+def test_fields_get_aggregators_as_a_job_file_does(master, program, shards):
+    fields = {"name": "a", "command": ["python", "a.py"], "files": ["a.py"]}
+    save({"a.py": program, "a.json": json.dumps(fields)})
+    for job in ("a.json", fields, Job(**fields)):
+        compare(master, ["a.json"], lambda job=job: job, {"aggregation.shards": shards})
+
+
 # ---- notes on a valid job -----------------------------------------------------------------------
 
 # The file that is submitted, its content, and the note (None: there is none). t.py and src/u.py lie beside it.
@@ -328,6 +368,8 @@ NOTES = [
     ("a.yaml", "name: a\ncommand: [t.py, src/u.py]\nfiles: .", None),
     ("a.yaml", "name: a\ncommand: python3 t.py\nworkdir: /srv", None),
     ("a.yaml", "name: a\ncommand: python3 other.py src", None),
+    ("a.yaml", "name: a\ncommand: python3 -m src.u", r"files: \[src\]"),
+    ("a.yaml", "name: a\ncommand: python3 -m src.u\nfiles: src", None),
 ]
 
 

@@ -2,12 +2,14 @@
 
 import json
 import os
+import tempfile
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from nexus import Invalid
-from nexus._client import authority_file, hash_cache, ignore, job_backend, program, progress, proxy, transfer
+from nexus import Invalid, NotFound
+from nexus._client import (authority_file, bundle, hash_cache, ignore, job_backend, module, old_checkpoints, program,
+                           progress, proxy, transfer)
 from nexus._client.requirements import Requirements
 
 TABLES = Path(__file__).absolute().parents[1] / "twins"
@@ -62,6 +64,29 @@ def find_interpreter(name, content):
         return "refused"
 
 
+def find_module(files, name):
+    folder = Path(tempfile.mkdtemp(dir="."))
+    for file in files.split():
+        (folder / file).parent.mkdir(parents=True, exist_ok=True)
+        (folder / file).touch()
+    try:
+        return list(module.find(folder, name) or ())
+    except (Invalid, NotFound) as error:
+        return "invalid" if isinstance(error, Invalid) else "missing"
+
+
+def find_old_checkpoints(runs):
+    outputs = []
+    for attempt, words in enumerate(runs):
+        for word in words.split():
+            path, _, target = word.lstrip("~").partition(">")
+            kind = bundle.LINK if target else bundle.FOLDER if path.endswith("/") else bundle.REGULAR
+            file = bundle.File(path.rstrip("/"), 0, 0, kind=kind, text=target)
+            outputs.append(old_checkpoints.Chosen(file, attempt, 0 if word.startswith("~") else attempt))
+    old = [part for parts in old_checkpoints.find(outputs).values() for part in parts]
+    return [output.file.path for output in outputs if output in old]
+
+
 def join_certificates(names):
     return "".join((TABLES / f"certificates/{name}.pem").read_text() for name in names)
 
@@ -92,6 +117,9 @@ RULES = {
     "ignore.ignores": ignores,
     "ignore.read": read_rules,
     "job_backend.is_nexus": lambda content: job_backend.uses_only_nexus(save("a.py", content)),
+    "module.find": find_module,
+    "old_checkpoints.find": find_old_checkpoints,
+    "program.needs_aggregators": lambda name, content: program.needs_aggregators(save(name, content)),
     "program.interpreter": find_interpreter,
     "program.uses_nexus": lambda name, content: program.uses_nexus(save(name, content)),
     "progress.bytes": progress.format_bytes,

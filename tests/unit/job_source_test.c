@@ -214,6 +214,40 @@ static void test_options_override_a_job_file (void **state)
     assert_string_equal (spec->env.items[2].value, "yes");
 }
 
+static void test_an_option_gives_what_a_job_file_lacks (void **state)
+{
+    (void)state;
+    put ("a.yaml", "command: [run]\n", 0644);
+    put ("a.json", "{\"command\": \"run\"}", 0644);
+    put ("b.yaml", "gang: {min: 2}\n", 0644);
+    assert_int_equal (PARSE ("a.yaml", "--name", "one"), 0);
+    assert_string_equal (source.spec.name, "one");
+    assert_int_equal (PARSE ("a.json", "--name", "two"), 0);
+    assert_string_equal (source.spec.name, "two");
+    assert_int_equal (PARSE ("a.yaml", "--name", "No Name"), EX_USAGE);
+    assert_non_null (strstr (said, "--name: "));
+    assert_int_equal (PARSE ("a.yaml"), EX_DATAERR);
+    assert_non_null (strstr (said, "name: missing"));
+    assert_int_equal (PARSE ("b.yaml", "--name", "one"), EX_DATAERR);
+    assert_non_null (strstr (said, "command: missing"));
+}
+
+static void test_a_module_is_told_from_a_file (void **state)
+{
+    (void)state;
+    mkdir ("p", 0700);
+    put ("p/train.py", "", 0644);
+    assert_int_equal (PARSE ("-m", "p.train", "--files", "."), 0);
+    expect_list (&source.spec.files, ".");
+    assert_int_equal (PARSE ("-m", "other.train", "--shards", "0"), 0);
+    assert_non_null (strstr (said, "other.train is not in the current folder"));
+    assert_int_equal (source.spec.aggregation.shards, 0);
+    assert_int_equal (PARSE ("python", "-m", "p.train"), EX_USAGE);
+    assert_non_null (strstr (said, "-m stands after FILE"));
+    assert_int_equal (PARSE ("p.train"), EX_NOINPUT);
+    assert_non_null (strstr (said, "nexus job submit -m p.train"));
+}
+
 /*  Returns the names of the fields about placement that a request for the job has. */
 static const char *list_sent (void)
 {
@@ -289,6 +323,8 @@ int main (void)
         TEST (test_what_cannot_be_elastic_is_refused),
         TEST (test_a_program_for_torchrun_is_recognized),
         TEST (test_options_override_a_job_file),
+        TEST (test_an_option_gives_what_a_job_file_lacks),
+        TEST (test_a_module_is_told_from_a_file),
         TEST (test_only_a_written_spread_crosses_sites),
         TEST (test_errors_name_the_option_or_the_line),
     };

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from nexus._client import download, job_backend, job_files, job_needs, kept, missing_outputs, notebook, upload
-from nexus._client import fetch as _fetch, program as _program
+from nexus._client import fetch as _fetch, module as _module, program as _program
 from nexus._client.client import Connection, iterate, run
 from nexus._client.documents import Document, read_text
 from nexus._client.records import Response, refuse_empty
@@ -77,12 +77,15 @@ def _make_gang(ranks: Ranks) -> dict[str, Any]:
     return {"min": bounds[0], "max": bounds[1], "elastic": True}
 
 
-def _count_typical(gang: Mapping[str, Any]) -> int:
-    """Returns the ranks for which a program gets aggregators, as add_aggregators of cli/job_source.c does."""
+def _count_aggregators(gang: Mapping[str, Any], resources: Mapping[str, Any]) -> int:
+    """Returns how many a job gets by default, as add_aggregators of cli/job_source.c does."""
     try:
-        least = int(gang["min"])
-        return math.ceil(math.sqrt(least * int(gang.get("max") or least))) if gang.get("elastic") else least
-    except (TypeError, ValueError):
+        ranks, cpu = int(gang.get("min", 1)), str(resources.get("cpu", 1))
+        if str(gang.get("elastic")).lower() in ("true", "yes", "on"):
+            ranks = math.ceil(math.sqrt(ranks * int(gang.get("max") or ranks)))
+        cores = float(cpu[:-1]) / 1000 if cpu.endswith("m") else float(cpu)
+        return max(1, min(ranks * max(1, int(cores), int(resources.get("gpus") or 0)), 16))
+    except (TypeError, ValueError, OverflowError):
         return 1  # the masters say what is wrong
 
 
@@ -109,7 +112,8 @@ class Job:
     ranks: How many processes run it, together. ``(2, 16)`` or ``"2:16"`` makes the job elastic: it starts with
         at least 2, and grows and shrinks while it runs.
     cpu, memory, gpus: What each rank needs: cores (or ``"500m"``), bytes (or ``"4GiB"``), devices.
-    shards: Aggregators that share the parameters of a training; 0: the job needs none.
+    shards: Aggregators that share the parameters of a training; 0: the job needs none. None: as for a
+        job file, one for each core or GPU, at most 16, if one of its files trains with Nexus.
     requirements: A requirements.txt or pyproject.toml of this machine. It travels with the job, and so
         do the local files that it names. Each worker builds a virtual environment from it.
     setup: A command that each worker runs once before the ranks, written as ``command`` is.
@@ -119,13 +123,12 @@ class Job:
         ``array=range(100)`` or ``restart={"attempts": 0}``.
     """
 
-    _wanted_shards = 0  # of a program, if one of its files uses Nexus
-    _program: Path | None = None
+    _program: Path | None = None  # the program, or the name of the module
 
     def __init__(self, name: str, command: Sequence[str], *,
                  files: Paths = (), outputs: Paths = (),
                  ranks: Ranks = 1, cpu: float | str = 1, memory: int | str = 0, gpus: int = 0,
-                 shards: int = 0, requirements: str | os.PathLike[str] | None = None,
+                 shards: int | None = None, requirements: str | os.PathLike[str] | None = None,
                  setup: Sequence[str] = (), secrets: Sequence[str] = (), **fields: Any):
         _check_times({name: fields.get(name, 0) for name in ("max_runtime", "setup_timeout", "restart", "stop")})
         refuse_empty({"files": files, "outputs": outputs, "requirements": requirements, "secrets": secrets,
@@ -139,7 +142,8 @@ class Job:
             **fields, "name": name, "command": command if isinstance(command, str) else list(command),
             "files": _listed(files), "outputs": _listed(outputs), "gang": section("gang", **_make_gang(ranks)),
             "resources": section("resources", cpu=cpu, memory=memory, gpus=gpus),
-            "aggregation": section("aggregation", shards=shards)}
+            "aggregation": section("aggregation", shards=shards or 0)}
+        self._chooses_shards = shards is None and "shards" not in fields.get("aggregation", {})
         # Masters of older releases reject these fields, also if they are empty.
         needs = {"requirements": requirements, "setup": setup, "secrets": secrets}
         self.fields.update({name: value for name, value in needs.items() if value})
@@ -170,18 +174,42 @@ class Job:
         text = _program.read(file)
         if text.startswith(b"#SBATCH") or b"\n#SBATCH" in text:
             logger.warning("the #SBATCH lines of %s are not read; use ranks, gpus, cpu, memory and max_runtime", file)
-        if b"init_process_group" in text and (b"nexus" not in text or job_backend.uses_only_nexus(file)):
-            fields.setdefault("launch", "torchrun")
         job = cls(name or _program.make_name(file), [*command, *arguments], files=[file, *_listed(files)],
-                  ranks=ranks, shards=shards or 0, **fields)
-        job._program = file
-        if shards is None and "shards" not in fields.get("aggregation", {}):
-            wholes = (str(job.fields["resources"][name]).partition(".")[0] for name in ("cpu", "gpus"))
-            of_rank = max([1, *(int(whole) for whole in wholes if whole.isdecimal())])
-            job._wanted_shards = min(_count_typical(job.fields["gang"]) * of_rank, 16)
-            if b"nexus" in text:
-                job.fields["aggregation"]["shards"] = job._wanted_shards
+                  ranks=ranks, shards=shards, **fields)
+        job._choose_defaults(file, file)
         return job
+
+    @classmethod
+    def module(cls, module: str, *arguments: str, name: str | None = None, files: Paths = (), **fields: Any) -> Job:
+        """Describes a module, such as ``"package.train"``, as ``nexus job submit -m`` does: it runs with ``python3 -m``.
+
+        If its package is in the current folder, that travels with the job. Otherwise it must be installed on the
+        workers, and gets aggregators unless ``shards`` is 0. The other arguments are those of :meth:`program`.
+        """
+        found, named = _module.find(Path(), module), _listed(files)
+        if found:  # with the whole folder, git decides what stays behind in the package, too
+            own = [] if "." in named or "./" in named else [found.top]
+        else:  # it may be a launcher, as nexus.torch is
+            own = [word for word in map(str, arguments)
+                   if word.endswith(".py") and not word.startswith("/") and ".." not in word and os.path.isfile(word)]
+        job = cls(name or _program.make_name(Path(module.removesuffix(".__main__").rpartition(".")[2])),
+                  ["python3", "-m", module, *arguments], files=[*own, *named], **fields)
+        if module == "nexus.torch":
+            job.fields.setdefault("launch", "torchrun")
+        elif not found:
+            logger.warning('the module %s is not in the current folder, so it must be installed on the workers; if it '
+                           'calls init_process_group, it needs launch="torchrun"', module)
+        job._choose_defaults(Path(module), Path(found.main) if found else None)
+        return job
+
+    def _choose_defaults(self, program: Path, main: Path | None) -> None:
+        """Sets what the arguments have left open. main: the file that runs; None: it is installed, and may use Nexus."""
+        self._program, fields = program, self.fields
+        text = _program.read(main) if main else b"nexus"
+        if main and b"init_process_group" in text and (b"nexus" not in text or job_backend.uses_only_nexus(main)):
+            fields.setdefault("launch", "torchrun")
+        if self._chooses_shards and b"nexus" in text:
+            fields["aggregation"]["shards"] = _count_aggregators(fields["gang"], fields["resources"])
 
     def __repr__(self) -> str:
         return f"Job({self.fields['name']!r}, {self.fields['command']!r})"
@@ -217,7 +245,7 @@ def _find_files(document: Document, folder: Path, files: list[str], program: Pat
         job_needs.explain_unused(folders, setup + document.texts("command"))
     named += job_needs.find_scripts(folder, setup)
     found = job_files.find((folder, named), (Path(), files)) if named or files else None
-    job_needs.explain_setup(folder, setup, found or ())
+    job_needs.explain_setup(folder, setup, found.list_paths() if found else ())
     return found
 
 
@@ -233,8 +261,9 @@ async def _send(connection: Connection, job: Job | str | os.PathLike[str] | Mapp
         kind = kind if path.suffix == ".json" else "application/yaml"
     else:
         fields = dict(job.fields if isinstance(job, Job) else job)
+    if isinstance(job, Job) and job._chooses_shards:
+        fields["aggregation"] = {key: value for key, value in fields["aggregation"].items() if key != "shards" or value}
     bundle = fields.get("bundle", "")
-    sent: Collection[str] = ()
     described = document or Document(json.dumps(fields, default=_plain))
     if not dry_run and bool(described.texts("array")) != as_array:
         raise Invalid('the job has no field array: add one, such as array="0-9", or use submit' if as_array else
@@ -242,13 +271,9 @@ async def _send(connection: Connection, job: Job | str | os.PathLike[str] | Mapp
     program = job._program if isinstance(job, Job) else None
     found = await transport.call(lambda: _find_files(described, folder, _listed(files), program))
     if found is not None:
-        bundle, sent = "" if dry_run else await upload.send(connection, found), found
-        wanted = job._wanted_shards if isinstance(job, Job) and not fields["aggregation"]["shards"] else 0
-        paths = found.values()
-        if wanted and await transport.call(lambda: any(map(_program.uses_nexus, paths))):
-            fields["aggregation"] = {**fields["aggregation"], "shards": wanted}
+        bundle = "" if dry_run else await upload.send(connection, found)
     if document:  # sent as it is, so that the master reads it and errors name its lines
-        _explain_command(path, document, sent)
+        _explain_command(path, document, found.list_paths() if found else ())
         text = document.add("bundle", bundle) if bundle else document.text
     else:
         text = json.dumps({**fields, "bundle": bundle}, default=_plain)
@@ -257,9 +282,16 @@ async def _send(connection: Connection, job: Job | str | os.PathLike[str] | Mapp
         return await connection.request("POST", "/api/v1/jobs/plan" if dry_run else "/api/v1/jobs",
                                         content=content.encode(), headers={"Content-Type": kind})
 
-    if labelled := await transport.call(lambda: job_backend.add(Document(text), folder)):
+    def add_defaults() -> str:
+        wants, whole = _program.uses_nexus if program else _program.needs_aggregators, text
+        if found and "shards" not in described.entries("aggregation") and any(map(wants, found.values())):
+            shards = _count_aggregators(described.entries("gang"), described.entries("resources"))
+            whole = Document(whole).add_entry("aggregation", "shards", shards) or whole
+        return job_backend.add(Document(whole), folder) or whole
+
+    if (whole := await transport.call(add_defaults)) != text:
         with contextlib.suppress(Invalid):
-            return await post(labelled)
+            return await post(whole)
     return await post(text)  # its error names the lines that the user has written
 
 

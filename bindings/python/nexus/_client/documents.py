@@ -108,7 +108,16 @@ class Document:
         value = self._values.get(name)
         return [str(item) for item in (value if isinstance(value, list) else [value]) if item not in (None, "")]
 
-    def add(self, name: str, value: str | dict[str, str]) -> str:
+    def entries(self, name: str) -> dict[str, Any]:
+        """Returns the plain values of a field that is a map. Those of YAML are texts."""
+        if self._root is None:
+            value = self._values.get(name)
+            return value if isinstance(value, dict) else {}
+        node = _find_entries(self._root).get(name)
+        return {key: value.value for key, value in (_find_entries(node) if node else {}).items()
+                if value.id == "scalar" and value.tag != NULL}
+
+    def add(self, name: str, value: str | dict[str, str | int]) -> str:
         """Returns the text with one more field. Its lines keep their numbers."""
         text, field = self.text, f'"{name}": {json.dumps(value)}'
         if self._flow_start is not None:
@@ -120,7 +129,7 @@ class Document:
         line_end = "" if text[:at].endswith(("\n", "\r")) else "\n"
         return f"{text[:at]}{line_end}{indent}{field}\n{text[at:]}"
 
-    def add_entry(self, name: str, key: str, value: str) -> str | None:
+    def add_entry(self, name: str, key: str, value: str | int) -> str | None:
         """Returns the text with one more entry in a field that is a map. Later lines may move. Returns None if the map
         has this key, or if the field is no map."""
         if self._root is None:
@@ -130,7 +139,7 @@ class Document:
         node = _find_entries(self._root).get(name)
         if node is None:
             return self.add(name, {key: value})
-        text, entry, at = self.text, f'"{key}": "{value}"', node.start_mark.index
+        text, entry, at = self.text, f'"{key}": {json.dumps(value)}', node.start_mark.index
         if text.startswith("&", at):  # other fields may share it
             return None
         if node.tag == NULL:

@@ -9,7 +9,7 @@ import re
 from itertools import pairwise
 from pathlib import Path
 
-from nexus._client import program
+from nexus._client import module, program
 from nexus._client.documents import Document
 
 
@@ -33,7 +33,7 @@ def add(job: Document, folder: Path) -> str | None:
         return None
     folder = next((Path(name) for name in job.texts("workdir") if name.startswith("/")), folder)
     words = re.findall("[^ \t\n;&|\"']+", " ".join(job.texts("command")))
-    if ("-m", "nexus.torch") in pairwise(words) or any(
-            word.endswith(".py") and uses_only_nexus(folder / word) for word in words):
+    files = [*(word for word in words if word.endswith(".py")), *(found.main for found in module.find_all(folder, words))]
+    if ("-m", "nexus.torch") in pairwise(words) or any(uses_only_nexus(folder / file) for file in files):
         return job.add_entry("labels", "backend", "nexus")
     return None

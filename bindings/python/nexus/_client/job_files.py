@@ -37,6 +37,10 @@ class Found(dict[str, Path]):
         self.others: dict[str, Other] = {}
         self.left_out: list[tuple[str, str]] = []  # path and why
 
+    def list_paths(self) -> set[str]:
+        """Returns where files, folders and links arrive."""
+        return {*self, *self.others}
+
     def describe_left_out(self) -> str:
         notes = [(path, why) for path, why in dict(self.left_out).items()
                  if path not in self and path.removesuffix("/") not in self.others]

@@ -9,7 +9,7 @@ import re
 from collections.abc import Collection, Iterable
 from pathlib import Path, PurePosixPath
 
-from nexus._client import ignore
+from nexus._client import ignore, module
 from nexus._client.requirements import Kind, Named, Requirements
 from nexus.errors import Invalid, NotFound
 
@@ -85,10 +85,10 @@ def find_requirements(base: Path, name: str) -> list[str]:
 
 
 def find_named(base: Path, command: Iterable[str]) -> list[str]:
-    """Returns the words of a command that are files in base."""
-    words = re.split(r"""[ \t\n'"=;&|<>()]""", " ".join(command))
-    return [name for name in dict.fromkeys(word.removeprefix("./") for word in words)
-            if not name.startswith(("/", ".")) and os.path.isfile(base / name)]
+    """Returns the words of a command that are files in base, and the packages there that it runs with -m."""
+    words = [word.removeprefix("./") for word in re.findall(r"""[^ \t\n'"=;&|<>()]+""", " ".join(command))]
+    files = (name for name in words if not name.startswith(("/", ".")) and os.path.isfile(base / name))
+    return list(dict.fromkeys([*(found.top for found in module.find_all(base, words)), *files]))
 
 
 def find_scripts(base: Path, setup: Iterable[str]) -> list[str]:

@@ -16,6 +16,9 @@ SHELLS = ("sh", "bash", "dash", "ksh", "zsh")
 FIRST_LINE = 256  # bytes
 SEARCHED = 256 << 20  # bytes of a file
 ELF = b"\x7fELF"
+_TRAINS = (b"diloco", b"push_pull", b"nexus.elastic", b"nexus_elastic_new")
+_SUMS = (b"all_reduce", b"DistributedDataParallel")
+_OTHERS = (b"Communicator", b"nexus_comm_", b"torch.distributed", b"init_process_group")  # sum without aggregators
 _IMPORT = re.compile(rb"[ \t]*(?:from[ \t]+|import\b(?:[^,]*,)*[ \t]*)nexus\b")
 
 
@@ -75,3 +78,11 @@ def uses_nexus(path: Path) -> bool:
         return read(path, len(ELF)) == ELF and b"libnexus.so" in read(path)
     lines = (line for line in read(path).removeprefix(codecs.BOM_UTF8).splitlines() if b"nexus" in line)
     return any(_IMPORT.match(statement) for line in lines for statement in re.split(b"[;:]", line.split(b"#")[0]))
+
+
+def needs_aggregators(path: Path) -> bool:
+    """Returns whether such a file names a call that fails without aggregators. A job file gets them only then,
+    because they change where a job can run, and which of its files are copied."""
+    text = read(path) if uses_nexus(path) else b""
+    trains, sums, others = (any(word in text for word in words) for words in (_TRAINS, _SUMS, _OTHERS))
+    return trains or (sums and not others)

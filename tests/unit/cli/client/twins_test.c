@@ -9,6 +9,8 @@
 #include "cli/client/hash_cache.h"
 #include "cli/client/ignore.h"
 #include "cli/client/job_backend.h"
+#include "cli/client/module.h"
+#include "cli/client/old_checkpoints.h"
 #include "cli/client/program.h"
 #include "cli/client/proxy.h"
 #include "cli/client/requirements.h"
@@ -143,6 +145,59 @@ static json_t *uses_nexus (const json_t *row)
     return json_boolean (program_uses_nexus (save (TEXT (1), 0, VALUE (2))));
 }
 
+static json_t *needs_aggregators (const json_t *row)
+{
+    return json_boolean (program_needs_aggregators (save (TEXT (1), 0, VALUE (2))));
+}
+
+static json_t *find_module (const json_t *row)
+{
+    char folder[] = "moduleXXXXXX";
+    module_t module;
+    nexus_error_t error;
+    assert_non_null (mkdtemp (folder));
+    for (char *rest = arena_strdup (&arena, TEXT (1)), *file;
+         (file = strsep (&rest, " ")) && *file;) {
+        const char *path = arena_printf (&arena, "%s/%s", folder, file);
+        assert_int_equal (
+            file_make_dirs (arena_strndup (&arena, path, (size_t)(strrchr (path, '/') - path)),
+                            NULL),
+            0);
+        save (path, 0, VALUE (1));
+    }
+    if (module_find (folder, TEXT (2), &arena, &module, &error))
+        return json_string (error.code == NEXUS_INVALID ? "invalid" : "missing");
+    return json_pack ("[s*s*]", module.top, module.main);
+}
+
+static chosen_output_t read_output (char *word, size_t run)
+{
+    char *target = word + (*word == '~'), *path = strsep (&target, ">"),
+         *last = path + strlen (path) - 1;
+    const int kind = target ? BUNDLE_LINK : *last == '/' ? BUNDLE_FOLDER : BUNDLE_REGULAR;
+    last[kind != BUNDLE_FOLDER] = 0;
+    return (chosen_output_t){
+        {.path = path, .kind = kind, .text = target}, run, *word == '~' ? 0 : (int64_t)run, false};
+}
+
+static json_t *find_old_checkpoints (const json_t *row)
+{
+    ARRAY (chosen_output_t) outputs = {0};
+    const char *example;
+    for (size_t run = 0; run < json_array_size (VALUE (1)); run++) {
+        char *rest = arena_strdup (&arena, json_string_value (json_array_get (VALUE (1), run)));
+        for (char *word; (word = strsep (&rest, " ")) && *word;)
+            *array_add (&outputs) = read_output (word, run);
+    }
+    (void)old_checkpoints_mark (outputs.items, outputs.count, &arena, &example);
+    json_t *old = json_array ();
+    for (size_t i = 0; i < outputs.count; i++)
+        if (outputs.items[i].is_old)
+            json_array_append_new (old, json_string (outputs.items[i].file.path));
+    array_free (&outputs);
+    return old;
+}
+
 static json_t *is_nexus (const json_t *row)
 {
     return json_boolean (job_backend_is_nexus (save ("a.py", 0, VALUE (1))));
@@ -241,7 +296,10 @@ static struct {
     {"ignore.txt", "ignores", ignores, 0},
     {"ignore.txt", "read", read_rules, 0},
     {"job_backend.txt", "is_nexus", is_nexus, 0},
+    {"module.txt", "find", find_module, 0},
+    {"old_checkpoints.txt", "find", find_old_checkpoints, 0},
     {"program.txt", "interpreter", find_interpreter, 0},
+    {"program.txt", "needs_aggregators", needs_aggregators, 0},
     {"program.txt", "uses_nexus", uses_nexus, 0},
     {"progress.txt", "bytes", format_bytes, 0},
     {"progress.txt", "duration", format_duration, 0},
