@@ -112,16 +112,19 @@ def test_what_no_weight_can_stop_is_not_sent(value, text):
         find_jumps(parts)
 
 
-def test_an_elastic_rank_lets_the_others_decide_about_its_first_sends():
-    """The group and the coordinator are mocks, because a test cannot choose who is in a real first round."""
-    weights, group, coordinator = torch.ones(4), Mock(rank=3), Mock()
-    coordinator.next_round.side_effect, coordinator.send.return_value = [Mock(fragment=0, learning_rate=1.0), None], 5
+@pytest.mark.parametrize(("size", "attempt", "cycle", "is_sent"),
+                         [(50, 0, 99, True), (3e4, 0, 0, False), (3e4, 1, 0, True), (3e4, 1, 99, False)])
+def test_an_elastic_rank_sends_only_a_plausible_jump(size, attempt, cycle, is_sent):
+    """The group and the coordinator are mocks, because a test cannot choose who is in a real round."""
+    weights, group, coordinator = torch.ones(4), Mock(rank=3, attempt=attempt), Mock()
+    coordinator.next_round.side_effect = [Mock(fragment=0, learning_rate=1.0), None]
+    coordinator.send.return_value, coordinator.status.return_value = 5, Mock(cycle=cycle)
     merger = Merger(group, coordinator, fragments.Fragments({"weights": weights}, {}), "none")
-    weights[1] = 3e4
-    merger.start()
-    assert group.merge.call_args.kwargs["weight"] == 5 * outliers.JUMP_WEIGHT
-    with pytest.raises(nexus.Invalid, match="on this rank only"):
+    weights[1] = size
+    with pytest.raises(nexus.Invalid, match="on this rank only" if is_sent else "If all ranks report this"):
+        merger.start()
         merger.collect()
+    assert [call.kwargs["weight"] for call in group.merge.call_args_list] == [5 * outliers.JUMP_WEIGHT] * is_sent
 
 
 # ---- on a cluster --------------------------------------------------------------------------------------------
@@ -158,7 +161,7 @@ def have_an_accident(name, overlap):
     for _ in range(12):
         for batch in loader:
             step(model, optimizer, batch)
-            if (RANK, run.attempt, run.steps) == (0, 0, 137):  # in an elastic job after at least four passes
+            if (RANK, run.attempt, run.steps) == (0, 0, 41):
                 model.state_dict()[name].view(-1)[1] = 3e4
     print("final", loss(model.eval(), *loader.dataset.tensors).item(), model.mean.max().item())
 
@@ -177,3 +180,21 @@ def test_a_rank_with_an_accident_is_named_and_the_model_stays_good(cluster, name
     error = f"rank 0: {name} has jumped to 3e"
     assert re.search(rf"\bw[12]\b.*{error}", cluster.nexus("job", "show", job))
     assert re.search(error, cluster.nexus("events", "--name", job))
+
+
+def fit_large_targets():
+    inputs = torch.randn(256, 8, generator=torch.Generator().manual_seed(0))
+    model, loader = nn.Linear(8, 1), make(torch.utils.data.TensorDataset(inputs, 1e6 * inputs[:, :1]))[2]
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    nexus.torch.diloco(model, optimizer, loader)
+    for _ in range(5):
+        for batch in loader:
+            step(model, optimizer, batch)
+    assert abs(model.weight[0, 0] - 1e6) < 1e4
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("gang", "attempts"), [({"min": 2}, 0), ({"min": 1, "max": 2, "elastic": True}, 1)])
+def test_a_model_may_begin_far_from_its_scale(cluster, gang, attempts):
+    job = cluster.submit(fit_large_targets, gang=gang, restart={**RESTART, "attempts": attempts})
+    assert cluster.wait(job) == "succeeded", cluster.nexus("job", "show", job)

@@ -19,9 +19,9 @@ from nexus.torch.core.fragments import Fragment, Fragments
 BUFFERS = 2  # fragments that travel at the same time
 _AHEAD = 2  # steps that a rank makes before it waits for a result; a larger delay would cost quality
 _POLL_S = 0.02  # while this rank waits for a result, it looks for new rounds so often
-#: A rank may be alone in a round, and then its weight does not matter. So it refuses a jump of so many times the bound,
-#: except in its first sends: a model may begin far from its scale, and a step that a restart repeats is no accident.
-_EXCESS_MAX, _FIRST_SENDS = 4.0, 4
+#: A rank may be alone in a round, and then its weight does not matter. So it refuses a jump of so many times the bound.
+_EXCESS_MAX = 4.0
+_FIRST_CYCLES = 8  # in these, a model may still be far from its scale
 
 
 @dataclass
@@ -80,7 +80,7 @@ class Merger:
             parts = [(fragments.trained[round.fragment], round.learning_rate, round.momentum, self._codec)]
             if round.fragment == len(self.sends) - 1 and len(fragments.buffers.base):
                 parts.append((fragments.buffers, 1.0, 0.0, "none"))
-            taken = [self._take(fragment, self.sends[round.fragment]) for fragment, *_ in parts]
+            taken = [self._take(fragment) for fragment, *_ in parts]
             weight, flight = self._coordinator.send(round), _Flight(round, time.monotonic(), [])
             self._flights.append(flight)
             self.sends[round.fragment] += 1
@@ -93,10 +93,12 @@ class Merger:
                     round=round.number, grace=round.grace, expected=round.expected)))
             flight.parts[0][2].add_done_callback(flight.end)
 
-    def _take(self, fragment: Fragment, sends: int) -> tuple[torch.Tensor, outliers.Jump | None]:
+    def _take(self, fragment: Fragment) -> tuple[torch.Tensor, outliers.Jump | None]:
         sent, jump = outliers.take(self._fragments, fragment, self._group.rank)
-        if jump and jump.excess > _EXCESS_MAX and sends >= _FIRST_SENDS:
-            raise jump.refusal()
+        if jump and jump.excess > _EXCESS_MAX:
+            is_plausible = fragment is self._fragments.buffers or self._coordinator.status().cycle < _FIRST_CYCLES
+            if not (is_plausible and self._group.attempt):  # a jump that comes again after a restart is no accident
+                raise jump.refusal()
         return sent, jump
 
     def collect(self) -> None:
