@@ -5,7 +5,7 @@
       ranks of one job fetch them once.
     - It sends outputs and checkpoints to the masters, and records them in the ledger.
     - It serves the outputs that do not fit on the masters.
-    - It deletes old working directories.
+    - It deletes old working directories, and the states of trainings whose job has ended.
 
         DIR/chunks           fetched chunks (storage/chunk_store.h)
         DIR/partial          files that are being fetched (stage.h)

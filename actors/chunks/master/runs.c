@@ -39,6 +39,18 @@ void runs_take_get (chunks_t *self, context_t *ctx, const message_t *message)
                                          BARRIER_MS);
 }
 
+/*  Fails with NEXUS_CONFLICT if the job has ended: then a worker deletes its states (group_tidy.h). */
+static int check_running (tables_txn_t *txn, const char *id, arena_t *arena, nexus_error_t *error)
+{
+    job_t job;
+    int found = ledger_get_job (txn, id, arena, &job, error);
+    if (found < 0)
+        return -1;
+    if (!found || job_phase_ended (job.phase))
+        return nexus_error_set (error, NEXUS_CONFLICT, "job %.63s has ended", id);
+    return 0;
+}
+
 /*  The name of a bundle gives access to its files, so only the workers of the job learn it. */
 static void reply_copies (const chunks_t *self, context_t *ctx, const message_t *request)
 {
@@ -50,7 +62,8 @@ static void reply_copies (const chunks_t *self, context_t *ctx, const message_t 
     size_t count = 0;
     tables_txn_t *txn = tables_begin (self->args->tables, false, &error);
     arena_init (&arena, 0, NULL, 0);
-    int rc = txn ? ledger_list_tasks (txn, get->job_id, &arena, &tasks, &count, &error) : -1;
+    int rc = !txn || check_running (txn, get->job_id, &arena, &error) ||
+             ledger_list_tasks (txn, get->job_id, &arena, &tasks, &count, &error);
     if (!rc && (get->rank >= count || !task_is_placed (&tasks[get->rank]) ||
                 !record_key_equal (&tasks[get->rank].worker, &request->from.node)))
         rc = nexus_error_set (&error, NEXUS_DENIED,

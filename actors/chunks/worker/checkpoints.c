@@ -10,6 +10,7 @@ typedef struct {
     task_memory_t memory; /* as it will be when the copy is recorded */
     bool empty;           /* the copy only tells that this rank may save checkpoints */
     bool has_group_file;  /* a new one of group_files.h */
+    bool is_awaited;      /* the rank waits until the masters have that */
 } checkpoints_t;
 
 /*  Returns when the newest entry was written; 0 if there is nothing but the folder for checkpoints. */
@@ -55,6 +56,7 @@ static int choose (upload_t *upload, int64_t now_ms, nexus_error_t *error)
                         .keep = request->checkpoints,
                         .no_snapshots = request->no_snapshots,
                         .ended = request->ended,
+                        .awaited = self->is_awaited,
                         .now_ms = now_ms,
                         .memory = memory,
                         .arena = &upload->arena};
@@ -114,13 +116,18 @@ static int64_t count_group_ms (const outgoing_t *outgoing)
     return NS_TO_MS (sent_ns);
 }
 
+static bool is_refusal (const nexus_error_t *error)
+{
+    return error && (error->code == NEXUS_EXHAUSTED || error->code == NEXUS_INVALID);
+}
+
 static void remember (checkpoints_t *self, int64_t now_ms, const nexus_error_t *error)
 {
     upload_t *upload = &self->upload;
     nexus_error_t ignored;
     task_memory_t memory =
         error ? task_memory_load (self->memory_path, &upload->arena) : self->memory;
-    bool full = error && (error->code == NEXUS_EXHAUSTED || error->code == NEXUS_INVALID);
+    bool full = is_refusal (error);
     if (self->has_group_file && (!error || full))
         group_files_note (&memory, now_ms, count_group_ms (&upload->outgoing), full);
     if (!error)
@@ -140,6 +147,9 @@ static void end (upload_t *upload, int64_t now_ms, nexus_error_t *error)
     checkpoints_t *self = (checkpoints_t *)upload;
     if (upload->state != UPLOAD_NEW)
         remember (self, now_ms, error);
+    /*  After the first refusal, a smaller copy follows. */
+    if (self->is_awaited && (!error || (is_refusal (error) && self->memory.frugal)))
+        group_files_answer (upload->outgoing.dir, !error);
     if (error && self->empty)
         error->code = NEXUS_UNAVAILABLE; /* no user misses an empty copy */
 }
@@ -159,7 +169,9 @@ upload_t *checkpoints_new (workspace_t *space, const message_t *request)
 {
     checkpoints_t *self = upload_new (sizeof (*self), &checkpoints_policy, space, request);
     upload_t *upload = &self->upload;
-    upload->urgent = upload->keeps_turn = upload->order->ended;
+    self->is_awaited = group_files_are_awaited (upload->outgoing.dir);
+    upload->keeps_turn = upload->order->ended;
+    upload->urgent = upload->order->ended || self->is_awaited;
     upload->bytes_per_second = (int64_t)space->args->config->checkpoint_bytes_per_second;
     upload->outgoing.live = upload->run.checkpoint = true;
     self->memory_path = arena_printf (&upload->arena, "%s/%s", space->memory, upload->name);

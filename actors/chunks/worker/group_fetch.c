@@ -5,7 +5,6 @@
 #include "actors/chunks/worker/listing.h"
 #include "actors/chunks/worker/saves.h"
 #include "actors/chunks/worker/tree_writer.h"
-#include "storage/beneath.h"
 #include "storage/file_error.h"
 
 #include <errno.h>
@@ -58,26 +57,13 @@ static void end_try (group_fetch_t *fetch)
 
 /*  ---- the request --------------------------------------------------------------------------- */
 
-static int open_directory (const group_fetch_t *fetch)
-{
-    return open (fetch->dir, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
-}
-
 /*  Gives the file of a request another first word, or with NULL deletes it. */
 static void mark_request (const group_fetch_t *fetch, const char *before, const char *after)
 {
     char from[2 * NAME_MAX], to[2 * NAME_MAX];
-    const char *ignored;
-    int dir = open_directory (fetch);
-    int folder = dir < 0 ? -1 : beneath_open_parent (dir, GROUP_FOLDER "/-", false, &ignored);
     snprintf (from, sizeof (from), "%s-%s", before, fetch->request);
     snprintf (to, sizeof (to), "%s-%s", after ? after : "", fetch->request);
-    if (folder >= 0) {
-        (void)(after ? renameat (folder, from, folder, to) : unlinkat (folder, from, 0));
-        close (folder);
-    }
-    if (dir >= 0)
-        close (dir);
+    group_files_mark (fetch->dir, from, after ? to : NULL);
 }
 
 static void end_request (group_fetch_t *fetch)
@@ -191,7 +177,7 @@ static int choose_file (group_fetcher_t *self, context_t *ctx, group_fetch_t *fe
 static int place_file (const group_fetch_t *fetch, context_t *ctx, nexus_error_t *error)
 {
     tree_writer_t *writer = &fetch->current->writer;
-    int dir = open_directory (fetch);
+    int dir = open (fetch->dir, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
     if (dir < 0)
         return file_error (fetch->dir, "write the checkpoint", errno, error);
     int rc = tree_writer_place (writer, dir, error);
@@ -284,6 +270,7 @@ void group_fetch_poll (group_fetcher_t *self, context_t *ctx)
             forget (self, i);
             continue;
         }
+        (void)group_files_are_awaited (fetch->dir); /* the next look for checkpoints may be far */
         read_request (fetch);
         if (*fetch->request && !fetch->current)
             begin_try (self, ctx, fetch);

@@ -3,9 +3,12 @@
 
 #include "actors/chunks/worker/listing.h"
 #include "actors/chunks/worker/saves.h"
+#include "storage/beneath.h"
 
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <unistd.h>
 
 enum {
     PAUSE_MS = 600000,    /* longer only if the copies would take over a tenth of the time */
@@ -40,6 +43,43 @@ int group_files_list (const char *dir, arena_t *arena, bundle_entries_t *entries
     return listing_read (dir, &(record_strings_t){&folder, 1}, NULL, arena, entries, error);
 }
 
+/*  Follows no link: the directory belongs to a task. Returns -1 if there is no such folder. */
+static int open_folder (const char *path)
+{
+    const char *ignored;
+    int dir = open (path, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+    if (dir < 0)
+        return -1;
+    int folder = beneath_open_parent (dir, GROUP_FOLDER "/-", false, &ignored);
+    close (dir);
+    return folder;
+}
+
+void group_files_mark (const char *dir, const char *from, const char *to)
+{
+    int folder = open_folder (dir);
+    if (folder < 0)
+        return;
+    (void)(to ? renameat (folder, from, folder, to) : unlinkat (folder, from, 0));
+    close (folder);
+}
+
+bool group_files_are_awaited (const char *dir)
+{
+    int folder = open_folder (dir);
+    if (folder < 0)
+        return false;
+    (void)renameat (folder, "send", folder, "sending");
+    bool is_awaited = !faccessat (folder, "sending", F_OK, AT_SYMLINK_NOFOLLOW);
+    close (folder);
+    return is_awaited;
+}
+
+void group_files_answer (const char *dir, bool is_copied)
+{
+    group_files_mark (dir, "sending", is_copied ? NULL : "unsent");
+}
+
 /*  Returns the file of a rank with the highest progress, or NULL. It leaves out the path `except`. */
 static const bundle_file_t *find_newest (const bundle_file_t *entries, size_t count, uint64_t rank,
                                          const char *except)
@@ -67,6 +107,8 @@ static int64_t choose_pause_ms (const task_memory_t *memory)
 static bool is_due (const save_look_t *look)
 {
     const task_memory_t *memory = look->memory;
+    if (look->awaited)
+        return true;
     if (look->ended)
         return memory->group_busy_ms < LAST_COPY_MS && !memory->group_refused;
     /*  The time of day may have been set back. */

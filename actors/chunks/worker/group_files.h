@@ -8,6 +8,9 @@
     - Files are skipped, so that they take a small share of the uplink's time.
     - A rank that starts gets none of them. Usually the group still has its state, and they are large.
       A rank that needs one asks for it (group_fetch.h).
+    - A rank can wait until the masters have its newest file. It creates GROUP_FOLDER/send. The worker
+      renames that to "sending", and skips nothing. It deletes the request when the copy is recorded,
+      or renames it to "unsent" if the masters refuse.
 */
 #pragma once
 
@@ -20,6 +23,13 @@ int64_t group_file_progress (const bundle_file_t *entry);
 /*  Appends what GROUP_FOLDER has in a rank's directory. */
 int group_files_list (const char *dir, arena_t *arena, bundle_entries_t *entries,
                       nexus_error_t *error);
+
+/*  Renames a request in GROUP_FOLDER of a rank's directory. With NULL, deletes it. */
+void group_files_mark (const char *dir, const char *from, const char *to);
+/*  Returns true if the rank waits for the copy of its newest file, and tells it that it is heard. */
+bool group_files_are_awaited (const char *dir);
+/*  Ends that wait. */
+void group_files_answer (const char *dir, bool is_copied);
 
 /*  Appends the entries of the next copy. A file that the last copy had has its chunks. */
 int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_error_t *error);

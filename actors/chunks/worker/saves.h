@@ -20,7 +20,8 @@ typedef struct {
     const record_strings_t *patterns;
     size_t keep; /* 0: everything, without any limit */
     bool no_snapshots;
-    bool ended; /* the rank writes no more */
+    bool ended;   /* the rank writes no more */
+    bool awaited; /* it waits for the copy of its newest file of group_files.h */
     int64_t now_ms;
     const task_memory_t *memory;
     arena_t *arena;

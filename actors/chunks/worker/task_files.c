@@ -4,7 +4,7 @@
 
         task_files                         the behaviour
         outputs checkpoints                the two policies of uploads
-        expire group_fetch                 delete directories; fetch for a rank that runs
+        expire group_tidy group_fetch      delete directories, and states; fetch for a rank
         upload_queue unpack                take the requests in turn
         upload restore                     send a bundle; bring checkpoints up to date
         outgoing merge_saves tree_writer   cut files into chunks; join copies; write files
@@ -17,6 +17,7 @@
 #include "actors/chunks/worker/checkpoints.h"
 #include "actors/chunks/worker/expire.h"
 #include "actors/chunks/worker/group_fetch.h"
+#include "actors/chunks/worker/group_tidy.h"
 #include "actors/chunks/worker/outputs.h"
 #include "storage/file_error.h"
 #include "transport/link.h"
@@ -35,6 +36,7 @@ typedef struct {
     unpacker_t unpacker;
     upload_queue_t uploads;
     group_fetcher_t group;
+    group_tidy_t tidy;
     expire_t expire;
 } task_files_t;
 
@@ -82,6 +84,7 @@ static int task_files_start (void *state, context_t *ctx, const void *args, nexu
     self->space.args = args;
     self->unpacker.space = &self->space;
     self->group = (group_fetcher_t){.space = &self->space, .uploads = &self->uploads};
+    self->tidy.space = &self->space;
     self->expire =
         (expire_t){.space = &self->space, .kept = &self->kept, .unpacker = &self->unpacker};
     if (open_dirs (self, error)) {
@@ -101,6 +104,7 @@ static void task_files_stop (void *state, context_t *ctx)
     task_files_t *self = state;
     unpack_stop (&self->unpacker);
     array_free (&self->expire.unused);
+    array_free (&self->tidy.dirs);
     array_free (&self->space.older_masters);
     upload_queue_stop (&self->uploads, ctx);
     group_fetch_stop (&self->group);
@@ -155,6 +159,7 @@ static void take_reply (task_files_t *self, context_t *ctx, const message_t *rep
             take_end (self, ctx, &end);
     } else if (!expire_take_reply (&self->expire, ctx, reply) &&
                !unpack_take_reply (&self->unpacker, ctx, reply) &&
+               !group_tidy_take_reply (&self->tidy, ctx, reply) &&
                !group_fetch_take_reply (&self->group, ctx, reply))
         upload_queue_take_reply (&self->uploads, ctx, reply);
 }
@@ -216,6 +221,7 @@ static void task_files_timer (void *state, context_t *ctx, uint64_t id, uint64_t
         unpack_poll (&self->unpacker, ctx);
         upload_queue_poll (&self->uploads, ctx);
         group_fetch_poll (&self->group, ctx);
+        group_tidy_poll (&self->tidy, ctx);
         context_after (ctx, MS_TO_NS (POLL_MS), TIMER_POLL);
     }
 }

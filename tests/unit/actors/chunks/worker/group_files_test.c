@@ -10,6 +10,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include <cmocka.h>
 
@@ -66,6 +67,7 @@ static const char *copy (bool ended)
                         .patterns = &patterns,
                         .keep = 2,
                         .ended = ended,
+                        .awaited = group_files_are_awaited (dir),
                         .now_ms = now_ms,
                         .memory = &memory,
                         .arena = &arena};
@@ -122,6 +124,22 @@ static void test_a_slow_uplink_skips_files (void **state)
     assert_non_null (strchr (copy (true), '+'));
 }
 
+static void test_a_file_that_the_rank_waits_for_is_not_skipped (void **state)
+{
+    (void)state;
+    group_files_note (&memory, now_ms, 200000, false);
+    save ("1-1.state");
+    assert_string_equal (copy (false), "");
+    save ("send");
+    assert_string_equal (copy (false), "+1-1.state");
+    assert_int_equal (access (path_of ("sending"), F_OK), 0);
+    save ("2-1.state");
+    assert_string_equal (copy (true), "1-1.state +2-1.state");
+    group_files_answer (dir, false);
+    assert_false (group_files_are_awaited (dir));
+    assert_int_equal (access (path_of ("unsent"), F_OK), 0);
+}
+
 static void test_a_refused_file_holds_back_nothing_else (void **state)
 {
     (void)state;
@@ -157,6 +175,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (
             test_a_copy_has_the_newest_file_of_the_rank_and_the_one_before, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_slow_uplink_skips_files, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_file_that_the_rank_waits_for_is_not_skipped, setup,
+                                         teardown),
         cmocka_unit_test_setup_teardown (test_a_refused_file_holds_back_nothing_else, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_rank_that_moves_fetches_nothing_and_keeps_its_copy,
