@@ -230,6 +230,11 @@ class GroupCheckpoint:
         self._questions = 0
         write_state(self._path, {"progress": progress, "state": state}, flush=False)
 
+    def write_final(self, progress: int, state: dict[str, Any]) -> None:
+        _local.rank.wait()
+        self.write(progress, state)
+        _local.rank.wait()
+
     def newest(self) -> tuple[int, dict[str, Any]] | None:
         found = read_state(self._path) if self._path.exists() else None
         return (found["progress"], found["state"]) if found else None

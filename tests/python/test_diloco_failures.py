@@ -129,8 +129,6 @@ def test_memory_of_a_rank(cluster: Cluster) -> None:
     copies = [float(find(text, "copies").split()[1]) for text in printed]
     print(copies)
     assert max(copies) <= 1.5
-    for pattern in ("state-*", "history-*", ".nexus-group/*.state"):
-        assert not list(cluster.glob(f"w*/tasks/{job}.*/{pattern}"))
 
 
 # ---- the kinds of losses that test_diloco_recovery.py simulates, each at one moment ----------------------------
@@ -191,6 +189,7 @@ FAULTS: dict[str, Faults] = {
     "moved, and the helper fails": {(1, 0): (20, "move"), (0, 0): (23, "kill")},
     "cut log": {(1, 0): (20, "cut")},
     "killed after the end": {(1, 0): (STEPS, "kill")},
+    "moved after the end": {(1, 0): (STEPS, "move")},
 }
 
 
@@ -218,10 +217,3 @@ def test_a_part_of_the_aggregators_is_lost_with_all_ranks(cluster: Cluster) -> N
         cluster.kill(job, rank)
     os.kill(int((cluster / name / "node.lock").read_text()), signal.SIGKILL)  # the supervisor starts it again
     assert any("the ranks continue after exchange" in text for text in check(cluster, job))
-
-
-@pytest.mark.nightly
-def test_a_rank_that_moves_after_the_end_says_that_nobody_can_help(cluster: Cluster) -> None:
-    job = cluster.submit(count, {(1, 0): (STEPS, "move")}, restart={**RESTART, "attempts": 1})
-    assert cluster.wait(job) == "failed"
-    assert "rank 1 was restarted after the end of the training" in cluster.logs(job, 1)

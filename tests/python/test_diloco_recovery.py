@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import copy
 import os
+import re
 import shutil
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -16,8 +18,9 @@ import pytest
 import torch
 from fake_job import Job, Rank
 
-from nexus.errors import Invalid
+from nexus.errors import Deadline
 from nexus.torch.core import budget, fragments, mapped
+from nexus.torch.core.ending import Refusal
 from nexus.torch.fixed.exchange import Cycle, Signs
 from nexus.torch.fixed import handover, notes, store, streaming
 from nexus.torch.fixed.store import Store
@@ -47,7 +50,7 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Store, "has_time_for_snapshot", property(lambda self: self._written % 3 == 2))
 
 
-def train(wishes: Wishes, rank: Rank) -> tuple[list[float], int]:
+def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _: None) -> tuple[list[float], int]:
     """Returns the model, and the step at which this attempt has begun. With MEAN, each step adds 1 to all numbers."""
     weights, mean = torch.arange(8.0) + 100 * rank.rank, torch.zeros(1)
     exchange = streaming.Streaming(rank, Store(rank.folder, rank.rank),  # type: ignore[arg-type]
@@ -81,6 +84,7 @@ def train(wishes: Wishes, rank: Rank) -> tuple[list[float], int]:
         own.update(steps=own["steps"] + 1, since=own["since"] + 1, speed=own["speed"] / 2 + float(weights.sin().sum()))
         weights += 1 if wishes is MEAN else (weights * (rank.rank + own["speed"])).cos()
         mean += 1
+        on_step(own["steps"])
         if own["since"] == exchange.every:
             begin(False)
             travels = True
@@ -106,13 +110,8 @@ def disturb(folder: Path, wishes: Wishes, world: int, stride: int, *faults: Faul
         shutil.rmtree(job.folder)
 
 
-def has_ended(job: Job) -> bool:
-    table = job.parameters["notes"].values
-    return table is not None and notes.decode(table).is_end
-
-
 def strike(moments: dict[int, Fault], job: Job, turn: int) -> None:
-    if turn in moments and not has_ended(job):
+    if turn in moments:
         moments[turn](job)
 
 
@@ -189,21 +188,77 @@ def test_nothing_starts_from_zero(tmp_path: Path, name: str) -> None:
     assert all(first >= 5 for _, first in results)
 
 
-@pytest.mark.parametrize("fault", [kill(1), lose("", kill(0, 1)), move(1)], ids=["killed", "all nodes", "moved"])
-def test_a_failure_after_the_end(tmp_path: Path, fault: Fault, request: pytest.FixtureRequest) -> None:
+FINAL = [*range(STEPS, STEPS + 8), STEPS]
+
+
+def run_and_strike_last(folder: Path, number: int, fault: Fault) -> tuple[Job, list[Any]]:
+    """One of three ranks tests its model until the others have succeeded. Then the fault comes."""
     def linger(rank: Rank) -> Any:
         result = train(MEAN, rank)
-        rank.wait(lambda: not left)
+        rank.wait(lambda: rank.rank != number or not left)
         return result
 
     left = [fault]
-    job = Job(tmp_path, 2, linger,
-              fault=lambda job, _: left.pop()(job) if left and len(list(tmp_path.glob("*/state/end"))) == 2 else None)
-    if "moved" in request.node.name:
-        with pytest.raises(Invalid, match="rank 1 was restarted after the end of the training"):
-            job.run()
-    else:
-        assert [model for model, _ in job.run()] == [[*range(STEPS, STEPS + 8), STEPS]] * 2 and job.ranks[1].attempt
+    job = Job(folder, 3, linger,
+              fault=lambda job, _: left.pop()(job) if left and sum(one.has_ended for one in job.ranks.values()) == 2 else None)
+    return job, job.run()
+
+
+@pytest.mark.parametrize("number", [0, 2])
+@pytest.mark.parametrize("fault", [kill, move])
+@pytest.mark.parametrize("lost", ["nothing", "fragment 1", ""])
+def test_the_last_rank_gets_the_final_model(tmp_path: Path, number: int, fault: Callable[[int], Fault], lost: str) -> None:
+    job, results = run_and_strike_last(tmp_path, number, lose(lost, fault(number)))
+    assert [model for model, _ in results] == [FINAL] * 3 and job.ranks[number].attempt == 1
+
+
+def test_without_the_final_checkpoint_no_restart_helps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fake_job.GroupCheckpoint, "write_final", lambda *_: None)
+    with pytest.raises(Refusal, match="rank 1 was restarted after the end of the training"):
+        run_and_strike_last(tmp_path, 1, move(1))
+
+
+@pytest.mark.parametrize("name", ["moved", "moved twice", "all moved", "all disks"])
+def test_a_fault_at_each_of_the_last_moments(tmp_path: Path, name: str) -> None:
+    calm = Job(tmp_path / "calm", 3, partial(train, MEAN))
+    calm.run()
+    for moment in range(calm.turns - 18, calm.turns, 2):
+        moments = {moment + 5 * number: fault for number, fault in enumerate(FAULTS[name])}
+        job = Job(tmp_path / str(moment), 3, partial(train, MEAN), 0, partial(strike, moments))
+        assert [model for model, _ in job.run()] == [FINAL] * 3, moment
+
+
+def test_a_rank_that_gives_up_waiting_keeps_the_final_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Rank 0 tests its model before it says that it has finished, for longer than the others wait. Then it moves."""
+    def program(rank: Rank) -> Any:
+        with suppress(Deadline):
+            return train(MEAN, rank)
+
+    def meet(self: Any, *arguments: Any) -> bool:
+        rank = self._group
+        rank.wait(lambda: rank.rank or rank.attempt, timeout=1000)
+        return real(self, *arguments)
+
+    def fault(job: Job, _: int) -> None:
+        if job.ranks[1].has_ended and not job.ranks[0].attempt:
+            move(0)(job)
+
+    real = streaming.Streaming.meet
+    monkeypatch.setattr(streaming.Streaming, "meet", meet)
+    assert Job(tmp_path, 2, program, fault=fault).run() == [(FINAL, STEPS), None]
+
+
+def test_the_log_says_how_many_batches_a_moved_rank_skips(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    def count(rank: Rank) -> Any:
+        return train(MEAN, rank, steps[rank.rank].add)
+
+    for moment in range(60, 200, 13):
+        steps: list[set[int]] = [set(), set()]
+        caplog.clear()
+        Job(tmp_path / str(moment), 2, count, moment, partial(strike, {moment: move(1)})).run()
+        told = sum(map(int, re.findall(r"lacks up to (\d+) batches", caplog.text)))
+        skipped = STEPS - len(steps[1])
+        assert len(steps[0]) == STEPS and skipped <= told <= skipped + 2 * MEAN.every, moment
 
 
 def test_aggregators_that_return_with_an_old_state_are_not_used(tmp_path: Path) -> None:

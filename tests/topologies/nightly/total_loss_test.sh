@@ -85,6 +85,5 @@ for job in "${jobs[@]}"; do
     batches=$(awk '{ sum += $5 } END { print sum }' "$work/ends")
     echo "$job has succeeded; its last attempts have trained $batches of $SAMPLES batches"
     [ "$batches" -le $((SAMPLES - reached[$job])) ] || fail "too many batches: $(explain "$job")"
-    left=$(find "$dir"/w[34]/tasks/"$job".* -name '*.state' 2>/dev/null || true)
-    [ -z "$left" ] || fail "checkpoints are left: $left"
+    until_true 60 "the checkpoints are deleted" sh -c "! find '$dir'/w[34]/tasks/$job.* -name '*.state' | grep -q ."
 done

@@ -1,4 +1,4 @@
-"""Lets a rank fail at the end of its script, if the ranks do not have one model."""
+"""How a rank ends: it fails if the ranks do not have one model, and tells its worker if no restart can help."""
 
 from __future__ import annotations
 
@@ -7,25 +7,41 @@ import functools
 import json
 import os
 import sys
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, NoReturn
 
 from nexus.errors import Deadline, Error, Invalid, exit_code
-from nexus.group import Group
+from nexus.group import Group, in_job
 from nexus.torch.core.messages import log
 from nexus.torch.core.task_files import task_path
 
 _EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/gang.h
 
 
-class Disagreement(Invalid):
-    """The training is over, and the ranks have different models. A restart does not change that."""
-
-
 class Refusal(Invalid):
-    """The script cannot run in an elastic job. If this ends the script, the rank is not restarted."""
+    """No restart can mend this error. If it ends the script, the rank exits with code 78, and is not restarted."""
+
+    def __init__(self, *arguments: object):
+        super().__init__(*arguments)
+        if in_job():
+            show_errors()
+
+
+class Disagreement(Refusal):
+    """The ranks have different models."""
+
+
+@contextmanager
+def refusing() -> Iterator[None]:
+    """Surrounds the set-up of a training. Wrong arguments, models or data are the same at the next start, so there each
+    :class:`Invalid` becomes a :class:`Refusal`. It also serves as a decorator."""
+    try:
+        yield
+    except Refusal:
+        raise
+    except Invalid as error:
+        raise Refusal(*error.args).with_traceback(error.__traceback__) from error.__cause__
 
 
 @functools.lru_cache(maxsize=None)
@@ -35,39 +51,25 @@ def show_errors() -> None:
 
 
 def check_group(group: Group) -> None:
-    """Raises :class:`Invalid` if the ranks of this job cannot end with one model."""
+    """Raises :class:`Refusal` if the ranks of this job cannot end with one model."""
     show_errors()
     if group.quorum < group.world_size:
-        raise Invalid(f"the job has aggregation.quorum {group.quorum}, so slow ranks would end with another model: "
+        raise Refusal(f"the job has aggregation.quorum {group.quorum}, so slow ranks would end with another model: "
                       "remove the quorum from the job file")
     if task_path(group, "disagreement").exists():
         raise Disagreement(task_path(group, "disagreement").read_text())
 
 
 def disagree(group: Group, text: str) -> Disagreement:
-    """Returns the error. The next attempts of this rank fail with it at once."""
+    """Returns the error. If masters of an older release restart the rank, it fails with that at once."""
     task_path(group, "disagreement").write_text(text)
     return Disagreement(text)
 
 
-def _watch_exit_codes() -> list[object]:
-    """Returns a list that gets the argument of each ``sys.exit``. Python tells an exit handler nothing about it."""
-    codes: list[object] = [None]
-    exit = sys.exit
-
-    @functools.wraps(exit)
-    def watched(code: Any = None, /) -> NoReturn:
-        codes.append(code)
-        exit(code)
-
-    sys.exit = watched
-    return codes
-
-
 def call_at_exit(group: Group, finish: Callable[[], None], clean_up: Callable[[], None] | None = None) -> None:
-    """Calls a function when the script has ended without an exception. If it fails, so does the rank. clean_up: follows
-    unless the rank will be restarted."""
-    process, codes = os.getpid(), _watch_exit_codes() if clean_up else []
+    """Calls a function when the script has ended without an exception. If it fails, so does the rank.
+    clean_up: is not called. The worker deletes the states of a rank when the job has ended."""
+    process = os.getpid()
 
     def end() -> None:
         if getattr(sys, "last_value", None) is not None or os.getpid() != process:
@@ -81,8 +83,6 @@ def call_at_exit(group: Group, finish: Callable[[], None], clean_up: Callable[[]
             log.warning("rank %d ends, and has not compared its model with the others: %s", group.rank, error)
         except Error as error:
             log.warning("the models of the ranks were not compared: %s", error)
-        if clean_up and not codes[-1] and not group.stopping:
-            clean_up()
 
     atexit.register(end)
 

@@ -18,6 +18,10 @@ from nexus.torch.core.group_checkpoint import GroupCheckpoint
 from nexus.torch.core.messages import log
 
 _NOTICE_S = 15.0
+#: So many ranks write the final checkpoint, beside the leader: the script of any one may still test the model.
+_FINAL_WRITERS = 3
+#: They wait for its copy at most so long. A minute after the end of rank 0, they are stopped.
+_FINAL_S = 30.0
 
 
 class Waiting:
@@ -102,9 +106,19 @@ class Timeline:
 
     def save(self, status: Status) -> None:
         """Writes a checkpoint. No merge may be on its way. The position is so old that the base has all its batches."""
-        position = self._coordinator.state()
-        if position:
+        if position := self._coordinator.state():
             self._saved = status.progress
-            self.checkpoint.write(status.progress, {"model": self._model, "position": position, "base": self._fragments.base,
-                                                    "buffers": self._fragments.buffers.base, "time": time.time(),
-                                                    "state": self._read_state()})
+            self.checkpoint.write(status.progress, self._describe(position))
+
+    def finish(self, status: Status) -> None:
+        """Leaves the rounds, and keeps the final model for the case that rank 0 and the aggregators are lost. No merge may
+        be on its way. Rank 0 does not wait for the copy: if it gets to its end, nobody needs that."""
+        rank = self._group.rank
+        self._coordinator.train(False)
+        if (rank < _FINAL_WRITERS or status.is_leader) and status.progress and (position := self._coordinator.state()):
+            # A checkpoint from the last cycle has the same progress, but an older position.
+            self.checkpoint.write_final(status.progress + 1, self._describe(position), _FINAL_S if rank else 0)
+
+    def _describe(self, position: bytes) -> dict[str, Any]:
+        return {"model": self._model, "position": position, "base": self._fragments.base,
+                "buffers": self._fragments.buffers.base, "time": time.time(), "state": self._read_state()}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
 
 import torch
@@ -48,8 +49,7 @@ class Alone:
             checkpoints.write(self._checkpoint, self.version, read(), _RESULT)
 
     def remove_files(self) -> None:
-        self._store.clear()
-        self._checkpoint.remove()
+        pass
 
     def resume(self) -> None:
         pass
@@ -67,4 +67,7 @@ class Alone:
         return []
 
     def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
+        # At its exit, the script may have given up in the middle of a batch. Then it must continue from the snapshot.
+        if self.version and threading.main_thread().is_alive():
+            self._checkpoint.write_final(self.version, {"state": read(), "result": _RESULT}, seconds=0)
         return True

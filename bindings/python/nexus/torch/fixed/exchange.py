@@ -55,7 +55,7 @@ class Exchange(Protocol):
 
     @property
     def is_asked(self) -> bool:
-        """Whether a rank that has moved waits for the state of this one."""
+        """Whether a rank that has moved waits for the state of this one, or may take it later."""
 
     @property
     def wants_state(self) -> bool:

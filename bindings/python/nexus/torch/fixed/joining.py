@@ -7,6 +7,8 @@ It reads the last notes, and takes the first way that is open:
 3. All ranks are lost. Each offers the newest state that it has on disk or in the checkpoint. The newest offer gives the
    aggregators a new *generation* of fragments, so nothing that they may still have is mixed with it. Ranks with that
    state follow, and the others are lost again. Without an offer the training begins: this is also the first start.
+4. The training is over, and the others may have left. The rank takes the final state from the checkpoint. Rank 0 has
+   written it before it said that it had finished, and no rank leaves earlier.
 
 Each decision depends only on the last notes. So a rank that fails in the middle reads them again, and continues.
 """
@@ -19,11 +21,12 @@ from dataclasses import dataclass
 
 import torch
 
-from nexus.errors import Corrupt, Invalid
+from nexus.errors import Corrupt
 from nexus.group import Group
 from nexus.torch.core import mapped
+from nexus.torch.core.ending import Refusal
 from nexus.torch.core.fragments import Fragment
-from nexus.torch.core.group_checkpoint import GroupCheckpoint
+from nexus.torch.core.group_checkpoint import GroupCheckpoint, patience_s
 from nexus.torch.core.messages import log
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base
@@ -32,13 +35,7 @@ from nexus.torch.fixed.notes import Board, Kind, Note, Notes
 from nexus.torch.fixed.store import Store, Trail
 from nexus.torch.fixed.window import Window
 
-#: A replay may take this share of the time for which the other ranks wait.
-_REPLAY_SHARE = 0.5
 _RESTORES_MAX = 3
-
-
-def _replay_seconds_max() -> float:
-    return _REPLAY_SHARE * float(os.environ.get("NEXUS_TIMEOUT") or 300)
 
 
 @dataclass
@@ -56,32 +53,47 @@ class Joining:
         self._trail = store.find_trail()
         self._has_base = False
         self._restores = 0
+        self._is_cut_off = False  # an earlier attempt may have sent the note of a cycle, but not all fragments
 
     def find_place(self, compare_models: Callable[[], None]) -> Place:
-        end = self._store.recall("end")
-        if self._trail and end and self._trail.last + 1 == Notes(end["notes"]).first.cycle:
-            self._base.load(self._store.read_result(self._trail.last))  # the others may have left
-            return Place(self._trail, Notes(end["notes"]))
+        if place := self._find_end():
+            return place
         notes = self._board.read()
         if notes.is_cycle:
             self._has_base = self._base.read(notes)
             if self._has_base and self._can_follow(notes):
                 return Place(self._trail, notes)
-            self._check_that_others_run(notes)
+            if notes.is_end:
+                return self._take_final(notes)
+            self._is_cut_off = self._rank not in notes.training or len(self._base.merged) < len(self._base.travelling)
             if self._has_base:
                 self._sit_out(notes, self._base.merged)
         while True:
             if notes.having(Kind.OFFER) and self._restore(notes, compare_models):
                 return Place(self._trail, notes)
             notes = self._board.say(self._offer(notes) if notes.lost and not notes.is_cycle else self._lost())
-            self._check_that_others_run(notes)
+            if notes.is_end or len(notes.ranks) < self._group.world_size and not notes.is_cycle:
+                return self._take_final(notes)
             if notes.is_cycle and self._get_state(notes):
                 return Place(self._trail, notes)
 
-    def _check_that_others_run(self, notes: Notes) -> None:
-        if notes.is_end or len(notes.ranks) < self._group.world_size and not notes.is_cycle:
-            raise Invalid(f"rank {self._rank} was restarted after the end of the training, and has lost its state. The "
-                          "other ranks cannot send theirs any more: use their outputs, or submit the job again")
+    # ---- after the end -----------------------------------------------------------------------------------
+
+    def _find_end(self) -> Place | None:
+        """Returns the place if the files of this rank reach the end. It then needs nobody else."""
+        end = self._store.recall("end")
+        if not self._trail or not end or self._trail.last + 1 != Notes(end["notes"]).first.cycle:
+            return None
+        self._base.load(self._store.read_result(self._trail.last))
+        return Place(self._trail, Notes(end["notes"]))
+
+    def _take_final(self, notes: Notes) -> Place:
+        self._trail = checkpoints.take_final(self._checkpoint, self._store, notes, self._rank, self._group.world_size)
+        if place := self._find_end():
+            return place
+        raise Refusal(f"rank {self._rank} was restarted after the end of the training, and has lost its state. The masters "
+                      "do not have the final model, and the log of rank 0 says why: use the outputs of the other ranks, or "
+                      "submit the job again")
 
     # ---- following ---------------------------------------------------------------------------------------
 
@@ -91,7 +103,7 @@ class Joining:
             return False
         if trail.last != notes.first.cycle and (trail.last + 1 != notes.first.cycle or self._rank in notes.lost):
             return False
-        if trail.seconds > _replay_seconds_max() and not notes.is_end:
+        if trail.seconds > patience_s() and not notes.is_end:
             log.warning("rank %d would need %d s to repeat the steps since its snapshot, and the others would not wait "
                         "that long: it asks for the state of another rank. A higher NEXUS_TIMEOUT prevents that",
                         self._rank, trail.seconds)
@@ -122,11 +134,14 @@ class Joining:
             if self._rank not in notes.lost or not handover.receive(path, notes.leader, self._rank, cycle):
                 return False
             result = {**self._base.as_result(), "notes": notes.data, "seconds": 0.0}
-            self._trail = checkpoints.adopt(self._store, cycle, mapped.read(path), result, self._rank)
+            state = mapped.read(path)
+            skipped = state.pop("skipped", {}).get(self._rank, (0, 0))[self._is_cut_off]
+            self._trail = checkpoints.adopt(self._store, cycle, state, result, self._rank)
         finally:
             path.unlink(missing_ok=True)
         self._store.remember("generation", {"number": self._base.generation})
         log.info("rank %d has got the state of rank %d", self._rank, notes.leader)
+        checkpoints.tell_skipped(self._rank, skipped)
         return True
 
     # ---- all are lost ------------------------------------------------------------------------------------

@@ -114,6 +114,11 @@ def encode(note: Note, rank: int, world: int) -> torch.Tensor:
     return table
 
 
+def repeat(note: Note, world: int) -> Notes:
+    """Returns the notes in which all ranks say the same."""
+    return Notes(_ROW.pack(*note) * world)
+
+
 class Board:
     """The notes on the aggregators."""
 

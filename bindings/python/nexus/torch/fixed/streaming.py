@@ -11,9 +11,10 @@ from typing import Any
 
 import torch
 
-from nexus.errors import Invalid
+from nexus.errors import Deadline
 from nexus.group import Group
 from nexus.torch.core import mapped
+from nexus.torch.core.ending import Refusal
 from nexus.torch.core.fragments import Fragments
 from nexus.torch.core.group_checkpoint import GroupCheckpoint
 from nexus.torch.core.messages import log
@@ -56,6 +57,8 @@ class Streaming:
         self._has_momentum = False  # otherwise that on the aggregators does not come from training
         self._exchange_seconds = self._cycle_seconds = 0.0
         self._wants_snapshot = True
+        self._ends = self._has_final = False  # this rank writes the final checkpoint; it has done that
+        self._counted: dict[int, tuple[int, int]] = {}  # by rank: the batches after and before its last cycle
 
     @property
     def every(self) -> int:
@@ -135,7 +138,7 @@ class Streaming:
                     total=cycle.total, step_seconds=step_seconds / cycle.batches,
                     exchange_seconds=self._exchange_seconds, outer_lr=rule[0], outer_momentum=rule[1]))
             elif not notes.training:
-                raise Invalid(f"rank {self._group.rank} was restarted, and trains beyond the step at which it had ended")
+                raise Refusal(f"rank {self._group.rank} was restarted, and trains beyond the step at which it had ended")
             self._window = Window(self._base, self._group.rank, 0 if cycle.is_closing else choice.overlap, self._codec,
                                   notes or self._board, lambda said: check(said.signs),
                                   self._base.merged if notes else (), result)
@@ -160,6 +163,7 @@ class Streaming:
     def _complete(self, notes: Notes, logged: State | None) -> None:
         """Ends a cycle. logged: its result, if that is from the log."""
         self.version, self._notes, self._replayed = self.version + 1, notes, logged
+        self._counted.update({rank: (note.batches, self._pace.batches) for rank, note in notes.training.items()})
         self._wants_snapshot = not logged and all(note.has_state for note in notes.training.values())
         if logged:
             mapped.release(logged["base"])
@@ -178,11 +182,12 @@ class Streaming:
     @property
     def is_asked(self) -> bool:
         notes = self._notes
-        return bool(notes.lost) and notes.is_cycle and notes.leader == self._group.rank and self.version >= self._live_cycle
+        helps = bool(notes.lost) and notes.is_cycle and notes.leader == self._group.rank and self.version >= self._live_cycle
+        return helps or self._ends
 
     @property
     def _wants_checkpoint(self) -> bool:
-        return not self._group.rank and self.version > 0 and not self._replayed and self._checkpoint.is_due()
+        return not (self._group.rank or self._replayed or self._has_final) and self.version > 0 and self._checkpoint.is_due()
 
     @property
     def wants_state(self) -> bool:
@@ -202,15 +207,21 @@ class Streaming:
         path = self._store.folder.with_suffix(".sent")
         try:
             if read:
-                write_state(path, read(), flush=False)
+                state = read()
+                write_state(path, {**state, "skipped": self._count_skipped(state["since"])}, flush=False)
             handover.send(path if read else None, self._group.rank, self._notes.lost, self.version)
         finally:
             path.unlink(missing_ok=True)
         self._live_cycle = self.version + 1
 
+    def _count_skipped(self, since: int) -> dict[int, list[int]]:
+        """Returns for each lost rank how many batches it skips: if its last cycle has counted, and if not."""
+        now = self._pace.batches
+        unknown = (max(now - 2 * self.every, 0),) * 2
+        return {rank: [now + since - then for then in self._counted.get(rank, unknown)] for rank in self._notes.lost}
+
     def remove_files(self) -> None:
-        self._store.clear()
-        self._checkpoint.remove()
+        pass
 
     # ---- the end -----------------------------------------------------------------------------------------
 
@@ -223,13 +234,31 @@ class Streaming:
             self._fragments.release(fragment, values)
         return total % 2**32
 
+    def _write_final(self, note: Note, read: Callable[[], State]) -> None:
+        if self.version and not self._has_final:
+            self._ends = True
+            state = read()
+            self._ends, self._has_final = False, True
+            checkpoints.write_final(self._checkpoint, note, state, self._replayed or self._result())
+
+    def _say_finished(self, note: Note, read: Callable[[], State]) -> Notes:
+        """Ranks leave when all have said this. From then on only the checkpoint can help one that moves."""
+        if self._group.rank == 0:
+            self._write_final(note, read)
+        try:
+            return self._board.say(note)
+        except Deadline:  # this rank leaves, although rank 0 may still test the model
+            if self._group.rank == 1:
+                self._write_final(note, read)
+            raise
+
     def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
         own = self._model_checksum() if changed else checksum(self._fragments.base)
         while True:
             if not self._store.reaches(self.version) and not self._replayed and not self._notes.is_end:
                 self._store.write_snapshot(self.version, read, self._result())  # soon no other rank can help this one
             notes, result = self._find_repeated()
-            notes = notes or self._board.say(self._note(Kind.FINISHED, signs, checksum=own))
+            notes = notes or self._say_finished(self._note(Kind.FINISHED, signs, checksum=own), read)
             check(notes.signs)
             if notes.is_end:
                 self._store.remember("end", {"notes": notes.data})
