@@ -5,11 +5,10 @@ from __future__ import annotations
 import hashlib
 import zlib
 from collections.abc import Callable, Mapping
-from typing import Any
 
 import torch
 
-from nexus.errors import Invalid
+from nexus.errors import Invalid, NotFound
 from nexus.group import Group
 from nexus.torch.core.weights import differ, sample
 
@@ -49,11 +48,13 @@ def checksum(model: torch.nn.Module) -> int:
 
 def compare(group: Group, model: torch.nn.Module) -> None:
     """Raises :class:`Invalid` on all ranks if their models differ. The text names the first rank and
-    tensor that differ from those of rank 0."""
+    tensor that differ from those of rank 0. Raises :class:`NotFound` if a rank has ended."""
     text = _layout(model)
     digests = _gather(group, len(text).to_bytes(8, "big") + hashlib.sha256(text).digest())
     if len(set(digests)) == 1:
         return
+    if bytes(len(digests[0])) in digests:
+        raise NotFound(f"rank {digests.index(bytes(len(digests[0])))} has ended before the ranks have compared their models")
     room = max(int.from_bytes(digest[:8], "big") for digest in digests)
     models = [part.rstrip(b"\0").decode().splitlines() for part in
               _gather(group, text.ljust(room, b"\0"))]
@@ -67,19 +68,29 @@ def compare(group: Group, model: torch.nn.Module) -> None:
 
 
 def _bytes(tensor: torch.Tensor) -> torch.Tensor:
-    return tensor.detach().cpu().contiguous().reshape(-1).view(torch.uint8)
+    """Returns a view if the tensor is contiguous, otherwise a copy."""
+    return tensor.data.contiguous().reshape(-1).view(torch.uint8)
 
 
 def copy(group: Group, tensors: list[torch.Tensor], root: int = 0,
          lend: Callable[[torch.Tensor], None] = lambda data: None) -> None:
-    """Copies the tensors of rank ``root`` to all ranks, in one exchange. lend: gets the array that travels."""
+    """Copies the tensors of rank ``root`` to all ranks. lend: gets the array that travels.
+
+    All releases do that in one exchange. Its array is the only copy in main memory."""
     sizes = [tensor.numel() * tensor.element_size() for tensor in tensors]
-    padding = torch.zeros(-sum(sizes) % 4, dtype=torch.uint8)  # whole words travel without a copy
-    data: Any = torch.cat([*(_bytes(tensor) for tensor in tensors), padding])
+    padding = -sum(sizes) % 4  # whole words travel without a copy
+    data = torch.empty(sum(sizes) + padding, dtype=torch.uint8, device="cpu")
+    *parts, rest = torch.split(data, [*sizes, padding])
+    rest.zero_()
+    for tensor, part in zip(tensors, parts) if group.rank == root else ():
+        part.copy_(_bytes(tensor))
     lend(data)
     group.broadcast(data, root)
-    for tensor, part in zip(tensors, data.split([*sizes, len(padding)])):
-        tensor.data.copy_(part.clone().view(tensor.dtype).view(tensor.shape))
+    for tensor, part in zip(tensors, parts):  # also on the root: the result may be that of its earlier attempt
+        if tensor.is_contiguous():
+            _bytes(tensor).copy_(part)
+        else:
+            tensor.data.copy_(part.clone().view(tensor.dtype).view(tensor.shape))
 
 
 def _sums(tensor: torch.Tensor) -> list[float]:
@@ -92,11 +103,11 @@ def _sums(tensor: torch.Tensor) -> list[float]:
 def find_difference(group: Group, parameters: Mapping[str, torch.Tensor], exempt: bool, step: int | None) -> str:
     """Compares the values of the ranks' parameters, and describes the first difference. Different processors round
     differently, so the last bits don't count. exempt: the script of this rank has loaded other weights on purpose."""
-    tensors = [tensor.detach() for tensor in parameters.values()]
+    tensors = [torch.view_as_real(one.detach()) if one.is_complex() else one.detach() for one in parameters.values()]
     sums = [_sums(tensor) for tensor in tensors]
     flags = [[tensor.element_size() < 4, not exempt] for tensor in tensors]  # zeros from a rank that has ended
-    table = group.all_gather(torch.cat([sample(tensors), torch.tensor(sums), torch.tensor(flags).float()], 1),
-                             name="models at the end", step=step)
+    more = torch.tensor([[*one, *other] for one, other in zip(sums, flags)], dtype=torch.float32, device="cpu")
+    table = group.all_gather(torch.cat([sample(tensors), more], 1), name="models at the end", step=step)
     tolerance = torch.where(table[:, :, -2].amax(0) > 0, 2e-2, 1e-4)
     first, *others = [rank for rank in range(group.world_size) if table[rank, 0, -1]] or [0]
     for rank in others:

@@ -25,11 +25,15 @@ class Loans:
         self._group, self.enabled = group, enabled
         self._tensors: list[torch.Tensor] = []
 
-    def lend(self, tensor: torch.Tensor) -> None:
+    def lend(self, tensor: torch.Tensor, even_if_disabled: bool = False) -> None:
         """Lends a tensor for its next call."""
-        if self.enabled and tensor.device.type == "cpu":
+        if (self.enabled or even_if_disabled) and tensor.device.type == "cpu":
             _library.call("nexus_lend", self._group._live(), tensor.data_ptr())
             self._tensors.append(tensor)
+
+    def lend_model(self, data: torch.Tensor) -> None:
+        """Lends the bytes of a whole model until the next exchange. A model with few gradients can be large, too."""
+        self.lend(data, len(data) >= BYTES_MIN)
 
     def end(self) -> None:
         """Takes all tensors back. Call it after an exchange that each rank has begun after it had the results."""
