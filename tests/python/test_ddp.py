@@ -11,6 +11,7 @@ import time
 import warnings
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -22,6 +23,7 @@ from torch import nn
 
 import nexus
 import nexus.torch
+from nexus.torch.core import same_model
 
 Wrap = Callable[..., nn.Module]
 
@@ -113,11 +115,50 @@ def compare_with_gloo(store: str) -> None:
         expected = train(nn.parallel.DistributedDataParallel, style, steps, rank, **options)
         assert train(nexus.torch.DistributedDataParallel, style, steps, rank, **options) == expected, style
     end_gloo()
+    train_complex_weights(rank)
+    train_uneven_streams(rank)
     print("done")
 
 
+def train_complex_weights(rank: int) -> None:
+    def network(seed: int) -> nn.Module:
+        torch.manual_seed(seed)
+        net = nn.Sequential(nn.Linear(3, 4, dtype=torch.complex64), nn.Linear(4, 2, dtype=torch.complex64))
+        net.scale = nn.Parameter(torch.randn(3, 2).t())  # real, and not contiguous
+        net.register_forward_hook(lambda _, __, y: y.abs() @ net.scale)
+        return net
+
+    alone, model = network(0), nexus.torch.DistributedDataParallel(network(rank))
+    torch.manual_seed(2)
+    for batches in torch.randn(3, 2, 5, 3, dtype=torch.complex64):  # torch makes its buckets again after the first step
+        alone.zero_grad()
+        model.zero_grad()
+        alone(batches).mean().backward()
+        model(batches[rank]).mean().backward()
+        assert all(torch.allclose(one.grad, other.grad, atol=1e-6) for one, other in zip(alone.parameters(), model.parameters()))
+    model.finish()
+
+
+def train_uneven_streams(rank: int) -> None:
+    class Stream(torch.utils.data.IterableDataset):
+        def __iter__(self):
+            return iter(torch.randn(3 + rank, 2))
+
+    net, loader = nn.Linear(2, 1), torch.utils.data.DataLoader(Stream())
+    optimizer = torch.optim.SGD(net.parameters(), 0.1)
+    optimizer.state_dict = lambda: 1 / 0  # a sharded optimizer raises, too
+    model = nexus.torch.DistributedDataParallel(net, optimizer, loader)
+    for _ in range(2):
+        with model.join():
+            for x in loader:
+                model(x).sum().backward()
+                optimizer.step()
+    model.finish()
+
+
 def test_results_are_those_of_gloo(cluster: Cluster, tmp_path: Path) -> None:
-    assert all("done" in text for text in cluster.run(compare_with_gloo, str(tmp_path / "store")))
+    printed = cluster.run(compare_with_gloo, str(tmp_path / "store"))
+    assert all("done" in text and text.count("cannot be saved") == 1 for text in printed)
 
 
 def reduce_in_place(store: str) -> None:
@@ -171,6 +212,19 @@ def test_a_bucket_is_filled_again_as_torch_fills_it() -> None:
     assert seen and all(seen)
 
 
+def test_the_start_makes_one_copy_of_the_model() -> None:
+    def resident(kind: str) -> int:
+        return 1024 * int(Path("/proc/self/status").read_text().split(f"{kind}:")[1].split()[0])
+
+    size = 64 << 20
+    tensors = [torch.ones(3, dtype=torch.bool), torch.ones(size // 4), torch.ones(2, 3).t()]
+    Path("/proc/self/clear_refs").write_text("5")  # resets the peak
+    before = resident("VmRSS")
+    same_model.copy(SimpleNamespace(rank=0, broadcast=lambda data, _: data.zero_()), tensors)
+    assert resident("VmHWM") - before < 1.5 * size
+    assert not any(tensor.any() for tensor in tensors)
+
+
 def compare_with_sum(device: str) -> None:
     """The gradients are the sum over the ranks in their order, divided by their number."""
     rank, world = nexus.join().rank, nexus.join().world_size
@@ -218,6 +272,10 @@ def make_mistakes() -> None:
     assert time.monotonic() - began < 20  # includes the start of the other rank
     with pytest.raises(nexus.Invalid, match="parameter weight is torch.float64"):
         ddp(nn.Linear(3, 3).double())
+    with pytest.raises(nexus.Invalid, match="create it with dtype=torch.complex64"):
+        ddp(nn.Linear(3, 3, dtype=torch.complex128))
+    with pytest.raises(nexus.Invalid, match="state: a rank can only be restored if"):
+        ddp(nn.Linear(3, 3), state={"steps": 0})
     with pytest.raises(nexus.Invalid, match="sparse=False"):
         ddp(nn.Sequential(nn.Embedding(3, 3, sparse=True)))
     with pytest.raises(nexus.Invalid, match="found only one"):

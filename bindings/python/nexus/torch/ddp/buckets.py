@@ -20,6 +20,16 @@ PART_FLOATS_MIN = 1 << 18
 Parameters = Sequence[torch.Tensor]
 
 
+def count_floats(parameter: torch.Tensor) -> int:
+    return parameter.numel() * (2 if parameter.is_complex() else 1)
+
+
+def split(bucket: torch.Tensor, parameters: Parameters) -> Sequence[torch.Tensor]:
+    """Returns the real numbers of each gradient in a bucket. Only some releases of torch have complex buckets."""
+    values = torch.view_as_real(bucket).view(-1) if bucket.is_complex() else bucket
+    return torch.split(values, [count_floats(parameter) for parameter in parameters])
+
+
 def part_floats(parameters: Parameters) -> int:
     """Returns how many elements make a part full."""
     return max(sum(parameter.numel() for parameter in parameters) // PARTS_MAX + 1, PART_FLOATS_MIN)
@@ -42,7 +52,7 @@ def divide(parameters: Parameters) -> list[list[torch.Tensor]]:
 def refill(bucket: torch.Tensor, parameters: Parameters) -> None:
     """Copies the gradients of these parameters into their bucket again, as torch has done it: in the order in which
     each parameter lies in memory."""
-    for parameter, place in zip(parameters, torch.split(bucket, [parameter.numel() for parameter in parameters])):
+    for parameter, place in zip(parameters, split(bucket, parameters)):
         if parameter.grad is None:
             place.zero_()
         elif torch.empty_like(parameter, device="meta").stride() == parameter.stride():  # it has no gaps
@@ -84,8 +94,8 @@ class Buckets:
         for their sizes."""
         indexes = [index for bucket in self._indexes for index in bucket]
         if self._sends_sizes:
-            tensor.copy_(torch.tensor([len(bucket) for bucket in self._indexes]))
+            tensor.copy_(torch.tensor([len(bucket) for bucket in self._indexes], device="cpu"))
             self._sends_sizes = False
         elif indexes and tensor.dtype == torch.int32 and tensor.shape == (len(indexes) + 1,):
-            tensor.copy_(torch.tensor([*indexes, len(self._indexes)]))
+            tensor.copy_(torch.tensor([*indexes, len(self._indexes)], device="cpu"))
             self._sends_sizes = True

@@ -7,7 +7,7 @@ The *notes* travel beside them, never encoded:
 
     header    1 from a rank that has data, otherwise 0; then a checksum and its square. In the first steps it is
               that of the gradients, and shows whether the ranks train on the same data; later that of the learning
-              rates
+              rates. The first number may also have the marks below
     usage     which parameters the rank uses, if some may be unused
     buffers   how the model's buffers have changed since the last exchange
 """
@@ -37,8 +37,15 @@ EQUAL_MAX = 5
 #: A rank that will confirm results adds this to the 1 in its header; those of release 0.1 don't. It shows in the mean of
 #: up to so many ranks.
 CONFIRMS, CONFIRMS_WORLD_MAX = 2**-12, 512
+#: Rank 0 adds this if it writes a checkpoint before its vote. Earlier releases round it off.
+WRITES = 0.25
 
 _numbers = itertools.count()  # of the models: all ranks make them in the same order
+
+
+def _zeros(size: int, device: torch.device | str = "cpu") -> torch.Tensor:
+    """The script may have set another default type or device."""
+    return torch.zeros(size, dtype=torch.float32, device=device)
 
 
 def _future(tensor: torch.Tensor) -> Any:
@@ -73,9 +80,9 @@ class Gradients:
         usage = HEADER + len(parameters) * some_unused
         self._usage = slice(HEADER, usage)
         self._changes = slice(usage, usage + sum(known.numel() for known in self._known))
-        self._notes = torch.zeros(self._changes.stop)
-        self._used = torch.ones(len(parameters) * some_unused)
-        self._sample = torch.empty(0)  # the first gradients of the step
+        self._notes = _zeros(self._changes.stop)
+        self._used = _zeros(len(parameters) * some_unused) + 1
+        self._sample = _zeros(0)  # the first gradients of the step
         self._equal = 0
         self._failed = False
         confirms = loans.enabled and not rounds and group.world_size <= CONFIRMS_WORLD_MAX
@@ -100,8 +107,8 @@ class Gradients:
         sizes = [0] * len(self._members)
         for part, members in enumerate(self._members):
             for parameter in members:
-                self._places[id(parameter)] = (part, slice(sizes[part], sizes[part] + parameter.numel()))
-                sizes[part] += parameter.numel()
+                start, sizes[part] = sizes[part], sizes[part] + buckets.count_floats(parameter)
+                self._places[id(parameter)] = (part, slice(start, sizes[part]))
         return sizes
 
     def _begin(self) -> None:
@@ -121,22 +128,34 @@ class Gradients:
         it waits for all results, here in Python, where Ctrl-C works."""
         buffer = bucket.buffer()
         future = _future(buffer)
-        if self._rounds and self._rounds.progress.returning:
-            future.set_result(buffer)  # these steps will be undone
+        if not self._takes_part():
+            future.set_result(buffer)
             return future
         self._buckets.append((future, buffer))
         if not self._use_bucket(buffer, bucket.parameters()):
-            for parameter, gradient in zip(bucket.parameters(), bucket.gradients()):
+            for parameter, gradient in zip(bucket.parameters(), buckets.split(buffer, bucket.parameters())):
                 self._copy_gradient(parameter, gradient)
         while len(self._calls) < len(self._sizes) and not self._missing[len(self._calls)]:
             self._send(len(self._calls))
         self._complete()
         return future
 
+    def _takes_part(self) -> bool:
+        """Returns False in the steps of a restarted script that will be undone."""
+        rounds = self._rounds
+        if rounds and rounds.is_over and not rounds.progress.returning:
+            try:
+                rounds.reopen()
+            except BaseException as error:
+                self._raise_later(error)
+                return False
+        return not (rounds and rounds.progress.returning)
+
     def _use_bucket(self, buffer: torch.Tensor, parameters: Sequence[torch.Tensor]) -> bool:
         """Makes a bucket the array of a part, if it is exactly that."""
         part, _ = self._places[id(parameters[0])]
         if not (self._may_use_buckets and buffer.dtype == torch.float32 and buffer.device == self._device
+                and not parameters[0].is_complex()
                 and buffer.numel() == self._sizes[part] and [*map(id, parameters)] == [*map(id, self._members[part])]):
             return False
         self._parts[part], self._missing[part] = buffer, 0
@@ -148,9 +167,9 @@ class Gradients:
         if part not in self._arrays:
             size = self._sizes[part]
             on_gpu = self._device.type == "cuda"
-            self._arrays[part] = torch.zeros(size, device=self._device) if on_gpu else self._group.zeros(size, torch.float32)
+            self._arrays[part] = _zeros(size, self._device) if on_gpu else self._group.zeros(size, torch.float32)
         self._parts[part] = self._arrays[part]
-        place = self._parts[part][elements].view(gradient.shape)
+        place = self._parts[part][elements]
         place.copy_(gradient)
         self._delivered.append((gradient, place))
         self._missing[part] -= 1
@@ -159,7 +178,7 @@ class Gradients:
         """Takes 1 for each parameter that this rank has used, otherwise 0. Returns a future, at
         whose end ``used`` says the same about all ranks."""
         future = _future(used)
-        if self._rounds and self._rounds.progress.returning:
+        if not self._takes_part():
             future.set_result([used])
             return future
         self._used = used.float().cpu()
@@ -213,11 +232,12 @@ class Gradients:
         """Sends the notes, waits for the results, and writes them into the buckets."""
         while True:
             checksum = 1 + self._checksum() % 64  # small: sums are exact
-            self._notes[:HEADER] = torch.tensor([1 + self._mark, checksum, checksum**2])
+            writes = bool(self._rounds and self._rounds.wants_checkpoint())
+            self._notes[0], self._notes[1], self._notes[2] = 1 + self._mark + WRITES * writes, checksum, checksum**2
             self._write_end()
             for call in [self._reduce("notes", self._notes, "none"), *self._calls]:
                 call.wait()
-            if self._rounds.end() if self._rounds else self._confirm():
+            if self._rounds.end(self._has_writer(), writes) if self._rounds else self._confirm():
                 break
             self._calls = []
             for part in self._in_place:
@@ -238,13 +258,16 @@ class Gradients:
         if self._rounds:
             self._rounds.progress.count()
 
+    def _has_writer(self) -> bool:
+        return round(float(self._notes[0]) * self._group.world_size / WRITES) % round(1 / WRITES) == 1
+
     def _confirm(self) -> bool:
         """Ends an exchange without a vote. If the parts are lent, waits until all ranks have the results."""
         if self._mark:  # all ranks have the same notes, so they decide alike
             world = self._group.world_size
             self._loans.enabled, self._mark = round((float(self._notes[0]) - 1) / CONFIRMS * world) == world, 0
         if self._loans.enabled:
-            self._reduce("received", torch.zeros(1), "none").wait()
+            self._reduce("received", _zeros(1), "none").wait()
         self._loans.end()
         return True
 
@@ -280,19 +303,18 @@ class Gradients:
     def _write_end(self) -> None:
         self._notes[self._usage] = self._used
         if self._known:
-            self._notes[self._changes] = torch.cat(
-                [(buffer.detach() - known).flatten().float().cpu()
-                 for buffer, known in zip(self._buffers(), self._known)])
+            device = self._known[0].device  # the host waits for it once
+            self._notes[self._changes] = torch.cat([(buffer.detach() - known).flatten().to(device, torch.float32)
+                                                    for buffer, known in zip(self._buffers(), self._known)]).cpu()
 
     def _read_end(self, scale: float) -> None:
         """Changes the buffers by the mean of all ranks' changes: what no rank has changed keeps its
         bits."""
-        start = self._changes.start
-        for buffer, known in zip(self._buffers(), self._known):
-            change = self._notes[start:start + known.numel()].view(known.shape)
-            known += change.to(known.device, known.dtype) * scale
-            buffer.data.copy_(known)  # backward may still need the old one: .data hides the change
-            start += known.numel()
+        if self._known:
+            changes = torch.split(self._notes[self._changes].to(self._known[0].device), [one.numel() for one in self._known])
+            for buffer, known, change in zip(self._buffers(), self._known, changes):
+                known += change.view(known.shape).to(known.device, known.dtype) * scale
+                buffer.data.copy_(known)  # backward may still need the old one: .data hides the change
         if self._reported:
             self._reported[0].copy_(self._notes[self._usage] > 0)
 
@@ -302,9 +324,9 @@ class Gradients:
 
     # ---- ranks without gradients ----
 
-    def send_zeros(self, active: bool = True, ending: bool = False) -> bool:
-        """Takes part in an exchange without gradients. Returns False if no rank is active. ending: raises
-        :class:`Invalid` if a rank has data."""
+    def send_zeros(self, active: float = 1, ending: bool = False) -> bool:
+        """Takes part in an exchange without gradients. Returns False if no rank is active. active: the first
+        number of the header. ending: raises :class:`Invalid` if a rank has data."""
         self._notes.zero_()
         self._notes[0] = active
         self._reduce("notes", self._notes, "none").wait()
@@ -316,7 +338,7 @@ class Gradients:
         self._calls = []
         for part, size in enumerate(self._sizes):
             own = self._arrays.get(part)
-            self._parts[part] = torch.zeros(size, dtype=torch.float32, device=self._device) if own is None else own.zero_()
+            self._parts[part] = _zeros(size, self._device) if own is None else own.zero_()
             self._send(part)
         for call in self._calls:
             call.wait()
@@ -325,11 +347,16 @@ class Gradients:
 
     def follow(self, ending: bool = False) -> bool:
         """Takes part in an exchange without data. Returns False when no rank has data."""
-        if not self.send_zeros(False, ending):
+        rounds = self._rounds
+        writes = bool(ending and rounds and rounds.wants_checkpoint(ending))
+        if not self.send_zeros(WRITES * writes, ending):
             return False
-        if not self._rounds:
+        if not rounds:
             self._confirm()
         self._count_active()
-        if self._rounds:
-            self._rounds.vote()
+        if rounds:
+            if writes:
+                rounds.write_final()
+            if rounds.vote(self._has_writer()) and self._notes[1]:  # other ranks have made a step
+                rounds.progress.steps += 1
         return True

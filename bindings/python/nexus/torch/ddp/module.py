@@ -7,6 +7,7 @@ import sys
 import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,11 +16,13 @@ import torch.distributed
 import torch.nn.parallel
 from torch.utils.data import DataLoader
 
-from nexus.errors import Invalid, NotFound
+from nexus.errors import Deadline, Invalid
 from nexus.group import CODECS, Group, choose, in_job, join
+from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.core import ending, same_model
 from nexus.torch.core.compiling import uncompiled
 from nexus.torch.core.messages import show_log
+from nexus.torch.core.named import Named
 from nexus.torch.core.tensors import optimized
 from nexus.torch.core.weights import Loads
 from nexus.torch.ddp import loans
@@ -33,7 +36,7 @@ dist: Any = torch.distributed
 _c10d: Any = sys.modules["torch._C._distributed_c10d"]
 _trained: list[torch.nn.Module] = []  # the model whose ranks can restart
 _compared: list[DistributedDataParallel] = []  # at the end: that one, or else the newest
-_DTYPES = (torch.float32, torch.float16, torch.bfloat16)
+_DTYPES = (torch.float32, torch.float16, torch.bfloat16, torch.complex64)
 
 
 class _Alone(dist.ProcessGroup):  # type: ignore[misc]
@@ -85,36 +88,44 @@ class _Alone(dist.ProcessGroup):  # type: ignore[misc]
 def _check(model: torch.nn.Module) -> None:
     for name, parameter in model.named_parameters():
         if parameter.requires_grad and parameter.dtype not in _DTYPES:
-            raise Invalid(f"parameter {name} is {parameter.dtype}, and gradients are averaged in "
-                          "float32: convert the model with .float ()")
+            remedy = "create it with dtype=torch.complex64" if parameter.is_complex() else "convert the model with .float()"
+            raise ending.Refusal(f"parameter {name} is {parameter.dtype}, and gradients are averaged in float32: {remedy}")
     for name, module in model.named_modules():
         if getattr(module, "sparse", False) and isinstance(module, (torch.nn.Embedding,
                                                                     torch.nn.EmbeddingBag)):
-            raise Invalid(f"the gradient of {name} is sparse, and only dense ones are averaged: "
-                          "create it with sparse=False")
+            raise ending.Refusal(f"the gradient of {name} is sparse, and only dense ones are averaged: "
+                                 "create it with sparse=False")
 
 
-def _make_rounds(group: Group, model: torch.nn.Module, optimizer: Any,
-                 loader: DataLoader[Any] | None, also: Sequence[Any], lent: loans.Loans) -> Rounds | None:
+def _make_rounds(group: Group, model: torch.nn.Module, optimizer: Any, loader: DataLoader[Any] | None,
+                 also: Sequence[Any], state: dict[str, Any], lent: loans.Loans) -> Rounds | None:
     """Returns what a rank needs to restart, or None if that is not possible."""
     if optimizer is None or loader is None:
         if group.attempt and "TORCHELASTIC_RUN_ID" not in os.environ:
-            raise Invalid(f"rank {group.rank} has restarted, and needs the state of the others: pass the "
-                          "optimizer and the loader to DistributedDataParallel")
+            raise ending.Refusal(f"rank {group.rank} has restarted, and needs the state of the others: pass the "
+                                 "optimizer and the loader to DistributedDataParallel")
         return None
     if _trained:
-        raise Invalid("only one model of a program can have an optimizer and a loader here: create the "
-                      "others without them")
+        raise ending.Refusal("only one model of a program can have an optimizer and a loader here: create the "
+                             "others without them")
     _trained.append(model)
     optimizers = list(optimizer) if isinstance(optimizer, (list, tuple)) else [optimizer]
     ending.check_group(group)
     known = {id(parameter) for parameter in model.parameters()}
     for name, parameter in optimized(optimizers).items():
         if parameter.requires_grad and id(parameter) not in known and group.world_size > 1:
-            raise Invalid(f"{name} is not in the model, so its gradient is not averaged: make it a parameter of the "
-                          "model")
+            raise ending.Refusal(f"{name} is not in the model, so its gradient is not averaged: make it a parameter of "
+                                 "the model")
     folder = Path(os.environ["NEXUS_TASK_FILE"]).parent
-    return Rounds(group, Progress(group, model, optimizers, loader, also, folder), lent)
+    return Rounds(group, Progress(group, model, FoundHolders(optimizers, also, state), loader, folder), lent)
+
+
+def _keep_backward_on_this_thread(parameters: Sequence[torch.Tensor]) -> None:
+    """A rank waits for the others in backward, and only the main thread runs signal handlers. The threads of autograd let
+    several devices work at once, so one device does not need them."""
+    devices = {parameter.device for parameter in parameters}
+    if len(devices) == 1 and devices.pop().type != "cpu" and hasattr(torch.autograd, "set_multithreading_enabled"):
+        torch.autograd.set_multithreading_enabled(False)
 
 
 def _finish() -> None:
@@ -132,10 +143,12 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
     program trains alone.
 
     optimizer, loader: the loader's batches are divided among the ranks. A rank that fails is restarted, and
-        continues where the others are, without code for it. Without these two, the script divides its data
-        itself, and no rank can be restarted alone.
-    also: more objects with ``state_dict`` and ``load_state_dict`` that a restarted rank needs. Schedulers of
-        the learning rate, a ``GradScaler`` and the usual moving averages are found without it.
+        continues where the others are, without code for it. If all fail, they continue from a checkpoint that rank 0
+        writes now and then. Without these two, the script divides its data itself, and no rank can be restarted alone.
+    state: what a restarted rank needs, by name, as for :class:`DiLoCo`. The dict is the attribute ``nexus_state``. A
+        restarted rank gets the values of another one. Schedulers of the learning rate, a ``GradScaler``, the usual
+        moving averages and the numbers in the variables of the loop are found without it.
+    also: objects with ``state_dict`` and ``load_state_dict``, without names.
     codec: how gradients are encoded on the way to other workers, for example ``"int8"``. What that loses is added to
         the next gradient. ``"auto"``: as the job file says; by default, only slow links are encoded.
     broadcast_buffers: averages the buffers of floating-point numbers, for example those of BatchNorm.
@@ -147,11 +160,16 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
 
     def __init__(self, module: torch.nn.Module, optimizer: Any = None,
                  loader: DataLoader[Any] | None = None, *, also: Sequence[Any] = (),
-                 codec: str = "auto", broadcast_buffers: bool = True, find_unused_parameters: bool = False,
-                 static_graph: bool = False, **options: Any):
+                 state: dict[str, Any] | None = None, codec: str = "auto", broadcast_buffers: bool = True,
+                 find_unused_parameters: bool = False, static_graph: bool = False, **options: Any):
+        if in_job():
+            ending.show_errors()
         _check(module)
         if (optimizer is None) != (loader is None):
-            raise Invalid("expected an optimizer and a loader, or none of them, found only one")
+            raise ending.Refusal("expected an optimizer and a loader, or none of them, found only one")
+        if state and optimizer is None:
+            raise ending.Refusal("state: a rank can only be restored if the optimizer and the loader are passed too")
+        state = Named({} if state is None else state).values
         choose("codec", CODECS, codec)
         alone = _Alone()
         trained = [parameter for parameter in module.parameters() if parameter.requires_grad]
@@ -162,24 +180,25 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         group = join() if in_job() else None
         if group is None:
             self._init_torch(module, options)
-            self._group = None
+            self._group, self.nexus_state = None, state
             return
         if group.min_ranks:
-            ending.show_errors()
             raise ending.Refusal("DistributedDataParallel needs all ranks in every step, but the job is elastic "
                                  "(gang.elastic, --ranks MIN:MAX): use --ranks N, or nexus.torch.diloco")
         show_log()
         self._loans = loans.Loans(group, 4 * sum(parameter.numel() for parameter in trained) >= loans.BYTES_MIN)
-        rounds = _make_rounds(group, module, optimizer, loader, also, self._loans)
-        if not rounds or not rounds.ended:
-            same_model.compare(group, module)
-            same_model.copy(group, list(same_model.tensors_of(module).values()), lend=self._loans.lend)
+        rounds = _make_rounds(group, module, optimizer, loader, also, state, self._loans)
+        if rounds:
+            rounds.open(partial(self._equalize, group, module))
+        else:
+            self._equalize(group, module)
         with alone.buckets.assigning(self._find_parameters):
             self._init_torch(module, options)
         if getattr(self, "_use_python_reducer", False):
-            raise Invalid('torch._dynamo.config.optimize_ddp is "python_reducer", which bypasses the buckets in which '
-                          "gradients are averaged: remove that setting")
-        self._group = group
+            raise ending.Refusal('torch._dynamo.config.optimize_ddp is "python_reducer", which bypasses the buckets in '
+                                 "which gradients are averaged: remove that setting")
+        _keep_backward_on_this_thread(trained)
+        self._group, self.nexus_state = group, state
         self._gradients = self._prepare(group, broadcast_buffers, rounds, codec)
         alone.gradients = self._gradients
         # torch refuses a hook with type hints that are strings.
@@ -188,12 +207,16 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         register(None, lambda state, bucket: add(bucket))
         if rounds:
             rounds.progress.restored = self._gradients.read_buffers
-            rounds.progress.begin(self._ask(rounds) if rounds.ended else b"")
+            rounds.progress.begin(rounds.find_state(self._gradients.send_zeros))
         self._rounds, self._loads = rounds, Loads([module])
         self._gradients.exchanged = self._loads.clear
         if rounds or not _trained:
             ending.call_at_exit(group, _finish)
             _compared[:] = [self]
+
+    def _equalize(self, group: Group, module: torch.nn.Module) -> None:
+        same_model.compare(group, module)
+        same_model.copy(group, list(same_model.tensors_of(module).values()), lend=self._loans.lend_model)
 
     def _init_torch(self, module: torch.nn.Module, options: dict[str, Any]) -> None:
         with warnings.catch_warnings():  # about an argument that the script has not passed
@@ -222,14 +245,6 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         gradients.waits_for_usage = some_unused and not self.static_graph
         return gradients
 
-    def _ask(self, rounds: Rounds) -> bytes:
-        """Gets the state of the other ranks."""
-        try:
-            return rounds.ask(self._gradients.send_zeros)
-        except NotFound:
-            raise NotFound("this rank was restarted after the others had ended, so it cannot get their state: see why "
-                           "its last attempt has failed") from None
-
     @property
     def replaying(self) -> bool:
         """Whether this rank was restarted, and its script is still on the way to where it was."""
@@ -243,15 +258,22 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         if group is None or self not in _compared:
             return
         _compared.clear()
+        if rounds and rounds.progress.skips_all:
+            return
         if rounds and rounds.progress.returning:
             raise Invalid(f"rank {group.rank} was restarted, and has ended before it was where the others are. A script "
                           "must not skip epochs to resume, and must not stop early while model.replaying is true")
-        while self._gradients.follow(ending=True):  # a rank that was restarted needs the others
-            pass
-        if rounds:
-            rounds.progress.script.history.delete()
-            if rounds.progress.has_old_rank:
-                return
+        if rounds and rounds.is_over:
+            return
+        try:
+            while self._gradients.follow(ending=True):  # a rank that was restarted needs the others
+                pass
+        except Deadline:
+            if rounds and group.rank < 2:  # the one that is still busy may be rank 0
+                rounds.write_final()
+            raise
+        if rounds and rounds.progress.has_old_rank:
+            return
         ignored: Any = self.parameters_to_ignore
         parameters = {name: parameter for name, parameter in self.module.named_parameters() if name not in ignored}
         difference = same_model.find_difference(group, parameters, bool(self._loads),
@@ -275,10 +297,14 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         gradients.needs_all = throw_on_early_termination
         before = gradients.steps
         yield
+        if self.replaying or self._rounds and self._rounds.is_over:
+            return
         while gradients.follow():
             pass
-        steps = group.all_gather(torch.tensor([gradients.steps - before])).flatten()
+        if self._rounds:
+            self._rounds.vote()  # the next exchange needs another number
+        steps = group.all_gather(torch.tensor([gradients.steps - before], device="cpu")).flatten()
         same_model.copy(group, list(same_model.tensors_of(self.module).values()), int(steps.argmax()),
-                         self._loans.lend)
+                        self._loans.lend_model)
         gradients.read_buffers()
         gradients.mean_of_active = gradients.needs_all = False

@@ -1,31 +1,45 @@
-"""Lets a rank that has restarted take part in synchronous training again.
+"""Lets ranks that have restarted take part in synchronous training again.
 
 All ranks do each step together, so the others wait for a rank that fails. They have all that it needs:
 the parameters and the state of the optimizer are the same on each rank. Therefore each exchange of
 gradients ends with a vote, and is a *round*:
 
 1. The ranks exchange their gradients.
-2. Each rank says whether it has lost its state. If none has, the round counts.
-3. Otherwise a rank that has its state sends it to all, and the exchange is repeated. By then the
-   restarted rank has a gradient, too.
+2. If rank 0 has announced a checkpoint with them, it writes it.
+3. Each rank says whether it has lost its state. If none has, the round counts.
+4. Otherwise a rank that has its state sends it to all, and the exchange is repeated. By then the
+   restarted rank has a gradient, too. If all have lost it, rank 0 sends the newest checkpoint.
 
 In its first round a restarted rank sends zeros. It finds the number of that round without the others,
 because the aggregators count the votes.
+
+The training ends with a round for the final checkpoint, and then an exchange in which no rank is active. A rank that
+starts after that reads the checkpoint itself.
 """
 
 from __future__ import annotations
 
 import zlib
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import torch
 
+from nexus.errors import Deadline, NotFound
 from nexus.group import Group
+from nexus.torch.core import mapped
+from nexus.torch.core.ending import Refusal
+from nexus.torch.core.group_checkpoint import GroupCheckpoint
+from nexus.torch.core.messages import log
+from nexus.torch.core.snapshots import pack, unpack
 from nexus.torch.ddp.loans import Loans
-from nexus.torch.ddp.progress import Progress
+from nexus.torch.ddp.progress import Progress, State
 
 _LOST = "lost ranks"
+#: The ranks wait so many times as long as usual while rank 0 writes or fetches a checkpoint.
+_PATIENCE = 12
 
 
 class Rounds:
@@ -34,60 +48,149 @@ class Rounds:
 
     def __init__(self, group: Group, progress: Progress, loans: Loans):
         self._group, self.progress, self._loans = group, progress, loans
-        self._lost = torch.zeros(group.world_size)  # 1 for each rank that has lost its state
-        self.ended: int = group.parameters(self._lost, name=_LOST)
+        self._checkpoint = GroupCheckpoint(group)
+        self._lost = torch.zeros(group.world_size, dtype=torch.float32, device="cpu")  # 1 for each rank that has lost its state
+        self._asking = self._has_final = False
+        self.ended = 0
         """How many rounds have ended."""
-        self.asking = False
+        self.is_over = False
+        """Whether this rank has started after the end of the training."""
 
-    def end(self) -> bool:
+    # ---- the start ----
+
+    def open(self, equalize: Callable[[], None]) -> None:
+        """Finds the present round. equalize: makes the models equal, if the aggregators know of no round."""
+        try:
+            self.ended = self._group.parameters(self._lost, name=_LOST)
+            if not self.ended:
+                equalize()
+        except NotFound:  # ranks have ended
+            if not self._group.attempt:
+                raise
+            self.is_over = True
+
+    def find_state(self, send_zeros: Callable[[], bool]) -> State:
+        """Returns the state from which this rank continues; empty if it begins. send_zeros: takes part in an exchange,
+        and returns whether the training goes on."""
+        if not self.is_over:
+            if not self.ended and not self.progress.agree():
+                return {}
+            with suppress(NotFound):  # the rank that should send its state has ended
+                return self._ask(send_zeros)
+        state = self._read_final()
+        if not state:
+            raise Refusal(f"rank {self._group.rank} was restarted after the others had ended, and finds no checkpoint: use "
+                          "their outputs, or submit the job again")
+        return state
+
+    def _ask(self, send_zeros: Callable[[], bool]) -> State:
+        self._asking = True
+        try:
+            state = self._share() if self._lost.any() else {}  # the others are sharing, or have done so
+            while not state:
+                if not send_zeros() and (state := self._read_final()):
+                    break
+                self._vote(lost=True)
+                state = self._share()
+            return state
+        finally:
+            self._asking = False
+
+    def _read_final(self) -> State:
+        state = self._read_checkpoint()
+        self.is_over = bool(state)
+        return mapped.mark(state)
+
+    def _read_checkpoint(self) -> State:
+        found = self._checkpoint.newest()
+        if not found:
+            return {}
+        log.info("rank %d has read the checkpoint of step %d", self._group.rank, found[1]["steps"])
+        return found[1]
+
+    def reopen(self) -> None:
+        """The script trains on after the final checkpoint. That is right if all ranks had left it with an error code."""
+        if self.vote():
+            steps = self._group.all_gather(torch.tensor([self.progress.steps + 1], device="cpu"), name="steps", step=self.ended)
+            if len(set(steps.flatten().tolist())) > 1:
+                raise Refusal(f"rank {self._group.rank} was restarted, and trains on after step {self.progress.steps}, "
+                              "but other ranks have ended: use their outputs. Guard early stopping with "
+                              "\"if not model.replaying\"")
+        self.is_over = False
+
+    # ---- a round ----
+
+    def wants_checkpoint(self, ending: bool = False) -> bool:
+        """Returns whether this rank announces a checkpoint. ending: its script has ended."""
+        is_due = not self._has_final if ending else self._checkpoint.is_due()
+        return is_due and not self._group.rank and self.progress.steps > 0 and self.progress.can_save
+
+    def end(self, announced: bool, writes: bool) -> bool:
         """Ends a round in which this rank had gradients. Returns whether it counts. If not, the exchange
-        must be repeated."""
+        must be repeated. announced: a rank writes a checkpoint. writes: this one does."""
         self.progress.write_diary()
-        return self.vote()
+        if announced:
+            self.progress.keep_generators()
+        if writes:
+            with self.progress.saving():
+                self._checkpoint.write(self.progress.steps, {**self.progress.read(), "checkpoint": True})
+        return self.vote(announced)
 
-    def vote(self, lost: bool = False) -> bool:
-        """Says whether this rank has lost its state. Returns True if none has. Otherwise the ranks have got
-        the state of another one."""
-        self._vote(lost)
+    def write_final(self) -> None:
+        """Returns when a rank that starts anywhere finds the state of this one."""
+        if not self._has_final and self.progress.steps:
+            self._has_final = True
+            with self.progress.saving():
+                self._checkpoint.write_final(self.progress.steps + 1, {**self.progress.read(), "checkpoint": True})
+
+    def vote(self, is_slow: bool = False) -> bool:
+        """Says that this rank has its state. Returns True if all have. Otherwise the ranks have got the state of another
+        one. is_slow: rank 0 writes a checkpoint first."""
+        self._vote(False, is_slow)
         if self._lost.any():
             self._share()
             return False
         return True
 
-    def _vote(self, lost: bool) -> None:
+    def _wait(self, call: Callable[[], Any], is_slow: bool) -> None:
+        for _ in range(_PATIENCE - 1 if is_slow else 0):
+            try:
+                call()
+                return
+            except Deadline as error:
+                log.info("rank %d waits on, because rank 0 may be busy with a checkpoint: %s", self._group.rank, error)
+        call()
+
+    def _vote(self, lost: bool, is_slow: bool = False) -> None:
         rank, world = self._group.rank, self._group.world_size
         # The aggregators subtract the mean of the ranks' arrays, which are 0 except in their own place.
-        change = torch.zeros(world)
+        change = torch.zeros_like(self._lost)
         change[rank] = (self._lost[rank] - int(lost)) * world
-        self._group.push_pull(change, self._lost, name=_LOST, learning_rate=1.0, codec="none")
+        self._wait(partial(self._group.push_pull, change, self._lost, name=_LOST, learning_rate=1.0, codec="none"), is_slow)
         self.ended += 1
         self._loans.end()  # each rank votes after it has all results
 
-    def _share(self) -> bytes:
+    def _offer(self, all_lost: bool) -> bytes:
+        if not all_lost:
+            return b"" if self._asking else pack(self.progress.read())
+        state = self._read_checkpoint()
+        if not state:
+            log.warning("all ranks were restarted, and find no checkpoint: the training begins anew")
+        return pack(state or self.progress.read())
+
+    def _share(self) -> State:
         """Sends the state of the first rank that has one to all. Returns it if this rank is asking, unless
         that rank has failed meanwhile."""
         lost = self._lost.bool().tolist()
         root = 0 if all(lost) else lost.index(False)
-        has_state = root == self._group.rank and (not self.asking or all(lost))
-        state = self.progress.read() if has_state else b""
-        note = torch.tensor([len(state), zlib.crc32(state)])
-        self._group.broadcast(note, root, name="state note", step=self.ended)
+        state = self._offer(all(lost)) if root == self._group.rank else b""
+        note = torch.tensor([len(state), zlib.crc32(state)], device="cpu")
+        self._wait(partial(self._group.broadcast, note, root, name="state note", step=self.ended), all(lost))
         size, checksum = note.tolist()
-        data: Any = torch.zeros((max(size, 1) + 3) // 4 * 4, dtype=torch.uint8)  # whole words travel without a copy
-        own = memoryview(state)[:size]
-        memoryview(data.numpy())[:len(own)] = own
+        data: Any = torch.zeros((max(size, 1) + 3) // 4 * 4, dtype=torch.uint8, device="cpu")  # whole words travel without a copy
+        memoryview(data.numpy())[:min(len(state), size)] = memoryview(state)[:size]
+        del state
         self._loans.lend(data)
         self._group.broadcast(data, root, name="state", step=self.ended)
         received = data.numpy()[:size]
-        return bytes(received.data) if self.asking and zlib.crc32(received) == checksum else b""
-
-    def ask(self, send_zeros: Callable[[], Any]) -> bytes:
-        """Returns the state of the other ranks, for this one, which has restarted."""
-        self.asking = True
-        state = self._share() if self._lost.any() else b""  # the others are sharing, or have done so
-        while not state:
-            send_zeros()
-            self._vote(lost=True)
-            state = self._share()
-        self.asking = False
-        return state
+        return unpack(bytes(received.data)) if self._asking and size and zlib.crc32(received) == checksum else {}
