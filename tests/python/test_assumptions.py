@@ -420,7 +420,12 @@ def compare_loaders():
     torch.manual_seed(RANK)
     assert division(DATA, shuffle=True) == (False, 0)
     assert division(Noisy(*DATA.tensors)) == (False, 0)
-    assert division(random_split(DATA, [200, 56])[0]) == (False, 0)
+    assert division(random_split(DATA, [200, 56], torch.Generator().manual_seed(0))[0]) == (False, 0)
+    with pytest.raises(nexus.Invalid, match="rank 1 has another split of the data than rank 0"):
+        division(random_split(DATA, [200, 56])[0])
+    with pytest.raises(nexus.Invalid, match="rank 1 has other data than rank 0, although"):
+        division(TensorDataset(INPUTS, torch.arange(256) + RANK * (torch.arange(256) == 77)))
+    assert division(Subset(DATA, range(150, 256) if RANK else range(150))) == (True, 14)
     assert division(DATA, sampler=DistributedSampler(DATA, 2, RANK)) == (True, 16)
     assert division(DATA, sampler=range(RANK, 256, 2)) == (True, 16)
     assert division(Subset(DATA, range(RANK, 256, 2))) == (True, 16)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 import warnings
 from collections import Counter, deque
@@ -18,11 +19,12 @@ from torch.utils.data import (DataLoader, RandomSampler, Sampler, SubsetRandomSa
                               WeightedRandomSampler)
 
 import nexus
-from nexus.torch.core import generators
+from nexus.torch.core import generators, order
 from nexus.torch.auto.holders import FoundHolders, find_schedulers
 from nexus.torch.auto.passes import ScriptPasses
 from nexus.torch.core.passes import Position
-from nexus.torch.core.share import Division, divide
+from nexus.torch.core.share import Division, as_loader, can_divide, copy_loader, divide, find_divider
+from nexus.torch.elastic.batches import Batches
 from nexus.torch.core.snapshots import pack, unpack
 from nexus.torch.auto.steps import call_after_step
 
@@ -94,8 +96,8 @@ def test_ranks_have_equal_numbers_of_batches() -> None:
                     observe(loader, rank, world)
                     lengths.add(len(list(loader.batch_sampler)))  # type: ignore[arg-type]
                     assert lengths == {len(loader)}
-                    seen += loader.batch_sampler.draw()  # type: ignore[union-attr]
-                assert len(seen) == len(set(seen)) > samples - world
+                    seen += itertools.chain(*loader.batch_sampler)
+                assert len(seen) == len(set(seen)) > samples - world * (5 if "drop_last" in options else 1)
 
 
 def test_other_samplers_are_divided_too() -> None:
@@ -242,6 +244,144 @@ def test_batches_that_a_script_has_made_are_divided_whole() -> None:
             assert len(loader) == 2
             seen += [batch.tolist() for batch in loader]
         assert sorted(seen) == batches
+
+
+class Endless(Sampler[int]):
+    """Draws each sample when it is asked for it, from all generators."""
+
+    def __init__(self, length=10**10):
+        self.length, self.generator = length, torch.Generator()
+
+    def __len__(self):
+        return self.length
+
+    def __iter__(self):
+        for _ in range(self.length):
+            yield (random.randrange(1000) + int(numpy.random.randint(1000)) + int(torch.randint(1000, ()))
+                   + int(torch.randint(1000, (), generator=self.generator))) % 1000
+
+
+@pytest.fixture
+def small_blocks(monkeypatch):
+    monkeypatch.setattr(order, "_WHOLE_MAX", 100)
+    monkeypatch.setattr(order, "_BLOCK", 50)
+
+
+def first(loader, count):
+    return [batch.tolist() for batch, in itertools.islice(loader, count)]
+
+
+def test_an_order_in_blocks_is_the_whole_order(small_blocks):
+    sampler = Endless(1001)
+    with generators.seeded(7):
+        sampler.generator.manual_seed(7)
+        whole = list(sampler)
+    for rank in range(3):
+        loader, seen = make(sampler=sampler), []
+        observe(loader, rank, 3)
+        batches = iter(loader)
+        for _ in range(len(loader)):
+            before = pack({"all": generators.get(), "own": sampler.generator.get_state()})
+            seen += next(batches)[0].tolist()
+            after = unpack(before)
+            assert torch.equal(after["own"], sampler.generator.get_state())
+            drawn = random.random(), numpy.random.rand(), float(torch.rand(()))
+            generators.set(after["all"])
+            assert drawn == (random.random(), numpy.random.rand(), float(torch.rand(())))
+            torch.rand(1, generator=sampler.generator)
+        assert seen == whole[rank::3]
+    leased = Batches(make(sampler=sampler), 2)
+    leased.seed = 7
+    for (_, _, index), ((batch,),) in leased.load((None, 0, index) for index in (3, 60, 59, 0, 62)):
+        assert batch.tolist() == whole[16 * index:16 * index + 16]
+
+
+@pytest.mark.parametrize(("world", "has_length"), [(1, True), (2, True), (2, False)])
+def test_a_rank_returns_into_an_endless_pass(small_blocks, world, has_length):
+    def start():
+        generators.seed(1)
+        return make(sampler=Endless() if has_length else map(random.randrange, itertools.repeat(1000)))
+
+    loader = start()
+    passes = ScriptPasses(loader, divide(loader, 0, world, Division(7)), Loop(), None)
+    batches = iter(loader)
+    first(batches, 40)
+    position, rest = replace(passes.position, pending=0), first(batches, 10)
+    loader = start()
+    observe(loader, 0, world, position)
+    assert first(loader, 10) == rest
+
+
+@pytest.mark.parametrize("name", ["sampler", "batch_sampler"])
+def test_memory_does_not_grow_with_the_position(small_blocks, name):
+    alive = Counter()
+
+    class Index(int):
+        def __init__(self, _):
+            alive["now"] += 1
+            alive["most"] = max(alive["most"], alive["now"])
+
+        def __del__(self):
+            alive["now"] -= 1
+
+    class Long:
+        def __len__(self):
+            return 10**10
+
+        def __iter__(self):
+            return (Index(index) if name == "sampler" else [Index(index)] * 2 for index in itertools.count())
+
+    loader = DataLoader(range(10**6), **{name: Long()})
+    leased = Batches(loader, 10**4)
+    divide(loader, 1, 2, Division(7)).skipped = 3000
+    assert next(iter(loader))[0] == 6001 and next(leased.load([(None, 0, 3000)]))[1][0][0] == 3000
+    assert alive["most"] < 1500
+
+
+class Prefetcher:
+    """Reads one batch ahead, and passes on some attributes."""
+
+    def __init__(self, loader):
+        self.loader = loader
+
+    dataset = property(lambda self: self.loader.dataset)
+    batch_sampler = property(lambda self: self.loader.batch_sampler)
+
+    def __len__(self):
+        return len(self.loader)
+
+    def __iter__(self):
+        return (batch for batch, _ in itertools.pairwise(itertools.chain(self.loader, [None])))
+
+
+class Plain:
+    __init__, __len__, __iter__ = Prefetcher.__init__, Prefetcher.__len__, Prefetcher.__iter__
+
+
+class Delegate(Plain):
+    def __getattr__(self, name):
+        return getattr(self.loader, name)
+
+
+@pytest.mark.parametrize("wrap", [Prefetcher, Delegate, lambda loader: Prefetcher(Prefetcher(loader)),
+                                  lambda loader: as_loader(Plain(loader)), lambda loader: as_loader(list(loader))])
+def test_wrappers_and_lists_of_batches_are_divided(wrap):
+    loader, seen = wrap(make(64)), []
+    for rank in range(2):
+        own = copy_loader(loader)
+        observe(own, rank, 2)
+        assert (len(own), len(loader)) == (2, 4)
+        seen += itertools.chain(*first(own, 9))
+    leased = Batches(loader, 2).load((None, 0, index) for index in range(4))
+    assert sorted(seen) == sorted(int(x) for _, ((batch,),) in leased for x in batch) == list(range(64))
+
+
+def test_what_would_not_follow_a_share_is_a_stream():
+    kept, running = Prefetcher(make()), Prefetcher(make())
+    kept.__class__ = type("Kept", (Prefetcher,), {"__len__": lambda _: 63})
+    running.batches = iter(running.loader)
+    for data in (kept, running, Plain(make()), iter([1]), {1: 2}, [1, 2], make(sampler=itertools.count())):
+        assert not can_divide(data) and divide(data, 0, 2, Division(7)) is None and not find_divider(data, 0, 2)
 
 
 def test_state_of_objects_that_are_no_schedulers_of_torch() -> None:

@@ -8,17 +8,28 @@ import torch
 
 from nexus.group import Group
 
+#: Release 0.2.0 rounds this away.
+_MARK = 0.25
 
-def gather_once(group: Group, name: str, numbers: Sequence[int]) -> list[list[int]]:
-    """Returns the numbers of all ranks, modulo 2**32. After a restart it returns the same.
+
+def gather_marked(group: Group, name: str, numbers: Sequence[int]) -> tuple[list[list[int]], bool]:
+    """Returns the numbers of all ranks, modulo 2**32, and whether all run a release after 0.2.0. After a restart it
+    returns the same.
 
     The result of a collective is lost with its aggregator, and a rank that repeats it would wait for ever. Parameters
     have a second copy. So each rank writes its bytes into its row of such an array.
     """
     world = group.world_size
-    table = torch.zeros(world, len(numbers), 4)
+    table = torch.zeros(world, len(numbers), 4, dtype=torch.float32, device="cpu")
     if not group.parameters(table, name=name):
         change = torch.zeros_like(table)  # the aggregators subtract the mean
-        change[group.rank] = -world * torch.tensor([list((number % 2**32).to_bytes(4, "little")) for number in numbers])
+        own = table.new_tensor([list((number % 2**32).to_bytes(4, "little")) for number in numbers])
+        change[group.rank] = -world * (own + _MARK)
         group.push_pull(change, table, name=name, learning_rate=1.0, codec="none")
-    return [[int.from_bytes(bytes(number), "little") for number in row] for row in table.round().int().tolist()]
+    rows = [[int.from_bytes(bytes(number), "little") for number in row] for row in table.round().int().tolist()]
+    return rows, bool((table - table.round() > _MARK / 2).all())
+
+
+def gather_once(group: Group, name: str, numbers: Sequence[int]) -> list[list[int]]:
+    """Returns only the numbers."""
+    return gather_marked(group, name, numbers)[0]

@@ -7,28 +7,37 @@ item of it. Some scripts have divided their data already. The ranks find that ou
 from __future__ import annotations
 
 import math
-import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
-
-import torch
-from torch.utils.data import BatchSampler, IterableDataset, Subset
 
 from nexus.errors import Invalid
 from nexus.group import Group
 from nexus.torch.core import generators
+from nexus.torch.core.description import Description, describe, identify
+from nexus.torch.core.ending import Refusal
+from nexus.torch.core.fingerprint import Difference, Fingerprint, Kind, take_fingerprint
+from nexus.torch.core.loaders import (as_loader, base_loader, can_divide, copy_loader, find_items, find_length,
+                                      sampler_name, samplers)
 from nexus.torch.core.messages import log
-from nexus.torch.core.once import gather_once
+from nexus.torch.core.once import gather_marked, gather_once
+from nexus.torch.core.order import Order
+
+__all__ = ["Division", "Share", "agree", "as_loader", "can_divide", "check_again", "copy_loader", "divide", "find_divider",
+           "find_length", "identify"]
 
 
 @dataclass
 class Division:
-    """What the ranks have agreed on about their data."""
+    """What the ranks have agreed on about their data. Saved states contain these three fields, in this order."""
 
     seed: int  # of the order
     own: bool = False  # the script has given each rank other data
     batches: int = 0  # then: of the rank with the fewest; 0: all that a rank has
+
+    def __post_init__(self) -> None:
+        #: Of the data of each rank, or one for all; none if they are not known. They are saved apart.
+        self.fingerprints: Sequence[list[int]] = ()
 
 
 class _Seeded:
@@ -47,52 +56,6 @@ def _arrive(batch: Any, seed: int) -> Any:
     return batch
 
 
-def base_loader(loader: Any) -> Any:
-    """Returns torch's loader: Accelerate wraps it."""
-    return getattr(loader, "base_dataloader", loader)
-
-
-def sampler_name(loader: Any) -> str:
-    """Returns the attribute of a loader that gives what one batch is loaded with."""
-    return "sampler" if loader.batch_sampler is None else "batch_sampler"
-
-
-def _samplers(loader: Any) -> Iterator[Any]:
-    """Yields the sampler of a loader, and those that it wraps."""
-    sampler = getattr(loader, sampler_name(loader))
-    while sampler is not None:
-        yield sampler
-        sampler = getattr(sampler, "batch_sampler", getattr(sampler, "sampler", None))
-
-
-def copy_as(thing: Any, kind: Any, **attributes: Any) -> Any:
-    """Returns a shallow copy. Loaders forbid assignments, and Accelerate's hide their class."""
-    copy = object.__new__(kind)
-    vars(copy).update(vars(thing), **attributes)
-    return copy
-
-
-def copy_loader(loader: Any, **attributes: Any) -> Any:
-    """Returns a shallow copy without running workers. attributes: of torch's loader in it."""
-    base = base_loader(loader)
-    copy = copy_as(base, type(base), _iterator=None, **attributes)
-    return copy if base is loader else copy_as(loader, type(loader), base_dataloader=copy)
-
-
-def can_divide(loader: Any) -> bool:
-    """Returns whether the loader has a sampler with a length."""
-    if not hasattr(loader, "batch_sampler") or isinstance(loader.dataset, IterableDataset):
-        return False
-    return find_length(loader) is not None
-
-
-def find_length(loader: Any) -> int | None:
-    try:
-        return len(loader)
-    except TypeError:
-        return None
-
-
 class Share:
     """This rank's batches. It takes the place of the loader's batch sampler, and has its attributes.
 
@@ -102,17 +65,15 @@ class Share:
 
     def __init__(self, loader: Any, rank: int, world: int, division: Division):
         self._original = getattr(loader, sampler_name(loader))
-        self._chain = list(_samplers(loader))
-        # Only torch's own batches are known to be cut anywhere. Others are divided whole.
-        self._by_sample = type(self._original).__iter__ is BatchSampler.__iter__
-        self._whole = self._original.sampler if self._by_sample else self._original
+        self._chain = list(samplers(loader))
+        self._whole, self._by_sample = find_items(loader)
         self._size = self._original.batch_size if self._by_sample else 1
         self._drop_last = self._by_sample and self._original.drop_last
         self._rank, self._seed, self._most = rank, division.seed, division.batches or math.inf
         self._first, self._stride = (0, 1) if division.own else (rank, world)
         self._seeds_workers = loader.num_workers > 0
         self._alone, self.seeded = world == 1, world > 1
-        self._order: list[Any] | None = None
+        self._order: Order | None = None
         self.number = self.skipped = 0
         if len(self._whole) < self._stride:
             raise Invalid(f"the loader has {len(self._whole)} {'samples' if self._by_sample else 'batches'} for "
@@ -142,46 +103,42 @@ class Share:
         """Prepares a pass."""
         self.number, self._order = number, None
 
-    def draw(self) -> list[Any]:
-        """Returns this rank's items in the pass. Draws the order when it is called first."""
-        if self._order is None:
-            whole = self.draw_whole(self._seed + self.number) if self.seeded else list(self._whole)
-            self._order = whole[self._first::self._stride][:self._items()]
+    def draw(self) -> Order:
+        """Returns the order of the pass. Begins to draw it when it is called first."""
+        self._order = self._order or Order(self._whole, self._chain, self._seed + self.number, self.seeded)
         return self._order
 
-    def draw_whole(self, seed: int) -> list[Any]:
-        """Returns the items of all ranks, in the order that follows from the seed."""
-        for sampler in self._chain:
-            if isinstance(getattr(sampler, "generator", None), torch.Generator):
-                sampler.generator.manual_seed(seed)
-            if type(sampler).__name__ == "SeedableRandomSampler":  # Accelerate's counts the passes itself
-                sampler.initial_seed, sampler.epoch = seed, 0
-        with generators.seeded(seed):
-            return list(self._whole)
+    def draw_with(self, seed: int) -> Order:
+        """Returns the order that follows from a seed."""
+        return Order(self._whole, self._chain, seed)
 
-    def count(self, order: list[Any]) -> int:
-        """Returns the number of batches in an order."""
-        return self._batches(len(order))
+    def count(self, order: Order, start: int, stop: int) -> int:
+        """Returns the number of batches in an order, but at most ``stop``. start: the first one that is still needed."""
+        order.take(start * self._size, stop * self._size)
+        return min(self._batches(order.drawn), stop)
 
-    def batch(self, order: list[Any], index: int, seed: int | None) -> Any:
-        """Returns what the loader loads a batch with. seed: for the worker process that does it."""
-        batch = order[index * self._size:(index + 1) * self._size] if self._by_sample else order[index]
+    def batch(self, order: Order, index: int, seed: int | None, items: float = math.inf) -> Any:
+        """Returns what the loader loads a batch with. seed: for the worker process that does it. items: of this rank."""
+        start, stop = index * self._size, int(min((index + 1) * self._size, items))
+        taken = order.take(self._first + start * self._stride, stop * self._stride, self._stride)
+        batch = taken if self._by_sample else taken[0]
         return _Seeded(batch, seed) if self._seeds_workers and seed is not None else batch
 
     def __iter__(self) -> Iterator[Any]:
-        order, first, self.skipped = self.draw(), self.skipped, 0
+        order, items, first, self.skipped = self.draw(), self._items(), self.skipped, 0
         for index in range(first, len(self)):
-            yield self.batch(order, index, None if self._alone else hash((self._seed, self._rank, self.number, index)))
+            seed = None if self._alone else hash((self._seed, self._rank, self.number, index))
+            yield self.batch(order, index, seed, items)
 
 
 def divide(loader: Any, rank: int, world: int, division: Division) -> Share | None:
     """Lets a loader give this rank's share. Returns its new sampler, or None if its data can't be divided."""
-    if not can_divide(loader):
-        return None
     base = base_loader(loader)
-    present = getattr(base, sampler_name(base))
+    present = next(samplers(base), None)
     if isinstance(present, Share):
         return present
+    if not can_divide(loader):
+        return None
     share = vars(base)[sampler_name(base)] = Share(base, rank, world, division)  # torch forbids an assignment
     return share
 
@@ -189,64 +146,10 @@ def divide(loader: Any, rank: int, world: int, division: Division) -> Share | No
 # ---- has the script divided the data? ------------------------------------------------------------------------
 
 
-def checksum(value: Any) -> int:
-    """Returns a number that differs if the content of a sample differs. Unknown types don't count."""
-    if isinstance(value, torch.Tensor):
-        return checksum(value.detach().flatten()[:4096].tolist()) if value.layout == torch.strided else 0
-    if isinstance(value, Mapping):
-        return checksum(list(value.values()))
-    if isinstance(value, (list, tuple)):
-        return zlib.crc32(repr([checksum(item) for item in value]).encode())
-    if hasattr(value, "tolist"):  # of numpy
-        return checksum(value.ravel()[:4096].tolist())
-    if isinstance(value, float):  # processors round differently
-        return zlib.crc32(f"{value:.2g}".encode())
-    if isinstance(value, (int, str, bytes)):
-        return zlib.crc32(repr(value).encode())
-    return 0
-
-
-def identify(batch: Any) -> int:
-    """Returns a checksum of a batch; 0 if it has no tensor, array or text that could tell it from other batches."""
-    values = list(batch.values()) if isinstance(batch, Mapping) else batch if isinstance(batch, (list, tuple)) else [batch]
-    sizes = [math.prod(value.shape) if hasattr(value, "shape") else len(value) if isinstance(value, (str, list, tuple))
-             else 0 for value in values]
-    return checksum(batch) if sum(sizes) >= 16 else 0
-
-
-def _is_part(part: int, whole: int, world: int) -> bool:
-    """Returns whether so many samples may be one rank's part. If they are more, the ranks' parts overlap."""
-    return part <= math.ceil(whole / world)
-
-
-def describe(loader: Any, world: int) -> int:
-    """Returns a number that differs between ranks with different data. Random samples don't count."""
-    dataset = loader.dataset
-    while isinstance(dataset, Subset) and not _is_part(len(dataset), len(dataset.dataset), world):  # type: ignore[arg-type]
-        dataset = dataset.dataset  # random_split without a seed
-    share = Share(loader, 0, 2, Division(0, own=True))
-    size = len(dataset) if hasattr(dataset, "__len__") else 0
-    items = share.draw() if not share._by_sample or _is_part(len(share._whole), size, world) else []
-    indices = [index for item in items for index in (item if isinstance(item, (list, tuple)) else [item])]
-    indices = sorted(indices) if all(isinstance(index, int) for index in indices) else []
-    places = {0, size // 3, size // 2, size - 1} if size and share._by_sample else set()
-
-    def look() -> int:
-        with generators.seeded(0):
-            try:
-                return checksum([dataset[place] for place in sorted(places)])
-            except (LookupError, TypeError):  # its keys are no integers
-                return 0
-
-    samples = look()
-    chosen = zlib.crc32(repr(indices).encode()) if _is_part(len(indices), size, world) else 0
-    return checksum([size, chosen, samples if samples == look() else 0])
-
-
 def _find_distributed(loader: Any, rank: int, world: int) -> str:
     """Returns the name of a sampler that divides the data, or nothing. Raises :class:`Invalid` if it is made for
     other ranks."""
-    for sampler in _samplers(loader):
+    for sampler in samplers(loader):
         for count, place in (("num_replicas", "rank"), ("num_processes", "process_index")):
             found = getattr(sampler, place, None), getattr(sampler, count, 1)
             name = type(sampler).__name__
@@ -261,7 +164,8 @@ def _find_distributed(loader: Any, rank: int, world: int) -> str:
 def find_divider(loader: Any, rank: int, world: int) -> str:
     """Returns the name of a sampler or dataset that visibly takes one rank's part of the data, or nothing."""
     base = base_loader(loader)
-    things = [*(_samplers(base) if hasattr(base, "batch_sampler") else ()), base.dataset]
+    dataset = getattr(base, "dataset", base)
+    things = [*samplers(base), dataset]
     while hasattr(things[-1], "dataset"):
         things.append(things[-1].dataset)
     for thing in things:
@@ -269,30 +173,88 @@ def find_divider(loader: Any, rank: int, world: int) -> str:
         counts = [getattr(marks, name, 1) for name in ("num_replicas", "num_processes", "world_size", "world")]
         if any(isinstance(count, int) and count > 1 for count in counts):
             return type(thing).__name__
-        whole = getattr(thing, "dataset", base.dataset)
-        indices, size = getattr(thing, "indices", None), find_length(whole)
-        if world > 1 and size and indices is not None and thing is not whole and len(indices) <= -(-size // world):
+        whole = getattr(thing, "dataset", dataset)
+        indices, size = getattr(thing, "indices", ()), find_length(whole)
+        if world > 1 and size and thing is not whole and 0 < (find_length(indices) or 0) <= -(-size // world):
             blocks = [range(rank * part, min((rank + 1) * part, size)) for part in (size // world, -(-size // world))]
             if any(list(part) == list(indices) for part in (range(rank, size, world), *blocks)):
                 return type(thing).__name__
     return ""
 
 
+def _explain_stream(loader: Any, world: int) -> str:
+    text = f"the script must give each of the {world} ranks its own part, and the same number of batches"
+    if base_loader(loader) is not loader and can_divide(base_loader(loader)):
+        return (f"Nexus does not divide the data of the {type(loader).__name__} around the loader. Pass the DataLoader in "
+                f"it, or let it pass on the len and the batch_sampler of that; otherwise {text}")
+    return f"the loader has no sampler with a length, so Nexus does not divide its data: {text}"
+
+
+def _compare(fingerprints: list[Fingerprint], rank: int, has_sampler: bool) -> bool:
+    """Returns whether the ranks have the same data. Raises :class:`Refusal` if they should, and do not."""
+    overlap = all(one.has_split for one in fingerprints)
+    differences = [(found, other) for other, one in enumerate(fingerprints) if (found := one.compare(fingerprints[0]))]
+    for kind in (Kind.COPY, Kind.SPLIT, Kind.ORDER) if overlap else (Kind.COPY,):
+        for found, other in [pair for pair in differences if pair[0].kind is kind][:1]:
+            text = found.explain(f"rank {other}", "rank 0")
+            # A script that knows its rank may also have seeded its augmentation with it.
+            if kind is Kind.SPLIT or kind is Kind.COPY and not has_sampler:
+                raise Refusal(text)
+            if not rank:
+                log.warning("%s", text)
+    return all(found.kind is Kind.ORDER for found, _ in differences)
+
+
+def _check_attempt(found: Difference | None, rank: int, stops: Sequence[Kind]) -> None:
+    if found:
+        text = found.explain(f"the restarted rank {rank}", "the training had at its start")
+        if found.kind in stops:
+            raise Refusal(text)
+        log.warning("%s", text)
+
+
+def _list_stops(division: Division, world: int) -> list[Kind]:
+    """Data that no other rank shares may be random."""
+    return [Kind.COPY, Kind.SPLIT, *([] if division.own or world == 1 else [Kind.OTHER])]
+
+
+def check_again(loader: Any, rank: int, world: int, division: Division, is_first: bool = True) -> None:
+    """Raises :class:`Refusal` if a restarted rank has not got the data that the ranks have agreed on.
+
+    is_first: the script is where it was at that time. In a later epoch it may have other data on purpose.
+    """
+    if division.fingerprints and can_divide(loader):
+        base, before = base_loader(loader), Fingerprint.decode(division.fingerprints[rank % len(division.fingerprints)])
+        now = take_fingerprint(base, world, describe(base, world) if world > 1 else Description())
+        _check_attempt(now.compare(before), rank, _list_stops(division, world) if is_first else [Kind.COPY])
+
+
 def agree(group: Group, loader: Any, seed: int) -> Division:
-    """Compares the loaders of all ranks, and tells the user how the data is divided."""
-    world, first = group.world_size, group.rank == 0
-    if world == 1:
-        return Division(seed)
+    """Compares the loaders of all ranks, and tells the user how the data is divided. Raises :class:`Refusal` if the
+    ranks have different copies or splits of the same data."""
+    world, first, division = group.world_size, group.rank == 0, Division(seed)
     if not can_divide(loader):
-        if first:
-            log.warning("the loader has no sampler with a length, so Nexus does not divide its data: the script must "
-                        "give each of the %d ranks its own part, and the same number of batches", world)
-        return Division(seed)
+        if first and world > 1:
+            log.warning("%s", _explain_stream(loader, world))
+        return division
     base = base_loader(loader)
-    sampler = _find_distributed(base, group.rank, world)
-    lengths, contents = zip(*gather_once(group, "loaders", [len(base), describe(base, world)]))
-    if not sampler and len(set(contents)) == len(set(lengths)) == 1:
-        division = Division(seed)
+    if world == 1:  # a description would use the generator of the sampler
+        division.fingerprints = [take_fingerprint(base, world, Description()).encode()]
+        return division
+    sampler, description = _find_distributed(base, group.rank, world), describe(base, world)
+    rows, all_know_fingerprints = gather_marked(group, "loaders", [len(base), description.number])
+    lengths, contents = zip(*rows)
+    is_same = len(set(contents)) == 1
+    if all_know_fingerprints:
+        own = take_fingerprint(base, world, description)
+        division.fingerprints = gather_once(group, "fingerprints", own.encode())
+        fingerprints = [Fingerprint.decode(row) for row in division.fingerprints]
+        is_same = _compare(fingerprints, group.rank, bool(sampler))
+    division.own = bool(sampler) or not is_same or len(set(lengths)) > 1
+    if all_know_fingerprints:  # its row may be that of an earlier attempt
+        _check_attempt(own.compare(fingerprints[group.rank]), group.rank, _list_stops(division, world))
+    if not division.own:
+        division.fingerprints = division.fingerprints[:1]
         if first:
             log.info("%d ranks share the data: %d batches in each pass instead of %d", world,
                      len(Share(base, 0, world, division)), len(base))
@@ -301,8 +263,9 @@ def agree(group: Group, loader: Any, seed: int) -> Division:
         log.info("the loader's %s divides the data, so Nexus does not divide it again", sampler)
     elif first:
         log.warning("the ranks have different data, so Nexus does not divide it again. If they should have the same "
-                    "data, call torch.manual_seed before it is made or split")
+                    "data, compare their files, and seed the generators before it is made, shuffled or split")
     if first and min(lengths) < max(lengths):
         log.warning("the ranks have %d to %d batches, and each takes %d of them in a pass", min(lengths),
                     max(lengths), min(lengths))
-    return Division(seed, True, min(lengths))
+    division.batches = min(lengths)
+    return division

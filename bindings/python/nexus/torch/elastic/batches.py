@@ -15,15 +15,22 @@ from typing import Any
 
 from nexus.elastic import Coordinator, Lease
 from nexus.errors import Invalid
-from nexus.torch.core import share
+from nexus.torch.core import loaders, share
+from nexus.torch.core.description import checksum, describe
+from nexus.torch.core.fingerprint import Difference, Fingerprint, Kind, take_fingerprint
+from nexus.torch.core.order import Order
 
 #: A unit of a lease: that lease, the pass whose order it is in, and its number in that order.
 Unit = tuple[Lease | None, int, int]
 
 
 class _Sampler:
-    def __init__(self) -> None:
+    def __init__(self, length: int):
+        self._length = length
         self.batches: Callable[[], Iterator[Any]] = lambda: iter(())
+
+    def __len__(self) -> int:
+        return self._length  # a wrapper of the loader may ask
 
     def __iter__(self) -> Iterator[Any]:
         return self.batches()
@@ -32,17 +39,19 @@ class _Sampler:
 class Batches:
     """The data of a loader, in units of ``size`` batches: a trainer leases all batches of a step together.
 
-    limit: a pass has at most so many batches. identity: a number that differs between ranks with different data.
+    limit: a pass has at most so many batches. fingerprint: of the data. identity: what release 0.2.0 compares instead.
     """
 
     def __init__(self, loader: Any, world: int, size: int = 1, limit: int | None = None):
-        self._size, self._limit = size, limit
-        self._loader = share.copy_as(loader, type(loader))  # a reference would keep the script's loader and its workers alive
-        self._orders: dict[tuple[int, int], list[Any]] = {}  # by seed and pass
+        self._size, self._limit, self._world = size, limit, world
+        self._loader = loaders.copy_loader(loader)  # a reference would keep the script's loader and its workers alive
+        self._orders: dict[tuple[int, int], Order] = {}  # by seed and pass
         self._spare: Any = None  # a copy with running workers
-        self._share = share.Share(share.base_loader(self._loader), 0, 1, share.Division(0))
+        base = loaders.base_loader(self._loader)
+        self._share, description = share.Share(base, 0, 1, share.Division(0)), describe(base, world)
         self.seed = 0
-        self.identity = share.checksum([len(self), share.describe(share.base_loader(loader), world)])
+        self.identity = checksum([len(self), description.number])
+        self.fingerprint = [len(self), *take_fingerprint(base, world, description).encode()]
 
     def __len__(self) -> int:
         return math.ceil(min(len(self._share), self._limit or len(self._share)) / self._size)
@@ -50,22 +59,34 @@ class Batches:
     @property
     def depth(self) -> int:
         """The units that the loader asks for ahead."""
-        base = share.base_loader(self._loader)
+        base = loaders.base_loader(self._loader)
         return int(base.num_workers and math.ceil(base.num_workers * base.prefetch_factor / self._size))
 
+    def compare(self, identity: int, fingerprint: list[int]) -> Difference | None:
+        """Returns how the data differs from that of another rank."""
+        if fingerprint[:1] == self.fingerprint[:1]:
+            return Fingerprint.decode(self.fingerprint[1:]).compare(Fingerprint.decode(fingerprint[1:]))
+        if not fingerprint and identity != self.identity:  # release 0.2.0 has described all of a long sampler
+            self.identity = checksum([len(self), describe(loaders.base_loader(self._loader), self._world, math.inf).number])
+        return Difference(Kind.OTHER) if fingerprint or identity != self.identity else None
+
     def order(self, number: int) -> list[Any]:
-        """Returns the order of a pass. A sampler may count its passes, so each one is drawn once."""
+        """Returns the first items in the order of a pass."""
+        return self._draw(number).head
+
+    def _draw(self, number: int) -> Order:
+        """A sampler may count its passes, so each one is drawn once."""
         key = self.seed, number
         if key not in self._orders:
             if hasattr(self._loader, "iteration"):
                 self._loader.set_epoch(number)
             newest = sorted(self._orders, key=lambda other: other[1])[-1:]
-            self._orders = {**{other: self._orders[other] for other in newest}, key: self._share.draw_whole(self.seed + number)}
+            self._orders = {**{other: self._orders[other] for other in newest}, key: self._share.draw_with(self.seed + number)}
         return self._orders[key]
 
     def _copy(self) -> tuple[Any, _Sampler]:
-        base, sampler = share.base_loader(self._loader), _Sampler()
-        return share.copy_loader(self._loader, **{share.sampler_name(base): sampler}, in_order=True,
+        base, sampler = loaders.base_loader(self._loader), _Sampler(len(self._share))
+        return loaders.copy_loader(self._loader, **{loaders.sampler_name(base): sampler}, in_order=True,
                                  persistent_workers=base.num_workers > 0), sampler
 
     def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
@@ -75,9 +96,9 @@ class Batches:
         def ask() -> Iterator[Any]:
             for unit in units:
                 _, origin, index = unit
-                order = self.order(origin)
-                end = min(self._share.count(order), self._limit or len(order))
-                places = range(index * self._size, min((index + 1) * self._size, end)) or [index % end]
+                order, start, stop = self._draw(origin), index * self._size, (index + 1) * self._size
+                end = min(self._share.count(order, start, stop), self._limit or stop)
+                places = range(start, end) or [index % end]
                 issued.append((unit, len(places)))
                 for place in places:
                     yield self._share.batch(order, place, hash((self.seed, origin, place)))
@@ -102,7 +123,7 @@ class Batches:
 
     def end_pass(self) -> None:
         """Ends the workers, as the script's loader would: new ones see what the script has changed in its data."""
-        if not share.base_loader(self._loader).persistent_workers:
+        if not loaders.base_loader(self._loader).persistent_workers:
             self._spare = None
 
 
@@ -120,9 +141,13 @@ class StreamBatches:
         self._stream: Iterator[Any] | None = None
         self._next = self._epoch = self.seed = 0
         self.identity = len(self)
+        self.fingerprint: list[int] = []
 
     def __len__(self) -> int:
         return math.ceil(self._batches / self._size)
+
+    def compare(self, identity: int, fingerprint: list[int]) -> Difference | None:
+        return Difference(Kind.OTHER) if identity != self.identity else None
 
     def order(self, number: int) -> list[Any]:
         self._epoch = number

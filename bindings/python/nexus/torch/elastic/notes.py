@@ -28,6 +28,7 @@ class Note:
     named: dict[str, Any] = field(default_factory=dict)  # the small values of the named state
     has_more: bool = False  # the checkpoints have more state, which is too large for a note
     unsaved: list[str] = field(default_factory=list)  # what the training changes, and no rank can get
+    fingerprint: list[int] = field(default_factory=list)  # of the data; a rank that finds none compares ``data``
 
     def encode(self) -> bytes:
         data = zlib.compress(pack(vars(self)))

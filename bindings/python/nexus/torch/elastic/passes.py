@@ -13,6 +13,7 @@ from typing import Any
 
 from nexus.torch.core import share
 from nexus.torch.core.ending import Refusal
+from nexus.torch.core.fingerprint import Kind
 from nexus.torch.core.messages import log
 from nexus.torch.elastic.batches import Batches, Leases, StreamBatches
 from nexus.torch.elastic.learner import Learner
@@ -83,19 +84,29 @@ class Pass:
         learner, batches = self._learner, self._batches
         if not self._own:
             learner.rates.search()
-            order = zlib.crc32(repr(batches.order(self.number)[:16]).encode())
+            order = zlib.crc32(repr(batches.order(self.number)).encode())
             self._own = learner.make_note(self.number, learner.status.progress, variables=self._variables or {},
-                                          data=batches.identity, order=order)
+                                          data=batches.identity, fingerprint=batches.fingerprint, order=order)
         if not self.is_over:
             learner.catch_up()
             learner.coordinator.begin_pass(self.number, len(batches), self._own.encode())
             learner.wait_until(lambda status: status.note_pass >= self.number, "the coordinator has not begun the pass")
 
+    def _compare_data(self, note: Note) -> None:
+        learner, found = self._learner, self._batches.compare(note.data, note.fingerprint)
+        if not found:
+            return
+        text = found.explain(f"rank {learner.rank}", "the ranks before it")
+        if found.kind is Kind.OTHER:
+            learner.refuse(f"{text}. With gang.elastic any rank must be able to train any batch: {_REMEDY}")
+        elif found.kind is not Kind.ORDER:
+            learner.refuse(text)
+        elif self.number < 2 or learner.returning:
+            log.warning("%s", text)
+
     def _follow(self, note: Note) -> None:
         learner, self.origin = self._learner, note.progress
-        if note.data != self._batches.identity:
-            learner.refuse(f"rank {learner.rank} has other data than the ranks before it. With gang.elastic any rank must be "
-                           f"able to train any batch. Call torch.manual_seed before the data is made or split, and {_REMEDY}")
+        self._compare_data(note)
         learner.arrive(note if learner.returning else None)
         learner.rates.write(note.rates)
         learner.rates.follow(note.progress)
