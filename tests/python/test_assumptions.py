@@ -89,10 +89,13 @@ def reason(cluster, function, *arguments, **fields):
 
 
 def check_restart(cluster, function, *arguments):
-    calm = finals(cluster.run(function, False, *arguments))
+    """Returns what the restarted rank has printed."""
+    calm = cluster.run(function, False, *arguments)
     printed = cluster.run(function, True, *arguments, restart=RESTART)
     assert "rank 1 continues at step" in printed[1]
-    assert len(calm) == 1 and finals(printed) == calm
+    assert len(finals(calm)) == 1 and finals(printed) == finals(calm)
+    assert re.findall("^own .*", printed[1], re.MULTILINE) == re.findall("^own .*", calm[1], re.MULTILINE)
+    return printed[1]
 
 
 # ---- all state is found ------------------------------------------------------------------------------------
@@ -160,24 +163,64 @@ def test_a_restart_replays_the_exchanges_since_its_snapshot(cluster):
 
 
 def draw_batches(kill):
-    """Has no loader. It loads weights and makes its scheduler after the call of diloco."""
+    """Has no loader. It loads weights and makes its scheduler after the call of diloco. Its named state changes before
+    and after a step, and a scaler skips steps of one rank."""
     model, optimizer, _ = make()
     weights = {name: tensor / 2 for name, tensor in model.state_dict().items()}
-    run = nexus.torch.diloco(model, optimizer, every=4)
+    state = {"source": torch.Generator().manual_seed(RANK), "drawn": 0, "done": 0, "mean": torch.zeros(8)}
+    run = nexus.torch.diloco(model, optimizer, every=4, state=state)
     model.load_state_dict(weights)
     scheduler = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, 22)
+    scaler = torch.amp.GradScaler("cpu") if hasattr(torch.amp, "GradScaler") else torch.cuda.amp.GradScaler(enabled=False)
     number = 0
     while number < 22:
-        die(kill and number == 13)
-        step(model, optimizer, DATA[torch.randint(256, (8,))])
+        die(kill and number == 14)
+        state["drawn"] += 1
+        x, y = DATA[(torch.randint(256, (8,)) + torch.randint(256, (8,), generator=state["source"])
+                     + state["drawn"] + state["done"]) % 256]
+        optimizer.zero_grad()
+        scaler.scale(loss(model, x, y)).backward()
+        state["mean"].lerp_(x[0], 0.1)
+        if RANK and number in (0, 11, 12) and scaler.is_enabled():
+            model[0].weight.grad[0, 0] = float("inf")
+        scaler.step(optimizer)
+        scaler.update()
         scheduler.step()
+        state["done"] += 1
         number += 1
     run.merge()
-    show(model, *scheduler.get_last_lr())
+    print("own", state["mean"].tolist())
+    show(model, *scheduler.get_last_lr(), state["drawn"], state["done"])
 
 
 def test_a_restart_without_a_loader(cluster):
     check_restart(cluster, draw_batches)
+
+
+def follow_averages(kill):
+    """Tests three moving averages after each pass. A fourth one is not named."""
+    model, optimizer, loader = make(shuffle=True)
+    teacher, twin = copy.deepcopy(model).requires_grad_(False), copy.deepcopy(model)
+    named, lost = ({name: one.clone() for name, one in model.state_dict().items()} for _ in range(2))
+    nexus.torch.diloco([model, teacher], optimizer, loader, every=6, state={"average": named})
+    seen = []
+    for epoch in range(5):
+        total = 0.0
+        for number, batch in enumerate(loader):
+            step(model, optimizer, batch)
+            total += float(batch[0].sum())
+            for average in (named, lost, twin.state_dict(), *[teacher.state_dict()] * bool(epoch)):
+                for name, value in model.state_dict().items():
+                    average[name].lerp_(value, 0.1)
+            die(kill and (epoch, number) == (3, 9))
+        seen.append([total, *(one["3.bias"].item() for one in (named, twin.state_dict(), teacher.state_dict()))])
+    print("own", seen)
+    show(model)
+
+
+def test_a_restarted_script_sees_the_state_of_each_pass_and_is_told_what_it_has_lost(cluster):
+    printed = check_restart(cluster, follow_averages)
+    assert "has not restored: lost. " in printed and re.search("variables of the script are restored: .*total, twin", printed)
 
 
 class Textbook:
@@ -227,7 +270,8 @@ def test_a_script_gets_its_variables_and_its_best_model_back(cluster, method):
     calm = cluster.run(textbook, "", method)
     printed = cluster.run(textbook, "kill", method, restart=RESTART)
     assert "rank 1 continues at step" in printed[1] and len(finals(calm)) == 1 and finals(printed) == finals(calm)
-    assert re.findall("average.*", printed[1]) == re.findall("average.*", calm[1])
+    assert re.findall("average 1.*", printed[1]) == re.findall("average 1.*", calm[1]) != []
+    assert "has not restored" not in printed[1]
 
 
 @pytest.mark.nightly

@@ -159,7 +159,7 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
     replay.begin()
     scope = f"{__name__}.{test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model.__name__}"
     note = Note(6, variables={"numbers": {f"{scope}:best": 0.2, f"{scope}:bad": 1}})
-    replay.spare_files()
+    replay.files.spare()
     try:
         for _ in range(6):
             replay.repeat_pass(note)
@@ -175,11 +175,36 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
     assert (torch.load(path), best, bad) == (("better", 0.2, 1) if has_files else ("newest", 0.3, 1))
 
 
-def test_a_replaying_script_is_warned_of_each_file_that_it_creates(tmp_path, caplog):
-    replay = Replay([], tmp_path / "trained")
-    (tmp_path / "old.pt").touch()
-    assert [replay.is_spared(tmp_path / name) for name in ("old.pt", "new.pt", "new.pt")] == [True, False, False]
-    assert caplog.text.count("new.pt on its way") == 1 and "old.pt" not in caplog.text
+def test_a_replaying_script_is_warned_of_each_file_that_it_writes(tmp_path, monkeypatch, caplog):
+    monkeypatch.chdir(tmp_path)
+    replay, old = Replay([], tmp_path / "trained"), ("old.pt", "summary.csv", "data.txt")
+    for name in old:
+        Path(name).touch()
+    replay.files.spare()
+    try:
+        Path("arguments.yaml").touch()
+        for _ in range(2):
+            replay.repeat_pass(Note(2))
+            torch.save(1, "old.pt")
+            torch.save(1, "new.pt")
+            with open("summary.csv", "a") as file:
+                file.write("0.99\n")
+    finally:
+        replay.end()
+    assert "has written new.pt, summary.csv. " in caplog.text and "run.replaying" in caplog.text
+
+
+@pytest.mark.parametrize("share", [1.0, 0.4])
+def test_ranks_that_give_a_scheduler_different_values_are_warned(caplog, share):
+    optimizers = [make()[1] for _ in range(2)]
+    schedulers = [torch.optim.lr_scheduler.ReduceLROnPlateau(one) for one in optimizers]
+    first, late = (ScriptRates(FoundHolders([one], []), int) for one in optimizers)
+    schedulers[1].step(0.1)  # on its way to the group
+    for value in (5, 4, 3, 2, 1):
+        schedulers[0].step(value)
+        schedulers[1].step(value * share)
+        late.write(first.read())
+    assert caplog.text.count("give their scheduler different values") == (share < 1)
 
 
 def test_a_void_step_adds_nothing_to_the_mean_loss():
@@ -484,6 +509,39 @@ def test_a_late_rank_does_not_prolong_a_loop_over_steps(cluster, tmp_path, how):
     for key in ((1, 0), (0, 1)):
         model, average = json.loads(lines(logs[key], "result")[0])
         assert model < 0.2 and average < 0.2, logs
+
+
+def draw_rounds(folder, mistakes):
+    """Has no loader. Rank 1 joins after 40 steps."""
+    if RANK:
+        wait_for(folder, "middle")
+    model, optimizer, _ = make()
+    source, sums = torch.Generator().manual_seed(7 + RANK * (not mistakes)), []
+    run = nexus.torch.diloco(model, optimizer, every=4)
+    done = 0
+    for turn in range(10_000) if mistakes else iter(lambda: done, None):  # noqa: B023 - as a while loop
+        for _ in range(4):
+            x, y, _numbers = NUMBERED[torch.randint(len(NUMBERED), (8,), generator=source)]
+            optimizer.zero_grad()
+            loss(model, x, y).backward()
+            optimizer.step()
+            sums.append(float(x.sum()))
+            time.sleep(0.03)
+        done += 1
+        if turn > 20:
+            mark(folder, "middle")
+        if RANK and len(sums) > 12:
+            mark(folder, "joined")
+        if Path(folder, "joined").exists():
+            break
+    run.merge()
+
+
+@pytest.mark.parametrize("mistakes", [True, pytest.param(False, marks=nightly)])
+def test_a_late_rank_says_what_is_wrong_with_a_loop_without_a_loader(cluster, tmp_path, mistakes):
+    late = finish(cluster, submit(cluster, draw_rounds, str(tmp_path), mistakes), attempts=1)[1, 0]
+    assert ("its loop begins anew" in late) == ("train on the same batches" in late) == mistakes, late
+    assert "has not restored: source, sums. " in late, late
 
 
 def large(folder):

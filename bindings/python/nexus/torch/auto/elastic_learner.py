@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import math
 import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -11,9 +12,11 @@ from typing import Any
 import torch
 
 from nexus.group import Group
+from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.replay import Replay
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step
 from nexus.torch.core.ending import Refusal
+from nexus.torch.core.messages import log
 from nexus.torch.core.run import Options
 from nexus.torch.core.state import Holders
 from nexus.torch.core.task_files import task_path
@@ -28,6 +31,19 @@ class ScriptRates(Rates):
     def __init__(self, holders: Holders, progress: Callable[[], int]):
         super().__init__(holders, progress)
         self._wrapped: set[type] = set()
+        self._disagreements = -1  # a rank that comes late has other values at first
+
+    def write(self, state: dict[str, Any]) -> None:
+        pairs = [(one.best, saved["best"]) for one, saved in zip(self.schedulers, state["states"])
+                 if hasattr(one, "patience") and hasattr(one, "best") and "best" in saved]
+        others = [pair for pair in pairs if not math.isclose(*pair, rel_tol=0.01)]
+        if others or self._disagreements < 0:
+            self._disagreements += 1
+            if self._disagreements == 2:
+                log.warning("the ranks give their scheduler different values, such as %.4g and %.4g, and the rate follows "
+                            "one of them. A rank trains only some batches of a pass, so its sum divided by len(loader) "
+                            "depends on its speed: give the scheduler the result of a test of the model", *others[0])
+        super().write(state)
 
     def search(self) -> None:
         super().search()
@@ -53,7 +69,8 @@ class ScriptLearner(Learner):
     on_step: is called before each step. on_stepped: after the step of the last optimizer.
     """
 
-    def __init__(self, group: Group, options: Options, holders: Holders):
+    def __init__(self, group: Group, options: Options, holders: FoundHolders):
+        self.changes = holders.changes
         self.on_position: Callable[[str], None] = lambda name: None
         self.on_step: Callable[[], None] = lambda: None
         self.on_stepped: Callable[[], None] = lambda: None
@@ -80,14 +97,14 @@ class ScriptLearner(Learner):
         self._after_step(True)
 
     def save(self, path: str | os.PathLike[str]) -> None:
-        if not (self.returning and self.replay.is_spared(path)):
+        if not (self.returning and self.replay.files.is_spared(path)):
             super().save(path)
 
     def join(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
         super().join(models, optimizers)
         self.replay = Replay(self.models, task_path(self.group, "trained"))
         if self.returning:
-            self.replay.spare_files()
+            self.replay.files.spare()
         for optimizer in optimizers:
             call_after_step(optimizer, functools.partial(self._after_step, optimizer is optimizers[-1]),
                             functools.partial(self._before_step, optimizer))
@@ -126,4 +143,6 @@ class ScriptLearner(Learner):
         self.rates.raise_again(has_stepped=True)
         self.after_step(is_last)
         if is_last:
+            if not self.returning and not self.has_trainer:
+                self.changes.step()
             self.on_stepped()

@@ -17,6 +17,7 @@ from nexus.elastic import Status
 from nexus.torch.auto import frames
 from nexus.torch.auto.elastic_learner import ScriptLearner
 from nexus.torch.auto.steps import replace_iteration
+from nexus.torch.auto.variables import Values
 from nexus.torch.core import share
 from nexus.torch.core.ending import Refusal
 from nexus.torch.core.messages import log
@@ -122,6 +123,9 @@ class FreeLoop:
         self._has_begun = self._is_in_pass = self._follows = False
         self._due = 0.0  # the next note
         self._start: Note | None = None  # from which the script has got run.steps
+        self._counts: dict[str, tuple[int, int]] = {}  # integers that joining has raised: before and after
+        self._joined_at = 0  # the step
+        self._is_warned = False  # of equal batches
         learner.on_step, learner.on_position = self._before_step, self._tell_position
         if loader is None:
             learner.on_stepped = learner.end_batch
@@ -176,16 +180,45 @@ class FreeLoop:
             if (is_first or learner.returning) and note.rank == learner.rank and note.order == self._first_batch != 0:
                 self._skipped = max(note.given - self._given, 0)  # the stream repeats what an earlier attempt has trained
             learner.own_steps, self._given = note.steps, max(self._given, note.given)
-            if is_first and note.steps and not (self._start or self._has_loader or note.variables.get("numbers")):
-                log.warning("rank %d joins at step %d, but its loop begins anew: begin it at run.steps", learner.rank,
-                            note.steps)
+        before = learner.replay.variables.read() if is_first else {}
         learner.arrive(note if is_first or learner.returning else None)
+        if note and is_first and note.steps and not (self._start or self._has_loader):
+            self._watch_counts(before, note)
         if self._follows:
             learner.rates.follow(note.progress if note else learner.status.progress if is_first else learner.rates.position)
 
+    def _watch_counts(self, before: Values, note: Note) -> None:
+        self._joined_at, numbers = note.steps, note.variables.get("numbers", {})
+        self._counts = {name: (before[name], value) for name, value in numbers.items()
+                        if type(value) is type(before.get(name)) is int and value > before[name]}
+        if not numbers:
+            self._warn_of_beginning()
+
+    def _check_counts(self) -> None:
+        """A for loop gives its variable the next value, whatever that was set to. The loop has begun anew if it will
+        take about as long as the whole training so far to reach the saved value. An inner loop is there soon."""
+        steps, present = self._learner.own_steps - self._joined_at, self._learner.replay.variables.read()
+        for name, (first, saved) in list(self._counts.items()):
+            now = present.get(name)
+            if now != saved or steps > self._joined_at:
+                del self._counts[name]
+                if type(now) is int and first < now < saved and 2 * (steps + 1) * (saved - first) >= self._joined_at * (now - first):
+                    return self._warn_of_beginning()
+
+    def _warn_of_beginning(self) -> None:
+        self._counts = {}
+        log.warning("rank %d joins at step %d, but its loop begins anew: begin it at run.steps", self._learner.rank,
+                    self._joined_at)
+
     def _compare_data(self, note: Note) -> None:
         rank = self._learner.rank
-        if note.number == self._number and note.rank != rank and note.order == self._first_batch != 0:
+        if note.number != self._number or note.rank == rank or not note.order == self._first_batch != 0 or self._is_warned:
+            return
+        if not self._has_loader:
+            self._is_warned = True
+            log.warning("ranks %d and %d train on the same batches: draw them with the generators of torch, numpy or random, "
+                        "or give the script's generator a seed that depends on run.rank and run.attempt", note.rank, rank)
+        else:
             self._learner.refuse(f"ranks {note.rank} and {rank} read the same batches from the stream. With gang.elastic "
                                  "Nexus cannot divide it: shuffle it with the generators of torch, numpy or random, or "
                                  "use a dataset with a length")
@@ -206,6 +239,10 @@ class FreeLoop:
             learner.begin_batch(None)
         if not self._is_in_pass:
             self._begin_pass()
+        elif self._counts:
+            self._check_counts()
+        if not self._has_loader and self._first_batch != learner.changes.batch:
+            self._first_batch, self._due = learner.changes.batch, 0.0
         learner.require_timeline(self._timeline)
         note = learner.note
         if note:

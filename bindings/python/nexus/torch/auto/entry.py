@@ -87,7 +87,7 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
     accelerator.connect(learner)
     if isinstance(learner, Learner):
         if loader is None:
-            fixed_loops.StepLoop(learner)
+            fixed_loops.StepLoop(learner, holders)
         else:
-            fixed_loops.LoaderLoop(learner, loader)
+            fixed_loops.LoaderLoop(learner, holders, loader)
     return learner

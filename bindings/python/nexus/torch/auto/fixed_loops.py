@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
+from copy import deepcopy
 from typing import Any
 
 import torch
 
-from nexus.torch.auto.holders import find_schedulers, longest
+from nexus.errors import Invalid
+from nexus.torch.auto.changes import Look
+from nexus.torch.auto.holders import FoundHolders, find_schedulers, longest
 from nexus.torch.auto.passes import ScriptPasses
 from nexus.torch.auto.script import Script
-from nexus.torch.auto.steps import call_after_step
+from nexus.torch.auto.steps import call_after_skipped_step, call_after_step
 from nexus.torch.auto.variables import Variables
 from nexus.torch.core import generators
 from nexus.torch.core.messages import log
@@ -23,7 +27,7 @@ from nexus.torch.fixed.learner import Learner
 class LoaderLoop:
     """A loop over a loader. Its batches decide about exchanges."""
 
-    def __init__(self, learner: Learner, loader: Any):
+    def __init__(self, learner: Learner, holders: FoundHolders, loader: Any):
         self._learner, self._optimizers = learner, learner.holders.optimizers
         self.begin_pass, self.after_batch = learner.begin_pass, learner.after_batch
         self.merge, self.leave_pass, self.restore_model = learner.merge, learner.leave_pass, learner.restore_model
@@ -32,7 +36,7 @@ class LoaderLoop:
         share = learner.divide(loader)
         self._batches = len(loader) if share else 0  # of a pass
         target = Position(*learner.saved["position"]) if learner.returning else None
-        self._script = Script(learner.group, learner.models)
+        self._script = Script(learner.group, learner.models, holders)
         self._script.expect(learner.saved.get("script", {}))
         learner.clean_up = self._script.history.delete
         self._passes = ScriptPasses(loader, share, self, target, self._script)
@@ -101,52 +105,75 @@ def _call_before_forward(function: Callable[[], None]) -> Callable[[], None]:
 
 
 class StepLoop:
-    """A loop without a loader. The steps of its last optimizer decide about exchanges.
+    """A loop without a loader. The steps of its last optimizer decide about exchanges, also those that a scaler skips.
 
     Schedulers follow after a step, so the state is saved just before the next one. The loop begins at ``run.steps``,
     but the script may load weights and make schedulers before it. So a restarted rank gets its state again with the
     first forward pass, and its variables with the first step.
+
+    Named values that change on the way to a step, such as the generator of the batches, are *early*. A restarted loop
+    begins with them as they were after the last step.
     """
 
-    def __init__(self, learner: Learner):
-        self._learner = learner
+    def __init__(self, learner: Learner, holders: FoundHolders):
+        self._learner, self._holders = learner, holders
         self._after_exchange: dict[str, Any] = {}  # what the next batch and forward pass change
-        self._variables, self._at_step = Variables(learner.models), learner.saved.get("at step")
+        self._variables, self._saved = Variables(learner.models), learner.saved
+        self._early = list(self._saved.get("early", ()))
         self._has_begun = False
-        optimizers = learner.holders.optimizers
+        self._named = {} if learner.returning else {name: Look(value, set()) for name, value in learner.state.items()}
+        optimizers = holders.optimizers
         learner.seed()
         learner.on_step, learner.read_loop, learner.on_deferred = self._after_step, self._read, self._keep_state
         learner.defers_saving = bool(optimizers)
         for optimizer in optimizers:
             last = optimizer is optimizers[-1]
             call_after_step(optimizer, self._after_step if last else learner.after_step, self._before_step)
+        if optimizers:
+            call_after_skipped_step(optimizers[-1], self._skip_step)
         if learner.returning:
             learner.restore_model()
             learner.steps = learner.saved["steps"]
+            for name, value in {**self._saved.get("named", {}), **self._saved.get("early", {})}.items():
+                with suppress(Invalid):  # the script names that object later
+                    holders.named.write({name: value})
             generators.set(learner.saved["generators"])
             learner.resume = _call_before_forward(self._restore)
         else:
             learner.save_state(first=True)
 
+    def _read_early(self) -> dict[str, Any]:
+        named = self._holders.named.read() if self._early else {}
+        return deepcopy({name: named[name] for name in self._early if name in named})
+
     def _restore(self) -> None:
-        self._learner.saved["generators"] = generators.get()  # the loop has drawn a batch with the saved ones
+        """The loop has drawn a batch with the saved generators and early values."""
+        self._learner.saved = {**self._saved, "generators": generators.get(),
+                               "named": {**self._saved.get("named", {}), **self._read_early()}}
         self._learner.restore()
 
     def _read(self) -> dict[str, Any]:
         return self._after_exchange
 
+    def _begin(self) -> None:
+        """The loop has reached its first step."""
+        saved, state = self._saved, self._learner.state
+        self._early += [name for name, first in self._named.items() if first.differs(Look(state.get(name), set()))]
+        self._has_begun, self._saved, self._named = True, {}, {}
+        self._variables.begin()
+        if saved.get("at step"):
+            self._variables.write(saved["at step"]["variables"])
+            self._variables.tell()
+            self._holders.named.write(saved.get("named", {}))
+            self._holders.rest.write(saved.get("model rest", {}))
+            generators.set(saved["at step"]["generators"])  # the script may have seeded them again
+
     def _before_step(self) -> None:
         self._learner.resume()
         if not self._has_begun:
-            self._has_begun = True
-            self._variables.begin()
-            if self._at_step:
-                self._variables.write(self._at_step["variables"])
-                generators.set(self._at_step["generators"])  # the script may have seeded them again
-                self._at_step = None
+            self._begin()
         if self._after_exchange:
-            self._after_exchange["at step"] = {"variables": self._variables.describe(self._variables.read()),
-                                               "generators": generators.get()}
+            self._after_exchange["at step"] = {"variables": self._variables.describe(), "generators": generators.get()}
         self._learner.save_state()
         self._after_exchange = {}
         self._learner.before_step()
@@ -154,10 +181,15 @@ class StepLoop:
     def _after_step(self) -> None:
         learner = self._learner
         learner.resume()
+        self._holders.changes.step()
         learner.after_step()
         learner.after_batch()
+
+    def _skip_step(self) -> None:
+        self._before_step()
+        self._after_step()
 
     def _keep_state(self) -> None:
         own = {name: tensor.detach() if isinstance(tensor, torch.nn.Parameter) else tensor.clone()
                for name, tensor in self._learner.own_tensors().items()}
-        self._after_exchange = {"generators": generators.get(), "own": own}
+        self._after_exchange = {"generators": generators.get(), "own": own, "early": self._read_early()}

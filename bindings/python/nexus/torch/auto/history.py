@@ -1,23 +1,26 @@
-"""The model after each pass, on the disk of the worker.
+"""The state after each pass, without the optimizers, on the disk of the worker.
 
 A restarted script runs again what stands between its passes: it tests the model, saves the best one, and may stop
-early. With the model of each pass, it does the same as before.
+early. With the state of each pass, it does the same as before.
 """
 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import torch
 
 from nexus.errors import Corrupt
+from nexus.torch.auto.variables import Variables, keep_changed
 from nexus.torch.core import mapped
 from nexus.torch.core.budget import Budget
+from nexus.torch.core.named import count_bytes
+from nexus.torch.core.state import Holders
 from nexus.torch.core.state_file import write_state
-from nexus.torch.core.tensors import Named
+from nexus.torch.core.tensors import Named, optimized
 
 #: Writing takes at most this share of the time, and so many seconds more.
 SHARE, FREE_SECONDS = 0.005, 5.0
@@ -26,57 +29,70 @@ KEPT_MAX, SENT_MAX = 4 << 30, 256 << 20
 
 
 class History:
-    def __init__(self, models: Sequence[torch.nn.Module], folder: Path):
-        self._models, self._folder = models, folder
+    def __init__(self, holders: Holders, variables: Variables, folder: Path):
+        self._holders, self._variables, self._folder = holders, variables, folder
         self._size = sum(path.stat().st_size for path in folder.glob("*"))
         self._time = Budget(SHARE, FREE_SECONDS)
 
     def _tensors(self) -> Named:
-        return {f"{index}.{name}": tensor for index, model in enumerate(self._models)
-                for name, tensor in (*model.named_parameters(), *model.named_buffers())
+        """The holders have the frozen parameters that change."""
+        found = {f"{index}.{name}": tensor for index, model in enumerate(self._holders.rest.models)
+                 for name, tensor in (*model.named_parameters(), *model.named_buffers())}
+        known = set(map(id, found.values()))
+        found.update({f"optimized {index}": tensor for index, tensor in enumerate(optimized(self._holders.optimizers).values())
+                      if id(tensor) not in known})
+        return {name: tensor for name, tensor in found.items()
                 if tensor.requires_grad or not isinstance(tensor, torch.nn.Parameter)}
 
-    def _put(self, number: int, tensors: Named) -> None:
+    def _put(self, number: int, state: dict[str, Any]) -> None:
         path = self._folder / str(number)
         with suppress(OSError):  # a restarted rank says what is missing
-            write_state(path, tensors, flush=False)
+            write_state(path, state, flush=False)
             self._size += path.stat().st_size
 
-    def _read(self, number: int) -> Named | None:
+    def _read(self, number: int) -> dict[str, Any] | None:
         try:
             return mapped.read(self._folder / str(number))
         except (OSError, Corrupt):
             return None
 
     def write(self, number: int) -> None:
-        """Keeps the present model as that of a pass, if there is room and time."""
-        tensors = self._tensors()
-        size = sum(tensor.numel() * tensor.element_size() for tensor in tensors.values())
-        if self._size + size <= KEPT_MAX and self._time.has_room:
+        """Keeps the present state as that of a pass, if there is room and time."""
+        if self._time.has_room:
             with self._time.spending():
-                self._put(number, tensors)
+                holders = self._holders
+                held = {"optimizers": [], "schedulers": holders.read_found(), "kinds": holders.kinds,
+                        "also": [one.state_dict() for one in holders.also], "named": holders.named.read(),
+                        "model rest": holders.rest.read()}
+                state: dict[str, Any] = {**self._tensors(), "held": held,
+                                         "variables": keep_changed(self._variables.describe())}
+                if self._size + count_bytes(state) <= KEPT_MAX:
+                    self._put(number, state)
 
     def load(self, number: int) -> bool:
-        """Gives the models the weights of a pass. Returns False if they were not kept."""
+        """Gives the script the state of a pass. Returns False if that was not kept."""
         saved = self._read(number)
         if saved is None:
             return False
         for name, tensor in self._tensors().items():
             if name in saved and saved[name].shape == tensor.shape:
                 mapped.copy(tensor, saved[name])
+        if "held" in saved:  # earlier releases have kept only the models
+            self._holders.write(saved["held"])
+            self._variables.write(saved["variables"])
         return True
 
-    def send(self) -> dict[int, Named]:
+    def send(self) -> dict[int, dict[str, Any]]:
         """Returns the history for a rank that has moved."""
         paths = self._folder.glob("*") if self._size <= SENT_MAX else ()
         found = {int(path.name): self._read(int(path.name)) for path in paths if path.name.isdecimal()}
-        return {number: tensors for number, tensors in found.items() if tensors is not None}
+        return {number: state for number, state in found.items() if state is not None}
 
-    def receive(self, passes: dict[int, Named]) -> None:
-        for number, tensors in passes.items():
+    def receive(self, passes: dict[int, dict[str, Any]]) -> None:
+        for number, state in passes.items():
             if not (self._folder / str(int(number))).exists():
-                self._put(int(number), tensors)
-            mapped.release(tensors)
+                self._put(int(number), state)
+            mapped.release(state)
 
     def delete(self) -> None:
         shutil.rmtree(self._folder, ignore_errors=True)

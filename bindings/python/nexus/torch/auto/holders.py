@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import gc
 import re
 from collections.abc import Iterable, Sequence
@@ -10,6 +11,7 @@ from typing import Any
 import torch
 
 from nexus.errors import Invalid
+from nexus.torch.auto.changes import Changes
 from nexus.torch.core.messages import log
 from nexus.torch.core.state import Holders
 from nexus.torch.core.state_file import plain
@@ -77,6 +79,10 @@ class FoundHolders(Holders):
 
     _found: list[Any] | None = None
 
+    @functools.cached_property
+    def changes(self) -> Changes:
+        return Changes(self)
+
     def forget(self) -> None:
         self._found = None
 
@@ -94,7 +100,7 @@ class FoundHolders(Holders):
         return [thing for thing in _find(self.optimizers, True) if not any(thing is one for one in self.given)]
 
     def find_unsaved(self) -> list[str]:
-        return []
+        return self.changes.find()
 
     def match_found(self, count: int, kinds: list[str] | None) -> list[Any]:
         """kinds: None if release 0.1.0 has saved the states."""

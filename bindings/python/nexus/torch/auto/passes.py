@@ -90,9 +90,10 @@ class ScriptPasses(Passes):
                 self._restore()
                 self._end_pass()
             elif self.owner.returning and position.trains:
-                self.owner.restore_model()
                 if script:
-                    script.repeat_pass(position.number)
+                    script.repeat_pass(position.number, self.owner.restore_model)
+                else:
+                    self.owner.restore_model()
 
     def _restore(self) -> None:
         if self._script and self.owner.returning:
@@ -101,7 +102,7 @@ class ScriptPasses(Passes):
 
     def _end_pass(self) -> None:
         if self._script and self.position.trains:
-            self._script.history.write(self.position.number)
+            self._script.end_pass(self.position.number)
 
     def _repeat(self, batch: Any, target: Position) -> Generator[Any, None, int]:
         """A loop that accumulates gradients may count its batches from 0 again. Gives it a batch until it is as far
@@ -130,6 +131,8 @@ class ScriptPasses(Passes):
                 yield batch
                 if position.trains or torch.is_grad_enabled():  # otherwise the script tests the model
                     self.end_batch(position)
+                    if self._script:
+                        self._script.changes.step()
                     self.owner.after_batch()
         except GeneratorExit:
             complete = self.share is not None and position.given == len(self.share) and self.steps

@@ -2,45 +2,37 @@
 
 from __future__ import annotations
 
-import functools
-import os
 from collections.abc import Callable, Sequence
 from typing import Any
 
 import torch
 
 from nexus.group import Group
+from nexus.torch.auto.files import Files
 from nexus.torch.auto.history import History
+from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.variables import Values, Variables
 from nexus.torch.core.messages import log
 from nexus.torch.core.task_files import task_path
 
 
-def _spare_files(save: Callable[..., None]) -> Callable[..., None]:
-    """Returns a ``torch.save`` that replaces no file. An earlier attempt has written those with the right optimizer."""
-    @functools.wraps(save)
-    def spare(obj: Any, f: Any, *arguments: Any, **options: Any) -> None:
-        if not (isinstance(f, (str, os.PathLike)) and os.path.isfile(f)):
-            save(obj, f, *arguments, **options)
-
-    return spare
-
-
 class Script:
-    """The variables of a script, and the models that it has seen after its passes."""
+    """The variables of a script, and the states that it has seen after its passes."""
 
-    def __init__(self, group: Group, models: Sequence[torch.nn.Module]):
-        self.variables = Variables(models)
-        self.history = History(models, task_path(group, "history"))
+    def __init__(self, group: Group, models: Sequence[torch.nn.Module], holders: FoundHolders | None = None):
+        holders = holders or FoundHolders()
+        holders.rest.models = models
+        self.variables, self.changes, self._rest = Variables(models), holders.changes, holders.rest
+        self.history = History(holders, self.variables, task_path(group, "history"))
         self._idle: list[int] = []  # passes that did not train
         self._saved: Values = {}
-        self._save = torch.save
+        self._files = Files()
         self._trained = self._warned = False
 
     def read(self, values: Values | None = None, for_others: bool = False) -> dict[str, Any]:
         """Returns the state. values: of the variables; None: the present ones."""
-        return {"variables": self.variables.describe(self.variables.read() if values is None else values),
-                "idle": self._idle, "history": self.history.send() if for_others else {}}
+        return {"variables": self.variables.describe(values), "idle": self._idle,
+                "history": self.history.send() if for_others else {}}
 
     def expect(self, state: dict[str, Any]) -> None:
         """Takes the state to which the script returns."""
@@ -53,15 +45,21 @@ class Script:
             self._idle.append(number - 1)
         if not self._trained:
             self.variables.begin()
+            self._rest.begin()
+
+    def end_pass(self, number: int) -> None:
+        self.changes.end()  # a restarted script repeats what follows
+        self.history.write(number)
 
     def has_trained(self, number: int) -> bool:
         return number not in self._idle
 
-    def repeat_pass(self, number: int) -> None:
-        """The restarted script has finished a pass again."""
-        torch.save = _spare_files(self._save)
+    def repeat_pass(self, number: int, restore_model: Callable[[], None]) -> None:
+        """The restarted script has finished a pass again. restore_model: gives it the newest model."""
+        self._files.spare()
         if self.history.load(number):
             return
+        restore_model()
         self.variables.write(self._saved, integers=False)  # the script keeps its best model; it counts the passes
         if not self._warned:
             self._warned = True
@@ -69,6 +67,7 @@ class Script:
                         "stop early or save a wrong checkpoint: guard that code with \"if not run.replaying\"", number + 1)
 
     def restore(self) -> None:
-        torch.save = self._save
+        self._files.release()
         self.variables.write(self._saved)
+        self.variables.tell()
         self._saved, self._trained = {}, True

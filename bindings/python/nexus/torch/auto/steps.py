@@ -7,6 +7,8 @@ import types
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import torch
+
 from nexus.torch.core.compiling import uncompiled
 
 #: So many steps may happen without a batch of the loader.
@@ -36,6 +38,23 @@ def call_after_step(optimizer: Any, function: Callable[[], None], before: Callab
         return result
 
     optimizer.step = types.MethodType(step, optimizer)  # schedulers ask for __self__ and __func__
+
+
+def call_after_skipped_step(optimizer: Any, function: Callable[[], None]) -> None:
+    """Calls a function when a ``GradScaler`` has left out a step of an optimizer, because the gradients have overflowed."""
+    kind: Any = getattr(torch.amp, "GradScaler", torch.cuda.amp.grad_scaler.GradScaler)
+    old, function, steps = kind.step, uncompiled(function), set[bool]()
+    call_after_step(optimizer, lambda: steps.add(True))
+
+    @functools.wraps(old)
+    def step(*args: Any, **options: Any) -> Any:
+        steps.clear()
+        result = old(*args, **options)
+        if not steps and any(one is optimizer for one in (*args, *options.values())):
+            function()
+        return result
+
+    kind.step = step  # the script may make its scaler later
 
 
 def replace_iteration(loader: Any, iterate: Callable[[Any], Iterator[Any]]) -> None:

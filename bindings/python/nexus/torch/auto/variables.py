@@ -6,53 +6,28 @@ A restarted rank gets those that the training has changed, at the place in the s
 
 from __future__ import annotations
 
-import ctypes
-import functools
-import inspect
-import os
-import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from typing import Any
 
 import torch
 
+from nexus.torch.auto import frames, process
+from nexus.torch.core.messages import log
 from nexus.torch.core.weights import sample
 
 Values = dict[str, Any]
 _NUMBERS = (bool, int, float)
 
 
-@functools.cache
-def _is_script(path: str) -> bool:
-    libraries = os.path.dirname(os.__file__), os.path.dirname(os.path.dirname(__file__)), "<frozen"
-    return not path.startswith(libraries) and "/site-packages/" not in path and "/dist-packages/" not in path
-
-
-def _namespaces(write: bool = False) -> Iterator[tuple[str, Any]]:
-    """Yields the name and the variables of each scope of the script that has led here."""
-    frame: Any = sys._getframe(1)
-    while frame := frame.f_back:
-        if not _is_script(frame.f_code.co_filename):
-            continue
-        module = frame.f_globals.get("__name__", "")
-        yield module, frame.f_globals
-        if not frame.f_code.co_flags & inspect.CO_OPTIMIZED:
-            continue
-        scope, variables = f"{module}.{frame.f_code.co_name}", frame.f_locals
-        yield scope, variables
-        if isinstance(getattr(variables.get("self"), "__dict__", None), dict):
-            yield f"{scope}.self", vars(variables["self"])
-        if sys.version_info < (3, 13):  # f_locals is a copy
-            if write:
-                ctypes.pythonapi.PyFrame_LocalsToFast(ctypes.py_object(frame), 0)
-            if frame.f_trace is None:
-                variables.clear()  # it would keep the tensors of the last batch alive
-
-
-def _is_number(value: Any) -> bool:
+def is_number(value: Any) -> bool:
     if isinstance(value, torch.Tensor):
         return value.dim() == 0 and not (value.requires_grad and value.is_leaf)
     return type(value) in _NUMBERS or type(value).__module__ == "numpy" and getattr(value, "shape", None) == ()
+
+
+def count_writes(value: Any) -> int:
+    return value._version if isinstance(value, torch.Tensor) and not value.is_inference() else 0
 
 
 def _same(one: Any, other: Any) -> bool:
@@ -61,55 +36,106 @@ def _same(one: Any, other: Any) -> bool:
     return bool(one == other)
 
 
+def find_copies(models: Sequence[torch.nn.Module], values: Values) -> Iterator[tuple[str, torch.nn.Module]]:
+    """Yields the modules that have parameters, and share none with the models."""
+    ours = {id(parameter) for model in models for parameter in model.parameters()}
+    for name, value in values.items():
+        parameters = list(value.parameters()) if isinstance(value, torch.nn.Module) else []
+        if parameters and not any(id(one) in ours or one.is_meta or torch.nn.parameter.is_lazy(one) for one in parameters):
+            yield name, value
+
+
+def keep_changed(saved: Values) -> Values:
+    """Returns a result of ``describe`` without the numbers that the training has not changed."""
+    return {**saved, "numbers": {name: saved["numbers"][name] for name in saved["changed"]}}
+
+
+def shorten(keys: Iterable[str]) -> list[str]:
+    """Returns the names of variables as the script spells them."""
+    return sorted({"self." * (".self:" in key) + key.rpartition(":")[2] for key in keys})
+
+
 class Variables:
     """models: those that Nexus saves anyway."""
 
     def __init__(self, models: Sequence[torch.nn.Module]):
+        frames.check_interpreter()
         self._models = models
         self._first: Values = {}
+        self._first_writes: dict[str, int] = {}
         self._first_samples: dict[str, torch.Tensor] = {}
+        self._first_descriptors: dict[int, str] = {}
+        self._restored: set[str] = set()  # by the last call of ``write``
+        self._left: set[str] = set()
 
     def read(self) -> Values:
         """Returns the present numbers and modules. That is cheap enough for each step."""
-        return {f"{scope}:{name}": value for scope, variables in _namespaces() for name, value in variables.items()
-                if _is_number(value) or isinstance(value, torch.nn.Module)}
-
-    def _copies(self, values: Values) -> Iterator[tuple[str, torch.nn.Module, torch.Tensor]]:
-        """Yields the modules that share no parameter with the models, and a sample of their weights."""
-        ours = {id(parameter) for model in self._models for parameter in model.parameters()}
-        for name, value in values.items():
-            if isinstance(value, torch.nn.Module):
-                parameters = list(value.parameters())
-                if parameters and not any(id(one) in ours or one.is_meta or torch.nn.parameter.is_lazy(one)
-                                          for one in parameters):
-                    yield name, value, sample(parameters)
+        return {f"{scope}:{name}": value for scope, variables in frames.find_scopes() for name, value in variables.items()
+                if is_number(value) or isinstance(value, torch.nn.Module)}
 
     def begin(self) -> None:
         """The training has not changed anything yet."""
         values = self.read()
-        self._first = {name: value for name, value in values.items() if _is_number(value)}
-        self._first_samples = {name: weights for name, _, weights in self._copies(values)}
+        self._first = {name: value for name, value in values.items() if is_number(value)}
+        self._first_writes = {name: count_writes(value) for name, value in self._first.items()}
+        self._first_samples = {name: sample(module.parameters()) for name, module in find_copies(self._models, values)}
+        self._first_descriptors = process.list_descriptors()
 
-    def describe(self, values: Values) -> Values:
-        """Returns what ``write`` needs, from the result of ``read``."""
-        numbers = {name: value for name, value in values.items() if _is_number(value)}
-        return {"numbers": {name: value.detach().clone() if isinstance(value, torch.Tensor) else value
-                            for name, value in numbers.items()},
-                "changed": [name for name, value in numbers.items() if not _same(value, self._first.get(name))],
-                "modules": {name: module.state_dict() for name, module, weights in self._copies(values)
-                            if name not in self._first_samples or not torch.equal(weights, self._first_samples[name])}}
+    def describe(self, values: Values | None = None) -> Values:
+        """Returns what ``write`` needs. values: a result of ``read``; None: the present ones."""
+        values, numbers = self.read() if values is None else values, {}
+        for name, value in values.items():
+            if is_number(value):
+                with suppress(RuntimeError):  # it is an output of a CUDA graph that has run again
+                    numbers[name] = value.detach().clone() if isinstance(value, torch.Tensor) else value
+        kept = {name for name in numbers if _same(values[name], self._first.get(name))}
+        written = [name for name in kept if count_writes(values[name]) != self._first_writes[name]]
+        roles = process.find_roles(numbers)
+        return {"numbers": numbers, "changed": [name for name in numbers if name not in kept] + written,
+                "in place": written, "roles": roles,
+                "opened": [name for name, found in roles.items() if found[0].startswith("file")
+                           and numbers[name] not in self._first_descriptors],
+                "devices": {name: value.device.type for name, value in numbers.items() if isinstance(value, torch.Tensor)},
+                "modules": {name: module.state_dict() for name, module in find_copies(self._models, values)
+                            if name not in self._first_samples
+                            or not torch.equal(sample(module.parameters()), self._first_samples[name])}}
+
+    def _place(self, saved: Values, key: str, present: Any) -> Any:
+        """Returns the new value of a variable."""
+        number = saved["numbers"][key]
+        if not isinstance(number, torch.Tensor):
+            return number
+        if isinstance(present, torch.Tensor):
+            if key not in saved.get("in place", ()):
+                return number.to(present.device, copy=True)
+            present.detach().copy_(number)  # others may refer to it
+            return present
+        kind = saved.get("devices", {}).get(key, "cpu")
+        devices = (one.device for model in self._models for one in model.parameters() if one.device.type == kind)
+        return number.to(next(devices, "cpu"), copy=True)
 
     def write(self, saved: Values, integers: bool = True) -> None:
         """Sets the variables that the training or the restarted script has changed. The others may belong to the
-        process, as its rank does."""
-        for scope, variables in _namespaces(write=True):
+        rank, and some of these to the process."""
+        roles, self._restored, self._left = saved.get("roles", {}), set(), set()
+        now = process.find_roles({key: value for key, value in self.read().items() if key in roles})
+        for scope, variables in frames.find_scopes(write=True):
             for name, value in list(variables.items()):
                 key = f"{scope}:{name}"
                 if key in saved.get("modules", ()) and isinstance(value, torch.nn.Module):
                     value.load_state_dict(saved["modules"][key])
-                elif key in saved.get("numbers", ()) and (value is None or _is_number(value)):
-                    number = saved["numbers"][key]
-                    changed = key in saved["changed"] or not _same(value, self._first.get(key))
-                    if changed and (integers or not isinstance(number, int)):
-                        is_tensor = isinstance(number, torch.Tensor) and isinstance(value, torch.Tensor)
-                        variables[name] = number.to(value.device) if is_tensor else number
+                    self._restored.add(key)
+                elif (key in saved.get("numbers", ()) and (value is None or is_number(value))
+                      and (key in saved["changed"] or not _same(value, self._first.get(key)))):
+                    if set(roles.get(key, ())) & set(now.get(key, ())) or value is None and key in saved.get("opened", ()):
+                        self._left.add(key)
+                    elif integers or not isinstance(saved["numbers"][key], int):
+                        variables[name] = self._place(saved, key, value)
+                        self._restored.add(key)
+
+    def tell(self) -> None:
+        """Logs what the last call of ``write`` has done."""
+        if self._restored:
+            log.info("these variables of the script are restored: %s", ", ".join(shorten(self._restored)))
+        if self._left:
+            log.info("these variables belong to the process, and stay as they are: %s", ", ".join(shorten(self._left)))

@@ -1,0 +1,232 @@
+"""What the two lines read from the interpreter: loops and variables. test_interpreters.py runs this on other Pythons."""
+
+import copy
+import itertools
+import os
+import random
+import socket
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from types import SimpleNamespace
+
+import numpy
+import pytest
+import torch
+
+from nexus.torch.auto import frames
+from nexus.torch.auto.files import Files
+from nexus.torch.auto.holders import FoundHolders
+from nexus.torch.auto.variables import Variables
+from nexus.torch.core.snapshots import pack, unpack
+
+GLOBAL_STEP = 0
+
+
+# ---- loops ---------------------------------------------------------------------------------------------------
+
+
+def watched(endings):
+    try:
+        yield from range(5)
+    except GeneratorExit:
+        endings.append((frames.left_by_break(), frames.left_on_purpose()))
+        raise
+
+
+def wrapped(batches):
+    for batch in batches:  # as in tqdm
+        yield batch
+
+
+def by_break(make):
+    for _ in make():
+        break
+
+
+def by_return(make):
+    for batch in make():
+        return batch
+
+
+def by_islice(make):
+    for _ in itertools.islice(make(), 2):
+        pass
+
+
+def by_exception(make):
+    with suppress(ZeroDivisionError):
+        for _ in make():
+            divmod(1, 0)
+
+
+@pytest.mark.parametrize("wrap", [iter, enumerate, wrapped])
+@pytest.mark.parametrize(("loop", "ending"), [(by_break, (True, True)), (by_return, (True, True)),
+                                              (by_islice, (False, True)), (by_exception, (False, False))])
+def test_a_generator_knows_how_its_loop_was_left(loop, ending, wrap):
+    endings = []
+    for _ in range(100):  # the interpreter replaces instructions that run often
+        loop(lambda: wrap(watched(endings)))
+    assert endings == [ending] * 100
+
+
+@pytest.mark.parametrize("wrap", [iter, wrapped])
+def test_only_the_enumerate_of_the_loop_skips_numbers(wrap):
+    def batches():
+        yield "a"
+        frames.advance_enumerate(10)
+        yield "b"
+
+    other, numbers = enumerate(wrapped("xy")), []
+    for number, _ in enumerate(wrap(batches()), 1):
+        numbers += [number, next(other)[0]]
+    assert numbers == [1, 0, 12, 1]
+
+
+@pytest.mark.parametrize(("version", "name", "warns"), [(None, "CPython", False), ((3, 99), "CPython", True),
+                                                        (None, "PyPy", True)])
+def test_an_untested_interpreter_is_named(monkeypatch, caplog, version, name, warns):
+    monkeypatch.setattr(frames, "sys", SimpleNamespace(version_info=version or sys.version_info, abiflags=""))
+    monkeypatch.setattr(frames.platform, "python_implementation", lambda: name)
+    frames.check_interpreter.__wrapped__()
+    assert (f"not on {name}" in caplog.text and "nexus.torch.DiLoCo" in caplog.text) == warns
+
+
+# ---- variables -----------------------------------------------------------------------------------------------
+
+
+def restart(script, models=()):
+    """Runs a script twice. Where the first run calls ``there``, the second one gets its variables."""
+    first, second, saved = Variables(models), Variables(models), []
+    script(0, first.begin, lambda: saved.append(pack(first.describe())))
+    result = script(1, second.begin, lambda: second.write(unpack(saved[0])))
+    second.tell()
+    return result
+
+
+def test_locals_cells_globals_and_attributes_are_restored():
+    class Trainer:
+        def run(self, attempt, begin, there):
+            global GLOBAL_STEP
+            local = cell = self.count = GLOBAL_STEP = 0
+            best, total = None, torch.zeros(())
+            totals = [total]
+            begin()
+            if not attempt:
+                local, cell, self.count, GLOBAL_STEP, best = 1, 2, 3, 4, 0.5
+                total += 6
+            there()
+            return local, (lambda: cell)(), self.count, GLOBAL_STEP, best, float(totals[0]), attempt
+
+    assert restart(Trainer().run) == (1, 2, 3, 4, 0.5, 6, 1)
+
+
+def test_what_belongs_to_the_process_stays(tmp_path, caplog):
+    caplog.set_level("INFO", "nexus")
+    things = []  # stay open, so that the second run gets other numbers
+
+    def script(attempt, begin, there):
+        descriptor = lazy = None
+        begin()
+        for old in things:
+            os.dup2(1, old.fileno())
+        file, other = ((tmp_path / f"{name}-{attempt}").open("w") for name in ("logs/epoch", "other"))
+        server, child = socket.create_server(("127.0.0.1", 0)), subprocess.Popen("cat", stdin=subprocess.PIPE)
+        things.extend([file, other, server])
+        descriptor, listener, port, pid = file.fileno(), server.fileno(), server.getsockname()[1], child.pid
+        lazy = None if attempt else other.fileno()
+        began, tick, deadline, nanoseconds = time.time(), time.perf_counter(), time.time() + 600, time.monotonic_ns()
+        count = server.fileno() if attempt else file.fileno()  # by chance
+        before = descriptor, listener, port, pid, lazy, began, tick, deadline, nanoseconds
+        there()
+        child.communicate()
+        assert (descriptor, listener, port, pid, lazy, began, tick, deadline, nanoseconds) == before
+        return count
+
+    (tmp_path / "logs").mkdir()
+    try:
+        assert restart(script) == things[0].fileno()
+    finally:
+        for thing in things:
+            thing.close()
+    assert "stay as they are: began, deadline, descriptor, lazy, listener, nanoseconds, pid, port, tick\n" in caplog.text
+
+
+def test_a_sum_returns_to_the_device_of_the_model():
+    """The device "meta" has no values, but it is another one."""
+    variables, total = Variables([torch.nn.Linear(1, 1, device="meta")]), 0.0
+    variables.begin()
+    total = torch.ones((), device="meta")
+    saved, total = variables.describe(), 0.0
+    variables.write({**saved, "numbers": {name: torch.ones(()) for name in saved["devices"]}})
+    assert total.device.type == "meta"
+
+
+def test_an_overwritten_output_of_a_cuda_graph_is_left_out():
+    class Overwritten(torch.Tensor):
+        """A double: only a GPU has CUDA graphs."""
+
+        def clone(self):
+            raise RuntimeError("accessing tensor output of CUDAGraphs that has been overwritten by a subsequent run")
+
+    variables, _stale, fresh = Variables([]), torch.ones(()).as_subclass(Overwritten), torch.ones(())
+    assert [name.rpartition(":")[2] for name in variables.describe()["devices"]] == ["fresh"] and fresh
+
+
+def test_only_files_of_an_earlier_attempt_are_spared(tmp_path):
+    files, paths = Files(), [tmp_path / "old.pt", tmp_path / "new.pt"]
+    torch.save(0, paths[0])
+    files.spare()
+    try:
+        for epoch, path in itertools.product((1, 2), paths):
+            torch.save(epoch, path)
+    finally:
+        files.release()
+    assert list(map(torch.load, paths)) == [0, 2]
+
+
+# ---- what is not restored ------------------------------------------------------------------------------------
+
+
+class Meter:
+    total = 0.0
+
+
+def test_the_variables_that_hold_unsaved_state_are_named():
+    torch.manual_seed(0)
+    model = torch.nn.Sequential(torch.nn.Linear(8, 8), torch.nn.BatchNorm1d(8))
+    optimizer = torch.optim.Adam(model.parameters())
+    scheduler, twin = torch.optim.lr_scheduler.StepLR(optimizer, 1), copy.deepcopy(model)
+    in_place, rebound, named = ({name: one.detach().clone() for name, one in model.named_parameters()} for _ in range(3))
+    alias, context, constant = twin.state_dict(), {"model": model, "size": 8}, torch.randn(8)
+    center, losses, meter, counter, best = torch.ones(8), [], Meter(), itertools.count(), None
+    of_torch, of_numpy, of_python, array = torch.Generator(), numpy.random.default_rng(0), random.Random(0), numpy.zeros(3)
+    norm, lazy, sparse = torch.nn.BatchNorm1d(8, affine=False), torch.nn.LazyLinear(1), torch.eye(2).to_sparse()
+    holders = FoundHolders([optimizer], state={"named": named})
+    holders.rest.models = [model]
+    for number in range(4):
+        batch = {"x": torch.randn(8, 8, generator=of_torch)}
+        batch = {name: one + constant for name, one in batch.items()}
+        output = context["model"](norm(batch["x"]))
+        loss, scores = output.square().mean(), output.detach().softmax(1)
+        gradients = list(torch.autograd.grad(loss * number, model.parameters(), retain_graph=True))
+        optimizer.zero_grad()
+        loss.backward()
+        optimizer.step()
+        scheduler.step()
+        for name, value in model.named_parameters():
+            for average in (named, alias):
+                average[name].data.lerp_(value.data, 0.1)
+            in_place[name].data.lerp_(value.data, 0.1)
+        rebound = {name: rebound[name].lerp(one.detach(), 0.1) for name, one in model.named_parameters()}
+        center = center.lerp(scores[0], 0.01)
+        losses.append(loss.item())
+        meter.total += next(counter) + of_numpy.random() + of_python.random()
+        array[number % 3] += 1
+        best = copy.deepcopy(model.state_dict()) if number == 3 else best
+        holders.changes.step()
+    holders.changes.end()
+    assert holders.find_unsaved() == ["array", "best", "center", "counter", "in_place", "losses", "meter", "norm", "of_numpy",
+                                      "of_python", "of_torch", "rebound"]
+    assert gradients and lazy and sparse.is_sparse
