@@ -1,0 +1,34 @@
+"""The two lines on those versions of CPython that no other test uses. auto/frames.py warns of all others."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+HERE = Path(__file__).parent
+OLDEST, NEWEST = "3.10", "3.14"
+
+
+@pytest.fixture(scope="session")
+def user_cache():
+    """The environments are in the real one."""
+
+
+def run(version, *arguments):
+    found = subprocess.run([HERE.parent / "conda", f"python{version}"], capture_output=True, text=True)
+    if found.returncode == 69:
+        pytest.skip("the machine has no micromamba")
+    assert found.returncode == 0, found.stderr
+    subprocess.run([f"{found.stdout.strip()}/bin/python", "-m", "pytest", "-q", "-p", "no:cacheprovider", *arguments],
+                   cwd=HERE, check=True)
+
+
+def test_loops_and_variables_on_the_newest_python():
+    run(NEWEST, "test_frames.py")
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("version", [OLDEST, "3.13", NEWEST])
+def test_restarts(version):
+    run(version, "test_frames.py", "test_assumptions.py", "test_elastic.py", "-m", "not nightly", "-k",
+        "test_frames or restart or returns or variables or after_a_break or joins or late_rank or replaying")
