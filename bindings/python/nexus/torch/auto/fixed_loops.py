@@ -38,7 +38,6 @@ class LoaderLoop:
         target = Position(*learner.saved["position"]) if learner.returning else None
         self._script = Script(learner.group, learner.models, holders)
         self._script.expect(learner.saved.get("script", {}))
-        learner.clean_up = self._script.history.delete
         self._passes = ScriptPasses(loader, share, self, target, self._script)
         learner.read_loop, learner.on_step = self._read, self._after_step
         learner.is_in_batch = lambda: not self._passes.position.ended

@@ -6,7 +6,6 @@ early. With the state of each pass, it does the same as before.
 
 from __future__ import annotations
 
-import shutil
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -93,6 +92,3 @@ class History:
             if not (self._folder / str(int(number))).exists():
                 self._put(int(number), state)
             mapped.release(state)
-
-    def delete(self) -> None:
-        shutil.rmtree(self._folder, ignore_errors=True)
