@@ -145,7 +145,8 @@ class Run:
 
     def preempt(self, _):
         spec = {"name": "urgent", "command": ["true"], "gang": {"min": 4}, "resources": {"cpu": 1}, "priority": 1}
-        self.nexus("job", "submit", "-", "--wait", text=json.dumps(spec))
+        urgent = json.loads(self.nexus("job", "submit", "-", "--json", text=json.dumps(spec)))["id"]
+        self.nexus("job", "watch", urgent, "--timeout", "20s", check=False)  # a job that is about to end may keep its place
 
     # ---- the run ---------------------------------------------------------------------------------------
 
