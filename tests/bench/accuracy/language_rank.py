@@ -33,6 +33,21 @@ class Clock:
         self._spent += time.monotonic() - self._began
 
 
+class SparseTransformer(train.Transformer):
+    """Has an embedding module. DistributedDataParallel refuses a sparse one, so there it is dense, and the averaged
+    gradient becomes sparse."""
+
+    def __init__(self, width: int, layers: int, sparse: bool = False):
+        super().__init__(width, layers)
+        self.embedding = torch.nn.Embedding.from_pretrained(self.bytes.detach(), freeze=False, sparse=sparse)
+        del self.bytes
+
+    def forward(self, samples: torch.Tensor) -> torch.Tensor:
+        text = samples.long()
+        scores = self.layers(self.embedding(text[:, :-1]) + self.positions)
+        return torch.nn.functional.cross_entropy(scores.flatten(0, 1), text[:, 1:].flatten())
+
+
 def note(folder: str, **values: object) -> None:
     """Appends to the diary of this process, which outlasts a kill."""
     with open(f"{folder}/{os.getpid()}", "a") as diary:
@@ -44,28 +59,34 @@ def main(wanted: SimpleNamespace) -> None:
     torch.manual_seed(wanted.seed)
     samples, test = train.read(wanted.text, wanted.samples, wanted.pattern)
     loader = DataLoader(TensorDataset(samples, torch.arange(len(samples))), train.BATCH, shuffle=True)
-    model = trained = train.Transformer(wanted.width, 2)
+    make, options = (SparseTransformer, [wanted.way != "synchronous"]) if wanted.sparse else (train.Transformer, [])
+    model = trained = make(wanted.width, 2, *options).to(getattr(torch, wanted.dtype))
     if wanted.load:
         model.load_state_dict(torch.load(wanted.load))
-    optimizer = torch.optim.AdamW(model.parameters(), wanted.lr, **({"fused": True} if torch.__version__ >= "2.4" else {}))
+    dense = [parameter for name, parameter in model.named_parameters() if name != "embedding.weight"]
+    optimizers = [torch.optim.AdamW(dense, wanted.lr, **({"fused": True} if torch.__version__ >= "2.4" else {}))]
+    if wanted.sparse:
+        optimizers.append(torch.optim.SparseAdam([model.embedding.weight], wanted.lr))
     step_seconds = wanted.step_seconds[rank % len(wanted.step_seconds)]
     if wanted.diaries:
         note(wanted.diaries, rank=rank, step_seconds=step_seconds)
     run = nexus.torch.Run([])
     if wanted.way == "synchronous":
-        trained = nexus.torch.DistributedDataParallel(model, optimizer, loader)
+        trained = nexus.torch.DistributedDataParallel(model, optimizers, loader)
     elif wanted.way != "one machine":
-        run = nexus.torch.diloco(model, optimizer, loader)
-    scheduler = OneCycleLR(optimizer, wanted.lr, len(loader), pct_start=0.05, cycle_momentum=False)
+        run = nexus.torch.diloco(model, optimizers, loader)
+    schedulers = [OneCycleLR(one, wanted.lr, len(loader), pct_start=0.05, cycle_momentum=False) for one in optimizers]
 
     clock, began, states = Clock(step_seconds), time.monotonic(), []
     for step, (batch, numbers) in enumerate(loader, 1):
         with clock:
-            optimizer.zero_grad()
+            model.zero_grad(set_to_none=True)
             trained(batch).backward()
-            train.clip_grad_norm_(model.parameters(), 1.0)
-            optimizer.step()
-            scheduler.step()
+            train.clip_grad_norm_(dense, 1.0)
+            if wanted.sparse and not model.embedding.sparse:
+                model.embedding.weight.grad = model.embedding.weight.grad.to_sparse(1)
+            for one in (*optimizers, *schedulers):
+                one.step()
         if wanted.diaries and not run.replaying:
             note(wanted.diaries, cycle=run.version, samples=numbers.tolist())
         if wanted.points and rank == 0 and step % (len(loader) // wanted.points) == 0 and step < len(loader):
@@ -75,7 +96,7 @@ def main(wanted: SimpleNamespace) -> None:
         return
     if wanted.save:
         torch.save(model.state_dict(), wanted.save)
-    tested, curve = train.Transformer(wanted.width, 2), []
+    tested, curve = make(wanted.width, 2), []
     for seconds, state in states:
         tested.load_state_dict(state)
         with torch.no_grad():
