@@ -200,3 +200,10 @@ def test_a_late_rank_gets_the_model_and_a_named_tensor(device_cluster, tmp_path,
     assert "rank 1 joins after" in printed[1] and finals(printed)
     if form == "explicit":
         assert find(printed[1], "epoch")[0] == find(printed[0], "epoch")[1]
+
+
+@pytest.mark.nightly
+def test_cuda_may_be_the_default_device(device_cluster, tmp_path):
+    printed = device_cluster.run(train, "cuda", "explicit", "moved", "", True, restart=RESTART)
+    assert "has got the state of rank 0" in printed[1] and finals(printed)
+    assert finals(run_elastic(device_cluster, "explicit", "late", str(tmp_path), True))
