@@ -158,12 +158,11 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
     differs. At the end of the script the ranks compare their models again, and fail if these differ.
     """
 
+    @ending.refusing()
     def __init__(self, module: torch.nn.Module, optimizer: Any = None,
                  loader: DataLoader[Any] | None = None, *, also: Sequence[Any] = (),
                  state: dict[str, Any] | None = None, codec: str = "auto", broadcast_buffers: bool = True,
                  find_unused_parameters: bool = False, static_graph: bool = False, **options: Any):
-        if in_job():
-            ending.show_errors()
         _check(module)
         if (optimizer is None) != (loader is None):
             raise ending.Refusal("expected an optimizer and a loader, or none of them, found only one")
