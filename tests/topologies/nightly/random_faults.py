@@ -195,7 +195,7 @@ class Run:
             assert bits == calm, f"the bits are {bits}, and {calm} without faults"
         missing = EPOCHS * SAMPLES - len(set((self.folder / "trained").read_text().split()))
         told = BATCH * sum(map(int, re.findall(r"lacks up to (\d+) batches", log)))
-        assert self.kind == "elastic" or missing <= told, f"{missing} samples were not trained, and the log admits {told}"
+        assert self.kind != "fixed" or missing <= told, f"{missing} samples were not trained, and the log admits {told}"
         self.until_tidy()
         return bits
 
