@@ -1,5 +1,6 @@
 """The two lines on those versions of CPython that no other test uses. auto/frames.py warns of all others."""
 
+import os
 import subprocess
 from pathlib import Path
 
@@ -7,15 +8,11 @@ import pytest
 
 HERE = Path(__file__).parent
 OLDEST, NEWEST = "3.10", "3.14"
-
-
-@pytest.fixture(scope="session")
-def user_cache():
-    """The environments are in the real one."""
+ENVIRONMENT = dict(os.environ)  # before conftest.py hides the cache that has the environments
 
 
 def run(version, *arguments):
-    found = subprocess.run([HERE.parent / "conda", f"python{version}"], capture_output=True, text=True)
+    found = subprocess.run([HERE.parent / "conda", f"python{version}"], capture_output=True, text=True, env=ENVIRONMENT)
     if found.returncode == 69:
         pytest.skip("the machine has no micromamba")
     assert found.returncode == 0, found.stderr
