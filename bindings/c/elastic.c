@@ -4,6 +4,7 @@
 #include "runtime/clock.h"
 
 #include <inttypes.h>
+#include <stdatomic.h>
 
 /*  nexus_leave must wait for a call, so a long wait consists of short ones. */
 enum { SLICE_MS = 100 };
@@ -88,6 +89,10 @@ nexus_elastic_t *nexus_elastic_new (nexus_group_t *group, uint64_t model, uint64
             error, NEXUS_INVALID,
             "job %s is not elastic: submit it with --ranks MIN:MAX, or set gang.elastic",
             nexus_job (group));
+        return NULL;
+    }
+    if (!atomic_load (&group->shared.has_aggregators)) { /* the coordinator runs beside them */
+        nexus_error_set (error, NEXUS_INVALID, CONTRIBUTOR_NEEDS_AGGREGATORS, nexus_job (group));
         return NULL;
     }
     participant_t *participant = lock_group (group, group->session, error);

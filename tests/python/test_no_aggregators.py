@@ -5,6 +5,7 @@ import json
 
 import nexus
 import pytest
+from nexus.elastic import Coordinator
 
 
 def sums():
@@ -18,7 +19,11 @@ def sums_in_a_hook():
         raise RuntimeError(f"in a hook: {error}") from None
 
 
-@pytest.mark.parametrize("program", [sums, sums_in_a_hook])
+def coordinates():
+    Coordinator(nexus.join(), model=1, seed=1, fragments=1)
+
+
+@pytest.mark.parametrize("program", [sums, sums_in_a_hook, coordinates])
 def test_the_rank_is_refused(cluster, program):
     job = cluster.submit(program, gang={"min": 1, "max": 1, "elastic": True}, aggregation={"shards": 0},
                          restart={"attempts": 3})

@@ -230,6 +230,7 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     atomic_store (&self->exchange.args->shared->epoch, copy.epoch);
     atomic_store (&self->exchange.args->shared->quorum, (int)copy.aggregation.quorum);
     atomic_store (&self->exchange.args->shared->min_ranks, (int)copy.min_ranks);
+    atomic_store (&self->exchange.args->shared->has_aggregators, copy.aggregation.shards > 0);
     atomic_store (&self->exchange.args->shared->has_old_worker, has_old_worker (&copy));
     for (size_t i = 0; new_epoch && i < self->exchange.open.count; i++)
         self->exchange.open.items[i]->progress_ns = context_now (ctx);

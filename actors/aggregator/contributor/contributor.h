@@ -39,11 +39,12 @@ typedef struct {
     _Atomic uint64_t epoch;
     _Atomic uint64_t pushed; /* bytes; the communicator adds its own to these two */
     _Atomic uint64_t pulled;
-    _Atomic uint64_t batches; /* that this process has trained in an elastic job */
+    _Atomic uint64_t batches;    /* that this process has trained in an elastic job */
     _Atomic uint64_t base_bytes; /* of its largest base */
     _Atomic int stopping;
-    _Atomic int quorum; /* aggregation.quorum of the job */
-    _Atomic int min_ranks;       /* of an elastic job; 0: it is not elastic */
+    _Atomic int quorum;    /* aggregation.quorum of the job */
+    _Atomic int min_ranks; /* of an elastic job; 0: it is not elastic */
+    _Atomic bool has_aggregators;
     _Atomic bool has_old_worker; /* a host of the view lacks WORKER_FEATURE_MERGE */
     /*  Written by the program, when it waits for calls. */
     _Atomic uint64_t waits;  /* how often it has */
@@ -72,6 +73,11 @@ typedef struct {
 } contributor_args_t;
 
 extern const behaviour_t contributor_behaviour;
+
+/*  The error of a call in a job without aggregators, with the job's ID. nexus/group.py knows its beginning. */
+#define CONTRIBUTOR_NEEDS_AGGREGATORS                                                             \
+    "job %s has no aggregators: submit it with --shards 1 or more, or set aggregation.shards in " \
+    "its job file"
 
 /*  Ends the error of a call that needs all ranks. */
 #define CONTRIBUTOR_NEEDS_FIXED_JOB                                                       \
@@ -108,7 +114,7 @@ struct contributor_call {
     void *read_mark, *write_mark;
     contributor_merge_t merge;
     double weight; /* in a mean; 0 means 1, except in a merge */
-    int priority;                                             /* higher ones go first */
+    int priority;  /* higher ones go first */
     void (*ended) (contributor_call_t *self, context_t *ctx); /* on the contributor's thread */
     void *context;                                            /* for ended */
 

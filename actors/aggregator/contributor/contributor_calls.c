@@ -74,8 +74,7 @@ static int check_call (const exchange_t *self, const contributor_call_t *call,
     if (!self->has_view)
         return nexus_error_set (error, NEXUS_UNAVAILABLE, "this rank has not joined yet");
     if (!self->view.aggregation.shards)
-        return nexus_error_set (error, NEXUS_INVALID,
-                                "job %s has no aggregators: set aggregation.shards in its job file",
+        return nexus_error_set (error, NEXUS_INVALID, CONTRIBUTOR_NEEDS_AGGREGATORS,
                                 self->args->job_id);
     if (self->view.min_ranks && terms->operation != OPERATION_UPDATE)
         return nexus_error_set (error, NEXUS_INVALID, "%s of tensor %s: %s", name_of (call),

@@ -143,6 +143,8 @@ class Learner(JobRun):
             self.coordinator = Coordinator(self.group, model=model, seed=self.seed,
                                            fragments=len(self._fragments.trained))
         except Invalid as error:
+            if " has no aggregators: " in str(error):
+                raise
             raise Invalid(f"{error}. Compare the sizes and types of the tensors on the ranks. If parameters are frozen, "
                           "call torch.manual_seed before the model is made") from None
         self.status, self._has_joined = self.coordinator.status(), True
