@@ -106,7 +106,7 @@ def test_only_a_rank_that_was_alone_is_accused(outer_lr):
 @pytest.mark.parametrize(("value", "text"), [(torch.nan, "contains NaN"), (-torch.inf, "contains NaN"), (1e37, "has jumped")])
 def test_what_no_weight_can_stop_is_not_sent(value, text):
     half = torch.zeros(33).bfloat16()
-    parts = fragments.Fragments({"plain": torch.ones(5)}, {"first": torch.ones(2), "half": half})
+    parts = fragments.Fragments({"plain": torch.ones(5), "half": half}, {})
     half[-1] = value
     with pytest.raises(nexus.Invalid, match=f"rank 3: half {text}.*lower learning rate.*worker may be broken"):
         find_jumps(parts)

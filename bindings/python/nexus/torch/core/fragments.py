@@ -17,7 +17,6 @@ from dataclasses import dataclass
 
 import torch
 
-from nexus.errors import Invalid
 from nexus.torch.core.tensors import Named, as_real
 
 #: A model has one fragment for so many parameters (16 MiB), and at most so many fragments.
@@ -90,15 +89,6 @@ class Fragment:
         return list(dict.fromkeys(name for name, piece, place in self._pieces(writes=False)
                                   if not torch.equal(piece.cpu(), self.base[place].to(piece.dtype))))
 
-    def check_numbers(self, values: torch.Tensor, rank: int) -> None:
-        """Raises :class:`Invalid` if values that were read contain NaN or infinity."""
-        if bool(torch.isfinite(values.sum())):
-            return
-        for name, _, place in self._pieces(writes=False):
-            if not bool(torch.isfinite(values[place]).all()):
-                raise Invalid(f"rank {rank}: {name} contains NaN or infinite numbers. The training has diverged: try a "
-                              "lower learning rate")
-
 
 def _count(tensors: Named) -> int:
     return sum(map(_size, tensors.values()))
@@ -134,13 +124,11 @@ class Fragments:
             return self.base.new_empty(size)
         return (self._free.pop() if self._free else self.base.new_empty(self._size)).resize_(size)
 
-    def take(self, fragment: Fragment, rank: int) -> torch.Tensor:
-        """Returns ``sent``: a copy of the model's values. Raises :class:`Invalid` if they are not finite."""
+    def take(self, fragment: Fragment) -> torch.Tensor:
+        """Returns ``sent``: a copy of the model's values."""
         sent = self.lend(fragment)
         fragment.read(sent)
         fragment.add_rounded_off(sent)
-        if fragment is not self.buffers:
-            fragment.check_numbers(sent, rank)
         return sent
 
     def apply(self, fragment: Fragment, sent: torch.Tensor) -> None:

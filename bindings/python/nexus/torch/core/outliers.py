@@ -76,7 +76,7 @@ def _places(fragment: Fragment) -> Iterator[tuple[str, slice]]:
 def take(fragments: Fragments, fragment: Fragment, rank: int, has_base: bool = True) -> tuple[torch.Tensor, Jump | None]:
     """Returns ``sent``, a copy of the model's values, and their largest jump. Raises :class:`Invalid` if they are not
     finite, or too large for any weight. has_base: the base is the one from which the model has started."""
-    sent, jumps = fragments.take(fragment, rank), []
+    sent, jumps = fragments.take(fragment), []
     growth = BUFFER_GROWTH if fragment is fragments.buffers else PARAMETER_GROWTH
     for name, place in _places(fragment):
         size, base = float(largest(sent[place])), fragment.base[place]
