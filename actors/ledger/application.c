@@ -237,6 +237,11 @@ void application_end_run (application_t *self, const job_state_t *state, task_t 
         task->worker = (record_key_t){{0}};
     if (phase == TASK_FAILED && is_elastic)
         why = arena_printf (&self->arena, "%s; it has no restart left", ending);
+    if (!is_elastic && *why && task->runs.count &&
+        strncmp (why, "worker ", strlen ("worker ")) != 0 &&
+        application_has_version (self, CLUSTER_VERSION_0_3))
+        why = arena_printf (&self->arena, "worker %s: %s",
+                            task->runs.items[task->runs.count - 1].worker_name, why);
     if (is_elastic && why)
         application_note_member (self, state, task, has_joined && task->vacant ? "left" : name,
                                  why);

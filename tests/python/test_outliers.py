@@ -177,9 +177,8 @@ def test_a_rank_with_an_accident_is_named_and_the_model_stays_good(cluster, name
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
     final_loss, mean = map(float, re.findall("^final (.*) (.*)", cluster.logs(job, 0), re.MULTILINE)[-1])
     assert final_loss < 0.5 and mean == 1  # the loss begins at 2
-    error = f"rank 0: {name} has jumped to 3e"
-    assert re.search(rf"\bw[12]\b.*{error}", cluster.nexus("job", "show", job))
-    assert re.search(error, cluster.nexus("events", "--name", job))
+    for text in (cluster.nexus("job", "show", job), cluster.nexus("events", "--name", job)):
+        assert re.search(rf"\bw[12]\b.*rank 0: {name} has jumped to 3e", text), text
 
 
 def fit_large_targets():
