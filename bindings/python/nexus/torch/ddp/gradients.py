@@ -27,9 +27,11 @@ from nexus.errors import Cancelled, Invalid
 from nexus.group import Group
 from nexus.torch.core.ending import disagree
 from nexus.torch.core.state import REMEDY
+from nexus.torch.core.task_files import task_path
 from nexus.torch.ddp import buckets
 from nexus.torch.ddp.loans import Loans
 from nexus.torch.ddp.rounds import Rounds
+from nexus.torch.ddp.spikes import Spikes
 
 HEADER = 3
 #: After so many equal checksums in a row, the ranks train on the same data.
@@ -69,6 +71,9 @@ class Gradients:
         self._rounds, self._codec, self._loans = rounds, codec, loans
         self._name = f"gradients {next(_numbers)}"
         self._known = [buffer.detach().clone() for buffer in buffers()]
+        self._gradient_spikes, self._buffer_spikes = (
+            Spikes(what, group.rank, group.world_size, task_path(group, f"spike of {what} in {self._name}"))
+            for what in ("a gradient", "a buffer"))
         self._members = buckets.divide(parameters)  # the parameters of each part
         self._places: dict[int, tuple[int, slice]] = {}  # the part of a parameter, and its elements
         self._sizes = self._arrange()
@@ -225,6 +230,7 @@ class Gradients:
     def _send(self, part: int) -> None:
         if not part:
             self._sample = self._parts[0][:1024].clone()
+        self._gradient_spikes.measure(part, self._parts[part])
         self._loans.lend(self._parts[part])
         self._calls.append(self._reduce(str(part), self._parts[part], self._codec))
 
@@ -235,8 +241,12 @@ class Gradients:
             writes = bool(self._rounds and self._rounds.wants_checkpoint())
             self._notes[0], self._notes[1], self._notes[2] = 1 + self._mark + WRITES * writes, checksum, checksum**2
             self._write_end()
+            self._buffer_spikes.measure(0, self._notes[self._changes])
+            changes = self._notes[self._changes].clone()
             for call in [self._reduce("notes", self._notes, "none"), *self._calls]:
                 call.wait()
+            if round(float(self._notes[1]) * self._group.world_size) > checksum:  # another rank has gradients
+                self._check_spikes(changes)
             if self._rounds.end(self._has_writer(), writes) if self._rounds else self._confirm():
                 break
             self._calls = []
@@ -257,6 +267,18 @@ class Gradients:
         self._read_end(scale)
         if self._rounds:
             self._rounds.progress.count()
+
+    def _check_spikes(self, changes: torch.Tensor) -> None:
+        """changes: of the buffers, as this rank has sent them."""
+        def pair(part: int) -> list[tuple[torch.Tensor, torch.Tensor]]:
+            if part not in self._in_place:
+                return self._delivered
+            own = torch.empty_like(self._parts[part])
+            buckets.refill(own, self._members[part])
+            return [(own, self._parts[part])]
+
+        self._gradient_spikes.check(pair)
+        self._buffer_spikes.check(lambda _: [(changes, self._notes[self._changes])])
 
     def _has_writer(self) -> bool:
         return round(float(self._notes[0]) * self._group.world_size / WRITES) % round(1 / WRITES) == 1
