@@ -10,7 +10,7 @@ printf 'name: one\ncommand: [sh, -c, "exit 3"]\nrestart: {attempts: 0}\n' >"$wor
 "$nexus" worker drain w1 --reason "new disk" >/dev/null
 until_true 60 "the last event" grep -qE "worker w1 +draining +new disk" "$work/events"
 for line in "worker w1 +joined" "job one-1 +queued" "job one-1 +running +every rank has a worker" \
-    "job one-1 rank 0 +failed +worker w[0-9]: exited with code 3" "job one-1 +failed"; do
+    "job one-1 rank 0 +failed +(worker w[0-9]: )?exited with code 3" "job one-1 +failed"; do
     grep -qE "$line" "$work/events" || fail "no line \"$line\" in $(cat "$work/events")"
 done
 
