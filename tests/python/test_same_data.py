@@ -1,12 +1,13 @@
 """Ranks that should have the same data have it, or the job fails and says why."""
 
+import os
 import random
 import time
 
 import numpy
 import pytest
 import torch
-from test_assumptions import DATA, INPUTS, RANK, make, reason, step
+from test_assumptions import DATA, INPUTS, RANK, RESTART, connect, die, make, reason, step
 from torch.utils.data import ConcatDataset, DataLoader, Subset, SubsetRandomSampler, TensorDataset, random_split
 
 import nexus.torch
@@ -170,3 +171,33 @@ def read_an_older_copy():
 
 def test_an_older_copy_stops_an_elastic_job(cluster):
     assert "most samples agree" in reason(cluster, read_an_older_copy, gang={"min": 2, "max": 2, "elastic": True})
+
+
+def split_anew(method):
+    source = torch.Generator().manual_seed(int(os.environ["NEXUS_ATTEMPT"]) * RANK)
+    data = random_split(DATA, [200, 56], source)[0]
+    model, optimizer, loader = make(data)
+    net = connect(method, model, optimizer, loader)
+    for epoch in range(3):
+        for batch in loader:
+            die(epoch == 2)
+            step(net, optimizer, batch)
+
+
+@pytest.mark.parametrize("method", ["diloco", pytest.param("ddp", marks=pytest.mark.nightly)])
+def test_another_split_after_a_restart_stops_the_job(cluster, method):
+    assert "the restarted rank 1 has another split" in reason(cluster, split_anew, method, restart=RESTART)
+
+
+def train_on_a_list():
+    model, optimizer, loader = make()
+    with nexus.torch.DiLoCo(model, optimizer, every=4) as run:
+        for batch in run.batches(list(loader)):
+            step(model, optimizer, batch)
+            run.step()
+    print("steps", run.steps)
+
+
+@pytest.mark.nightly
+def test_a_list_of_batches_is_divided(cluster):
+    assert all("steps 16\n" in text for text in cluster.run(train_on_a_list))

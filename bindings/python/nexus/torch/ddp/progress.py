@@ -23,7 +23,7 @@ from nexus.torch.core.messages import log
 from nexus.torch.core.named import is_stateful
 from nexus.torch.core.passes import Position
 from nexus.torch.core.same_model import tensors_of
-from nexus.torch.core.share import Division, agree, divide
+from nexus.torch.core.share import Division, agree, check_again, divide
 from nexus.torch.core.state import Holders, list_state, tell_restored
 from nexus.torch.core.state_file import plain
 from nexus.torch.core.tensors import read_gradients, write_gradients
@@ -84,6 +84,8 @@ class Progress:
         group, self._state = self._group, state
         if state:
             self._division = Division(*state.get("division", [state["seed"]]))
+            self._division.fingerprints = state.get("fingerprints", ())
+            check_again(self._loader, group.rank, group.world_size, self._division)
             self.has_old_rank, self._epochs = state.get("old", True), state.get("epochs", {})
             self.script.expect(state.get("script", {}))
             if "checkpoint" not in state:  # otherwise the script may have loaded one of its own
@@ -158,6 +160,7 @@ class Progress:
         model = {name: tensor.detach() for name, tensor in tensors_of(self._model).items()}
         return {**(self._end_of_pass or self._read_holders()), "model": {**model, **self._buffers},
                 "seed": self._division.seed, "division": astuple(self._division), "agreed": self._agreed,
+                "fingerprints": self._division.fingerprints,
                 "old": self.has_old_rank, "steps": self.steps, "position": (position.number, position.given),
                 "details": {name: getattr(position, name) for name in ("ended", "unused", "pending", "period")},
                 "script": self.script.read(self._variables, for_others=True), "epochs": self._epochs,

@@ -33,6 +33,7 @@ class Loop:
     def divide(self, data: Any) -> tuple[Batches | StreamBatches, int]:
         if isinstance(data, int):
             return StreamBatches(repeat(None), 1, data), data
+        data = share.as_loader(data)
         check_loader(self._learner, data)
         length = share.find_length(data)
         if length is None:

@@ -17,7 +17,7 @@ from nexus.torch.core import ending, generators, mapped, same_model
 from nexus.torch.core.messages import log
 from nexus.torch.core.once import gather_once
 from nexus.torch.core.run import JobRun, Options
-from nexus.torch.core.share import Division, Share, agree, divide
+from nexus.torch.core.share import Division, Share, agree, check_again, divide
 from nexus.torch.core.state import REMEDY, Holders, last_step, list_state, tell_restored
 from nexus.torch.core.task_files import task_path
 from nexus.torch.core.tensors import Tensors, write_gradients
@@ -103,6 +103,7 @@ class Learner(JobRun):
         self._watch, self._undoing = Watch(self._models, self._tensors.trained), Undoing(self._tensors.trained)
         if saved or self._exchange.has_old_ranks:
             self._division = Division(*saved.get("division") or [self._exchange.seed])
+            self._division.fingerprints = saved.get("fingerprints") or ()
         self.returning = bool(saved) and self.version > 0  # otherwise the script reaches that state itself
         self.saved = saved if self.returning else {}
         if self.attempt and not saved:
@@ -135,8 +136,13 @@ class Learner(JobRun):
             self._watch.loads = Loads(self._models)
         self._tensors.refresh(self._models, optimizers)
 
-    def divide(self, loader: Any) -> Share | None:
-        """Lets a loader give this rank's share. The ranks compare the first one."""
+    def divide(self, loader: Any, is_first: bool = True) -> Share | None:
+        """Lets a loader give this rank's share. The ranks compare the first one.
+
+        is_first: False if a restarted rank may begin with a later loader.
+        """
+        if self._division and not self._divided:
+            check_again(loader, self.rank, self.world, self._division, is_first)
         first = self._division or agree(self.group, loader, self._exchange.seed)
         division = Division(first.seed, first.own) if self._division and self._divided else first
         self._division, self._divided = first, True
@@ -294,6 +300,7 @@ class Learner(JobRun):
         return {"position": (), "steps": self.steps, "since": self._since, "pace": self._exchange.pace_state,
                 "batches": self._batches, "total": self._found_total, "rest": self._has_rest,
                 "division": self._division and astuple(self._division), "same rates": self._same_rates,
+                "fingerprints": self._division and self._division.fingerprints,
                 "own": {name: tensor.detach() for name, tensor in self.own_tensors().items()},
                 "generators": generators.get(), **held, **self.read_loop()}
 

@@ -38,8 +38,9 @@ class Loop:
             if data < self._learner.world:
                 raise Invalid(f"there are {data} batches for {self._learner.world} ranks: use fewer ranks")
             return repeat(None), data // self._learner.world
+        data = share.as_loader(data)
         own = share.copy_loader(data) if share.can_divide(data) else data
-        self._shares[id(own)] = self._learner.divide(own)
+        self._shares[id(own)] = self._learner.divide(own, is_first=self.epoch == 0)
         return own, share.find_length(own)
 
     def _read(self) -> dict[str, Any]:

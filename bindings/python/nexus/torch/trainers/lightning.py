@@ -64,7 +64,7 @@ class _Hooks:
             self._join()
             if self._loaded_epoch != trainer.current_epoch:
                 self._shares, self._loaded_epoch = {}, trainer.current_epoch
-            share = self._shares[id(loader)] = self._learner.divide(loader)
+            share = self._shares[id(loader)] = self._learner.divide(loader, not trainer.reload_dataloaders_every_n_epochs)
             if share:
                 share.seeded = True
                 share.begin(trainer.current_epoch)
