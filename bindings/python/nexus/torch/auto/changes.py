@@ -36,6 +36,8 @@ _CLOSE = 0.05
 def _find_parts(value: Any) -> Iterable[Any]:
     """Returns what a value contains, the newest first. The objects of libraries keep their own books."""
     kind = type(value)
+    if kind.__module__.startswith("nexus."):
+        return ()
     if issubclass(kind, dict):
         return reversed(dict.values(value))
     if issubclass(kind, (list, tuple, deque)):

@@ -36,7 +36,7 @@ class LoaderLoop:
         share = learner.divide(loader)
         self._batches = len(loader) if share else 0  # of a pass
         target = Position(*learner.saved["position"]) if learner.returning else None
-        self._script = Script(learner.group, learner.models, holders)
+        self._script = Script(learner.group, holders)
         self._script.expect(learner.saved.get("script", {}))
         self._passes = ScriptPasses(loader, share, self, target, self._script)
         learner.read_loop, learner.on_step = self._read, self._after_step

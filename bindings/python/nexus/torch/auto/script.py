@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any
-
-import torch
 
 from nexus.group import Group
 from nexus.torch.auto.files import Files
@@ -19,10 +17,8 @@ from nexus.torch.core.task_files import task_path
 class Script:
     """The variables of a script, and the states that it has seen after its passes."""
 
-    def __init__(self, group: Group, models: Sequence[torch.nn.Module], holders: FoundHolders | None = None):
-        holders = holders or FoundHolders()
-        holders.rest.models = models
-        self.variables, self.changes, self._rest = Variables(models), holders.changes, holders.rest
+    def __init__(self, group: Group, holders: FoundHolders):
+        self.variables, self.changes, self._rest = Variables(holders.rest.models), holders.changes, holders.rest
         self.history = History(holders, self.variables, task_path(group, "history"))
         self._idle: list[int] = []  # passes that did not train
         self._saved: Values = {}

@@ -14,6 +14,7 @@ from torch.utils.data import DataLoader
 
 from nexus.group import Group
 from nexus.torch.auto import resuming
+from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.passes import ScriptPasses
 from nexus.torch.auto.script import Script
 from nexus.torch.auto.steps import call_after_step
@@ -24,7 +25,7 @@ from nexus.torch.core.named import is_stateful
 from nexus.torch.core.passes import Position
 from nexus.torch.core.same_model import tensors_of
 from nexus.torch.core.share import Division, agree, check_again, divide
-from nexus.torch.core.state import Holders, list_state, tell_restored
+from nexus.torch.core.state import list_state, tell_restored
 from nexus.torch.core.state_file import plain
 from nexus.torch.core.tensors import read_gradients, write_gradients
 from nexus.torch.ddp.diary import Diary
@@ -43,12 +44,12 @@ class Progress:
     steps: how many exchanges of gradients the state includes.
     """
 
-    def __init__(self, group: Group, model: torch.nn.Module, holders: Holders, loader: DataLoader[Any], folder: Path):
+    def __init__(self, group: Group, model: torch.nn.Module, holders: FoundHolders, loader: DataLoader[Any], folder: Path):
         self._group, self._model, self._optimizers = group, model, holders.optimizers
         self._loader, self._diary, self._starts = loader, Diary(folder / "generators"), Diary(folder / "passes")
         self._batches: int | None = None  # of a pass, if that is known
         self.holders, holders.rest.models = holders, [model]
-        self.script = Script(group, [model])
+        self.script = Script(group, holders)
         self._variables: Values = {}  # of the script, after the batch of the last exchange
         self._named: State | None = None  # at the same moment
         self._epochs: dict[str, int] = {}  # some variables, as the first pass began
