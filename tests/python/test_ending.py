@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -26,7 +28,7 @@ def move_after_the_end(gate: str) -> None:
     with nexus.torch.DiLoCo(model, optimizer, every=3) as run:
         for _ in run.epochs(2):
             for batch in run.batches(loader):
-                assert not run.attempt
+                assert not run.attempt or nexus.join().min_ranks  # there it gets a void batch
                 step(model, optimizer, batch)
                 run.step()
     show(model)
@@ -87,3 +89,21 @@ def test_a_single_rank_that_has_finished_continues_at_its_end(cluster: Cluster, 
     (tmp_path / "gate").touch()
     assert cluster.wait(job) == "succeeded" and "continues at step 32" in cluster.logs(job, 0)
     assert len(finals([cluster.logs(job, 0), cluster.logs(job, 0, "--attempt", "0")])) == 1
+
+
+@pytest.mark.nightly
+def test_an_elastic_job_keeps_its_final_model_without_aggregators(cluster: Cluster, tmp_path: Path) -> None:
+    job = cluster.submit(move_after_the_end, str(tmp_path / "gate"), gang={"min": 2, "max": 2, "elastic": True},
+                         restart={"attempts": 1, "delay": "100ms"})
+    cluster.wait_for(job, 0, "\nfinal")
+    until(lambda: json.loads(cluster.nexus("job", "show", job, "--json"))["tasks"][1]["phase"] == "succeeded")
+    before = finals([cluster.logs(job, rank) for rank in range(2)])
+    workers = [int(path.read_text()) for path in cluster.glob("w*/node.lock")]
+    for number in (signal.SIGSTOP, signal.SIGKILL):  # the supervisor starts them again
+        for pid in workers:
+            os.kill(pid, number)
+        for folder in list(cluster.glob(f"w*/tasks/{job}.*/.nexus-group")):
+            shutil.rmtree(folder, ignore_errors=True)
+    assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
+    printed = cluster.logs(job, 0)
+    assert "continues from the checkpoint after batch 32" in printed and finals([printed]) == before, printed

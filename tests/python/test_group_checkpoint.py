@@ -157,10 +157,7 @@ def test_two_files_of_each_rank_stay_until_the_end(tmp_path: Path, monkeypatch: 
         first.checkpoint.write(progress, {"at": progress})
     assert not first.checkpoint.is_due()
     assert second.checkpoint.newest() == (10, {"at": 10}) and not second.fetched
-    second.checkpoint.remove()
     assert sorted(os.listdir(first.folder)) == ["1-1.state", "10-0.state", "9-0.state"]
-    first.checkpoint.remove()
-    assert not first.folder.exists()
 
 
 @pytest.mark.parametrize(("answer", "warning"), [("done", ""), ("unsent", "raise files.checkpoints"),

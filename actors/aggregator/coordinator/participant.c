@@ -162,6 +162,10 @@ void participant_train (participant_t *self, uint64_t timeline, int64_t now_ns)
     const bool trains = timeline && timeline == position_timeline (&self->position);
     if (trains == stint->trains)
         return;
+    /*  No later round will come for a late push, so the base is all that there will be. */
+    if (!trains && participant_status (self).is_merged && self->position.counters.passes &&
+        !position_is_open (&self->position))
+        position_save (&self->position, &stint->restore.ready);
     stint->trains = trains;
     stint->is_working = stint->is_leader = false;
     stint->credit = stint->wants_round = stint->lates = 0;

@@ -305,7 +305,9 @@ class Coordinator:
 
     def state(self) -> bytes | None:
         """Returns the position for a checkpoint. It is a few cycles old, so that this rank's base contains all
-        batches that it calls done. None: this rank has joined too recently to know one, so write no checkpoint yet."""
+        batches that it calls done. None: this rank has joined too recently to know one, so write no checkpoint yet.
+
+        After a pass that is merged, ``train(False)`` makes it the end of that pass: the position of the final model."""
         room, size = c.create_string_buffer(4096), c.c_size_t()
         self._locked("nexus_elastic_state", room, len(room), c.byref(size))
         if size.value > len(room):

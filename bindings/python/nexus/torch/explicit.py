@@ -11,9 +11,9 @@ from typing import Any, Literal, Protocol
 
 import torch
 
-from nexus.errors import Invalid
 from nexus.group import in_job
 from nexus.torch.core import share
+from nexus.torch.core.ending import Refusal, refusing
 from nexus.torch.core.messages import log
 from nexus.torch.core.run import Options, Run, as_list, join_once
 from nexus.torch.core.state import REMEDY, Holders
@@ -123,6 +123,7 @@ class DiLoCo(Run):
     generators of the ranks different seeds. Raises :class:`nexus.Invalid` if the models of the ranks differ.
     """
 
+    @refusing()
     def __init__(self, model: torch.nn.Module | Sequence[torch.nn.Module],
                  optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None, *,
                  state: dict[str, Any] | None = None, every: int | None = None, overlap: int | None = None,
@@ -163,6 +164,7 @@ class DiLoCo(Run):
         if kind is None:
             self.finish()
 
+    @refusing()
     def start(self) -> None:
         """Restores the state, if the training has begun before. The ``with`` statement calls it."""
         if self._has_started:
@@ -179,7 +181,7 @@ class DiLoCo(Run):
         if not self._has_finished and not self.stopping:
             self._close_batches()
             if self._unstepped and not self.steps:
-                raise Invalid(_NO_STEP)
+                raise Refusal(_NO_STEP)
             self._has_finished = True
             self._loop.finish()
 
@@ -193,7 +195,7 @@ class DiLoCo(Run):
                 self._epoch = number
                 yield number
                 if self._passed != number:
-                    raise Invalid(f"epoch {number} has no loop over run.batches, so a restarted rank could not continue in it")
+                    raise Refusal(f"epoch {number} has no loop over run.batches, so a restarted rank could not continue in it")
         finally:
             self._epoch = None
 
@@ -204,6 +206,7 @@ class DiLoCo(Run):
         self._loop.end_epoch(number - 1)
         return number
 
+    @refusing()
     def batches(self, data: Iterable[Any] | int) -> Batches:
         """Returns this rank's batches of a ``DataLoader``, which itself stays unchanged. After a loop over them, the
         model is the common one; after ``break``, call ``merge`` for that.
@@ -211,7 +214,7 @@ class DiLoCo(Run):
         data: or the number of batches of all ranks together, for a loop that draws them itself; it gets None for each.
         """
         if isinstance(data, bool) or not (data > 0 if isinstance(data, int) else hasattr(data, "__iter__")):
-            raise Invalid(f"run.batches: expected a DataLoader or a number of batches above 0, found {data!r:.60}")
+            raise Refusal(f"run.batches: expected a DataLoader or a number of batches above 0, found {data!r:.60}")
         if not self._last or self._last[0] is not data:
             self._last = data, Batches(self, *self._loop.divide(data))
         return self._last[1]
@@ -219,9 +222,9 @@ class DiLoCo(Run):
     def _give(self, data: Any, length: int | None) -> Iterator[Any]:
         self.start()
         if self._has_finished:
-            raise Invalid("the run has finished: to test the model, iterate over the loader itself")
+            raise Refusal("the run has finished: to test the model, iterate over the loader itself")
         if self._epoch == self._passed:
-            raise Invalid(f"epoch {self._epoch} has a second loop over run.batches, but a restarted rank can continue only "
+            raise Refusal(f"epoch {self._epoch} has a second loop over run.batches, but a restarted rank can continue only "
                           "in one: join the data, or iterate over the loader itself to test the model")
         if self._loop.is_over:
             return iter(())
@@ -235,7 +238,7 @@ class DiLoCo(Run):
                 self._unstepped += 1
                 yield batch
                 if self._unstepped > _BATCHES_WITHOUT_STEP_MAX:
-                    raise Invalid(_NO_STEP)
+                    raise Refusal(_NO_STEP)
 
     def _close_batches(self) -> None:
         batches, self._open = self._open, None
@@ -245,7 +248,7 @@ class DiLoCo(Run):
     def step(self) -> None:
         """Says that the optimizers have made a step, or that a ``GradScaler`` has skipped one."""
         if not self._open or self._has_finished:
-            raise Invalid("run.step() belongs into a loop over run.batches(loader). A loop that draws its batches itself "
+            raise Refusal("run.step() belongs into a loop over run.batches(loader). A loop that draws its batches itself "
                           "runs over run.batches(count)")
         if not self._has_stepped:
             self._holders.named.read()  # raises an error now, not at the first save

@@ -16,12 +16,14 @@ from nexus.torch.auto.alone import LoopRun, TrainerRun
 from nexus.torch.auto.elastic_learner import ScriptLearner
 from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.core import share
+from nexus.torch.core.ending import refusing
 from nexus.torch.core.run import Options, Run, as_list, join_once
 from nexus.torch.fixed.learner import Learner
 
 _learners: list[Run] = []  # of this process: one at most
 
 
+@refusing()
 def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
            optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None,
            loader: DataLoader[Any] | None = None, *, every: int | None = None, overlap: int | None = None,

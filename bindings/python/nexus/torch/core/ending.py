@@ -66,9 +66,8 @@ def disagree(group: Group, text: str) -> Disagreement:
     return Disagreement(text)
 
 
-def call_at_exit(group: Group, finish: Callable[[], None], clean_up: Callable[[], None] | None = None) -> None:
-    """Calls a function when the script has ended without an exception. If it fails, so does the rank.
-    clean_up: is not called. The worker deletes the states of a rank when the job has ended."""
+def call_at_exit(group: Group, finish: Callable[[], None]) -> None:
+    """Calls a function when the script has ended without an exception. If it fails, so does the rank."""
     process = os.getpid()
 
     def end() -> None:

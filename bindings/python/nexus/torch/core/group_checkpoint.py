@@ -144,16 +144,6 @@ class GroupCheckpoint:
             below = max(damaged.values(), default=0)
         return found
 
-    def remove(self) -> None:
-        """Deletes the files when the training is over. The copies on the masters stay until the job has ended. On a
-        shared disk, only rank 0 deletes."""
-        if self._is_shared and self._group.rank:
-            return
-        with suppress(OSError):
-            for path in self._folder.iterdir():
-                path.unlink(missing_ok=True)
-            self._folder.rmdir()
-
     def _list(self) -> list[tuple[int, Path]]:
         """Returns progress and path of the files, the newest first."""
         matches = ((_NAME.fullmatch(path.name), path) for path in self._folder.glob("*.state"))

@@ -152,7 +152,7 @@ class Learner(JobRun):
         self._timeline = Timeline(self.group, self.coordinator, self._fragments, model, self._read_state)
         self.returning = self.attempt > 0 or self.status.note_pass > 0
         self._seed_generators()
-        ending.call_at_exit(self.group, self._finish_at_exit, self._clean_up)
+        ending.call_at_exit(self.group, self._finish_at_exit)
         atexit.register(self._drain_at_exit, os.getpid())
 
     def _seed_generators(self) -> None:
@@ -486,6 +486,7 @@ class Learner(JobRun):
                         "of other ranks: call run.merge() before the model is saved")
             self.merge()
         self._end()
+        self.coordinator.close()
 
     def _end(self) -> None:
         if self.is_finished or self.stopping:
@@ -499,9 +500,7 @@ class Learner(JobRun):
                           "where the group is. With gang.elastic a script must not skip epochs to resume, and must not "
                           "stop early while run.replaying is true")
         self._land()
+        if self.timeline == status.timeline != 0:
+            self._timeline.finish(status)
         log.info("the group has trained %d batches, and rank %d has trained %d since it started. %d batches were trained "
                  "twice, and %d were dropped", status.progress, self.rank, self._trained, status.repeated, status.dropped)
-
-    def _clean_up(self) -> None:
-        self.coordinator.close()
-        self._timeline.checkpoint.remove()

@@ -48,9 +48,6 @@ class Alone:
         if can_continue and self.version and self._checkpoint.is_due():
             checkpoints.write(self._checkpoint, self.version, read(), _RESULT)
 
-    def remove_files(self) -> None:
-        pass
-
     def resume(self) -> None:
         pass
 

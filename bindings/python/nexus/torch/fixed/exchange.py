@@ -90,6 +90,3 @@ class Exchange(Protocol):
     def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
         """Waits until the scripts of all ranks have ended. Returns whether they have the same parameters. changed:
         the model does not have the common ones."""
-
-    def remove_files(self) -> None:
-        """This rank will not be restarted."""

@@ -35,7 +35,6 @@ class Learner(JobRun):
     total: the batches of the whole training, as ``after_batch`` counts them; 0: not known.
     read_loop: returns what the loop needs in the saved state.
     on_step: is called by ``run.step()``. resume: restores the saved state, if the loop can't tell when it begins.
-    clean_up: is called when this rank will not be restarted.
     defers_saving: the loop calls ``save_state`` after an exchange, at a moment at which it can continue.
     on_deferred: is called after an exchange whose state is saved in that way.
     is_in_batch: tells that the script has merged in the body of its loop, where a restarted rank could not continue.
@@ -54,7 +53,6 @@ class Learner(JobRun):
         self.on_deferred: Callable[[], None] = lambda: None
         self.is_in_batch: Callable[[], bool] = lambda: False
         self.resume: Callable[[], None] = lambda: None
-        self.clean_up: Callable[[], None] = lambda: None
         self._options = options
         self._division: Division | None = None
         self._found_total = 0.0  # from a scheduler
@@ -110,7 +108,7 @@ class Learner(JobRun):
             log.warning("rank %d was restarted, but finds no saved state: it begins anew", self.rank)
         elif self.attempt and not self.returning:
             log.info("rank %d continues at step 0", self.rank)
-        ending.call_at_exit(self.group, self._finish_at_exit, self._remove_files)
+        ending.call_at_exit(self.group, self._finish_at_exit)
 
     def _compare(self) -> None:
         """Raises :class:`Invalid` on all ranks if their models differ."""
@@ -437,7 +435,3 @@ class Learner(JobRun):
             found = f"rank {self.rank} has changed {changes[0]}" if changes else "a rank has changed parameters"
             raise ending.disagree(self.group, f"the ranks end with different models: {found} after the last exchange. "
                                               "If the script does that on purpose, call run.finish() before")
-
-    def _remove_files(self) -> None:
-        self._exchange.remove_files()
-        self.clean_up()

@@ -220,9 +220,6 @@ class Streaming:
         unknown = (max(now - 2 * self.every, 0),) * 2
         return {rank: [now + since - then for then in self._counted.get(rank, unknown)] for rank in self._notes.lost}
 
-    def remove_files(self) -> None:
-        pass
-
     # ---- the end -----------------------------------------------------------------------------------------
 
     def _model_checksum(self) -> int:

@@ -73,9 +73,6 @@ class LegacyExchange:
     def find_changes(self) -> list[str]:
         return self._agreed.find_changes()
 
-    def remove_files(self) -> None:
-        """Its snapshots belong to the checkpoints of the program."""
-
     # ---- joining -----------------------------------------------------------------------------------
 
     def join(self, compare_models: Callable[[], None]) -> State:
