@@ -160,6 +160,13 @@ def two_loops(run):
         list(run.batches(1))
 
 
+def used_iterator(run):
+    batches = iter(range(3))
+    for _ in run.epochs(2):
+        for _ in run.batches(batches):
+            run.step()
+
+
 def late_object(run):
     run.state["layer"] = nn.Linear(1, 1)
     for _ in run.batches(1):
@@ -169,6 +176,7 @@ def late_object(run):
 @pytest.mark.parametrize(("loop", "words"), [
     (without_step, "does not call run.step"), (step_outside, "belongs into a loop over run.batches"),
     (without_batches, "epoch 0 has no loop"), (two_loops, "epoch 0 has a second loop"),
+    (used_iterator, "no batch for epoch 1"),
     (late_object, "name it before the with statement"), (lambda run: run.batches(0), "a number of batches above 0")])
 def test_a_wrong_loop_fails_already_outside_a_job(loop, words):
     with pytest.raises(nexus.Invalid, match=words), nexus.torch.DiLoCo(make()[0]) as run:

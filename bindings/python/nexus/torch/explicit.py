@@ -233,12 +233,15 @@ class DiLoCo(Run):
         return self._open
 
     def _count(self, batches: Generator[Any, None, None]) -> Generator[Any, None, None]:
+        is_empty = self._has_stepped  # the first loop of a restarted rank may begin at the end of a stream
         with closing(batches):
             for batch in batches:
-                self._unstepped += 1
+                self._unstepped, is_empty = self._unstepped + 1, False
                 yield batch
                 if self._unstepped > _BATCHES_WITHOUT_STEP_MAX:
                     raise Refusal(_NO_STEP)
+        if is_empty:
+            raise Refusal(f"the data has no batch for epoch {self._passed}: give run.batches a DataLoader, not an iterator")
 
     def _close_batches(self) -> None:
         batches, self._open = self._open, None
