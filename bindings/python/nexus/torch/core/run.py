@@ -50,7 +50,8 @@ def as_list(name: str, things: Any, attribute: str) -> list[Any]:
     found = [] if things is None else list(things) if isinstance(things, (list, tuple)) else [things]
     for thing in found:
         if not hasattr(thing, attribute):
-            raise Invalid(f"{name}: found an object of type {type(thing).__name__}; the order is model, optimizer, loader")
+            raise Invalid(f"{name}: found an object of type {type(thing).__name__}; the order is model, optimizer, loader"
+                          + (". Of a wrapper without dataset, pass the DataLoader in it" if name == "loader" else ""))
     return found
 
 
