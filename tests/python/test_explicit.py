@@ -335,4 +335,4 @@ def test_the_script_of_the_manual(cluster, tmp_path, ranks):
     (tmp_path / "train.py").write_text(page.split("```python\n")[1].split("```")[0])
     printed = cluster.nexus("job", "submit", str(tmp_path / "train.py"), "--ranks", ranks, "--outputs", "model.pt", "--wait",
                             "--env", f"PATH={Path(sys.executable).parent}:{os.defpath}")
-    assert "best loss 0.00" in printed
+    assert "best loss 0.00" in cluster.logs(re.findall(r"train-\d+", printed)[0], 0)
