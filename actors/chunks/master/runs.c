@@ -46,7 +46,7 @@ static int check_running (tables_txn_t *txn, const char *id, arena_t *arena, nex
     int found = ledger_get_job (txn, id, arena, &job, error);
     if (found < 0)
         return -1;
-    if (!found || job_phase_ended (job.phase))
+    if (!found || job_phase_ended ((job_phase_t)job.phase))
         return nexus_error_set (error, NEXUS_CONFLICT, "job %.63s has ended", id);
     return 0;
 }
