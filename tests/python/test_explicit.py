@@ -174,7 +174,7 @@ def late_object(run):
 
 
 @pytest.mark.parametrize(("loop", "words"), [
-    (without_step, "does not call run.step"), (step_outside, "belongs into a loop over run.batches"),
+    (without_step, "does not call run.step"), (step_outside, "inside a loop over run.batches"),
     (without_batches, "epoch 0 has no loop"), (two_loops, "epoch 0 has a second loop"),
     (used_iterator, "no batch for epoch 1"),
     (late_object, "name it before the with statement"), (lambda run: run.batches(0), "a number of batches above 0")])

@@ -251,7 +251,7 @@ class DiLoCo(Run):
     def step(self) -> None:
         """Says that the optimizers have made a step, or that a ``GradScaler`` has skipped one."""
         if not self._open or self._has_finished:
-            raise Refusal("run.step() belongs into a loop over run.batches(loader). A loop that draws its batches itself "
+            raise Refusal("call run.step() inside a loop over run.batches(loader). A loop that draws its batches itself "
                           "runs over run.batches(count)")
         if not self._has_stepped:
             self._holders.named.read()  # raises an error now, not at the first save

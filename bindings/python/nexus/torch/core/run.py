@@ -50,8 +50,8 @@ def as_list(name: str, things: Any, attribute: str) -> list[Any]:
     found = [] if things is None else list(things) if isinstance(things, (list, tuple)) else [things]
     for thing in found:
         if not hasattr(thing, attribute):
-            raise Invalid(f"{name}: found an object of type {type(thing).__name__}; the order is model, optimizer, loader"
-                          + (". Of a wrapper without dataset, pass the DataLoader in it" if name == "loader" else ""))
+            raise Invalid(f"{name}: found an object of type {type(thing).__name__}; pass the model, then the optimizer"
+                          + (", then the DataLoader (not a wrapper that has no dataset)" if name == "loader" else ""))
     return found
 
 
