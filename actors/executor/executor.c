@@ -74,7 +74,9 @@ typedef struct {
     char left_out[200];     /* the checkpoints without which it has started */
     uint64_t copy_request;  /* request to copy them in progress */
     int64_t copy_ns;        /* when it was sent */
-    uint64_t last_request;  /* the same after its end: no process of it is left */
+    uint64_t copy_timer;    /* sends the next one */
+    bool is_copy_awaited;   /* by the rank, since the last request: no pause is made */
+    uint64_t last_request;  /* as copy_request, after its end: no process of it is left */
 } run_t;
 
 typedef struct {
@@ -445,10 +447,25 @@ static void take_orders (executor_t *self, const message_t *message)
 /*  ---- checkpoints ----------------------------------------------------------------------- */
 
 /*  The timers of a run have its number; those for checkpoints have the negative number. */
-static void copy_later (context_t *ctx, const run_t *run, int64_t delay_ns)
+static void copy_later (context_t *ctx, run_t *run, int64_t delay_ns)
 {
+    context_cancel (ctx, run->copy_timer);
     if (run->copies.paths.count)
-        context_after (ctx, delay_ns, (uint64_t)-run->id);
+        run->copy_timer =
+            context_after (ctx, run->is_copy_awaited ? 0 : delay_ns, (uint64_t)-run->id);
+}
+
+static void take_awaited (executor_t *self, context_t *ctx, const copy_awaited_t *awaited)
+{
+    for (size_t i = 0; i < self->runs.count; i++) {
+        run_t *run = self->runs.items[i];
+        if (!run->id || run->sets_up || run->state.rank != awaited->rank ||
+            strcmp (run->job_id, awaited->job_id) != 0)
+            continue;
+        run->is_copy_awaited = true;
+        if (!run->copy_request)
+            copy_later (ctx, run, 0);
+    }
 }
 
 /*  Copies the newest checkpoint to the masters, if there is a new one. Returns the request. */
@@ -1040,6 +1057,8 @@ static void executor_receive (void *state, context_t *ctx, const message_t *mess
         take_phase (self, message->body);
     else if (message_body (message, pack_progress))
         take_progress (self, ctx, message);
+    else if (message_body (message, copy_awaited))
+        take_awaited (self, ctx, message->body);
     else if (message_body (message, main_process_ended))
         take_main_ended (self, ctx, message->body);
     else if (message_body (message, process_ended))
@@ -1069,6 +1088,7 @@ static void executor_timer (void *state, context_t *ctx, uint64_t timer, uint64_
     else if (number < 0) {
         if (run && !run->stopping) {
             run->copy_ns = context_now (ctx);
+            run->is_copy_awaited = false;
             run->copy_request = ask_to_copy (ctx, run, COPY_TIMEOUT_MS);
         }
     } else if (run && !run->killed)

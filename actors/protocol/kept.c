@@ -15,6 +15,9 @@ RECORD_DEFINE (kept_chunk, 381, 0, "A chunk of an output that stays on its worke
 #define RECORD_SELF pack_progress_t
 RECORD_DEFINE (pack_progress, 382, 0, "Tells how much of a bundle is sent.", PACK_PROGRESS)
 #undef RECORD_SELF
+#define RECORD_SELF copy_awaited_t
+RECORD_DEFINE (copy_awaited, 383, 0, "Tells that a rank waits for the copy of its checkpoint.", COPY_AWAITED)
+#undef RECORD_SELF
 /* clang-format on */
 
 bool kept_is_current (const task_t *task, size_t run)

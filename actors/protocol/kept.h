@@ -42,6 +42,12 @@ RECORD_DECLARE (kept_chunk, KEPT_CHUNK)
     F (STRING, text, _, .max = 100, .doc = "How far it is.")
 RECORD_DECLARE (pack_progress, PACK_PROGRESS)
 
+/*  From "task_files" to "executor", which then sends its next bundle_pack for this rank at once. */
+#define COPY_AWAITED(F) \
+    F (STRING, job_id, _, .max = 63, .doc = "The run's job.") \
+    F (UINT, rank, _, .max = 4095, .doc = "The run's rank.")
+RECORD_DECLARE (copy_awaited, COPY_AWAITED)
+
 /* clang-format on */
 
 /*  Returns true if this run has left outputs on its worker, and no later run there has stored the

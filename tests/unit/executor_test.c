@@ -336,6 +336,35 @@ static void test_checkpoints_are_copied (void **state)
     assert_int_equal (harness_count (harness, &bundle_pack_record), 0);
 }
 
+/*  A copy that is in progress may have begun before the rank has written its file. */
+static void test_an_awaited_copy_makes_no_pause (void **state)
+{
+    (void)state;
+    add ("a-1", 3, 0);
+    give ();
+    start (3, 0, 77);
+    harness_deliver (harness, NULL, &copy_awaited_record, &(copy_awaited_t){"a-1", 2});
+    harness_deliver (harness, NULL, &copy_awaited_record, &(copy_awaited_t){"b-1", 3});
+    harness_advance (harness, 1);
+    assert_int_equal (harness_count (harness, &bundle_pack_record), 0);
+    harness_deliver (harness, NULL, &copy_awaited_record, &(copy_awaited_t){"a-1", 3});
+    for (int copied = 0; copied < 2; copied++) {
+        harness_advance (harness, 1);
+        assert_non_null (harness_find (harness, bundle_pack));
+        const message_t *request = message_retain ((message_t *)harness_message (harness));
+        if (!copied)
+            harness_deliver (harness, NULL, &copy_awaited_record, &(copy_awaited_t){"a-1", 3});
+        harness_advance (harness, 100);
+        assert_int_equal (harness_count (harness, &bundle_pack_record), 0);
+        harness_reply (harness, request, &bundle_packed_record, &(bundle_packed_t){.files = 1});
+        message_release ((message_t **)&request);
+    }
+    harness_advance (harness, 2999);
+    assert_int_equal (harness_count (harness, &bundle_pack_record), 0);
+    harness_advance (harness, 1);
+    assert_int_equal (harness_count (harness, &bundle_pack_record), 1);
+}
+
 /*  All ranks start again: the other ones need the last checkpoint of this one. */
 static void test_a_last_checkpoint_is_copied_before_a_restart (void **state)
 {
@@ -1117,6 +1146,7 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_worker_ends_if_no_master_takes_its_outputs, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_checkpoints_are_copied, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_an_awaited_copy_makes_no_pause, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_that_ends_copies_the_last_checkpoint, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_checkpoint_is_fetched_first, setup, teardown),

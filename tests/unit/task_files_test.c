@@ -458,6 +458,22 @@ static run_files_t take_copy (void)
     return recorded;
 }
 
+static void test_a_rank_that_waits_for_a_copy_is_heard_soon (void **state)
+{
+    (void)state;
+    assert_int_equal (mkdir (path_in ("tasks/test-1.0"), 0700), 0);
+    assert_int_equal (mkdir (path_in ("tasks/test-1.0/.nexus-group"), 0700), 0);
+    copy ("checkpoints");
+    harness_advance (harness, 500);
+    assert_int_equal (harness_count (harness, &copy_awaited_record), 0);
+    write_text ("tasks/test-1.0/.nexus-group/send", "");
+    harness_advance (harness, 100);
+    const copy_awaited_t *awaited = harness_find (harness, copy_awaited);
+    assert_true (awaited && !strcmp (awaited->job_id, "test-1") && awaited->rank == 0);
+    harness_advance (harness, 500);
+    assert_int_equal (harness_count (harness, &copy_awaited_record), 0);
+}
+
 /*  Checkpoints are copied once. Another worker writes them into the directory of another rank, which
     has an older one. */
 static void test_checkpoint (void **state)
@@ -740,6 +756,7 @@ int main (void)
         TEST (test_an_old_directory_does_not_replace_a_newer_checkpoint),
         TEST (test_many_files),
         TEST (test_checkpoint_behind_a_link),
+        TEST (test_a_rank_that_waits_for_a_copy_is_heard_soon),
         TEST (test_outputs_go_first),
         TEST (test_uploads_keep_their_order),
         TEST (test_a_checkpoint_does_not_starve),

@@ -5,6 +5,7 @@
 #include "actors/chunks/worker/listing.h"
 #include "actors/chunks/worker/saves.h"
 #include "actors/chunks/worker/tree_writer.h"
+#include "actors/protocol/kept.h"
 #include "storage/file_error.h"
 
 #include <errno.h>
@@ -16,6 +17,7 @@
 
 enum {
     ANSWER_MS = 10000,
+    LISTEN_MS = 100,  /* each training ends up to so much later */
     WATCH_MS = 60000, /* after the last look for checkpoints, plus the time that it took */
     WARNING_MS = 30000,
     LOSSES_MAX = 3 /* a copy that is missing may just have been replaced by a newer one */
@@ -252,6 +254,21 @@ void group_fetch_watch (group_fetcher_t *self, context_t *ctx, const bundle_pack
     fetch->masters_tell = request->announce;
     fetch->looked_ns = context_now (ctx);
     fetch->watched_ns = fetch->looked_ns + MS_TO_NS (WATCH_MS);
+    if (!self->listen_timer)
+        self->listen_timer = context_after (ctx, MS_TO_NS (LISTEN_MS), TIMER_LISTEN);
+}
+
+void group_fetch_listen (group_fetcher_t *self, context_t *ctx)
+{
+    address_t executor = address_local ("executor", 0);
+    for (size_t i = 0; i < self->fetches.count; i++) {
+        const group_fetch_t *fetch = self->fetches.items[i];
+        if (group_files_take_request (fetch->dir))
+            context_send (ctx, &executor, &copy_awaited_record,
+                          &(copy_awaited_t){.job_id = fetch->job_id, .rank = fetch->rank});
+    }
+    self->listen_timer =
+        self->fetches.count ? context_after (ctx, MS_TO_NS (LISTEN_MS), TIMER_LISTEN) : 0;
 }
 
 /*  "executor" pauses for as long as a copy took. Without a further request, the rank has ended. */
@@ -270,7 +287,6 @@ void group_fetch_poll (group_fetcher_t *self, context_t *ctx)
             forget (self, i);
             continue;
         }
-        (void)group_files_are_awaited (fetch->dir); /* the next look for checkpoints may be far */
         read_request (fetch);
         if (*fetch->request && !fetch->current)
             begin_try (self, ctx, fetch);

@@ -16,13 +16,15 @@ typedef struct {
     workspace_t *space;
     const upload_queue_t *uploads;
     ARRAY (group_fetch_t *) fetches; /* one for each rank that runs */
-    uint64_t timer;                  /* 0: none */
+    uint64_t timer, listen_timer;    /* 0: none */
 } group_fetcher_t;
 
 /*  Notes that the rank of this request runs, and may ask. */
 void group_fetch_watch (group_fetcher_t *self, context_t *ctx, const bundle_pack_t *request);
 /*  Looks for requests, and tries again after failures. Call it every second. */
 void group_fetch_poll (group_fetcher_t *self, context_t *ctx);
+/*  Tells "executor" of the ranks that have begun to wait for a copy. Call it for TIMER_LISTEN. */
+void group_fetch_listen (group_fetcher_t *self, context_t *ctx);
 void group_fetch_timer (group_fetcher_t *self, context_t *ctx);
 void group_fetch_take_end (group_fetcher_t *self, context_t *ctx, const fetched_t *end);
 /*  Returns false if the reply is not for this module. */

@@ -55,21 +55,27 @@ static int open_folder (const char *path)
     return folder;
 }
 
-void group_files_mark (const char *dir, const char *from, const char *to)
-{
-    int folder = open_folder (dir);
-    if (folder < 0)
-        return;
-    (void)(to ? renameat (folder, from, folder, to) : unlinkat (folder, from, 0));
-    close (folder);
-}
-
-bool group_files_are_awaited (const char *dir)
+bool group_files_mark (const char *dir, const char *from, const char *to)
 {
     int folder = open_folder (dir);
     if (folder < 0)
         return false;
-    (void)renameat (folder, "send", folder, "sending");
+    int rc = to ? renameat (folder, from, folder, to) : unlinkat (folder, from, 0);
+    close (folder);
+    return !rc;
+}
+
+bool group_files_take_request (const char *dir)
+{
+    return group_files_mark (dir, "send", "sending");
+}
+
+bool group_files_are_awaited (const char *dir)
+{
+    (void)group_files_take_request (dir);
+    int folder = open_folder (dir);
+    if (folder < 0)
+        return false;
     bool is_awaited = !faccessat (folder, "sending", F_OK, AT_SYMLINK_NOFOLLOW);
     close (folder);
     return is_awaited;

@@ -9,8 +9,8 @@
     - A rank that starts gets none of them. Usually the group still has its state, and they are large.
       A rank that needs one asks for it (group_fetch.h).
     - A rank can wait until the masters have its newest file. It creates GROUP_FOLDER/send. The worker
-      renames that to "sending", and skips nothing. It deletes the request when the copy is recorded,
-      or renames it to "unsent" if the masters refuse.
+      renames that to "sending", copies at once, and skips nothing. It deletes the request when the
+      copy is recorded, or renames it to "unsent" if the masters refuse.
 */
 #pragma once
 
@@ -24,8 +24,11 @@ int64_t group_file_progress (const bundle_file_t *entry);
 int group_files_list (const char *dir, arena_t *arena, bundle_entries_t *entries,
                       nexus_error_t *error);
 
-/*  Renames a request in GROUP_FOLDER of a rank's directory. With NULL, deletes it. */
-void group_files_mark (const char *dir, const char *from, const char *to);
+/*  Renames a request in GROUP_FOLDER of a rank's directory. With NULL, deletes it. Returns true if
+    that has happened. */
+bool group_files_mark (const char *dir, const char *from, const char *to);
+/*  Returns true once when the rank begins to wait for the copy of its newest file. */
+bool group_files_take_request (const char *dir);
 /*  Returns true if the rank waits for the copy of its newest file, and tells it that it is heard. */
 bool group_files_are_awaited (const char *dir);
 /*  Ends that wait. */

@@ -210,6 +210,8 @@ static void task_files_timer (void *state, context_t *ctx, uint64_t id, uint64_t
         unpack_timer (&self->unpacker, ctx);
     else if (data == TIMER_GROUP)
         group_fetch_timer (&self->group, ctx);
+    else if (data == TIMER_LISTEN)
+        group_fetch_listen (&self->group, ctx);
     else if (data == TIMER_EXPIRE) {
         unpack_expire (&self->unpacker);
         expire_begin (&self->expire, ctx);

@@ -13,7 +13,7 @@ typedef struct {
     uint8_t data[CHUNK_BYTES_MAX];
 } workspace_t;
 
-enum { TIMER_POLL, TIMER_UNPACK, TIMER_UPLOAD, TIMER_EXPIRE, TIMER_GROUP };
+enum { TIMER_POLL, TIMER_UNPACK, TIMER_UPLOAD, TIMER_EXPIRE, TIMER_GROUP, TIMER_LISTEN };
 
 /*  Returns the path of a rank's entry in a folder: its working directory, or its memory. */
 static inline const char *workspace_path (const char *folder, const char *job_id, uint64_t rank,

@@ -94,8 +94,8 @@ class GroupCheckpoint:
 
     def write_final(self, progress: int, state: dict[str, Any], seconds: float = math.inf) -> None:
         """Writes the state of the finished training. Returns when a rank that starts anywhere will find it with
-        :meth:`newest`, or logs why it may not. That takes a few seconds, and at most :func:`patience_s`, so the other
-        ranks can wait for this one in any call. They must not leave before.
+        :meth:`newest`, or logs why it may not. That takes the time of the copy, and at most :func:`patience_s`, so
+        the other ranks can wait for this one in any call. They must not leave before.
 
         A rank that has a file with the same progress on its disk takes that one. seconds: shortens the wait;
         with 0, the worker copies the file while the rank goes on."""
