@@ -22,6 +22,7 @@ from nexus.torch.core import share
 from nexus.torch.core.ending import Refusal
 from nexus.torch.core.messages import log
 from nexus.torch.elastic.batches import Batches
+from nexus.torch.elastic.first_step import FirstStep
 from nexus.torch.elastic.notes import Note
 from nexus.torch.elastic.passes import Pass, check_loader
 
@@ -125,7 +126,7 @@ class FreeLoop:
         self._start: Note | None = None  # from which the script has got run.steps
         self._counts: dict[str, tuple[int, int]] = {}  # integers that joining has raised: before and after
         self._joined_at = 0  # the step
-        self._is_warned = False  # of equal batches
+        self._first = FirstStep(learner)
         learner.on_step, learner.on_position = self._before_step, self._tell_position
         if loader is None:
             learner.on_stepped = learner.end_batch
@@ -212,13 +213,7 @@ class FreeLoop:
 
     def _compare_data(self, note: Note) -> None:
         rank = self._learner.rank
-        if note.number != self._number or note.rank == rank or not note.order == self._first_batch != 0 or self._is_warned:
-            return
-        if not self._has_loader:
-            self._is_warned = True
-            log.warning("ranks %d and %d train on the same batches: draw them with the generators of torch, numpy or random, "
-                        "or give the script's generator a seed that depends on run.rank and run.attempt", note.rank, rank)
-        else:
+        if note.number == self._number and note.rank != rank and note.order == self._first_batch != 0:
             self._learner.refuse(f"ranks {note.rank} and {rank} read the same batches from the stream. With gang.elastic "
                                  "Nexus cannot divide it: shuffle it with the generators of torch, numpy or random, or "
                                  "use a dataset with a length")
@@ -241,8 +236,8 @@ class FreeLoop:
             self._begin_pass()
         elif self._counts:
             self._check_counts()
-        if not self._has_loader and self._first_batch != learner.changes.batch:
-            self._first_batch, self._due = learner.changes.batch, 0.0
+        if not self._has_loader and learner.changes.batch:
+            self._first.compare(learner.changes.batch)
         learner.require_timeline(self._timeline)
         note = learner.note
         if note:

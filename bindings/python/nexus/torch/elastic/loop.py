@@ -11,6 +11,7 @@ from nexus.torch.core import share
 from nexus.torch.core.ending import Refusal
 from nexus.torch.core.state import last_step
 from nexus.torch.elastic.batches import Batches, StreamBatches
+from nexus.torch.elastic.first_step import FirstStep
 from nexus.torch.elastic.learner import Learner
 from nexus.torch.elastic.passes import Pass, check_loader
 
@@ -28,10 +29,12 @@ class Loop:
     def __init__(self, learner: Learner):
         self._learner = learner
         self._pass: Pass | None = None
+        self._first: FirstStep | None = None  # if the loop draws its batches itself
         self.epoch = 0
 
     def divide(self, data: Any) -> tuple[Batches | StreamBatches, int]:
         if isinstance(data, int):
+            self._first = self._first or FirstStep(self._learner)
             return StreamBatches(repeat(None), 1, data), data
         data = share.as_loader(data)
         check_loader(self._learner, data)
@@ -64,6 +67,8 @@ class Loop:
         current.open()
         with closing(current.give()) as units:
             for (batch,) in units:
+                if self._first:
+                    self._first.before_batch()
                 self._learner.before_step()
                 with self._following_group():
                     yield batch
@@ -97,6 +102,8 @@ class Loop:
 
     def step(self) -> None:
         self._learner.after_step()
+        if self._first:
+            self._first.after_step()
 
     def finish(self) -> None:
         learner = self._learner
