@@ -14,6 +14,7 @@ from typing import Any
 
 import torch
 
+from nexus.torch.core.messages import log
 from nexus.torch.core.tensors import as_real
 
 jit: Any = torch.jit  # its type hints lack much of what it has
@@ -117,9 +118,14 @@ class Undoing:
     """Notices an optimizer that undoes the exchanges, because it writes its own copy of the weights into the model.
 
     Its first step after an exchange leads back to the weights before it, and its second step is much shorter.
+
+    With an exchange after each step there is no second one, and a healthy step may lead back too: the data of the ranks may
+    pull in opposite directions. But the copies drift apart, so the way back grows far beyond any move of the copy. That is
+    only worth a warning: all gradients are those of the common model, so the mean of the copies still learns from all ranks.
     """
 
     _STRIKES, _CHECKS = 3, 16
+    _DRIFT_MAX = 30  # moves
 
     def __init__(self, tensors: dict[str, torch.Tensor]):
         self._tensors = tensors
@@ -129,6 +135,8 @@ class Undoing:
         self._last: torch.Tensor | None = None  # after the last step
         self._exchanged: torch.Tensor | None = None  # before this step, if something else has written since
         self._leap: tuple[float, bool] | None = None  # the length of the last step if it came first, and if it led back
+        self._first_leap = self._longest_move = 0.0  # a move leads from the end of a step to the end of the next one
+        self._is_warned = False
 
     def _look(self) -> torch.Tensor:
         """Does not wait for a GPU."""
@@ -150,8 +158,12 @@ class Undoing:
         if last is None or (now.device, now.dtype) != (last.device, last.dtype):
             return False
         if exchanged is not None and not torch.equal(exchanged, last):
-            length = float(torch.dist(now, exchanged))
-            self._leap = length, float(torch.dist(now, last)) < 0.3 * length
+            length, move = float(torch.dist(now, exchanged)), float(torch.dist(now, last))
+            self._first_leap, self._longest_move = self._first_leap or length, max(self._longest_move, move)
+            if self._leap and not self._is_warned and length - self._first_leap > self._DRIFT_MAX * self._longest_move:
+                self._is_warned = True
+                log.warning("%s", _DRIFTS)
+            self._leap = length, move < 0.3 * length
         elif self._leap:
             (length, led_back), self._leap = self._leap, None
             self._strikes = self._strikes + 1 if led_back and float(torch.dist(now, last)) < 0.5 * length else 0
@@ -159,6 +171,9 @@ class Undoing:
         return self._strikes >= self._STRIKES
 
 
+_REMEDY = ("It probably keeps its own copy of them. Use an optimizer that reads the model's weights, with autocast for mixed "
+           "precision; or use DistributedDataParallel")
 UNDONE = ("the optimizer undoes each exchange, so the ranks do not learn from each other: its first step leads back to the "
-          "weights before the exchange. It probably keeps its own copy of them. Use an optimizer that reads the model's "
-          "weights, with autocast for mixed precision; or use DistributedDataParallel")
+          f"weights before the exchange. {_REMEDY}")
+_DRIFTS = ("the optimizer undoes each exchange, so the ranks drift apart and the model learns less: each step leads back to the "
+           f"weights before the exchange. {_REMEDY}")
