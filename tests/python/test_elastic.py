@@ -20,7 +20,7 @@ from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Su
 import nexus.torch
 from nexus.elastic import Lease
 from nexus.torch.elastic.batches import Batches, Leases, StreamBatches
-from nexus.torch.trainers.epochs import find_step
+from nexus.torch.trainers.common import find_step
 from nexus.torch.elastic.notes import Note
 from nexus.torch.auto.elastic_learner import ScriptRates
 from nexus.torch.auto.replay import Replay
@@ -430,7 +430,7 @@ def loss_of_all(folder, moment):
         time.sleep(0.1 if isinstance(moment, tuple) and moment[0] == 1 and not ATTEMPT else 0)
         return
     mark(folder, str(moment))
-    run = nexus.torch.auto.entry._learners[0]
+    run = nexus.torch.auto.entry._runs[0]
     if moment == (1, 20):
         run.merge()
         run._timeline.save(run.update())

@@ -98,6 +98,12 @@ def test_only_changed_frozen_and_hidden_tensors_are_saved(tmp_path):
     assert set(rest.read()) == set(saved)
 
 
+def test_schedulers_count_also_in_a_list():
+    optimizer = make()[1]
+    schedulers = [StepLR(optimizer, 1), CosineAnnealingLR(optimizer, 4)]
+    assert Holders([optimizer], state={"parts": {"rates": schedulers}}).schedulers == schedulers
+
+
 def test_a_scheduler_without_a_name_is_noticed():
     optimizer = make()[1]
     scheduler = StepLR(optimizer, 1)
@@ -329,10 +335,46 @@ def test_ranks_of_an_elastic_job_begin_in_the_open_epoch_with_the_named_state(cl
     assert final.endswith(" 5 160") and float(re.findall(r"^loss (.*)$", again, re.MULTILINE)[0]) < 0.5
 
 
+# ---- the manual ----------------------------------------------------------------------------------------------------
+
+
+def read_example(number):
+    return (Path(__file__).parents[2] / "docs/use/explicit.md").read_text().split("```python\n")[number].split("```")[0]
+
+
+def framework(deaths):
+    model, optimizer, loader = make(shuffle=True)
+    run, names = nexus.torch.DiLoCo(every=5), {"torch": torch}
+    model.register_forward_hook(lambda *_: die_at(run.steps, deaths))
+    exec(read_example(2), names)  # noqa: S102
+    names["fit"](run, model, optimizer, loader, 3)
+    die_at("after", deaths)
+    show(model, run.progress, loss(model.eval(), *DATA.tensors).item() < 0.5)
+
+
+def test_the_framework_of_the_manual(cluster, capsys):
+    framework([])
+    assert capsys.readouterr().out.endswith(" 96 True\n")
+    (calm,) = finals(cluster.run(framework, []))
+    printed = cluster.run(framework, [23, "after"], restart=RESTART)
+    assert calm.endswith(" 96 True") and finals(printed) == {calm} and "rank 1 continues at step 48" in printed[1]
+    (elastic,) = finals(cluster.run(framework, [], ranks=1, gang={"min": 1, "max": 1, "elastic": True}))
+    assert elastic.endswith(" 96 True")
+
+
+@pytest.mark.parametrize(("model", "call", "words"), [
+    (None, lambda run: run.start(), "run.start needs a model"), (None, lambda run: run.batches(3), "has got its model"),
+    (None, lambda run: run.step(), "call run.begin_step"), (None, lambda run: run.attach(None), "expected a model"),
+    (None, lambda run: run.attach(nn.Tanh()) or run.lease([], 0), "call run.divide"),
+    (nn.Tanh(), lambda run: run.begin_step(), "is for a framework")])
+def test_the_calls_of_scripts_and_of_frameworks_do_not_mix(model, call, words):
+    with pytest.raises(nexus.torch.Refusal, match=words):
+        call(nexus.torch.DiLoCo(model))
+
+
 @pytest.mark.parametrize("ranks", ["2", pytest.param("1:2", marks=pytest.mark.nightly)])
 def test_the_script_of_the_manual(cluster, tmp_path, ranks):
-    page = (Path(__file__).parents[2] / "docs/use/explicit.md").read_text()
-    (tmp_path / "train.py").write_text(page.split("```python\n")[1].split("```")[0])
+    (tmp_path / "train.py").write_text(read_example(1))
     printed = cluster.nexus("job", "submit", str(tmp_path / "train.py"), "--ranks", ranks, "--outputs", "model.pt", "--wait",
                             "--env", f"PATH={Path(sys.executable).parent}:{os.defpath}")
     assert "best loss 0.00" in cluster.logs(re.findall(r"train-\d+", printed)[0], 0)

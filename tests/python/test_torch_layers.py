@@ -37,6 +37,16 @@ def test_the_core_guesses_nothing(part):
     assert files and not [(file.name, fault) for file in files for fault in find_faults(file.read_text(), USES[part])]
 
 
+def test_the_callbacks_of_trainers_use_only_the_public_class():
+    nodes = [node for file in (PACKAGE / "trainers").glob("*.py") for node in ast.walk(ast.parse(file.read_text()))]
+    modules = {node.module for node in nodes if isinstance(node, ast.ImportFrom)}
+    modules |= {name.name for node in nodes if isinstance(node, ast.Import) for name in node.names}
+    assert {name for name in modules if name.startswith("nexus") and ".trainers" not in name} == {"nexus.torch.explicit"}
+    members = {node.attr for node in nodes if isinstance(node, ast.Attribute)
+               and ast.unparse(node.value).split(".")[-1].lstrip("_") in ("run", "epoch", "share")}
+    assert "begin_step" in members and not [name for name in members if name.startswith("_")]
+
+
 def test_the_check_finds_the_guesses_of_the_two_lines():
     faults = {fault for file in (PACKAGE / "auto").glob("*.py") for fault in find_faults(file.read_text(), {"core"})}
     assert {"gc", "sys._getframe", "optimizer.step", "nexus.torch.fixed.learner.Learner"} <= faults

@@ -32,6 +32,14 @@ def newest_values(cluster, job):
     return {point["name"]: point["value"] for point in points}
 
 
+def connect(trainer, every):
+    """A rank that is killed gets no help from the search of the two lines: the callback must name all state."""
+    if RANK:
+        nexus.torch.trainers.find(trainer)(nexus.torch.DiLoCo(every=every), trainer)
+    else:
+        nexus.torch.diloco(trainer, every=every)
+
+
 def check(cluster, function, steps, *arguments):
     """Trains with and without a killed rank. Returns the job without one. Its last values may come after its end."""
     calm, job = run(cluster, function, "", *arguments)
@@ -76,7 +84,7 @@ def hugging_face(how, stream=False, moment=19):
         disable_tqdm=True, use_cpu=True)
     trainer = transformers.Trainer(Model(), arguments, train_dataset=Samples() if stream else samples,
                                    eval_dataset=samples[:32], callbacks=[Fault()])
-    nexus.torch.diloco(trainer, every=4)
+    connect(trainer, 4)
     trainer.train()
     fail(how, moment is None)
     assert os.path.isdir("trainer/checkpoint-18") == (RANK == 0)
@@ -141,7 +149,7 @@ def lightning(how, stream=False, moment=22):
     average = lightning.pytorch.callbacks.StochasticWeightAveraging(0.01, 1, 2, device="cpu")
     trainer = lightning.Trainer(max_epochs=3, accumulate_grad_batches=2, accelerator="cpu", enable_progress_bar=False,
                                 default_root_dir="lightning", callbacks=[best, average])
-    nexus.torch.diloco(trainer, every=5)
+    connect(trainer, 5)
     loader = DataLoader(Part(), 4) if stream else DataLoader(DATA, 4, shuffle=True)
     trainer.fit(module, loader, DataLoader(DATA, 128))
     fail(how, moment is None)

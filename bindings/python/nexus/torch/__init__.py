@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from nexus.torch import backend as _backend
 from nexus.torch.auto.entry import diloco
+from nexus.torch.core.ending import Refusal
 from nexus.torch.core.run import Run
 from nexus.torch.ddp import DistributedDataParallel
 from nexus.torch.explicit import DiLoCo
 
-__all__ = ["DiLoCo", "DistributedDataParallel", "Run", "diloco"]
+__all__ = ["DiLoCo", "DistributedDataParallel", "Refusal", "Run", "diloco"]
 
 _backend.register()

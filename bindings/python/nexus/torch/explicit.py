@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
 from itertools import repeat
 from types import TracebackType
@@ -15,12 +15,18 @@ from nexus.group import in_job
 from nexus.torch.core import share
 from nexus.torch.core.ending import Refusal, refusing
 from nexus.torch.core.messages import log
-from nexus.torch.core.run import Options, Run, as_list, join_once
+from nexus.torch.core.run import Options, Run, as_list, join_once, unwrap
+from nexus.torch.core.share import Share
 from nexus.torch.core.state import REMEDY, Holders
+from nexus.torch.elastic import framework as elastic_framework
 from nexus.torch.elastic import learner as elastic_learner
 from nexus.torch.elastic import loop as elastic_loop
+from nexus.torch.elastic.framework import Epoch
+from nexus.torch.fixed import framework as fixed_framework
 from nexus.torch.fixed import learner as fixed_learner
 from nexus.torch.fixed import loop as fixed_loop
+
+__all__ = ["Batches", "DiLoCo", "Epoch", "Refusal", "Run", "Share"]
 
 #: So many batches may pass without a call of ``step``.
 _BATCHES_WITHOUT_STEP_MAX = 4096
@@ -56,8 +62,26 @@ class Loop(Protocol):
     def finish(self) -> None: ...
 
 
+class Framework(Protocol):
+    """The same for a framework that runs the loop itself."""
+
+    @property
+    def epoch(self) -> int: ...
+
+    def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float,
+               read_loop: Callable[[], dict[str, Any]] | None, /) -> dict[str, Any]: ...
+
+    def start(self) -> None: ...
+
+    def begin_step(self) -> None: ...
+
+    def step(self) -> None: ...
+
+    def finish(self) -> None: ...
+
+
 class _Alone(Run):
-    """A run outside a job, and its :class:`Loop`."""
+    """A run outside a job, and its :class:`Loop` or :class:`Framework`."""
 
     epoch = _batches = 0
     is_over = False
@@ -69,8 +93,15 @@ class _Alone(Run):
     def divide(self, data: Any) -> tuple[Any, int | None]:
         return data, data if isinstance(data, int) else share.find_length(data)
 
+    def attach(self, models: Sequence[torch.nn.Module], *_: Any) -> dict[str, Any]:
+        self._models = [unwrap(model) for model in models]
+        return {}
+
     def start(self) -> None:
         pass
+
+    def begin_step(self) -> None:
+        self._batches += 1
 
     def end_epoch(self, number: int) -> None:
         self.epoch = number + 1
@@ -113,7 +144,8 @@ class DiLoCo(Run):
     A restarted rank gets its state back at the ``with`` statement, and begins at the saved epoch and batch. After the
     block, all ranks have the same model. The class does not look into the script, and replaces no method of any object.
 
-    model, optimizer: one, or lists of them that train together, as in a GAN.
+    model, optimizer: one, or lists of them that train together, as in a GAN. A framework that runs the loop itself
+        leaves them out, and calls ``attach``.
     state: all else that the training changes, by name: objects with ``state_dict`` and ``load_state_dict``, tensors,
         random generators, plain values, and dicts and lists of these. They are restored in place; read and set numbers
         in ``run.state``, which is this dict. Objects must be in it before the ``with`` statement.
@@ -124,26 +156,39 @@ class DiLoCo(Run):
     """
 
     @refusing()
-    def __init__(self, model: torch.nn.Module | Sequence[torch.nn.Module],
+    def __init__(self, model: torch.nn.Module | Sequence[torch.nn.Module] | None = None,
                  optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None, *,
                  state: dict[str, Any] | None = None, every: int | None = None, overlap: int | None = None,
                  outer_lr: float | None = None, outer_momentum: float | None = None, codec: str = "auto",
                  buffers: Literal["mean", "local"] = "mean"):
         models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
-        options = Options(every, overlap, outer_lr, outer_momentum, codec, buffers)
-        self._holders = Holders(optimizers, (), state)
+        self._open_run(models, optimizers, Options(every, overlap, outer_lr, outer_momentum, codec, buffers),
+                       Holders(optimizers, (), state), elastic_learner.Learner)
+
+    def _open_run(self, models: list[torch.nn.Module], optimizers: list[Any], options: Options, holders: Holders,
+                  elastic_kind: type[elastic_learner.Learner]) -> None:
+        self._holders, self.is_elastic, is_told = holders, False, bool(models or optimizers)
         self._run: Run
-        self._loop: Loop
+        self._own_loop: Loop | None = None
+        self._framework: Framework | None = None
         if not in_job():
-            self._run = self._loop = _Alone(models)
+            self._run = alone = _Alone(models)
+            self._own_loop, self._framework = (alone, None) if is_told else (None, alone)
         elif (group := join_once()).min_ranks:
-            self._run = elastic = elastic_learner.Learner(group, options, self._holders)
-            elastic.join(models, optimizers)
-            self._loop = elastic_loop.Loop(elastic)
+            self._run = elastic = elastic_kind(group, options, holders)
+            self.is_elastic = True
+            if is_told:
+                elastic.join(models, optimizers)
+                self._own_loop = elastic_loop.Loop(elastic)
+            else:
+                self._framework = elastic_framework.Framework(elastic)
         else:
-            self._run = fixed = fixed_learner.Learner(group, options, self._holders)
-            fixed.join(models, optimizers)
-            self._loop = fixed_loop.Loop(fixed)
+            self._run = fixed = fixed_learner.Learner(group, options, holders)
+            if is_told:
+                fixed.join(models, optimizers)
+                self._own_loop = fixed_loop.Loop(fixed)
+            else:
+                self._framework = fixed_framework.Framework(fixed)
         self.rank, self.world, self.attempt = self._run.rank, self._run.world, self._run.attempt
         self.state = self._holders.named.values
         self._last: tuple[Any, Batches] | None = None  # the data of the last call of ``batches``, and its result
@@ -151,7 +196,21 @@ class DiLoCo(Run):
         self._passed = -1  # the last epoch in which the script has taken batches
         self._open: Generator[Any, None, None] | None = None  # its batches
         self._unstepped = 0  # batches since the last step
-        self._has_started = self._has_stepped = self._has_finished = False
+        self._has_model = is_told
+        self._has_started = self._has_stepped = self._has_finished = self._is_in_step = False
+
+    @property
+    def _loop(self) -> Loop:
+        if not self._own_loop:
+            raise Refusal("run.epochs and run.batches need a run that has got its model: call DiLoCo(model, optimizer)")
+        return self._own_loop
+
+    def _require_framework(self, call: str, needs_model: bool = True) -> Framework:
+        if not self._framework:
+            raise Refusal(f"run.{call} is for a framework that runs the loop itself, and makes DiLoCo without a model")
+        if needs_model and not self._has_model:
+            raise Refusal(f"run.{call} needs a model: call DiLoCo(model, optimizer), or run.attach in a framework")
+        return self._framework
 
     # ---- the life cycle ----
 
@@ -169,11 +228,13 @@ class DiLoCo(Run):
         """Restores the state, if the training has begun before. The ``with`` statement calls it."""
         if self._has_started:
             return
+        loop = self._own_loop or self._require_framework("start")
         self._has_started = True
-        self._holders.named.complete()
+        if self._own_loop:
+            self._holders.named.complete()
         if in_job() and not self.rank and (unsaved := self._holders.find_unsaved()):
             log.warning("a restarted rank would lose %s: %s", ", ".join(unsaved), REMEDY)
-        self._loop.start()
+        loop.start()
 
     def finish(self) -> None:
         """Ends the training: gives all ranks the common model. The end of the ``with`` statement calls it."""
@@ -183,7 +244,7 @@ class DiLoCo(Run):
             if self._unstepped and not self.steps:
                 raise Refusal(_NO_STEP)
             self._has_finished = True
-            self._loop.finish()
+            (self._framework or self._loop).finish()
 
     # ---- the loop ----
 
@@ -250,19 +311,80 @@ class DiLoCo(Run):
 
     def step(self) -> None:
         """Says that the optimizers have made a step, or that a ``GradScaler`` has skipped one."""
-        if not self._open or self._has_finished:
-            raise Refusal("call run.step() inside a loop over run.batches(loader). A loop that draws its batches itself "
+        if not (self._open or self._is_in_step) or self._has_finished:
+            raise Refusal("call run.begin_step() before each step, and run.step() after it" if self._framework else
+                          "call run.step() inside a loop over run.batches(loader). A loop that draws its batches itself "
                           "runs over run.batches(count)")
         if not self._has_stepped:
             self._holders.named.read()  # raises an error now, not at the first save
-        self._unstepped, self._has_stepped = 0, True
-        self._loop.step()
+        self._unstepped, self._has_stepped, self._is_in_step = 0, True, False
+        (self._framework or self._loop).step()
+
+    # ---- for a framework that runs the loop itself ----
+
+    @refusing()
+    def attach(self, model: torch.nn.Module | Sequence[torch.nn.Module],
+               optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None, *, total: float = 0,
+               read_loop: Callable[[], dict[str, Any]] | None = None) -> dict[str, Any]:
+        """Does what the constructor does with a model. Call it again with an optimizer that is made later.
+
+        total: the steps of the whole training, if they are known. They help to choose ``every``.
+        read_loop: returns a dict of plain values and tensors that say where the loop is, at a call of ``begin_step``.
+
+        Returns nothing but to a restarted rank of a fixed job: that dict, and under "ended" whether ``finish`` was called.
+        """
+        models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
+        if not models:
+            raise Refusal("run.attach: expected a model, found none")
+        saved = self._require_framework("attach", needs_model=False).attach(models, optimizers, total, read_loop)
+        self._has_model = True
+        return saved
+
+    @refusing()
+    def divide(self, loader: Any, *, may_change: bool = False) -> Share | None:
+        """Lets a loader of a fixed job give this rank's batches. Returns its new sampler, or None if it gives all batches.
+        Call ``begin(epoch)`` of that before each epoch; its attribute ``skipped`` leaves out the first batches once.
+
+        may_change: later epochs may have other data, so a restarted rank need not find that of the first one.
+        """
+        framework = self._require_framework("divide")
+        if self.is_elastic:
+            raise Refusal("the ranks of an elastic job have no fixed shares of the data: call run.lease, not run.divide")
+        return framework.divide(loader, may_change) if isinstance(framework, fixed_framework.Framework) else None
+
+    def lease(self, loader: Any, epoch: int, *, per_step: int = 1, limit: int | None = None) -> Epoch:
+        """Enters an epoch of an elastic job. One that the group has finished gives a void step.
+
+        per_step: the batches of a step. limit: of the batches of all ranks in the epoch; a stream needs it.
+        """
+        framework = self._require_framework("lease")
+        if not isinstance(framework, elastic_framework.Framework):
+            raise Refusal("only the ranks of an elastic job lease their batches: call run.divide unless run.is_elastic")
+        self.start()
+        return framework.lease(loader, epoch, per_step, limit)
+
+    def begin_step(self) -> None:
+        """Precedes the forward passes of a step, and follows all that belongs to the last one, such as a test. The state
+        is saved here, and restored here. ``step`` follows the step's optimizers and schedulers."""
+        framework = self._require_framework("begin_step")
+        self.start()
+        self._is_in_step = True
+        framework.begin_step()
+
+    @property
+    def epoch(self) -> int:
+        """After ``start``: the first epoch that has not ended. A framework in a fixed job knows that itself."""
+        return (self._framework or self._loop).epoch
 
     # ---- as in any run ----
 
     @property
-    def steps(self) -> int:  # type: ignore[override]
+    def steps(self) -> int:
         return self._run.steps
+
+    @steps.setter
+    def steps(self, steps: int) -> None:
+        self._run.steps = steps
 
     @property
     def progress(self) -> int:
@@ -275,6 +397,14 @@ class DiLoCo(Run):
     @property
     def stopping(self) -> bool:
         return self._run.stopping
+
+    @property
+    def replaying(self) -> bool:
+        return self._run.replaying
+
+    @property
+    def is_void(self) -> bool:
+        return self._run.is_void
 
     def report(self, **values: float) -> None:
         self._run.report(**values)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import math
 import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -16,7 +15,6 @@ from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.replay import Replay
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step
 from nexus.torch.core.ending import Refusal
-from nexus.torch.core.messages import log
 from nexus.torch.core.run import Options
 from nexus.torch.core.state import Holders
 from nexus.torch.core.task_files import task_path
@@ -31,19 +29,6 @@ class ScriptRates(Rates):
     def __init__(self, holders: Holders, progress: Callable[[], int]):
         super().__init__(holders, progress)
         self._wrapped: set[type] = set()
-        self._disagreements = -1  # a rank that comes late has other values at first
-
-    def write(self, state: dict[str, Any]) -> None:
-        pairs = [(one.best, saved["best"]) for one, saved in zip(self.schedulers, state["states"])
-                 if hasattr(one, "patience") and hasattr(one, "best") and "best" in saved]
-        others = [pair for pair in pairs if not math.isclose(*pair, rel_tol=0.01)]
-        if others or self._disagreements < 0:
-            self._disagreements += 1
-            if self._disagreements == 2:
-                log.warning("the ranks give their scheduler different values, such as %.4g and %.4g, and the rate follows "
-                            "one of them. A rank trains only some batches of a pass, so its sum divided by len(loader) "
-                            "depends on its speed: give the scheduler the result of a test of the model", *others[0])
-        super().write(state)
 
     def search(self) -> None:
         super().search()
@@ -62,7 +47,30 @@ class ScriptRates(Rates):
         return step
 
 
-class ScriptLearner(Learner):
+class ReplayLearner(Learner):
+    """Keeps a script that comes late from doing harm on its way to where the group is."""
+
+    def save(self, path: str | os.PathLike[str]) -> None:
+        if not (self.returning and self.replay.files.is_spared(path)):
+            super().save(path)
+
+    def join(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
+        super().join(models, optimizers)
+        self.replay = Replay(self.models, task_path(self.group, "trained"))
+        if self.returning:
+            self.replay.files.spare()
+
+    def arrive(self, note: Note | None) -> None:
+        self.replay.end()
+        if note:
+            self.replay.arrive(note, [*self.holders.found, *self.holders.also])
+        super().arrive(note)
+
+    def repeat_pass(self, note: Note) -> None:
+        self.replay.repeat_pass(note)
+
+
+class ScriptLearner(ReplayLearner):
     """In a void batch, the optimizers get no gradients.
 
     on_position: is called with "steps" or "progress" before the script reads that.
@@ -96,27 +104,11 @@ class ScriptLearner(Learner):
         self._before_step(None)
         self._after_step(True)
 
-    def save(self, path: str | os.PathLike[str]) -> None:
-        if not (self.returning and self.replay.files.is_spared(path)):
-            super().save(path)
-
     def join(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
         super().join(models, optimizers)
-        self.replay = Replay(self.models, task_path(self.group, "trained"))
-        if self.returning:
-            self.replay.files.spare()
         for optimizer in optimizers:
             call_after_step(optimizer, functools.partial(self._after_step, optimizer is optimizers[-1]),
                             functools.partial(self._before_step, optimizer))
-
-    def arrive(self, note: Note | None) -> None:
-        self.replay.end()
-        if note:
-            self.replay.arrive(note, [*self.holders.found, *self.holders.also])
-        super().arrive(note)
-
-    def repeat_pass(self, note: Note) -> None:
-        self.replay.repeat_pass(note)
 
     def _before_step(self, optimizer: Any) -> None:
         if self.is_finished:
@@ -143,6 +135,6 @@ class ScriptLearner(Learner):
         self.rates.raise_again(has_stepped=True)
         self.after_step(is_last)
         if is_last:
-            if not self.returning and not self.has_trainer:
+            if not self.returning:
                 self.changes.step()
             self.on_stepped()

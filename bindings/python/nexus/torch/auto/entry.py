@@ -13,14 +13,22 @@ from nexus.group import in_job
 from nexus.torch import trainers
 from nexus.torch.auto import accelerator, elastic_loops, fixed_loops
 from nexus.torch.auto.alone import LoopRun, TrainerRun
-from nexus.torch.auto.elastic_learner import ScriptLearner
+from nexus.torch.auto.elastic_learner import ReplayLearner, ScriptLearner
 from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.core import share
 from nexus.torch.core.ending import refusing
 from nexus.torch.core.run import Options, Run, as_list, join_once
+from nexus.torch.explicit import DiLoCo
 from nexus.torch.fixed.learner import Learner
 
-_learners: list[Run] = []  # of this process: one at most
+_runs: list[Run] = []  # of this process: one at most
+
+
+class _Searching(DiLoCo):
+    """The run of a trainer. It also finds the state of the script's own callbacks, such as a moving average."""
+
+    def __init__(self, options: Options, holders: FoundHolders):
+        self._open_run([], [], options, holders, ReplayLearner)
 
 
 @refusing()
@@ -65,23 +73,24 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
     Raises :class:`Invalid` on all ranks if their models differ. At the end of the script the ranks compare their
     models again, and fail if these differ.
     """
-    trainer = trainers.find(model)
-    if trainer and (optimizer or loader is not None):
+    connect = trainers.find(model)
+    if connect and (optimizer or loader is not None):
         raise Invalid("a trainer has its own optimizer and loader: call diloco(trainer)")
-    models, optimizers = [] if trainer else as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
+    models, optimizers = [] if connect else as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
     as_list("loader", loader, "dataset")
     options, holders = Options(every, overlap, outer_lr, outer_momentum, codec, buffers), FoundHolders((), also, state)
     if not in_job():
-        run = TrainerRun(model) if trainer else LoopRun(models, optimizers, loader)
+        run = TrainerRun(model) if connect else LoopRun(models, optimizers, loader)
         run.state = holders.named.values
         return run
+    if connect:
+        _runs.append(searching := _Searching(options, holders))
+        connect(searching, model)
+        return searching
     group = join_once()
     kinds: list[type[Learner | ScriptLearner]] = [Learner, ScriptLearner]
     learner = kinds[bool(group.min_ranks)](group, options, holders)
-    _learners.append(learner)
-    if trainer:
-        trainer[bool(group.min_ranks)].connect(learner, model)
-        return learner
+    _runs.append(learner)
     if isinstance(learner, ScriptLearner):
         has_leases = loader is not None and share.can_divide(loader)
         (elastic_loops.LoaderLoop if has_leases else elastic_loops.FreeLoop)(learner, loader)

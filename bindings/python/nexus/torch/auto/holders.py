@@ -99,6 +99,14 @@ class FoundHolders(Holders):
     def _search(self) -> list[Any]:
         return [thing for thing in _find(self.optimizers, True) if not any(thing is one for one in self.given)]
 
+    @property
+    def schedulers(self) -> list[Any]:
+        """Named ones stand where release 0.2.0 has found them: its ranks and checkpoints know them by their place."""
+        things = super().schedulers
+        last = [thing for thing in things if any(thing is getattr(one, "scheduler", one) for one in self.also)
+                and not any(thing is one for one in self.found)]
+        return [*sorted((thing for thing in things if not any(thing is one for one in last)), key=_order), *last]
+
     def find_unsaved(self) -> list[str]:
         return self.changes.find()
 
@@ -111,7 +119,7 @@ class FoundHolders(Holders):
                 return schedulers
             log.warning("the saved state is from Nexus 0.1.0, which did not save all schedulers: they begin anew")
             return []
-        left, things = list(self.found), []
+        left, things = [*self.found, *self.given], []  # release 0.2.0 has found what trainers name
         for kind in kinds:
             thing = next((thing for thing in left if type(thing).__name__ == kind), None)
             if thing is None:

@@ -45,6 +45,13 @@ def is_stateful(value: Any) -> bool:
     return hasattr(value, "state_dict") and hasattr(value, "load_state_dict")
 
 
+def flatten(value: Any) -> list[Any]:
+    """Returns the items of nested dicts and lists."""
+    if is_stateful(value) or not isinstance(value, (dict, list, tuple)):
+        return [value]
+    return [item for one in (value.values() if isinstance(value, dict) else value) for item in flatten(one)]
+
+
 def _checksum(value: Any) -> int:
     return zlib.crc32(repr(value).encode())
 

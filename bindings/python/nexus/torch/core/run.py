@@ -115,6 +115,11 @@ class Run:
         """Whether this rank was restarted, and its script is still on the way to where it was."""
         return False
 
+    @property
+    def is_void(self) -> bool:
+        """Whether the present batch does not train, so that its loss says nothing."""
+        return self.replaying
+
     def report(self, **values: float) -> None:
         """Reports measured values of this step, for example ``report(loss=0.3)``. ``nexus job
         metrics`` shows them."""
@@ -166,11 +171,6 @@ class JobRun(Run):
 
     @property
     def replaying(self) -> bool:
-        return self.returning
-
-    @property
-    def is_void(self) -> bool:
-        """Whether the present batch does not train, so that its loss says nothing."""
         return self.returning
 
     @property

@@ -14,7 +14,7 @@ import torch
 from nexus.errors import Invalid
 from nexus.torch.core import mapped
 from nexus.torch.core.messages import log
-from nexus.torch.core.named import Named, is_stateful
+from nexus.torch.core.named import Named, flatten, is_stateful
 from nexus.torch.core.state_file import plain
 from nexus.torch.core.weights import sample
 
@@ -27,6 +27,10 @@ def is_scheduler(thing: Any) -> bool:
     attributes = getattr(thing, "__dict__", ())
     return (("optimizer" in attributes or "optimizers" in attributes and "scheduler" in attributes)  # Accelerate's
             and not isinstance(thing, (torch.optim.Optimizer, torch.nn.Module)))
+
+
+def has_only_schedulers(value: Any) -> bool:
+    return bool(things := flatten(value)) and all(map(is_scheduler, things))
 
 
 def last_step(scheduler: Any) -> int | None:
@@ -127,7 +131,7 @@ class Holders:
     @property
     def given(self) -> list[Any]:
         """The objects that the script has given to Nexus, without the optimizers."""
-        return [*self.also, *filter(is_stateful, self.named.values.values())]
+        return [*self.also, *filter(is_stateful, flatten(self.named.values))]
 
     @property
     def schedulers(self) -> list[Any]:

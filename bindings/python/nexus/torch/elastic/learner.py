@@ -1,6 +1,6 @@
 """A rank of an elastic job. It trains at its own speed, and merges when the coordinator opens a round.
 
-A :class:`Learner` does not know the loop around it. ``loop.py``, the two lines or a trainer tell it what happens.
+A :class:`Learner` does not know the loop around it. ``loop.py``, ``framework.py`` or the two lines tell it what happens.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from nexus.torch.core.fragments import Fragments
 from nexus.torch.core.messages import log
 from nexus.torch.core.named import count_bytes
 from nexus.torch.core.run import JobRun, Options
-from nexus.torch.core.state import Holders, is_scheduler, list_state, tell_restored
+from nexus.torch.core.state import Holders, has_only_schedulers, list_state, tell_restored
 from nexus.torch.core.tensors import Tensors, optimized
 from nexus.torch.core.weights import UNDONE, Loads, Undoing, differ, sample
 from nexus.torch.elastic.merger import Merger
@@ -45,7 +45,8 @@ class Learner(JobRun):
     """The step of a *void* batch does not count, and the model does not keep it.
 
     status: of the coordinator, as last seen. note: the newest one in it.
-    total: the batches of the whole training, if a trainer tells them.
+    total: the batches of the whole training, if a framework tells them.
+    tests_in_batches: a framework does that, so its reports count also in a void batch.
     is_finished: the script may do with its model what it wants.
     has_batch: the loop has a batch. seed: of the order of the data, if this rank founds the timeline.
     replayed: the progress at the pass in which a returning script is.
@@ -60,7 +61,7 @@ class Learner(JobRun):
         self.replayed = 0
         self.note: Note | None = None
         self.rates = Rates(self.holders, lambda: self.status.progress)
-        self.has_trainer = False
+        self.tests_in_batches = False
         self._kept: dict[str, Any] | None = None  # the state in the checkpoint, while this rank returns
         self.has_stepped = False  # in the present batch
         self._options, self._seed = options, torch.initial_seed()
@@ -104,12 +105,8 @@ class Learner(JobRun):
     def is_void(self) -> bool:
         return self.returning or self.has_batch and self.rates.is_void
 
-    @property
-    def has_trained(self) -> bool:
-        return self._trained > 0
-
     def report(self, **values: float) -> None:
-        if not (self.returning if self.has_trainer else self.is_void):  # trainers also test within a batch
+        if not (self.returning if self.tests_in_batches else self.is_void):
             self.group.report(self.status.progress if self.timeline else 0, **values)
 
     def merge(self) -> None:
@@ -203,7 +200,7 @@ class Learner(JobRun):
     def _read_state(self) -> dict[str, Any]:
         """Schedulers travel apart, because each rank takes them at each pass."""
         named = self.holders.named
-        return {"named": {name: saved for name, saved in named.read().items() if not is_scheduler(named.values[name])},
+        return {"named": {name: saved for name, saved in named.read().items() if not has_only_schedulers(named.values[name])},
                 "model rest": self.holders.rest.read()}
 
     def make_note(self, number: int, progress: int, **fields: Any) -> Note:

@@ -45,8 +45,11 @@ class Loop:
         return Batches(data, self._learner.world) if share.can_divide(data) else StreamBatches(data, 1, length), length
 
     def start(self) -> None:
+        self._learner.stop_signal.install()
+        self._enter()
+
+    def _enter(self) -> None:
         learner = self._learner
-        learner.stop_signal.install()
         learner.enter()
         learner.update()
         if learner.note and learner.status.progress:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable
 from copy import deepcopy
@@ -46,6 +47,7 @@ class Rates:
         self._calls: WeakKeyDictionary[Any, _Calls] = WeakKeyDictionary()
         self._origin: int | None = None  # the progress at which this pass began; None: schedulers run as written
         self._is_stepping = self._has_warned = False
+        self._disagreements = -1  # a rank that comes late has other values at first
         self._warm_steps: dict[int, int] = {}  # by optimizer
         self._rates: list[tuple[Any, ...]] = []  # in the warm-up: optimizer, group, the rate of the script, the lower one
         self.batches, self.is_void = 0, False
@@ -140,12 +142,24 @@ class Rates:
         """Takes what ``read`` has returned on another rank."""
         kinds = [type(scheduler).__name__ for scheduler in self.schedulers]
         if kinds == state["kinds"]:
+            self._compare_metrics(state["states"])
             for scheduler, saved in zip(self.schedulers, state["states"]):
                 scheduler.load_state_dict(saved)
         else:
             log.warning("this rank has the schedulers %s, and another one has %s, so their learning rates may differ: "
                         "make the schedulers before the training loop", kinds, state["kinds"])
         self.write_groups(state)
+
+    def _compare_metrics(self, states: list[dict[str, Any]]) -> None:
+        pairs = [(one.best, saved["best"]) for one, saved in zip(self.schedulers, states)
+                 if hasattr(one, "patience") and hasattr(one, "best") and "best" in saved]
+        others = [pair for pair in pairs if not math.isclose(*pair, rel_tol=0.01)]
+        if others or self._disagreements < 0:
+            self._disagreements += 1
+            if self._disagreements == 2:
+                log.warning("the ranks give their scheduler different values, such as %.4g and %.4g, and the rate follows "
+                            "one of them. A rank trains only some batches of a pass, so its sum divided by len(loader) "
+                            "depends on its speed: give the scheduler the result of a test of the model", *others[0])
 
     def write_groups(self, state: dict[str, Any]) -> None:
         for group, saved in zip(self._groups(), state["groups"]):

@@ -1,6 +1,6 @@
 """Local steps on each rank, and an exchange of what they have learned now and then.
 
-A :class:`Learner` does not know the loop around it. ``loop.py``, the two lines or a trainer tell it what happens there.
+A :class:`Learner` does not know the loop around it. ``loop.py``, ``framework.py`` or the two lines tell it what happens there.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ class Learner(JobRun):
     on_step: is called by ``run.step()``. resume: restores the saved state, if the loop can't tell when it begins.
     defers_saving: the loop calls ``save_state`` after an exchange, at a moment at which it can continue.
     on_deferred: is called after an exchange whose state is saved in that way.
+    has_paused: the loop has merged since it began a pass, so it may have done other things than steps.
     is_in_batch: tells that the script has merged in the body of its loop, where a restarted rank could not continue.
     """
 
@@ -47,7 +48,7 @@ class Learner(JobRun):
         ending.check_group(group)
         self.saved: State = {}
         self.total = 0.0
-        self.defers_saving = False
+        self.defers_saving, self.has_paused = False, True
         self.read_loop: Callable[[], State] = dict
         self.on_step: Callable[[], None] = lambda: None
         self.on_deferred: Callable[[], None] = lambda: None
@@ -68,7 +69,6 @@ class Learner(JobRun):
         self._sent_rates = 0  # their checksum in this rank's last note
         self._warned = False
         self._joined = self._divided = self._finished = False
-        self._sealed: list[str] | None = None
 
     @property
     def version(self) -> int:
@@ -175,6 +175,7 @@ class Learner(JobRun):
         self.raise_postponed()
         self.holders.forget()
         self._exchange.resume()
+        self.has_paused = False
 
     def after_batch(self) -> None:
         """The loop has finished a batch, with its steps and schedulers.
@@ -199,7 +200,7 @@ class Learner(JobRun):
     def merge(self) -> None:
         self.raise_postponed()
         self.resume()
-        version = self.version
+        version, self.has_paused = self.version, True
         if self._stepped:  # the loop was left in this batch
             self._count_batch()
         if self._travels:
@@ -361,12 +362,6 @@ class Learner(JobRun):
 
     # ---- the end -----------------------------------------------------------------------------------------
 
-    def seal(self) -> None:
-        """The training is over. The script may change the model from now on."""
-        self.merge()
-        self.save_state()
-        self._sealed = self._find_changes()
-
     def _find_changes(self) -> list[str]:
         """Returns the names of the parameters that should have the agreed values, but do not."""
         may_differ = self._since or self._stepped or self._has_rest or self._watch.loads
@@ -395,7 +390,7 @@ class Learner(JobRun):
             self._advance(hurry=True)
         self.save_state()
         version = self.version
-        self._meet(self._find_changes() if self._sealed is None else self._sealed)
+        self._meet(self._find_changes())
         if unmerged and not version and self.world > 1:
             raise Invalid(f"the script has ended after {self.steps} steps, before the first exchange, so each rank "
                           "has trained alone: call run.merge() before the model is saved")
@@ -426,7 +421,7 @@ class Learner(JobRun):
                 raise self._explain_early_end(training[0])
             loaded.update(one.weights for one in signs.values())
 
-        mark = self._watch.present_mark() if self._watch.loads or self._sealed is not None else 0
+        mark = self._watch.present_mark() if self._watch.loads else 0
         same = self._exchange.meet(self._signs(True, mark), bool(changes), check, self._read_state)
         if len(loaded) > 1 and 0 not in loaded and not self.rank:
             log.warning("the ranks agreed when the training ended, but have different weights now, for example their "

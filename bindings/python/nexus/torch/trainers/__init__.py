@@ -1,18 +1,17 @@
-"""Connects a learner with libraries that run the training loop. Nexus imports none of them."""
+"""Callbacks for libraries that run the training loop. They use only the class ``DiLoCo``, and import no such library."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
-from nexus.torch.trainers import elastic_hugging_face, elastic_lightning, hugging_face, lightning
+from nexus.torch.explicit import DiLoCo
+from nexus.torch.trainers import hugging_face, lightning
 
-_MODULES: dict[str, tuple[Any, Any]] = {  # for fixed and for elastic jobs
-    "transformers.trainer": (hugging_face, elastic_hugging_face),
-    "lightning.pytorch.trainer.trainer": (lightning, elastic_lightning),
-    "pytorch_lightning.trainer.trainer": (lightning, elastic_lightning),
-}
+_CONNECT = {"transformers.trainer": hugging_face.connect, "lightning.pytorch.trainer.trainer": lightning.connect,
+            "pytorch_lightning.trainer.trainer": lightning.connect}
 
 
-def find(thing: Any) -> tuple[Any, Any] | None:
-    """Returns the modules that connect this trainer, or None if it is no trainer."""
-    return next((_MODULES[kind.__module__] for kind in type(thing).__mro__ if kind.__module__ in _MODULES), None)
+def find(thing: Any) -> Callable[[DiLoCo, Any], None] | None:
+    """Returns the function that gives this trainer the callback for a run without a model, or None if it is no trainer."""
+    return next((_CONNECT[kind.__module__] for kind in type(thing).__mro__ if kind.__module__ in _CONNECT), None)

@@ -1,84 +1,120 @@
-"""DiLoCo for the ``Trainer`` of Hugging Face Transformers: a callback, and a divided loader.
-
-A restarted rank lets the trainer resume in its own way, from a folder that says at which step the rank was.
-"""
+"""The callbacks for the ``Trainer`` of Hugging Face Transformers."""
 
 from __future__ import annotations
 
 import dataclasses
-import functools
 import json
+import logging
+import os
 import sys
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from torch.utils.data import IterableDataset
 
-from nexus.errors import Invalid
-from nexus.torch.core.messages import log
-from nexus.torch.core.share import Share
-from nexus.torch.core.task_files import task_path
-from nexus.torch.fixed.learner import Learner
+from nexus.torch.explicit import DiLoCo, Refusal, Share
+from nexus.torch.trainers.common import SCALER, SCHEDULERS, find_length, find_step, refuse_resuming, wrap
 from nexus.torch.trainers.meter import Meter
+
+_BEST = ("best_metric", "best_model_checkpoint", "best_global_step", "log_history")
+log = logging.getLogger("nexus")
 
 
 class _Hooks:
-    """The methods of the callback, and those that replace methods of the trainer."""
+    """The methods ``on_...`` are those of a callback. ``WRAPPED`` names those that run in place of the trainer's."""
 
-    def __init__(self, learner: Learner, trainer: Any):
-        self._learner, self._trainer, self._meter = learner, trainer, Meter(learner)
-        self._share: Share | None = None
-        self._called = self._ended = False
-        self._epoch = 0
-        learner.defers_saving, learner.read_loop = True, self._read
+    WRAPPED: tuple[str, ...] = ("train", "training_step")
 
-    # ---- in place of the trainer's methods ----
+    def __init__(self, run: DiLoCo, trainer: Any):
+        self._run, self._trainer, self._meter = run, trainer, Meter(run)
+        self._called = False
+        self._number = 0  # of the next epoch
 
     def train(self, train: Any, resume_from_checkpoint: Any = None, *arguments: Any, **options: Any) -> Any:
-        learner, trainer = self._learner, self._trainer
         if self._called:
-            raise Invalid("trainer.train was called before: with diloco, a job trains once")
+            raise Refusal("trainer.train was called before: with diloco, a job trains once")
         self._called = True
-        trainer.remove_callback(self)
-        trainer.add_callback(self)  # as the last one, it sees what the others decide
-        learner.join([trainer.model])
-        if not learner.returning:
-            return train(resume_from_checkpoint, *arguments, **options)
-        state = json.loads(learner.saved["trainer"])
-        if learner.saved["ended"]:  # the trainer makes a step even if it resumes at its last one
-            state["global_step"] = sys.maxsize * (state["max_steps"] + 1)
-        learner.restore_model()
-        with tempfile.TemporaryDirectory(dir=task_path(learner.group, "").parent) as folder:
-            trainer.save_model(folder, _internal_call=True)
-            Path(folder, "trainer_state.json").write_text(json.dumps(state))
-            trainer.args.ignore_data_skip = False
-            return train(folder, *arguments, **options)
+        self._trainer.remove_callback(self)
+        self._trainer.add_callback(self)  # as the last one, it sees what the others decide
+        return self._train(lambda checkpoint: train(checkpoint, *arguments, **options), resume_from_checkpoint)
 
-    def get_train_dataloader(self, make: Any) -> Any:
-        learner, trainer, whole = self._learner, self._trainer, self._trainer.train_dataset
-        if not self._called or learner.world == 1:
-            return make()
-        if not isinstance(whole, IterableDataset):
-            loader = make()
-            self._share = learner.divide(loader)
-            return loader
-        shard = sys.modules["accelerate.data_loader"].IterableDatasetShard  # as in the trainer's own parallel training
-        trainer.train_dataset = shard(whole, trainer.args.train_batch_size, trainer.args.dataloader_drop_last,
-                                      learner.world, learner.rank)
-        try:
-            if not learner.rank:
-                log.info("%d ranks share the stream of data: each reads all of it, and takes its part", learner.world)
-            return make()
-        finally:
-            trainer.train_dataset = whole
+    def _train(self, train: Any, checkpoint: Any) -> Any:
+        raise NotImplementedError
 
     def training_step(self, step: Any, *arguments: Any, **options: Any) -> Any:
         loss = step(*arguments, **options)
         self._meter.add(loss, 0)
         return loss
 
-    # ---- the state ----
+    def _start(self, state: Any, objects: dict[str, Any]) -> None:
+        run, scheduler = self._run, objects["lr_scheduler"]
+        run.attach(self._trainer.model, objects["optimizer"], total=state.max_steps)
+        run.state.update({SCHEDULERS: [scheduler] if scheduler else [], SCALER: self._trainer.accelerator.scaler})
+        run.start()
+
+    def _step(self) -> None:
+        self._run.step()
+        self._meter.count()
+        self._meter.report_loss()
+
+    def _prepare(self, args: Any, control: Any) -> None:
+        """Tests, checkpoints and the result get the common model."""
+        if control.should_evaluate or control.should_save or control.should_training_stop:
+            self._run.merge()
+        if self._run.rank and not args.load_best_model_at_end:
+            control.should_save = False
+
+    def on_log(self, args: Any, state: Any, control: Any, logs: dict[str, Any], **_: Any) -> None:
+        self._meter.report({name: value for name, value in logs.items() if name != "loss"})
+
+    def on_train_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        self._meter.report_loss(now=True)
+        self._run.finish()
+
+
+class _Fixed(_Hooks):
+    """A restarted rank lets the trainer resume in its own way, from a folder that says at which step the rank was."""
+
+    WRAPPED = (*_Hooks.WRAPPED, "get_train_dataloader")
+
+    def __init__(self, run: DiLoCo, trainer: Any):
+        super().__init__(run, trainer)
+        self._share: Share | None = None
+        self._saved: dict[str, Any] = {}
+
+    def _train(self, train: Any, checkpoint: Any) -> Any:
+        trainer = self._trainer
+        saved = self._saved = self._run.attach(trainer.model, read_loop=self._read)
+        if not saved:
+            return train(checkpoint)
+        state = json.loads(saved["trainer"])
+        if saved["ended"]:  # the trainer makes a step even if it resumes at its last one
+            state["global_step"] = sys.maxsize * (state["max_steps"] + 1)
+        with tempfile.TemporaryDirectory(dir=Path(os.environ["NEXUS_TASK_FILE"]).parent) as folder:
+            trainer.save_model(folder, _internal_call=True)
+            Path(folder, "trainer_state.json").write_text(json.dumps(state))
+            trainer.args.ignore_data_skip = False
+            return train(folder)
+
+    def get_train_dataloader(self, make: Any) -> Any:
+        run, trainer, whole = self._run, self._trainer, self._trainer.train_dataset
+        if not self._called or run.world == 1:
+            return make()
+        if not isinstance(whole, IterableDataset):
+            loader = make()
+            self._share = run.divide(loader)
+            return loader
+        shard = sys.modules["accelerate.data_loader"].IterableDatasetShard  # as in the trainer's own parallel training
+        trainer.train_dataset = shard(whole, trainer.args.train_batch_size, trainer.args.dataloader_drop_last,
+                                      run.world, run.rank)
+        try:
+            if not run.rank:
+                log.info("%d ranks share the stream of data: each reads all of it, and takes its part", run.world)
+            return make()
+        finally:
+            trainer.train_dataset = whole
 
     def _stateful(self) -> list[Any]:
         """Returns the callbacks with a state, such as the one for early stopping."""
@@ -86,85 +122,168 @@ class _Hooks:
         return [callback for callback in self._trainer.callback_handler.callbacks if isinstance(callback, kind)]
 
     def _read(self) -> dict[str, Any]:
-        return {"trainer": json.dumps(dataclasses.asdict(self._trainer.state), default=float), "ended": self._ended,
+        return {"trainer": json.dumps(dataclasses.asdict(self._trainer.state), default=float),
                 "callbacks": [callback.state().get("attributes", {}) for callback in self._stateful()]}
 
-    def _restore(self) -> None:
-        for callback, attributes in zip(self._stateful(), self._learner.saved["callbacks"]):
+    def _load_callbacks(self) -> None:
+        for callback, attributes in zip(self._stateful(), self._saved.get("callbacks", ())):
             vars(callback).update(attributes)
-        self._learner.restore()
-
-    # ---- events ----
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **objects: Any) -> None:
-        learner, loader = self._learner, objects["train_dataloader"]
-        learner.follow([self._trainer.model], [objects["optimizer"]])
-        learner.seed()
-        learner.total = state.max_steps
-        if learner.returning:
-            state.global_step = self._trainer._globalstep_last_logged = learner.saved["steps"]
-            if learner.saved["ended"]:
-                self._restore()
-        learner.steps = state.global_step
+        self._start(state, objects)
+        if self._saved:
+            state.global_step = self._trainer._globalstep_last_logged = self._run.steps
+            self._load_callbacks()
+        self._run.steps = state.global_step
         if self._share:
-            self._epoch = state.global_step // -(-len(loader) // args.gradient_accumulation_steps)
+            self._number = state.global_step // -(-len(objects["train_dataloader"]) // args.gradient_accumulation_steps)
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         if self._share:
-            self._share.begin(self._epoch)
-        self._epoch += 1
+            self._share.begin(self._number)
+        self._number += 1
 
     def on_step_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         """Here the trainer has done all that belongs to the last step, also its tests and its checkpoint."""
-        if self._learner.returning:
-            self._restore()
-        self._learner.save_state(first=True)
-
-    def on_pre_optimizer_step(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        self._learner.before_step()
+        if self._saved:
+            self._load_callbacks()  # again: with eval_on_start they have seen one more test
+            self._saved = {}
+        self._run.begin_step()
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        self._learner.after_step()
-        self._learner.after_batch()
-        self._meter.count()
-        self._meter.report_loss()
-        self.on_epoch_end(args, state, control)
+        self._step()
+        self._prepare(args, control)
 
     def on_epoch_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        """Tests, checkpoints and the result get the common model."""
-        if control.should_evaluate or control.should_save or control.should_training_stop:
-            self._learner.merge()
-        if self._learner.rank and not args.load_best_model_at_end:
-            control.should_save = False
+        self._prepare(args, control)
 
-    def on_evaluate(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        self._learner.begin_pass()  # a test is no part of a step's time
+
+class _Elastic(_Hooks):
+    """The trainer's ``global_step`` counts the steps of all ranks."""
+
+    WRAPPED = (*_Hooks.WRAPPED, "get_batch_samples")
+
+    def __init__(self, run: DiLoCo, trainer: Any):
+        super().__init__(run, trainer)
+        self._seen = 0  # the trainer has done what belongs to the steps up to here, or they were before its time
+        self._advance = 0  # of global_step with the present step
+        self._has_trained = False
+
+    def _train(self, train: Any, checkpoint: Any) -> Any:
+        if checkpoint:
+            refuse_resuming(self._run, "resume_from_checkpoint")
+        return train(None)
+
+    def get_batch_samples(self, get: Any, _: Any, count: int, *arguments: Any, **options: Any) -> Any:
+        batches = self._epoch.next_step()
+        if not batches:
+            self._trainer.control.should_epoch_stop = True
+        return get(iter(batches), count, *arguments, **options)
+
+    def training_step(self, step: Any, *arguments: Any, **options: Any) -> Any:
+        return super().training_step(step, *arguments, **options) * self._advance  # the trainer divides by all ranks' steps
+
+    def on_train_begin(self, args: Any, state: Any, control: Any, **objects: Any) -> None:
+        self._start(state, objects)
+        if self._run.attempt:
+            self._recall_best(args, state)
+
+    def _recall_best(self, args: Any, state: Any) -> None:
+        """Otherwise the trainer would take the next checkpoint for the best one, and delete a better one."""
+        with suppress(OSError, TypeError, ValueError):  # there is no checkpoint, or no whole one
+            folder = sys.modules["transformers.trainer_utils"].get_last_checkpoint(args.output_dir)
+            saved = json.loads(Path(folder, "trainer_state.json").read_text())
+            if Path(saved.get("best_model_checkpoint") or folder).is_dir():
+                vars(state).update({name: saved[name] for name in _BEST if name in saved})
+
+    def on_epoch_begin(self, args: Any, state: Any, control: Any, train_dataloader: Any, **_: Any) -> None:
+        size = args.gradient_accumulation_steps
+        self._epoch = self._run.lease(train_dataloader, self._number, per_step=size,
+                                      limit=find_length(train_dataloader) or state.max_steps * size)
+        self._seen = self._seen if self._epoch.joined is None else self._epoch.joined
+        self._number += 1
+
+    def _move(self, args: Any, state: Any, reached: int) -> int:
+        """Returns the step that follows. Strategies other than "steps" have intervals too, but do not use them."""
+        intervals = [getattr(state, f"{name}_steps") for name in ("logging", "eval", "save")
+                     if getattr(args, f"{name}_strategy") == "steps"]
+        if not self._run.replaying:
+            self._seen = min(find_step(self._seen, min(reached, state.max_steps), intervals), state.max_steps)
+        return self._seen
+
+    def on_step_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        self._run.begin_step()
+        step = self._move(args, state, self._epoch.progress + (not self._run.is_void))
+        self._advance, state.global_step = step - state.global_step, step - 1
+
+    def on_pre_optimizer_step(self, args: Any, state: Any, control: Any, optimizer: Any, **_: Any) -> None:
+        if self._run.is_void:
+            with suppress(RuntimeError):  # a scaler must have seen gradients before its step, and only once
+                self._trainer.accelerator.unscale_gradients()
+            optimizer.zero_grad(set_to_none=True)
+
+    def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        self._has_trained = self._has_trained or not self._run.is_void
+        self._step()
+        self._set_epoch(state)
+        if not self._advance:
+            control.should_log = control.should_evaluate = control.should_save = False
+        self._decide(args, state, control)
+
+    def _set_epoch(self, state: Any) -> None:
+        epoch = self._epoch
+        state.epoch = epoch.number + (1 if epoch.is_over else min(max(state.global_step - epoch.origin, 0) / len(epoch), 1))
+
+    def on_epoch_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        self._end_epoch(state, control)
+        self._set_epoch(state)
+        if not self._run.replaying and not control.should_training_stop:  # other ranks have made the last steps
+            flow = sys.modules["transformers.trainer_callback"].DefaultFlowCallback()
+            last = state.max_steps if self._number >= state.num_train_epochs else self._epoch.progress
+            while (step := self._move(args, state, last)) > state.global_step:
+                self._skip_to(state, step)
+                flow.on_step_end(args, state, control)
+            flow.on_epoch_end(args, state, control)
+        self._decide(args, state, control)
+
+    def _skip_to(self, state: Any, step: int) -> None:
+        """This rank has no loss for these steps, so they must not lower the means."""
+        trainer, skipped = self._trainer, step - state.global_step
+        trainer._total_loss_scalar += skipped * trainer._total_loss_scalar / max(trainer._globalstep_last_logged, 1)
+        trainer._globalstep_last_logged += skipped
+        state.global_step = step
+
+    def _end_epoch(self, state: Any, control: Any) -> None:
+        """Early stopping on another rank than rank 0 only takes that rank out."""
+        is_alone = control.should_training_stop and self._run.rank and state.global_step < state.max_steps
+        self._epoch.close(for_all=not is_alone)
+
+    def _decide(self, args: Any, state: Any, control: Any) -> None:
+        if self._run.replaying:
+            control.should_log = control.should_evaluate = control.should_save = control.should_training_stop = False
+        if self._run.rank and not args.load_best_model_at_end:
+            control.should_save = False  # before the merge: the ranks need not agree on it
+        if control.should_training_stop:
+            self._end_epoch(state, control)
+        self._prepare(args, control)
 
     def on_log(self, args: Any, state: Any, control: Any, logs: dict[str, Any], **_: Any) -> None:
-        self._meter.report({name: value for name, value in logs.items() if name != "loss"})
-
-    def on_train_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        self._meter.report_loss(now=True)
-        self._ended = True
-        self._learner.seal()
+        """A rank that starts only to save the model knows nothing of the training, but it can test."""
+        if self._has_trained or not logs.keys() & {"loss", "train_loss"}:
+            super().on_log(args, state, control, logs)
 
 
-def check(trainer: Any) -> None:
-    """Raises :class:`Invalid` if the trainer cannot train with diloco."""
+def connect(run: DiLoCo, trainer: Any) -> None:
+    """Adds the callback to a trainer. Raises :class:`Refusal` if it cannot train with DiLoCo."""
     if trainer.args.world_size > 1 or trainer.is_deepspeed_enabled or trainer.is_fsdp_enabled:
-        raise Invalid("the trainer is set up for a parallel training of its own: remove launch: torchrun from the job, "
+        raise Refusal("the trainer is set up for a parallel training of its own: remove launch: torchrun from the job, "
                       "and DeepSpeed or FSDP from the arguments; or do not call diloco")
     if trainer.args.auto_find_batch_size:
-        raise Invalid("with auto_find_batch_size the ranks may choose different sizes: set per_device_train_batch_size")
-
-
-def connect(learner: Learner, trainer: Any) -> None:
-    """Adds the callback to a trainer."""
-    check(trainer)
-    hooks = type("DiLoCoCallback", (_Hooks, sys.modules["transformers"].TrainerCallback), {})(learner, trainer)
+        raise Refusal("with auto_find_batch_size the ranks may choose different sizes: set per_device_train_batch_size")
+    bases = _Elastic if run.is_elastic else _Fixed, sys.modules["transformers"].TrainerCallback
+    hooks = type("DiLoCoCallback", bases, {})(run, trainer)
     trainer.add_callback(hooks)
-    for name in ("train", "get_train_dataloader", "training_step"):
-        method = getattr(trainer, name)
-        setattr(trainer, name, functools.update_wrapper(functools.partial(getattr(hooks, name), method), method))
-    trainer.is_world_process_zero = lambda: learner.rank == 0  # only one rank reports to other services
-    trainer.state.is_world_process_zero = learner.rank == 0
+    for name in hooks.WRAPPED:
+        wrap(trainer, name, getattr(hooks, name))
+    trainer.is_world_process_zero = lambda: run.rank == 0  # only one rank reports to other services
+    trainer.state.is_world_process_zero = run.rank == 0

@@ -1,19 +1,94 @@
-"""DiLoCo for the ``Trainer`` of Lightning: a callback, and a strategy that divides the loader."""
+"""The callbacks for the ``Trainer`` of Lightning."""
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import sys
 import warnings
-from collections.abc import Mapping
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from nexus.errors import Invalid
-from nexus.torch.core.messages import log
-from nexus.torch.core.share import Share
-from nexus.torch.fixed.learner import Learner
+from nexus.torch.explicit import DiLoCo, Epoch, Refusal, Share
+from nexus.torch.trainers.common import SCHEDULERS, find_length, find_step, refuse_resuming, wrap
 from nexus.torch.trainers.meter import Meter
+
+log = logging.getLogger("nexus")
+
+
+class _Hooks:
+    """The methods ``on_...`` are those of a callback. The other public ones run in place of the trainer's."""
+
+    def __init__(self, run: DiLoCo, trainer: Any):
+        self._run, self._trainer, self._meter = run, trainer, Meter(run)
+        self._called = self._accumulates = False
+        self._global_step = 0  # before the present step
+        wrap(trainer.strategy, "process_dataloader", self.process_dataloader)
+
+    def __reduce__(self) -> Any:
+        return type(self).__bases__[1], ()  # a copy of the trainer gets a callback that does nothing
+
+    def process_dataloader(self, process: Any, loader: Any) -> Any:
+        return self._take(process(loader)) if self._trainer.training else process(loader)
+
+    def _take(self, loader: Any) -> Any:
+        raise NotImplementedError
+
+    def _refuse_second_fit(self) -> None:
+        if self._called:
+            raise Refusal("trainer.fit was called before: with diloco, a job trains once")
+
+    def _name_schedulers(self) -> None:
+        """Callbacks may replace them."""
+        self._run.state[SCHEDULERS] = [config.scheduler for config in self._trainer.lr_scheduler_configs]
+
+    def _attach(self, trainer: Any, module: Any) -> None:
+        total = trainer.estimated_stepping_batches
+        self._run.attach(module, trainer.optimizers, total=total if 0 < total < math.inf else 0)
+        self._name_schedulers()
+
+    def on_train_batch_start(self, trainer: Any, module: Any, batch: Any, index: int) -> None:
+        """Here the trainer has done all that belongs to the last step, also its tests and its checkpoint."""
+        if not self._accumulates:
+            self._name_schedulers()
+            self._run.begin_step()
+            self._global_step, self._accumulates = trainer.global_step, True
+
+    def _measure(self, trainer: Any, outputs: Any) -> None:
+        loss = outputs.get("loss") if isinstance(outputs, Mapping) else outputs
+        if loss is not None:
+            self._meter.add(loss * trainer.accumulate_grad_batches)  # the trainer has divided it
+
+    def _step(self) -> None:
+        self._accumulates = False
+        self._run.step()
+        self._meter.report_loss()
+
+    def _find_intervals(self) -> list[int]:
+        """Returns the steps between two checkpoints of each kind."""
+        return [steps for one in self._trainer.checkpoint_callbacks if (steps := getattr(one, "_every_n_train_steps", 0))]
+
+    def _report(self, trainer: Any) -> None:
+        self._meter.report({name: value for name, value in trainer.callback_metrics.items() if name != "loss"})
+
+    def on_validation_start(self, trainer: Any, module: Any) -> None:
+        """Tests, checkpoints and the result get the common model."""
+        if not self._accumulates:
+            self._run.merge()
+
+    def on_validation_end(self, trainer: Any, module: Any) -> None:
+        if not trainer.sanity_checking:
+            self._report(trainer)
+
+    on_test_end = on_validation_end
+
+    def on_train_end(self, trainer: Any, module: Any) -> None:
+        self._meter.report_loss(now=True)
+        self._report(trainer)
+        self._called, self._run.state[SCHEDULERS] = True, []  # a restarted trainer would not make the last ones again
+        self._run.finish()
 
 
 def _follow_folder(callback: Any, state: dict[str, Any]) -> None:
@@ -37,40 +112,38 @@ def _follow_folder(callback: Any, state: dict[str, Any]) -> None:
     state.clear()
 
 
-class _Hooks:
-    """The methods of the callback, and one that replaces a method of the strategy."""
+class _Fixed(_Hooks):
+    """A restarted rank gives the trainer's loop and callbacks their saved state."""
 
-    def __init__(self, learner: Learner, trainer: Any):
-        self._learner, self._trainer, self._meter = learner, trainer, Meter(learner)
+    def __init__(self, run: DiLoCo, trainer: Any):
+        timed = [getattr(callback, "_duration", None) for callback in trainer.callbacks]
+        if run.world > 1 and (getattr(trainer, "_val_check_time_interval", None) or any(timed)):
+            raise Refusal("with a time in max_time or val_check_interval the ranks would act at different steps: give a "
+                          "number of steps")
+        super().__init__(run, trainer)
         self._shares: dict[int, Share | None] = {}  # of the present loaders
-        self._joined = self._ended = self._accumulates = False
-        self._global_step = 0  # before the present batch
         self._loaded_epoch = -1  # in which the trainer has taken these loaders
-        learner.defers_saving, learner.read_loop = True, self._read
-
-    def __reduce__(self) -> Any:
-        return type(self).__mro__[2], ()  # a copy of the trainer gets a callback that does nothing
+        self._saved: dict[str, Any] = {}
+        # As in the trainer's own parallel training: scripts divide streams by these.
+        trainer.strategy.global_rank, trainer.strategy.world_size = run.rank, run.world
 
     def _join(self) -> None:
-        if self._ended:
-            raise Invalid("trainer.fit was called before: with diloco, a job trains once")
-        if not self._joined:
-            self._joined = True
-            self._learner.join([self._trainer.lightning_module])
+        self._refuse_second_fit()
+        self._saved = self._run.attach(self._trainer.lightning_module, self._trainer.optimizers, read_loop=self._read)
 
-    def process_dataloader(self, loader: Any) -> Any:
+    def _take(self, loader: Any) -> Any:
         trainer = self._trainer
-        if trainer.training:
-            self._join()
-            if self._loaded_epoch != trainer.current_epoch:
-                self._shares, self._loaded_epoch = {}, trainer.current_epoch
-            share = self._shares[id(loader)] = self._learner.divide(loader, not trainer.reload_dataloaders_every_n_epochs)
-            if share:
-                share.seeded = True
-                share.begin(trainer.current_epoch)
+        self._join()
+        if self._loaded_epoch != trainer.current_epoch:
+            self._shares, self._loaded_epoch = {}, trainer.current_epoch
+        self._shares[id(loader)] = self._run.divide(loader, may_change=bool(trainer.reload_dataloaders_every_n_epochs))
+        self._begin_shares()
         return loader
 
-    # ---- the state ----
+    def _begin_shares(self) -> None:
+        for share in self._shares.values():
+            if share:
+                share.begin(self._trainer.current_epoch)
 
     def _stateful(self) -> list[Any]:
         trainer = self._trainer
@@ -78,19 +151,14 @@ class _Hooks:
         return [thing for thing in things if thing is not None and thing is not self]
 
     def _read(self) -> dict[str, Any]:
-        return {"loop": self._trainer.fit_loop.state_dict(), "ended": self._ended,
-                "objects": [thing.state_dict() for thing in self._stateful()]}
+        return {"loop": self._trainer.fit_loop.state_dict(), "objects": [thing.state_dict() for thing in self._stateful()]}
 
     def _load_objects(self) -> None:
-        for thing, state in zip(self._stateful(), self._learner.saved["objects"]):
+        for thing, state in zip(self._stateful(), self._saved.get("objects", ())):
             if state.get("dirpath") and "best_k_models" in state:
                 _follow_folder(thing, state)
             if state:
                 thing.load_state_dict(state)
-
-    def _restore(self) -> None:
-        self._load_objects()  # again: their hooks for the epoch have run a second time
-        self._learner.restore()
 
     def _return_to_batch(self) -> None:
         """Lets the trainer begin the saved epoch with all its hooks, and continue at the saved batch."""
@@ -115,114 +183,191 @@ class _Hooks:
         warnings.filterwarnings("ignore", "You're resuming from a checkpoint that ended before the epoch ended")
         trainer.should_stop = False
 
-    def _begin_shares(self) -> None:
-        for share in self._shares.values():
-            if share:
-                share.begin(self._trainer.current_epoch)
-
-    # ---- events ----
-
     def on_fit_start(self, trainer: Any, module: Any) -> None:
         self._join()
-        if self._learner.returning:
-            self._load_objects()  # callbacks expect their state before this event
+        self._load_objects()  # callbacks expect their state before this event
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
-        learner = self._learner
-        learner.follow([module], trainer.optimizers)
-        learner.seed()
-        learner.total = max(trainer.max_steps, 0) or self._estimate_steps()
-        if learner.returning:
-            trainer.fit_loop.load_state_dict(learner.saved["loop"])
-            if learner.saved["ended"]:
-                self._restore()
+        self._attach(trainer, module)
+        self._run.start()
+        if self._saved:
+            trainer.fit_loop.load_state_dict(self._saved["loop"])
+            if self._saved["ended"]:
+                self._load_objects()
                 trainer.should_stop = True
             else:
                 self._return_to_batch()
 
-    def _estimate_steps(self) -> float:
-        trainer = self._trainer
-        steps: float = max(trainer.max_epochs or 0, 0) * trainer.num_training_batches / trainer.accumulate_grad_batches
-        return steps if math.isfinite(steps) else 0.0
-
     def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
         self._begin_shares()
-        self._learner.begin_pass()
 
     def on_train_batch_start(self, trainer: Any, module: Any, batch: Any, index: int) -> None:
-        """Here the trainer has done all that belongs to the last step, also its tests and its checkpoint."""
-        if self._learner.returning:
-            self._restore()
-        if not self._accumulates:
-            self._learner.save_state(first=True)
-            self._learner.before_step()
-        self._global_step = trainer.global_step
+        if self._saved:
+            self._load_objects()  # again: their hooks for the epoch have run a second time
+            self._saved = {}
+        super().on_train_batch_start(trainer, module, batch, index)
 
     def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
-        loss = outputs.get("loss") if isinstance(outputs, Mapping) else outputs
-        if loss is not None:
-            self._meter.add(loss * trainer.accumulate_grad_batches)  # the trainer has divided it
-        self._accumulates = trainer.global_step == self._global_step
-        if self._accumulates:
+        self._measure(trainer, outputs)
+        if trainer.global_step == self._global_step:
             return
-        self._learner.after_step()
-        self._learner.after_batch()
-        self._meter.report_loss()
-        if self._learner.steps % max(trainer.log_every_n_steps, 1) == 0 and trainer.log_every_n_steps:
+        self._step()
+        if trainer.log_every_n_steps and self._run.steps % trainer.log_every_n_steps == 0:
             self._report(trainer)
-        intervals = [getattr(callback, "_every_n_train_steps", 0) for callback in trainer.checkpoint_callbacks]
-        if any(steps and trainer.global_step % steps == 0 for steps in intervals):
-            self._merge()
-
-    def _report(self, trainer: Any) -> None:
-        self._meter.report({name: value for name, value in trainer.callback_metrics.items() if name != "loss"})
-
-    def _merge(self) -> None:
-        """Tests, checkpoints and the result get the common model."""
-        if self._joined and not self._accumulates:
-            self._learner.merge()
-
-    def on_validation_start(self, trainer: Any, module: Any) -> None:
-        self._merge()
-
-    def on_validation_end(self, trainer: Any, module: Any) -> None:
-        if not trainer.sanity_checking:
-            self._report(trainer)
-
-    on_test_end = on_validation_end
+        if any(trainer.global_step % steps == 0 for steps in self._find_intervals()):
+            self._run.merge()
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
         self._accumulates = False
-        self._merge()
-
-    def on_train_end(self, trainer: Any, module: Any) -> None:
-        self._meter.report_loss(now=True)
-        self._report(trainer)
-        self._ended = True
-        self._learner.seal()
+        self._run.merge()
 
 
-def check(trainer: Any) -> Any:
-    """Returns the package of the trainer. Raises :class:`Invalid` if it cannot train with diloco."""
+class _Leased:
+    """Takes the place of the loader, and has its attributes."""
+
+    def __init__(self, loader: Any, length: int, iterate: Callable[[Any], Iterator[Any]]):
+        self._loader, self._length, self._iterate = loader, length, iterate
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        return getattr(self._loader, name)
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __iter__(self) -> Iterator[Any]:
+        return self._iterate(self._loader)
+
+
+class _Elastic(_Hooks):
+    """The trainer's ``global_step`` counts the steps of all ranks.
+
+    Lightning ends an epoch, and validates, by the number of this rank's batches. So after each step the callback takes
+    the next one ahead, and tells the trainer if there is none.
+    """
+
+    def __init__(self, run: DiLoCo, trainer: Any):
+        super().__init__(run, trainer)
+        self._epoch: Epoch | None = None
+        self._next: deque[Any] = deque()  # the batches that the present step still needs
+        self._seen = 0  # the progress that the trainer's step stands for
+        self._position = 0  # in batches, at the last step
+        self._units = self._steps = 0  # of this rank: manual optimization has any ratio of these
+        self._validates = self._has_trained = False
+        wrap(trainer, "fit", self.fit)
+        wrap(trainer.fit_loop.epoch_loop, "_should_check_val_fx", self.should_validate)
+
+    def fit(self, fit: Any, *arguments: Any, **options: Any) -> Any:
+        self._refuse_second_fit()
+        self._called = True
+        if options.pop("ckpt_path", None) or any(arguments[4:5]):
+            refuse_resuming(self._run, "ckpt_path")
+        return fit(*arguments[:4], **options)
+
+    def should_validate(self, written: Any, fetcher: Any) -> bool:
+        trainer = self._trainer
+        if trainer.should_stop or getattr(trainer, "_val_check_time_interval", None):
+            return bool(written(fetcher))
+        return self._validates and bool(trainer.fit_loop.epoch_loop._should_check_val_epoch())
+
+    def _take(self, loader: Any) -> Any:
+        trainer, length = self._trainer, find_length(loader)
+        if length is None:
+            limit = trainer.limit_train_batches
+            length = limit if isinstance(limit, int) else trainer.max_steps * trainer.accumulate_grad_batches
+        if length < 0:
+            raise Refusal("with gang.elastic the ranks must know where a stream ends: give the trainer max_steps or an "
+                          "integer in limit_train_batches, or give the dataset a length")
+        return _Leased(loader, length, self._iterate)
+
+    def _iterate(self, loader: Any) -> Iterator[Any]:
+        trainer = self._trainer
+        if len(trainer.fit_loop._combined_loader.flattened) > 1:
+            raise Refusal("with gang.elastic the ranks share the batches of one loader, but the trainer has several: join "
+                          "their datasets, or remove gang.elastic")
+        self._name_schedulers()
+        epoch = self._epoch = self._run.lease(loader, trainer.current_epoch, per_step=trainer.accumulate_grad_batches,
+                                              limit=trainer.num_training_batches)
+        self._seen = self._seen if epoch.joined is None else epoch.joined
+        self._next, self._position = deque(epoch.next_step()), 0
+        while self._next:
+            yield self._next.popleft()
+
+    def on_train_start(self, trainer: Any, module: Any) -> None:
+        self._attach(trainer, module)
+        self._run.start()
+        epochs = trainer.fit_loop.epoch_progress
+        for count in (epochs.total, epochs.current):  # a rank that comes late needs no finished epoch
+            count.ready = count.started = count.processed = count.completed = self._run.epoch
+
+    def on_before_optimizer_step(self, trainer: Any, module: Any, optimizer: Any) -> None:
+        if self._run.is_void:  # the closure has computed them within the step
+            for group in optimizer.param_groups:
+                for parameter in group["params"]:
+                    parameter.grad = None
+
+    def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
+        self._measure(trainer, outputs)
+        loop, epoch, self._validates = trainer.fit_loop.epoch_loop, self._epoch, False
+        is_last = loop._num_ready_batches_reached()
+        if epoch is None or self._next and not is_last:
+            return
+        self._has_trained = self._has_trained or not self._run.is_void
+        self._step()  # also if the trainer has skipped it
+        self._units, self._steps = self._units + 1, self._steps + trainer.global_step - self._global_step
+        intervals, before = self._find_intervals(), self._to_steps(self._seen)
+        if is_last or self._is_at_max_steps(epoch):
+            epoch.close()
+        else:
+            self._next = deque(epoch.next_step())
+        is_whole = not self._is_at_max_steps(epoch) or epoch.progress >= epoch.origin + len(epoch)
+        if not self._next and epoch.is_over and not is_last and is_whole:
+            loop.batch_progress.is_last_batch = True
+            loop.update_lr_schedulers("epoch", update_plateau_schedulers=False)
+        self._move(trainer, epoch, before, intervals)
+        if self._has_trained and trainer.log_every_n_steps and trainer.global_step % trainer.log_every_n_steps == 0:
+            self._report(trainer)
+        if trainer.global_step > before and any(trainer.global_step % steps == 0 for steps in intervals):
+            self._run.merge()
+
+    def _to_steps(self, progress: int) -> int:
+        return progress * self._steps // self._units
+
+    def _is_at_max_steps(self, epoch: Epoch) -> bool:
+        return bool(0 <= self._trainer.max_steps <= self._to_steps(epoch.progress))
+
+    def _move(self, trainer: Any, epoch: Epoch, before: int, intervals: list[int]) -> None:
+        """Gives the trainer the step of the group, and decides whether it validates."""
+        loop, step = trainer.fit_loop.epoch_loop, self._to_steps(epoch.progress)
+        if not epoch.is_closed:
+            step = find_step(before, step, [*intervals, trainer.log_every_n_steps])
+        step = min(step, trainer.max_steps) if trainer.max_steps >= 0 else step
+        self._seen = -(-step * self._units // self._steps) if self._steps else epoch.progress
+        loop.automatic_optimization.optim_progress.optimizer.step.total.completed = step
+        loop.manual_optimization.optim_step_progress.total.completed = step
+        loop._batches_that_stepped = max(self._seen - 1, 0)  # the step of loggers; the trainer adds one
+        length, interval = trainer.num_training_batches, trainer.val_check_batch
+        position = min((epoch.progress - epoch.origin) * trainer.accumulate_grad_batches, length - 1)
+        position = length if loop._num_ready_batches_reached() else max(position, self._position)
+        start = epoch.number * length if trainer.check_val_every_n_epoch is None else 0
+        self._validates = (start + position) // interval > (start + self._position) // interval
+        self._position = position
+
+    def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
+        """Early stopping on another rank than rank 0 only takes that rank out."""
+        if self._epoch is not None:
+            self._epoch.close(for_all=not (trainer.should_stop and self._run.rank))
+        self._epoch, self._accumulates = None, False
+
+
+def connect(run: DiLoCo, trainer: Any) -> None:
+    """Adds the callback to a trainer. Raises :class:`Refusal` if it cannot train with DiLoCo."""
     name = next(kind.__module__ for kind in type(trainer).__mro__ if kind.__module__.endswith(".trainer.trainer"))
     package, strategy = sys.modules[name.removesuffix(".trainer.trainer")], trainer.strategy
     if not isinstance(strategy, package.strategies.SingleDeviceStrategy):
-        raise Invalid(f"the trainer has the strategy {type(strategy).__name__}, a parallel training of its own: give each "
+        raise Refusal(f"the trainer has the strategy {type(strategy).__name__}, a parallel training of its own: give each "
                       "rank one device (devices=1) and remove launch: torchrun from the job; or do not call diloco")
-    return package
-
-
-def connect(learner: Learner, trainer: Any) -> None:
-    """Adds the callback to a trainer."""
-    package, strategy = check(trainer), trainer.strategy
-    timed = [getattr(callback, "_duration", None) for callback in trainer.callbacks]
-    if learner.world > 1 and (getattr(trainer, "_val_check_time_interval", None) or any(timed)):
-        raise Invalid("with a time in max_time or val_check_interval the ranks would act at different steps: give a "
-                      "number of steps")
-    hooks = type("DiLoCoCallback", (_Hooks, package.Callback), {})(learner, trainer)
+    hooks = type("DiLoCoCallback", (_Elastic if run.is_elastic else _Fixed, package.Callback), {})(run, trainer)
     trainer.callbacks.insert(0, hooks)  # as the first one, it lets the others see the common model
-    process = strategy.process_dataloader
-    strategy.process_dataloader = lambda loader: hooks.process_dataloader(process(loader))
-    # As in the trainer's own parallel training: scripts divide streams by these, and only rank 0 logs.
-    strategy.global_rank, strategy.world_size = learner.rank, learner.world
-    package.utilities.rank_zero_only.rank = learner.rank
+    package.utilities.rank_zero_only.rank = run.rank  # only rank 0 logs
