@@ -10,6 +10,7 @@ import torch
 
 from nexus.errors import Invalid, NotFound
 from nexus.group import Group
+from nexus.torch.core.state_file import cut
 from nexus.torch.core.weights import differ, sample
 
 #: Wrappers of a model put these in front of the names of its tensors.
@@ -37,6 +38,18 @@ def _gather(group: Group, data: bytes) -> list[bytes]:
             group.all_gather(torch.frombuffer(bytearray(data), dtype=torch.uint8))]
 
 
+def _gather_marked(group: Group, data: bytes) -> tuple[list[bytes], bool]:
+    """Takes part in ``_gather`` with whole words. Also returns whether all ranks are known to run a release after 0.2.0.
+
+    The array of ``all_gather`` ends with a word that it does not use. There each of up to 32 ranks sets its bit."""
+    size, world = len(data), group.world_size
+    room = bytearray(world * size) + (1 << group.rank % 32).to_bytes(4, "little")
+    room[group.rank * size:(group.rank + 1) * size] = data
+    group.all_reduce(torch.frombuffer(room, dtype=torch.int32), "or", name="all_gather")
+    return ([bytes(room[rank * size:(rank + 1) * size]) for rank in range(world)],
+            int.from_bytes(room[-4:], "little") == (1 << world) - 1)
+
+
 def _layout(model: torch.nn.Module) -> bytes:
     return "\n".join(_describe(name, tensor) for name, tensor in tensors_of(model).items()).encode()
 
@@ -46,13 +59,14 @@ def checksum(model: torch.nn.Module) -> int:
     return zlib.crc32(_layout(model))
 
 
-def compare(group: Group, model: torch.nn.Module) -> None:
+def compare(group: Group, model: torch.nn.Module) -> bool:
     """Raises :class:`Invalid` on all ranks if their models differ. The text names the first rank and
-    tensor that differ from those of rank 0. Raises :class:`NotFound` if a rank has ended."""
+    tensor that differ from those of rank 0. Raises :class:`NotFound` if a rank has ended. Returns whether all
+    ranks are known to run a release after 0.2.0."""
     text = _layout(model)
-    digests = _gather(group, len(text).to_bytes(8, "big") + hashlib.sha256(text).digest())
+    digests, all_are_new = _gather_marked(group, len(text).to_bytes(8, "big") + hashlib.sha256(text).digest())
     if len(set(digests)) == 1:
-        return
+        return all_are_new
     if bytes(len(digests[0])) in digests:
         raise NotFound(f"rank {digests.index(bytes(len(digests[0])))} has ended before the ranks have compared their models")
     room = max(int.from_bytes(digest[:8], "big") for digest in digests)
@@ -78,7 +92,7 @@ def copy(group: Group, tensors: list[torch.Tensor], root: int = 0,
 
     All releases do that in one exchange. Its array is the only copy in main memory."""
     sizes = [tensor.numel() * tensor.element_size() for tensor in tensors]
-    padding = -sum(sizes) % 4  # whole words travel without a copy
+    padding = -sum(sizes) % 4 if any(sizes) else 4  # whole words travel without a copy
     data = torch.empty(sum(sizes) + padding, dtype=torch.uint8, device="cpu")
     *parts, rest = torch.split(data, [*sizes, padding])
     rest.zero_()
@@ -91,6 +105,31 @@ def copy(group: Group, tensors: list[torch.Tensor], root: int = 0,
             _bytes(tensor).copy_(part)
         else:
             tensor.data.copy_(part.clone().view(tensor.dtype).view(tensor.shape))
+
+
+def _checksum_values(tensor: torch.Tensor) -> int:
+    total = 0
+    for piece in cut(tensor.data):
+        if piece.numel():
+            total = zlib.crc32(piece.to("cpu", copy=True, memory_format=torch.contiguous_format).view(-1)
+                               .view(torch.uint8).numpy().data, total)
+    return total
+
+
+def equalize(group: Group, model: torch.nn.Module, lend: Callable[[torch.Tensor], None]) -> bool:
+    """Compares the models, and gives all ranks the values of rank 0. Only the tensors that differ travel; all do if a rank
+    may run an earlier release. lend: as for :func:`copy`.
+
+    Returns False if this rank still has other values: the ranks have compared those of its earlier attempt."""
+    tensors = list(tensors_of(model).values())
+    if not compare(group, model):
+        copy(group, tensors, lend=lend)
+        return True
+    own = torch.tensor([_checksum_values(tensor) for tensor in tensors], dtype=torch.int64, device="cpu")
+    table = group.all_gather(own, name="values at the start")
+    differs = (table != table[0]).any(0)
+    copy(group, [tensor for tensor, travels in zip(tensors, differs.tolist()) if travels], lend=lend)
+    return bool((differs | (own == table[0])).all())
 
 
 def _sums(tensor: torch.Tensor) -> list[float]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import sys
 import warnings
@@ -188,9 +189,9 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         self._loans = loans.Loans(group, 4 * sum(parameter.numel() for parameter in trained) >= loans.BYTES_MIN)
         rounds = _make_rounds(group, module, optimizer, loader, also, state, self._loans)
         if rounds:
-            rounds.open(partial(self._equalize, group, module))
+            rounds.open(partial(same_model.equalize, group, module, self._loans.lend_model))
         else:
-            self._equalize(group, module)
+            same_model.equalize(group, module, self._loans.lend_model)
         with alone.buckets.assigning(self._find_parameters):
             self._init_torch(module, options)
         if getattr(self, "_use_python_reducer", False):
@@ -213,11 +214,9 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             ending.call_at_exit(group, _finish)
             _compared[:] = [self]
 
-    def _equalize(self, group: Group, module: torch.nn.Module) -> None:
-        same_model.compare(group, module)
-        same_model.copy(group, list(same_model.tensors_of(module).values()), lend=self._loans.lend_model)
-
     def _init_torch(self, module: torch.nn.Module, options: dict[str, Any]) -> None:
+        if "init_sync" in inspect.signature(super().__init__).parameters:  # it would copy the model for this rank alone
+            options = {**options, "init_sync": False}
         with warnings.catch_warnings():  # about an argument that the script has not passed
             warnings.filterwarnings("ignore", "`broadcast_buffers` is deprecated")
             super().__init__(module, **options)
