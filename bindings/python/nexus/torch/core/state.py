@@ -16,6 +16,7 @@ from nexus.torch.core import mapped
 from nexus.torch.core.messages import log
 from nexus.torch.core.named import Named, flatten, is_stateful
 from nexus.torch.core.state_file import plain
+from nexus.torch.core.tensors import Tensors, sum_bytes
 from nexus.torch.core.weights import sample
 
 #: What schedulers call their length. LinearLR and ConstantLR have total_iters, but mostly only warm up.
@@ -43,12 +44,43 @@ def last_step(scheduler: Any) -> int | None:
 
 class Rest:
     """The state of models that no optimizer trains and no exchange carries: frozen parameters, buffers that
-    ``state_dict`` leaves out, and extra state. Of the tensors, only those are saved that the training has changed."""
+    ``state_dict`` leaves out, entries that it adds, and extra state. Of the tensors, only those are saved that the
+    training has changed."""
 
     def __init__(self, models: Sequence[torch.nn.Module]):
         self.models = models
         self._first: dict[str, tuple[int, torch.Tensor]] | None = None  # the count of writes, and a sample
         self._changed: set[str] = set()
+        self._tensors = Tensors()
+        self._entries: dict[str, tuple[int, bytes]] = {}  # as the script has made them
+        self._has_warned = False
+
+    def watch(self, tensors: Tensors) -> None:
+        """From now on, changes of their extra entries are saved."""
+        self._tensors = tensors
+        self._entries = {name: self._summarize(tensor) for name, tensor in self._find_entries().items()}
+
+    def _find_entries(self) -> dict[str, torch.Tensor]:
+        return {f"entry {name}": tensor for name, tensor in self._tensors.read_extra(self.models).items()}
+
+    @staticmethod
+    def _summarize(entry: torch.Tensor) -> tuple[int, bytes]:
+        """Reads all values: ``state_dict`` may make the tensor anew, so its count of writes says nothing."""
+        values = entry.dequantize() if entry.is_quantized else entry.detach()
+        values = values if values.layout == torch.strided else values.to_dense()
+        return sum_bytes(values), sample([values]).numpy().tobytes()
+
+    def _write_entries(self, saved: dict[str, Any]) -> None:
+        entries = {name: tensor for name, tensor in self._find_entries().items() if name in saved}
+        self._changed.update(entries)
+        for name, tensor in entries.items():
+            if tensor.shape == saved[name].shape:
+                mapped.copy(tensor, saved[name])
+        present = self._find_entries() if entries and not self._has_warned else {}
+        if lost := [name for name in entries if present and self._summarize(present[name]) != self._summarize(saved[name])]:
+            self._has_warned = True
+            log.warning("the training has changed the %s of state_dict, which cannot be restored: it is a copy, or has "
+                        "another size. Register it as a buffer, or use get_extra_state", lost[0])
 
     def _find_tensors(self, every_parameter: bool = False) -> dict[str, torch.Tensor]:
         found: dict[str, torch.Tensor] = {}
@@ -84,7 +116,10 @@ class Rest:
             first, now = self._first.get(name), self._look(tensors[name])
             if not first or first[0] != now[0] or not torch.equal(first[1], now[1]):
                 self._changed.add(name)
-        return {**{name: tensor.detach() for name, tensor in tensors.items() if name in self._changed},
+        entries = self._find_entries()
+        self._changed.update([name for name in entries.keys() - self._changed
+                              if self._summarize(entries[name]) != self._entries.get(name)])
+        return {**{name: tensor.detach() for name, tensor in {**tensors, **entries}.items() if name in self._changed},
                 **{name: plain({"extra": module.get_extra_state()}) for name, module in self._find_modules().items()}}
 
     def write(self, saved: dict[str, Any]) -> None:
@@ -99,6 +134,7 @@ class Rest:
         for name, module in self._find_modules().items():
             if isinstance(saved.get(name), dict) and "extra" in saved[name]:
                 module.set_extra_state(mapped.load(saved[name]["extra"]))
+        self._write_entries(saved)
 
 
 class Holders:

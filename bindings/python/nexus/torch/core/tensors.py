@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -13,6 +14,7 @@ from nexus.torch.core import mapped
 from nexus.torch.core.state_file import cut
 
 Named = dict[str, torch.Tensor]
+_FLOATS = (torch.float32, torch.float16, torch.bfloat16)
 
 
 def as_real(tensor: torch.Tensor) -> torch.Tensor:
@@ -36,7 +38,20 @@ def optimized(optimizers: Sequence[Any]) -> Named:
             for index, tensor in enumerate(tensor for group in optimizer.param_groups for tensor in group["params"])}
 
 
-def _sum_bytes(tensor: torch.Tensor) -> int:
+def _list_entries(models: Sequence[torch.nn.Module]) -> Iterator[tuple[str, torch.Tensor]]:
+    return ((_name(models, index, name), tensor) for index, model in enumerate(models)
+            for name, tensor in model.state_dict(keep_vars=True).items() if isinstance(tensor, torch.Tensor))
+
+
+def _identify(tensor: torch.Tensor) -> Any:
+    """Is equal for tensors in the same memory. A module may put views into its ``state_dict``, under any name."""
+    with suppress(RuntimeError):  # sparse tensors and some subclasses have no address
+        if address := tensor.data_ptr():
+            return tensor.device, address - tensor.storage_offset() * tensor.element_size()
+    return id(tensor)
+
+
+def sum_bytes(tensor: torch.Tensor) -> int:
     """Adds in pieces on the tensor's device, because ``sum`` first converts each byte to eight."""
     pieces = (piece.clone(memory_format=torch.contiguous_format).view(-1) for piece in cut(tensor) if piece.numel())
     return int(sum(piece.view(torch.uint8).sum(dtype=torch.int64) for piece in pieces))
@@ -51,6 +66,8 @@ class Tensors:
     own: Named = field(default_factory=dict)  # of each rank; all trained ones, if there is one rank
     frozen: Named = field(default_factory=dict)  # parameters that the script itself makes equal
     alone: bool = False  # there is one rank
+    extra: Named = field(default_factory=dict)  # other entries of state_dict, such as the scales of quantized weights
+    former: list[str] = field(default_factory=list)  # the names of those that release 0.2.0 averages, with the buffers
 
     @property
     def exchanged(self) -> Named:
@@ -63,11 +80,20 @@ class Tensors:
         exchanged."""
         found = Tensors(alone=world == 1)
         seen: set[int] = set()
-        for index, model in enumerate(models):
-            for name, tensor in model.state_dict(keep_vars=True).items():
-                if isinstance(tensor, torch.Tensor) and id(tensor) not in seen:
-                    seen.add(id(tensor))
-                    found._place(_name(models, index, name), tensor, isinstance(tensor, torch.nn.Parameter), average_buffers)
+        registered = {_identify(tensor) for model in models for tensor in (*model.parameters(), *model.buffers())}
+        registered.update(map(_identify, optimized(optimizers).values()))
+        for name, tensor in _list_entries(models):
+            if id(tensor) in seen:
+                continue
+            seen.add(id(tensor))
+            if isinstance(tensor, torch.nn.Parameter) or _identify(tensor) in registered:
+                found._place(name, tensor, isinstance(tensor, torch.nn.Parameter), average_buffers)
+                if name in found.averaged:
+                    found.former.append(name)
+            else:
+                found.extra[name] = tensor
+                if average_buffers and world > 1 and tensor.dtype in _FLOATS and not tensor.is_sparse and tensor.numel():
+                    found.former.append(name)
         for name, tensor in optimized(optimizers).items():
             if id(tensor) not in seen:
                 seen.add(id(tensor))
@@ -79,16 +105,40 @@ class Tensors:
             self.frozen[name] = tensor
         elif self.alone or not (parameter or average and tensor.is_floating_point() and not tensor.is_sparse):
             self.own[name] = tensor
-        elif tensor.dtype not in (torch.float32, torch.float16, torch.bfloat16, torch.complex64):
+        elif tensor.dtype not in (*_FLOATS, torch.complex64):
             advice = "torch.complex64" if tensor.is_complex() else "torch.float32, or convert the model with .float ()"
             raise Invalid(f"{name} is {tensor.dtype}, and parameters are exchanged in float32: create it with dtype={advice}")
         else:
             (self.trained if parameter else self.averaged)[name] = tensor
 
+    def spare_masks(self) -> None:
+        """Leaves the tensors that are not finite out of the mean."""
+        present = {**self.extra, **self.averaged}
+        for name in [name for name in self.former if not bool(torch.isfinite(present[name]).all())]:
+            self.former.remove(name)
+            if name in self.averaged:
+                self.own[name] = self.averaged.pop(name)
+
+    def average_extra(self, on: bool) -> None:
+        """Adds the extra entries to the averaged tensors as release 0.2.0 does, or removes them."""
+        present = {**self.extra, **self.averaged}
+        self.averaged.clear()
+        self.averaged.update({name: present[name] for name in self.former if on or name not in self.extra})
+
+    def own_extra(self, names: Iterable[str]) -> None:
+        """Takes the names of the own tensors in a snapshot. In one of release 0.2.0 they include extra entries."""
+        self.own.update({name: self.extra[name] for name in names if name in self.extra and name not in self.averaged})
+
+    def read_extra(self, models: Sequence[torch.nn.Module]) -> Named:
+        """Returns the extra entries that are neither averaged nor own ones. The script may have replaced them."""
+        names = {name for name in self.extra.keys() - self.averaged.keys() - self.own.keys()
+                 if name.rpartition(".")[2] != "_extra_state"}  # set_extra_state restores that
+        return {name: tensor for name, tensor in _list_entries(models) if name in names} if names else {}
+
     def frozen_checksum(self) -> torch.Tensor:
         """Returns a number that differs if a frozen parameter has other values, but not if only their order differs.
         Ranks of earlier releases compare it, and elastic checkpoints depend on it, so it must not change."""
-        total = sum(number * _sum_bytes(tensor.detach()) for number, tensor in enumerate(self.frozen.values(), 1))
+        total = sum(number * sum_bytes(tensor.detach()) for number, tensor in enumerate(self.frozen.values(), 1))
         return torch.tensor(total, dtype=torch.int64, device="cpu")
 
     def refresh(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:

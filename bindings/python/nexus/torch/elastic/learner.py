@@ -24,7 +24,7 @@ from nexus.errors import Conflict, Error, Invalid, NotFound, Unavailable
 from nexus.group import Group
 from nexus.torch.core import ending, generators, mapped, recipe, same_model
 from nexus.torch.core.ending import Refusal
-from nexus.torch.core.fragments import Fragments
+from nexus.torch.core.layout import Layout
 from nexus.torch.core.messages import log
 from nexus.torch.core.named import count_bytes
 from nexus.torch.core.run import JobRun, Options
@@ -130,9 +130,10 @@ class Learner(JobRun):
         """Meets the coordinator. The model stays as it is until ``enter``, so the script may still load weights."""
         self.take(models, optimizers)
         tensors = self._tensors = Tensors.find(self._models, 2, True, optimizers)
-        for name in [name for name, buffer in tensors.averaged.items() if not bool(torch.isfinite(buffer).all())]:
-            tensors.own[name] = tensors.averaged.pop(name)  # a mask
-        self._fragments, self._loads = Fragments(tensors.trained, tensors.averaged), Loads(self._models)
+        tensors.spare_masks()
+        self.holders.rest.watch(tensors)
+        layout = Layout(tensors)
+        self._fragments, self._loads = layout.fragments, Loads(self._models)
         self._undoing = Undoing(tensors.trained)
         facts = [*map(same_model.checksum, self._models), len(self._fragments.base), int(tensors.frozen_checksum())]
         model = int.from_bytes(hashlib.sha256(repr(facts).encode()).digest()[:8], "little")
@@ -146,7 +147,7 @@ class Learner(JobRun):
                           "call torch.manual_seed before the model is made") from None
         self.status, self._has_joined = self.coordinator.status(), True
         self._merger = Merger(self.group, self.coordinator, self._fragments, self._options.codec)
-        self._timeline = Timeline(self.group, self.coordinator, self._fragments, model, self._read_state)
+        self._timeline = Timeline(self.group, self.coordinator, layout, model, self._read_state)
         self.returning = self.attempt > 0 or self.status.note_pass > 0
         self._seed_generators()
         ending.call_at_exit(self.group, self._finish_at_exit)

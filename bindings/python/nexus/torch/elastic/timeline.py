@@ -13,8 +13,9 @@ from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, NotFound
 from nexus.group import Group
 from nexus.torch.core.ending import Refusal
-from nexus.torch.core.fragments import Fragments
+from nexus.torch.core.fragments import Fragment
 from nexus.torch.core.group_checkpoint import GroupCheckpoint
+from nexus.torch.core.layout import Layout
 from nexus.torch.core.messages import log
 
 _NOTICE_S = 15.0
@@ -44,11 +45,11 @@ class Timeline:
     """model: the hash that the coordinator has got. checkpoint: the files of the group.
     read_state: returns what they contain beside the model and the position."""
 
-    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, model: int,
+    def __init__(self, group: Group, coordinator: Coordinator, layout: Layout, model: int,
                  read_state: Callable[[], dict[str, Any]]):
         self._read_state = read_state
-        self._group, self._coordinator, self._fragments, self._model = group, coordinator, fragments, model
-        self._parts = [fragment for fragment in fragments if len(fragment.base)]
+        self._group, self._coordinator, self._fragments, self._model = group, coordinator, layout.fragments, model
+        self._layout = layout
         self._saved = 0  # the progress of the last checkpoint
         self.checkpoint = GroupCheckpoint(group)
 
@@ -63,6 +64,7 @@ class Timeline:
                     return self._found()
                 if status.timeline:
                     self._transfer(status.timeline, create=False)
+                    self._check_entries()
                     self._saved = status.progress
                     return status.timeline
             except NotFound:
@@ -73,12 +75,26 @@ class Timeline:
             status = wait()
 
     def _transfer(self, timeline: int, create: bool) -> None:
-        for fragment in self._parts:
-            self._group.base(fragment.base, name=fragment.name, timeline=timeline, create=create)
+        def transfer(fragment: Fragment) -> None:
+            if len(fragment.base):
+                self._group.base(fragment.base, name=fragment.name, timeline=timeline, create=create)
+
+        for fragment in self._fragments.trained:
+            transfer(fragment)
+        if create:
+            transfer(self._fragments.buffers)
+        else:
+            self._layout.read(lambda: transfer(self._fragments.buffers))
+
+    def _check_entries(self) -> None:
+        if self._layout.has_other_entries:
+            raise Refusal(f"rank {self._group.rank} has other values than the group in {self._layout.entries[0]} or a "
+                          "similar entry of state_dict, and only parameters and registered buffers are exchanged: register "
+                          "it as a buffer, or call torch.manual_seed before the model is made")
 
     def _found(self) -> int:
         fragments, position = self._fragments, None
-        for fragment in self._parts:
+        for fragment in fragments:
             self._group.release_base(fragment.name)
         self._saved, state = self.checkpoint.newest() or (0, {})
         if state:
@@ -86,7 +102,9 @@ class Timeline:
                 raise Refusal("the checkpoint of this job is of another model: give the job another checkpoint.dir")
             position = state["position"]
             fragments.base.copy_(state["base"])
+            self._layout.fit(state["buffers"])
             fragments.buffers.base.copy_(state["buffers"])
+            self._check_entries()
         else:
             for fragment in fragments:
                 fragment.read(fragment.base)

@@ -10,7 +10,8 @@ from nexus._call import Call
 from nexus.errors import Corrupt, NotFound
 from nexus.group import Group
 from nexus.torch.core import mapped
-from nexus.torch.core.fragments import Fragment, Fragments
+from nexus.torch.core.fragments import Fragment
+from nexus.torch.core.layout import Layout
 from nexus.torch.fixed.exchange import State
 from nexus.torch.fixed.notes import Notes
 
@@ -26,15 +27,19 @@ def checksum(values: torch.Tensor) -> int:
 class Base:
     """The base of the fragments, which libnexus keeps equal to the parameters on the aggregators.
 
-    travelling: the fragments that are not empty. version: that they have between two cycles.
+    version: that the fragments have between two cycles.
     merged: those that had the result of the last cycle when this rank joined.
     """
 
-    def __init__(self, group: Group, fragments: Fragments):
-        self._group, self.fragments = group, fragments
-        self.travelling = [fragment for fragment in fragments if len(fragment.base)]
+    def __init__(self, group: Group, layout: Layout):
+        self._group, self.layout, self.fragments = group, layout, layout.fragments
         self.generation = self.version = 0
         self.merged: set[Fragment] = set()
+
+    @property
+    def travelling(self) -> list[Fragment]:
+        """The fragments that are not empty."""
+        return [fragment for fragment in self.fragments if len(fragment.base)]
 
     def _name(self, fragment: Fragment) -> str:
         return f"{fragment.name}.{self.generation:x}" if self.generation else fragment.name
@@ -56,6 +61,7 @@ class Base:
     def load(self, result: State) -> None:
         """Takes a result from the disk. The aggregators do not get it."""
         self.release()
+        self.layout.fit(result["buffers"])
         for name, values in self.as_result().items():
             mapped.copy(values, result[name])
 
@@ -71,16 +77,22 @@ class Base:
         return [self._group.base(fragment.base, name=self._name(fragment), create=create, async_op=True)
                 for fragment in self.travelling]
 
-    def read(self, notes: Notes) -> bool:
-        """Reads the parameters, during or after the cycle of these notes. Returns False if the aggregators have lost
-        some, or have saved some at another time."""
-        before = notes.first.version
-        self.version, versions = before + bool(notes.training), {}
-        for fragment, call in zip(self.travelling, self._start_reading(notes.first.generation, False)):
+    def _read_versions(self, generation: int) -> dict[Fragment, int]:
+        """The buffers are last, so no call is open if the aggregators refuse their size."""
+        versions = {}
+        for fragment, call in zip(self.travelling, self._start_reading(generation, False)):
             try:
                 versions[fragment] = call.wait()
             except (NotFound, Corrupt):
                 versions[fragment] = -1
+        return versions
+
+    def read(self, notes: Notes) -> bool:
+        """Reads the parameters, during or after the cycle of these notes. Returns False if the aggregators have lost
+        some, or have saved some at another time."""
+        before = notes.first.version
+        self.version = before + bool(notes.training)
+        versions = self.layout.read(lambda: self._read_versions(notes.first.generation))
         self.merged = {fragment for fragment, version in versions.items() if version == self.version}
         if all(before <= version <= self.version for version in versions.values()):
             return True

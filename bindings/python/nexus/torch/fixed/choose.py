@@ -33,12 +33,14 @@ def choose_exchange(group: Group, tensors: Tensors, wishes: Wishes, codec: str) 
     world, store = group.world_size, Store(task_path(group, "state"), group.rank)
     has_files = store.folder.exists()
     snapshot = Snapshots(group).newest() if group.attempt and not has_files else None
+    tensors.average_extra(True)  # as release 0.1.0 does
     if snapshot:
         return LegacyExchange(group, tensors, wishes, codec, snapshot, True)
     if world > 1 and not (has_files or group.attempt and _exists(group, notes.NAME, len(notes.new_table(world)))):
         has_begun = group.attempt > 0 and _exists(group, *describe_notes(world, tensors))
         if has_begun or group.has_old_worker:
             return LegacyExchange(group, tensors, wishes, codec, None, has_begun)
+    tensors.average_extra(False)
     if world == 1:
         return Alone(group, store, wishes)
     return Streaming(group, store, tensors, wishes, codec)

@@ -113,7 +113,7 @@ class Joining:
     # ---- lost among others -------------------------------------------------------------------------------
 
     def _lost(self) -> Note:
-        return Note(Kind.LOST, has_state=bool(self._trail))
+        return Note(Kind.LOST, has_state=bool(self._trail), is_set=True)
 
     def _sit_out(self, notes: Notes, merged: set[Fragment]) -> None:
         if notes.training:
@@ -149,10 +149,16 @@ class Joining:
     def _offer(self, lost: Notes) -> Note:
         if not self._rank or not any(note.has_state for note in lost.ranks.values()):
             self._trail = checkpoints.prefer_newer(self._checkpoint, self._store, self._trail, self._rank)
-        is_first = not self._group.attempt and not self._restores
+        is_first, layout = not self._group.attempt and not self._restores, self._base.layout
         note = Note(Kind.OFFER, generation=0 if is_first else int.from_bytes(os.urandom(4), "little"),
-                    seed=torch.initial_seed() & 0xffffff)
-        return note._replace(has_state=True, cycle=self._trail.last, checksum=self._load_own()) if self._trail else note
+                    seed=torch.initial_seed() & 0xffffff, checksum=layout.checksum)
+        if not self._trail:
+            return note
+        checksum, old = self._load_own(), [rank for rank, one in lost.lost.items() if not one.is_lean]
+        if layout.is_lean and old:
+            raise Refusal(f"rank {old[0]} runs release 0.2.0, which would exchange {layout.entries[0]}, and this training has "
+                          "begun without that: upgrade the worker of that rank")
+        return note._replace(has_state=True, cycle=self._trail.last, checksum=checksum, is_set=layout.is_lean)
 
     def _load_own(self) -> int:
         """Gives the base the last result in the files of this rank. Returns its checksum."""
@@ -171,6 +177,7 @@ class Joining:
         donor = max(offers, key=lambda rank: (offers[rank].cycle, -rank))
         best, trail = offers[donor], self._trail
         follows = bool(trail and trail.last == best.cycle and self._load_own() == best.checksum)
+        self._base.layout.choose(best.is_lean)
         self._set_parameters(notes.ranks[0].generation, donor,
                              self._store.read_result(best.cycle) if follows and donor == self._rank else None)
         self._has_base = self._base.checksum() == best.checksum  # not if the donor has lost its files since its offer
@@ -185,6 +192,9 @@ class Joining:
     def _begin(self, notes: Notes, compare_models: Callable[[], None]) -> None:
         compare_models()
         self._base.release()
+        # Ranks whose scripts have made different entries need those of rank 0.
+        checksums = {note.checksum for note in notes.ranks.values()}
+        self._base.layout.choose(len(checksums) == 1 and 0 not in checksums)
         for fragment in self._base.travelling if self._group.attempt else ():
             fragment.read(fragment.base)
         self._set_parameters(notes.ranks[0].generation, 0, None)

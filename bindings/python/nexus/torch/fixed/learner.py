@@ -98,6 +98,8 @@ class Learner(JobRun):
         self._exchange = choose_exchange(self.group, self._tensors, options.wishes, options.codec)
         saved, self._joined = self._exchange.join(self._compare), True
         self._exchange.write_model()
+        self._tensors.own_extra(saved.get("own", ()))
+        self.holders.rest.watch(self._tensors)
         self._watch, self._undoing = Watch(self._models, self._tensors.trained), Undoing(self._tensors.trained)
         if saved or self._exchange.has_old_ranks:
             self._division = Division(*saved.get("division") or [self._exchange.seed])

@@ -37,7 +37,7 @@ class Note(NamedTuple):
 
     kind: int
     has_state: bool = False  # of a lost rank or an offer: of this cycle. Of a training rank: it has time for a snapshot.
-    is_set: bool = False  # these four as in Cycle and Signs
+    is_set: bool = False  # these four as in Cycle and Signs; see also is_lean
     is_closing: bool = False
     rates: int = 0
     weights: int = 0
@@ -45,13 +45,18 @@ class Note(NamedTuple):
     generation: int = 0  # names the fragments; each restore begins another one
     version: int = 0  # of the fragments before this cycle
     seed: int = 0
-    checksum: int = 0  # of the weights
+    checksum: int = 0  # of the weights. Of an offer without a state: that of the Layout; 0 from release 0.2.0.
     batches: int = 0  # since the training began
     total: float = 0.0
     step_seconds: float = 0.0
     exchange_seconds: float = 0.0
     outer_lr: float = 0.0
     outer_momentum: float = 0.0
+
+    @property
+    def is_lean(self) -> bool:
+        """Of a lost rank: it knows the lean layout. Of an offer: its state has that. A note cannot grow."""
+        return self.is_set
 
 
 @dataclass

@@ -15,8 +15,8 @@ from nexus.errors import Deadline
 from nexus.group import Group
 from nexus.torch.core import mapped
 from nexus.torch.core.ending import Refusal
-from nexus.torch.core.fragments import Fragments
 from nexus.torch.core.group_checkpoint import GroupCheckpoint
+from nexus.torch.core.layout import Layout
 from nexus.torch.core.messages import log
 from nexus.torch.core.recipe import Wishes
 from nexus.torch.core.state_file import write_state
@@ -41,8 +41,8 @@ class Streaming:
 
     def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes, codec: str):
         self._group, self._store, self._codec = group, store, codec
-        self._fragments = Fragments(tensors.trained, tensors.averaged)
-        self._base, self._board = Base(group, self._fragments), Board(group)
+        self._base, self._board = Base(group, Layout(tensors)), Board(group)
+        self._fragments = self._base.fragments
         self._checkpoint = GroupCheckpoint(group)
         self._pace, self._clock = Pace(wishes, group.world_size, len(self._fragments.trained)), Clock()
         self.version = self.seed = 0

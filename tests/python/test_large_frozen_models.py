@@ -1,0 +1,298 @@
+"""What a model has beside its trained weights is neither sent nor saved again and again, also beside release 0.2.0."""
+
+import hashlib
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import torch
+from torch import nn
+from torch.utils.data import DataLoader, TensorDataset
+
+import nexus.torch
+
+RANK, ATTEMPT = int(os.environ.get("NEXUS_RANK", "0")), int(os.environ.get("NEXUS_ATTEMPT", "0"))
+RESTART = {"attempts": 3, "delay": "100ms"}
+ELASTIC = {"min": 1, "max": 2, "elastic": True}
+CACHE = os.environ.get("XDG_CACHE_HOME", str(Path.home() / ".cache"))  # before a fixture replaces it
+SCALES = 1 << 19  # 2 MiB
+
+
+class Quantized(nn.Linear):
+    """Adds entries to its state_dict as Linear4bit of bitsandbytes does."""
+
+    def __init__(self, scales=SCALES):
+        super().__init__(8, 8)
+        self.scales, self.level = torch.rand(scales), torch.zeros(1)
+
+    def forward(self, inputs):
+        return super().forward(inputs) * self.scales[:8] + self.level
+
+    def _save_to_state_dict(self, destination, prefix, keep_vars):
+        super()._save_to_state_dict(destination, prefix, keep_vars)
+        destination.update({f"{prefix}weight.absmax": self.scales.detach(), f"{prefix}level": self.level,
+                            f"{prefix}weight.state": torch.tensor([self.in_features], dtype=torch.uint8)})
+
+
+def make_model(scales=SCALES):
+    torch.manual_seed(0)
+    return nn.Sequential(Quantized(scales).requires_grad_(False), nn.BatchNorm1d(8), nn.Linear(8, 1))
+
+
+def find(model, world=2):
+    from nexus.torch.core.tensors import Tensors
+
+    return Tensors.find([model], world, True)
+
+
+def test_only_registered_buffers_are_averaged_unless_the_layout_is_the_former_one():
+    from nexus.torch.core.layout import Layout
+
+    model = make_model(5)
+    tensors = find(model)
+    assert list(tensors.averaged) == ["1.running_mean", "1.running_var"] and list(tensors.own) == ["1.num_batches_tracked"]
+    layout = Layout(tensors)
+    lean = layout.fragments.buffers.base.clone()
+    former = torch.cat([model[0].scales, model[0].level, model[1].running_mean, model[1].running_var])
+    for stored in (former, lean):
+        layout.fit(stored)
+        assert torch.equal(layout.fragments.buffers.base, stored)
+
+
+@pytest.mark.parametrize("scales", [0, 62, 63, 64])
+def test_release_0_2_0_can_neither_read_nor_broadcast_the_lean_layout(scales):
+    from nexus.torch.core.layout import Layout
+
+    assert len(Layout(find(Quantized(scales))).fragments.buffers.base) not in (0, 1, scales + 1)
+
+
+def test_a_buffer_that_state_dict_gives_as_a_view_is_averaged():
+    def rename(module, state, *_):
+        state["tail"] = state.pop("running_mean").detach()[1:]
+
+    model = nn.BatchNorm1d(3)
+    model._register_state_dict_hook(rename)
+    assert list(find(model).averaged) == ["running_var", "tail"] and not find(model).extra
+
+
+@pytest.mark.parametrize("world", [1, 2])
+def test_only_changed_entries_are_saved(world, caplog):
+    from nexus.torch.core.state import Rest
+
+    def build():
+        model = make_model(300)
+        rest = Rest([model])
+        rest.watch(find(model, world))
+        return model[0], rest
+
+    layer, rest = build()
+    assert not rest.read() and not find(layer, world).own
+    layer.level = layer.level + 1
+    layer.scales.data[1] = 5  # neither a sample nor the count of writes shows this
+    again, other = build()
+    other.write(rest.read())
+    assert torch.equal(again.scales, layer.scales) and again.level == 1 and len(other.read()) == 2 and not caplog.text
+    layer.in_features = 9
+    other.write(rest.read())
+    assert "has changed the entry 0.weight.state of state_dict, which cannot be restored" in caplog.text
+
+
+def test_the_own_entries_in_a_snapshot_of_release_0_2_0_are_restored():
+    tensors = find(make_model(5), world=1)
+    tensors.own_extra(["0.level", "2.weight"])
+    assert "0.level" in tensors.own and "0.level" not in tensors.read_extra([make_model(5)])
+
+
+def test_a_lean_training_is_not_restored_with_a_rank_of_release_0_2_0(tmp_path, monkeypatch):
+    import fake_job
+
+    from nexus.torch.core.recipe import Wishes
+    from nexus.torch.fixed import joining, notes, store, streaming
+
+    def start(rank):
+        exchange = streaming.Streaming(rank, store.Store(rank.folder, rank.rank), find(make_model(5)), Wishes(3, 0, 1, 0), "none")
+        exchange.join(lambda: None)
+        exchange.save(dict, True)
+
+    monkeypatch.setattr(streaming, "GroupCheckpoint", fake_job.GroupCheckpoint)
+    fake_job.Job(tmp_path, 2, start).run()
+    monkeypatch.setattr(joining.Joining, "_lost", lambda self: notes.Note(notes.Kind.LOST, True, is_set=not self._rank))
+    with pytest.raises(nexus.Invalid, match="rank 1 runs release 0.2.0, which would exchange 0.weight.absmax"):
+        fake_job.Job(tmp_path, 2, start).run()
+
+
+def test_equal_models_need_no_copy_at_the_start_of_ddp():
+    from nexus.torch.core import same_model
+
+    def resident(kind):
+        return 1024 * int(Path("/proc/self/status").read_text().split(f"{kind}:")[1].split()[0])
+
+    model = nn.Embedding.from_pretrained(torch.ones(4096, 4096).t())
+    group = SimpleNamespace(rank=0, world_size=1, all_reduce=lambda *_, name: None, broadcast=lambda *_: None,
+                            all_gather=lambda own, name: own[None])
+    Path("/proc/self/clear_refs").write_text("5")  # resets the peak
+    before = resident("VmRSS")
+    assert same_model.equalize(group, model, lambda _: None)
+    assert resident("VmHWM") - before < 16 << 20
+
+
+# ---- on a cluster ----
+
+
+def make_loader():
+    inputs = torch.randn(128, 8, generator=torch.Generator().manual_seed(1))
+    return DataLoader(TensorDataset(inputs, inputs[:, :1]), 8)
+
+
+def show(model):
+    values = b"".join(tensor.numpy().tobytes() for tensor in model.state_dict().values() if tensor.is_floating_point())
+    print("final", hashlib.sha256(values).hexdigest()[:12], "traffic", max(nexus.join().traffic), flush=True)
+
+
+def die(forgets=False):
+    for path in Path(os.environ["NEXUS_TASK_FILE"]).parent.glob("state-*") if forgets else ():
+        shutil.rmtree(path, ignore_errors=True)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def train(dying=(), forgets=False, changes=False, unseeded=False, pause=0.0):
+    """Runs with each release. dying: the ranks whose first attempt ends in the fourth epoch."""
+    model, loader = make_model(), make_loader()
+    model[0].scales += RANK * unseeded
+    optimizer = torch.optim.SGD([*model[1:].parameters()], 0.05)
+    run = nexus.torch.diloco(model, optimizer, loader, every=4, overlap=0, codec="none")
+    if dying == (0, 1) and nexus.join().min_ranks and (RANK, ATTEMPT) == (0, 1):
+        run.coordinator.report_lost()
+    for epoch in range(6):
+        for number, (x, y) in enumerate(loader):
+            if RANK in dying and not ATTEMPT and epoch >= 3 and number:
+                die(forgets)
+            optimizer.zero_grad()
+            (model(x) - y).square().mean().backward()
+            model[0].level += 0.01 * changes
+            optimizer.step()
+            time.sleep(pause)
+    run.finish()
+    sizes = [0]
+    for folder, _, names in os.walk(Path(os.environ["NEXUS_TASK_FILE"]).parent):
+        for name in filter(re.compile(r"(snapshot|result)-\d+$|.*\.state$").match, names):
+            with suppress(FileNotFoundError):
+                sizes.append(Path(folder, name).stat().st_size)
+    print("largest file", max(sizes))
+    show(model)
+
+
+def train_synchronously(differs=False, dies=False):
+    """Runs with each release. dies: rank 1 does so before its first step, and then makes other frozen weights."""
+    torch.manual_seed(0)
+    model = nn.Sequential(nn.Linear(8, 1 << 16).requires_grad_(False), nn.AvgPool1d(1 << 13), nn.Linear(8, 1))
+    model[0].bias[77] += RANK * differs + ATTEMPT
+    model[2].weight.data += RANK
+    optimizer, loader = torch.optim.SGD(model[2].parameters(), 0.05), make_loader()
+    net = nexus.torch.DistributedDataParallel(model, optimizer, loader)
+    if dies and RANK and not ATTEMPT:
+        die()
+    print("start", max(nexus.join().traffic))
+    for x, y in loader:
+        optimizer.zero_grad()
+        (net(x) - y).square().mean().backward()
+        optimizer.step()
+    show(model)
+
+
+def results(cluster, job, pattern=r"final (\w+)"):
+    phase, logs = cluster.wait(job), [cluster.logs(job, rank) for rank in range(2)]
+    assert phase == "succeeded", "\n".join(logs)
+    return [found for log in logs for found in re.findall(pattern, log)[-1:]]
+
+
+def largest(cluster, job, what):
+    return max(map(int, results(cluster, job, what + r" (\d+)")))
+
+
+def test_a_fixed_job_neither_sends_nor_saves_constant_entries_and_keeps_changed_ones(cluster):
+    calm, killed = (cluster.submit(train, dying, False, True, restart=RESTART) for dying in ((), (1,)))
+    assert results(cluster, killed) == results(cluster, calm) and "continues at step" in cluster.logs(killed, 1)
+    assert largest(cluster, calm, "traffic") < SCALES and 0 < largest(cluster, calm, "largest file") < SCALES
+
+
+@pytest.mark.nightly
+def test_ranks_that_have_made_different_entries_get_those_of_rank_0_or_stop(cluster):
+    assert len(set(results(cluster, cluster.submit(train, (), False, False, True)))) == 1
+    job = cluster.submit(train, (), False, False, True, 0.1, gang={**ELASTIC, "min": 2})
+    cluster.wait_for(job, 1, "rank 1 has other values than the group in 0.weight.absmax")
+    cluster.nexus("job", "cancel", job, check=False)
+
+
+def test_an_elastic_job_neither_sends_nor_saves_constant_entries(cluster):
+    job = cluster.submit(train, gang={**ELASTIC, "min": 2})
+    assert len(set(results(cluster, job))) == 1
+    assert largest(cluster, job, "traffic") < SCALES and 0 < largest(cluster, job, "largest file") < SCALES
+
+
+def test_ddp_sends_only_the_tensors_that_differ(cluster):
+    job, restarted = cluster.submit(train_synchronously, True), cluster.submit(train_synchronously, False, True, restart=RESTART)
+    assert len({*results(cluster, job), *results(cluster, restarted)}) == 1
+    assert 1 << 18 < largest(cluster, job, "start") < 1 << 20  # the bias, and not the weight
+
+
+@pytest.fixture
+def mix(cluster):
+    """Submits a job in which the attempts that match a pattern "RANK-ATTEMPT" run release 0.2.0."""
+    built = subprocess.run([Path(__file__).parent.parent / "releases" / "build", "ff1c2ee2"], stdout=subprocess.PIPE,
+                           text=True, env={**os.environ, "USER_CACHE_HOME": CACHE})
+    if built.returncode == 69:
+        pytest.skip("the git history lacks the release")
+    old = built.stdout.strip()
+
+    def submit(pattern, function, *arguments, **fields):
+        choose = (f'case $NEXUS_RANK-$NEXUS_ATTEMPT in {pattern}) echo "old release"; '
+                  f'export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}";; esac; exec "$@"')
+        program = f"import {__name__}; {__name__}.{function.__name__}(*{arguments})"
+        return cluster.submit(function, command=["sh", "-c", choose, "sh", sys.executable, "-c", program],
+                              **{"restart": RESTART, **fields})
+
+    return submit
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("old, dying", [("0-*", (1,)), ("1-*", (1,)), ("*-0", (0, 1)), ("1-0", (1,))])
+def test_a_fixed_job_keeps_the_layout_of_release_0_2_0(cluster, mix, old, dying):
+    job, calm = mix(old, train, dying, False, True), mix("*", train, (), False, True)
+    assert results(cluster, job) == results(cluster, calm) and "continues at step" in cluster.logs(job, 1)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("old, dying, gang, text", [
+    ("*-0", (0, 1), {"min": 2}, "has read the checkpoint"), ("none", (0, 1), {"min": 2}, "has read the checkpoint"),
+    ("*-0", (1,), {"min": 2}, "has got the state"), ("0-*", (1,), {**ELASTIC, "min": 2}, "joins after"),
+    ("*-0", (0, 1), {**ELASTIC, "min": 2}, "from the checkpoint"),
+    ("none", (0, 1), {**ELASTIC, "min": 2}, "from the checkpoint")])
+def test_ranks_without_files_find_the_layout(cluster, mix, old, dying, gang, text):
+    job = mix(old, train, dying, True, False, False, 0.15, gang=gang)
+    assert len(set(results(cluster, job))) == 1 and text in cluster.logs(job, 0) + cluster.logs(job, 1)
+    assert (largest(cluster, job, "traffic") < SCALES) == (old == "none")
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("gang", [{"min": 2}, {**ELASTIC, "min": 2}])
+def test_a_rank_of_release_0_2_0_fails_at_once_in_a_lean_training(cluster, mix, gang):
+    job = mix("1-[1-9]", train, (1,), False, False, False, 0.05, gang=gang)
+    cluster.wait_for(job, 1, f"{SCALES + 17} elements, but the job's parameters of that name have 80")
+    cluster.nexus("job", "cancel", job, check=False)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("old", ["0-*", "1-*"])
+def test_ddp_sends_the_whole_model_to_a_rank_of_release_0_2_0(cluster, mix, old):
+    job = mix(old, train_synchronously, True)
+    assert results(cluster, job) == results(cluster, cluster.submit(train_synchronously))
+    assert largest(cluster, job, "start") > 2 << 20
