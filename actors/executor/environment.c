@@ -6,10 +6,12 @@
 #include "actors/protocol/job_array.h"
 #include "actors/protocol/task_variables.h"
 
+#include <fnmatch.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
+#include <unistd.h>
 
 static void put (environment_t *self, arena_t *arena, const char *name, const char *value)
 {
@@ -115,6 +117,36 @@ static void put_proxies (const task_order_t *order, arena_t *arena, environment_
     }
 }
 
+/*  ---- settings of the machine ---------------------------------------------------------------- */
+
+static bool matches (const char *name, const char *const *patterns)
+{
+    while (*patterns && fnmatch (*patterns, name, 0))
+        patterns++;
+    return *patterns;
+}
+
+/*  Passes on what says how this machine's GPUs and network are used, and where its models are. */
+static void put_settings (const task_order_t *order, arena_t *arena, environment_t *self)
+{
+    /* clang-format off */
+    static const char *const settings[] = {
+        "NCCL_*", "TORCH_NCCL_*", "OFI_NCCL_*", "RCCL_*", "GLOO_*", "FI_*", "UCX_*", "CUDA_*", "CUDNN_*", "HSA_*",
+        "ROCM_*", "TORCH_CUDA_ARCH_LIST", "TORCH_HOME", "TRITON_*", "HF_HOME", "HF_*_CACHE", "HF_*_OFFLINE",
+        "HF_ENDPOINT", NULL};
+    static const char *const withheld[] = {
+        "CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "NCCL_COMM_ID", /* these belong to a job */
+        "*TOKEN*", "*SECRET*", "*PASSWORD*", "*_KEY*", NULL};
+    /* clang-format on */
+    for (char **item = environ; item && *item && self->count < ENVIRONMENT_MAX / 2; item++) {
+        const char *name = arena_strndup (arena, *item, strcspn (*item, "="));
+        if (name && matches (name, settings) && !matches (name, withheld) &&
+            /*  Without torchrun, NCCL stays within the worker, and opens no port to the network. */
+            (order->spec.launch == LAUNCH_TORCHRUN || strcmp (name, "NCCL_SOCKET_IFNAME") != 0))
+            inherit (order, &name, 1, arena, self);
+    }
+}
+
 /*  ---- the rank ------------------------------------------------------------------------------- */
 
 /*  Lets `import nexus` work in every task. A package that the job brings goes first. */
@@ -217,6 +249,7 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
     put_inherited (config, arena, out);
     put_proxies (order, arena, out);
     put_table (order, values, true, arena, out);
+    put_settings (order, arena, out);
     for (size_t i = 0; i < order->spec.env.count; i++)
         if (tells_rank || !job_array_is_variable (&order->spec, order->spec.env.items[i].key))
             put (out, arena, order->spec.env.items[i].key, order->spec.env.items[i].value);

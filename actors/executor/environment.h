@@ -1,13 +1,14 @@
 /*  environment - the environment variables of a task
 
-    A few of the worker's variables, such as its proxies, then defaults, then the job's env and secrets, then the variables
-    that tell the program its rank (task_variables.h). Later ones replace earlier ones.
+    A few of the worker's variables, such as its proxies, then defaults, then the machine's settings such as
+    NCCL_*, then the job's env and secrets, then the variables that tell the program its rank (task_variables.h).
+    Later ones replace earlier ones.
 */
 #pragma once
 
 #include "actors/executor/launch.h"
 
-enum { ENVIRONMENT_MAX = 512 };
+enum { ENVIRONMENT_MAX = 1024 };
 
 typedef struct {
     char *items[ENVIRONMENT_MAX + 1]; /* "NAME=value", for execve */

@@ -1,4 +1,4 @@
-/*  environment_test - the GPUs and the proxies that a task gets */
+/*  environment_test - the GPUs, the settings and the proxies that a task gets */
 #include "actors/executor/environment.h"
 
 #include <setjmp.h>
@@ -105,6 +105,41 @@ static void test_uuids_where_numbers_differ (void **state)
     assert_string_equal (get ("CUDA_VISIBLE_DEVICES"), "GPU-b,GPU-c");
 }
 
+/*  ---- settings of the machine ---------------------------------------------------------------- */
+
+static void test_settings_are_inherited_without_secrets (void **state)
+{
+    (void)state;
+    static const char *const passed[] = {"NCCL_P2P_DISABLE", "NCCL_IB_PKEY", "FI_PROVIDER", "UCX_TLS",
+                                         "CUDA_HOME",        "HF_HOME",      "HF_HUB_CACHE"};
+    static const char *const kept[] = {"HF_TOKEN",     "HF_TOKEN_PATH", "FI_VERBS_AUTH_KEY",
+                                       "NCCL_COMM_ID", "MY_NCCL_DEBUG", "AWS_SECRET_ACCESS_KEY"};
+    for (size_t i = 0; i < sizeof (passed) / sizeof (*passed); i++) {
+        setenv (passed[i], "a=b", 1);
+        assert_string_equal (get (passed[i]), "a=b");
+    }
+    for (size_t i = 0; i < sizeof (kept) / sizeof (*kept); i++) {
+        setenv (kept[i], "set", 1);
+        assert_string_equal (get (kept[i]), "unset");
+    }
+}
+
+static void test_settings_replace_defaults_and_the_job_replaces_them (void **state)
+{
+    (void)state;
+    config.interface = "eth0";
+    setenv ("NCCL_SOCKET_IFNAME", "ib0", 1);
+    setenv ("CUDA_VISIBLE_DEVICES", "4,5,6,7", 1);
+    setenv ("CUDA_DEVICE_ORDER", "FASTEST_FIRST", 1);
+    assert_string_equal (get ("NCCL_SOCKET_IFNAME"), "lo");
+    place (1, "train.py");
+    assert_string_equal (get ("NCCL_SOCKET_IFNAME"), "ib0");
+    assert_string_equal (get ("CUDA_VISIBLE_DEVICES"), "4,5");
+    assert_string_equal (get ("CUDA_DEVICE_ORDER"), "PCI_BUS_ID");
+    order.spec.env = (record_map_t){(record_pair_t[]){{"NCCL_SOCKET_IFNAME", "eth1"}}, 1};
+    assert_string_equal (get ("NCCL_SOCKET_IFNAME"), "eth1");
+}
+
 /*  ---- proxies -------------------------------------------------------------------------------- */
 
 static void test_proxies_are_inherited (void **state)
@@ -164,6 +199,8 @@ int main (void)
         TEST (test_rank_with_several_gpus_sees_its_own),
         TEST (test_torchrun_sees_its_own),
         TEST (test_uuids_where_numbers_differ),
+        TEST (test_settings_are_inherited_without_secrets),
+        TEST (test_settings_replace_defaults_and_the_job_replaces_them),
         TEST (test_proxies_are_inherited),
         TEST (test_installers_get_the_settings_of_the_worker),
         TEST (test_proxies_of_the_job_win_in_any_spelling),
