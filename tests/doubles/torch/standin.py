@@ -6,6 +6,7 @@ for tensors on a GPU. Each operation copies its inputs to main memory on the cur
 processors, and writes the results back late, without waiting. STANDIN_DELAY_US=5000 makes races likely.
 
 It shows tensors on the wrong device, missing waits between streams, and how often the host waits (``waits``).
+standin_nccl.py adds a double of the backend "nccl".
 
 It proves nothing about speed, the use of memory, the driver, NCCL, CUDA graphs, Triton, PyTorch's allocator, or the bits
 and checks of real kernels. It has one device and no sparse tensors, and counts all main memory as pinned. It never uses
@@ -26,6 +27,7 @@ import build_standin
 assert "torch" not in sys.modules, "import standin before torch"
 _cuda, _shim = ctypes.CDLL("libnexus-cuda.so", ctypes.RTLD_GLOBAL), ctypes.CDLL(str(build_standin.build()))
 
+import standin_nccl
 import torch
 from torch.utils._pytree import tree_map_only
 
@@ -166,7 +168,8 @@ def _synchronize(device=None):
         _cuda.cudaStreamSynchronize(_Pointer(stream))
 
 
-_card = types.SimpleNamespace(name="stand-in", major=8, minor=0, total_memory=8 << 30, multi_processor_count=2)
+_card = types.SimpleNamespace(name="stand-in", major=8, minor=0, total_memory=8 << 30, multi_processor_count=2,
+                              uuid=f"of process {os.getpid()}")
 vars(torch._C).update(
     _cuda_getDeviceCount=lambda: 1, _cuda_getDevice=lambda: 0, _cuda_setDevice=lambda _: None, _cuda_emptyCache=lambda: None,
     _cuda_clearCublasWorkspaces=lambda: None, _cuda_getCurrentRawStream=lambda _: _shim.standin_stream())
@@ -176,3 +179,4 @@ vars(torch.cuda).update(
     current_stream=lambda device=None: _stream(_shim.standin_stream()), default_stream=lambda device=None: _stream(0),
     stream=lambda one: _stream(one.stream_id) if one else contextlib.nullcontext(),
     is_current_stream_capturing=lambda: False, synchronize=_synchronize)
+standin_nccl.install(_run)
