@@ -308,14 +308,18 @@ static void print_command (const char *title, const record_strings_t *words)
     putchar ('\n');
 }
 
-static void print_resources (const resources_t *resources)
+static void print_resources (const job_spec_t *spec)
 {
+    const resources_t *resources = &spec->resources;
     printf ("%-11s%g core%s", "Resources", resources->cpu, resources->cpu == 1 ? "" : "s");
     if (resources->memory)
         printf (", %s of memory", figure_bytes (resources->memory).text);
     if (resources->gpus)
         printf (", %" PRIu64 " GPU%s", resources->gpus, resources->gpus == 1 ? "" : "s");
     puts (" for each rank");
+    if (spec->processes && *spec->processes)
+        printable_print (stdout, "%-11s%s\n", "Processes",
+                         strcmp (spec->processes, "gpu") ? spec->processes : "one for each GPU");
 }
 
 static void print_job (const void *value)
@@ -331,7 +335,7 @@ static void print_job (const void *value)
         print_lost_workers (detail);
     if (job->spec.gang.elastic && !job_phase_ended ((job_phase_t)job->phase))
         printf ("%-11s%s\n", "Size", membership_name_size (&detail->membership).text);
-    print_resources (&job->spec.resources);
+    print_resources (&job->spec);
     job_array_print_relations (job);
     print_command ("Command", &job->spec.command);
     if (job->spec.requirements && *job->spec.requirements)

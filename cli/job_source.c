@@ -2,6 +2,7 @@
 #include "cli/job_source.h"
 
 #include "actors/protocol/job_input.h"
+#include "actors/protocol/job_processes.h"
 #include "cli/client/files.h"
 #include "cli/client/job_backend.h"
 #include "cli/client/job_needs.h"
@@ -34,6 +35,7 @@ static const struct {
     {"ranks", NULL, "gang"},
     {"cpu", "resources", "cpu"},
     {"gpus", "resources", "gpus"},
+    {"processes", NULL, "processes"},
     {"memory", "resources", "memory"},
     {"gpu-model", "constraints", "gpu_models", .splits = true},
     {"gpu-memory", "constraints", "gpu_memory"},
@@ -194,7 +196,7 @@ static void choose_defaults (const reader_t *self, job_draft_t *source)
     bool uses_nexus = !self->main || program_contains (self->main, "nexus");
     if (uses_nexus && source->wants_aggregators)
         add_aggregators (&source->spec);
-    if (options_source (self->options, "launch") == OPTION_UNSET &&
+    if (options_source (self->options, "launch") == OPTION_UNSET && !job_has_processes (&source->spec) &&
         (!self->main  ? !strcmp (self->file, "nexus.torch")
          : uses_nexus ? job_backend_is_nexus (self->main)
                       : program_contains (self->main, "init_process_group")))
@@ -545,7 +547,7 @@ static void print_notes (const reader_t *self, const job_draft_t *source)
                          "installed on the workers%s\n",
                          self->file,
                          is_from_job_file (self, "launch") && !source->spec.gang.elastic &&
-                                 source->spec.gang.min > 1
+                                 source->spec.gang.min > 1 && !job_has_processes (&source->spec)
                              ? "; if it calls init_process_group, add --launch torchrun"
                              : "");
     else if (self->main && program_has_sbatch_lines (self->main))

@@ -2,6 +2,7 @@
 #include "actors/agent/cuda_probe.h"
 #include "actors/agent/nvml_probe.h"
 #include "actors/aggregator/cuda/cuda.h"
+#include "actors/executor/launcher.h"
 #include "actors/executor/setup/preparer.h"
 #include "actors/node/program_dir.h"
 #include "actors/node/reexec.h"
@@ -285,6 +286,8 @@ static int run (int argc, char **argv)
         return reexec_check_main (argc, argv);
     if (!strcmp (argv[1], PREPARER_ARGUMENT))
         return preparer_main (argc, argv);
+    if (!strcmp (argv[1], LAUNCHER_ARGUMENT))
+        return launcher_main (argc, argv);
     if (argc > 2 && !strcmp (argv[1], "completion") && !strcmp (argv[2], "--")) {
         completion_print (argc - 3, argv + 3);
         return 0;

@@ -192,6 +192,7 @@ static bool send_report (agent_t *self, context_t *ctx)
         .labels = args->labels,
         .features = WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS | WORKER_FEATURE_PARCELS |
                     WORKER_FEATURE_MERGE | WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS |
+                    WORKER_FEATURE_PROCESSES |
                     WORKER_FEATURE_METER | WORKER_FEATURE_RESTART | WORKER_FEATURE_SETUP_TIMEOUT,
         .unsent_logs = self->unsent_logs,
         .restart_ms = self->restart_ms,

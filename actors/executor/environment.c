@@ -4,6 +4,7 @@
 #include "actors/executor/error_file.h"
 #include "actors/executor/task_secrets.h"
 #include "actors/protocol/job_array.h"
+#include "actors/protocol/job_processes.h"
 #include "actors/protocol/task_variables.h"
 
 #include <fnmatch.h>
@@ -205,7 +206,7 @@ static void put_table (const task_order_t *order, const char *const values[TASK_
     for (size_t i = 0; i < task_variables_count; i++) {
         const task_variable_t *variable = &task_variables[i];
         const char *value = variable->text ? variable->text : values[variable->value];
-        if (task_variable_is_set (variable, (launch_style_t)order->spec.launch) && value &&
+        if (task_variable_is_set (variable, &order->spec) && value &&
             !(variable->flags & TASK_VARIABLE_DEFAULT) == !defaults)
             put (self, arena, variable->name, value);
     }
@@ -226,6 +227,9 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
 {
     const resources_t *resources = &order->spec.resources;
     const rank_place_t seen = find_seen_place (order), *place = &seen;
+    const uint64_t processes = tells_rank ? job_count_processes (&order->spec) : 0;
+    const uint64_t threads = (uint64_t)resources->cpu / (processes ? processes : 1);
+    const uint64_t gpus = resources->gpus ? resources->gpus : 1;
     const char *const values[TASK_VALUES] = {
         [TASK_VALUE_FILE] = file,
         [TASK_VALUE_JOB] = order->job_id,
@@ -242,9 +246,9 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
         [TASK_VALUE_PORT] = number (arena, place->port),
         [TASK_VALUE_ERROR_FILE] = arena_printf (arena, "%s" ERROR_FILE_ENDING, file),
         [TASK_VALUE_INTERFACE] = config->interface,
-        [TASK_VALUE_THREADS] = number (arena, resources->cpu > 1 ? (uint64_t)resources->cpu : 1),
+        [TASK_VALUE_THREADS] = number (arena, threads ? threads : 1),
         [TASK_VALUE_GPUS] = gpu_names_list (config->gpu_names, &place->gpus, arena),
-        [TASK_VALUE_PROCESSES] = number (arena, resources->gpus ? resources->gpus : 1),
+        [TASK_VALUE_PROCESSES] = number (arena, processes ? processes : gpus),
     };
     put_inherited (config, arena, out);
     put_proxies (order, arena, out);

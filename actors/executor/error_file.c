@@ -3,6 +3,7 @@
 
 #include "actors/executor/mask.h"
 #include "actors/executor/shorten.h"
+#include "actors/protocol/job_processes.h"
 #include "runtime/memory.h"
 #include "runtime/record/record.h"
 
@@ -41,7 +42,7 @@ static json_t *load (const char *task_file)
     return json;
 }
 
-void error_file_read (const char *task_file, const record_bytes_t *secrets, char *text, size_t size)
+int error_file_read (const char *task_file, const record_bytes_t *secrets, char *text, size_t size)
 {
     json_t *root = load (task_file);
     json_t *message = json_object_get (root, "message");
@@ -51,7 +52,21 @@ void error_file_read (const char *task_file, const record_bytes_t *secrets, char
     char *masked = mask_text (secrets, json_is_string (message) ? json_string_value (message) : "");
     shorten_to_line (masked, text, size);
     free (masked);
+    const json_t *named = json_object_get (root, "process");
+    const json_int_t process = json_is_integer (named) ? json_integer_value (named) : -1;
     json_decref (root);
+    return process >= 0 && process < JOB_PROCESSES_MAX ? (int)process : -1;
+}
+
+void error_file_name_process (const char *task_file, unsigned process)
+{
+    char path[1300];
+    make_path (path, task_file);
+    const int fd = open (path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0644);
+    if (fd < 0)
+        return;
+    dprintf (fd, "{\"process\": %u}\n", process);
+    close (fd);
 }
 
 void error_file_remove (const char *task_file)

@@ -1,8 +1,8 @@
 /*  error_file - the exception that has ended a program
 
     PyTorch's @record (torch/distributed/elastic/multiprocessing/errors) writes it as JSON into the
-    file that TORCHELASTIC_ERROR_FILE names. The file belongs to the task, so its content is not
-    trusted.
+    file that TORCHELASTIC_ERROR_FILE names. The launcher (launcher.h) writes which process has failed.
+    The file belongs to the task, so its content is not trusted.
 */
 #pragma once
 
@@ -12,6 +12,8 @@
 #define ERROR_FILE_ENDING ".error"
 
 /*  Reads the exception's message into text, in one line, with the secrets masked, and cut to size. text
-    is "" if there is no (valid) file. */
-void error_file_read (const char *task_file, const record_bytes_t *secrets, char *text, size_t size);
+    is "" if there is no (valid) file. Returns the process that has failed, or -1. */
+int error_file_read (const char *task_file, const record_bytes_t *secrets, char *text, size_t size);
+/*  Writes the file. If that fails, the reason of the rank only lacks the number. */
+void error_file_name_process (const char *task_file, unsigned process);
 void error_file_remove (const char *task_file);

@@ -36,6 +36,16 @@ static bool is_usage (const char *line)
     return !strncasecmp (line, "usage:", strlen ("usage:"));
 }
 
+/*  Returns the line without the launcher's mark, or "" if another process has written it. */
+static const char *select_line (const char *line, uint64_t process)
+{
+    char *end;
+    if (!begins (line, ERROR_LINE_MARK))
+        return process ? "" : line;
+    const uint64_t writer = strtoull (line + strlen (ERROR_LINE_MARK), &end, 10);
+    return writer == process && begins (end, "] ") ? end + 2 : "";
+}
+
 /*  torch.distributed begins each line of a traceback with "[rank0]: ". */
 static const char *skip_rank (const char *line)
 {
@@ -77,7 +87,7 @@ static bool is_unrunnable (const reader_t *self, int64_t exit_code)
     return strstr (line, exit_code == EXIT_NOT_FOUND ? "not found" : ": No module named ") != NULL;
 }
 
-error_line_t error_line_find (record_bytes_t output, int64_t exit_code)
+error_line_t error_line_find (record_bytes_t output, int64_t exit_code, uint64_t process)
 {
     error_line_t found = {.is_unrunnable = false};
     reader_t reader = {.last = ""};
@@ -85,7 +95,7 @@ error_line_t error_line_find (record_bytes_t output, int64_t exit_code)
     for (size_t i = 0; i < output.size; i++)
         text[i] = (char)(output.data[i] ? output.data[i] : ' ');
     for (char *rest = text; rest;)
-        read_line (&reader, skip_rank (strsep (&rest, "\r\n")));
+        read_line (&reader, skip_rank (select_line (strsep (&rest, "\r\n"), process)));
     found.is_unrunnable = is_unrunnable (&reader, exit_code);
     if (found.is_unrunnable)
         shorten_to_line (reader.last, found.text, sizeof (found.text));

@@ -7,6 +7,9 @@
 
 #include "runtime/record/record.h"
 
+/*  The launcher begins the lines of each process but 0 with this, its number, and "] ". */
+#define ERROR_LINE_MARK "[process "
+
 enum { ERROR_LINE_MAX = 150 }; /* bytes in a reason */
 
 typedef struct {
@@ -14,5 +17,6 @@ typedef struct {
     bool is_unrunnable;        /* as in a task_run */
 } error_line_t;
 
-/*  output is the end of what the program has written. It may begin within a line. */
-error_line_t error_line_find (record_bytes_t output, int64_t exit_code);
+/*  output is the end of what the program has written. It may begin within a line. Only the lines of
+    this process count. */
+error_line_t error_line_find (record_bytes_t output, int64_t exit_code, uint64_t process);

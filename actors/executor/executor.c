@@ -631,6 +631,11 @@ static void explain_end (const executor_t *self, const run_t *run, const process
 {
     int64_t exit_code = ended->exit_code, number = exit_code - 128;
     const char *name = number > 0 && number < NSIG ? sigabbrev_np ((int)number) : NULL;
+    if (ended->names_process && !run->state.out_of_memory) {
+        const int used = snprintf (text, size, "process %" PRIu64 " ", ended->process);
+        text += used;
+        size -= (size_t)used;
+    }
     if (run->state.out_of_memory)
         snprintf (text, size, "%s",
                   task_memory_explain_kill (run->memory_peak, run->need.memory).text);

@@ -3,10 +3,12 @@
 
 #include "actors/executor/environment.h"
 #include "actors/executor/error_file.h"
+#include "actors/executor/launcher.h"
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/setup/preparer.h"
 #include "actors/executor/shim.h"
 #include "actors/executor/task_secrets.h"
+#include "actors/protocol/job_processes.h"
 #include "transport/identity.h"
 
 #include <errno.h>
@@ -28,12 +30,13 @@ enum { MEMORY_MAX = 4 << 20, REAP_TIMEOUT_MS = 4000 };
     calls. */
 typedef struct {
     const char *program;
+    const char *launcher; /* starts the program, and argv is its own; or NULL */
     char **argv;
     environment_t environment;
     const char *workdir;
     const sandbox_t *sandbox;
     task_view_t view;
-    int program_fd; /* runs instead of program; or -1 */
+    int program_fd; /* runs instead of launcher or program; or -1 */
     int input;      /* -1: none */
     int output;     /* write end; -1: a new pipe */
     int status;     /* write end: errno if exec fails; negative if the sandbox fails */
@@ -181,16 +184,17 @@ static void run_child (const void *argument)
         signal (i, SIG_DFL);
     sigset_t none;
     sigemptyset (&none);
-    sigprocmask (SIG_SETMASK, &none, NULL);
+    if (!plan->launcher)
+        sigprocmask (SIG_SETMASK, &none, NULL);
     int input = plan->input < 0 ? open ("/dev/null", O_RDONLY) : plan->input;
     if (dup2 (input, 0) >= 0 && dup2 (plan->output, 1) >= 0 && dup2 (plan->output, 2) >= 0 &&
-        dup2 (plan->status, 3) >= 0 && fcntl (3, F_SETFD, FD_CLOEXEC) >= 0 &&
+        dup2 (plan->status, 3) >= 0 && fcntl (3, F_SETFD, plan->launcher ? 0 : FD_CLOEXEC) >= 0 &&
         !chdir (plan->workdir)) {
         bool by_fd = plan->program_fd >= 0 && dup3 (plan->program_fd, 4, O_CLOEXEC) >= 0;
         shim_close_from (by_fd ? 5 : 4);
         if (by_fd)
             fexecve (4, plan->argv, plan->environment.items);
-        execve (plan->program, plan->argv, plan->environment.items);
+        execve (plan->launcher ? plan->launcher : plan->program, plan->argv, plan->environment.items);
     }
     int reason = errno;
     if (write (3, &reason, sizeof (reason)) < 0)
@@ -327,6 +331,26 @@ static int check_size (const arena_t *arena, nexus_error_t *error)
                : 0;
 }
 
+/*  Puts the launcher before the program that the plan has. */
+static int plan_launcher (const launch_config_t *config, const task_order_t *order, int nexus,
+                          plan_t *plan, arena_t *arena, nexus_error_t *error)
+{
+    const char *const words[LAUNCHER_WORDS] = {"nexus", LAUNCHER_ARGUMENT, plan->program};
+    size_t count = 0;
+    while (plan->argv[count])
+        count++;
+    char **argv = arena_alloc (arena, (LAUNCHER_WORDS + count + 1) * sizeof (char *));
+    for (size_t i = 0; argv && i < LAUNCHER_WORDS + count; i++)
+        argv[i] = i < LAUNCHER_WORDS ? arena_strdup (arena, words[i]) : plan->argv[i - LAUNCHER_WORDS];
+    if (find_program (plan, config->nexus ? config->nexus : "nexus", order, arena, error))
+        return -1;
+    plan->launcher = plan->program;
+    plan->program = words[LAUNCHER_WORDS - 1];
+    plan->program_fd = nexus;
+    plan->argv = argv;
+    return check_size (arena, error);
+}
+
 static int plan_program (const launch_config_t *config, const task_order_t *order,
                          const launch_setup_t *setup, const keypair_t *key, const char *file,
                          plan_t *plan, arena_t *arena, nexus_error_t *error)
@@ -360,7 +384,6 @@ static int plan_preparer (const launch_config_t *config, const task_order_t *ord
     plan->argv = preparer_make_arguments (order, plan->view.cache, arena);
     plan->view.writes_cache = true;
     plan->input = setup->reports;
-    plan->program_fd = setup->nexus;
     if (check_size (arena, error) ||
         find_program (plan, config->nexus ? config->nexus : "nexus", order, arena, error))
         return -1;
@@ -394,7 +417,7 @@ static int spawn_in_cgroup (const launch_config_t *config, const task_order_t *o
 }
 
 static int launch (const launch_config_t *config, const task_order_t *order,
-                   const launch_setup_t *setup, launched_t *task, arena_t *arena,
+                   const launch_setup_t *setup, int nexus, launched_t *task, arena_t *arena,
                    nexus_error_t *error)
 {
     char *dir =
@@ -406,19 +429,22 @@ static int launch (const launch_config_t *config, const task_order_t *order,
     task->key = key.public_key;
     snprintf (task->file, sizeof (task->file), "%s/task.%" PRIu64 ".%016" PRIx64 ".yaml", dir,
               order->attempt, unique);
+    const bool prepares = setup && setup->reports >= 0;
     plan_t plan = {
         .workdir = order->spec.workdir && *order->spec.workdir ? order->spec.workdir : dir,
         .sandbox = config->sandbox,
         .view = {dir, setup ? cache_owner_folder (config->dir, order->owner, arena) : NULL},
-        .program_fd = -1,
+        .program_fd = prepares ? nexus : -1,
         .input = -1,
         .cgroup = -1,
         .output = setup ? setup->output : -1};
     snprintf (plan.name, sizeof (plan.name), "%s.%" PRIu64, order->job_id, order->rank);
-    int rc = setup && setup->reports >= 0
+    int rc = prepares
                  ? plan_preparer (config, order, setup, task->file, &plan, arena, error)
                  : plan_program (config, order, setup, &key, task->file, &plan, arena, error);
     keypair_wipe (&key); /* before the fork copies the key */
+    if (!rc && !prepares && job_has_processes (&order->spec))
+        rc = plan_launcher (config, order, nexus, &plan, arena, error);
     if (!rc)
         rc = spawn_in_cgroup (config, order, &plan, task, error);
     if (rc)
@@ -427,7 +453,8 @@ static int launch (const launch_config_t *config, const task_order_t *order,
 }
 
 int launch_task (const launch_config_t *config, const task_order_t *order,
-                 const launch_setup_t *setup, launched_t *ret_task, nexus_error_t *error)
+                 const launch_setup_t *setup, int nexus, launched_t *ret_task,
+                 nexus_error_t *error)
 {
     if (!order->spec.command.count || !*order->spec.command.items[0])
         return nexus_error_set (error, NEXUS_INVALID, "the job has no command");
@@ -436,7 +463,7 @@ int launch_task (const launch_config_t *config, const task_order_t *order,
     launched_t task = {.shim = -1};
     arena_t arena;
     arena_init (&arena, MEMORY_MAX, NULL, 0);
-    int rc = launch (config, order, setup, &task, &arena, error);
+    int rc = launch (config, order, setup, nexus, &task, &arena, error);
     arena_reset (&arena);
     if (!rc)
         *ret_task = task;

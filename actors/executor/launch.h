@@ -33,7 +33,6 @@ enum { LAUNCH_VARIABLES_MAX = 8 };
 typedef struct {
     int output;  /* write end of the pipe for its output */
     int reports; /* the preparer's end of its socket, to start the preparer; -1: start the program */
-    int nexus;   /* with reports: config->nexus, opened; or -1 */
     const char *variables[LAUNCH_VARIABLES_MAX]; /* from the preparer */
     size_t variable_count;
     /*  Where python3 goes, relative to the first word of the job's command. */
@@ -55,9 +54,11 @@ enum { LAUNCH_TIMEOUT_MS = 10000 }; /* the longest time that launch_task takes *
 
 /*  Starts the program of a task and waits until it runs. The caller must close both descriptors,
     and call launch_clean_up when the task has ended. On failure returns -1 with a reason for the
-    user who submitted the job, and leaves nothing behind. setup may be NULL. */
+    user who submitted the job, and leaves nothing behind. setup may be NULL. nexus is config->nexus,
+    opened, or -1. */
 int launch_task (const launch_config_t *config, const task_order_t *order,
-                 const launch_setup_t *setup, launched_t *ret_task, nexus_error_t *error);
+                 const launch_setup_t *setup, int nexus, launched_t *ret_task,
+                 nexus_error_t *error);
 /*  Sets the error for a pipe that cannot be opened, from errno. Returns -1. */
 int launch_fail_pipes (nexus_error_t *error);
 /*  Rejects the task's key from now on, and removes its files. Removes its directory if it is

@@ -495,8 +495,8 @@ static void explain_end (logs_t *self, context_t *ctx, process_ended_t ended)
     capture_t *capture = find_capture (self, &run);
     if (capture && capture->fd >= 0)
         drain_rest (self, ctx, capture);
-    const error_line_t line =
-        error_line_find ((record_bytes_t){self->piece, read_end (self, &run)}, ended.exit_code);
+    const error_line_t line = error_line_find ((record_bytes_t){self->piece, read_end (self, &run)},
+                                               ended.exit_code, ended.process);
     ended.error = *ended.error ? ended.error : line.text;
     ended.unrunnable = line.is_unrunnable;
     context_send (ctx, &executor, &process_ended_record, &ended);

@@ -35,7 +35,9 @@ RECORD_DECLARE (main_process_ended, MAIN_PROCESS_ENDED)
     F (STRING, job_id, _, .since = 3, .max = 63, .doc = "Job.") \
     F (UINT, rank, _, .since = 3, .doc = "Rank.") \
     F (UINT, attempt, _, .since = 3, .doc = "Attempt of the rank.") \
-    F (BOOL, unrunnable, _, .since = 3, .doc = "As of a task_run.")
+    F (BOOL, unrunnable, _, .since = 3, .doc = "As of a task_run.") \
+    F (BOOL, names_process, _, .since = 3, .doc = "The launcher has said which of its processes has failed.") \
+    F (UINT, process, _, .since = 3, .doc = "That process; else 0.")
 RECORD_DECLARE (process_ended, PROCESS_ENDED)
 /*  "process" to "executor": a preparer has reached another phase. */
 #define PREPARATION_PHASE(F) \

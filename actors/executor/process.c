@@ -154,8 +154,7 @@ static int launch_preparer (const process_t *self, const task_order_t *order,
     preparation_t *preparation = *preparation_p = preparation_new (order, &output, error);
     if (!preparation)
         return -1;
-    preparation->launch.nexus = self->nexus;
-    int rc = launch_task (&self->args->launch, order, &preparation->launch, launched, error);
+    int rc = launch_task (&self->args->launch, order, &preparation->launch, self->nexus, launched, error);
     preparation_close (&preparation->launch.reports);
     if (rc)
         preparation_close (&output);
@@ -184,8 +183,8 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
                                 TASKS_MAX);
     if (start->prepare ? launch_preparer (self, order, preparation_p, &launched, error)
                        : launch_task (&self->args->launch, order,
-                                      *preparation_p ? &(*preparation_p)->launch : NULL, &launched,
-                                      error))
+                                      *preparation_p ? &(*preparation_p)->launch : NULL,
+                                      self->nexus, &launched, error))
         return -1;
     task_process_t *task = array_add (&self->tasks);
     *task = (task_process_t){.shim = launched.shim,
@@ -279,11 +278,12 @@ static void end_task (process_t *self, context_t *ctx, size_t i)
 {
     task_process_t *task = &self->tasks.items[i];
     char text[PREPARATION_TEXT_MAX];
+    const record_bytes_t secrets = {task->secrets.data, task->secrets.size};
+    int process = -1;
     if (task->prepares)
         end_preparer (self, ctx, task, text);
     else
-        error_file_read (task->file, &(record_bytes_t){task->secrets.data, task->secrets.size},
-                         text, ERROR_LINE_MAX);
+        process = error_file_read (task->file, &secrets, text, ERROR_LINE_MAX);
     char job_id[sizeof (task->job_id)];
     const process_ended_t ended = {.id = task->shim,
                                    .exit_code = task->exit_code,
@@ -292,7 +292,9 @@ static void end_task (process_t *self, context_t *ctx, size_t i)
                                        cgroup_hit_limit (self->args->launch.cgroups, &task->cgroup),
                                    .job_id = memcpy (job_id, task->job_id, sizeof (job_id)),
                                    .rank = task->rank,
-                                   .attempt = task->attempt};
+                                   .attempt = task->attempt,
+                                   .names_process = process >= 0,
+                                   .process = process > 0 ? (uint64_t)process : 0};
     const bool may_explain =
         !task->prepares && *job_id && ended.exit_code > 0 && ended.exit_code < 128;
     const address_t to = address_local (may_explain ? "logs" : "executor", 0);

@@ -1,6 +1,8 @@
 /*  cluster - defines the records of nodes and the messages of the control plane */
 #include "actors/protocol/cluster.h"
+
 #include "actors/protocol/constraints.h"
+#include "actors/protocol/job_processes.h"
 
 #include <string.h>
 
@@ -230,6 +232,7 @@ uint64_t job_needed_features (const job_spec_t *spec)
     bool has_limit = has_setup && spec->setup_timeout_ms && job_has_own_setup_timeout (spec);
     return (has_setup ? WORKER_FEATURE_SETUP : 0U) |
            (has_limit ? WORKER_FEATURE_SETUP_TIMEOUT : 0U) |
+           (job_has_processes (spec) ? WORKER_FEATURE_PROCESSES : 0U) |
            (spec->secrets.count ? WORKER_FEATURE_SECRETS : 0U) |
            (spec->gang.elastic ? WORKER_FEATURE_MERGE : 0U);
 }

@@ -6,6 +6,7 @@
 #include "actors/protocol/dependencies.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/job_array.h"
+#include "actors/protocol/job_processes.h"
 #include "actors/protocol/task_variables.h"
 
 #include <string.h>
@@ -363,7 +364,7 @@ static void check_env (const job_spec_t *spec, arena_t *arena, record_faults_t *
         const char *name = spec->env.items[i].key;
         if (!*name || strchr (name, '='))
             record_fault (faults, arena, "env", 0, "\"%s\" is no name of a variable", name);
-        else if (task_variable_is_reserved (name, (launch_style_t)spec->launch))
+        else if (task_variable_is_reserved (name, spec))
             record_fault (faults, arena, "env", 0,
                           "%s is set by Nexus itself for each rank, so this value would be lost: "
                           "remove it",
@@ -396,7 +397,7 @@ static void check_secrets (const job_spec_t *spec, arena_t *arena, record_faults
             record_fault (faults, arena, path, 0,
                           "expected the name of a secret, such as HF_TOKEN: letters, digits and _. "
                           "nexus secret set NAME stores its value");
-        else if (task_variable_is_reserved (name, (launch_style_t)spec->launch))
+        else if (task_variable_is_reserved (name, spec))
             record_fault (faults, arena, path, 0,
                           "%s is set by Nexus itself for each rank: choose another name", name);
         for (size_t e = 0; e < spec->env.count; e++)
@@ -459,6 +460,7 @@ int job_spec_check (const job_spec_t *spec, arena_t *arena, record_faults_t *fau
                       "expected TERM, INT, HUP, USR1 or USR2; found \"%s\"",
                       spec->stop.signal ? spec->stop.signal : "");
     gang_check (spec, arena, faults);
+    job_processes_check (spec, arena, faults);
     check_aggregation (spec, arena, faults);
     check_env (spec, arena, faults);
     check_paths (spec, arena, faults);

@@ -126,7 +126,8 @@ RECORD_DECLARE (constraints, CONSTRAINTS)
     F (STRINGS, after_failure, _, .since = 2, .max = 64, .doc = "IDs of jobs or arrays. The job starts after all of them have failed or timed out, and is cancelled if one ends in another way.") \
     F (STRING, array, _, .since = 2, .max = 1024, .doc = "Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.") \
     F (BOOL, preemptible, _, .since = 2, .doc = "true: a job of a higher priority may stop it. It returns to the queue, continues from its checkpoints, and loses no attempt.") \
-    F (UINT, setup_timeout_ms, _, .name = "setup_timeout", .def = "24h", .since = 3, .max = 31536000000, .unit = "ms", .doc = "The set-up of a rank fails if its requirements and its setup command take longer than this; 0: never.")
+    F (UINT, setup_timeout_ms, _, .name = "setup_timeout", .def = "24h", .since = 3, .max = 31536000000, .unit = "ms", .doc = "The set-up of a rank fails if its requirements and its setup command take longer than this; 0: never.") \
+    F (STRING, processes, _, .flags = RECORD_NUMERAL, .since = 3, .max = 16, .doc = "A number, or gpu for one for each GPU of the rank: the worker starts the command so many times in each rank, as torchrun --standalone does. Empty: once, without the variables of torchrun.")
 RECORD_DECLARE (job_spec, JOB_SPEC)
 
 /*  Returns true if setup_timeout is not the default, which a job gets if an older master drops the field. */

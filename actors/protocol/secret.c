@@ -48,7 +48,7 @@ int secret_check_name (const char *name, nexus_error_t *error)
                                 "the name of a secret is that of an environment variable, such as "
                                 "HF_TOKEN: 1 to %d letters, digits and _, without a digit first",
                                 SECRET_NAME_MAX);
-    if (task_variable_is_reserved (name, LAUNCH_PLAIN))
+    if (task_variable_is_reserved (name, &(job_spec_t){.launch = LAUNCH_PLAIN}))
         return nexus_error_set (error, NEXUS_INVALID,
                                 "%s is set by Nexus itself for each rank: choose another name",
                                 name);

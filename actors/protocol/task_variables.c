@@ -1,11 +1,14 @@
 /*  task_variables - the environment variables that Nexus sets for each rank */
 #include "actors/protocol/task_variables.h"
 
+#include "actors/protocol/job_processes.h"
+
 #include <string.h>
 
 #define DEFAULT  TASK_VARIABLE_DEFAULT
 #define TORCHRUN TASK_VARIABLE_TORCHRUN
 #define PLAIN    TASK_VARIABLE_PLAIN
+#define SEVERAL  TASK_VARIABLE_PROCESSES
 
 /*  Names of torchrun: torch/distributed/elastic/agent/server/local_elastic_agent.py, and for PET_
     the options of torch/distributed/run.py. PyTorch 1.13 and 2 read the same ones. */
@@ -19,8 +22,8 @@ const task_variable_t task_variables[] = {
     {"NEXUS_ATTEMPT", TASK_VALUE_ATTEMPT, 0, "How many times this rank was started before."},
     {"PYTHONUNBUFFERED", TASK_VALUE_TEXT, DEFAULT, "`1`: the output of Python programs is in the log at once.", "1"},
     {"PYTHONHASHSEED", TASK_VALUE_TEXT, DEFAULT, "`0`: a set of strings has the same order in all ranks, attempts and jobs.", "0"},
-    {"OMP_NUM_THREADS", TASK_VALUE_THREADS, DEFAULT, "CPU cores of the rank."},
-    {"OPENBLAS_NUM_THREADS", TASK_VALUE_THREADS, DEFAULT, "CPU cores of the rank."},
+    {"OMP_NUM_THREADS", TASK_VALUE_THREADS, DEFAULT, "CPU cores of the rank, divided by its `processes`; at least 1."},
+    {"OPENBLAS_NUM_THREADS", TASK_VALUE_THREADS, DEFAULT, "The same."},
 
     {"CUDA_VISIBLE_DEVICES", TASK_VALUE_GPUS, DEFAULT, "Numbers of the rank's GPUs (`resources.gpus`), or their UUIDs if CUDA numbers them differently; empty: it has none. With `launch: torchrun` and one GPU for each rank: of all the job's ranks on this worker, so that `cuda:LOCAL_RANK` is the rank's own."},
     {"CUDA_DEVICE_ORDER", TASK_VALUE_TEXT, DEFAULT, "`PCI_BUS_ID`: CUDA numbers the GPUs as the driver does.", "PCI_BUS_ID"},
@@ -53,20 +56,39 @@ const task_variable_t task_variables[] = {
     {"PET_MASTER_PORT", TASK_VALUE_PORT, TORCHRUN, "The same as `MASTER_PORT`."},
     {"PET_REDIRECTS", TASK_VALUE_TEXT, TORCHRUN | DEFAULT, "`1`: PyTorch 1.13 on Python 3.11 needs it.", "1"},
     {"PET_TEE", TASK_VALUE_TEXT, TORCHRUN | DEFAULT, "`1`: the output also goes to the job's log.", "1"},
+
+    {"NEXUS_PROCESSES", TASK_VALUE_PROCESSES, SEVERAL, "Number of the rank's processes."},
+    {"NEXUS_PROCESS", TASK_VALUE_PROCESS, SEVERAL, "This process, from 0. Only process 0 can join the job."},
+    {"RANK", TASK_VALUE_PROCESS, SEVERAL, "The same as `NEXUS_PROCESS`."},
+    {"LOCAL_RANK", TASK_VALUE_PROCESS, SEVERAL, "The same."},
+    {"ROLE_RANK", TASK_VALUE_PROCESS, SEVERAL, "The same."},
+    {"WORLD_SIZE", TASK_VALUE_PROCESSES, SEVERAL, "The same as `NEXUS_PROCESSES`."},
+    {"LOCAL_WORLD_SIZE", TASK_VALUE_PROCESSES, SEVERAL, "The same."},
+    {"ROLE_WORLD_SIZE", TASK_VALUE_PROCESSES, SEVERAL, "The same."},
+    {"GROUP_RANK", TASK_VALUE_TEXT, SEVERAL, "`0`.", "0"},
+    {"GROUP_WORLD_SIZE", TASK_VALUE_TEXT, SEVERAL, "`1`.", "1"},
+    {"ROLE_NAME", TASK_VALUE_TEXT, SEVERAL, "`default`.", "default"},
+    {"MASTER_ADDR", TASK_VALUE_TEXT, SEVERAL, "`127.0.0.1`.", "127.0.0.1"},
+    {"MASTER_PORT", TASK_VALUE_LOCAL_PORT, SEVERAL, "A port that is kept free for process 0 of this rank."},
+    {"TORCHELASTIC_RUN_ID", TASK_VALUE_JOB, SEVERAL, "The job's id."},
+    {"TORCHELASTIC_RESTART_COUNT", TASK_VALUE_ATTEMPT, SEVERAL, "The same as `NEXUS_ATTEMPT`."},
+    {"TORCHELASTIC_MAX_RESTARTS", TASK_VALUE_ATTEMPTS, SEVERAL, "`restart.attempts` of the job."},
+    {"TORCHELASTIC_USE_AGENT_STORE", TASK_VALUE_TEXT, SEVERAL, "`False`: process 0 opens the port.", "False"},
+    {"GLOO_SOCKET_IFNAME", TASK_VALUE_TEXT, SEVERAL | DEFAULT, "`lo`.", "lo"},
 };
 /* clang-format on */
 const size_t task_variables_count = sizeof (task_variables) / sizeof (task_variables[0]);
 
-bool task_variable_is_set (const task_variable_t *variable, launch_style_t launch)
+bool task_variable_is_set (const task_variable_t *variable, const job_spec_t *spec)
 {
-    return !(variable->flags & (launch == LAUNCH_TORCHRUN ? PLAIN : TORCHRUN));
+    return !(variable->flags & (spec->launch == LAUNCH_TORCHRUN ? PLAIN : TORCHRUN)) &&
+           (!(variable->flags & SEVERAL) || job_has_processes (spec));
 }
 
-bool task_variable_is_reserved (const char *name, launch_style_t launch)
+bool task_variable_is_reserved (const char *name, const job_spec_t *spec)
 {
     for (size_t i = 0; i < task_variables_count; i++)
-        if (!strcmp (task_variables[i].name, name))
-            return task_variable_is_set (&task_variables[i], launch) &&
-                   !(task_variables[i].flags & TASK_VARIABLE_DEFAULT);
+        if (!strcmp (task_variables[i].name, name) && task_variable_is_set (&task_variables[i], spec))
+            return !(task_variables[i].flags & TASK_VARIABLE_DEFAULT);
     return false;
 }

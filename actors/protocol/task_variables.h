@@ -28,13 +28,16 @@ typedef enum {
     TASK_VALUE_THREADS,
     TASK_VALUE_GPUS,
     TASK_VALUE_PROCESSES,
+    TASK_VALUE_PROCESS, /* the launcher sets these two */
+    TASK_VALUE_LOCAL_PORT,
     TASK_VALUES
 } task_value_t;
 
 enum {
     TASK_VARIABLE_DEFAULT = 1,  /* the job's env can replace it */
     TASK_VARIABLE_TORCHRUN = 2, /* only with launch: torchrun */
-    TASK_VARIABLE_PLAIN = 4     /* only without it */
+    TASK_VARIABLE_PLAIN = 4,    /* only without it */
+    TASK_VARIABLE_PROCESSES = 8 /* only with the field processes */
 };
 
 typedef struct {
@@ -48,7 +51,7 @@ typedef struct {
 extern const task_variable_t task_variables[];
 extern const size_t task_variables_count;
 
-/*  Returns true if ranks that are started in this way get the variable. */
-bool task_variable_is_set (const task_variable_t *variable, launch_style_t launch);
+/*  Returns true if the ranks of this job get the variable. */
+bool task_variable_is_set (const task_variable_t *variable, const job_spec_t *spec);
 /*  Returns true if Nexus sets this variable, and the job's env cannot replace it. */
-bool task_variable_is_reserved (const char *name, launch_style_t launch);
+bool task_variable_is_reserved (const char *name, const job_spec_t *spec);

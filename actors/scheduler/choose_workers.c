@@ -519,6 +519,8 @@ static const char *explain_sites (const cluster_state_t *cluster, const job_spec
 
 static const char *name_newest_feature (const job_t *job)
 {
+    if (job_needed_features (&job->spec) & WORKER_FEATURE_PROCESSES)
+        return "ranks with processes";
     if (job_needed_features (&job->spec) & WORKER_FEATURE_SETUP_TIMEOUT)
         return "setup_timeout";
     return job_is_elastic (job) ? "elastic jobs" : "requirements, setup or secrets";

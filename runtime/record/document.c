@@ -236,6 +236,15 @@ static bool load_string (record_loader_t *self, const record_node_t *node, const
     return true;
 }
 
+/*  Reads 2 as "2". */
+static bool load_numeral (record_loader_t *self, const record_node_t *node, const char **member)
+{
+    record_node_t text = *node;
+    if (text.kind == RECORD_NODE_NUMBER)
+        text.kind = RECORD_NODE_TEXT;
+    return load_string (self, &text, member);
+}
+
 /*  Reads "SIGTERM" and "term" as "TERM". */
 static bool load_signal (record_loader_t *self, const record_node_t *node, const char **member)
 {
@@ -302,7 +311,9 @@ static void load_scalar (record_loader_t *self, const record_field_t *field,
         loaded = load_bytes (self, node, member);
         break;
     default:
-        loaded = (field->flags & RECORD_SIGNAL ? load_signal : load_string) (self, node, member);
+        loaded = (field->flags & RECORD_SIGNAL    ? load_signal
+                  : field->flags & RECORD_NUMERAL ? load_numeral
+                                                  : load_string) (self, node, member);
         break;
     }
     if (loaded)

@@ -139,7 +139,8 @@ enum {
     RECORD_READONLY = 4, /* set by the cluster: rejected in a user's document */
     RECORD_COLUMN = 8,   /* a column in the human-readable table */
     RECORD_COMMAND = 16, /* STRINGS: documents may have one text, a command line (words.h) */
-    RECORD_SIGNAL = 32   /* STRING: documents may have "SIGTERM" or "term" for "TERM" */
+    RECORD_SIGNAL = 32,  /* STRING: documents may have "SIGTERM" or "term" for "TERM" */
+    RECORD_NUMERAL = 64  /* STRING: JSON may have 2 for "2" */
 };
 
 /*  Flags of a record. */

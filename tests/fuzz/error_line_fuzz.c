@@ -10,7 +10,7 @@ int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
 {
     static const int64_t exit_codes[] = {1, 2, 127};
     for (size_t i = 0; i < sizeof (exit_codes) / sizeof (*exit_codes); i++) {
-        const error_line_t line = error_line_find ((record_bytes_t){data, size}, exit_codes[i]);
+        const error_line_t line = error_line_find ((record_bytes_t){data, size}, exit_codes[i], size % 2);
         assert (record_text_valid (line.text, strlen (line.text)) && !strchr (line.text, '\n'));
     }
     return 0;

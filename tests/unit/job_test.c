@@ -49,6 +49,8 @@ static void test_variables (void **state)
             const char *text = check_variable (variable->name, launch, &arena);
             bool free = (variable->flags & TASK_VARIABLE_DEFAULT) ||
                         ((variable->flags & TASK_VARIABLE_TORCHRUN) && launch == LAUNCH_PLAIN);
+            if (variable->flags & TASK_VARIABLE_PROCESSES)
+                continue;
             if (free ? *text != 0
                      : !strstr (text, variable->name) || !strstr (text, "set by Nexus"))
                 fail_msg ("%s: \"%s\"", variable->name, text);

@@ -1046,6 +1046,15 @@ static void test_a_job_with_setup_waits_for_a_worker_that_knows_it (void **state
     assert_string_equal (ledger_fixture_job (&fixture, job).message,
                          "no worker can run it; the version of worker w1 knows no setup_timeout: "
                          "upgrade it");
+
+    spec.setup_timeout_ms = JOB_SETUP_TIMEOUT_MS;
+    spec.processes = "1";
+    job = submit_spec (&spec);
+    changed ();
+    commit_all ();
+    assert_string_equal (ledger_fixture_job (&fixture, job).message,
+                         "no worker can run it; the version of worker w1 knows no ranks with "
+                         "processes: upgrade it");
 }
 
 static void test_coupled_ranks_are_held_until_all_are_prepared (void **state)

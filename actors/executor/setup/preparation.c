@@ -92,7 +92,6 @@ preparation_t *preparation_adopt (const adoption_t *adoption, const adopted_prep
     self->rank = former->rank;
     self->launch = (launch_setup_t){.output = adoption_take_fd (adoption, former->output),
                                     .reports = -1,
-                                    .nexus = -1,
                                     .python = (unsigned)former->python};
     self->reports = adoption_take_fd (adoption, former->reports);
     self->lock = adoption_take_fd (adoption, former->lock);

@@ -104,6 +104,9 @@ int api_accept_job (call_t *call)
     if (site_names_check (&spec->sites, "sites", &call->error) ||
         call_check_sites (call, &spec->sites) || api_check_sharing (call, spec))
         return -1;
+    if (job_needed_features (spec) & WORKER_FEATURE_PROCESSES &&
+        cluster_version_require (call, CLUSTER_VERSION_0_3, "jobs with processes"))
+        return -1;
     if (job_needed_features (spec) &&
         cluster_version_require (call, CLUSTER_VERSION_0_2,
                                  spec->gang.elastic ? "elastic jobs"

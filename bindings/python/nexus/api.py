@@ -691,6 +691,10 @@ class JobSpec(Record):
     setup_timeout: int = 0
     """The set-up of a rank fails if its requirements and its setup command take longer than
     this; 0: never. (ms)"""
+    processes: str = ""
+    """A number, or gpu for one for each GPU of the rank: the worker starts the command so many
+    times in each rank, as torchrun --standalone does. Empty: once, without the variables of
+    torchrun."""
 
     _converters = dict(resources=Resources.from_json, gang=Gang.from_json,
                        restart=RestartPolicy.from_json, stop=StopPolicy.from_json,
@@ -1486,7 +1490,7 @@ class Worker(Record):
     features: int = 0
     """What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels
     between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic.
-    512: restarts that keep its ranks. 1024: setup_timeout."""
+    512: restarts that keep its ranks. 1024: setup_timeout. 8192: processes."""
     credential: str = ""
     """The public key with which it authenticates; zero: its first one."""
     next_credential: str = ""

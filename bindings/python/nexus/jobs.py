@@ -120,7 +120,7 @@ class Job:
     secrets: Names of the user's secrets. The ranks get each as an environment variable.
     fields: Any other field of the job file, for example ``env={"A": "b"}``, ``max_runtime="2h"``,
         ``prefer="cheap"``, ``near="lab"``, ``after=[other.id]``, ``constraints={"gpu_models": ["A100"]}``,
-        ``array=range(100)`` or ``restart={"attempts": 0}``.
+        ``array=range(100)``, ``processes="gpu"`` or ``restart={"attempts": 0}``.
     """
 
     _program: Path | None = None  # the program, or the name of the module
@@ -195,19 +195,23 @@ class Job:
         job = cls(name or _program.make_name(Path(module.removesuffix(".__main__").rpartition(".")[2])),
                   ["python3", "-m", module, *arguments], files=[*own, *named], **fields)
         if module == "nexus.torch":
-            job.fields.setdefault("launch", "torchrun")
+            job._prefer_torchrun()
         elif not found:
             logger.warning('the module %s is not in the current folder, so it must be installed on the workers; if it '
                            'calls init_process_group, it needs launch="torchrun"', module)
         job._choose_defaults(Path(module), Path(found.main) if found else None)
         return job
 
+    def _prefer_torchrun(self) -> None:
+        if not self.fields.get("processes"):  # they get the variables of torchrun in another way
+            self.fields.setdefault("launch", "torchrun")
+
     def _choose_defaults(self, program: Path, main: Path | None) -> None:
         """Sets what the arguments have left open. main: the file that runs; None: it is installed, and may use Nexus."""
         self._program, fields = program, self.fields
         text = _program.read(main) if main else b"nexus"
         if main and b"init_process_group" in text and (b"nexus" not in text or job_backend.uses_only_nexus(main)):
-            fields.setdefault("launch", "torchrun")
+            self._prefer_torchrun()
         if self._chooses_shards and b"nexus" in text:
             fields["aggregation"]["shards"] = _count_aggregators(fields["gang"], fields["resources"])
 

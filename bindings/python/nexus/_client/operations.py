@@ -166,8 +166,8 @@ class Operations:
                    across_sites: bool | None = None, constraints: Mapping[str, Any] | None = None,
                    after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
                    after_failure: Sequence[str] | None = None, array: str | None = None,
-                   preemptible: bool | None = None,
-                   setup_timeout: int | str | None = None) -> JobInfo:
+                   preemptible: bool | None = None, setup_timeout: int | str | None = None,
+                   processes: str | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -218,6 +218,9 @@ class Operations:
             continues from its checkpoints, and loses no attempt.
         setup_timeout: The set-up of a rank fails if its requirements and its setup command take
             longer than this; 0: never. (ms)
+        processes: A number, or gpu for one for each GPU of the rank: the worker starts the command
+            so many times in each rank, as torchrun --standalone does. Empty: once, without the
+            variables of torchrun.
         """
         return self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command, env=env,
                           workdir=workdir, resources=resources, gang=gang, priority=priority,
@@ -227,7 +230,8 @@ class Operations:
                           requirements=requirements, setup=setup, secrets=secrets, prefer=prefer,
                           near=near, across_sites=across_sites, constraints=constraints,
                           after=after, after_any=after_any, after_failure=after_failure,
-                          array=array, preemptible=preemptible, setup_timeout=setup_timeout)
+                          array=array, preemptible=preemptible, setup_timeout=setup_timeout,
+                          processes=processes)
 
     def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                   cursor: str | None = None, phase: str | None = None, reverse: bool | None = None,
@@ -268,8 +272,8 @@ class Operations:
                  across_sites: bool | None = None, constraints: Mapping[str, Any] | None = None,
                  after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
                  after_failure: Sequence[str] | None = None, array: str | None = None,
-                 preemptible: bool | None = None,
-                 setup_timeout: int | str | None = None) -> JobPlan:
+                 preemptible: bool | None = None, setup_timeout: int | str | None = None,
+                 processes: str | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -322,6 +326,9 @@ class Operations:
             continues from its checkpoints, and loses no attempt.
         setup_timeout: The set-up of a rank fails if its requirements and its setup command take
             longer than this; 0: never. (ms)
+        processes: A number, or gpu for one for each GPU of the rank: the worker starts the command
+            so many times in each rank, as torchrun --standalone does. Empty: once, without the
+            variables of torchrun.
         """
         return self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                           command=command, env=env, workdir=workdir, resources=resources, gang=gang,
@@ -332,7 +339,7 @@ class Operations:
                           secrets=secrets, prefer=prefer, near=near, across_sites=across_sites,
                           constraints=constraints, after=after, after_any=after_any,
                           after_failure=after_failure, array=array, preemptible=preemptible,
-                          setup_timeout=setup_timeout)
+                          setup_timeout=setup_timeout, processes=processes)
 
     def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                 wait: int | str | None = None) -> JobDetail:
@@ -1065,8 +1072,8 @@ class AsyncOperations:
                          constraints: Mapping[str, Any] | None = None,
                          after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
                          after_failure: Sequence[str] | None = None, array: str | None = None,
-                         preemptible: bool | None = None,
-                         setup_timeout: int | str | None = None) -> JobInfo:
+                         preemptible: bool | None = None, setup_timeout: int | str | None = None,
+                         processes: str | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -1117,6 +1124,9 @@ class AsyncOperations:
             continues from its checkpoints, and loses no attempt.
         setup_timeout: The set-up of a rank fails if its requirements and its setup command take
             longer than this; 0: never. (ms)
+        processes: A number, or gpu for one for each GPU of the rank: the worker starts the command
+            so many times in each rank, as torchrun --standalone does. Empty: once, without the
+            variables of torchrun.
         """
         return await self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command,
                                 env=env, workdir=workdir, resources=resources, gang=gang,
@@ -1128,7 +1138,7 @@ class AsyncOperations:
                                 prefer=prefer, near=near, across_sites=across_sites,
                                 constraints=constraints, after=after, after_any=after_any,
                                 after_failure=after_failure, array=array, preemptible=preemptible,
-                                setup_timeout=setup_timeout)
+                                setup_timeout=setup_timeout, processes=processes)
 
     async def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                         cursor: str | None = None, phase: str | None = None,
@@ -1172,8 +1182,8 @@ class AsyncOperations:
                        constraints: Mapping[str, Any] | None = None,
                        after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
                        after_failure: Sequence[str] | None = None, array: str | None = None,
-                       preemptible: bool | None = None,
-                       setup_timeout: int | str | None = None) -> JobPlan:
+                       preemptible: bool | None = None, setup_timeout: int | str | None = None,
+                       processes: str | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -1226,6 +1236,9 @@ class AsyncOperations:
             continues from its checkpoints, and loses no attempt.
         setup_timeout: The set-up of a rank fails if its requirements and its setup command take
             longer than this; 0: never. (ms)
+        processes: A number, or gpu for one for each GPU of the rank: the worker starts the command
+            so many times in each rank, as torchrun --standalone does. Empty: once, without the
+            variables of torchrun.
         """
         return await self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                                 command=command, env=env, workdir=workdir, resources=resources,
@@ -1237,7 +1250,7 @@ class AsyncOperations:
                                 prefer=prefer, near=near, across_sites=across_sites,
                                 constraints=constraints, after=after, after_any=after_any,
                                 after_failure=after_failure, array=array, preemptible=preemptible,
-                                setup_timeout=setup_timeout)
+                                setup_timeout=setup_timeout, processes=processes)
 
     async def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                       wait: int | str | None = None) -> JobDetail:

@@ -23,7 +23,7 @@ static void check (const case_t *cases, size_t count, bool is_unrunnable)
         const int size =
             snprintf (text, sizeof (text), "%s%s%s", one->before, one->line, one->after);
         const error_line_t found =
-            error_line_find ((record_bytes_t){(const uint8_t *)text, (size_t)size}, one->exit_code);
+            error_line_find ((record_bytes_t){(const uint8_t *)text, (size_t)size}, one->exit_code, 0);
         assert_string_equal (found.text, one->line);
         if (found.is_unrunnable != is_unrunnable)
             fail_msg ("%s", text);
