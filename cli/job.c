@@ -322,6 +322,17 @@ static void print_resources (const job_spec_t *spec)
                          strcmp (spec->processes, "gpu") ? spec->processes : "one for each GPU");
 }
 
+static void print_missed_gpus (const job_detail_t *detail)
+{
+    for (size_t i = 0; i < detail->tasks.count; i++)
+        for (size_t j = 0; j < detail->tasks.items[i].runs.count; j++)
+            if (detail->tasks.items[i].runs.items[j].missed_gpus) {
+                printf ("%-11srank %" PRIu64 " " TASK_MISSED_GPUS "\n", "Note",
+                        detail->tasks.items[i].rank);
+                return;
+            }
+}
+
 static void print_job (const void *value)
 {
     const job_detail_t *detail = value;
@@ -336,6 +347,7 @@ static void print_job (const void *value)
     if (job->spec.gang.elastic && !job_phase_ended ((job_phase_t)job->phase))
         printf ("%-11s%s\n", "Size", membership_name_size (&detail->membership).text);
     print_resources (&job->spec);
+    print_missed_gpus (detail);
     job_array_print_relations (job);
     print_command ("Command", &job->spec.command);
     if (job->spec.requirements && *job->spec.requirements)

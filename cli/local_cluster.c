@@ -1,8 +1,11 @@
 /*  local_cluster - the files of a cluster on this machine, in one directory */
 #include "cli/local_cluster.h"
 
+#include "actors/agent/gpu_table.h"
+#include "actors/agent/nvml_probe.h"
 #include "actors/gateway/access/token_file.h"
 #include "actors/node/node.h"
+#include "actors/node/program_dir.h"
 #include "cli/client/files.h"
 #include "cli/setup/config_file.h"
 #include "transport/identity.h"
@@ -11,6 +14,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <math.h>
 #include <netinet/in.h>
 #include <sodium.h>
 #include <stdio.h>
@@ -157,6 +161,32 @@ static int make_masters (const char *dir, const local_cluster_t *cluster, arena_
     return 0;
 }
 
+/*  Returns how many GPUs a worker would offer on this machine; 0 if the driver does not work. */
+static uint64_t count_gpus (arena_t *arena)
+{
+    enum { LIMIT_MS = 20000 };
+    const char *dir = program_dir_find (arena);
+    self_query_t query = nvml_probe_query (dir ? arena_printf (arena, "%s/nexus", dir) : "nexus");
+    nvml_devices_t devices = {0};
+    gpu_table_t table = {0};
+    nexus_error_t error;
+    while (nvml_probe_list (&query, LIMIT_MS, &devices, &error) == 0)
+        continue;
+    gpu_table_update (&table, &devices, getenv ("CUDA_VISIBLE_DEVICES"), "");
+    const uint64_t count = gpu_table_count_usable (&table);
+    array_free (&table);
+    array_free (&devices);
+    return count;
+}
+
+/*  The first worker has all GPUs, so that one rank can get them all. It has the cores of a worker for each
+    of them, so that each can also get a rank of its own. */
+static double count_cores (size_t worker, const local_cluster_t *cluster, arena_t *arena)
+{
+    const uint64_t gpus = worker ? 0 : count_gpus (arena);
+    return gpus ? fmin (cluster->cpu * (double)gpus, LOCAL_CORES_MAX) : cluster->cpu;
+}
+
 static int make_worker (const char *dir, size_t i, const local_cluster_t *cluster, arena_t *arena,
                         peer_config_t *peers, size_t peer_count, nexus_error_t *error)
 {
@@ -168,7 +198,8 @@ static int make_worker (const char *dir, size_t i, const local_cluster_t *cluste
     config.masters.items = peers;
     config.masters.count = peer_count;
     config.token = arena_printf (arena, "%s/join-token", config.dir);
-    config.resources.cpu = cluster->cpu;
+    config.resources.cpu = count_cores (i, cluster, arena);
+    config.shares_machine = i > 0;
     config.lane.bind = "tcp://127.0.0.1:*";
     config.log.file = arena_printf (arena, "%s/node.log", config.dir);
     /*  Hide this directory from tasks, because it contains the masters' keys and the
@@ -334,7 +365,7 @@ static int change_cpu (const char *dir, const local_cluster_t *cluster, arena_t 
         worker_config_t config;
         if (node_config_load (&worker_config_record, file, NULL, arena, &config, error))
             return -1;
-        config.resources.cpu = cluster->cpu;
+        config.resources.cpu = count_cores (i, cluster, arena);
         if (config_file_save (&worker_config_record, &config, file, error))
             return -1;
     }

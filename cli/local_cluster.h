@@ -25,7 +25,7 @@
     F (REAL, cpu, _, .def = "2", .max = 4096, .unit = "cores", .doc = "CPU cores that each worker offers to jobs.")
 RECORD_DECLARE (local_cluster, LOCAL_CLUSTER)
 
-enum { LOCAL_WORKERS_MAX = 64 };
+enum { LOCAL_WORKERS_MAX = 64, LOCAL_CORES_MAX = 4096 };
 
 #define LOCAL_DIR_OPTION \
     {"dir", 'd', "DIR", {"NEXUS_DIR"}, .def = "nexus-cluster", .doc = "Use the cluster in this directory."}

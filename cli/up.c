@@ -152,7 +152,7 @@ static int prepare (up_t *self, nexus_error_t *error)
     uint64_t port =
         choose (self, "port", existing.ports.count ? (uint64_t)existing.ports.items[0] : 0);
     if (!unit_parse_cores (cpu, &self->cluster.cpu) ||
-        !(self->cluster.cpu > 0 && self->cluster.cpu <= 4096))
+        !(self->cluster.cpu > 0 && self->cluster.cpu <= LOCAL_CORES_MAX))
         return nexus_error_set (error, NEXUS_INVALID,
                                 "--cpu: expected a number above 0, found \"%s\"", cpu);
     if (self->found && options_source (self->options, "cpu") == OPTION_DEFAULT)
@@ -188,7 +188,8 @@ const command_t command_up = {
     .details = "The first start creates keys and configuration files in DIR. Later starts continue "
                "with the same cluster and the same options; only --cpu can change. Each node is a "
                "process of its own, and "
-               "is restarted if it ends. Ctrl-C stops the cluster.",
+               "is restarted if it ends. Ctrl-C stops the cluster.\n\n"
+               "The worker w1 offers all GPUs of this machine, and the cores of --cpu for each of them.",
     .example = "nexus up --detach\n"
                "nexus status",
     .options = up_options,

@@ -109,3 +109,11 @@ void gpu_table_update (gpu_table_t *self, const nvml_devices_t *devices, const c
         snprintf (entry->device.fault, sizeof (entry->device.fault), "%.199s", missing);
     }
 }
+
+uint64_t gpu_table_count_usable (const gpu_table_t *self)
+{
+    uint64_t count = 0;
+    for (size_t i = 0; i < self->count; i++)
+        count += self->items[i].is_visible && !self->items[i].device.fault[0];
+    return count;
+}

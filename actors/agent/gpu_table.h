@@ -23,3 +23,5 @@ typedef ARRAY (gpu_entry_t) gpu_table_t; /* by number */
     visible: the worker's CUDA_VISIBLE_DEVICES, or NULL. */
 void gpu_table_update (gpu_table_t *self, const nvml_devices_t *devices, const char *visible,
                        const char *missing);
+/*  Returns how many of the entries are visible and work. */
+uint64_t gpu_table_count_usable (const gpu_table_t *self);

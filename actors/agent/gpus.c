@@ -25,6 +25,11 @@ typedef struct {
     char warning[500]; /* the last one that was logged */
 } gpus_t;
 
+static uint64_t count_allowed (const gpus_t *self)
+{
+    return self->args->configured || self->args->shares_machine ? self->args->configured : GPUS_MAX;
+}
+
 /*  ---- what CUDA says ------------------------------------------------------------------------- */
 
 /*  If CUDA does not work, it may do so later: at boot, services of the driver can start after the worker. */
@@ -36,7 +41,7 @@ static void run_probe (gpus_t *self, context_t *ctx)
     self->probe = (cuda_probe_t){.lacks = ""};
     self->probe_due_ns = INT64_MAX;
     self->is_probe_current = true;
-    if (!self->args->program)
+    if (!self->args->program || !count_allowed (self))
         return;
     if (self_query_ask (&self->cuda, SELF_QUERY_MS, SELF_QUERY_MS, &self->probe_arena, &probe,
                         &error) < 0) {
@@ -81,6 +86,9 @@ static void set_names (const gpus_t *self, arena_t *arena)
         memcpy (names[i].uuid, entry->device.uuid, sizeof (names[i].uuid));
     }
     gpu_names_set (self->args->names, names, self->table.count);
+    gpu_names_set_usable (self->args->names, self->has_driver
+                                                 ? gpu_table_count_usable (&self->table) > 0
+                                                 : self->args->configured > 0);
 }
 
 /*  ---- what the worker offers ----------------------------------------------------------------- */
@@ -88,7 +96,7 @@ static void set_names (const gpus_t *self, arena_t *arena)
 /*  Lists the GPUs that the driver knows, at most as many as configured. */
 static void list_found (const gpus_t *self, arena_t *arena, gpu_states_t *out)
 {
-    uint64_t left = self->args->configured ? self->args->configured : GPUS_MAX;
+    uint64_t left = count_allowed (self);
     out->gpus.items = arena_alloc (arena, (self->table.count + 1) * sizeof (gpu_t));
     for (size_t i = 0; out->gpus.items && left && i < self->table.count; i++) {
         const gpu_entry_t *entry = &self->table.items[i];

@@ -533,11 +533,29 @@ static void report_grown_peaks (executor_t *self)
             report_peak (self, self->runs.items[i]);
 }
 
+/*  Tells the user, once, of a rank that could use a GPU and has none. A job that chooses the GPUs itself, or
+    hides them, knows that. */
+static void note_missed_gpus (executor_t *self, context_t *ctx, run_t *run)
+{
+    const address_t logs = address_local ("logs", 0);
+    if (run->state.missed_gpus || run->need.gpus || !run->order)
+        return;
+    for (size_t i = 0; i < run->order->spec.env.count; i++)
+        if (!strcmp (run->order->spec.env.items[i].key, "CUDA_VISIBLE_DEVICES"))
+            return;
+    run->state.missed_gpus = self->changed = true;
+    context_send (ctx, &logs, &rank_notice_record,
+                  &(rank_notice_t){run->job_id, run->state.rank, run->state.attempt,
+                                  "this rank " TASK_MISSED_GPUS});
+}
+
 static void take_peak (executor_t *self, context_t *ctx, const memory_peak_t *peak)
 {
     run_t *run = find_run (self, peak->id);
     if (!run || self->paused)
         return;
+    if (peak->wants_gpu)
+        note_missed_gpus (self, ctx, run);
     const uint64_t limit = run->need.memory;
     bool crosses = peak->must_end || (limit && run->memory_peak <= limit && peak->bytes > limit);
     if (peak->bytes > run->memory_peak) /* after a restart, the measurement begins at 0 */

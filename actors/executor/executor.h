@@ -35,7 +35,7 @@
     output.h        one stored output, with notices where a part is missing
 
     Sends: process_start, process_signal, preparation_drop to "process"; task_states to "agent";
-    tasks_stopped.
+    rank_notice to "logs"; tasks_stopped.
     Takes: task_orders; preparation_phase, main_process_ended, process_ended; memory_peak; tasks_stop;
     restart_pause.
 */

@@ -456,6 +456,18 @@ static void take_capture (logs_t *self, context_t *ctx, const log_capture_t *ord
     context_poll (ctx, NULL, add_capture (self, order)->fd, POLLIN, readable);
 }
 
+static void take_notice (logs_t *self, context_t *ctx, const rank_notice_t *notice)
+{
+    capture_t *capture =
+        find_capture (self, &(job_log_run_t){notice->job_id, notice->rank, notice->attempt});
+    if (!capture || capture->fd < 0 || self->paused)
+        return;
+    output_set_time (capture->output, context_wall_ms (ctx));
+    output_note (capture->output, notice->text);
+    wake_readers (self, ctx, &capture->run);
+    hurry (self, ctx);
+}
+
 /*  ---- the error of a program ------------------------------------------------------------ */
 
 /*  Stores what the processes of an ended run have left in their pipe. */
@@ -705,6 +717,8 @@ static void logs_receive (void *state, context_t *ctx, const message_t *message)
         take_peer (self, message->body);
     else if (local && message_body (message, log_capture))
         take_capture (self, ctx, message->body);
+    else if (local && message_body (message, rank_notice))
+        take_notice (self, ctx, message->body);
     else if (local && message_body (message, process_ended))
         explain_end (self, ctx, *(const process_ended_t *)message->body);
     else if (local && message_body (message, logs_flush))

@@ -7,6 +7,7 @@
 #include <fcntl.h>
 #include <linux/kcmp.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -156,4 +157,27 @@ uint64_t memory_usage_measure (const process_list_t *list, pid_t shim)
             largest = count_resident (text);
     }
     return bytes > largest ? bytes : largest; /* they may have the same pages */
+}
+
+static bool has_library (pid_t pid, const char *name)
+{
+    char line[KERNEL_FILE_MAX];
+    (void)snprintf (line, sizeof (line), "/proc/%d/maps", (int)pid);
+    FILE *maps = fopen (line, "re");
+    bool found = false;
+    while (maps && !found && fgets (line, sizeof (line), maps)) {
+        const char *slash = strrchr (line, '/');
+        found = slash && !strncmp (slash + 1, name, strlen (name));
+    }
+    if (maps)
+        (void)fclose (maps);
+    return found;
+}
+
+bool memory_usage_has_library (const process_list_t *list, pid_t shim, const char *name)
+{
+    for (size_t i = 0; i < list->all.count; i++)
+        if (is_below (&list->all.items[i], shim) && has_library (list->all.items[i].pid, name))
+            return true;
+    return false;
 }

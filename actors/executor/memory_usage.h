@@ -38,3 +38,6 @@ uint64_t memory_usage_bound (const process_list_t *list, pid_t shim, bool *ret_i
 /*  Makes the kernel visit each page, which takes milliseconds for each GiB. It can be too high if
     processes begin or end meanwhile. */
 uint64_t memory_usage_measure (const process_list_t *list, pid_t shim);
+
+/*  Returns whether one of these descendants has mapped a file whose name begins like this. */
+bool memory_usage_has_library (const process_list_t *list, pid_t shim, const char *name);

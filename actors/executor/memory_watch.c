@@ -28,10 +28,11 @@ typedef struct {
     int64_t measured_ns;   /* when that was */
     int64_t cost_ns;       /* ... and its processor time */
     int64_t started_ns, due_ns;
+    bool wants_gpu;
 } watched_t;
 
 typedef struct {
-    bool enforces;
+    const memory_watch_args_t *args;
     ARRAY (watched_t) tasks;
     process_list_t processes;
     int64_t list_due_ns;
@@ -104,11 +105,16 @@ static void look_at (watcher_t *self, context_t *ctx, watched_t *task)
     address_t executor = address_local ("executor", 0);
     uint64_t estimate = update_bytes (self, ctx, task);
     if (task->bytes > task->peak) {
-        bool must_end = self->enforces && crosses_limit (task, task->bytes);
+        bool must_end = self->args->tasks->memory_limit == MEMORY_LIMIT_ENFORCE &&
+                        crosses_limit (task, task->bytes);
         task->peak = task->bytes;
-        context_send (
-            ctx, &executor, &memory_peak_record,
-            &(memory_peak_t){.id = task->shim, .bytes = task->peak, .must_end = must_end});
+        if (!task->wants_gpu && gpu_names_has_usable (self->args->gpus))
+            task->wants_gpu = memory_usage_has_library (&self->processes, task->shim, "libtorch_cpu.so");
+        context_send (ctx, &executor, &memory_peak_record,
+                      &(memory_peak_t){.id = task->shim,
+                                       .bytes = task->peak,
+                                       .must_end = must_end,
+                                       .wants_gpu = task->wants_gpu});
     }
     int64_t now_ns = context_now (ctx);
     task->due_ns = now_ns + MS_TO_NS (choose_pause_ms (task, estimate, now_ns));
@@ -166,7 +172,7 @@ static int memory_watch_start (void *state, context_t *ctx, const void *args, ne
     watcher_t *self = state;
     (void)ctx;
     (void)error;
-    self->enforces = ((const tasks_config_t *)args)->memory_limit == MEMORY_LIMIT_ENFORCE;
+    self->args = args;
     return 0;
 }
 

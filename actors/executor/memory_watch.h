@@ -7,11 +7,14 @@
     Tasks in a cgroup are measured, too. The kernel's memory.peak includes the page cache, so it
     would tell users nothing about what to ask for. And a task can change its own cgroup's limit.
 
+    On a machine with GPUs, it also looks whether a task that has grown has loaded PyTorch.
+
     Sends: memory_peak to "executor". Takes: memory_watch from "process".
 */
 #pragma once
 
 #include "actors/protocol/config.h"
+#include "actors/protocol/gpu_names.h"
 #include "runtime/behaviour.h"
 
 /* clang-format off */
@@ -24,11 +27,18 @@ RECORD_DECLARE (memory_watch, MEMORY_WATCH)
 #define MEMORY_PEAK(F) \
     F (INT, id, _, .doc = "Number of the task.") \
     F (UINT, bytes, _, .unit = "bytes", .doc = "The most that it has used so far.") \
-    F (BOOL, must_end, _, .doc = "That is above its limit, and this worker enforces limits.")
+    F (BOOL, must_end, _, .doc = "That is above its limit, and this worker enforces limits.") \
+    F (BOOL, wants_gpu, _, .doc = "It has loaded PyTorch, and this machine has GPUs for jobs.")
 RECORD_DECLARE (memory_peak, MEMORY_PEAK)
 
 /* clang-format on */
 
 #define MEMORY_WATCH_ACTOR "memory_watch"
 
-extern const behaviour_t memory_watch_behaviour; /* its args are a tasks_config_t */
+/*  All pointers are borrowed. */
+typedef struct {
+    const tasks_config_t *tasks;
+    const gpu_names_t *gpus;
+} memory_watch_args_t;
+
+extern const behaviour_t memory_watch_behaviour;

@@ -38,4 +38,7 @@ RECORD_DEFINE (environment_released, 342, 0, "An environment is not in use.", EN
 #define RECORD_SELF logs_flush_t
 RECORD_DEFINE (logs_flush, 344, 0, "Wait until the masters have all logs.", LOGS_FLUSH)
 #undef RECORD_SELF
+#define RECORD_SELF rank_notice_t
+RECORD_DEFINE (rank_notice, 345, 0, "Add a line to a rank's output.", RANK_NOTICE)
+#undef RECORD_SELF
 /* clang-format on */

@@ -67,6 +67,13 @@ RECORD_DECLARE (process_signal, PROCESS_SIGNAL)
     F (INT, fd, _, .doc = "Read end of a pipe.") \
     F (BYTES, secrets, _, .since = 2, .flags = RECORD_SECRET, .doc = "As in the task_order: they are masked.")
 RECORD_DECLARE (log_capture, LOG_CAPTURE)
+/*  "executor" to "logs": add a line of Nexus to the output of a run, unless that has ended. */
+#define RANK_NOTICE(F) \
+    F (STRING, job_id, _, .max = 63, .doc = "Job.") \
+    F (UINT, rank, _, .doc = "Rank.") \
+    F (UINT, attempt, _, .doc = "Attempt of the rank.") \
+    F (STRING, text, _, .max = 300, .doc = "For the user.")
+RECORD_DECLARE (rank_notice, RANK_NOTICE)
 /*  The node to "logs", as a request: the worker ends. The reply is a done when the masters have the
     end of each log, or none of them is connected. */
 #define LOGS_FLUSH(F) \

@@ -130,6 +130,14 @@ int output_append (output_t *self, const void *data, size_t size, nexus_error_t 
     return -1;
 }
 
+void output_note (output_t *self, const char *text)
+{
+    if (!resume (self))
+        return;
+    add_notice (self, text);
+    store_notices (self);
+}
+
 output_backlog_t output_get_backlog (const output_t *self)
 {
     return (output_backlog_t){{(const uint8_t *)self->notices, self->notices_size}, self->lost};

@@ -27,6 +27,8 @@ void output_set_time (output_t *self, int64_t time_ms);
 /*  Stores as much as possible. Returns -1 with the reason if bytes are lost, but only once until
     bytes can be stored again. */
 int output_append (output_t *self, const void *data, size_t size, nexus_error_t *error);
+/*  Appends "[nexus: TEXT]" as a line of its own, unless the disk accepts no data. */
+void output_note (output_t *self, const char *text);
 
 /*  What the disk has not accepted yet. */
 typedef struct {

@@ -249,6 +249,15 @@ static void note_memory (application_t *self, const job_state_t *state, task_t *
                                task_memory_warn (run->memory_peak, limit).text);
 }
 
+static void note_missed_gpus (application_t *self, task_t *task, const task_state_t *report)
+{
+    task_run_t *run = task->runs.count ? &task->runs.items[task->runs.count - 1] : NULL;
+    if (run && report->missed_gpus && !run->missed_gpus) {
+        run->missed_gpus = true;
+        application_put_task (self, task);
+    }
+}
+
 /*  Returns true if the worker may report this: the rank is there, in this attempt, and was ordered
     to start. Other reports are old, or wrong. */
 static bool is_expected (const update_tasks_t *command, const job_state_t *state,
@@ -284,8 +293,10 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
     int64_t clock_ms = application_clock (self, command->clock_ms);
     task_t *task = &state->tasks[report->rank];
     bool stopping = state->job.phase == JOB_STOPPING;
-    if (is_present (command, task, report))
+    if (is_present (command, task, report)) {
         note_memory (self, state, task, report);
+        note_missed_gpus (self, task, report);
+    }
     if (!is_expected (command, state, task, report))
         return false;
     bool was_preparing = task->preparing || task->prepared;

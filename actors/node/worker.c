@@ -95,6 +95,7 @@ struct worker_node {
     addresses_args_t addresses;
     agent_args_t agent;
     gpus_args_t gpus;
+    memory_watch_args_t memory_watch;
     aggregator_args_t aggregator;
     shared_memory_t *memory;
     state_store_t *states;
@@ -388,7 +389,9 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     const char *program_dir = program_dir_find (&self->arena);
     self->gpus = (gpus_args_t){.configured = config->resources.gpus,
                                .program = find_nexus (self, program_dir),
-                               .names = gpu_names_new ()};
+                               .names = gpu_names_new (),
+                               .shares_machine = config->shares_machine};
+    self->memory_watch = (memory_watch_args_t){.tasks = &config->tasks, .gpus = self->gpus.names};
     char interface[IF_NAMESIZE];
     bool found = own_address_interface (self->agent.addresses.address, interface);
     /*  Second copies and relays idle much, and 16 parts have up to 48 actors on a worker. */
@@ -438,7 +441,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         {.behaviour = &trimmer_behaviour, .name = "trimmer", .args = &self->trimmer},
         {.behaviour = &memory_watch_behaviour,
          .name = MEMORY_WATCH_ACTOR,
-         .args = &config->tasks,
+         .args = &self->memory_watch,
          .thread = true},
         {.behaviour = &process_behaviour,
          .name = "process",

@@ -334,7 +334,8 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (BOOL, unrunnable, _, .since = 3, .doc = "With failed: as of a task_run.") \
     F (BOOL, can_move, _, .since = 3, .doc = "With failed: another worker has room for the rank. The leader sets it.") \
     F (UINT, idle_ms, _, .since = 3, .unit = "ms", .max = 31536000000, .doc = "With running: how long its training has made no progress, if that is unusually long; else 0.") \
-    F (BOOL, blocked, _, .since = 3, .doc = "With idle_ms: it waits in a call, for other ranks or for aggregators.")
+    F (BOOL, blocked, _, .since = 3, .doc = "With idle_ms: it waits in a call, for other ranks or for aggregators.") \
+    F (BOOL, missed_gpus, _, .since = 3, .doc = "As of a task_run.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

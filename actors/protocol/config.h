@@ -125,7 +125,8 @@ RECORD_DECLARE (task_files_config, TASK_FILES_CONFIG)
     F (UINT, heartbeat_ms, _, .name = "heartbeat_interval", .def = "500ms", .min = 10, .max = 60000, .unit = "ms", .former = "heartbeat_ms", .doc = "It reports to the masters at least so often. A cluster of more than 1,000 workers may ask for a longer interval.") \
     F (RECORD, log, log_config, .doc = "Log.") \
     F (RECORD, output, output_config, .doc = "The output of ranks.") \
-    F (STRINGS, master_urls, _, .since = 2, .max = 9, .doc = "Further addresses at which the worker tries each master: https://HOST:PORT. nexus worker --master URL writes the one by which it has joined.")
+    F (STRINGS, master_urls, _, .since = 2, .max = 9, .doc = "Further addresses at which the worker tries each master: https://HOST:PORT. nexus worker --master URL writes the one by which it has joined.") \
+    F (BOOL, shares_machine, _, .since = 3, .doc = "true: another worker on this machine offers its GPUs, so resources.gpus 0 means none. nexus up writes it for all workers except w1.")
 RECORD_DECLARE (worker_config, WORKER_CONFIG)
 
 /*  The configuration of `nexus` as a client. nexus up writes it. */

@@ -5,6 +5,7 @@
 
 #include <inttypes.h>
 #include <pthread.h>
+#include <stdatomic.h>
 #include <time.h>
 
 enum { FIRST_TABLE_SECONDS = 5 };
@@ -13,6 +14,7 @@ struct gpu_names {
     pthread_mutex_t lock;
     pthread_cond_t changed;
     bool is_set;
+    atomic_bool has_usable;
     ARRAY (gpu_name_t) names;
 };
 
@@ -90,4 +92,14 @@ const char *gpu_names_list (gpu_names_t *self, const record_ints_t *gpus, arena_
     const char *text = join_names (self, gpus, arena);
     pthread_mutex_unlock (&self->lock);
     return text;
+}
+
+void gpu_names_set_usable (gpu_names_t *self, bool any)
+{
+    atomic_store (&self->has_usable, any);
+}
+
+bool gpu_names_has_usable (const gpu_names_t *self)
+{
+    return atomic_load (&self->has_usable);
 }

@@ -30,3 +30,7 @@ void gpu_names_set (gpu_names_t *self, const gpu_name_t *names, size_t count);
 /*  Returns the value of CUDA_VISIBLE_DEVICES for these GPUs, in the arena. If the worker has just started,
     waits up to 5 s for the first table. With self NULL, returns the numbers. */
 const char *gpu_names_list (gpu_names_t *self, const record_ints_t *gpus, arena_t *arena);
+
+/*  These say whether a job could get a GPU of this machine, also from another worker on it. At first: no. */
+void gpu_names_set_usable (gpu_names_t *self, bool any);
+bool gpu_names_has_usable (const gpu_names_t *self);

@@ -238,8 +238,11 @@ RECORD_DECLARE (kept_outputs, KEPT_OUTPUTS)
     F (UINT, memory_peak, _, .since = 2, .unit = "bytes", .doc = "The most memory that its processes have used together; 0: not measured. While it runs, this lags behind by some seconds and by up to an eighth.") \
     F (BOOL, out_of_memory, _, .since = 2, .doc = "It was killed because it has exceeded resources.memory.") \
     F (BOOL, unrunnable, _, .since = 3, .doc = "Its program has reported a wrong argument, a syntax error, or a missing module or command.") \
-    F (BOOL, moved, _, .since = 3, .doc = "After this failure the rank gave up its worker, to try another one.")
+    F (BOOL, moved, _, .since = 3, .doc = "After this failure the rank gave up its worker, to try another one.") \
+    F (BOOL, missed_gpus, _, .since = 3, .doc = "It has loaded PyTorch on a machine with GPUs, and its job has asked for none.")
 RECORD_DECLARE (task_run, TASK_RUN)
+#define TASK_MISSED_GPUS \
+    "runs PyTorch without a GPU, although its machine has some: submit the job with --gpus 1 (resources.gpus)"
 
 /*  The checkpoint of a rank that the masters have a copy of. */
 #define CHECKPOINT_COPY(F) \

@@ -1130,6 +1130,33 @@ static void test_peaks_are_reported_in_steps (void **state)
     assert_int_equal (expect_state (0, 0, TASK_SUCCEEDED).memory_peak, 66 * MIB);
 }
 
+/*  Returns how many notices the log gets for a rank that keeps growing with PyTorch. */
+static size_t count_notices (uint64_t gpus, const char *variable)
+{
+    const uint64_t rank = list.tasks.count;
+    record_pair_t pair = {variable, ""};
+    task_order_t *order = add ("a-1", rank, 0);
+    order->spec.resources.gpus = gpus;
+    order->spec.env = (record_map_t){&pair, 1};
+    give ();
+    start (rank, 0, 70 + (int64_t)rank);
+    harness_clear (harness);
+    for (uint64_t bytes = 1; bytes < 3; bytes++)
+        harness_deliver (harness, NULL, &memory_peak_record,
+                         &(memory_peak_t){.id = 70 + (int64_t)rank, .bytes = bytes, .wants_gpu = true});
+    order->spec.env.count = 0;
+    return harness_count (harness, &rank_notice_record);
+}
+
+static void test_pytorch_without_a_gpu_is_told_once (void **state)
+{
+    (void)state;
+    assert_int_equal (count_notices (0, "OTHER"), 1);
+    assert_true (expect_state (0, 0, TASK_RUNNING).missed_gpus);
+    assert_int_equal (count_notices (1, "OTHER"), 0);
+    assert_int_equal (count_notices (0, "CUDA_VISIBLE_DEVICES"), 0);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -1191,6 +1218,7 @@ int main (void)
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_kill_by_the_cgroup_is_explained, setup, teardown),
         cmocka_unit_test_setup_teardown (test_peaks_are_reported_in_steps, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_pytorch_without_a_gpu_is_told_once, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_task_that_waits_for_resources_may_be_stopped, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_messages_of_other_nodes_are_ignored, setup, teardown),

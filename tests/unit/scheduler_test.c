@@ -1145,6 +1145,27 @@ static void test_a_setup_that_fails_later_uses_an_attempt (void **state)
     assert_int_equal (ledger_fixture_task (&fixture, job, 0).failures, 2);
 }
 
+static void test_missed_gpus_are_stored_once_when_all_masters_know_the_field (void **state)
+{
+    (void)state;
+    add_worker (1);
+    const char *job = submit (1);
+    lead (1, true);
+    here (1, 0);
+    commit_all ();
+    task_state_t running = {.job_id = job, .phase = TASK_RUNNING, .reason = "", .missed_gpus = true};
+    for (int upgraded = 0; upgraded < 2; upgraded++) {
+        report (1, 101, &running, 1);
+        commit_all ();
+        assert_int_equal (ledger_fixture_task (&fixture, job, 0).runs.items[0].missed_gpus, upgraded);
+        report (1, 101, &running, 1);
+        assert_int_equal (commit_all (), 0);
+        assert_int_equal (COMMAND (&fixture, set_cluster_version, .version = CLUSTER_VERSION_0_3),
+                          NEXUS_OK);
+        changed ();
+    }
+}
+
 static void test_a_peak_is_stored_once_when_all_masters_know_the_field (void **state)
 {
     (void)state;
@@ -1173,6 +1194,8 @@ static void test_a_peak_is_stored_once_when_all_masters_know_the_field (void **s
 int main (void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown (
+            test_missed_gpus_are_stored_once_when_all_masters_know_the_field, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_peak_is_stored_once_when_all_masters_know_the_field,
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_follower_sends_nothing, setup, teardown),

@@ -913,6 +913,8 @@ class TaskRun(Record):
     """Its program has reported a wrong argument, a syntax error, or a missing module or command."""
     moved: bool = False
     """After this failure the rank gave up its worker, to try another one."""
+    missed_gpus: bool = False
+    """It has loaded PyTorch on a machine with GPUs, and its job has asked for none."""
 
     _converters = dict(kept=KeptOutputs.from_json)
 
