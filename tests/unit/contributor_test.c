@@ -966,6 +966,66 @@ static void test_busy_gpu (void **state)
     sem_destroy (&end);
 }
 
+static unsigned refusals;
+static void *refuse_memory (int gpu, size_t size)
+{
+    (void)gpu, (void)size;
+    refusals++;
+    return NULL;
+}
+
+static int refuse_to_encode (cuda_stream_t *stream, const cuda_encode_t *with, nexus_error_t *error)
+{
+    (void)stream, (void)with;
+    refusals++;
+    return nexus_error_set (error, NEXUS_EXHAUSTED, "cannot allocate memory on the GPU");
+}
+
+static void count_warning (void *context, log_level_t level, const char *actor, const char *msg,
+                           const log_field_t *fields, size_t count)
+{
+    (void)level, (void)actor, (void)msg, (void)fields, (void)count;
+    ++*(unsigned *)context;
+}
+
+/*  The GPU has no memory for the residuals, then none for the kernel's own use, and then enough. */
+static void test_full_gpu (void **state)
+{
+    (void)state;
+    fixture_t f;
+    unsigned warnings = 0;
+    if (!cuda)
+        skip ();
+    const cuda_module_t *usual = cuda;
+    cuda_module_t full = *usual;
+    cuda = &full;
+    set_up (&f);
+    f.args.notices = log_new_sink (LOG_LEVEL_WARNING, count_warning, &warnings);
+    give_view (&f);
+    f.call.terms.codec = CODEC_INT8;
+    for (unsigned step = 1; step <= 3; step++) {
+        full.alloc = step == 1 ? refuse_memory : usual->alloc;
+        full.encode = step == 2 ? refuse_to_encode : usual->encode;
+        f.call.terms.step = step;
+        start (&f);
+        take_pushes (&f, PUSH_CONTRIBUTE);
+        for (size_t chunk = 0; chunk < CHUNKS; chunk++) {
+            assert_int_equal (f.pushes[chunk].codec, step < 3 ? CODEC_NONE : CODEC_INT8);
+            if (step < 3)
+                assert_memory_equal (f.payloads[chunk]->data, f.input + chunk * CHUNK_FLOATS,
+                                     f.payloads[chunk]->size);
+            give (&f, chunk, 3);
+        }
+        expect_success (&f, step);
+        harness_clear (f.h);
+    }
+    assert_int_equal (refusals, 2); /* one attempt in each call */
+    assert_int_equal (warnings, 1);
+    tear_down (&f);
+    log_destroy (&f.args.notices);
+    cuda = usual;
+}
+
 /*  ---- leaving -------------------------------------------------------------------------------- */
 
 /*  Other ranks may need a result that only this rank has. So it leaves together with them. */
@@ -1035,6 +1095,7 @@ int main (int argc, char **argv)
         cmocka_unit_test (test_mixed_versions),
         cmocka_unit_test (test_small_tensors),
         cmocka_unit_test (test_busy_gpu),
+        cmocka_unit_test (test_full_gpu),
         cmocka_unit_test (test_leave),
         cmocka_unit_test (test_update_without_parameters),
     };

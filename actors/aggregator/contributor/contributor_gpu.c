@@ -48,6 +48,7 @@ struct gpus {
     ARRAY (gpu_work_t *) abandoned; /* the contributor has not continued with them yet */
     gpu_report_t *reported;         /* the same for works that are done */
     gpu_reports_t reports;          /* of works */
+    bool has_lacked_memory;         /* the user knows */
 };
 
 /*  Runs on a thread of CUDA, or on the contributor's if the work could not be started. */
@@ -126,9 +127,7 @@ static residual_t *find_residual (const open_t *open, nexus_error_t *error)
     float *data = call->cuda->alloc (call->gpu, call->terms.count * sizeof (float));
     if (!data) {
         nexus_error_set (error, NEXUS_EXHAUSTED,
-                         "tensor %s: GPU %d has no memory for %llu bytes, which encoding needs; "
-                         "use codec none",
-                         data_tensor_name (&call->terms), call->gpu,
+                         "GPU %d has no memory for %llu bytes of residuals", call->gpu,
                          (unsigned long long)(call->terms.count * sizeof (float)));
         return NULL;
     }
@@ -218,16 +217,38 @@ static int fetch_data (exchange_t *self, gpu_work_t *work, cuda_stream_t *stream
     return cuda->encode (stream, &with, &work->error);
 }
 
-/*  Describes the own contribution. */
-static source_t describe_data (exchange_t *self, const flight_t *flight, const void *data)
+/*  Fetches the source with its codec. If the GPU has no memory for that, for example because the cache of PyTorch
+    holds it all, the rest of the call travels as plain. Aggregators accept each chunk in either form. */
+static int fetch_either (exchange_t *self, context_t *ctx, gpu_work_t *work, cuda_stream_t *stream,
+                         const source_t *source, const source_t *plain)
 {
-    const contributor_call_t *call = flight->open->call;
-    source_t source = {.data = data,
-                       .type = (data_type_t)call->terms.type,
-                       .codec = choose_codec (self, flight),
-                       .weight = payloads_weight (call)};
-    source.is_copied = is_copied (call, source.codec, source.weight);
-    return source;
+    open_t *open = work->open;
+    if (source->codec == plain->codec || open->is_plain)
+        return fetch_data (self, work, stream, plain);
+    int rc = fetch_data (self, work, stream, source);
+    if (rc == 0 || work->error.code != NEXUS_EXHAUSTED)
+        return rc;
+    if (!work->gpus->has_lacked_memory)
+        log_warning (exchange_notices (self, ctx),
+                     "this rank sends without a codec while its GPU lacks memory; free some, for "
+                     "example with torch.cuda.empty_cache",
+                     LOG_TEXT ("tensor", data_tensor_name (&open->call->terms)),
+                     LOG_TEXT ("reason", work->error.text));
+    work->gpus->has_lacked_memory = open->is_plain = true;
+    work->error = (nexus_error_t){NEXUS_OK, ""};
+    pinned_return (work->block);
+    return fetch_data (self, work, stream, plain);
+}
+
+/*  Describes the own contribution. */
+static source_t describe_data (const contributor_call_t *call, const void *data, data_codec_t codec)
+{
+    const double weight = payloads_weight (call);
+    return (source_t){.data = data,
+                      .type = (data_type_t)call->terms.type,
+                      .codec = codec,
+                      .weight = weight,
+                      .is_copied = is_copied (call, codec, weight)};
 }
 
 /*  Fetches parameters, to compute their hash. */
@@ -261,8 +282,9 @@ bool gpus_fetch (exchange_t *self, context_t *ctx, flight_t *flight, const chunk
     cuda_stream_t *stream = !gpu ? NULL : call->reads ? gpu->in : gpu->out;
     int rc = stream ? wait_for_program (work->gpus, stream, &call->read_mark, &work->error) : -1;
     if (rc == 0 && data) {
-        source_t source = describe_data (self, flight, data);
-        rc = fetch_data (self, work, stream, &source);
+        const source_t source = describe_data (call, data, choose_codec (self, flight)),
+                       plain = describe_data (call, data, payloads_own_codec (call));
+        rc = fetch_either (self, ctx, work, stream, &source, &plain);
     }
     if (rc == 0 && verified)
         rc = fetch_verified (self, work, stream, verified);
@@ -278,12 +300,10 @@ void gpus_fetch_sum (exchange_t *self, context_t *ctx, flight_t *flight, const c
     work->push = *push;
     work->bytes = exchange_count (self, flight) * sizeof (float);
     self->fetching += work->bytes;
-    source_t source = {.data = sum,
-                       .type = kernel_accumulator ((data_type_t)call->terms.type),
-                       .codec = codec,
-                       .weight = 1,
-                       .is_copied = codec == CODEC_NONE};
-    await_work (work, stream, fetch_data (self, work, stream, &source));
+    const data_type_t type = kernel_accumulator ((data_type_t)call->terms.type);
+    const source_t source = {.data = sum, .type = type, .codec = codec, .weight = 1},
+                   plain = {sum, type, CODEC_NONE, .weight = 1, .is_copied = true};
+    await_work (work, stream, fetch_either (self, ctx, work, stream, &source, &plain));
 }
 
 /*  ---- results -------------------------------------------------------------------------------- */

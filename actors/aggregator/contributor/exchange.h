@@ -50,6 +50,7 @@ typedef struct {
     uint64_t combined;       /* as in its pushes; 0: this rank contributes alone */
     size_t segments;         /* that were offered for a sum, and are not added yet */
     bool has_sent_sums;
+    bool is_plain; /* its GPU has had no memory to encode it */
     bool has_loan; /* its results are kept in its output */
     bool *settled; /* by chunk: there is a result. NULL: it was never combined */
     float *first;  /* of such a call: the program's parameters, if rank 0 may need them again */
