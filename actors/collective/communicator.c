@@ -189,9 +189,10 @@ static void open_comm (communicator_t *self, context_t *ctx, const message_t *re
     for (size_t rank = 0; rank < self->post.world; rank++)
         if (self->post.peers[rank].lost)
             comm_lose (comm, ctx, rank, self->post.peers[rank].lost);
-    context_reply (
-        ctx, request, &communicator_opened_record,
-        &(communicator_opened_t){(uintptr_t)comm, layout_count_sites (&comm->scope.layout, view)});
+    const layout_t *layout = &comm->scope.layout;
+    context_reply (ctx, request, &communicator_opened_record,
+                   &(communicator_opened_t){(uintptr_t)comm, layout_count_sites (layout, view),
+                                            layout->host_count});
 }
 
 static void close_all (communicator_t *self, context_t *ctx)

@@ -47,7 +47,8 @@ RECORD_DECLARE (communicator_open, COMMUNICATOR_OPEN)
 
 #define COMMUNICATOR_OPENED(F) \
     F (UINT, handle, _, .doc = "Names the communicator in the records below.") \
-    F (UINT, sites, _, .doc = "At how many sites its members run.")
+    F (UINT, sites, _, .doc = "At how many sites its members run.") \
+    F (UINT, workers, _, .doc = "On how many workers.")
 RECORD_DECLARE (communicator_opened, COMMUNICATOR_OPENED)
 
 #define COMMUNICATOR_CALL(F) \

@@ -15,7 +15,7 @@ struct nexus_comm {
     nexus_group_t *group;
     uint64_t session; /* of the group */
     uint64_t handle;
-    int rank, size, sites;
+    int rank, size, sites, workers;
     _Atomic int64_t timeout_ms;
 };
 
@@ -84,6 +84,7 @@ nexus_comm_t *nexus_comm_new (nexus_group_t *group, const char *name, const int 
         const communicator_opened_t *opened = reply->body;
         self->handle = opened->handle;
         self->sites = (int)opened->sites;
+        self->workers = (int)opened->workers;
         self->size = (int)open.ranks.count;
         while (open.ranks.items[self->rank] != nexus_rank (group))
             self->rank++;
@@ -120,6 +121,11 @@ int nexus_comm_size (const nexus_comm_t *comm)
 int nexus_comm_sites (const nexus_comm_t *comm)
 {
     return comm->sites;
+}
+
+int nexus_comm_workers (const nexus_comm_t *comm)
+{
+    return comm->workers;
 }
 
 void nexus_comm_set_timeout (nexus_comm_t *comm, int64_t timeout_ms)

@@ -70,8 +70,9 @@ NEXUS_EXPORT void nexus_comm_destroy (nexus_comm_t **comm_p);
 /*  Return the member that this process is, and the number of members. */
 NEXUS_EXPORT int nexus_comm_rank (const nexus_comm_t *comm);
 NEXUS_EXPORT int nexus_comm_size (const nexus_comm_t *comm);
-/*  Returns at how many sites the members run. */
+/*  Return at how many sites, and on how many workers, the members run. */
 NEXUS_EXPORT int nexus_comm_sites (const nexus_comm_t *comm);
+NEXUS_EXPORT int nexus_comm_workers (const nexus_comm_t *comm);
 /*  Sets how long later calls wait without progress. 0: as NEXUS_TIMEOUT and its default. With more than
     a day, a receive from NEXUS_ANY_RANK is taken for that of a server: the job does not report it as a
     wait. */

@@ -145,7 +145,7 @@ int main (int argc, char **argv)
     rank = nexus_rank (group);
     nexus_comm_t *all = nexus_comm_new (group, "all", NULL, 0, &error);
     CHECK (all && succeeds (nexus_comm_barrier (all, &error)));
-    CHECK (nexus_comm_sites (all) == 2);
+    CHECK (nexus_comm_sites (all) == 2 && nexus_comm_workers (all) == 2);
     if (argc > 1) {
         CHECK (rank == 1 || fails (nexus_comm_barrier (all, &error), NEXUS_REMOVED, "rank 1"));
         nexus_call_t *open = nexus_comm_receive (all, data, 1, NEXUS_INT8, rank, 0, NULL, &error);

@@ -88,6 +88,12 @@ class Communicator:
         """At how many sites the members run."""
         self.set_timeout(timeout)
 
+    @property
+    def workers(self) -> int:
+        """On how many workers the members run."""
+        with self._lock:
+            return int(_library.library.nexus_comm_workers(self._live()))
+
     def __repr__(self) -> str:
         return f"<nexus.Communicator {self.name!r} of ranks {list(self.ranks)}>"
 
