@@ -25,8 +25,9 @@ def _replace_backend(name: str) -> None:
         bound = inspect.signature(usual).bind_partial(*arguments, **options).arguments
         return usual(**bound if bound.get("backend") == "fake" else {**bound, "backend": NAME})
 
-    setattr(dist, name, function)
-    setattr(dist.distributed_c10d, name, function)
+    for module in (dist, dist.distributed_c10d, sys.modules.get("torch.distributed.device_mesh")):
+        if getattr(module, name, None) is usual:
+            setattr(module, name, function)
 
 
 def main(arguments: list[str]) -> int:

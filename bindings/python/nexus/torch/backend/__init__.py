@@ -4,7 +4,7 @@
     torch.distributed.init_process_group("nexus")
 
 The ranks are those of the Nexus job. They need no MASTER_ADDR and no open port: all data takes the encrypted connections
-between the workers.
+between the workers. Only a group within one worker hands its tensors on GPUs to NCCL.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from urllib.parse import parse_qs, urlparse
 from nexus import group as groups
 from nexus.errors import Invalid, Unavailable
 from nexus.torch.core import ending
-from nexus.torch.backend import compiler, fallback, profiler, store
+from nexus.torch.backend import compiler, fallback, nccl, profiler, store
 from nexus.torch.backend.base import DEVICES, NAME, BaseGroup, kept
-from nexus.torch.backend.group import ProcessGroup
+from nexus.torch.backend.group import ProcessGroup, offer_calls_to_nccl
 from nexus.torch.backend.work import Barrier, Work, dist, hand_works_to_reducers
 
 Handler = Callable[..., Iterator[tuple[Any, int, int]]]
@@ -137,5 +137,7 @@ def register() -> None:
     hand_works_to_reducers()
     profiler.record_calls(ProcessGroup)
     profiler.record_calls(fallback.ProcessGroup)
+    offer_calls_to_nccl()  # after the profiler: NCCL has events of its own
+    nccl.prevent_splits_from_nexus()
     for kind in (BaseGroup, ProcessGroup, fallback.ProcessGroup, Work, Barrier, store.Store):
         compiler.not_traced(kind)

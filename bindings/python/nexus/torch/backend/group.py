@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import functools
+import inspect
 import math
 import os
 import sys
 import threading
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import timedelta
 from typing import Any
 
@@ -16,7 +18,7 @@ import torch
 from nexus._call import Call
 from nexus.communicator import Communicator
 from nexus.errors import Error, Invalid
-from nexus.torch.backend import monitored
+from nexus.torch.backend import monitored, nccl
 from nexus.torch.backend.base import BaseGroup
 from nexus.torch.backend.reductions import Reductions
 from nexus.torch.backend.work import Barrier, Work, as_torch_error, dist
@@ -84,6 +86,7 @@ class ProcessGroup(BaseGroup):
         _made[frozenset(ranks)] += 1
         self._main = Communicator(ranks, name=f"torch.distributed {_made[frozenset(ranks)]}")
         self._for_saving: Communicator | None = None
+        self._nccl = nccl.Nccl(self._main) if nccl.is_available() and self._main.workers == 1 else None
         super().__init__(store, self._communicator.rank, len(ranks))
         self.set_timeout(timeout)
         self._reductions = Reductions(self._communicator)
@@ -108,6 +111,8 @@ class ProcessGroup(BaseGroup):
         by_variable = timeout == dist.default_pg_timeout and "NEXUS_TIMEOUT" in os.environ
         self._timeout = None if by_variable else timeout.total_seconds() or math.inf
         self._main.set_timeout(self._timeout)
+        if self._nccl:
+            self._nccl.set_timeout(self._timeout)
 
     _set_default_timeout = set_timeout
 
@@ -116,12 +121,16 @@ class ProcessGroup(BaseGroup):
             self._main.flush()
         else:  # in a "finally" of a script that fails
             self._main._flush_while_data_moves()
+        if self._nccl:
+            self._nccl.close(aborts=sys.exc_info()[0] is not None)
         super().shutdown()
 
     def abort(self) -> None:
         self._main.abort()
         if self._for_saving:
             self._for_saving.abort()
+        if self._nccl:
+            self._nccl.close(aborts=True)
         super().shutdown()
 
     def _get_sequence_number_for_group(self) -> int:
@@ -247,6 +256,8 @@ class ProcessGroup(BaseGroup):
     alltoall_base = all_to_all_single
 
     def barrier(self, opts: Any = None) -> Work:
+        if self._nccl and not _is_saving_in_background():
+            self._nccl.follow_open_calls()
         call = self._communicator.barrier(async_op=True)
         if self._coalesced is not None:
             self._coalesced.append(call)
@@ -274,3 +285,40 @@ class ProcessGroup(BaseGroup):
 
     def recv_anysource(self, tensors: Tensors, tag: int = 0) -> Work:
         return self.recv(tensors, None, tag)
+
+
+# ---- NCCL ----------------------------------------------------------------------------------------------
+
+#: The methods that NCCL may run, by how many of their first arguments have tensors. It has no tags for messages, and in
+#: a gather or scatter only the root would know that the parts have sizes which it refuses.
+_FOR_NCCL = {1: "allreduce allreduce_coalesced reduce broadcast",
+             2: "allgather all_gather_single _allgather_base all_gather_single_coalesced allgather_into_tensor_coalesced "
+                "reduce_scatter reduce_scatter_single _reduce_scatter_base reduce_scatter_single_coalesced "
+                "reduce_scatter_tensor_coalesced alltoall all_to_all_single alltoall_base"}
+
+
+def _with_nccl(name: str, count: int) -> Callable[..., Any]:
+    usual = vars(ProcessGroup)[name]
+
+    @functools.wraps(usual)
+    def method(self: ProcessGroup, *given: Any, **named: Any) -> Any:
+        if not self._nccl or _is_saving_in_background():
+            return usual(self, *given, **named)
+        arguments = inspect.signature(usual).bind(self, *given, **named).args[1:] if named else given
+        tensors, rest = arguments[:count], arguments[count:]
+        op = _op(next((value for value in rest if not isinstance(value, int)), None)) if "reduce" in name else None
+        if not self._nccl.takes(nccl.list_tensors(tensors), op):
+            return usual(self, *arguments)
+        results = nccl.list_tensors(tensors[0])
+        is_source = name == "broadcast" and _root(next(iter(rest), None)) == self.rank()
+        work = self._nccl.run(name, arguments, [] if is_source else results, waits=self._coalesced is not None)
+        return work or self._join([], results)
+
+    return method
+
+
+def offer_calls_to_nccl() -> None:
+    for count, names in _FOR_NCCL.items():
+        for name in names.split():
+            if hasattr(dist.ProcessGroup, name):
+                setattr(ProcessGroup, name, _with_nccl(name, count))
