@@ -11,6 +11,7 @@
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/parcel.h"
 #include "nexus_version.h"
+#include "rank_lock.h"
 #include "runtime/memory.h"
 #include "storage/checkpoint.h"
 #include "transport/pace/pacer.h"
@@ -164,6 +165,7 @@ static void destroy_group (nexus_group_t **self_p)
     keypair_wipe (&self->key);
     arena_reset (&self->arena);
     free (self);
+    rank_lock_release ();
 }
 
 static nexus_group_t *take_current (void)
@@ -201,6 +203,7 @@ static void leave_at_exit (void)
 static void mark_child (void)
 {
     atomic_store (&forked, true);
+    rank_lock_release ();
 }
 
 static void watch_process (void)
@@ -327,7 +330,7 @@ static int start_group (nexus_group_t *self, nexus_error_t *error)
 {
     int64_t timeout_ms = 0;
     arena_init (&self->arena, 0, NULL, 0);
-    if (read_task (self, error) < 0 ||
+    if (read_task (self, error) < 0 || rank_lock_begin (error) < 0 ||
         read_timeout ("NEXUS_JOIN_TIMEOUT", &self->join_ms, error) < 0 ||
         read_timeout ("NEXUS_TIMEOUT", &timeout_ms, error) < 0)
         return -1;
@@ -412,6 +415,7 @@ nexus_group_t *nexus_join (nexus_error_t *error)
         atomic_store (&joined, false);
         return NULL;
     }
+    rank_lock_take ();
     share_memory (self);
     self->session = sessions++;
     atomic_store (&current, self);

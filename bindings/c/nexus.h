@@ -116,7 +116,8 @@ typedef struct nexus_group nexus_group_t;
 /*  Joins the group of the job that started this process. Blocks until all ranks and aggregators are
     there, within the time limit above. Returns NULL on failure, with NEXUS_NOT_FOUND if no
     Nexus job started the process (NEXUS_TASK_FILE is not set). Release the group with
-    nexus_leave. */
+    nexus_leave. Only one process of a rank can be in the group at a time; in a job with the field
+    processes, only process 0. */
 NEXUS_EXPORT nexus_group_t *nexus_join (nexus_error_t *error);
 
 /*  Delivers what was sent, closes the connections, frees the group and sets *group_p to NULL.
