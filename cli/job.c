@@ -1,4 +1,5 @@
 /*  job - nexus job list, show, watch */
+#include "actors/protocol/gpu_range.h"
 #include "actors/protocol/preparation.h"
 #include "cli/aggregators.h"
 #include "cli/client/kept.h"
@@ -115,7 +116,9 @@ static void print_tasks (const job_detail_t *detail)
     table_t *table = table_new ("failures,attempt");
     size_t vacant = 0;
     table_record_headers (table, &task_record);
-    table_headers (table, "worker,>pushed,>pulled,reason");
+    const bool has_range = job_has_gpu_range (&detail->job.spec);
+    table_headers (table,
+                   has_range ? "worker,>gpus,>pushed,>pulled,reason" : "worker,>pushed,>pulled,reason");
     for (size_t i = 0; i < detail->tasks.count; i++) {
         const task_t *task = &detail->tasks.items[i];
         if (task->vacant && task->phase != TASK_FAILED) {
@@ -131,6 +134,9 @@ static void print_tasks (const job_detail_t *detail)
         table_record (table, &task_record, task);
         const worker_ref_t *worker = find_worker (detail, &task->worker);
         table_cell (table, "%s%s", worker->name, worker->removed ? " (removed)" : "");
+        if (has_range)
+            table_cell (table, "%" PRIu64,
+                        task->runs.count ? task_resources (&detail->job.spec, task).gpus : 0);
         table_cell (table, "%s", pushed ? figure_bytes (pushed).text : "");
         table_cell (table, "%s", pulled ? figure_bytes (pulled).text : "");
         /*  After some seconds, the reason tells how far the outputs are. */
@@ -314,7 +320,9 @@ static void print_resources (const job_spec_t *spec)
     printf ("%-11s%g core%s", "Resources", resources->cpu, resources->cpu == 1 ? "" : "s");
     if (resources->memory)
         printf (", %s of memory", figure_bytes (resources->memory).text);
-    if (resources->gpus)
+    if (job_has_gpu_range (spec))
+        printf (", %" PRIu64 " to %" PRIu64 " GPUs", resources->gpus, spec->max_gpus);
+    else if (resources->gpus)
         printf (", %" PRIu64 " GPU%s", resources->gpus, resources->gpus == 1 ? "" : "s");
     puts (" for each rank");
     if (spec->processes && *spec->processes)

@@ -1,6 +1,7 @@
 /*  job_plan - shows where a job would run: nexus job submit --dry-run */
 #include "cli/job_plan.h"
 
+#include "actors/protocol/gpu_range.h"
 #include "cli/client/printable.h"
 #include "cli/site.h"
 #include "cli/table.h"
@@ -57,16 +58,22 @@ static void print_sites (const job_plan_t *plan, bool has_near)
     table_show (&table, 2);
 }
 
-static void print_workers (const job_plan_t *plan, bool has_aggregators)
+static void print_workers (const job_plan_t *plan, const job_spec_t *spec)
 {
+    const bool has_aggregators = spec->aggregation.shards > 0;
     table_t *table = table_new ("");
-    table_headers (table, has_aggregators ? "WORKER,SITE,>RANKS,>AGGREGATORS,>SECOND COPIES"
-                                          : "WORKER,SITE,>RANKS");
+    table_headers (table, "WORKER,SITE,>RANKS");
+    if (job_has_gpu_range (spec))
+        table_headers (table, ">GPUS");
+    if (has_aggregators)
+        table_headers (table, ">AGGREGATORS,>SECOND COPIES");
     for (size_t i = 0; i < plan->workers.count; i++) {
         const planned_worker_t *worker = &plan->workers.items[i];
         table_cell (table, "%s", worker->name);
         table_cell (table, "%s", worker->site);
         table_cell (table, "%" PRIu64, worker->ranks);
+        if (job_has_gpu_range (spec))
+            table_cell (table, "%" PRIu64, worker->gpus);
         if (!has_aggregators)
             continue;
         table_cell (table, "%" PRIu64, worker->aggregators);
@@ -88,7 +95,7 @@ void job_plan_print (const job_plan_t *plan, const job_spec_t *spec)
     }
     if (plan->workers.count) {
         puts ("Workers");
-        print_workers (plan, spec->aggregation.shards > 0);
+        print_workers (plan, spec);
     }
     for (size_t i = 0; i < plan->warnings.count; i++)
         printable_print (stdout, "Warning: %s\n", plan->warnings.items[i]);

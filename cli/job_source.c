@@ -35,6 +35,7 @@ static const struct {
     {"ranks", NULL, "gang"},
     {"cpu", "resources", "cpu"},
     {"gpus", "resources", "gpus"},
+    {"gpus", NULL, "max_gpus"},
     {"processes", NULL, "processes"},
     {"memory", "resources", "memory"},
     {"gpu-model", "constraints", "gpu_models", .splits = true},
@@ -196,11 +197,18 @@ static void choose_defaults (const reader_t *self, job_draft_t *source)
     bool uses_nexus = !self->main || program_contains (self->main, "nexus");
     if (uses_nexus && source->wants_aggregators)
         add_aggregators (&source->spec);
-    if (options_source (self->options, "launch") == OPTION_UNSET && !job_has_processes (&source->spec) &&
-        (!self->main  ? !strcmp (self->file, "nexus.torch")
-         : uses_nexus ? job_backend_is_nexus (self->main)
-                      : program_contains (self->main, "init_process_group")))
+    if (options_source (self->options, "launch") != OPTION_UNSET ||
+        !(!self->main  ? !strcmp (self->file, "nexus.torch")
+          : uses_nexus ? job_backend_is_nexus (self->main)
+                       : program_contains (self->main, "init_process_group")))
+        return;
+    if (!job_has_processes (&source->spec))
         source->spec.launch = LAUNCH_TORCHRUN;
+    else if (source->spec.gang.min > 1 || source->spec.gang.max > 1)
+        fputs ("nexus: with --processes, init_process_group connects only the processes of one rank, so "
+               "each rank would train alone: train with nexus.torch.diloco, or remove --processes and "
+               "start one rank for each process\n",
+               stderr);
 }
 
 void job_source_inspect (job_draft_t *source, const job_files_t *files)
@@ -339,6 +347,19 @@ static json_t *make_gang (reader_t *self, const char *option)
     return json_pack ("{s:I, s:I, s:b}", "min", min, "max", max, "elastic", 1);
 }
 
+/*  Returns one half of "N" or "N:MAX". The record reads and checks it. */
+static json_t *make_gpus (reader_t *self, const char *option, bool is_max)
+{
+    const char *text = options_text (self->options, option), *colon = strchr (text, ':');
+    if (!colon)
+        return is_max ? json_integer (0) : make_text (self, option, text);
+    if (is_max && !colon[1 + strspn (colon + 1, "0")])
+        record_fault (&self->faults, self->arena, option, 0,
+                      "expected N or N:MAX, for example 4 or 1:8; found \"%.40s\"", text);
+    return make_text (self, option,
+                      is_max ? colon + 1 : arena_strndup (self->arena, text, (size_t)(colon - text)));
+}
+
 /*  Returns the value that the option gives to a field. Lists and maps begin with the old value. */
 static json_t *make_value (reader_t *self, const char *option, const record_field_t *field,
                            json_t *old)
@@ -348,6 +369,8 @@ static json_t *make_value (reader_t *self, const char *option, const record_fiel
         return json_true ();
     if (field->record == &gang_record)
         return make_gang (self, option);
+    if (!strcmp (option, "gpus"))
+        return make_gpus (self, option, !strcmp (field->name, "max_gpus"));
     if (field->unit && !strcmp (field->unit, "ms")) /* in an option, a number alone is seconds */
         return json_integer (options_time_ms (self->options, option));
     /*  A second one would replace the first without a word. */

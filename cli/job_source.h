@@ -16,7 +16,7 @@
     {"module", 'm', .doc = "Run FILE as python3 -m does: it is the name of a module, such as package.train. If its package is in the current folder, that travels with the job."}, \
     {"ranks", 'r', "N[:MAX]", .doc = "Start N ranks together. With N:MAX the job is elastic: it starts with at least N ranks, grows up to MAX when workers appear, and shrinks when they go. Default: 1."}, \
     {"cpu", 0, "CORES", .doc = "Reserve this many CPU cores for each rank. Default: 1."}, \
-    {"gpus", 0, "N", .doc = "Reserve N GPUs for each rank."}, \
+    {"gpus", 0, "N[:MAX]", .doc = "Reserve N GPUs for each rank. With N:MAX, each rank of an elastic job takes what its worker has free, from N up to MAX."}, \
     {"processes", 0, "N", .doc = "Start the program N times in each rank, as torchrun --standalone does. gpu: once for each GPU of the rank."}, \
     {"memory", 0, "SIZE", .doc = "Reserve this much memory for each rank: 4GiB"}, \
     {"gpu-model", 0, "MODEL", .doc = "Use only GPUs with this in their name: A100. With A100,H100 either is accepted."}, \

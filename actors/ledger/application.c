@@ -9,6 +9,7 @@
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/failures.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/gpu_range.h"
 #include "actors/protocol/ledger_check.h"
 #include "actors/protocol/preparation.h"
 
@@ -161,9 +162,10 @@ void application_explain (application_t *self, job_t *job, const char *reason, c
 }
 
 void application_place_task (application_t *self, const job_state_t *state, task_t *task,
-                             const worker_t *worker)
+                             const worker_t *worker, uint64_t gpus)
 {
     const job_t *job = &state->job;
+    const resources_t need = job_rank_resources (&job->spec, gpus);
     if (job_is_elastic (job))
         task->local_rank = gang_find_local_rank (state->tasks, state->task_count, &worker->key);
     if (job_restarts_together (job))
@@ -188,28 +190,29 @@ void application_place_task (application_t *self, const job_state_t *state, task
         return;
     if (keep)
         memcpy (runs, task->runs.items + task->runs.count - keep, keep * sizeof (*runs));
-    runs[keep] =
-        (task_run_t){.attempt = task->attempt, .worker = worker->key, .worker_name = worker->name};
+    runs[keep] = (task_run_t){.attempt = task->attempt,
+                              .worker = worker->key,
+                              .worker_name = worker->name,
+                              .gpus = job_has_gpu_range (&job->spec) ? need.gpus : 0};
     task->runs.items = runs;
     task->runs.count = keep + 1;
-    const resources_t *need = &job->spec.resources;
-    application_choose_gpus (self, worker, &job->spec, 1, &task->gpus);
+    application_choose_gpus (self, worker, &job->spec, need.gpus, &task->gpus);
     rank_claim_t claim = {
-        .cpu = need->cpu, .memory = need->memory, .gpus = need->gpus, .devices = task->gpus};
+        .cpu = need.cpu, .memory = need.memory, .gpus = need.gpus, .devices = task->gpus};
     application_put (self, LEDGER_PLACEMENTS,
                      ledger_key_placement (&task->worker, task->job_id, false, task->rank),
                      &rank_claim_record, &claim);
 }
 
 void application_place_again (application_t *self, const job_state_t *state, task_t *task,
-                              const record_key_t *key)
+                              const record_key_t *key, uint64_t gpus)
 {
     worker_t worker;
-    record_ints_t gpus;
+    record_ints_t devices;
     if (application_get (self, LEDGER_WORKERS, ledger_key_node (key), &worker) &&
         constraints_accept_worker (&state->job.spec, &worker) &&
-        application_choose_gpus (self, &worker, &state->job.spec, 1, &gpus))
-        application_place_task (self, state, task, &worker);
+        application_choose_gpus (self, &worker, &state->job.spec, gpus, &devices))
+        application_place_task (self, state, task, &worker, gpus);
 }
 
 void application_end_run (application_t *self, const job_state_t *state, task_t *task,

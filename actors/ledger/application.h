@@ -84,16 +84,16 @@ void application_put_shard (application_t *self, const shard_t *shard);
 void application_explain (application_t *self, job_t *job, const char *reason, const char *message);
 
 /*  Gives a worker to a waiting rank, or starts another attempt of a failed rank on the same
-    worker. */
+    worker. gpus is as in a place_t. */
 void application_place_task (application_t *self, const job_state_t *state, task_t *task,
-                             const worker_t *worker);
-/*  Puts a waiting rank on its last worker again. If a GPU there is broken now, the rank continues
-    to wait, for any worker. */
+                             const worker_t *worker, uint64_t gpus);
+/*  Puts a waiting rank on its last worker again. It gets so many GPUs. If one of them is broken
+    now, the rank continues to wait, for any worker. */
 void application_place_again (application_t *self, const job_state_t *state, task_t *task,
-                              const record_key_t *key);
-/*  Chooses free GPUs of a worker that the job accepts, and returns true if it has enough (gpus.c). */
+                              const record_key_t *key, uint64_t gpus);
+/*  Chooses so many free GPUs of a worker that the job accepts. Returns true if it has enough (gpus.c). */
 bool application_choose_gpus (application_t *self, const worker_t *worker, const job_spec_t *spec,
-                              uint64_t ranks, record_ints_t *ret_gpus);
+                              uint64_t count, record_ints_t *ret_gpus);
 /*  Ends a run of a rank and frees its resources. phase is the rank's next phase. */
 void application_end_run (application_t *self, const job_state_t *state, task_t *task,
                           task_phase_t phase, const char *ending);

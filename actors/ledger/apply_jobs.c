@@ -4,6 +4,7 @@
 #include "actors/ledger/sharing.h"
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/gpu_range.h"
 #include "actors/protocol/job_array.h"
 
 #include <inttypes.h>
@@ -235,9 +236,9 @@ static bool fits (uint64_t used, uint64_t need, uint64_t count, uint64_t capacit
     return !need || (used <= capacity && need <= (capacity - used) / count);
 }
 
-/*  Checks that the worker has free resources for count more ranks of the job. */
+/*  Checks that the worker has free resources for count more ranks of the job, with so many GPUs in all. */
 static int check_worker (application_t *self, const job_t *job, const record_key_t *key,
-                         uint64_t count)
+                         uint64_t count, uint64_t gpus)
 {
     worker_t worker;
     if (!application_get (self, LEDGER_WORKERS, ledger_key_node (key), &worker) ||
@@ -251,14 +252,14 @@ static int check_worker (application_t *self, const job_t *job, const record_key
     const resources_t *need = &job->spec.resources;
     if (used.cpu + need->cpu * (double)count > worker.resources.cpu + 1e-9 ||
         !fits (used.memory, need->memory, count, worker.resources.memory) ||
-        !fits (used.gpus, need->gpus, count, worker.resources.gpus))
+        !fits (used.gpus, gpus, 1, worker.resources.gpus))
         return nexus_error_set (self->error, NEXUS_CONFLICT,
                                 "worker %s has no room for %" PRIu64 " rank(s) of %s", worker.name,
                                 count, job->id);
-    record_ints_t gpus;
+    record_ints_t devices;
     if (!constraints_accept_worker (&job->spec, &worker) ||
         (constraints_name_gpus (&job->spec.constraints) &&
-         !application_choose_gpus (self, &worker, &job->spec, count, &gpus)))
+         !application_choose_gpus (self, &worker, &job->spec, gpus, &devices)))
         return stale (self, job->id, "a worker of it does not meet its constraints");
     return 0;
 }
@@ -305,9 +306,13 @@ static int check_workers (application_t *self, const job_state_t *state, const p
         qsort (places, count, sizeof (*places), worker_command);
     }
     for (size_t i = 0, end; i < count; i = end) {
-        for (end = i + 1; end < count && !worker_command (&places[i], &places[end]);)
-            end++;
-        if (check_worker (self, &state->job, &places[i].worker, end - i))
+        uint64_t gpus = 0;
+        for (end = i; end < count && !worker_command (&places[i], &places[end]); end++) {
+            if (places[end].gpus > state->job.spec.max_gpus)
+                return stale (self, state->job.id, "a rank would get more than max_gpus");
+            gpus += job_rank_resources (&state->job.spec, places[end].gpus).gpus;
+        }
+        if (check_worker (self, &state->job, &places[i].worker, end - i, gpus))
             return -1;
     }
     for (size_t i = 0; i < plan->shards.count; i++) {
@@ -394,7 +399,7 @@ int apply_place_job (application_t *self, const void *body)
             application_restart_together (self, &state, 0);
             application_end_run (self, &state, task, TASK_WAITING, task->reason);
         }
-        application_place_task (self, &state, task, &worker);
+        application_place_task (self, &state, task, &worker, place->gpus);
         application_put_task (self, task);
     }
     for (size_t i = 0; i < plan->shards.count; i++) {

@@ -4,6 +4,7 @@
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/failures.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/gpu_range.h"
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/preparation.h"
 #include "actors/protocol/task_memory.h"
@@ -169,7 +170,8 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
         if (remedy == REMEDY_MOVE)
             move_task (self, task, &key);
         else
-            application_place_again (self, state, task, &key);
+            application_place_again (self, state, task, &key,
+                                     task_resources (&state->job.spec, task).gpus);
         task->not_before_ms = not_before_ms;
     }
     state->job.epoch++;

@@ -4,6 +4,8 @@
     then. So the time of ranks needs no command of its own, and a change of leader loses none of it. */
 #include "actors/ledger/apply_sites.h"
 
+#include "actors/protocol/gpu_range.h"
+
 static site_t get_site (application_t *self, const char *name)
 {
     site_t site;
@@ -55,10 +57,11 @@ static void price_ranks (application_t *self, const job_state_t *state, job_cost
             if (!application_get (self, LEDGER_WORKERS, ledger_key_node (&task->worker), &worker))
                 continue;
             site_t site = get_site (self, worker.site);
-            price = site.price_hour * site_share (&state->job.spec.resources, &worker.resources);
+            price = site.price_hour;
             cost->priced |= site.priced;
         }
-        cost->per_hour += price;
+        const resources_t used = task_resources (&state->job.spec, task);
+        cost->per_hour += price * site_share (&used, &worker.resources);
     }
 }
 

@@ -5,6 +5,7 @@
 #include "actors/ledger/application.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/gpu_range.h"
 #include "actors/protocol/preparation.h"
 #include "runtime/planted.h"
 
@@ -73,7 +74,8 @@ void application_leave (application_t *self, job_state_t *state, task_t *task)
     state->job.epoch++;
     if (!hands_over)
         return;
-    application_place_again (self, state, first, &worker.key);
+    application_place_again (self, state, first, &worker.key,
+                             task_resources (&state->job.spec, task).gpus);
     application_put_task (self, first);
 }
 

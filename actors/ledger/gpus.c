@@ -25,9 +25,8 @@ static bool note_claim (void *context, slice_t key, slice_t value)
 }
 
 bool application_choose_gpus (application_t *self, const worker_t *worker, const job_spec_t *spec,
-                              uint64_t ranks, record_ints_t *ret_gpus)
+                              uint64_t count, record_ints_t *ret_gpus)
 {
-    const uint64_t count = spec->resources.gpus * ranks;
     usage_t usage = {.arena = &self->arena};
     *ret_gpus = (record_ints_t){NULL, 0};
     if (!count)

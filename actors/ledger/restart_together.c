@@ -70,7 +70,7 @@ void application_rejoin (application_t *self, const job_state_t *state, task_t *
     const record_key_t worker = task->worker;
     application_end_run (self, state, task, TASK_WAITING,
                          "stopped to restart with the other ranks");
-    application_place_again (self, state, task, &worker);
+    application_place_again (self, state, task, &worker, state->job.spec.resources.gpus);
 }
 
 void application_wait_together (application_t *self, job_state_t *state)

@@ -11,6 +11,7 @@
 
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/gpu_range.h"
 #include "actors/protocol/job_waits.h"
 #include "runtime/array.h"
 #include "runtime/planted.h"
@@ -45,12 +46,15 @@ static void count_job (application_t *self, job_state_t *state)
 {
     job_t *job = &state->job;
     const size_t ranks = user_count_ranks (job, state->tasks, state->task_count);
-    if (ranks == job->counted_ranks)
+    const uint64_t extra_gpus = job_count_extra_gpus (&job->spec, state->tasks, state->task_count);
+    if (ranks == job->counted_ranks && extra_gpus == job->counted_extra_gpus)
         return;
     user_t user = get_user (self, user_name (job->owner));
     user_amount_add (&user.used, &job->spec.resources,
                      (int64_t)ranks - (int64_t)job->counted_ranks);
+    user.used.gpus += (double)extra_gpus - (double)job->counted_extra_gpus;
     job->counted_ranks = ranks;
+    job->counted_extra_gpus = extra_gpus;
     put_user (self, &user);
 }
 
@@ -59,8 +63,9 @@ typedef struct {
 } job_id_t;
 typedef ARRAY (job_id_t) job_ids_t;
 
-static void note_started (void *context, const job_t *job, size_t ranks)
+static void note_started (void *context, const job_t *job, size_t ranks, uint64_t extra_gpus)
 {
+    (void)extra_gpus;
     if (ranks)
         snprintf (array_add ((job_ids_t *)context)->text, sizeof (job_id_t), "%s", job->id);
 }
@@ -114,21 +119,49 @@ static size_t count_needed (const job_state_t *state)
     return waiting;
 }
 
-static int check_quota (application_t *self, const job_state_t *state, size_t ranks)
+/*  Returns true if the quota allows the ranks of a plan. A job that has started may always replace some. */
+static bool allows_ranks (const user_limits_t *limits, const user_t *user, const job_state_t *state,
+                          size_t ranks)
+{
+    const job_t *job = &state->job;
+    if (job->phase != JOB_QUEUED && ranks <= count_needed (state))
+        return true;
+    for (size_t i = 0; i < state->task_count; i++)
+        ranks += task_is_placed (&state->tasks[i]);
+    const size_t more = ranks > job->counted_ranks ? ranks - (size_t)job->counted_ranks : 0;
+    return user_count_fitting (limits, &user->used, &job->spec.resources, more) == more;
+}
+
+/*  Returns true if the quota allows what a plan gives its ranks above resources.gpus. */
+static bool allows_extra_gpus (const user_limits_t *limits, const user_t *user,
+                               const job_state_t *state, const place_job_t *plan)
+{
+    const job_spec_t *spec = &state->job.spec;
+    double used = user->used.gpus - (double)(state->job.counted_ranks * spec->resources.gpus);
+    bool has_extra = false;
+    for (size_t i = 0; i < state->task_count; i++)
+        used += task_is_placed (&state->tasks[i]) ? (double)spec->resources.gpus : 0;
+    for (size_t i = 0; i < plan->tasks.count; i++) {
+        const place_t *place = &plan->tasks.items[i];
+        const task_t *task = &state->tasks[place->number];
+        has_extra |= place->gpus > spec->resources.gpus;
+        used += (double)job_rank_resources (spec, place->gpus).gpus;
+        used -= task_is_placed (task) ? (double)task_resources (spec, task).gpus : 0;
+    }
+    return !has_extra || limits->gpus < 0 || used <= (double)limits->gpus;
+}
+
+static int check_quota (application_t *self, const job_state_t *state, const place_job_t *plan)
 {
     const job_t *job = &state->job;
     user_limits_t limits;
-    if (job->phase != JOB_QUEUED && ranks <= count_needed (state))
-        return 0; /* it only replaces ranks */
-    for (size_t i = 0; i < state->task_count; i++)
-        ranks += task_is_placed (&state->tasks[i]);
     if (user_read_limits (self->txn, job->owner, &limits, self->error)) {
         self->fatal = true;
         return -1;
     }
     const user_t user = get_user (self, user_name (job->owner));
-    const size_t more = ranks > job->counted_ranks ? ranks - (size_t)job->counted_ranks : 0;
-    if (user_count_fitting (&limits, &user.used, &job->spec.resources, more) == more ||
+    if ((allows_ranks (&limits, &user, state, plan->tasks.count) &&
+         allows_extra_gpus (&limits, &user, state, plan)) ||
         PLANTED (TRUST_THE_PLAN))
         return 0;
     return nexus_error_set (self->error, NEXUS_CONFLICT,
@@ -145,7 +178,7 @@ int sharing_check_plan (application_t *self, const job_state_t *state, const pla
         (job_is_yielding (job) || plan->tasks.count < count_needed (state)))
         return nexus_error_set (self->error, NEXUS_CONFLICT,
                                 "the plan for %s is out of date: the job was preempted", job->id);
-    return is_counting (self) ? check_quota (self, state, plan->tasks.count) : 0;
+    return is_counting (self) ? check_quota (self, state, plan) : 0;
 }
 
 void sharing_note_start (application_t *self, job_t *job, const place_job_t *plan)

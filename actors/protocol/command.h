@@ -37,7 +37,8 @@ RECORD_DECLARE (end_job, END_JOB)
 
 #define PLACE(F) \
     F (UINT, number, _, .doc = "Rank, or shard index.") \
-    F (KEY, worker, _, .doc = "Where it goes.")
+    F (KEY, worker, _, .doc = "Where it goes.") \
+    F (UINT, gpus, _, .since = 3, .max = 1024, .doc = "How many GPUs the rank gets, if the job has a range (max_gpus); else 0.")
 RECORD_DECLARE (place, PLACE)
 #define PLACE_JOB(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

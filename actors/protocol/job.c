@@ -5,6 +5,7 @@
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/dependencies.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/gpu_range.h"
 #include "actors/protocol/job_array.h"
 #include "actors/protocol/job_processes.h"
 #include "actors/protocol/task_variables.h"
@@ -460,6 +461,7 @@ int job_spec_check (const job_spec_t *spec, arena_t *arena, record_faults_t *fau
                       "expected TERM, INT, HUP, USR1 or USR2; found \"%s\"",
                       spec->stop.signal ? spec->stop.signal : "");
     gang_check (spec, arena, faults);
+    gpu_range_check (spec, arena, faults);
     job_processes_check (spec, arena, faults);
     check_aggregation (spec, arena, faults);
     check_env (spec, arena, faults);

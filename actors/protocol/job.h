@@ -127,7 +127,8 @@ RECORD_DECLARE (constraints, CONSTRAINTS)
     F (STRING, array, _, .since = 2, .max = 1024, .doc = "Submits one job for each of these indexes: 0-99, 1,5,7 or 0-90:10. With %10 at the end, at most 10 run at once. A job finds its index in NEXUS_ARRAY_INDEX.") \
     F (BOOL, preemptible, _, .since = 2, .doc = "true: a job of a higher priority may stop it. It returns to the queue, continues from its checkpoints, and loses no attempt.") \
     F (UINT, setup_timeout_ms, _, .name = "setup_timeout", .def = "24h", .since = 3, .max = 31536000000, .unit = "ms", .doc = "The set-up of a rank fails if its requirements and its setup command take longer than this; 0: never.") \
-    F (STRING, processes, _, .flags = RECORD_NUMERAL, .since = 3, .max = 16, .doc = "A number, or gpu for one for each GPU of the rank: the worker starts the command so many times in each rank, as torchrun --standalone does. Empty: once, without the variables of torchrun.")
+    F (STRING, processes, _, .flags = RECORD_NUMERAL, .since = 3, .max = 16, .doc = "A number, or gpu for one for each GPU of the rank: the worker starts the command so many times in each rank, as torchrun --standalone does. Empty: once, without the variables of torchrun.") \
+    F (UINT, max_gpus, _, .since = 3, .max = 1024, .doc = "In an elastic job: each rank takes the free GPUs of its worker, from resources.gpus up to this number. 0: it takes resources.gpus.")
 RECORD_DECLARE (job_spec, JOB_SPEC)
 
 /*  Returns true if setup_timeout is not the default, which a job gets if an older master drops the field. */
@@ -199,7 +200,8 @@ RECORD_DECLARE (job_stall, JOB_STALL)
     F (UINT, waited_ms, _, .since = 2, .unit = "ms", .doc = "How long it was queued before its starts. If it must wait again, it keeps that age.") \
     F (UINT, counted_ranks, _, .since = 2, .doc = "Its ranks that count for its owner's quota; 0 until a user has got a setting.") \
     F (INT, purged_ms, _, .since = 3, .unit = "ms since 1970", .doc = "When its files, outputs and checkpoints were deleted by a purge; 0: they were not.") \
-    F (STRING, purged_by, _, .since = 3, .max = 63, .doc = "The user that has purged it.")
+    F (STRING, purged_by, _, .since = 3, .max = 63, .doc = "The user that has purged it.") \
+    F (UINT, counted_extra_gpus, _, .since = 3, .doc = "The GPUs that its counted_ranks have above resources.gpus.")
 RECORD_DECLARE (job, JOB)
 /*  Returns true if the job waits for the network. */
 bool job_is_stalled (const job_t *job);
@@ -239,7 +241,8 @@ RECORD_DECLARE (kept_outputs, KEPT_OUTPUTS)
     F (BOOL, out_of_memory, _, .since = 2, .doc = "It was killed because it has exceeded resources.memory.") \
     F (BOOL, unrunnable, _, .since = 3, .doc = "Its program has reported a wrong argument, a syntax error, or a missing module or command.") \
     F (BOOL, moved, _, .since = 3, .doc = "After this failure the rank gave up its worker, to try another one.") \
-    F (BOOL, missed_gpus, _, .since = 3, .doc = "It has loaded PyTorch on a machine with GPUs, and its job has asked for none.")
+    F (BOOL, missed_gpus, _, .since = 3, .doc = "It has loaded PyTorch on a machine with GPUs, and its job has asked for none.") \
+    F (UINT, gpus, _, .since = 3, .max = 1024, .doc = "How many GPUs it got, if the job has a range (max_gpus); else 0.")
 RECORD_DECLARE (task_run, TASK_RUN)
 #define TASK_MISSED_GPUS \
     "runs PyTorch without a GPU, although its machine has some: submit the job with --gpus 1 (resources.gpus)"

@@ -34,7 +34,8 @@ RECORD_DECLARE (planned_site, PLANNED_SITE)
     F (STRING, site, _, .max = 63, .doc = "Its site.") \
     F (UINT, ranks, _, .doc = "Ranks that it gets.") \
     F (UINT, aggregators, _, .doc = "First copies of aggregators that it gets.") \
-    F (UINT, copies, _, .doc = "Second copies that it gets.")
+    F (UINT, copies, _, .doc = "Second copies that it gets.") \
+    F (UINT, gpus, _, .since = 3, .doc = "GPUs that these ranks get.")
 RECORD_DECLARE (planned_worker, PLANNED_WORKER)
 
 #define JOB_PLAN(F) \

@@ -33,7 +33,8 @@ void job_processes_check (const job_spec_t *spec, arena_t *arena, record_faults_
         record_fault (faults, arena, "processes", 0,
                       "gpu starts one process for each GPU, but the job asks for no GPU: add --gpus "
                       "N (resources.gpus in a job file), or give a number of processes");
-    else if (!count || count > JOB_PROCESSES_MAX)
+    else if (!count || count > JOB_PROCESSES_MAX ||
+             (follows_gpus (spec) && spec->max_gpus > JOB_PROCESSES_MAX))
         record_fault (faults, arena, "processes", 0,
                       "expected a number from 1 to %d, or gpu for one process for each of at most so "
                       "many GPUs; found \"%s\"",

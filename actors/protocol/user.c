@@ -2,6 +2,7 @@
 #include "actors/protocol/user.h"
 
 #include "actors/protocol/gang.h"
+#include "actors/protocol/gpu_range.h"
 #include "runtime/planted.h"
 #include "runtime/record/units.h"
 
@@ -267,7 +268,8 @@ static bool visit_job (void *context, slice_t key, slice_t value)
         found < 0 || (found && job.phase != JOB_QUEUED &&
                       ledger_list_tasks (self->txn, id, &self->arena, &tasks, &count, self->error));
     if (found && !self->failed)
-        self->visit (self->context, &job, user_count_ranks (&job, tasks, count));
+        self->visit (self->context, &job, user_count_ranks (&job, tasks, count),
+                     job_count_extra_gpus (&job.spec, tasks, count));
     return !self->failed;
 }
 
@@ -290,16 +292,18 @@ static int compare_user (const void *name, const void *user)
     return strcmp (name, ((const user_t *)user)->name);
 }
 
-static void subtract_job (void *context, const job_t *job, size_t ranks)
+static void subtract_job (void *context, const job_t *job, size_t ranks, uint64_t extra_gpus)
 {
     checking_t *self = context;
     user_t *user = self->count ? bsearch (user_name (job->owner), self->users, self->count,
                                           sizeof (user_t), compare_user)
                                : NULL;
-    if (job->counted_ranks != ranks)
+    if (job->counted_ranks != ranks || job->counted_extra_gpus != extra_gpus)
         snprintf (self->wrong, sizeof (self->wrong), "%s", job->id);
-    else if (user)
+    else if (user) {
         user_amount_add (&user->used, &job->spec.resources, -(int64_t)ranks);
+        user->used.gpus -= (double)extra_gpus;
+    }
 }
 
 int user_check_table (tables_txn_t *txn, nexus_error_t *error)

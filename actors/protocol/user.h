@@ -41,7 +41,7 @@ RECORD_DECLARE (user_amount, USER_AMOUNT)
 #define USER(F) \
     F (STRING, name, _, .max = 63, .doc = "Name of its token, or default. \"-\" stands for jobs without an owner.") \
     F (RECORD, limits, user_limits, .doc = "Its own settings; -2, or -1001 for max_priority: not set.") \
-    F (RECORD, used, user_amount, .doc = "The sum over its jobs of their counted_ranks.")
+    F (RECORD, used, user_amount, .doc = "The sum over its jobs of their counted_ranks and counted_extra_gpus.")
 RECORD_DECLARE (user, USER)
 
 #define SET_USER(F) \
@@ -127,9 +127,9 @@ typedef struct {
 bool user_find_excess (const user_limits_t *limits, const user_amount_t *used,
                        const resources_t *rank, size_t ranks, user_excess_t *ret_excess);
 
-/*  Calls visit for each job that has not ended, with the ranks that count. The job is valid during the
-    call. Returns -1 if a row is damaged. */
-typedef void (user_visit_fn) (void *context, const job_t *job, size_t ranks);
+/*  Calls visit for each job that has not ended, with the ranks that count and their GPUs above
+    resources.gpus. The job is valid during the call. Returns -1 if a row is damaged. */
+typedef void (user_visit_fn) (void *context, const job_t *job, size_t ranks, uint64_t extra_gpus);
 int user_visit_jobs (tables_txn_t *txn, user_visit_fn *visit, void *context, nexus_error_t *error);
 /*  Checks that the table of users agrees with the jobs. Returns -1 with NEXUS_CORRUPT. */
 int user_check_table (tables_txn_t *txn, nexus_error_t *error);

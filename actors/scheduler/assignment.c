@@ -1,6 +1,7 @@
 /*  assignment - the full list of what a worker must run */
 #include "actors/scheduler/assignment.h"
 
+#include "actors/protocol/gpu_range.h"
 #include "actors/protocol/preparation.h"
 #include "actors/scheduler/stalls.h"
 
@@ -173,6 +174,7 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
                            .spec = job->job.spec,
                            .place = find_place (cluster, job, i, local_rank, local_world)};
         task_order_t *order = &out->tasks.items[out->tasks.count - 1];
+        order->spec.resources = task_resources (&job->job.spec, task);
         const checkpoint_copy_t *checkpoint =
             job_find_checkpoint (&job->job, job->tasks, job->task_count, i, &order->replaces);
         if (checkpoint)

@@ -3,6 +3,7 @@
 
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/failures.h"
+#include "actors/protocol/gpu_range.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/host_sites.h"
 #include "actors/scheduler/rank_sites.h"
@@ -37,6 +38,7 @@ typedef struct {
     host_sites_t *host_sites;
     trial_t *taken;          /* for each rank in the plan */
     bool spreads_over_sites; /* cluster_spreads_over_sites */
+    double quota_gpus;       /* with a range of GPUs: how many the owner's quota still allows */
 } share_t;
 
 /*  Returns false if the arena is full. */
@@ -109,12 +111,21 @@ static size_t find_order (const share_t *share, const cluster_worker_t *worker)
     return share->offers ? share->offers[worker->site].order : 0;
 }
 
+/*  Returns how many GPUs a rank with a range could take there. */
+static uint64_t count_offered_gpus (const cluster_worker_t *worker, const cluster_job_t *job)
+{
+    const uint64_t free = devices_room (worker, job).gpus;
+    return free < job->job.spec.max_gpus ? free : job->job.spec.max_gpus;
+}
+
 /*  Returns true if worker a is a better choice than b.
     A training that has begun may not continue on an older release, so newer workers go first. Those
     that may be broken go last. Then the sites are filled in their order (rank_sites.h), and within a site:
     spread: the worker with the fewest ranks of this job, then the one with the most free cores.
     pack: the site, then the worker, with the most ranks of this job, then the fullest worker.
-    A job that is spread over sites takes the worker, then the site, with the fewest ranks. */
+    A job that is spread over sites takes the worker, then the site, with the fewest ranks.
+    Ranks with a range of GPUs should be large: with spread they share a worker last, and of two workers
+    that have as many of them, they take the one that offers more. */
 static bool is_better (const cluster_state_t *cluster, const share_t *share,
                        const cluster_job_t *job, size_t a, size_t b)
 {
@@ -125,12 +136,17 @@ static bool is_better (const cluster_state_t *cluster, const share_t *share,
         return x->worker.features & WORKER_FEATURE_MERGE;
     if (find_doubt (cluster, share, a) != find_doubt (cluster, share, b))
         return find_doubt (cluster, share, a) < find_doubt (cluster, share, b);
-    if (share->spreads_over_sites && share->ranks[a] != share->ranks[b])
+    const bool has_range = job_has_gpu_range (&job->job.spec);
+    if ((share->spreads_over_sites || (has_range && job->job.spec.placement == PLACE_SPREAD)) &&
+        share->ranks[a] != share->ranks[b])
         return share->ranks[a] < share->ranks[b];
     if (share->spreads_over_sites && at_x != at_y)
         return at_x < at_y;
     if (find_order (share, x) != find_order (share, y))
         return find_order (share, x) < find_order (share, y);
+    if (has_range && share->ranks[a] == share->ranks[b] &&
+        count_offered_gpus (x, job) != count_offered_gpus (y, job))
+        return count_offered_gpus (x, job) > count_offered_gpus (y, job);
     if (job->job.spec.placement == PLACE_SPREAD) {
         if (share->ranks[a] != share->ranks[b])
             return share->ranks[a] < share->ranks[b];
@@ -224,16 +240,52 @@ static void place_ranks (cluster_state_t *cluster, const cluster_job_t *job, boo
     }
 }
 
-/*  Returns false if the rank fits nowhere. */
-static bool fill_rank (cluster_state_t *cluster, const cluster_job_t *job, size_t rank,
+/*  Gives the ranks of the plan, from first on, the free GPUs of their workers. Each gets one in turn, so
+    that they share a worker or a quota evenly. */
+static void add_gpus (cluster_state_t *cluster, const cluster_job_t *job, size_t first,
+                      share_t *share, place_job_t *plan)
+{
+    for (bool has_added = true; has_added;) {
+        has_added = false;
+        for (size_t i = first; i < plan->tasks.count && share->quota_gpus >= 1; i++) {
+            cluster_worker_t *worker = &cluster->workers[share->taken[i].worker];
+            if (plan->tasks.items[i].gpus == job->job.spec.max_gpus ||
+                !devices_room (worker, job).gpus)
+                continue;
+            plan->tasks.items[i].gpus++;
+            worker->free.gpus--;
+            share->quota_gpus--;
+            has_added = true;
+        }
+    }
+}
+
+/*  Returns false if the rank fits nowhere. With a range of GPUs, no rank gets more than the fewest until the
+    plan has its least ranks. */
+static bool fill_rank (cluster_state_t *cluster, const cluster_job_t *job, size_t rank, size_t least,
                        share_t *share, place_job_t *plan)
 {
-    size_t worker = find_last_worker (cluster, share, job, &job->tasks[rank]);
+    const job_spec_t *spec = &job->job.spec;
+    const task_t *task = &job->tasks[rank];
+    const size_t index = plan->tasks.count;
+    if (job_has_gpu_range (spec) && index >= least &&
+        share->quota_gpus < (double)spec->resources.gpus)
+        return false;
+    size_t worker = find_last_worker (cluster, share, job, task);
     if (worker == cluster->worker_count)
         worker = choose_worker (cluster, share, job, NULL);
-    if (worker < cluster->worker_count)
-        place_rank (cluster, job, rank, worker, share, plan);
-    return worker < cluster->worker_count;
+    if (worker == cluster->worker_count)
+        return false;
+    place_rank (cluster, job, rank, worker, share, plan);
+    if (!job_has_gpu_range (spec))
+        return true;
+    plan->tasks.items[index].gpus = spec->resources.gpus;
+    share->quota_gpus -= (double)spec->resources.gpus;
+    if (task_is_placed (task)) /* it leaves a lost worker */
+        share->quota_gpus += (double)task_resources (spec, task).gpus;
+    if (index + 1 >= least)
+        add_gpus (cluster, job, index < least ? 0 : index, share, plan);
+    return true;
 }
 
 /*  Places at most so many ranks of an elastic job, the lowest first. Ranks on lost workers may still
@@ -241,12 +293,14 @@ static bool fill_rank (cluster_state_t *cluster, const cluster_job_t *job, size_
 static void fill_ranks (cluster_state_t *cluster, const cluster_job_t *job, size_t least,
                         size_t most, share_t *share, place_job_t *plan)
 {
+    share->quota_gpus = shares_count_gpus (cluster->shares, job);
     for (size_t i = 0; i < job->task_count && plan->tasks.count < most; i++)
-        if (cluster_rank_waits (job, i, least && !i) && !fill_rank (cluster, job, i, share, plan))
+        if (cluster_rank_waits (job, i, least && !i) &&
+            !fill_rank (cluster, job, i, least, share, plan))
             return;
     for (size_t i = 0; i < job->task_count && plan->tasks.count < least; i++)
         if (!share->planned[i] && cluster_rank_waits (job, i, true) &&
-            !fill_rank (cluster, job, i, share, plan))
+            !fill_rank (cluster, job, i, least, share, plan))
             return;
 }
 

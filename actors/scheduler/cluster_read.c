@@ -3,6 +3,7 @@
     The tables say which rows have changed (tables_each_change). A job that has changed is taken out of
     everything that counts it, read, and put in again. So the result is that of a read from the start.
 */
+#include "actors/protocol/gpu_range.h"
 #include "actors/scheduler/cluster_state.h"
 
 #include "actors/protocol/cluster_version.h"
@@ -107,8 +108,10 @@ static void count_claims (cluster_worker_t *worker)
     for (size_t i = 0; i < worker->jobs.count; i++) {
         const cluster_job_t *job = worker->jobs.items[i];
         for (const task_t *task = job->tasks; task < job->tasks + job->task_count; task++)
-            if (task_is_placed (task) && record_key_equal (&task->worker, &worker->worker.key))
-                resources_take (&worker->unclaimed, &job->job.spec.resources);
+            if (task_is_placed (task) && record_key_equal (&task->worker, &worker->worker.key)) {
+                const resources_t used = task_resources (&job->job.spec, task);
+                resources_take (&worker->unclaimed, &used);
+            }
     }
     devices_count (worker);
 }
@@ -233,6 +236,8 @@ static void count_usage (cluster_state_t *self, const cluster_job_t *job, int64_
     cluster_usage_t *usage = &self->usages.items[index];
     user_amount_add (&usage->used, &job->job.spec.resources,
                      sign * (int64_t)user_count_ranks (&job->job, job->tasks, job->task_count));
+    usage->used.gpus +=
+        (double)sign * (double)job_count_extra_gpus (&job->job.spec, job->tasks, job->task_count);
     size_t after = 0; /* the first later start */
     for (size_t high = usage->starts.count; after < high;) {
         const size_t middle = (after + high) / 2;

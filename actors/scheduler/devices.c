@@ -2,6 +2,7 @@
 #include "actors/scheduler/devices.h"
 
 #include "actors/protocol/constraints.h"
+#include "actors/protocol/gpu_range.h"
 #include "actors/scheduler/resources.h"
 #include "runtime/record/units.h"
 
@@ -97,7 +98,7 @@ resources_t devices_room (const cluster_worker_t *worker, const cluster_job_t *j
 resources_t devices_freed (const cluster_worker_t *worker, const task_t *task,
                            const cluster_job_t *donor, const cluster_job_t *job)
 {
-    resources_t freed = donor->job.spec.resources;
+    resources_t freed = task_resources (&donor->job.spec, task);
     if (!worker->devices.used || !constraints_name_gpus (&job->job.spec.constraints))
         return freed;
     freed.gpus = 0;

@@ -162,7 +162,7 @@ static bool plan_job (growth_t *self, cluster_job_t *job, queue_decision_t *deci
     job->rejected = find_broken_workers (self, job);
     decision->placed = choose_more_workers (self->cluster, job, self->arena, &decision->places);
     if (decision->placed)
-        shares_take (self->cluster->shares, job, decision->places.tasks.count);
+        shares_take_plan (self->cluster->shares, job, &decision->places);
     decision->shrinks = !decision->placed && make_room_for_rank_0 (self, job, &decision->shrink);
     return decision->placed || decision->shrinks;
 }

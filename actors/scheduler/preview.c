@@ -1,6 +1,7 @@
 /*  preview - says where a job would run, and why the other sites lose */
 #include "actors/scheduler/preview.h"
 
+#include "actors/protocol/gpu_range.h"
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/queue.h"
 #include "actors/scheduler/rank_sites.h"
@@ -39,9 +40,11 @@ static void count_ranks (preview_t *self, const place_job_t *places)
     self->plan->ranks = places->tasks.count;
     for (size_t i = 0; i < places->tasks.count; i++) {
         const cluster_worker_t *worker = find_worker (self, &places->tasks.items[i]);
+        const resources_t used = job_rank_resources (&self->job->job.spec, places->tasks.items[i].gpus);
         const double cost = site_map_find (&cluster->map, worker->worker.site)->price_hour *
-                            site_share (&self->job->job.spec.resources, &worker->worker.resources);
+                            site_share (&used, &worker->worker.resources);
         self->workers[worker - cluster->workers].ranks++;
+        self->workers[worker - cluster->workers].gpus += used.gpus;
         self->used_sites += self->sites[worker->site].ranks++ == 0;
         self->sites[worker->site].cost_hour += cost;
         self->plan->cost_hour += cost;

@@ -425,7 +425,7 @@ static outlook_t plan_one (planning_t *self, cluster_job_t *job)
         job->job.phase == JOB_QUEUED && shares_count_allowed (shares, job) < job->needed;
     gang_limits_set (self->cluster, job);
     if (!exceeds_quota && place (self, job, &decision)) {
-        shares_take (shares, job, decision.places.tasks.count);
+        shares_take_plan (shares, job, &decision.places);
         self->out->items[self->out->count++] = decision;
         if (job->question)
             job->question->answer = decision;

@@ -1,6 +1,7 @@
 /*  reservation - the resources that are kept for the first job in the queue */
 #include "actors/scheduler/reservation.h"
 
+#include "actors/protocol/gpu_range.h"
 #include "actors/protocol/preparation.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/resources.h"
@@ -64,12 +65,13 @@ static release_t *list_releases (const cluster_worker_t *worker, const cluster_j
     release_t *releases = memory_new (room * sizeof (*releases));
     for (size_t i = 0; i < worker->jobs.count; i++) {
         const cluster_job_t *job = worker->jobs.items[i];
-        release_t release = {.used = job->job.spec.resources};
+        release_t release = {.certain = false};
         release.end_ms = find_end (&job->job, clock_ms, &release.certain);
         for (size_t t = 0; t < job->task_count; t++) {
             if (!task_is_placed (&job->tasks[t]) ||
                 !record_key_equal (&job->tasks[t].worker, &worker->worker.key))
                 continue;
+            release.used = task_resources (&job->job.spec, &job->tasks[t]);
             known = resources_add (known, release.used);
             if (job != except)
                 releases[count++] = release;

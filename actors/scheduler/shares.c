@@ -1,9 +1,11 @@
 /*  shares - the order of the queue among users, and what their quotas allow */
 #include "actors/scheduler/shares.h"
 
+#include "actors/protocol/gpu_range.h"
 #include "actors/scheduler/gang_limits.h"
 #include "runtime/planted.h"
 
+#include <math.h>
 #include <string.h>
 
 typedef struct {
@@ -327,6 +329,28 @@ void shares_take (shares_t *self, const cluster_job_t *job, size_t ranks)
         return;
     add_use (self, account, job, ranks - prepaid);
     account->started_ms = self->clock_ms;
+}
+
+void shares_take_plan (shares_t *self, const cluster_job_t *job, const place_job_t *plan)
+{
+    const job_spec_t *spec = &job->job.spec;
+    account_t *account = job_has_gpu_range (spec) ? find_account (self, job->job.owner) : NULL;
+    shares_take (self, job, plan->tasks.count);
+    for (size_t i = 0; account && i < plan->tasks.count; i++) {
+        const double extra = (double)(plan->tasks.items[i].gpus - spec->resources.gpus);
+        account->used.gpus += extra;
+        account->promised.gpus += extra;
+        update_share (self, account);
+    }
+}
+
+double shares_count_gpus (const shares_t *self, const cluster_job_t *job)
+{
+    const account_t *account = find_account (self, job->job.owner);
+    if (!account || account->limits.gpus < 0)
+        return INFINITY;
+    return (double)account->limits.gpus - account->promised.gpus +
+           (double)(count_prepaid (job) * job->job.spec.resources.gpus);
 }
 
 size_t shares_take_jobs (shares_t *self, const cluster_job_t *job, size_t jobs)

@@ -17,6 +17,7 @@
 */
 #pragma once
 
+#include "actors/protocol/command.h"
 #include "actors/scheduler/cluster_state.h"
 
 enum { SHARES_PATIENCE_MS = 6000000 };
@@ -40,6 +41,11 @@ bool shares_is_done (const shares_t *self);
 size_t shares_count_allowed (const shares_t *self, const cluster_job_t *job);
 /*  Counts a plan with so many ranks for the job's owner. self may be NULL. */
 void shares_take (shares_t *self, const cluster_job_t *job, size_t ranks);
+/*  The same for this plan, with the GPUs that its ranks get above resources.gpus. */
+void shares_take_plan (shares_t *self, const cluster_job_t *job, const place_job_t *plan);
+/*  Returns how many GPUs the quota leaves for a plan for the job: INFINITY without one, and less than 0 if it
+    is exceeded. self may be NULL. */
+double shares_count_gpus (const shares_t *self, const cluster_job_t *job);
 /*  Counts so many queued jobs like this one, as far as the quota allows. Returns how many. */
 size_t shares_take_jobs (shares_t *self, const cluster_job_t *job, size_t jobs);
 /*  Keeps a part of the quota for a queued job that does not start now. Of the jobs of a user that exceed

@@ -97,6 +97,8 @@ def test_a_program_is_a_job(folder: Path) -> None:
     assert job.fields["aggregation"] == {"shards": 8}
     assert Job.program("My_Train 2.py", ranks=3, cpu="4.5").fields["aggregation"] == {"shards": 12}
     assert Job.program("My_Train 2.py", ranks=3, gpus=8).fields["aggregation"] == {"shards": 16}
+    ranged = Job.program("My_Train 2.py", ranks="2:4", gpus=(1, 8), processes="gpu").fields
+    assert (ranged["resources"]["gpus"], ranged["max_gpus"], ranged["processes"]) == (1, 8, "gpu")
     assert Job.program(folder / "run.sh").fields["command"] == ["sh", "run.sh"]
     with pytest.raises(nexus.NotFound, match="no such file"):
         Job.program("missing.py")

@@ -37,9 +37,10 @@ typedef struct {
 
 typedef struct {
     char name[8];
+    const char *site;
     record_key_t key;
     double cpu;
-    uint64_t features, session, unsent_logs;
+    uint64_t gpus, features, session, unsent_logs;
     bool is_silent;      /* it gets and sends nothing, but its processes continue */
     bool cannot_start;   /* ranks */
     bool breaks_ranks;   /* each fails at once */
@@ -77,6 +78,7 @@ struct world {
     int64_t clock_lag_ms; /* a new leader's clock begins at that of the ledger */
     machine_t workers[WORLD_WORKERS_MAX];
     size_t worker_count;
+    const char *site; /* of new workers; or NULL */
     world_job_t jobs[WORLD_JOBS_MAX];
     size_t job_count;
     ARRAY (message_t *) proposals;
@@ -176,13 +178,14 @@ static inline worker_t world_describe (const machine_t *machine, worker_state_t 
 {
     return (worker_t){.key = machine->key,
                       .name = machine->name,
+                      .site = machine->site,
                       .state = (int)state,
                       .reason = state == WORKER_ACTIVE     ? ""
                                 : state == WORKER_DRAINING ? "new disk"
                                                            : "no heartbeat",
                       .session = machine->session,
                       .features = machine->features,
-                      .resources = {.cpu = machine->cpu},
+                      .resources = {.cpu = machine->cpu, .gpus = machine->gpus},
                       .lane = "tcp://192.0.2.1:7500"};
 }
 
@@ -214,6 +217,7 @@ static inline machine_t *world_add_worker (world_t *self, double cpu)
 {
     machine_t *machine = &self->workers[self->worker_count++];
     *machine = (machine_t){.key = key_of ((unsigned)self->worker_count),
+                           .site = self->site,
                            .cpu = cpu,
                            .session = 1,
                            .features = WORKER_FEATURE_MERGE};

@@ -28,6 +28,19 @@ got=$(gpus none plain 0);     [ "$got" = "= 0 = 1" ] || fail "without GPUs: $got
 got=$(gpus all torchrun 1);   [ "$got" = "=0,1 0 =0,1 1" ] || fail "torchrun: $got"
 got=$(gpus two torchrun 2);   [ "$got" = "=0,1 0 =2,3 1" ] || fail "torchrun with two GPUs: $got"
 
+# Two ranks share the GPUs evenly, and each has a process for each of its GPUs.
+cat >"$work/range.yaml" <<'YAML'
+name: range
+command: [sh, -c, "echo =$CUDA_VISIBLE_DEVICES $RANK/$WORLD_SIZE; exec sleep 600"]
+gang: {min: 2, max: 4, elastic: true}
+resources: {gpus: 1}
+max_gpus: 8
+processes: gpu
+YAML
+id=$("$nexus" job submit "$work/range.yaml" --json | field id)
+until_true 30 "the last process" expect 0 "rank 1 . .process 1. =2,3 1/2" "$nexus" job logs "$id"
+"$nexus" job stop "$id" >/dev/null
+
 echo lost ok ok ok >"$work/gpus.new"
 mv "$work/gpus.new" "$work/gpus"
 until_true 60 "w1 offers 3 GPUs" offers 3

@@ -33,6 +33,7 @@ echo 'echo "process $RANK of $WORLD_SIZE" # init_process_group' >one.sh
 run 0 one.sh --processes 1 --setup 'echo "set-up$NEXUS_PROCESS."'
 says "process 0 of 1"
 says "set-up\."
+expect 0 "each rank would train alone" "$nexus" job submit one.sh --processes 2 --ranks 2 --dry-run
 
 # Process 0 loses its peer and ends first. Process 2 would run for ever.
 job cause 3 <<SH
@@ -69,3 +70,50 @@ chmod +x broken
 echo '{"name": "broken", "command": ["./broken"], "files": ["broken"], "processes": 2, "restart": {"attempts": 0}}' >broken.json
 id=$("$nexus" job submit broken.json --json | field id)
 until_true 30 "the reason" shows "cannot run ./broken .*the interpreter in its first line"
+
+# Only one process of a rank is in the job at a time. The first one stays until the second has said something.
+cat >join.py <<PY
+import os, subprocess, sys, nexus
+group = nexus.join()
+if sys.argv[1] != "second":
+    port = {"MASTER_PORT": "1"} if sys.argv[1] == "peer" else {}
+    second = subprocess.Popen([sys.executable, "join.py", "second"], env={**os.environ, **port},
+                              stderr=subprocess.PIPE, text=True)
+    print(next(line for line in second.stderr if "--processes" in line))
+    group.leave()
+    print("second:", second.wait())
+PY
+sed -i '1i #!/usr/bin/python3' join.py
+run 0 join.py peer
+says "only one can.*--processes"
+says "second: 1"
+run 0 join.py successor
+says "waits until that one leaves.*--processes"
+says "second: 0"
+echo '[ $RANK = 0 ] || /usr/bin/python3 -c "import nexus; nexus.join()"' | job follower 2
+run 1 follower.yaml
+shows "process 1 exited with code 1: .*only process 0 can join"
+
+# Workers without a driver offer 1, 2 and 3 GPUs.
+expect 64 "--gpus: .*--ranks MIN:MAX" "$nexus" job submit /bin/true --gpus 1:3
+expect 64 "--gpus: .*begins with 1" "$nexus" job submit /bin/true --gpus 0:3 --ranks 1:2
+expect 64 "--gpus: .*below the fewest" "$nexus" job submit /bin/true --gpus 3:2 --ranks 1:2
+expect 64 "--gpus: expected N or N:MAX" "$nexus" job submit /bin/true --gpus 1: --ranks 1:2
+endpoint=$("$nexus" status --json | field api)
+for gpus in 1 2 3; do
+    token=$("$nexus" worker token 2>/dev/null)
+    env -u NEXUS_DIR "$nexus" worker --master "$endpoint" --token "$token" --name "g$gpus" --dir "$work/g$gpus" \
+        --gpus $gpus --cpu 4 >"$work/g$gpus.log" 2>&1 &
+    at_exit "kill $!; wait $!"
+    until_true 60 "worker g$gpus" expect 0 " $gpus GPU" "$nexus" worker show "g$gpus"
+done
+echo 'echo "$RANK of $WORLD_SIZE on $CUDA_VISIBLE_DEVICES"; exec sleep 600' >sizes.sh
+sizes=(sizes.sh --ranks 3:8 --gpus 1:3 --processes gpu)
+expect 0 "g3 +[^ ]+ +1 +3$" "$nexus" job submit "${sizes[@]}" --dry-run
+id=$("$nexus" job submit "${sizes[@]}" --json | field id)
+for last in "0 of 1 on 0" "1 of 2 on 0,1" "2 of 3 on 0,1,2"; do
+    until_true 30 "$last" expect 0 "$last$" "$nexus" job logs "$id"
+done
+expect 0 "1 to 3 GPUs" "$nexus" job show "$id"
+expect 0 " g2 +2 " "$nexus" job show "$id"
+expect 0 "admin +1 +3 +[^ ]+( B)? +6 " "$nexus" user list

@@ -107,6 +107,8 @@ int api_accept_job (call_t *call)
     if (job_needed_features (spec) & WORKER_FEATURE_PROCESSES &&
         cluster_version_require (call, CLUSTER_VERSION_0_3, "jobs with processes"))
         return -1;
+    if (spec->max_gpus && cluster_version_require (call, CLUSTER_VERSION_0_3, "ranges of GPUs"))
+        return -1;
     if (job_needed_features (spec) &&
         cluster_version_require (call, CLUSTER_VERSION_0_2,
                                  spec->gang.elastic ? "elastic jobs"

@@ -71,12 +71,13 @@ static row_t *upsert_row (listing_t *self, const char *name)
     return row;
 }
 
-static void add_job (void *context, const job_t *job, size_t ranks)
+static void add_job (void *context, const job_t *job, size_t ranks, uint64_t extra_gpus)
 {
     row_t *row = upsert_row (context, user_name (job->owner));
     row->info.queued += job->phase == JOB_QUEUED;
     row->info.running += job->phase != JOB_QUEUED;
     user_amount_add (&row->used, &job->spec.resources, (int64_t)ranks);
+    row->used.gpus += (double)extra_gpus;
 }
 
 static void add_settings (listing_t *self, const user_t *user)

@@ -48,6 +48,7 @@ function Ranks({ detail }) {
   const { tasks, workers } = detail;
   const names = new Map(workers.map((worker) => [worker.key, worker]));
   const last = (task) => task.runs.at(-1);
+  const gpus = (task) => last(task)?.gpus; // only with a range of GPUs
   const columns = [
     { title: "Rank", class: "slim", show: (task) => task.rank },
     { title: "Phase", class: "slim", show: (task) => html`<${State} is=${phaseOf(task)} />` },
@@ -56,6 +57,7 @@ function Ranks({ detail }) {
       class: "slim",
       show: (task) => (isZero(task.worker) ? (last(task)?.worker_name ?? "–") : names.get(task.worker)?.name),
     },
+    ...(tasks.some(gpus) ? [{ title: "GPUs", class: "slim right", show: (task) => gpus(task) ?? "–" }] : []),
     { title: "Peak memory", class: "slim right wide", show: (task) => (last(task)?.memory_peak ? bytes(last(task).memory_peak) : "–") },
     { title: "Runs", class: "slim right wide", show: (task) => Math.max(task.runs.length, task.attempt) },
     {

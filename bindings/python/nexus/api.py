@@ -695,6 +695,9 @@ class JobSpec(Record):
     """A number, or gpu for one for each GPU of the rank: the worker starts the command so many
     times in each rank, as torchrun --standalone does. Empty: once, without the variables of
     torchrun."""
+    max_gpus: int = 0
+    """In an elastic job: each rank takes the free GPUs of its worker, from resources.gpus up to
+    this number. 0: it takes resources.gpus."""
 
     _converters = dict(resources=Resources.from_json, gang=Gang.from_json,
                        restart=RestartPolicy.from_json, stop=StopPolicy.from_json,
@@ -780,6 +783,8 @@ class JobInfo(Record):
     since 1970)"""
     purged_by: str = ""
     """The user that has purged it."""
+    counted_extra_gpus: int = 0
+    """The GPUs that its counted_ranks have above resources.gpus."""
 
     _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json)
 
@@ -826,6 +831,8 @@ class PlannedWorker(Record):
     """First copies of aggregators that it gets."""
     copies: int = 0
     """Second copies that it gets."""
+    gpus: int = 0
+    """GPUs that these ranks get."""
 
 
 @dataclass
@@ -915,6 +922,8 @@ class TaskRun(Record):
     """After this failure the rank gave up its worker, to try another one."""
     missed_gpus: bool = False
     """It has loaded PyTorch on a machine with GPUs, and its job has asked for none."""
+    gpus: int = 0
+    """How many GPUs it got, if the job has a range (max_gpus); else 0."""
 
     _converters = dict(kept=KeptOutputs.from_json)
 

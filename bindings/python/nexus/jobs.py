@@ -61,20 +61,25 @@ def _listed(paths: Paths) -> list[str]:
     return [os.fspath(path) for path in ([paths] if isinstance(paths, (str, os.PathLike)) else paths)]
 
 
-def _make_gang(ranks: Ranks) -> dict[str, Any]:
-    """Returns the section ``gang`` for 4, (2, 16) or "2:16". The masters check a single number."""
-    if isinstance(ranks, str) and ":" in ranks:
-        bounds: list[Any] = [int(part) if re.fullmatch("[0-9]{1,9}", part) else part for part in ranks.split(":")]
-    elif isinstance(ranks, (tuple, list)):
-        bounds = list(ranks)
+def _read_range(name: str, value: Ranks) -> list[int] | None:
+    """Returns the bounds of (2, 16) or "2:16", and None for a single number, which the masters check."""
+    if isinstance(value, str) and ":" in value:
+        bounds: list[Any] = [int(part) if re.fullmatch("[0-9]{1,9}", part) else part for part in value.split(":")]
+    elif isinstance(value, (tuple, list)):
+        bounds = list(value)
     else:
-        return {"min": ranks}
+        return None
     if len(bounds) != 2 or not all(type(bound) is int and 1 <= bound <= RANKS_MAX for bound in bounds):
-        raise Invalid(f"ranks: expected a number, or MIN and MAX from 1 to {RANKS_MAX}, for example (2, 16) or "
-                      f'"2:16"; found {ranks!r}')
+        raise Invalid(f"{name}: expected a number, or MIN and MAX from 1 to {RANKS_MAX}, for example (2, 16) or "
+                      f'"2:16"; found {value!r}')
     if bounds[1] < bounds[0]:
-        raise Invalid(f"ranks: MAX is below MIN in {ranks!r}: write the smaller number first")
-    return {"min": bounds[0], "max": bounds[1], "elastic": True}
+        raise Invalid(f"{name}: MAX is below MIN in {value!r}: write the smaller number first")
+    return bounds
+
+
+def _make_gang(ranks: Ranks) -> dict[str, Any]:
+    bounds = _read_range("ranks", ranks)
+    return {"min": bounds[0], "max": bounds[1], "elastic": True} if bounds else {"min": ranks}
 
 
 def _count_aggregators(gang: Mapping[str, Any], resources: Mapping[str, Any]) -> int:
@@ -111,7 +116,8 @@ class Job:
         :meth:`SubmittedJob.fetch` gets them.
     ranks: How many processes run it, together. ``(2, 16)`` or ``"2:16"`` makes the job elastic: it starts with
         at least 2, and grows and shrinks while it runs.
-    cpu, memory, gpus: What each rank needs: cores (or ``"500m"``), bytes (or ``"4GiB"``), devices.
+    cpu, memory, gpus: What each rank needs: cores (or ``"500m"``), bytes (or ``"4GiB"``), devices. With
+        ``gpus=(1, 8)``, each rank of an elastic job takes what its worker has free in this range.
     shards: Aggregators that share the parameters of a training; 0: the job needs none. None: as for a
         job file, one for each core or GPU, at most 16, if one of its files trains with Nexus.
     requirements: A requirements.txt or pyproject.toml of this machine. It travels with the job, and so
@@ -127,7 +133,7 @@ class Job:
 
     def __init__(self, name: str, command: Sequence[str], *,
                  files: Paths = (), outputs: Paths = (),
-                 ranks: Ranks = 1, cpu: float | str = 1, memory: int | str = 0, gpus: int = 0,
+                 ranks: Ranks = 1, cpu: float | str = 1, memory: int | str = 0, gpus: Ranks = 0,
                  shards: int | None = None, requirements: str | os.PathLike[str] | None = None,
                  setup: Sequence[str] = (), secrets: Sequence[str] = (), **fields: Any):
         _check_times({name: fields.get(name, 0) for name in ("max_runtime", "setup_timeout", "restart", "stop")})
@@ -138,6 +144,8 @@ class Job:
         def section(name: str, **values: Any) -> dict[str, Any]:
             return {**values, **fields.get(name, {})}
 
+        if bounds := _read_range("gpus", gpus):
+            gpus, fields["max_gpus"] = bounds
         self.fields: dict[str, Any] = {
             **fields, "name": name, "command": command if isinstance(command, str) else list(command),
             "files": _listed(files), "outputs": _listed(outputs), "gang": section("gang", **_make_gang(ranks)),
@@ -205,6 +213,9 @@ class Job:
     def _prefer_torchrun(self) -> None:
         if not self.fields.get("processes"):  # they get the variables of torchrun in another way
             self.fields.setdefault("launch", "torchrun")
+        elif any(str(self.fields["gang"].get(bound, 1)) not in ("0", "1") for bound in ("min", "max")):
+            logger.warning("with processes, init_process_group connects only the processes of one rank, so each rank "
+                           "would train alone: train with nexus.torch.diloco, or start one rank for each process")
 
     def _choose_defaults(self, program: Path, main: Path | None) -> None:
         """Sets what the arguments have left open. main: the file that runs; None: it is installed, and may use Nexus."""

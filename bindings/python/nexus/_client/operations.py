@@ -167,7 +167,7 @@ class Operations:
                    after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
                    after_failure: Sequence[str] | None = None, array: str | None = None,
                    preemptible: bool | None = None, setup_timeout: int | str | None = None,
-                   processes: str | None = None) -> JobInfo:
+                   processes: str | None = None, max_gpus: int | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -221,6 +221,8 @@ class Operations:
         processes: A number, or gpu for one for each GPU of the rank: the worker starts the command
             so many times in each rank, as torchrun --standalone does. Empty: once, without the
             variables of torchrun.
+        max_gpus: In an elastic job: each rank takes the free GPUs of its worker, from
+            resources.gpus up to this number. 0: it takes resources.gpus.
         """
         return self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command, env=env,
                           workdir=workdir, resources=resources, gang=gang, priority=priority,
@@ -231,7 +233,7 @@ class Operations:
                           near=near, across_sites=across_sites, constraints=constraints,
                           after=after, after_any=after_any, after_failure=after_failure,
                           array=array, preemptible=preemptible, setup_timeout=setup_timeout,
-                          processes=processes)
+                          processes=processes, max_gpus=max_gpus)
 
     def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                   cursor: str | None = None, phase: str | None = None, reverse: bool | None = None,
@@ -273,7 +275,7 @@ class Operations:
                  after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
                  after_failure: Sequence[str] | None = None, array: str | None = None,
                  preemptible: bool | None = None, setup_timeout: int | str | None = None,
-                 processes: str | None = None) -> JobPlan:
+                 processes: str | None = None, max_gpus: int | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -329,6 +331,8 @@ class Operations:
         processes: A number, or gpu for one for each GPU of the rank: the worker starts the command
             so many times in each rank, as torchrun --standalone does. Empty: once, without the
             variables of torchrun.
+        max_gpus: In an elastic job: each rank takes the free GPUs of its worker, from
+            resources.gpus up to this number. 0: it takes resources.gpus.
         """
         return self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                           command=command, env=env, workdir=workdir, resources=resources, gang=gang,
@@ -339,7 +343,7 @@ class Operations:
                           secrets=secrets, prefer=prefer, near=near, across_sites=across_sites,
                           constraints=constraints, after=after, after_any=after_any,
                           after_failure=after_failure, array=array, preemptible=preemptible,
-                          setup_timeout=setup_timeout, processes=processes)
+                          setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus)
 
     def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                 wait: int | str | None = None) -> JobDetail:
@@ -1073,7 +1077,7 @@ class AsyncOperations:
                          after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
                          after_failure: Sequence[str] | None = None, array: str | None = None,
                          preemptible: bool | None = None, setup_timeout: int | str | None = None,
-                         processes: str | None = None) -> JobInfo:
+                         processes: str | None = None, max_gpus: int | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -1127,6 +1131,8 @@ class AsyncOperations:
         processes: A number, or gpu for one for each GPU of the rank: the worker starts the command
             so many times in each rank, as torchrun --standalone does. Empty: once, without the
             variables of torchrun.
+        max_gpus: In an elastic job: each rank takes the free GPUs of its worker, from
+            resources.gpus up to this number. 0: it takes resources.gpus.
         """
         return await self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command,
                                 env=env, workdir=workdir, resources=resources, gang=gang,
@@ -1138,7 +1144,7 @@ class AsyncOperations:
                                 prefer=prefer, near=near, across_sites=across_sites,
                                 constraints=constraints, after=after, after_any=after_any,
                                 after_failure=after_failure, array=array, preemptible=preemptible,
-                                setup_timeout=setup_timeout, processes=processes)
+                                setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus)
 
     async def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                         cursor: str | None = None, phase: str | None = None,
@@ -1183,7 +1189,7 @@ class AsyncOperations:
                        after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
                        after_failure: Sequence[str] | None = None, array: str | None = None,
                        preemptible: bool | None = None, setup_timeout: int | str | None = None,
-                       processes: str | None = None) -> JobPlan:
+                       processes: str | None = None, max_gpus: int | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -1239,6 +1245,8 @@ class AsyncOperations:
         processes: A number, or gpu for one for each GPU of the rank: the worker starts the command
             so many times in each rank, as torchrun --standalone does. Empty: once, without the
             variables of torchrun.
+        max_gpus: In an elastic job: each rank takes the free GPUs of its worker, from
+            resources.gpus up to this number. 0: it takes resources.gpus.
         """
         return await self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                                 command=command, env=env, workdir=workdir, resources=resources,
@@ -1250,7 +1258,7 @@ class AsyncOperations:
                                 prefer=prefer, near=near, across_sites=across_sites,
                                 constraints=constraints, after=after, after_any=after_any,
                                 after_failure=after_failure, array=array, preemptible=preemptible,
-                                setup_timeout=setup_timeout, processes=processes)
+                                setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus)
 
     async def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                       wait: int | str | None = None) -> JobDetail:
