@@ -1,8 +1,10 @@
-/*  doctor - nexus doctor: checks whether this machine can join a cluster and train */
+/*  doctor - nexus doctor: checks whether this machine can join a cluster and train, or checks its GPUs */
+#include "actors/node/program_dir.h"
 #include "cli/client/printable.h"
 #include "cli/command.h"
 #include "cli/doctor_findings.h"
 
+#include <errno.h>
 #include <jansson.h>
 #include <stdlib.h>
 #include <string.h>
@@ -11,7 +13,10 @@
 
 enum { API_PORT = 7443, HTTPS_PORT = 443 };
 
-static const option_t doctor_options[] = {{"json", 'j', .doc = "Print JSON."}, {0}};
+static const option_t doctor_options[] = {
+    {"gpus", 0, .doc = "Check the GPUs of this machine, not the way to a master."},
+    {"json", 'j', .doc = "Print JSON."},
+    {0}};
 
 static const struct {
     const char *name, *colour;
@@ -61,11 +66,39 @@ static void print_json (const findings_t *findings)
     json_decref (all);
 }
 
+/*  Replaces this process by the module nexus._doctor. Returns only if that fails. */
+static int check_gpus (bool as_json)
+{
+    nexus_error_t error;
+    arena_t arena;
+    arena_init (&arena, 0, NULL, 0);
+    const char *dir = program_dir_find (&arena), *package = program_dir_find_python (dir, &arena);
+    const char *before = getenv ("PYTHONPATH");
+    if (package) {
+        (void)setenv ("PYTHONPATH",
+                      before && *before ? arena_printf (&arena, "%s:%s", package, before) : package,
+                      1);
+        /*  Unlike -m, this imports nothing from the user's current directory. */
+        execlp ("python3", "python3", "-B", arena_printf (&arena, "%s/nexus/_doctor", package),
+                arena_printf (&arena, "%s/nexus", dir), as_json ? "--json" : NULL, (char *)NULL);
+        nexus_error_set (&error, NEXUS_IO, "--gpus: cannot run python3: %s", strerror (errno));
+    } else
+        nexus_error_set (&error, NEXUS_NOT_FOUND,
+                         "--gpus: the Python package nexus is not installed with this program");
+    arena_reset (&arena);
+    return command_fail (&error);
+}
+
 static int run_doctor (options_t *options)
 {
     host_port_t master;
     doctor_survey_t survey;
     findings_t findings;
+    if (options_flag (options, "gpus"))
+        return options_count (options) ? command_fail_usage ("give a URL or --gpus, not both")
+                                       : check_gpus (options_flag (options, "json"));
+    if (!options_count (options))
+        return command_fail_usage ("URL is missing; to check the GPUs of this machine, give --gpus");
     if (!read_url (options_argument (options, 0), &master))
         return command_fail_usage (
             "URL: expected the API of a master: https://HOST:PORT, HOST:PORT or HOST");
@@ -80,15 +113,22 @@ static int run_doctor (options_t *options)
 
 const command_t command_doctor = {
     .name = "doctor",
-    .arguments = "URL",
+    .arguments = "[URL]",
     .summary = "Check whether this machine can join and train",
     .details = "URL is the API of a master. HOST alone means port 7443, and https://HOST 443.\n"
                "The command needs no token, and ends within 15 s. It checks the name, the proxy,\n"
                "which protocols pass, the certificate, the round trip, the clock, the MTU, NAT,\n"
                "the ports of a worker, and BBR. Each warning or failure has a remedy.\n"
                "\n"
-               "Exit code: 0 if this machine can join and train, else 1.",
-    .example = "nexus doctor https://nexus.example.org:7443",
+               "With --gpus, it runs the CUDA kernels of Nexus, NCCL and short trainings on the\n"
+               "GPUs of this machine, and compares the results with those of the processor. That\n"
+               "takes a few minutes, and needs python3 but no cluster. Attach the report to a\n"
+               "bug.\n"
+               "\n"
+               "Exit code: 0 if this machine can join and train, or if no check of its GPUs\n"
+               "fails; else 1.",
+    .example = "nexus doctor https://nexus.example.org:7443\n"
+               "nexus doctor --gpus >report.txt",
     .options = doctor_options,
     .run = run_doctor,
 };

@@ -13,6 +13,7 @@
 enum { NOT_INITIALIZED = 3, NO_DEVICE = 100, INVALID_DEVICE = 101, UUID_BYTES = 16 };
 
 EXPORT int cuInit (unsigned flags);
+EXPORT int cuDriverGetVersion (int *version);
 EXPORT int cuDeviceGetCount (int *count);
 EXPORT int cuDeviceGet (int *device, int number);
 EXPORT int cuDeviceGetUuid (unsigned char uuid[UUID_BYTES], int device);
@@ -32,6 +33,12 @@ int cuInit (unsigned flags)
     }
     gpus = double_read_gpus (" lost" DOUBLE_NOT_IN_CUDA);
     return gpus.count ? 0 : NO_DEVICE;
+}
+
+int cuDriverGetVersion (int *version)
+{
+    *version = 13000;
+    return 0;
 }
 
 int cuDeviceGetCount (int *count)

@@ -29,6 +29,7 @@ EXPORT int nvml_double_users;
 EXPORT int nvmlInit_v2 (void);
 EXPORT int nvmlShutdown (void);
 EXPORT const char *nvmlErrorString (int code);
+EXPORT int nvmlSystemGetDriverVersion (char *text, unsigned size);
 EXPORT int nvmlDeviceGetCount_v2 (unsigned *count);
 EXPORT int nvmlDeviceGetHandleByIndex_v2 (unsigned index, device_t **device);
 EXPORT int nvmlDeviceGetName (const device_t *device, char *text, unsigned size);
@@ -63,6 +64,12 @@ int nvmlInit_v2 (void)
 int nvmlShutdown (void)
 {
     nvml_double_users--;
+    return 0;
+}
+
+int nvmlSystemGetDriverVersion (char *text, unsigned size)
+{
+    snprintf (text, size, "test double");
     return 0;
 }
 

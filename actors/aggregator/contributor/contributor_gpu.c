@@ -127,8 +127,8 @@ static residual_t *find_residual (const open_t *open, nexus_error_t *error)
     float *data = call->cuda->alloc (call->gpu, call->terms.count * sizeof (float));
     if (!data) {
         nexus_error_set (error, NEXUS_EXHAUSTED,
-                         "GPU %d has no memory for %llu bytes of residuals", call->gpu,
-                         (unsigned long long)(call->terms.count * sizeof (float)));
+                         "GPU %d has no memory for %zu bytes of residuals", call->gpu,
+                         (size_t)call->terms.count * sizeof (float));
         return NULL;
     }
     *residual = (residual_t){.data = data,

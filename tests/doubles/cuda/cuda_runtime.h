@@ -10,6 +10,7 @@
     - Memory of the GPU can be accessed only while a stream works. Otherwise a program that reads it
       gets a SIGSEGV.
     - Waiting for a thread that has already returned from the kernel ends the program with a message.
+    - If the variable CUDA_DOUBLE_WRONG is set, large copies lose a part of their data, and report no error.
 
     Its GPUs are those of tests/doubles/gpus.h. */
 #pragma once

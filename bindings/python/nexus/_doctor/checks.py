@@ -1,0 +1,129 @@
+"""What is checked, when a check is skipped, and how its results are judged."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Callable
+from typing import Any, Literal, NamedTuple
+
+from nexus._doctor.cluster import Cluster
+
+#: With two workers, one of the aggregators is on the other one. Only chunks for that one are encoded.
+_AGGREGATION = {"shards": 2, "replicas": 1, "chunk_size": "16KiB", "codec": "none"}
+
+
+class Finding(NamedTuple):
+    level: Literal["ok", "failed", "skipped"]
+    text: str
+
+
+class Machine(NamedTuple):
+    versions: dict[str, str]
+    gpus: list[dict[str, Any]]
+    """As ``nexus worker show --json`` has them."""
+    torch_lacks: str
+    """Why PyTorch cannot train on a GPU; empty: it can."""
+
+    @property
+    def working(self) -> int:
+        return sum(not gpu["fault"] for gpu in self.gpus)
+
+    @property
+    def module_lacks(self) -> str:
+        """Why the CUDA module cannot use all working GPUs; empty: it can."""
+        return next((gpu["lacks"] for gpu in self.gpus if gpu["lacks"] and not gpu["fault"]), "")
+
+    @property
+    def has_doubles(self) -> bool:
+        return any("test double" in text.lower() for text in (*self.versions.values(), *(gpu["name"] for gpu in self.gpus)))
+
+
+def survey(cluster: Cluster) -> Machine:
+    found = cluster.ask("versions")
+    return Machine(found["versions"], cluster.list_gpus(found["count"]), found["torch_lacks"])
+
+
+def _count(number: int, what: str) -> str:
+    return f"{number} {what}{'s' * (number != 1)}"
+
+
+def check_gpus(machine: Machine, cluster: Cluster) -> Finding:
+    if faults := [f"GPU {gpu['index']}: {gpu['fault']}" for gpu in machine.gpus if gpu["fault"]]:
+        return Finding("failed", "; ".join(faults))
+    if machine.gpus:
+        return Finding("ok", f"a worker offers {_count(machine.working, 'GPU')}")
+    if os.environ.get("CUDA_VISIBLE_DEVICES") == "":
+        return Finding("failed", "a worker finds no GPU: CUDA_VISIBLE_DEVICES is empty")
+    reason = cluster.find_logged("offers no GPUs") or "does nvidia-smi list one?"
+    return Finding("failed", f"a worker finds no GPU: {reason}")
+
+
+def check_kernels(machine: Machine, cluster: Cluster) -> Finding:
+    if machine.module_lacks:
+        return Finding("skipped", machine.module_lacks)
+    results = cluster.run("kernels", "codecs", ranks=machine.working, resources={"gpus": 1},
+                          aggregation={**_AGGREGATION, "chunk_size": "64KiB", "exact": True})
+    for kind, text in ("wrong", "other bits than on the processor with"), ("unused", "a GPU has not encoded with"):
+        if codecs := sorted({codec for result in results for codec in result[kind]}):
+            return Finding("failed", f"{text} the codecs {', '.join(codecs)}")
+    return Finding("ok", f"each codec gives the same bits on {_count(machine.working, 'GPU')} as on the processor")
+
+
+def check_nccl(machine: Machine, cluster: Cluster) -> Finding:
+    for applies, reason in ((machine.working < 2, "it needs two GPUs"),
+                            (any("MIG" in gpu["name"] for gpu in machine.gpus), "NCCL does not support MIG"),
+                            (bool(machine.module_lacks), machine.module_lacks),
+                            (machine.versions["NCCL"] == "none", "libnccl.so.2 is not installed")):
+        if applies:
+            return Finding("skipped", reason)
+    brings_nccl = [] if machine.torch_lacks else ["torch"]
+    results = cluster.run("kernels", "nccl", *brings_nccl, ranks=machine.working, resources={"gpus": 1},
+                          aggregation=_AGGREGATION)
+    if any(result["wrong"] for result in results):
+        return Finding("failed", "the sums of the GPUs differ from those of the processor")
+    if (reason := cluster.find_logged("do not add their gradients with NCCL")) or not results[0]["used"]:
+        return Finding("failed", f"the worker adds in main memory: {reason or 'the GPUs have not connected'}")
+    return Finding("ok", f"{machine.working} GPUs give the same sums as the processor")
+
+
+class Training(NamedTuple):
+    """A job that runs twice: on the GPUs, and on the processor."""
+
+    loop: str
+    """A function of ``trainings``."""
+    tolerance: float
+    """For the distance between the two models, as a part of the way that the training has gone."""
+    fields: Callable[[int], dict[str, Any]] = lambda ranks: {}
+    """Returns further fields of the job."""
+
+    def check(self, machine: Machine, cluster: Cluster) -> Finding:
+        if machine.torch_lacks:
+            return Finding("skipped", machine.torch_lacks)
+        ranks = max(machine.working, 2)
+        fields: dict[str, Any] = {"ranks": ranks, "aggregation": _AGGREGATION, **self.fields(ranks)}
+        # A single GPU serves two ranks, one on each worker.
+        gpus: dict[str, Any] = ({"resources": {"gpus": 1}} if machine.working > 1 else
+                                {"env": {"CUDA_VISIBLE_DEVICES": os.environ.get("CUDA_VISIBLE_DEVICES", "0")}})
+        results = cluster.run("trainings", self.loop, "cuda", **gpus, **fields)
+        expected = cluster.run("trainings", self.loop, "cpu", env={"CUDA_VISIBLE_DEVICES": ""}, **fields)[0]
+        return self.judge(results, expected)
+
+    def judge(self, results: list[dict[str, list[float]]], expected: dict[str, list[float]]) -> Finding:
+        way = math.dist(expected["first"], expected["last"])
+        if not way > 0:
+            return Finding("failed", "the training on the processor has not given a new model")
+        errors = [math.dist(result["last"], expected["last"]) / way for result in results]
+        worst = max(errors, key=lambda error: math.inf if math.isnan(error) else error)
+        text = f"the models of {len(results)} ranks differ from the processor's by {worst:.2g} (limit {self.tolerance:g})"
+        return Finding("ok" if worst <= self.tolerance else "failed", text)
+
+
+TRAININGS = {
+    "fixed DiLoCo": Training("fixed", 0.001),
+    "elastic DiLoCo": Training("elastic", 0.01, lambda ranks: {"gang": {"min": ranks, "max": ranks, "elastic": True}}),
+    "DDP": Training("ddp", 0.001),
+    "backend nexus": Training("backend", 0.001, lambda ranks: {"launch": "torchrun"}),
+}
+CHECKS: dict[str, Callable[[Machine, Cluster], Finding]] = {"kernels": check_kernels, "NCCL": check_nccl}
+CHECKS.update((name, training.check) for name, training in TRAININGS.items())
