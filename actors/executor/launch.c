@@ -242,7 +242,10 @@ static int fail_exec (const plan_t *plan, int reason, nexus_error_t *error)
                        : dir < 0 ? ": the job's workdir does not exist on this worker"
                        : exists ? ": the interpreter in its first line (#!) does not exist, or the "
                                   "sandbox hides the program or the directory"
-                                : "";
+                       : strstr (plan->program, "\xc2\xa0")
+                           ? ": no-break spaces, as in text from a web page, do not separate "
+                             "words: type normal ones"
+                           : "";
     return nexus_error_set (error, NEXUS_IO, "cannot run %s in %s: %s%s", plan->program,
                             plan->workdir, strerror (reason), hint);
 }

@@ -6,11 +6,10 @@
 static const char *const shell[] = {"bash", "-e", "-o", "pipefail", "-c"};
 enum { SHELL_WORDS = sizeof (shell) / sizeof (*shell) };
 
-typedef enum { WORD_READ, WORD_NEEDS_SHELL, WORD_OPEN_QUOTE, WORD_NO_BREAK } word_result_t;
+typedef enum { WORD_READ, WORD_NEEDS_SHELL, WORD_OPEN_QUOTE } word_result_t;
 
-/*  Copies the word at *line to *out without its quotes, and advances both. A no-break space may
-    be part of an argument. In the program, or before an option, it stands for a normal one. */
-static word_result_t read_word (const char **line, char **out, bool is_program)
+/*  Copies the word at *line to *out without its quotes, and advances both. */
+static word_result_t read_word (const char **line, char **out)
 {
     const char *at = *line;
     char quote = 0;
@@ -22,8 +21,6 @@ static word_result_t read_word (const char **line, char **out, bool is_program)
         if ((escape && at[1] == '\n') ||
             (quote != '\'' && strchr (quote ? "$`" : "$`&|;<>(){}[*?~\n", *at)))
             return WORD_NEEDS_SHELL;
-        if (!quote && !strncmp (at, "\xc2\xa0", 2) && (is_program || at[2] == '-'))
-            return WORD_NO_BREAK;
         if (escape)
             *(*out)++ = *++at;
         else if (*at == quote)
@@ -65,17 +62,13 @@ int words_split (const char *line, arena_t *arena, record_strings_t *ret_words,
     word_result_t result = WORD_READ;
     for (const char *at = script; *at && result == WORD_READ; at += strspn (at, " \t")) {
         words[count++] = out;
-        result = read_word (&at, &out, count == 1);
+        result = read_word (&at, &out);
         if (result == WORD_READ && count == 1 && is_of_shell (words[0]))
             result = WORD_NEEDS_SHELL;
     }
     if (result == WORD_OPEN_QUOTE)
         return nexus_error_set (error, NEXUS_INVALID,
                                 "a quote is not closed: close it, or write \\ before it");
-    if (result == WORD_NO_BREAK)
-        return nexus_error_set (error, NEXUS_INVALID,
-                                "no-break spaces, as in text from a web page, do not separate "
-                                "words: type normal ones, or put the word in quotes");
     if (result == WORD_NEEDS_SHELL) {
         for (count = 0; count < SHELL_WORDS; count++)
             words[count] = shell[count];

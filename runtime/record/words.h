@@ -10,8 +10,7 @@
 #include "runtime/record/record.h"
 
 /*  Sets *ret_words to the program and its arguments; none for an empty line. Their memory is in the
-    arena. Returns -1 if a quote is not closed, if a no-break space stands for a normal one, or if the
-    arena is at its limit. */
+    arena. Returns -1 if a quote is not closed, or if the arena is at its limit. */
 int words_split (const char *line, arena_t *arena, record_strings_t *ret_words,
                  nexus_error_t *error);
 

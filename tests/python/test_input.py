@@ -214,9 +214,6 @@ JOB_FILES = {
     "colon in a command": ("a.yaml", "name: a\ncommand: echo loss: 3", "in quotes"),
     "line break in an error": ("a.yaml", 'name: "a\\nb"\ncommand: x', 'found "a.b"'),
     "open quote": ("a.yaml", "name: a\ncommand: echo it's", "2: command: a quote is not closed"),
-    "no-break spaces": ("a.yaml", "name: a\ncommand: cd\xa0src\xa0&&\xa0make", "2: command: no-break spaces"),
-    "no-break space before an option": ("a.yaml", "name: a\ncommand: ls a\xa0-l", "2: command: no-break spaces"),
-    "no-break spaces in names": ("a.yaml", "name: a\ncommand: l'\xa0's a\xa0b", {"command": ["l\xa0s", "a\xa0b"]}),
     "blank command": ("a.yaml", "name: a\ncommand: ' '", "2: command: expected"),
 }
 

@@ -17,7 +17,7 @@ from nexus.torch.core import outliers
 from nexus.torch.core.fragments import Fragment, Fragments
 
 BUFFERS = 2  # fragments that travel at the same time
-_AHEAD = 2  # steps that a rank makes before it waits for a result; a larger delay would cost quality
+_AHEAD = 2  # steps that a rank makes before it waits for a result; each step of delay costs some quality
 _POLL_S = 0.02  # while this rank waits for a result, it looks for new rounds so often
 #: A rank may be alone in a round, and then its weight does not matter. So it refuses a jump of so many times the bound.
 _EXCESS_MAX = 4.0
