@@ -197,6 +197,17 @@ int nexus_elastic_train (nexus_elastic_t *elastic, uint64_t timeline, nexus_erro
     return unlock (elastic->group, 0);
 }
 
+int nexus_elastic_set_width (nexus_elastic_t *elastic, uint64_t width, nexus_error_t *error)
+{
+    if (check_number ("width", width, 1, 1024, error) < 0)
+        return -1;
+    participant_t *participant = lock (elastic, error);
+    if (!participant)
+        return -1;
+    participant_set_width (participant, width);
+    return unlock (elastic->group, 0);
+}
+
 int nexus_elastic_propose (nexus_elastic_t *elastic, const nexus_pace_t *pace, nexus_error_t *error)
 {
     if (check_pointer ("pace", pace, error) < 0 ||

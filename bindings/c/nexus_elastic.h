@@ -107,6 +107,10 @@ NEXUS_EXPORT int nexus_elastic_wait (nexus_group_t *group, uint64_t changes, int
     its batches become free. */
 NEXUS_EXPORT int nexus_elastic_train (nexus_elastic_t *elastic, uint64_t timeline,
                                       nexus_error_t *error);
+/*  Says that this rank trains so many batches side by side, one on each of its processes: 1 to 1,024. They
+    count as one for the pace. The default is 1. */
+NEXUS_EXPORT int nexus_elastic_set_width (nexus_elastic_t *elastic, uint64_t width,
+                                          nexus_error_t *error);
 /*  Proposes how to merge. The proposal of the leader counts. */
 NEXUS_EXPORT int nexus_elastic_propose (nexus_elastic_t *elastic, const nexus_pace_t *pace,
                                         nexus_error_t *error);

@@ -8,19 +8,19 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-from accuracy import elastic, fashion, language, link, weights
+from accuracy import elastic, fashion, language, link, replicas, weights
 from accuracy.cluster import BUILD
 from accuracy.trainings import DOCUMENTATION, FORTUNES
 
 PARTS = {"fashion-mnist": (fashion.measure, [fashion.DATA]), "language": (language.measure, [DOCUMENTATION, FORTUNES]),
          "link": (link.measure, [DOCUMENTATION]), "elastic": (elastic.measure, [DOCUMENTATION]),
-         "weights": (weights.measure, [DOCUMENTATION])}
+         "weights": (weights.measure, [DOCUMENTATION]), "replicas": (replicas.measure, [DOCUMENTATION])}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/bench/run accuracy", description="""Compares the results of trainings:
-        Fashion-MNIST with each codec, and a language model with DiLoCo, on a slow link, in an elastic job, and with
-        bfloat16 or sparse weights. TORCH_PYTHON names the Python of the ranks. All parts take more than an hour.""")
+        Fashion-MNIST with each codec, and a language model with DiLoCo, on a slow link, in an elastic job, with
+        bfloat16 or sparse weights, and on replicas of unequal size. TORCH_PYTHON names the Python of the ranks. All parts take more than an hour.""")
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; default: all")
     parser.add_argument("--quick", action="store_true", help="one seed and a fifth of the steps")
     parser.add_argument("--seeds", type=int, metavar="N", help="trainings with each method; default: 3")

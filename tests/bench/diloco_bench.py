@@ -4,6 +4,7 @@ Two ranks on two workers train 12 to 126 million parameters (diloco/rank.py). It
 name a Python with PyTorch 2.
 
 size: an exchange after every 3 steps, on one machine. link: the defaults, at 100 Mbit/s.
+large: an elastic job with 126, 400 and up to 1,000 million parameters, as far as the memory of this machine goes.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from accuracy.cluster import BUILD, PYTHON, Job, local_cluster, nexus
+from diloco import large
 
 HERE = Path(__file__).parent.absolute() / "diloco"
 WIDTHS, STEP_SECONDS, GIB = (632, 1184, 2048), 1.0, 2**30
@@ -68,14 +70,15 @@ def measure_link(options: argparse.Namespace) -> None:
 
 
 def main() -> None:
-    parts = {"size": measure_sizes, "link": measure_link}
+    parts = {"size": measure_sizes, "link": measure_link, "large": large.measure}
     parser = argparse.ArgumentParser(prog="tests/bench/run diloco", description=__doc__)
-    parser.add_argument("parts", nargs="*", metavar="PART", help="size, link; default: both")
+    parser.add_argument("parts", nargs="*", metavar="PART", help="size, link, large; default: all")
     parser.add_argument("--width", dest="widths", type=int, action="append", help="of the 30 layers")
+    parser.add_argument("--millions", type=int, action="append", help="of parameters, for the part large")
     parser.add_argument("--steps", type=int, help="of each rank")
     options = parser.parse_args()
     if unknown := set(options.parts) - set(parts):
-        parser.error(f"there is no part {unknown.pop()}: choose from size, link")
+        parser.error(f"there is no part {unknown.pop()}: choose from size, link, large")
     for part in options.parts or parts:
         parts[part](options)
 

@@ -230,6 +230,9 @@ class GroupCheckpoint:
         self._questions = 0
         write_state(self._path, {"progress": progress, "state": state}, flush=False)
 
+    def start(self, progress: int, state: dict[str, Any], *_: Any) -> None:
+        self.write(progress, state)
+
     def write_final(self, progress: int, state: dict[str, Any]) -> None:
         _local.rank.wait()
         self.write(progress, state)

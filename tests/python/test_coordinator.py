@@ -101,3 +101,27 @@ def test_each_batch_reaches_the_base_although_a_rank_is_lost(cluster: Cluster) -
     job = cluster.submit(train_two_passes, gang={"min": 2, "max": 2, "elastic": True}, restart={"attempts": 1})
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0) + cluster.logs(job, 1)
     assert "Traceback" not in cluster.logs(job, 0) + cluster.logs(job, 1)
+
+
+def count_batches_of_a_cycle() -> None:
+    coordinator = Coordinator(nexus.join(), model=7, seed=1, fragments=1, width=3)
+    while not coordinator.wait(1).is_founder:
+        pass
+    coordinator.begin_timeline(None)
+    coordinator.publish_timeline()
+    assert coordinator.status().timeline
+    coordinator.train(True)
+    coordinator.propose(Pace(every=2, waits=False, learning_rate=1, momentum=0))
+    coordinator.begin_pass(0, 0, b"a stream")
+    while not coordinator.wait(1).is_leader:
+        pass
+    coordinator.trained(None, 5)
+    assert not coordinator.next_round()
+    coordinator.trained(None, 1)
+    while not (due := coordinator.next_round()):
+        coordinator.wait(1)
+    print("weight", coordinator.send(due))
+
+
+def test_the_batches_of_all_processes_are_one_step(cluster: Cluster) -> None:
+    assert "weight 6" in cluster.run(count_batches_of_a_cycle, ranks=1, gang={"min": 1, "max": 1, "elastic": True})[0]

@@ -207,3 +207,31 @@ def test_cuda_may_be_the_default_device(device_cluster, tmp_path):
     printed = device_cluster.run(train, "cuda", "explicit", "moved", "", True, restart=RESTART)
     assert "has got the state of rank 0" in printed[1] and finals(printed)
     assert finals(run_elastic(device_cluster, "explicit", "late", str(tmp_path), True))
+
+
+def count_waits():
+    """The run has seen that its optimizer keeps the exchanges, and saves nothing."""
+    import standin
+
+    from nexus.torch.core import fragments, weights
+    from nexus.torch.core.group_checkpoint import GroupCheckpoint
+    from nexus.torch.fixed.store import Store
+
+    fragments.FRAGMENT_ELEMENTS, weights.Undoing._CHECKS = 20, 1
+    Store.has_time_for_snapshot, GroupCheckpoint.is_due = False, lambda _: False
+    model = nn.Sequential(nn.Linear(4, 8), nn.Linear(8, 1).bfloat16()).to("cuda")
+    optimizer, waits = torch.optim.SGD(model.parameters(), 0.1), {}
+    with nexus.torch.DiLoCo(model, optimizer, every=5, overlap=4) as run:
+        for _ in run.batches(2 * 38):
+            waits[run.version] = standin.waits["copies"]
+            for tensor in model.parameters():
+                tensor.grad = torch.rand_like(tensor)
+            optimizer.step()
+            run.step()
+    print("waits", waits[4], waits[6], "copies")
+
+
+@pytest.mark.parametrize("gang", [{"min": 2}, pytest.param({"min": 1, "max": 1, "elastic": True}, marks=pytest.mark.nightly)])
+def test_an_exchange_in_the_background_has_no_waiting_copy(device_cluster, gang):
+    printed = device_cluster.run(count_waits, ranks=gang["min"], gang=gang)
+    assert re.search(r"waits (\d+) \1 ", printed[0])

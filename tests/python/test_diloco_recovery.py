@@ -34,10 +34,21 @@ MOMENTUM, MEAN = Wishes(3, 2, 0.7, 0.9), Wishes(3, 2, 1.0, 0.0)
 Fault = Callable[[Job], None]
 
 
-def write_late(_: Any, work: Callable[[], None]) -> Any:
+class Late(list):
     """Stands for a thread that does its work only when the rank waits for it."""
-    left = [work]
-    return SimpleNamespace(done=lambda: not left, result=lambda: left and left.pop()())
+
+    is_idle = property(lambda self: not self)
+
+    def __init__(self, name: str):
+        super().__init__()
+
+    def submit(self, work: Callable[[], None]) -> Any:
+        self.append(work)
+        return SimpleNamespace(result=self.wait)
+
+    def wait(self) -> None:
+        while self:
+            self.pop(0)()
 
 
 @pytest.fixture(autouse=True)
@@ -45,7 +56,7 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fragments, "FRAGMENT_ELEMENTS", 3)
     monkeypatch.setattr(streaming, "GroupCheckpoint", fake_job.GroupCheckpoint)
     monkeypatch.setattr(handover, "Communicator", fake_job.Communicator)
-    monkeypatch.setattr(store, "_submit", write_late)
+    monkeypatch.setattr(store, "Background", Late)
     monkeypatch.setattr(store, "flush_files", lambda *_: None)
     monkeypatch.setattr(Store, "has_time_for_snapshot", property(lambda self: self._written % 3 == 2))
 
@@ -323,13 +334,17 @@ def test_saving_takes_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_a_log_that_is_too_large_ends_until_the_next_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(store, "LOG_BYTES_MAX", 250)
+    monkeypatch.undo()
+    monkeypatch.setattr(store.shutil, "disk_usage", lambda _: SimpleNamespace(free=1 << 40))
+    monkeypatch.setattr(store.Budget, "has_room", property(lambda self: self._free_seconds > 0))  # none for snapshots
     files, result = Store(tmp_path, 0), {"seconds": 1.0}
-    for first in (0, 5):
+    for first in (0, 12):
         files.write_snapshot(first, dict, result)
-        for cycle in range(first + 1, first + 6):
-            files.append(cycle, result, 100)
-        assert Store(tmp_path, 0).find_trail() == store.Trail(first, first + 2, 2.0)
+        for cycle in range(first + 1, first + 13):
+            assert files.has_time_for_snapshot == (cycle - first >= 4)
+            files.append(cycle, result, 1 << 29)
+        files.settle()
+        assert Store(tmp_path, 0).find_trail() == store.Trail(first, first + 8, 8.0)
 
 
 def test_a_state_from_a_file_is_written_without_staying_in_memory(tmp_path: Path) -> None:

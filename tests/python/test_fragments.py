@@ -3,13 +3,14 @@
 import pytest
 import torch
 
-from nexus.torch.core import fragments
+from nexus.torch.core import copies, fragments
 
 
 @pytest.fixture
 def model(monkeypatch):
     monkeypatch.setattr(fragments, "FRAGMENT_ELEMENTS", 50)
     monkeypatch.setattr(fragments, "_PIECE", 16)
+    monkeypatch.setattr(copies, "_PIECE", 16)
     torch.manual_seed(1)
     return {"plain": torch.nn.Parameter(torch.randn(7, 11)),
             "empty": torch.nn.Parameter(torch.zeros(0)),

@@ -34,6 +34,11 @@ class Net(nn.Module):
         return self.out(self.norm(x + self.up(self.down(x).tanh())))
 
 
+def take(parts, fragment, rank, **options):
+    sent = parts.take(fragment)
+    return sent, outliers.check(parts, fragment, sent, rank, **options)
+
+
 def divide(model):
     buffers = {name: tensor for name, tensor in model.named_buffers() if tensor.is_floating_point()}
     return fragments.Fragments(dict(model.named_parameters()), buffers)
@@ -62,7 +67,7 @@ def test_a_healthy_training_has_no_jump(monkeypatch, kind, dtype):
                     words = (300 * torch.rand(16) ** 4).long()
                     step(model, optimizer, (words, targets[words]))
                     scheduler.step()
-                taken = [outliers.take(parts, fragment, 0) for fragment in parts]
+                taken = [take(parts, fragment, 0) for fragment in parts]
                 assert not any(jump for _, jump in taken), seed
                 means.append([sent * batches / sum(weights) for sent, _ in taken])
             for _, _, parts in ranks:
@@ -72,7 +77,7 @@ def test_a_healthy_training_has_no_jump(monkeypatch, kind, dtype):
 
 
 def find_jumps(parts, **options):
-    return [jump for fragment in parts if (jump := outliers.take(parts, fragment, 3, **options)[1])]
+    return [jump for fragment in parts if (jump := take(parts, fragment, 3, **options)[1])]
 
 
 def test_each_tensor_has_its_own_scale(monkeypatch):

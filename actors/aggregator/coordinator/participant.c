@@ -39,7 +39,7 @@ static void end_stint (participant_t *self)
 
 void participant_init (participant_t *self, uint64_t rank, uint64_t world)
 {
-    *self = (participant_t){.rank = rank, .world = world};
+    *self = (participant_t){.rank = rank, .world = world, .width = 1};
 }
 
 void participant_free (participant_t *self)
@@ -179,6 +179,11 @@ void participant_train (participant_t *self, uint64_t timeline, int64_t now_ns)
     self->is_due = true;
 }
 
+void participant_set_width (participant_t *self, uint64_t width)
+{
+    self->width = width;
+}
+
 void participant_propose (participant_t *self, const merge_pace_t *pace)
 {
     self->is_due |= !record_equal (&merge_pace_record, pace, &self->proposal);
@@ -200,6 +205,12 @@ static merge_pace_t current_pace (const participant_t *self)
     if (self->proposal.every && (self->stint.is_leader || !agreed->every))
         return self->proposal;
     return agreed->every ? *agreed : (merge_pace_t){.learning_rate = 1};
+}
+
+/*  Returns the batches of a cycle, if this rank is the fastest. */
+static uint64_t cycle_batches (const participant_t *self)
+{
+    return current_pace (self).every * self->width;
 }
 
 static bool takes_leases (const participant_t *self)
@@ -230,7 +241,8 @@ static bool wants_lease (const participant_t *self)
     return self->stint.trains && self->stint.pass.batches &&
            self->stint.pass.begun > most_of (self->position.counters.passes, self->stint.ends) &&
            holdings->unmerged.count < UNMERGED_MAX && !is_stale (self) &&
-           intervals_size (&holdings->queued) < most_of (QUEUE_BATCHES_MIN, ahead);
+           intervals_size (&holdings->queued) <
+               most_of (most_of (QUEUE_BATCHES_MIN, 2 * self->width), ahead);
 }
 
 void participant_begin_pass (participant_t *self, const pass_opening_t *pass, int64_t now_ns)
@@ -306,7 +318,7 @@ int participant_trained (participant_t *self, const participant_lease_t *lease, 
     timing_end_step (&self->timing, batches, now_ns);
     self->is_due |= self->timing.steps.count - 1 < 2; /* the first times */
     self->batches += batches;
-    const uint64_t every = current_pace (self).every;
+    const uint64_t every = cycle_batches (self);
     /*  Rounds that could not open in time are not made up for. */
     stint->credit = least_of (stint->credit, every ? every - 1 : 0) + batches * self->fragments;
     stint->is_working |= issued || !lease;
@@ -375,7 +387,7 @@ void participant_request_cycle (participant_t *self, int64_t now_ns)
 static bool may_open_round (participant_t *self)
 {
     stint_t *stint = &self->stint;
-    const uint64_t every = current_pace (self).every, next = self->position.counters.opened + 1;
+    const uint64_t every = cycle_batches (self), next = self->position.counters.opened + 1;
     /*  After its last lease, the next round should belong to the closing cycle. */
     const bool may_be_at_end = stint->pass.batches && is_idle (&stint->holdings);
     return stint->is_working && !may_be_at_end && every && stint->credit >= every &&
@@ -454,7 +466,7 @@ uint64_t participant_send (participant_t *self, uint64_t round, int64_t now_ns)
     fragment->grace_ns = stint->grace_ns[is_closing (self, round)];
     fragment->waits = pace.waits;
     stint->sends.flying++;
-    stint->credit -= least_of (stint->credit, pace.every);
+    stint->credit -= least_of (stint->credit, cycle_batches (self));
     return weigh (self, fragment);
 }
 

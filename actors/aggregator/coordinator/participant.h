@@ -39,7 +39,7 @@ typedef struct {
 } stint_t;
 
 typedef struct {
-    uint64_t rank, world;
+    uint64_t rank, world, width;
     uint64_t epoch, running; /* as in the view; the actor sets them */
 
     /*  The program. */
@@ -109,6 +109,8 @@ int participant_publish_timeline (participant_t *self, nexus_error_t *error);
 void participant_lose_timeline (participant_t *self, uint64_t timeline);
 /*  Begins to train in this timeline, if it is the current one. 0: stops. */
 void participant_train (participant_t *self, uint64_t timeline, int64_t now_ns);
+/*  Says how many batches the rank trains side by side. They count as one for the pace. */
+void participant_set_width (participant_t *self, uint64_t width);
 void participant_propose (participant_t *self, const merge_pace_t *pace);
 
 void participant_begin_pass (participant_t *self, const pass_opening_t *pass, int64_t now_ns);

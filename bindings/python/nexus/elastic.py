@@ -139,6 +139,7 @@ class Coordinator:
     """This rank's connection to the coordinator of an elastic job. A process has one at a time.
 
     model: a hash of the model's layout, 64 bits. seed: 64 bits; that of the founder counts. fragments: 1 to 64.
+    width: the batches that this rank trains side by side, one on each of its processes. For ``Pace.every`` they are one.
 
     Only the constructor and :meth:`wait` block. The other calls cost microseconds, and any thread may make them. The
     constructor, or a later call, raises :class:`nexus.Invalid` if the group has another model or other fragments.
@@ -147,7 +148,7 @@ class Coordinator:
     stalled until its next call: rounds do not expect it, and at the end of a pass others repeat its unmerged batches.
     """
 
-    def __init__(self, group: Group, *, model: int, seed: int, fragments: int) -> None:
+    def __init__(self, group: Group, *, model: int, seed: int, fragments: int, width: int = 1) -> None:
         self._handle = c.c_void_p()
         self._lock = threading.Lock()  # of the handle, and of the round that it returns
         self._group = group
@@ -157,6 +158,7 @@ class Coordinator:
         self._handle.value = _library.call("nexus_elastic_new", group._live(), _unsigned("model", model),
                                            _unsigned("seed", seed), _unsigned("fragments", fragments, 31))
         try:
+            self._locked("nexus_elastic_set_width", _unsigned("width", width))
             deadline = time.monotonic() + _PATIENCE
             while not self._raw.is_answered:
                 reason = self.wait(_SLICE).waits_for

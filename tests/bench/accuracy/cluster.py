@@ -28,11 +28,12 @@ def nexus(*arguments: str, text: str = "") -> str:
 
 
 @contextlib.contextmanager
-def local_cluster() -> Iterator[None]:
+def local_cluster(workers: int = RANKS, *options: str) -> Iterator[None]:
     """Starts a worker for each rank, so that all data passes between workers."""
     with tempfile.TemporaryDirectory(prefix="nexus-bench-") as folder:
         os.environ["NEXUS_DIR"] = folder + "/cluster"
-        nexus("up", "--detach", "--port", "0", "--masters", "1", "--workers", str(RANKS), "--sites", "1", "--cpu", "1")
+        nexus("up", "--detach", "--port", "0", "--masters", "1", "--workers", str(workers), "--sites", "1", "--cpu", "1",
+              *options)
         try:
             yield
         finally:

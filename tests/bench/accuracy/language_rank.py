@@ -16,6 +16,7 @@ from torch.optim.lr_scheduler import OneCycleLR
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
+from nexus.torch.core.shards import whole
 
 
 class Clock:
@@ -61,6 +62,11 @@ def main(wanted: SimpleNamespace) -> None:
     loader = DataLoader(TensorDataset(samples, torch.arange(len(samples))), train.BATCH, shuffle=True)
     make, options = (SparseTransformer, [wanted.way != "synchronous"]) if wanted.sparse else (train.Transformer, [])
     model = trained = make(wanted.width, 2, *options).to(getattr(torch, wanted.dtype))
+    if "NEXUS_PROCESSES" in os.environ:
+        torch.distributed.init_process_group("gloo")
+        if torch.distributed.get_world_size() > 1:
+            from torch.distributed.fsdp import fully_shard
+            fully_shard(model)
     if wanted.load:
         model.load_state_dict(torch.load(wanted.load))
     dense = [parameter for name, parameter in model.named_parameters() if name != "embedding.weight"]
@@ -69,7 +75,7 @@ def main(wanted: SimpleNamespace) -> None:
         optimizers.append(torch.optim.SparseAdam([model.embedding.weight], wanted.lr))
     step_seconds = wanted.step_seconds[rank % len(wanted.step_seconds)]
     if wanted.diaries:
-        note(wanted.diaries, rank=rank, step_seconds=step_seconds)
+        note(wanted.diaries, rank=rank, step_seconds=step_seconds, process=nexus.torch.Run.process)
     run = nexus.torch.Run([])
     if wanted.way == "synchronous":
         trained = nexus.torch.DistributedDataParallel(model, optimizers, loader)
@@ -91,8 +97,8 @@ def main(wanted: SimpleNamespace) -> None:
             note(wanted.diaries, cycle=run.version, samples=numbers.tolist())
         if wanted.points and rank == 0 and step % (len(loader) // wanted.points) == 0 and step < len(loader):
             states.append((time.monotonic() - began, copy.deepcopy(model.state_dict())))  # tested later: it takes time
-    states.append((time.monotonic() - began, copy.deepcopy(model.state_dict())))
-    if rank:
+    states.append((time.monotonic() - began, {name: whole(tensor) for name, tensor in model.state_dict().items()}))
+    if rank or run.process:
         return
     if wanted.save:
         torch.save(model.state_dict(), wanted.save)

@@ -18,6 +18,7 @@ from nexus.torch.core.messages import log
 from nexus.torch.core.run import Options, Run, as_list, join_once, unwrap
 from nexus.torch.core.share import Share
 from nexus.torch.core.state import REMEDY, Holders
+from nexus.torch.core.whole_data import make_whole
 from nexus.torch.elastic import framework as elastic_framework
 from nexus.torch.elastic import learner as elastic_learner
 from nexus.torch.elastic import loop as elastic_loop
@@ -346,10 +347,13 @@ class DiLoCo(Run):
         Call ``begin(epoch)`` of that before each epoch; its attribute ``skipped`` leaves out the first batches once.
 
         may_change: later epochs may have other data, so a restarted rank need not find that of the first one.
+
+        In an elastic job the ranks have no shares, and ``lease`` gives the batches. There this call only undoes a division
+        among the processes of a rank, so that the loader has the same length on all ranks.
         """
-        framework = self._require_framework("divide")
+        framework = self._require_framework("divide", needs_model=not self.is_elastic)
         if self.is_elastic:
-            raise Refusal("the ranks of an elastic job have no fixed shares of the data: call run.lease, not run.divide")
+            make_whole(loader)
         return framework.divide(loader, may_change) if isinstance(framework, fixed_framework.Framework) else None
 
     def lease(self, loader: Any, epoch: int, *, per_step: int = 1, limit: int | None = None) -> Epoch:

@@ -14,7 +14,9 @@ from nexus.group import Group
 from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.replay import Replay
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step
+from nexus.torch.core import shards
 from nexus.torch.core.ending import Refusal
+from nexus.torch.core.replica import replica
 from nexus.torch.core.run import Options
 from nexus.torch.core.state import Holders
 from nexus.torch.core.task_files import task_path
@@ -51,7 +53,8 @@ class ReplayLearner(Learner):
     """Keeps a script that comes late from doing harm on its way to where the group is."""
 
     def save(self, path: str | os.PathLike[str]) -> None:
-        if not (self.returning and self.replay.files.is_spared(path)):
+        is_spared = self.returning and self.replay.files.is_spared(path)
+        if not (replica.lead("run.save", lambda: is_spared) if shards.is_in_use() else is_spared):
             super().save(path)
 
     def join(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from functools import partial
 from types import FrameType
@@ -16,12 +16,14 @@ import torch
 from nexus.elastic import Status
 from nexus.torch.auto import frames
 from nexus.torch.auto.elastic_learner import ScriptLearner
+from nexus.torch.auto.holders import warn_of_schedulers
 from nexus.torch.auto.steps import replace_iteration
 from nexus.torch.auto.variables import Values
 from nexus.torch.core import share
 from nexus.torch.core.ending import Refusal
 from nexus.torch.core.messages import log
-from nexus.torch.elastic.batches import Batches
+from nexus.torch.core.replica import replica
+from nexus.torch.elastic.batches import Batches, divide_units
 from nexus.torch.elastic.first_step import FirstStep
 from nexus.torch.elastic.notes import Note
 from nexus.torch.elastic.passes import Pass, check_loader
@@ -40,8 +42,10 @@ class LoaderLoop:
     a step: only then it becomes a pass of the group. A line of the script that has trained before begins its pass at once.
     """
 
-    def __init__(self, learner: ScriptLearner, loader: Any):
+    def __init__(self, learner: ScriptLearner, loader: Any, optimizers: Sequence[Any]):
+        before = len(loader)
         check_loader(learner, loader)
+        warn_of_schedulers(optimizers, before, len(loader))
         self._learner, self._batches = learner, Batches(loader, learner.world)
         self._lines: set[Any] = set()  # that have trained
         self._pass: Pass | None = None
@@ -83,7 +87,7 @@ class LoaderLoop:
             else:
                 number, status = self._pass.number + 1 if self._pass else 0, learner.coordinator.status()
                 batches.seed = status.seed if status.timeline else learner.seed
-                with closing(batches.load((None, number, index) for index in range(len(batches)))) as units:
+                with closing(batches.load(divide_units(number, len(batches)))) as units:
                     for _, (batch,) in units:
                         learner.on_step, given = on_step, given + 1
                         yield batch
@@ -243,7 +247,7 @@ class FreeLoop:
         if note:
             self._compare_data(note)
         is_ahead = not note or (note.number, note.steps) < (self._number, learner.own_steps)
-        if is_ahead and not self._is_over and time.monotonic() >= self._due:
+        if is_ahead and not self._is_over and replica.lead("a note", lambda: time.monotonic() >= self._due):
             self._write_note(ended=False)
 
     def _iterate(self, iterate: Callable[[Any], Iterator[Any]], stream: Any) -> Iterator[Any]:
@@ -264,7 +268,7 @@ class FreeLoop:
                     self._skipped -= 1
                     continue
                 if not self._given:
-                    self._first_batch = share.identify(batch)
+                    self._first_batch = replica.lead("the first batch", partial(share.identify, batch))
                 self._given += 1
                 learner.begin_batch(None)
                 yield batch

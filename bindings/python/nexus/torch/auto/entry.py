@@ -92,8 +92,10 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
     learner = kinds[bool(group.min_ranks)](group, options, holders)
     _runs.append(learner)
     if isinstance(learner, ScriptLearner):
-        has_leases = loader is not None and share.can_divide(loader)
-        (elastic_loops.LoaderLoop if has_leases else elastic_loops.FreeLoop)(learner, loader)
+        if loader is not None and share.can_divide(loader):
+            elastic_loops.LoaderLoop(learner, loader, optimizers)
+        else:
+            elastic_loops.FreeLoop(learner, loader)
     learner.join(models, optimizers)
     accelerator.connect(learner)
     if isinstance(learner, Learner):

@@ -11,7 +11,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.auto.changes import Look
-from nexus.torch.auto.holders import FoundHolders, find_schedulers, longest
+from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
 from nexus.torch.auto.passes import ScriptPasses
 from nexus.torch.auto.script import Script
 from nexus.torch.auto.steps import call_after_skipped_step, call_after_step
@@ -47,20 +47,11 @@ class LoaderLoop:
             log.info("rank %d was restarted. It runs the script again, but skips most batches before step %d: "
                      "ignore the losses that it prints again", learner.rank, learner.saved["steps"])
         elif share and not learner.rank:
-            self._check_schedulers(before, len(loader))
+            warn_of_schedulers(self._optimizers, before, len(loader))
 
     @property
     def returning(self) -> bool:
         return self._learner.returning
-
-    def _check_schedulers(self, before: int, now: int) -> None:
-        """Warns of schedulers that seem to count the batches of the undivided loader."""
-        for scheduler in find_schedulers(self._optimizers):
-            steps = longest(scheduler)
-            if steps >= before > now:
-                log.warning("%s was made for %d steps. If it steps after each batch, make it after the call "
-                            "of diloco: then len(loader) is %d instead of %d", type(scheduler).__name__,
-                            steps, now, before)
 
     def _after_step(self) -> None:
         self._passes.count_step(max(len(self._optimizers), 1))
@@ -70,7 +61,7 @@ class LoaderLoop:
         position = self._passes.position
         return {"position": position.encode(),
                 "gradients": read_gradients(self._optimizers) if position.pending else None,
-                "script": self._script.read(for_others=self._learner.is_asked)}
+                "script": self._script.read(for_others=self._learner.is_asked and not self._learner.process)}
 
     def restore(self) -> None:
         """The loop gets its first new batch: undoes what the script did on its way there. At the first start,

@@ -14,9 +14,11 @@ import torch
 
 from nexus.errors import Corrupt
 from nexus.torch.auto.variables import Variables, keep_changed
-from nexus.torch.core import mapped
+from nexus.torch.core import mapped, shards
 from nexus.torch.core.budget import Budget
+from nexus.torch.core.joint_state import JointState, select_own
 from nexus.torch.core.named import count_bytes
+from nexus.torch.core.replica import replica
 from nexus.torch.core.state import Holders
 from nexus.torch.core.state_file import write_state
 from nexus.torch.core.tensors import Named, optimized
@@ -30,11 +32,12 @@ KEPT_MAX, SENT_MAX = 4 << 30, 256 << 20
 class History:
     def __init__(self, holders: Holders, variables: Variables, folder: Path):
         self._holders, self._variables, self._folder = holders, variables, folder
-        self._size = sum(path.stat().st_size for path in folder.glob("*"))
-        self._time = Budget(SHARE, FREE_SECONDS)
+        self._size = 0 if replica.process else sum(path.stat().st_size for path in folder.glob("*"))
+        self._time, self._state = Budget(SHARE, FREE_SECONDS), JointState("history", self._read_state)
 
     def _tensors(self) -> Named:
         """The holders have the frozen parameters that change."""
+        shards.reshard()
         found = {f"{index}.{name}": tensor for index, model in enumerate(self._holders.rest.models)
                  for name, tensor in (*model.named_parameters(), *model.named_buffers())}
         known = set(map(id, found.values()))
@@ -55,23 +58,28 @@ class History:
         except (OSError, Corrupt):
             return None
 
+    def _read_state(self) -> dict[str, Any]:
+        holders = self._holders
+        held = {"optimizers": [], "schedulers": holders.read_found(), "kinds": holders.kinds,
+                "also": [one.state_dict() for one in holders.also], "named": holders.named.read(),
+                "model rest": holders.rest.read()}
+        return {**self._tensors(), "held": held, "variables": keep_changed(self._variables.describe())}
+
     def write(self, number: int) -> None:
         """Keeps the present state as that of a pass, if there is room and time."""
-        if self._time.has_room:
-            with self._time.spending():
-                holders = self._holders
-                held = {"optimizers": [], "schedulers": holders.read_found(), "kinds": holders.kinds,
-                        "also": [one.state_dict() for one in holders.also], "named": holders.named.read(),
-                        "model rest": holders.rest.read()}
-                state: dict[str, Any] = {**self._tensors(), "held": held,
-                                         "variables": keep_changed(self._variables.describe())}
-                if self._size + count_bytes(state) <= KEPT_MAX:
-                    self._put(number, state)
+        def write() -> None:
+            if self._time.has_room:
+                with self._time.spending():
+                    state = self._state.read()
+                    if self._size + count_bytes({**state, "followers": None}) <= KEPT_MAX:
+                        self._put(number, state)
+
+        replica.lead("the end of a pass", write)
 
     def load(self, number: int) -> bool:
         """Gives the script the state of a pass. Returns False if that was not kept."""
-        saved = self._read(number)
-        if saved is None:
+        saved = select_own(replica.lead("the history", lambda: self._read(number) or {}))
+        if not saved:
             return False
         for name, tensor in self._tensors().items():
             if name in saved and saved[name].shape == tensor.shape:

@@ -15,6 +15,7 @@ import torch
 from nexus.torch.auto.files import Files
 from nexus.torch.auto.variables import Values, Variables, keep_changed
 from nexus.torch.core.messages import log
+from nexus.torch.core.replica import replica
 from nexus.torch.elastic.notes import Note
 
 
@@ -28,10 +29,9 @@ class Replay:
         self.files = Files()
         self._has_trained = marker.exists()
 
-    @property
     def _has_files(self) -> bool:
-        """Whether the script has the files to which the best loss of the group belongs."""
-        return self._has_trained or self.files.has_spared
+        """Returns whether the script has the files to which the best loss of the group belongs."""
+        return replica.lead("the files", lambda: self._has_trained or self.files.has_spared)
 
     def begin(self) -> None:
         """The training has not changed any variable yet."""
@@ -52,11 +52,11 @@ class Replay:
         Integers that grow by less than one in a pass begin anew: they count passes without improvement. With its old
         files, the script gets the group's best loss. Without them it forgets the best loss, and saves the model."""
         self.files.watch()
-        numbers = {}
+        numbers, has_files = {}, self._has_files()
         for name, value in note.variables.get("numbers", {}).items():
             first = self._first.get(name)
             if not isinstance(value, int):
-                numbers[name] = value if self._has_files or first is None else first
+                numbers[name] = value if has_files or first is None else first
             elif isinstance(first, int) and 0 <= value - first < note.number:
                 numbers[name] = first
         for name, first in self._first.items():  # the group has this count at its first value
@@ -66,8 +66,8 @@ class Replay:
 
     def arrive(self, note: Note, others: Sequence[Any]) -> None:
         """The script is where the group is. others: objects with a state, such as moving averages."""
-        self._write(note, {name: value for name, value in note.variables.get("numbers", {}).items()
-                           if isinstance(value, int) or self._has_files})
+        has_files, numbers = self._has_files(), note.variables.get("numbers", {})
+        self._write(note, {name: value for name, value in numbers.items() if isinstance(value, int) or has_files})
         self.variables.tell()
         present = self.variables.read()
         copies = [present[name] for name in note.variables.get("copies", ()) if name in present]

@@ -13,6 +13,7 @@ from typing import Any
 import torch
 
 from nexus.torch.auto import frames, process
+from nexus.torch.core import mapped, shards
 from nexus.torch.core.messages import log
 from nexus.torch.core.weights import sample
 
@@ -87,7 +88,7 @@ class Variables:
         for name, value in values.items():
             if is_number(value):
                 with suppress(RuntimeError):  # it is an output of a CUDA graph that has run again
-                    numbers[name] = value.detach().clone() if isinstance(value, torch.Tensor) else value
+                    numbers[name] = shards.local(value).clone() if isinstance(value, torch.Tensor) else value
         kept = {name for name in numbers if _same(values[name], self._first.get(name))}
         written = [name for name in kept if count_writes(values[name]) != self._first_writes[name]]
         roles = process.find_roles(numbers)
@@ -108,7 +109,7 @@ class Variables:
         if isinstance(present, torch.Tensor):
             if key not in saved.get("in place", ()):
                 return number.to(present.device, copy=True)
-            present.detach().copy_(number)  # others may refer to it
+            shards.local(present).copy_(number)  # others may refer to it
             return present
         kind = saved.get("devices", {}).get(key, "cpu")
         devices = (one.device for model in self._models for one in model.parameters() if one.device.type == kind)
@@ -123,7 +124,7 @@ class Variables:
             for name, value in list(variables.items()):
                 key = f"{scope}:{name}"
                 if key in saved.get("modules", ()) and isinstance(value, torch.nn.Module):
-                    value.load_state_dict(saved["modules"][key])
+                    mapped.load_into(value, saved["modules"][key])
                     self._restored.add(key)
                 elif (key in saved.get("numbers", ()) and (value is None or is_number(value))
                       and (key in saved["changed"] or not _same(value, self._first.get(key)))):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import atexit
 import functools
 import json
+import math
 import os
 import sys
 from collections.abc import Callable, Iterator
@@ -13,7 +14,9 @@ from pathlib import Path
 
 from nexus.errors import Deadline, Error, Invalid, exit_code
 from nexus.group import Group, in_job
+from nexus.torch.core.group_checkpoint import patience_s
 from nexus.torch.core.messages import log
+from nexus.torch.core.replica import replica
 from nexus.torch.core.task_files import task_path
 
 _EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/gang.h
@@ -66,15 +69,19 @@ def disagree(group: Group, text: str) -> Disagreement:
     return Disagreement(text)
 
 
-def call_at_exit(group: Group, finish: Callable[[], None]) -> None:
-    """Calls a function when the script has ended without an exception. If it fails, so does the rank."""
+def call_at_exit(group: Group, finish: Callable[[], None], is_training: Callable[[], bool] = lambda: False) -> None:
+    """Calls a function when the script has ended without an exception. If it fails, so does the rank.
+
+    is_training: the loop has not ended properly. So the other processes of the rank may wait for this one in a step."""
     process = os.getpid()
 
     def end() -> None:
         if getattr(sys, "last_value", None) is not None or os.getpid() != process:
             return
         try:
-            if not group.stopping:
+            seconds = patience_s() if replica.size > 1 and is_training() else math.inf
+            if not replica.lead("the end", lambda: group.stopping, seconds):
+                replica.gather("the end", None, seconds)
                 finish()
         except Invalid as error:
             _fail(error)

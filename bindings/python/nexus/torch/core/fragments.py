@@ -7,25 +7,36 @@ model into a buffer ``sent``, and merges ``base - sent``. It may train on. When 
 Weights of 16 bits can hold only the rounded base. What the rounding drops is no part of what a rank has learned, so
 ``sent`` has it again. So the base collects steps that are too small for the model, as master weights do.
 
-This is Streaming DiLoCo (Douillard et al. 2025). It needs no memory on a GPU.
+This is Streaming DiLoCo (Douillard et al. 2025). copies.py moves the values.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from concurrent.futures import Future
 from dataclasses import dataclass
+from functools import cached_property
 
 import torch
 
-from nexus.torch.core.tensors import Named, as_real
+from nexus.torch.core import copies
+from nexus.torch.core.background import SMALL_BYTES, Background, finished
+from nexus.torch.core.copies import Span
+from nexus.torch.core.replica import replica
+from nexus.torch.core.tensors import Named
 
 #: A model has one fragment for so many parameters (16 MiB), and at most so many fragments.
 FRAGMENT_ELEMENTS, FRAGMENTS_MAX = 4 << 20, 16
 _PIECE = 1 << 18  # elements that are converted at once
+_BUFFERS_MAX = 3  # two travel, and a GPU or a follower still reads the third
 
 
 def _size(tensor: torch.Tensor) -> int:
     return tensor.numel() * (1 + tensor.is_complex())
+
+
+def _count(tensors: Named) -> int:
+    return sum(map(_size, tensors.values()))
 
 
 @dataclass(frozen=True, eq=False)
@@ -37,114 +48,147 @@ class Fragment:
     start: int
     base: torch.Tensor  # of this range
 
-    def _pieces(self, writes: bool) -> Iterator[tuple[str, torch.Tensor, slice]]:
-        """Yields the name of a tensor, some of its elements, and their place in the fragment."""
-        end = -self.start
+    @cached_property
+    def spans(self) -> list[Span]:
+        found, end = [], -self.start
         for name, tensor in self.tensors.items():
             begin, end = end, end + _size(tensor)
-            first, last = max(begin, 0), min(end, len(self.base))
-            if first >= last:
-                continue
-            whole = as_real(tensor)
-            flat = whole.view(-1) if whole.is_contiguous() else whole.cpu().contiguous().view(-1)
-            for at in range(first, last, _PIECE):
-                stop = min(at + _PIECE, last)
-                yield name, flat[at - begin:stop - begin], slice(at, stop)
-            if writes and not whole.is_contiguous():
-                whole.copy_(flat.view(whole.shape))
+            if max(begin, 0) < min(end, len(self.base)):
+                found.append(Span(name, max(-begin, 0), slice(max(begin, 0), min(end, len(self.base)))))
+        return found
 
-    def read(self, into: torch.Tensor) -> None:
-        """Copies the model's values."""
-        for _, piece, place in self._pieces(writes=False):
-            into[place].copy_(piece)
+    def _pieces(self) -> Iterator[tuple[str, torch.dtype, slice]]:
+        """Yields the name of a tensor, the type of its real numbers, and some of their places."""
+        for name, _, place in self.spans:
+            tensor = self.tensors[name]
+            for at in range(place.start, place.stop, _PIECE):
+                yield name, torch.float32 if tensor.is_complex() else tensor.dtype, slice(at, min(at + _PIECE, place.stop))
 
     def add_rounded_off(self, values: torch.Tensor) -> None:
         """Adds to values that were read what their type has dropped of the base, unless they would round differently."""
-        for _, piece, place in self._pieces(writes=False):
-            if piece.element_size() < 4:
+        for _, kind, place in self._pieces():
+            if kind in (torch.float16, torch.bfloat16):
                 base, read = self.base[place], values[place]
-                exact = torch.sub(base, base.to(piece.dtype)).add_(read)
-                read.copy_(torch.where(exact.to(piece.dtype) == read, exact, read))
+                exact = torch.sub(base, base.to(kind)).add_(read)
+                read.copy_(torch.where(exact.to(kind) == read, exact, read))
 
-    def write(self, values: torch.Tensor) -> None:
-        """Copies values into the model."""
-        for _, piece, place in self._pieces(writes=True):
-            piece.copy_(values[place])
-
-    def apply(self, sent: torch.Tensor, base: torch.Tensor | None = None) -> bool:
-        """Gives the model ``base + (model - sent)``. Overwrites ``sent``. Returns whether the model had the values of
-        ``sent``, and so has those of the base now. base: another one than that of the fragment."""
-        base = self.base if base is None else base
-        is_common = True
-        for _, piece, place in self._pieces(writes=True):
-            present, values, common = piece.to("cpu", torch.float32), sent[place], base[place]
-            if piece.element_size() < 4:  # as the model had them, and will have them
-                values, common = values.to(piece.dtype).float(), common.to(piece.dtype)
-            is_common = is_common and torch.equal(present, values)
-            piece.copy_(common if is_common else torch.sub(present, values, out=values).add_(common))
-        return is_common
-
-    def find_changes(self) -> list[str]:
-        """Returns the names of the tensors that differ from the base. A conversion to another type is no change."""
-        return list(dict.fromkeys(name for name, piece, place in self._pieces(writes=False)
-                                  if not torch.equal(piece.cpu(), self.base[place].to(piece.dtype))))
-
-
-def _count(tensors: Named) -> int:
-    return sum(map(_size, tensors.values()))
+    def find_changes(self, values: torch.Tensor) -> list[str]:
+        """Returns the tensors whose values differ from the base. A conversion to another type is no change."""
+        return [name for name, kind, place in self._pieces() if not torch.equal(values[place].to(kind), self.base[place].to(kind))]
 
 
 class Fragments:
-    """The fragments of a model. Their base begins with the model's values.
+    """The fragments of a model. Their base begins with the model's values. In a replica, only the leader has them.
 
     base: of all trained parameters. trained: their fragments, at least one. buffers: a fragment with the buffers of the
-    model, which get a plain mean; it may be empty.
+    model, which get a plain mean; it may be empty. background: waits for copies, and starts merges, in their order.
     """
 
     def __init__(self, parameters: Named, buffers: Named):
         total = _count(parameters)
         count = min(max(-(-total // FRAGMENT_ELEMENTS), 1), FRAGMENTS_MAX)
         bounds = [total * number // count for number in range(count + 1)]
-        self.base = torch.empty(total, dtype=torch.float32, device="cpu")
+        self.base = replica.new_array(total)
         self.trained = [Fragment(f"fragment {number}", parameters, start, self.base[start:stop])
                         for number, (start, stop) in enumerate(zip(bounds, bounds[1:]))]
-        self.buffers = Fragment("buffers", buffers, 0, self.base.new_empty(_count(buffers)))
-        self._size = -(-total // count)
-        self._free: list[torch.Tensor] = []
-        for fragment in self:
-            fragment.read(fragment.base)
+        is_small = 4 * total < SMALL_BYTES and all(one.device.type == "cpu" for one in parameters.values())
+        self.background = Background("fragments", is_inline=is_small and replica.size == 1)
+        self._size, self._takes = -(-total // count), 0
+        self._free: dict[int, list[tuple[torch.Tensor, Future[bool]]]] = {}  # by size; each with its last use
+        self._made: dict[int, int] = {}
+        self.set_buffers(buffers)
+        for fragment in self.trained:
+            self.read(fragment, fragment.base)
+
+    def set_buffers(self, buffers: Named) -> None:
+        self.buffers = Fragment("buffers", buffers, 0, replica.new_array(_count(buffers)))
+        self.read(self.buffers, self.buffers.base)
 
     def __iter__(self) -> Iterator[Fragment]:
         return iter([*self.trained, self.buffers])
 
+    # ---- buffers ----
+
+    def _room(self, fragment: Fragment) -> int:
+        return len(fragment.base) if fragment is self.buffers else self._size
+
     def lend(self, fragment: Fragment) -> torch.Tensor:
         """Returns a buffer of the size of a fragment, until ``release``."""
-        size = len(fragment.base)
-        if fragment is self.buffers:
-            return self.base.new_empty(size)
-        return (self._free.pop() if self._free else self.base.new_empty(self._size)).resize_(size)
+        size = self._room(fragment)
+        free = self._free.setdefault(size, [])
+        if free and (free[0][1].done() or self._made[size] >= _BUFFERS_MAX):
+            buffer, use = free.pop(0)
+            use.result()
+        else:
+            buffer, self._made[size] = replica.new_array(size), self._made.get(size, 0) + 1
+        return buffer[:len(fragment.base)]
+
+    def release(self, fragment: Fragment, sent: torch.Tensor, use: Future[bool] | None = None) -> None:
+        """Keeps ``sent`` for a later call of ``lend``. use: of it, if that may still go on."""
+        self._free[self._room(fragment)].append((sent if sent._base is None else sent._base, use or finished(True)))
+
+    # ---- copies that go on in the background ----
+
+    def _copy(self, action: str, fragment: Fragment, *arrays: torch.Tensor, pins: bool = True) -> Future[bool]:
+        return copies.start(self.background, action, fragment.tensors, fragment.spans, arrays, pins) \
+            if fragment.spans else finished(True)
 
     def take(self, fragment: Fragment) -> torch.Tensor:
-        """Returns ``sent``: a copy of the model's values."""
+        """Returns ``sent``. It has the model's values when the background has done its work so far."""
+        if fragment is self.trained[0]:
+            self._takes += 1
+            if not self._takes & self._takes - 1:  # ever more rarely, because it waits
+                copies.compare_processes(fragment.tensors)
         sent = self.lend(fragment)
-        fragment.read(sent)
-        fragment.add_rounded_off(sent)
+        self._copy("read", fragment, sent)
+        self.background.submit(lambda: fragment.add_rounded_off(sent))
         return sent
 
-    def apply(self, fragment: Fragment, sent: torch.Tensor) -> None:
-        """Gives the model the result of a merge, and releases ``sent``."""
-        fragment.apply(sent)
-        self.release(fragment, sent)
+    def apply(self, fragment: Fragment, sent: torch.Tensor, base: torch.Tensor | None = None,
+              compares: bool = False) -> Future[bool]:
+        """Gives the model ``base + (model - sent)``, and releases ``sent``. base: another one than that of the fragment.
+        compares: the result says whether the model had the values of ``sent``, and so has those of the base now."""
+        action = "apply and compare" if compares else "apply"
+        use = self._copy(action, fragment, sent, fragment.base) if base is None else \
+            finished(self._copy_from(action, fragment, sent, base))
+        self.release(fragment, sent, use)
+        return use
 
-    def release(self, fragment: Fragment, sent: torch.Tensor) -> None:
-        """Keeps ``sent`` for a later ``take``."""
-        if fragment is not self.buffers:
-            self._free.append(sent)
+    # ---- copies that have ended at the return ----
+
+    def _copy_from(self, action: str, fragment: Fragment, *arrays: torch.Tensor) -> bool:
+        """The last array may be a part of a file, which the followers cannot see."""
+        if replica.size == 1 or replica.find_place(arrays[-1]):
+            return self._copy(action, fragment, *arrays, pins=False).result()
+        shared = self.lend(fragment).copy_(arrays[-1])
+        result = self._copy(action, fragment, *arrays[:-1], shared).result()
+        self.release(fragment, shared)
+        return result
+
+    def read(self, fragment: Fragment, into: torch.Tensor) -> None:
+        """Copies the model's values into the base, or into a buffer."""
+        self._copy("read", fragment, into).result()
+
+    def write(self, fragment: Fragment, values: torch.Tensor) -> None:
+        """Copies values into the model."""
+        self._copy_from("write", fragment, values)
 
     def write_model(self) -> None:
         """Copies the base into the model."""
         for fragment in self:
-            fragment.write(fragment.base)
+            self.write(fragment, fragment.base)
+
+    def read_each(self) -> Iterator[tuple[Fragment, torch.Tensor]]:
+        """Yields the fragments of the parameters with the model's values."""
+        for fragment in self.trained:
+            values = self.lend(fragment)
+            self.read(fragment, values)
+            yield fragment, values
+            self.release(fragment, values)
+
+    def find_changes(self) -> list[str]:
+        """Returns the names of the parameters that differ from the base."""
+        return list(dict.fromkeys(name for fragment, values in self.read_each() for name in fragment.find_changes(values)))
 
     def find(self, tensor: torch.Tensor, bases: Sequence[torch.Tensor] = ()) -> torch.Tensor | None:
         """Returns the base of a tensor of the model, or None if it is not exchanged. bases: other ones, of the
@@ -153,11 +197,7 @@ class Fragments:
             start = 0
             for other in tensors.values():
                 if other is tensor:
-                    values = base[start:start + _size(tensor)].view(as_real(tensor).shape)
+                    values = base[start:start + _size(tensor)].view((*tensor.shape, *[2] * tensor.is_complex()))
                     return torch.complex(values[..., 0], values[..., 1]) if tensor.is_complex() else values
                 start += _size(other)
         return None
-
-    def find_changes(self) -> list[str]:
-        """Returns the names of the parameters that differ from the base."""
-        return list(dict.fromkeys(name for fragment in self.trained for name in fragment.find_changes()))

@@ -11,6 +11,11 @@ from typing import Any
 
 import torch
 
+from nexus.torch.core.replica import replica
+
+#: Between the seeds of two ranks. A script may give its processes equal seeds, or consecutive ones: both must stay so.
+STRIDE = 1 if replica.size == 1 else 1 << 16
+
 
 def get() -> dict[str, Any]:
     """Returns the state of all generators, in types that ``torch.load`` accepts from untrusted files."""
@@ -89,7 +94,9 @@ def _get_with_gpu_seed(number: int) -> dict[str, Any]:
 
 def replace(state: dict[str, Any], offset: int) -> None:
     """Gives the saved state of another rank generators of its own. offset: is added to the seed of the script."""
-    number = torch.initial_seed() + offset
+    number = torch.initial_seed() + offset * STRIDE
+    for follower in state.get("followers", ()):
+        follower["seed offset"] = offset  # only it knows its seed
     with seeded(number):
         state["generators"] = _get_with_gpu_seed(number)
         if state.get("at step"):

@@ -10,15 +10,20 @@ import math
 import os
 import re
 import shutil
+import threading
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import torch
+
 from nexus.errors import Cancelled, Corrupt
 from nexus.group import Group
+from nexus.torch.core.background import SMALL_BYTES, Background
 from nexus.torch.core.messages import log
-from nexus.torch.core.state_file import read_state, write_state
+from nexus.torch.core.state_file import Draft, read_state
 
 _FOLDER = ".nexus-group"
 _NAME = re.compile(r"(\d+)-(\d+)\.state")  # progress, rank
@@ -59,8 +64,8 @@ class GroupCheckpoint:
         own, named = Path(os.environ["NEXUS_TASK_FILE"]).parent, checkpoint_folder()
         self._is_shared = named.parent.resolve() != own.resolve()
         self._folder = (named if self._is_shared else own) / _FOLDER
-        self._began = time.monotonic()
-        self._due, self._writing_s = self._began + _FIRST_S, 0.0
+        self._began, self._background = time.monotonic(), Background("checkpoints")
+        self._due, self._writing_s, self._is_written = self._began + _FIRST_S, 0.0, False
         # The ranks of an elastic job can begin late, but never before rank 0.
         self._is_beginning = group.attempt == 0 and (group.rank == 0 or not getattr(group, "min_ranks", 0))
         if self._is_beginning and (self._folder / "final").exists():  # of an earlier job with the same ID
@@ -71,26 +76,56 @@ class GroupCheckpoint:
     def is_due(self) -> bool:
         """Tells whether it is time for :meth:`write`. The answer depends on the clock, so ranks do not agree on it.
         The worker limits the share of the uplink by itself: it skips files."""
-        return time.monotonic() >= self._due
+        return time.monotonic() >= self._due and self._background.is_idle
 
     def write(self, progress: int, state: dict[str, Any]) -> bool:
         """Writes a state of plain values and tensors, and deletes all older ones of this rank except one. Logs a
         warning and returns False if the disk refuses."""
-        began, is_written = time.monotonic(), True
+        self.start(progress, state)
+        self.wait()
+        return self._is_written
+
+    def start(self, progress: int, state: dict[str, Any], steady: Sequence[torch.Tensor] = (),
+              user: Background | None = None) -> None:
+        """The same, but a large file is finished in the background. steady: tensors that are copied there too. Only work
+        of the user changes them, so that waits meanwhile."""
+        def finish(draft: Draft) -> None:
+            try:
+                draft.copy_steady()
+                copied.set()
+                draft.finish()
+                end(None)
+            except OSError as error:
+                end(error)
+            finally:
+                copied.set()
+
+        def end(error: OSError | None) -> None:
+            if error:
+                log.warning("cannot write the checkpoint %s: %s. After a failure of all ranks, the training continues "
+                            "from an older one, or begins again", path, error.strerror or error)
+            now, self._is_written = time.monotonic(), not error
+            # An elastic job has no snapshots. So it pauses no longer than it has trained, and loses at most half of its work.
+            age_s = now - self._began if getattr(self._group, "min_ranks", 0) else math.inf
+            self._due, self._writing_s = now + choose_pause(now - began, self._writing_s, age_s), now - began
+
+        self.wait()
+        began, copied, self._is_beginning = time.monotonic(), threading.Event(), False
         path = self._folder / f"{progress}-{self._group.rank}.state"
-        self._is_beginning = False
         try:
             self._delete_own(spare=self._list_own()[:1])
-            write_state(path, state)
+            made = Draft(path, state, steady)
         except OSError as error:
-            is_written = False
-            log.warning("cannot write the checkpoint %s: %s. After a failure of all ranks, the training continues "
-                        "from an older one, or begins again", path, error.strerror or error)
-        now = time.monotonic()
-        # An elastic job has no snapshots. So it pauses no longer than it has trained, and loses at most half of its work.
-        age_s = now - self._began if getattr(self._group, "min_ranks", 0) else math.inf
-        self._due, self._writing_s = now + choose_pause(now - began, self._writing_s, age_s), now - began
-        return is_written
+            return end(error)
+        if made.size < SMALL_BYTES:
+            return finish(made)
+        self._background.submit(lambda: finish(made))
+        if user:
+            user.submit(copied.wait)
+
+    def wait(self) -> None:
+        """Waits until the last file is finished."""
+        self._background.wait()
 
     def write_final(self, progress: int, state: dict[str, Any], seconds: float = math.inf) -> None:
         """Writes the state of the finished training. Returns when a rank that starts anywhere will find it with
@@ -132,6 +167,7 @@ class GroupCheckpoint:
     def newest(self) -> tuple[int, dict[str, Any]] | None:
         """Returns the progress and the state of the newest whole checkpoint of any rank; see :func:`read_state` for
         its tensors. Waits while the worker fetches it from the masters, so call it only if the state is needed."""
+        self.wait()
         asks = not self._is_shared and not self._is_beginning
         self._is_beginning = False
         damaged: dict[Path, int] = {}

@@ -53,7 +53,7 @@ class Layout:
             self._tensors.average_extra(not is_lean)
             if is_lean:
                 averaged[_SAMPLE] = self._sample.clone()
-            self.fragments.buffers = Fragments({}, averaged).buffers
+            self.fragments.set_buffers(averaged)
 
     def fit(self, stored: torch.Tensor) -> None:
         """Takes the layout of the buffers in a file."""

@@ -11,7 +11,8 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.state_file import drop_pages, is_mapped, read_state
+from nexus.torch.core import shards
+from nexus.torch.core.state_file import Stored, drop_pages, is_mapped, read_state
 
 _SMALL_BYTES = 1 << 16
 _PIECE = 1 << 18  # elements
@@ -39,7 +40,7 @@ def mark(state: dict[str, Any]) -> dict[str, Any]:
 
 
 def read(path: Path) -> dict[str, Any]:
-    return mark(read_state(path))
+    return Stored(mark(read_state(path)), path, read)
 
 
 def release(state: Any) -> None:
@@ -53,13 +54,14 @@ def release(state: Any) -> None:
 
 
 def copy(target: torch.Tensor, source: torch.Tensor) -> torch.Tensor:
-    """Copies a tensor that may be marked. Returns the target."""
-    if is_mapped(source) and target.is_contiguous() and target.shape == source.shape:
-        for into, piece in zip(torch.split(target.detach().view(-1), _PIECE), torch.split(source.view(-1), _PIECE)):
+    """Copies a tensor that may be marked. Returns the target, which may be sharded."""
+    own, part = shards.local(target), shards.local(source) if shards.is_distributed(source) else shards.select(target, source)
+    if is_mapped(source) and own.is_contiguous() and own.shape == part.shape:
+        for into, piece in zip(torch.split(own.view(-1), _PIECE), torch.split(part.view(-1), _PIECE)):
             into.copy_(piece)
             drop_pages(piece)
     else:
-        target.detach().copy_(source)
+        own.copy_(part)
     release(source)
     return target
 
@@ -73,6 +75,8 @@ def copy_beside(parameter: torch.Tensor, source: torch.Tensor, device: torch.dev
     fused optimizer pairs elements by their place in memory."""
     if source.is_sparse:
         return source.to(device, copy=True)
+    if shards.is_distributed(parameter) and source.dim():
+        return copy(shards.new_like(parameter, source), source)
     like = parameter if _fits(source, parameter) else source
     return copy(torch.empty_like(like, dtype=source.dtype, device=device), source)
 
@@ -81,7 +85,8 @@ def load(state: Any, parameter: torch.Tensor | None = None, device: torch.device
     """Returns a part of a state with its large tensors in memory, for ``load_state_dict``. parameter: whose state it is."""
     def take(tensor: torch.Tensor) -> torch.Tensor:
         like = tensor if parameter is None else parameter
-        if not is_mapped(tensor) and (not _fits(tensor, like) or like.stride() == tensor.stride()):
+        is_ready = not _fits(tensor, like) or like.stride() == tensor.stride()
+        if not is_mapped(tensor) and (not tensor.dim() if shards.is_distributed(like) else is_ready):
             return tensor
         loaded = copy_beside(like, tensor, device)
         alias = loaded.detach()
@@ -89,6 +94,19 @@ def load(state: Any, parameter: torch.Tensor | None = None, device: torch.device
         return alias if torch.__version__ < "2" else loaded
 
     return _convert(state, take)
+
+
+def _shard_like(present: Any, saved: Any) -> Any:
+    if isinstance(saved, dict) and isinstance(present, dict):
+        return {key: _shard_like(present.get(key), item) for key, item in saved.items()}
+    if isinstance(saved, (list, tuple)) and isinstance(present, (list, tuple)) and len(present) == len(saved):
+        return type(saved)(map(_shard_like, present, saved))
+    return copy_beside(present, saved, "cpu") if shards.is_distributed(present) and isinstance(saved, torch.Tensor) else saved
+
+
+def load_into(thing: Any, state: Any) -> None:
+    """Calls ``load_state_dict``. A file has whole tensors, and the object may have shards, as a copy of the model does."""
+    thing.load_state_dict(load(_shard_like(thing.state_dict(), state) if shards.is_in_use() else state))
 
 
 def load_optimizer(optimizer: Any, state: dict[str, Any]) -> dict[str, Any]:

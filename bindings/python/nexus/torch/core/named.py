@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.core import mapped
+from nexus.torch.core import mapped, shards
 from nexus.torch.core.state_file import plain
 
 _PLAIN = (bool, int, float, str, bytes, type(None))
@@ -97,7 +97,7 @@ class Named:
         if type(value) in _PLAIN:
             return value
         if isinstance(value, torch.Tensor):
-            return "tensor", value.detach(), value.device.type
+            return "tensor", value.detach() if shards.is_sharded(value) else shards.local(value), value.device.type
         if is_stateful(value):
             self._note_object(path)
             return "object", plain(value.state_dict())
@@ -139,7 +139,7 @@ class Named:
         elif kind in _CONTAINERS:
             return self._decode_items(path, present if type(present) is _CONTAINERS[kind] else _CONTAINERS[kind](), value)
         elif kind == "object" and is_stateful(present):
-            present.load_state_dict(mapped.load(value))
+            mapped.load_into(present, value)
         elif kind == "generator" and (generator := _find_generator(present)):
             if more[0] == self._streams[path]:
                 generator.set(present, value)

@@ -44,6 +44,8 @@ class Order:
         for sampler in self._samplers:
             if self._seeded and type(sampler).__name__ == "SeedableRandomSampler":  # Accelerate's counts the passes itself
                 sampler.initial_seed, sampler.epoch = self._seed, 0
+            if getattr(sampler, "is_whole", False) is True:  # the script calls set_epoch of its original
+                sampler.epoch = self._seed
         self._dropped = 0
         self._state: dict[str, Any] = {}  # of the generators, after the last block
         with generators.seeded(self._seed) if self._seeded else nullcontext():

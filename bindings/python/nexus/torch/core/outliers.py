@@ -8,7 +8,6 @@ decide, and the rank sees in the result that it was alone. docs/internals/aggreg
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
 from dataclasses import dataclass
 
 import torch
@@ -65,20 +64,11 @@ class Jump:
                           "merged. Its worker may be broken, or its data")
 
 
-def _places(fragment: Fragment) -> Iterator[tuple[str, slice]]:
-    end = -fragment.start
-    for name, tensor in fragment.tensors.items():
-        begin, end = end, end + tensor.numel() * (1 + tensor.is_complex())
-        if end > 0 and begin < len(fragment.base):
-            yield name, slice(max(begin, 0), end)
-
-
-def take(fragments: Fragments, fragment: Fragment, rank: int, has_base: bool = True) -> tuple[torch.Tensor, Jump | None]:
-    """Returns ``sent``, a copy of the model's values, and their largest jump. Raises :class:`Invalid` if they are not
+def check(fragments: Fragments, fragment: Fragment, sent: torch.Tensor, rank: int, has_base: bool = True) -> Jump | None:
+    """Returns the largest jump in ``sent``, a copy of the model's values. Raises :class:`Invalid` if they are not
     finite, or too large for any weight. has_base: the base is the one from which the model has started."""
-    sent, jumps = fragments.take(fragment), []
-    growth = BUFFER_GROWTH if fragment is fragments.buffers else PARAMETER_GROWTH
-    for name, place in _places(fragment):
+    jumps, growth = [], BUFFER_GROWTH if fragment is fragments.buffers else PARAMETER_GROWTH
+    for name, _, place in fragment.spans:
         size, base = float(largest(sent[place])), fragment.base[place]
         if not math.isfinite(size):
             raise Invalid(f"rank {rank}: {name} contains NaN or infinity. {_ADVICE}")
@@ -87,4 +77,4 @@ def take(fragments: Fragments, fragment: Fragment, rank: int, has_base: bool = T
     jump = max(jumps, key=lambda one: one.size, default=None)
     if jump and jump.size > SIZE_MAX:
         raise jump.refusal()
-    return sent, jump
+    return jump

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
 import torch
 
 from nexus import _durable_file
 from nexus.errors import Invalid
 from nexus.group import CODECS, Group, choose, join
-from nexus.torch.core import ending
-from nexus.torch.core.messages import show_log
+from nexus.torch.core import ending, same_model, shards
+from nexus.torch.core.messages import log, show_log
 from nexus.torch.core.recipe import INTERVALS, Wishes
+from nexus.torch.core.replica import replica
 from nexus.torch.core.state import Holders
 
 _joined: list[Group] = []  # a process has one run
@@ -55,13 +57,39 @@ def as_list(name: str, things: Any, attribute: str) -> list[Any]:
     return found
 
 
+@dataclass
+class _Member:
+    """What a follower knows of its group."""
+
+    rank: int
+    world_size: int
+    attempt: int
+    min_ranks: int
+    quorum: int
+    job: str
+
+    def report(self, step: int, **values: float) -> None:
+        pass
+
+
+def _join() -> _Member:
+    _joined.append(group := join())
+    replica.is_stopping = lambda: group.stopping
+    return _Member(group.rank, group.world_size, group.attempt, group.min_ranks, group.quorum, group.job)
+
+
 def join_once() -> Group:
     """Joins the job for the one run of this process."""
     if _joined:
         raise Invalid("diloco was called before: pass models and optimizers that train together as lists")
     show_log()
     ending.show_errors()
-    _joined.append(join())
+    if replica.size > 1:
+        replica.connect(os.path.dirname(os.environ["NEXUS_TASK_FILE"]), os.environ.get("NEXUS_ATTEMPT", "0"))
+    member = replica.lead("join", _join)
+    if replica.process:
+        log.setLevel(logging.ERROR)  # the leader says the same
+        _joined.append(cast(Group, member))
     return _joined[0]
 
 
@@ -84,7 +112,10 @@ class Run:
     rank, world: this rank, and how many there are. attempt: how often this rank was started before.
     steps: how many steps this rank has done, also before a restart.
     state: the dict of named state, which a restarted rank gets back.
+    process, processes: in a job with ``processes``, this one among those of its rank, and how many there are.
     """
+
+    process, processes = replica.process, replica.size
 
     def __init__(self, models: list[torch.nn.Module]):
         self.rank, self.world, self.attempt = 0, 1, 0
@@ -98,7 +129,7 @@ class Run:
     @property
     def progress(self) -> int:
         """How many batches all ranks have trained together; without a loader or with a trainer, how many steps."""
-        return self.steps * self.world
+        return self.steps * self.world * self.processes
 
     @property
     def version(self) -> int:
@@ -137,18 +168,32 @@ class Run:
         Without this call, that happens at the end of the script. Call it on all ranks if the script then changes
         the model on some of them."""
 
+    def _find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
+        """Returns the values that the ranks have in common, or None if the tensor is not exchanged."""
+        return None
+
     def _state_dict(self, model: torch.nn.Module) -> dict[str, Any]:
-        return model.state_dict()
+        """Of a follower, it lacks the large tensors."""
+        state = model.state_dict(keep_vars=True)
+        for name, tensor in state.items():
+            if isinstance(tensor, torch.Tensor):
+                common = None if replica.process else self._find_common(tensor)
+                if shards.is_distributed(tensor) and replica.gather("run.save", common is None)[0]:
+                    common = shards.whole(tensor)
+                state[name] = tensor.detach() if common is None or replica.process else common.to(tensor.dtype)
+        return state
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Writes the ``state_dict`` of the model, as the ranks have agreed on it in the last exchange.
         ``load_state_dict(torch.load(path))`` reads it, with or without Nexus. For several models it
-        is a list. The file is replaced when the new one is complete."""
+        is a list. The file is replaced when the new one is complete. Of a rank's processes, the first one
+        writes it, with whole tensors; with FSDP2 all must call this."""
         if not self._models:
             raise Invalid("this run belongs to a trainer: let the trainer save the model")
         states = [self._state_dict(model) for model in self._models]
-        torch.save(states[0] if len(states) == 1 else states, f"{path}.new")
-        _durable_file.replace(f"{path}.new", path)
+        if not replica.process:
+            torch.save(states[0] if len(states) == 1 else states, f"{path}.new")
+            _durable_file.replace(f"{path}.new", path)
 
 
 class JobRun(Run):
@@ -167,7 +212,7 @@ class JobRun(Run):
 
     @property
     def stopping(self) -> bool:
-        return self.group.stopping
+        return replica.has_to_stop()
 
     @property
     def replaying(self) -> bool:
@@ -185,6 +230,10 @@ class JobRun(Run):
         """Takes the objects that train."""
         self._models = [unwrap(model) for model in models]
         self.holders.rest.models, self.holders.optimizers = self._models, list(optimizers)
+        shards.take(self._models)
+        if len(set(replica.gather("the model", tuple(map(same_model.checksum, self._models))))) > 1:
+            raise Invalid("the processes of this rank have different models, and a pipeline inside a rank is not supported: "
+                          "give all the same one, with DistributedDataParallel or fully_shard")
 
     def postpone(self, action: Callable[[], None]) -> None:
         """Does something where Python ignores exceptions. The script gets them later."""
@@ -197,15 +246,3 @@ class JobRun(Run):
         error, self._error = self._error, None
         if error:
             raise error
-
-    def _find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        """Returns the values that the ranks have in common, or None if the tensor is not exchanged."""
-        raise NotImplementedError
-
-    def _state_dict(self, model: torch.nn.Module) -> dict[str, Any]:
-        state = model.state_dict(keep_vars=True)
-        for name, tensor in state.items():
-            if isinstance(tensor, torch.Tensor):
-                common = self._find_common(tensor)
-                state[name] = tensor.detach() if common is None else common.to(tensor.dtype)
-        return state

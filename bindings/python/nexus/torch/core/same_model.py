@@ -111,7 +111,7 @@ def _checksum_values(tensor: torch.Tensor) -> int:
     total = 0
     for piece in cut(tensor.data):
         if piece.numel():
-            total = zlib.crc32(piece.to("cpu", copy=True, memory_format=torch.contiguous_format).view(-1)
+            total = zlib.crc32(piece.cpu().clone(memory_format=torch.contiguous_format).view(-1)
                                .view(torch.uint8).numpy().data, total)
     return total
 

@@ -22,6 +22,7 @@ from nexus.torch.core.loaders import (as_loader, base_loader, can_divide, copy_l
 from nexus.torch.core.messages import log
 from nexus.torch.core.once import gather_marked, gather_once
 from nexus.torch.core.order import Order
+from nexus.torch.core.replica import replica
 
 __all__ = ["Division", "Share", "agree", "as_loader", "can_divide", "check_again", "copy_loader", "divide", "find_divider",
            "find_length", "identify"]
@@ -61,23 +62,26 @@ class Share:
 
     number: of the pass, which decides about the order. skipped: batches that the next iterator leaves out.
     seeded: the order follows from that number, and not from the script's generators.
+    processes: of each rank, if they share its batches. Their batches of a step are together what one process would get.
     """
 
-    def __init__(self, loader: Any, rank: int, world: int, division: Division):
+    def __init__(self, loader: Any, rank: int, world: int, division: Division, processes: int = 1):
         self._original = getattr(loader, sampler_name(loader))
         self._chain = list(samplers(loader))
         self._whole, self._by_sample = find_items(loader)
         self._size = self._original.batch_size if self._by_sample else 1
         self._drop_last = self._by_sample and self._original.drop_last
-        self._rank, self._seed, self._most = rank, division.seed, division.batches or math.inf
-        self._first, self._stride = (0, 1) if division.own else (rank, world)
+        self._rank, self._seed = rank + replica.process * world, division.seed
+        self._most = division.batches // processes or math.inf
+        first, stride = (0, 1) if division.own else (rank, world)
+        self._first, self._stride = first + stride * (replica.process % processes), stride * processes
         self._seeds_workers = loader.num_workers > 0
-        self._alone, self.seeded = world == 1, world > 1
+        self._alone, self.seeded = world * processes == 1, world * processes > 1
         self._order: Order | None = None
         self.number = self.skipped = 0
         if len(self._whole) < self._stride:
             raise Invalid(f"the loader has {len(self._whole)} {'samples' if self._by_sample else 'batches'} for "
-                          f"{world} ranks: use fewer ranks")
+                          f"{world} ranks{f' of {processes} processes' * (processes > 1)}: use fewer ranks")
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):
@@ -131,7 +135,7 @@ class Share:
             yield self.batch(order, index, seed, items)
 
 
-def divide(loader: Any, rank: int, world: int, division: Division) -> Share | None:
+def divide(loader: Any, rank: int, world: int, division: Division, processes: int = 1) -> Share | None:
     """Lets a loader give this rank's share. Returns its new sampler, or None if its data can't be divided."""
     base = base_loader(loader)
     present = next(samplers(base), None)
@@ -139,7 +143,7 @@ def divide(loader: Any, rank: int, world: int, division: Division) -> Share | No
         return present
     if not can_divide(loader):
         return None
-    share = vars(base)[sampler_name(base)] = Share(base, rank, world, division)  # torch forbids an assignment
+    share = vars(base)[sampler_name(base)] = Share(base, rank, world, division, processes)  # torch forbids an assignment
     return share
 
 
@@ -153,6 +157,8 @@ def _find_distributed(loader: Any, rank: int, world: int) -> str:
         for count, place in (("num_replicas", "rank"), ("num_processes", "process_index")):
             found = getattr(sampler, place, None), getattr(sampler, count, 1)
             name = type(sampler).__name__
+            if replica.size > 1 and found == (replica.process, replica.size):
+                continue  # it divides the data among the processes of this rank
             if found == (rank, world):
                 return name
             if isinstance(found[0], int) and found[1] > 1:
@@ -171,7 +177,7 @@ def find_divider(loader: Any, rank: int, world: int) -> str:
     for thing in things:
         marks = getattr(thing, "_distributed", None) or thing  # of split_dataset_by_node
         counts = [getattr(marks, name, 1) for name in ("num_replicas", "num_processes", "world_size", "world")]
-        if any(isinstance(count, int) and count > 1 for count in counts):
+        if any(isinstance(count, int) and count > 1 and count != replica.size for count in counts):
             return type(thing).__name__
         whole = getattr(thing, "dataset", dataset)
         indices, size = getattr(thing, "indices", ()), find_length(whole)

@@ -12,7 +12,7 @@ from typing import Any
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.core import mapped
+from nexus.torch.core import mapped, shards
 from nexus.torch.core.messages import log
 from nexus.torch.core.named import Named, flatten, is_stateful
 from nexus.torch.core.state_file import plain
@@ -84,6 +84,7 @@ class Rest:
 
     def _find_tensors(self, every_parameter: bool = False) -> dict[str, torch.Tensor]:
         found: dict[str, torch.Tensor] = {}
+        shards.reshard()
         for index, model in enumerate(self.models):
             prefix = f"{index}:" if index else ""
             found.update({prefix + name: one for name, one in model.named_parameters()
@@ -217,7 +218,7 @@ class Holders:
             optimizer.load_state_dict(mapped.load_optimizer(optimizer, state))
         libraries = [(self.libraries[name], state) for name, state in saved.get("libraries", {}).items()]
         for thing, state in [*zip(found, saved["schedulers"]), *zip(self.also, saved["also"]), *libraries]:
-            thing.load_state_dict(mapped.load(state))
+            mapped.load_into(thing, state)
         self.named.write(saved.get("named", {}))
         self.rest.write(saved.get("model rest", {}))
 

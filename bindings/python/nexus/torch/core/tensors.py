@@ -10,16 +10,18 @@ from typing import Any
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.core import mapped
+from nexus.torch.core import mapped, shards
+from nexus.torch.core.replica import replica
 from nexus.torch.core.state_file import cut
 
 Named = dict[str, torch.Tensor]
+_RECOMPUTED = "_checkpoint_wrapped_module."  # is in the names of parameters, but not in state_dict
 _FLOATS = (torch.float32, torch.float16, torch.bfloat16)
 
 
 def as_real(tensor: torch.Tensor) -> torch.Tensor:
-    """Returns a view without a gradient, in which a complex number is two real ones."""
-    return torch.view_as_real(tensor.detach()) if tensor.is_complex() else tensor.detach()
+    """Returns a view of what this process holds, without a gradient, in which a complex number is two real ones."""
+    return torch.view_as_real(shards.local(tensor)) if tensor.is_complex() else shards.local(tensor)
 
 
 def _name(models: Sequence[torch.nn.Module], index: int, name: str) -> str:
@@ -138,13 +140,19 @@ class Tensors:
     def frozen_checksum(self) -> torch.Tensor:
         """Returns a number that differs if a frozen parameter has other values, but not if only their order differs.
         Ranks of earlier releases compare it, and elastic checkpoints depend on it, so it must not change."""
-        total = sum(number * sum_bytes(tensor.detach()) for number, tensor in enumerate(self.frozen.values(), 1))
-        return torch.tensor(total, dtype=torch.int64, device="cpu")
+        replica.order("frozen", is_question=True)
+        return torch.tensor(self.sum_frozen() + sum(replica.read_answers("frozen")), dtype=torch.int64, device="cpu")
+
+    def sum_frozen(self) -> int:
+        """Returns the share of this process in that number."""
+        parts = enumerate(map(shards.locate, self.frozen.values()), 1)
+        return sum(number * sum_bytes(shard.values) for number, shard in parts if shard.is_owner)
 
     def refresh(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
         """Follows tensors that the script has replaced, for example with ``model.to(device)``. Raises
         :class:`Invalid` if it trains parameters that are not exchanged: their changes would stay here."""
-        present = {_name(models, index, name): tensor for index, model in enumerate(models)
+        shards.reshard()
+        present = {_name(models, index, name.replace(_RECOMPUTED, "")): tensor for index, model in enumerate(models)
                    for name, tensor in (*model.named_parameters(), *model.named_buffers())}
         kinds = self.trained, self.averaged, self.own, self.frozen
         for tensors in kinds:

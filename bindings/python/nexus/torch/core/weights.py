@@ -10,27 +10,49 @@ import operator
 import zlib
 from collections.abc import Iterable, Sequence
 from functools import partial
+from itertools import groupby
 from typing import Any
 
 import torch
 
 from nexus.torch.core.messages import log
+from nexus.torch.core.replica import replica
 from nexus.torch.core.tensors import as_real
 
 jit: Any = torch.jit  # its type hints lack much of what it has
 _SAMPLE = 64  # values of each tensor
 
 
+class Sample:
+    """A table with some values of each tensor in a row; of a sharded one, those of this process. Making it does not wait
+    for a GPU."""
+
+    def __init__(self, tensors: Iterable[torch.Tensor]):
+        rows = []
+        for tensor in tensors:
+            values = as_real(tensor._values() if tensor.is_sparse else tensor).reshape(-1)
+            if not len(values) or values.is_meta:
+                values = torch.zeros(1, device="cpu")
+            places = torch.arange(_SAMPLE, device=values.device) * (len(values) - 1) // (_SAMPLE - 1)
+            rows.append(values[places].float())
+        self._parts = [torch.stack(list(same)).to("cpu", non_blocking=device.type == "cuda")
+                       for device, same in groupby(rows, lambda row: row.device)]
+        self._events = record_events(row.device for row in rows)
+
+    def read(self) -> torch.Tensor:
+        for event in self._events:
+            event.synchronize()
+        return torch.cat(self._parts) if self._parts else torch.zeros(0, _SAMPLE, device="cpu")
+
+
+def record_events(devices: Iterable[torch.device]) -> list[Any]:
+    """Returns events that tell when the GPUs among the devices have done what they have got so far."""
+    cuda: Any = torch.cuda
+    return [cuda.current_stream(device).record_event() for device in set(devices) if device.type == "cuda"]
+
+
 def sample(tensors: Iterable[torch.Tensor]) -> torch.Tensor:
-    """Returns a table with some values of each tensor in a row."""
-    rows = []
-    for tensor in tensors:
-        values = as_real(tensor._values() if tensor.is_sparse else tensor).reshape(-1)
-        if not len(values):
-            values = values.new_zeros(1)
-        places = torch.arange(_SAMPLE, device=values.device) * (len(values) - 1) // (_SAMPLE - 1)
-        rows.append(values[places].float().cpu())
-    return torch.stack(rows) if rows else torch.zeros(0, _SAMPLE, device="cpu")
+    return Sample(tensors).read()
 
 
 def differ(one: torch.Tensor, other: torch.Tensor, tolerance: Any = 1e-4) -> torch.Tensor:
@@ -75,14 +97,31 @@ class Watch:
     def begin(self, common: bool) -> None:
         """The weights are as Nexus wants them. common: they are equal on all ranks."""
         self.loads.clear()
-        self._common, self._steps, self._changed = common, 0, False
-        self._first = self._sample = sample(self._tensors.values())
-        self.mark = 0
-        """If the script has set the weights of the common model: a checksum of them, from 1 to 255."""
+        self._common, self._steps, self._changed, self._mark = common, 0, False, 0
+        self._first = self._sample = Sample(self._tensors.values())
+        self._pairs: list[tuple[Sample, Sample, int]] = []  # before a step, and its number. A GPU may not have them yet.
+
+    def _compare(self) -> bool:
+        """Returns whether the last pair is equal."""
+        pairs, self._pairs, is_equal = self._pairs, [], False
+        for before, now, step in pairs:
+            is_equal = not differ(before.read(), now.read()).any()
+            if not is_equal and not step:
+                self._changed, self._mark = True, _mark(now.read()) if self._common else 0
+            elif not is_equal:
+                self._changed, self._mark = False, 0
+        return is_equal
 
     @property
     def is_set(self) -> bool:
+        self._compare()
         return self._changed or bool(self.loads)
+
+    @property
+    def mark(self) -> int:
+        """If the script has set the weights of the common model: a checksum of them, from 1 to 255."""
+        self._compare()
+        return self._mark
 
     def present_mark(self) -> int:
         """Returns a checksum of the present weights, from 1 to 255."""
@@ -91,27 +130,22 @@ class Watch:
     def learned(self) -> int:
         """Returns a checksum of the present weights, or 0 if the steps since ``begin`` have not changed them."""
         now = sample(self._tensors.values())
-        return 0 if torch.equal(now, self._first) else zlib.crc32(now.numpy().tobytes())
+        return 0 if torch.equal(now, self._first.read()) else zlib.crc32(now.numpy().tobytes())
 
     def before_step(self) -> None:
-        if self._steps > 1:
+        if self._steps > 1 or self._steps and self.loads:
             return
-        now = sample(self._tensors.values())
+        now = Sample(self._tensors.values())
+        self._pairs.append((self._sample, now, self._steps))
         if not self._steps:
             self._first = now
-        if not differ(self._sample, now).any():
-            if not self._steps:
-                self.loads.clear()  # the same weights were loaded
-        elif not self._steps:
-            self._changed = True
-            self.mark = _mark(now) if self._common else 0
-        elif not self.loads:
-            self._changed, self.mark = False, 0
+            if self.loads and replica.lead("loaded weights", self._compare):
+                self.loads.clear()  # they are the same
 
     def after_step(self) -> None:
         self._steps += 1
         if self._steps == 1:
-            self._sample = sample(self._tensors.values())
+            self._sample = Sample(self._tensors.values())
 
 
 class Undoing:
@@ -130,7 +164,7 @@ class Undoing:
     def __init__(self, tensors: dict[str, torch.Tensor]):
         self._tensors = tensors
         self._name = max(tensors, key=lambda name: tensors[name].numel(), default="")
-        self._checks = self._CHECKS if self._name else 0
+        self._checks = self._CHECKS if self._name and not replica.process else 0
         self._strikes = self._writes = 0
         self._last: torch.Tensor | None = None  # after the last step
         self._exchanged: torch.Tensor | None = None  # before this step, if something else has written since
@@ -146,7 +180,7 @@ class Undoing:
         return values.to(torch.promote_types(values.dtype, torch.float32), copy=True)
 
     def before_step(self) -> None:
-        if self._checks and self._last is not None and self._tensors[self._name]._version != self._writes:
+        if self._checks and self._last is not None and as_real(self._tensors[self._name])._version != self._writes:
             self._exchanged = self._look()
 
     def after_step(self) -> bool:
@@ -154,7 +188,7 @@ class Undoing:
         if not self._checks:
             return False
         now, last, exchanged = self._look(), self._last, self._exchanged
-        self._last, self._exchanged, self._writes = now, None, self._tensors[self._name]._version
+        self._last, self._exchanged, self._writes = now, None, as_real(self._tensors[self._name])._version
         if last is None or (now.device, now.dtype) != (last.device, last.dtype):
             return False
         if exchanged is not None and not torch.equal(exchanged, last):

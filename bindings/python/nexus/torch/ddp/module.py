@@ -24,6 +24,7 @@ from nexus.torch.core import ending, same_model
 from nexus.torch.core.compiling import uncompiled
 from nexus.torch.core.messages import show_log
 from nexus.torch.core.named import Named
+from nexus.torch.core.replica import replica
 from nexus.torch.core.tensors import optimized
 from nexus.torch.core.weights import Loads
 from nexus.torch.ddp import loans
@@ -177,6 +178,9 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         options = {"bucket_cap_mb": max(4, 4 * part_floats(trained) >> 20), **options}
         options.update(process_group=alone, broadcast_buffers=False, static_graph=static_graph,
                        find_unused_parameters=find_unused_parameters)
+        if replica.size > 1:
+            raise Invalid("nexus.torch.DistributedDataParallel joins ranks with one process each: remove processes from the "
+                          "job, and give each GPU a rank; or use PyTorch's class inside a rank, and diloco between the ranks")
         group = join() if in_job() else None
         if group is None:
             self._init_torch(module, options)

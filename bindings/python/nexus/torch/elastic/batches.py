@@ -19,6 +19,7 @@ from nexus.torch.core import loaders, share
 from nexus.torch.core.description import checksum, describe
 from nexus.torch.core.fingerprint import Difference, Fingerprint, Kind, take_fingerprint
 from nexus.torch.core.order import Order
+from nexus.torch.core.replica import replica
 
 #: A unit of a lease: that lease, the pass whose order it is in, and its number in that order.
 Unit = tuple[Lease | None, int, int]
@@ -176,12 +177,22 @@ class StreamBatches:
         self._stream, self._next = None, 0
 
 
-class Leases:
-    """The units that this rank has leased in a pass, and not begun to load."""
+def divide_units(number: int, count: int) -> Iterator[Unit]:
+    """Yields those units of a whole pass that this process gets. They have no leases."""
+    return ((None, number, (first + replica.process) % count) for first in range(0, count, replica.size))
 
-    def __init__(self, coordinator: Coordinator, number: int):
-        self._coordinator, self._number = coordinator, number
+
+class Leases:
+    """The units that this rank has leased in a pass, and not begun to load. A step takes one for each process.
+
+    skip: gets each unit, and returns whether the loop has trained it already.
+    steps: the leases of each step whose unit a loader has taken, and not given to the loop yet.
+    """
+
+    def __init__(self, coordinator: Coordinator, number: int, skip: Callable[[Unit], bool]):
+        self._coordinator, self._number, self._skip = coordinator, number, skip
         self.units: deque[Unit] = deque()
+        self.steps: deque[list[Lease]] = deque()
 
     def fill(self, wanted: int = 1) -> bool:
         """Takes leases until it has so many units, if there are any. Returns whether it has one."""
@@ -191,5 +202,14 @@ class Leases:
         return bool(self.units)
 
     def __iter__(self) -> Iterator[Unit]:
-        while self.fill():
-            yield self.units.popleft()
+        """Yields the unit of this process for each step. Too few units wait for the next iterator, because more may come
+        meanwhile. In its first step, some processes repeat the units of others."""
+        self.steps.clear()
+        least = 1
+        while self.fill(replica.size) and len(self.units) >= least:
+            if self._skip(self.units[0]):
+                self.units.popleft()
+                continue
+            units, least = [self.units.popleft() for _ in range(min(len(self.units), replica.size))], replica.size
+            self.steps.append([lease for lease, _, _ in units if lease])
+            yield units[replica.process % len(units)]

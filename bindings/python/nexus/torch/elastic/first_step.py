@@ -77,9 +77,9 @@ class FirstStep:
     def compare(self, batch: int, learned: int = 0, generators: int = 0) -> None:
         """Only the first call counts. Each mark has 32 bits; 0: not known."""
         learner, marks = self._learner, (batch, learned, generators)
-        if self._is_done:
+        is_done, self._is_done = self._is_done, True
+        if is_done or learner.process:
             return
-        self._is_done = True
         first = torch.tensor([divmod(number, 2**16) for number in (learner.rank, *marks)], dtype=torch.float32, device="cpu")
         with suppress(Error):  # the next merge meets the same failure, and handles it
             learner.group.base(first, name=_NAME, timeline=learner.timeline)

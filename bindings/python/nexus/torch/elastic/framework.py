@@ -93,13 +93,13 @@ class Framework(Loop):
         self._enter()
 
     def lease(self, loader: Any, number: int, size: int, limit: int | None) -> Epoch:
-        learner, length = self._learner, limit or share.find_length(loader)
-        if not length:
-            raise Refusal("with gang.elastic the ranks must know where a stream ends: give its dataset a length, or set a limit")
-        if not self._data or self._data[0] != (loader, size, length):
+        learner = self._learner
+        if not self._data or self._data[0] != (loader, size, limit, share.find_length(loader)):
             check_loader(learner, loader)
-            self._data = (loader, size, length), (Batches(loader, learner.world, size, length) if share.can_divide(loader)
-                                                  else StreamBatches(loader, size, length))
+            if not (length := limit or share.find_length(loader)):
+                raise Refusal("with gang.elastic the ranks must know where a stream ends: give its dataset a length, or set a limit")
+            self._data = (loader, size, limit, share.find_length(loader)), (
+                Batches(loader, learner.world, size, length) if share.can_divide(loader) else StreamBatches(loader, size, length))
         if self._epoch is not None:
             self._epoch.close()
         learner.rates.search()

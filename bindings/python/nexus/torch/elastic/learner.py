@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache
 from itertools import groupby
 from typing import Any, NoReturn
 
@@ -22,16 +23,18 @@ import torch
 from nexus.elastic import Coordinator, Lease, Pace, Status
 from nexus.errors import Conflict, Error, Invalid, NotFound, Unavailable
 from nexus.group import Group
-from nexus.torch.core import ending, generators, mapped, recipe, same_model
+from nexus.torch.core import copies, ending, generators, mapped, recipe, same_model, shards
 from nexus.torch.core.ending import Refusal
+from nexus.torch.core.joint_state import JointState
 from nexus.torch.core.layout import Layout
 from nexus.torch.core.messages import log
-from nexus.torch.core.named import count_bytes
+from nexus.torch.core.named import count_bytes, flatten
+from nexus.torch.core.replica import replica
 from nexus.torch.core.run import JobRun, Options
 from nexus.torch.core.state import Holders, has_only_schedulers, list_state, tell_restored
 from nexus.torch.core.tensors import Tensors, optimized
 from nexus.torch.core.weights import UNDONE, Loads, Undoing, differ, sample
-from nexus.torch.elastic.merger import Merger
+from nexus.torch.elastic.merger import ATTRIBUTES, Merger
 from nexus.torch.elastic.notes import Note
 from nexus.torch.elastic.rates import Rates
 from nexus.torch.elastic.stop import StopSignal
@@ -39,6 +42,8 @@ from nexus.torch.elastic.timeline import Timeline, Waiting
 
 _AGE_MAX = 2  # cycles
 _NOTED_BYTES_MAX = 16 << 10  # of a named value
+#: Calls of the coordinator that only the leader of a replica makes.
+_STATEMENTS = ("train", "propose", "begin_pass", "end_pass", "trained", "request_cycle", "close")
 
 
 class Learner(JobRun):
@@ -65,7 +70,7 @@ class Learner(JobRun):
         self._kept: dict[str, Any] | None = None  # the state in the checkpoint, while this rank returns
         self.has_stepped = False  # in the present batch
         self._options, self._seed = options, torch.initial_seed()
-        self.seed = self._seed & 0xffffff
+        self.seed = replica.lead("the seed", lambda: self._seed & 0xffffff)
         self._wishes = replace(options.wishes, overlap=None)
         self._described: recipe.Choice | None = None
         self._proposed = -1  # for this cycle
@@ -78,6 +83,7 @@ class Learner(JobRun):
         self._common: torch.Tensor | None = None  # a sample of the weights, as the last pass has left them
         self._has_joined = self._trains = self._unmerged = self.has_batch = self._drained = self.is_finished = False
         self.stop_signal = StopSignal(lambda: self._unmerged)
+        replica.is_stopping = lambda: self.stop_signal.has_come or group.stopping
 
     # ---- what the script sees ----------------------------------------------------------------------
 
@@ -96,10 +102,6 @@ class Learner(JobRun):
     @property
     def version(self) -> int:
         return self.status.cycle if self.timeline else 0
-
-    @property
-    def stopping(self) -> bool:
-        return self.stop_signal.has_come or self.group.stopping
 
     @property
     def is_void(self) -> bool:
@@ -121,8 +123,9 @@ class Learner(JobRun):
     def _find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
         if not self.timeline:
             return None
-        self._land()
-        return self._fragments.find(tensor)
+        if replica.size == 1:  # otherwise the script may call this in one process only
+            self._land()
+        return self._merger.find(tensor)
 
     # ---- joining -----------------------------------------------------------------------------------
 
@@ -132,26 +135,34 @@ class Learner(JobRun):
         tensors = self._tensors = Tensors.find(self._models, 2, True, optimizers)
         tensors.spare_masks()
         self.holders.rest.watch(tensors)
-        layout = Layout(tensors)
-        self._fragments, self._loads = layout.fragments, Loads(self._models)
-        self._undoing = Undoing(tensors.trained)
-        facts = [*map(same_model.checksum, self._models), len(self._fragments.base), int(tensors.frozen_checksum())]
+        self._loads, self._undoing = Loads(self._models), Undoing(tensors.trained)
+        copies.follow(tensors)
+        state = JointState("state", self._read_state, has_followers=False)
+        parts = cache(lambda: self._meet(state))
+        self.coordinator = replica.mirror("coordinator", lambda: parts()[0], silent=_STATEMENTS)
+        self._merger = replica.mirror("merger", lambda: parts()[1], ATTRIBUTES, ("find",))
+        self._timeline = replica.mirror("timeline", lambda: parts()[2])
+        self.status, self._has_joined = self.coordinator.status(), True
+        self.returning = self.attempt > 0 or self.status.note_pass > 0
+        self._seed_generators()
+        ending.call_at_exit(self.group, self._finish_at_exit, lambda: self._unmerged or self.has_batch)
+        if replica.size == 1:
+            atexit.register(self._drain_at_exit, os.getpid())
+
+    def _meet(self, state: JointState) -> tuple[Coordinator, Merger, Timeline]:
+        layout = Layout(self._tensors)
+        facts = [*map(same_model.checksum, self._models), len(layout.fragments.base), int(self._tensors.frozen_checksum())]
         model = int.from_bytes(hashlib.sha256(repr(facts).encode()).digest()[:8], "little")
         try:
-            self.coordinator = Coordinator(self.group, model=model, seed=self.seed,
-                                           fragments=len(self._fragments.trained))
+            coordinator = Coordinator(self.group, model=model, seed=self.seed, fragments=len(layout.fragments.trained),
+                                      width=replica.size)
         except Invalid as error:
             if " has no aggregators: " in str(error):
                 raise
             raise Invalid(f"{error}. Compare the sizes and types of the tensors on the ranks. If parameters are frozen, "
                           "call torch.manual_seed before the model is made") from None
-        self.status, self._has_joined = self.coordinator.status(), True
-        self._merger = Merger(self.group, self.coordinator, self._fragments, self._options.codec)
-        self._timeline = Timeline(self.group, self.coordinator, layout, model, self._read_state)
-        self.returning = self.attempt > 0 or self.status.note_pass > 0
-        self._seed_generators()
-        ending.call_at_exit(self.group, self._finish_at_exit)
-        atexit.register(self._drain_at_exit, os.getpid())
+        return (coordinator, Merger(self.group, coordinator, layout.fragments, self._options.codec),
+                Timeline(self.group, coordinator, layout, model, state.read))
 
     def _seed_generators(self) -> None:
         """Gives each attempt of each rank other random numbers."""
@@ -179,7 +190,7 @@ class Learner(JobRun):
         if self.status.progress:
             self.rates.warm_up()
             log.info("rank %d joins after %d batches of the group", self.rank, self.status.progress)
-        return not torch.equal(before, sample(self._tensors.trained.values()))
+        return replica.lead("enter", lambda: not torch.equal(before, sample(self._tensors.trained.values())))
 
     def train(self) -> None:
         """From now on this rank takes part in the rounds."""
@@ -207,7 +218,8 @@ class Learner(JobRun):
     def make_note(self, number: int, progress: int, **fields: Any) -> Note:
         """Returns what ranks that come later need of this one."""
         state = self._read_state()
-        small = {name: saved for name, saved in state["named"].items() if count_bytes(saved) <= _NOTED_BYTES_MAX}
+        small = {name: saved for name, saved in state["named"].items()
+                 if count_bytes(saved) <= _NOTED_BYTES_MAX and not any(map(shards.is_distributed, flatten(saved)))}
         return Note(number, progress, self.own_steps, self.rates.read(), named=small, unsaved=self.holders.find_unsaved(),
                     has_more=len(small) < len(state["named"]) or bool(state["model rest"]), **fields)
 
@@ -216,8 +228,7 @@ class Learner(JobRun):
         if self._kept is None:
             # The note of the first pass cannot know yet whether the training changes frozen parameters.
             may_have_more = self.status.progress and (note.has_more or not note.number and self._tensors.frozen)
-            found = self._timeline.checkpoint.newest() if may_have_more else None
-            self._kept = mapped.mark(found[1].get("state", {})) if found else {}
+            self._kept = mapped.mark(self._timeline.read_newest().get("state", {})) if may_have_more else {}
         state = {**self._kept, "named": {**self._kept.get("named", {}), **note.named}}
         self.own_steps = note.steps
         self.holders.named.write(state["named"])
@@ -274,6 +285,10 @@ class Learner(JobRun):
 
     def refuse(self, reason: str) -> NoReturn:
         """Fails on all ranks: those that stay would end with a wrong model."""
+        replica.lead("a refusal", lambda: self._refuse(reason))
+        raise AssertionError
+
+    def _refuse(self, reason: str) -> None:
         self.train()
         number, deadline = -1, time.monotonic() + 10
         with suppress(Refusal):  # update raises it when the group has the note
@@ -286,12 +301,12 @@ class Learner(JobRun):
 
     # ---- steps -------------------------------------------------------------------------------------
 
-    def begin_batch(self, lease: Lease | None, void: bool = False) -> None:
-        """The loop gets a batch. lease: None if the data has no leases."""
+    def begin_batch(self, leases: Sequence[Lease | None] | None, void: bool = False) -> None:
+        """The loop of each process gets a batch. leases: of these batches; None if the data has none."""
         self.rates.batches += 1
         self.rates.is_void, self.has_batch, self.has_stepped = void, True, False
         if not void:
-            self._pending.append(lease)
+            self._pending += leases or [None] * replica.size
 
     def count(self, leases: Sequence[Lease | None]) -> None:
         """The present batch trains, although it began as a void one. Its step includes these batches."""
@@ -349,7 +364,8 @@ class Learner(JobRun):
         """A pass begins. Raises :class:`Invalid` if the script has changed the model since the last one."""
         self._tensors.refresh(self._models, self.holders.optimizers)
         if self._common is not None:
-            if differ(self._common, sample(self._tensors.trained.values())).any():
+            common = self._common
+            if replica.lead("the weights", lambda: bool(differ(common, sample(self._tensors.trained.values())).any())):
                 self._refuse_weights()
             self._loads.clear()  # it has loaded the same weights again
 
@@ -377,7 +393,7 @@ class Learner(JobRun):
         merger, timeline = self._merger, self._timeline
         merger.collect()
         status = self.update()
-        if timeline.is_unsaved(status) and timeline.checkpoint.is_due() and self.coordinator.state():
+        if timeline.is_due(status):
             if not merger.is_idle:
                 return  # the base must stand still
             timeline.save(status)
@@ -409,8 +425,8 @@ class Learner(JobRun):
         self._proposed, ranks, total = status.cycle, max(status.ranks, 1), self.total or self.rates.total
         is_measured = self._step_seconds and self._merger.exchange_seconds
         seconds = (statistics.median(self._step_seconds), self._merger.exchange_seconds) if is_measured else (0.0, 0.0)
-        situation = recipe.Situation(status.progress / ranks, total and total / ranks, ranks, *seconds,
-                                     len(self._merger.sends))
+        situation = recipe.Situation(status.progress / ranks / replica.size, total and total / ranks / replica.size, ranks,
+                                     *seconds, len(self._merger.sends))
         choice = recipe.choose(self._wishes, situation)
         # Ranks wait only during the start. Later, exchanges without overlap are so short that they may run in the background.
         is_start = choice.every < recipe.INTERVALS[0] or seconds[1] > recipe.WAITING_MAX * choice.every * seconds[0]
@@ -442,14 +458,14 @@ class Learner(JobRun):
         self.write_model()
         self.require_timeline(timeline)
         self._unmerged, self._batch_began = False, None
-        if self._timeline.is_unsaved(self.update()) and self._timeline.checkpoint.is_due():
+        if self._timeline.is_due(self.update()):
             self._timeline.save(self.status)
         if not self._drained:
             self.stop_signal.obey()
 
     def write_model(self) -> None:
         self._land()
-        self._fragments.write_model()
+        self._merger.write_model()
         self._loads.clear()
         self._common = sample(self._tensors.trained.values())
 
@@ -461,8 +477,7 @@ class Learner(JobRun):
         if self._unmerged and not self._loads:
             self.settle(request=True)
             log.info("rank %d stops, and has sent all that it has learned", self.rank)
-            if self._timeline.is_unsaved(self.status):
-                self._timeline.save(self.status)
+            self._timeline.save(self.status, waits=True)
         if self.stop_signal.is_fatal:
             self.coordinator.close()
             self.stop_signal.obey()
@@ -476,7 +491,7 @@ class Learner(JobRun):
     def _finish_at_exit(self) -> None:
         if self._error:
             raise Invalid(f"the last exchange has failed: {self._error!r}")
-        if self.stop_signal.has_come and not self.is_finished:  # exit code 0 would end the training of all ranks
+        if replica.lead("the signal", lambda: self.stop_signal.has_come) and not self.is_finished:  # exit code 0 would end the training of all ranks
             raise Invalid(f"the script of rank {self.rank} has ended after SIGTERM, so the training does not count as "
                           "finished")
         if self._unmerged and not self.is_finished and not self._loads:

@@ -37,6 +37,7 @@ class Loop:
             self._first = self._first or FirstStep(self._learner)
             return StreamBatches(repeat(None), 1, data), data
         data = share.as_loader(data)
+        data = share.copy_loader(data) if share.can_divide(data) else data
         check_loader(self._learner, data)
         length = share.find_length(data)
         if length is None:

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import torch
 
+from nexus._call import Call
 from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
 from nexus.group import Group
 from nexus.torch.core import outliers
 from nexus.torch.core.fragments import Fragment, Fragments
+from nexus.torch.core.push import Push
 
 BUFFERS = 2  # fragments that travel at the same time
 _AHEAD = 2  # steps that a rank makes before it waits for a result; each step of delay costs some quality
@@ -26,17 +28,15 @@ _FIRST_CYCLES = 8  # in these, a model may still be far from its scale
 
 @dataclass
 class _Flight:
-    """A round on its way. parts: the fragment, its buffer ``sent``, and the call."""
+    """A round on its way. pushes: of its fragment, and perhaps of the buffers. steps: since it began."""
 
     round: Round
-    began: float
-    parts: list[tuple[Fragment, torch.Tensor, Any]]
-    jumps: list[tuple[outliers.Jump, float]] = field(default_factory=list)  # each with its outer rate
-    ended: float = 0.0  # the rank itself notices that only after its next step
-    steps: int = 0  # since it began
+    pushes: list[Push]
+    steps: int = 0
 
-    def end(self, _: Any) -> None:
-        self.ended = time.monotonic()
+
+#: Those of a merger. All processes of a rank know them, and only the leader has the merger itself.
+ATTRIBUTES = ("timeline", "sends", "is_idle", "must_wait", "exchange_seconds")
 
 
 class Merger:
@@ -76,56 +76,70 @@ class Merger:
     def start(self) -> None:
         """Sends the fragments of open rounds, as far as buffers are free."""
         while len(self._flights) < BUFFERS and (round := self._coordinator.next_round()):
-            fragments = self._fragments
-            parts = [(fragments.trained[round.fragment], round.learning_rate, round.momentum, self._codec)]
-            if round.fragment == len(self.sends) - 1 and len(fragments.buffers.base):
-                parts.append((fragments.buffers, 1.0, 0.0, "none"))
-            taken = [self._take(fragment) for fragment, *_ in parts]
-            weight, flight = self._coordinator.send(round), _Flight(round, time.monotonic(), [])
-            self._flights.append(flight)
-            self.sends[round.fragment] += 1
-            for (fragment, rate, momentum, codec), (sent, jump) in zip(parts, taken):
-                if jump:
-                    flight.jumps.append((jump, rate))
-                flight.parts.append((fragment, sent, self._group.merge(
-                    fragment.base, sent, name=fragment.name, learning_rate=rate, momentum=momentum,
-                    weight=weight * outliers.JUMP_WEIGHT if jump else weight, codec=codec, timeline=self.timeline,
-                    round=round.number, grace=round.grace, expected=round.expected)))
-            flight.parts[0][2].add_done_callback(flight.end)
+            parts = [self._fragments.trained[round.fragment]]
+            if round.fragment == len(self.sends) - 1 and len(self._fragments.buffers.base):
+                parts.append(self._fragments.buffers)
+            pushes = [Push(self._fragments, fragment, partial(self._check, fragment)) for fragment in parts]
+            weight = self._coordinator.send(round)
+            self._flights.append(_Flight(round, pushes))
+            self.sends = [count + (number == round.fragment) for number, count in enumerate(self.sends)]
+            for push in pushes:
+                push.start(partial(self._merge, round, weight, self.timeline))
 
-    def _take(self, fragment: Fragment) -> tuple[torch.Tensor, outliers.Jump | None]:
-        sent, jump = outliers.take(self._fragments, fragment, self._group.rank)
+    def _check(self, fragment: Fragment, sent: torch.Tensor) -> outliers.Jump | None:
+        jump = outliers.check(self._fragments, fragment, sent, self._group.rank)
         if jump and jump.excess > _EXCESS_MAX:
             is_plausible = fragment is self._fragments.buffers or self._coordinator.status().cycle < _FIRST_CYCLES
             if not (is_plausible and self._group.attempt):  # a jump that comes again after a restart is no accident
                 raise jump.refusal()
-        return sent, jump
+        return jump
+
+    def _rule(self, round: Round, push: Push) -> tuple[float, float, str]:
+        """Returns the outer rate, the momentum and the codec."""
+        return (1.0, 0.0, "none") if push.fragment is self._fragments.buffers else (round.learning_rate, round.momentum, self._codec)
+
+    def _merge(self, round: Round, weight: float, timeline: int, push: Push) -> Call[Any]:
+        rate, momentum, codec = self._rule(round, push)
+        return self._group.merge(push.fragment.base, push.sent, name=push.fragment.name, learning_rate=rate, momentum=momentum,
+                                 weight=weight * outliers.JUMP_WEIGHT if push.jump else weight, codec=codec, timeline=timeline,
+                                 round=round.number, grace=round.grace, expected=round.expected)
 
     def collect(self) -> None:
         """Gives the model the results that have arrived."""
-        for flight in [one for one in self._flights if all(call.done() for _, _, call in one.parts)]:
-            results = [call.wait() for _, _, call in flight.parts]
-            for jump, rate in flight.jumps:
-                jump.check_result(rate)
-            self._seconds.append((flight.ended or time.monotonic()) - flight.began)
+        for flight in [one for one in self._flights if all(push.done() for push in one.pushes)]:
+            results = [push.wait() for push in flight.pushes]
+            for push in flight.pushes:
+                if push.jump:
+                    push.jump.check_result(self._rule(flight.round, push)[0])
+            began, ended = flight.pushes[0].span
+            self._seconds.append(ended - began)
             self._flights.remove(flight)
-            for fragment, sent, _ in flight.parts:
-                self._fragments.apply(fragment, sent)
+            for push in flight.pushes:
+                self._fragments.apply(push.fragment, push.sent)
             self._coordinator.sent(flight.round, not any(one.rejected for one in results), any(one.late for one in results))
 
     def wait(self) -> None:
         """Waits a moment for the oldest result."""
-        for _, _, call in self._flights[0].parts:
+        for push in self._flights[0].pushes:
             with suppress(TimeoutError):  # if the call itself has failed so, collect raises that
-                call.wait(_POLL_S)
+                push.wait(_POLL_S)
+
+    def find(self, tensor: torch.Tensor) -> torch.Tensor | None:
+        """Waits until nothing writes into the base, and returns that of a tensor. The model stays as it is."""
+        for push in (push for flight in self._flights for push in flight.pushes):
+            push.wait()
+        return self._fragments.find(tensor)
+
+    def write_model(self) -> None:
+        self._fragments.write_model()
 
     def abandon(self) -> None:
         """Ends the calls of a timeline that is over."""
-        for flight in self._flights:
-            for fragment, sent, call in flight.parts:
-                with suppress(Error):
-                    call.wait()
-                self._fragments.release(fragment, sent)
+        self._fragments.background.wait()
+        for push in (push for flight in self._flights for push in flight.pushes):
+            with suppress(Error):
+                push.wait()
+            self._fragments.release(push.fragment, push.sent)
         for fragment in self._fragments:
             self._group.release_base(fragment.name)
         self._flights, self.timeline = [], 0

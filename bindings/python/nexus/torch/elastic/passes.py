@@ -15,7 +15,8 @@ from nexus.torch.core import share
 from nexus.torch.core.ending import Refusal
 from nexus.torch.core.fingerprint import Kind
 from nexus.torch.core.messages import log
-from nexus.torch.elastic.batches import Batches, Leases, StreamBatches
+from nexus.torch.core.whole_data import make_whole
+from nexus.torch.elastic.batches import Batches, Leases, StreamBatches, Unit
 from nexus.torch.elastic.learner import Learner
 from nexus.torch.elastic.notes import Note
 
@@ -24,7 +25,11 @@ _VOID_STEPS_MAX = 3
 
 
 def check_loader(learner: Learner, loader: Any) -> None:
-    """Raises :class:`Refusal` if the loader gives only this rank's part of the data."""
+    """Lets the loader give the data of all processes. Raises :class:`Refusal` if it gives only a part."""
+    if not make_whole(loader) and share.can_divide(loader):
+        raise Refusal(f"the processes of rank {learner.rank} have different data, and with gang.elastic any process must be able "
+                      "to train any batch: give each all the data, with or without a DistributedSampler, and seed the generators "
+                      "before it is split; do not use split_batches of Accelerate")
     divider = share.find_divider(loader, learner.rank, learner.world)
     if divider:
         raise Refusal(f"the loader's {divider} divides the data by rank. With gang.elastic the parts of missing ranks "
@@ -37,7 +42,7 @@ class Pass:
     def __init__(self, learner: Learner, batches: Batches | StreamBatches, number: int,
                  variables: dict[str, Any] | None = None):
         self._learner, self._batches, self.number, self._variables = learner, batches, number, variables
-        self._leases = Leases(learner.coordinator, number)
+        self._leases = Leases(learner.coordinator, number, self._skip)
         self._timeline = 0  # in which it was opened
         self._done: set[int] = set()  # units that the loop has trained before it had their leases
         self._steps = self.origin = 0
@@ -69,7 +74,7 @@ class Pass:
                 learner.require_timeline(0)
             self._timeline = learner.timeline
             changed, batches.seed = changed or batches.seed != status.seed, status.seed
-            self._leases, self._done, self._is_settled = Leases(learner.coordinator, self.number), set(), False
+            self._leases, self._done, self._is_settled = Leases(learner.coordinator, self.number, self._skip), set(), False
             if status.note_pass <= self.number:
                 self._begin()
         self.origin = self.number * len(batches)
@@ -119,9 +124,16 @@ class Pass:
         this rank gets the first lease. Otherwise it stays void."""
         learner = self._learner
         if unchanged and self._wait_for_lease() and self._leases.units[0][1:] == (self.number, 0):
-            self._done = set(range(1, given))
-            learner.count([self._leases.units.popleft()[0]])
+            self._done = set(range(given * learner.processes))
+            while self._leases.fill() and self._skip(self._leases.units[0]):
+                self._leases.units.popleft()
         self._steps += 1
+
+    def _skip(self, unit: Unit) -> bool:
+        lease, origin, index = unit
+        if is_done := origin == self.number and index in self._done:
+            self._learner.count([lease])
+        return is_done
 
     def _wait_for_lease(self) -> bool:
         learner = self._learner
@@ -137,16 +149,13 @@ class Pass:
         learner, batches = self._learner, self._batches
         while self._wait_for_lease():
             with closing(batches.load(self._leases)) as units:
-                for (lease, origin, index), whole in units:
-                    if origin == self.number and index in self._done:
-                        learner.count([lease])
-                        continue
-                    learner.begin_batch(lease)
+                for _, whole in units:
+                    learner.begin_batch(self._leases.steps.popleft())
                     yield whole
                     self._end_batch()
                     if self.is_over or self._timeline != learner.timeline:
                         break
-                    self._leases.fill(batches.depth)  # if the sampler has ended, the next one begins with enough
+                    self._leases.fill(batches.depth * learner.processes)  # if the sampler has ended, the next one begins with enough
             if self._timeline != learner.timeline:
                 self.open()
         if not learner.returning:

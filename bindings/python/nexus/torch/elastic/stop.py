@@ -10,11 +10,13 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any
 
+from nexus.torch.core.replica import replica
+
 
 class StopSignal:
     """Handles SIGTERM. A handler of the script still runs, and then the script decides when it ends.
 
-    has_work: returns whether the rank has batches that are not merged.
+    A follower of a replica ends with its leader. has_work: returns whether the rank has batches that are not merged.
     """
 
     def __init__(self, has_work: Callable[[], bool]):
@@ -33,7 +35,9 @@ class StopSignal:
     def _handle(self, number: int, frame: FrameType | None) -> None:
         self.has_come = True
         if not callable(self._former):
-            if os.getpid() != self._process or not self._has_work():
+            if os.getpid() != self._process:
+                self._die()
+            elif not self._has_work():
                 self.obey()
         elif not self._is_handling:  # the script's handler may call the one before it
             self._is_handling = True
@@ -45,13 +49,17 @@ class StopSignal:
     @property
     def is_fatal(self) -> bool:
         """Whether the signal has come, and the script has no handler for it."""
-        return self.has_come and not callable(self._former)
+        return self.has_come and not callable(self._former) and not replica.process
 
     def obey(self) -> None:
         """Ends the process as the signal would have done. Exit code 0 would mean that the training is finished."""
         if self.is_fatal:
-            try:
-                sys.stdout.flush()
-            finally:
-                signal.signal(signal.SIGTERM, signal.SIG_DFL)
-                os.kill(os.getpid(), signal.SIGTERM)
+            self._die()
+
+    @staticmethod
+    def _die() -> None:
+        try:
+            sys.stdout.flush()
+        finally:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            os.kill(os.getpid(), signal.SIGTERM)

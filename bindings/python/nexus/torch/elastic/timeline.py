@@ -42,8 +42,8 @@ class Waiting:
 
 
 class Timeline:
-    """model: the hash that the coordinator has got. checkpoint: the files of the group.
-    read_state: returns what they contain beside the model and the position."""
+    """model: the hash that the coordinator has got.
+    read_state: returns what the checkpoints contain beside the model and the position."""
 
     def __init__(self, group: Group, coordinator: Coordinator, layout: Layout, model: int,
                  read_state: Callable[[], dict[str, Any]]):
@@ -51,7 +51,7 @@ class Timeline:
         self._group, self._coordinator, self._fragments, self._model = group, coordinator, layout.fragments, model
         self._layout = layout
         self._saved = 0  # the progress of the last checkpoint
-        self.checkpoint = GroupCheckpoint(group)
+        self._checkpoint = GroupCheckpoint(group)
 
     def enter(self) -> int:
         """Fills the base. Returns the number of its timeline."""
@@ -96,7 +96,7 @@ class Timeline:
         fragments, position = self._fragments, None
         for fragment in fragments:
             self._group.release_base(fragment.name)
-        self._saved, state = self.checkpoint.newest() or (0, {})
+        self._saved, state = self._checkpoint.newest() or (0, {})
         if state:
             if state.get("model") != self._model:
                 raise Refusal("the checkpoint of this job is of another model: give the job another checkpoint.dir")
@@ -107,7 +107,7 @@ class Timeline:
             self._check_entries()
         else:
             for fragment in fragments:
-                fragment.read(fragment.base)
+                fragments.read(fragment, fragment.base)
             if self._group.attempt:
                 log.warning("there is no checkpoint yet, so the training begins anew")
         number = self._coordinator.begin_timeline(position)
@@ -118,15 +118,26 @@ class Timeline:
                         "all later batches again", self._coordinator.status().progress, max(time.time() - state["time"], 0))
         return number
 
-    def is_unsaved(self, status: Status) -> bool:
+    def read_newest(self) -> dict[str, Any]:
+        """Returns the content of the newest checkpoint, or nothing."""
+        return (self._checkpoint.newest() or (0, {}))[1]
+
+    def _is_unsaved(self, status: Status) -> bool:
         """Returns whether this rank writes the checkpoints, and the group has trained since the last one."""
         return status.is_leader and status.progress > self._saved
 
-    def save(self, status: Status) -> None:
-        """Writes a checkpoint. No merge may be on its way. The position is so old that the base has all its batches."""
-        if position := self._coordinator.state():
-            self._saved = status.progress
-            self.checkpoint.write(status.progress, self._describe(position))
+    def is_due(self, status: Status) -> bool:
+        return self._is_unsaved(status) and self._checkpoint.is_due() and bool(self._coordinator.state())
+
+    def save(self, status: Status, waits: bool = False) -> None:
+        """Begins to write a checkpoint. No merge may be on its way, and later ones start when the base is copied. The
+        position is so old that the base has all its batches."""
+        if self._is_unsaved(status) and (position := self._coordinator.state()):
+            fragments, self._saved = self._fragments, status.progress
+            self._checkpoint.start(status.progress, self._describe(position), [fragments.base, fragments.buffers.base],
+                                   fragments.background)
+        if waits:
+            self._checkpoint.wait()
 
     def finish(self, status: Status) -> None:
         """Leaves the rounds, and keeps the final model for the case that rank 0 and the aggregators are lost. No merge may
@@ -135,7 +146,7 @@ class Timeline:
         self._coordinator.train(False)
         if (rank < _FINAL_WRITERS or status.is_leader) and status.progress and (position := self._coordinator.state()):
             # A checkpoint from the last cycle has the same progress, but an older position.
-            self.checkpoint.write_final(status.progress + 1, self._describe(position), _FINAL_S if rank else 0)
+            self._checkpoint.write_final(status.progress + 1, self._describe(position), _FINAL_S if rank else 0)
 
     def _describe(self, position: bytes) -> dict[str, Any]:
         return {"model": self._model, "position": position, "base": self._fragments.base,

@@ -44,9 +44,9 @@ class Alone:
 
     def save(self, read: Callable[[], State], can_continue: bool) -> None:
         if can_continue and self._store.has_time_for_snapshot:
-            self._store.write_snapshot(self.version, read, _RESULT)
+            self._store.start_snapshot(self.version, read, _RESULT)
         if can_continue and self.version and self._checkpoint.is_due():
-            checkpoints.write(self._checkpoint, self.version, read(), _RESULT)
+            self._checkpoint.start(self.version, {"state": read(), "result": _RESULT})
 
     def resume(self) -> None:
         pass
@@ -64,6 +64,7 @@ class Alone:
         return []
 
     def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
+        self._store.settle()
         # At its exit, the script may have given up in the middle of a batch. Then it must continue from the snapshot.
         if self.version and threading.main_thread().is_alive():
             self._checkpoint.write_final(self.version, {"state": read(), "result": _RESULT}, seconds=0)

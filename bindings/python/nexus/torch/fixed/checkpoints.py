@@ -11,10 +11,6 @@ from nexus.torch.fixed.notes import Note, Notes, repeat
 from nexus.torch.fixed.store import Store, Trail
 
 
-def write(checkpoint: GroupCheckpoint, cycle: int, state: State, result: State) -> None:
-    checkpoint.write(cycle, {"state": state, "result": result})
-
-
 def write_final(checkpoint: GroupCheckpoint, note: Note, state: State, result: State) -> None:
     """note: with which this rank says that it has finished. Its cycle is the progress, so this file counts before
     an ordinary one of the last exchange."""

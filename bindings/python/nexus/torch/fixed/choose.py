@@ -6,7 +6,9 @@ import torch
 
 from nexus.errors import NotFound
 from nexus.group import Group
+from nexus.torch.core.ending import Refusal
 from nexus.torch.core.recipe import Wishes
+from nexus.torch.core.replica import replica
 from nexus.torch.core.task_files import task_path
 from nexus.torch.core.tensors import Tensors
 from nexus.torch.fixed import notes
@@ -38,6 +40,9 @@ def choose_exchange(group: Group, tensors: Tensors, wishes: Wishes, codec: str) 
         return LegacyExchange(group, tensors, wishes, codec, snapshot, True)
     if world > 1 and not (has_files or group.attempt and _exists(group, notes.NAME, len(notes.new_table(world)))):
         has_begun = group.attempt > 0 and _exists(group, *describe_notes(world, tensors))
+        if group.has_old_worker and replica.size > 1:
+            raise Refusal("an aggregator of this job is on a worker of release 0.1.0, and ranks with several processes need "
+                          "a later one: upgrade that worker")
         if has_begun or group.has_old_worker:
             return LegacyExchange(group, tensors, wishes, codec, None, has_begun)
     tensors.average_extra(False)

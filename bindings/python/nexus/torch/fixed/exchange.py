@@ -36,6 +36,11 @@ class Cycle:
 Check = Callable[[dict[int, Signs]], None]
 
 
+#: Those of an exchange. All processes of a rank know them, and only the leader has the exchange itself.
+ATTRIBUTES = ("version", "seed", "is_common", "learned_the_same", "pace_state", "has_old_ranks", "every", "waited_seconds",
+              "is_asked", "wants_state")
+
+
 class Exchange(Protocol):
     """The common parameters, the exchanges that change them, and the saved state of this rank."""
 

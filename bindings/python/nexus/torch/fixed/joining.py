@@ -196,7 +196,7 @@ class Joining:
         checksums = {note.checksum for note in notes.ranks.values()}
         self._base.layout.choose(len(checksums) == 1 and 0 not in checksums)
         for fragment in self._base.travelling if self._group.attempt else ():
-            fragment.read(fragment.base)
+            self._base.fragments.read(fragment, fragment.base)
         self._set_parameters(notes.ranks[0].generation, 0, None)
         self._trail = None
         self._store.clear()

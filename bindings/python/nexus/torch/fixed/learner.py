@@ -13,17 +13,20 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.group import Group
-from nexus.torch.core import ending, generators, mapped, same_model
+from nexus.torch.core import copies, ending, generators, mapped, same_model
+from nexus.torch.core.joint_state import JointState, select_own
 from nexus.torch.core.messages import log
 from nexus.torch.core.once import gather_once
+from nexus.torch.core.replica import replica
 from nexus.torch.core.run import JobRun, Options
 from nexus.torch.core.share import Division, Share, agree, check_again, divide
 from nexus.torch.core.state import REMEDY, Holders, last_step, list_state, tell_restored
 from nexus.torch.core.task_files import task_path
 from nexus.torch.core.tensors import Tensors, write_gradients
 from nexus.torch.core.weights import UNDONE, Loads, Undoing, Watch
+from nexus.torch.core.whole_data import make_whole
 from nexus.torch.fixed.choose import choose_exchange
-from nexus.torch.fixed.exchange import Cycle, Exchange, Signs, State
+from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Exchange, Signs, State
 
 _COUNTS = f"If the loop depends on a count or an object that a restarted rank loses, use run.steps, or {REMEDY}"
 
@@ -77,8 +80,8 @@ class Learner(JobRun):
     @property
     def progress(self) -> int:
         if self.returning:  # a loop without a loader begins at the saved step
-            return int(self.saved.get("batches", self.steps) + self.saved["since"]) * self.world
-        return (self._batches + self._since) * self.world
+            return int(self.saved.get("batches", self.steps) + self.saved["since"]) * self.world * self.processes
+        return (self._batches + self._since) * self.world * self.processes
 
     @property
     def is_asked(self) -> bool:
@@ -95,8 +98,11 @@ class Learner(JobRun):
         options = self._options
         self.take(models, optimizers)
         self._tensors = Tensors.find(self._models, self.world, options.buffers == "mean", optimizers)
-        self._exchange = choose_exchange(self.group, self._tensors, options.wishes, options.codec)
-        saved, self._joined = self._exchange.join(self._compare), True
+        copies.follow(self._tensors)
+        self._state = JointState("state", self._read_state)
+        self._exchange = replica.mirror("exchange", lambda: choose_exchange(self.group, self._tensors, options.wishes,
+                                                                            options.codec), ATTRIBUTES, ("resume", "find"))
+        saved, self._joined = select_own(self._exchange.join(self._compare)), True
         self._exchange.write_model()
         self._tensors.own_extra(saved.get("own", ()))
         self.holders.rest.watch(self._tensors)
@@ -110,7 +116,7 @@ class Learner(JobRun):
             log.warning("rank %d was restarted, but finds no saved state: it begins anew", self.rank)
         elif self.attempt and not self.returning:
             log.info("rank %d continues at step 0", self.rank)
-        ending.call_at_exit(self.group, self._finish_at_exit)
+        ending.call_at_exit(self.group, self._finish_at_exit, lambda: bool(self._since or self._stepped))
 
     def _compare(self) -> None:
         """Raises :class:`Invalid` on all ranks if their models differ."""
@@ -141,17 +147,18 @@ class Learner(JobRun):
 
         is_first: False if a restarted rank may begin with a later loader.
         """
+        is_whole = make_whole(loader)
         if self._division and not self._divided:
             check_again(loader, self.rank, self.world, self._division, is_first)
-        first = self._division or agree(self.group, loader, self._exchange.seed)
+        first = self._division or replica.lead("the data", lambda: agree(self.group, loader, self._exchange.seed))
         division = Division(first.seed, first.own) if self._division and self._divided else first
         self._division, self._divided = first, True
-        return divide(loader, self.rank, self.world, division)
+        return divide(loader, self.rank, self.world, division, replica.size if is_whole else 1)
 
     def seed(self) -> None:
         """Gives the ranks different random numbers, for dropout and augmentation."""
         if self.rank:
-            generators.seed(torch.initial_seed() + self.rank)
+            generators.seed(torch.initial_seed() + self.rank * generators.STRIDE)
 
     # ---- steps -----------------------------------------------------------------------------------------
 
@@ -185,6 +192,7 @@ class Learner(JobRun):
         Batches decide about exchanges, because their number is equal on all ranks. Steps are not: a
         GradScaler skips some.
         """
+        replica.lead("the next batch", lambda: None)
         self._count_batch()
         self._offer_state()
 
@@ -316,7 +324,7 @@ class Learner(JobRun):
     def _save(self, can_continue: bool) -> None:
         if self._unsaved:
             self._unsaved = False
-            self._exchange.save(self._read_state, can_continue)
+            self._exchange.save(self._state.read, can_continue)
 
     def _offer_state(self) -> None:
         """Saves the state after the last exchange, or lets the loop do that soon."""
@@ -424,7 +432,7 @@ class Learner(JobRun):
             loaded.update(one.weights for one in signs.values())
 
         mark = self._watch.present_mark() if self._watch.loads else 0
-        same = self._exchange.meet(self._signs(True, mark), bool(changes), check, self._read_state)
+        same = self._exchange.meet(self._signs(True, mark), bool(changes), check, self._state.read)
         if len(loaded) > 1 and 0 not in loaded and not self.rank:
             log.warning("the ranks agreed when the training ended, but have different weights now, for example their "
                         "own best or averaged ones")

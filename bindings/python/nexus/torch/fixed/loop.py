@@ -35,9 +35,9 @@ class Loop:
 
     def divide(self, data: Any) -> tuple[Iterable[Any], int | None]:
         if isinstance(data, int):
-            if data < self._learner.world:
-                raise Invalid(f"there are {data} batches for {self._learner.world} ranks: use fewer ranks")
-            return repeat(None), data // self._learner.world
+            if data < (count := self._learner.world * self._learner.processes):
+                raise Invalid(f"there are {data} batches for {count} ranks or processes: use fewer")
+            return repeat(None), data // count
         data = share.as_loader(data)
         own = share.copy_loader(data) if share.can_divide(data) else data
         self._shares[id(own)] = self._learner.divide(own, is_first=self.epoch == 0)

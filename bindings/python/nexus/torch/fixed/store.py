@@ -8,22 +8,22 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from nexus.errors import Corrupt
 from nexus.torch.core import mapped
+from nexus.torch.core.background import SMALL_BYTES, Background
 from nexus.torch.core.budget import Budget
 from nexus.torch.core.messages import log
-from nexus.torch.core.state_file import flush_files, write_state
+from nexus.torch.core.state_file import Draft, flush_files, write_state
 from nexus.torch.fixed.exchange import State
 
 #: The shares of the time for snapshots, and for waiting until results are written.
 SNAPSHOT_SHARE, LOG_SHARE, LOG_FREE_SECONDS = 0.02, 0.005, 5.0
-#: The results after a snapshot take at most so many bytes, and at most this share of the free space.
-LOG_BYTES_MAX, LOG_SPACE_SHARE = 16 << 30, 0.25
+#: After so many results, or so many bytes if that is more, a snapshot follows. They take at most this share of the free space.
+LOG_RESULTS, LOG_BYTES, LOG_SPACE_SHARE = 4, 1 << 30, 0.25
 
 
 @dataclass(frozen=True)
@@ -35,24 +35,14 @@ class Trail:
     seconds: float  # that the script has needed for these
 
 
-def _submit(thread: ThreadPoolExecutor, work: Callable[[], None]) -> Future[None] | None:
-    try:
-        return thread.submit(work)
-    except RuntimeError:  # the program is ending, and Python starts no thread
-        work()
-        return None
-
-
 class Store:
     """The files of a rank. It warns of errors: without its files a rank continues as one that has moved."""
 
     def __init__(self, folder: Path, rank: int):
         self.folder, self._rank = folder, rank
-        self._writer, self._flusher = ThreadPoolExecutor(1, "nexus-results"), ThreadPoolExecutor(1, "nexus-flush")
-        self._writing: Future[None] | None = None
-        self._flushing: Future[None] | None = None
+        self._writer, self._flusher = Background("results"), Background("snapshots")
         self._snapshot_time, self._log_time = Budget(SNAPSHOT_SHARE), Budget(LOG_SHARE, LOG_FREE_SECONDS)
-        self._room = 0  # bytes for results
+        self._room = self._logged = self._result_size = 0  # bytes: for results; of those since the snapshot; of one
         self._written = -1  # the cycle of the last result
         self._warned: set[str] = set()
 
@@ -61,6 +51,9 @@ class Store:
             self._warned.add(why)
             log.warning("rank %d cannot keep all of its state: %s. If the rank fails, it may continue with the state of "
                         "another one", self._rank, why)
+
+    def _warn_of(self, error: OSError) -> None:
+        self._warn(f"{error.strerror or error} in {self.folder}")
 
     def _list(self, kind: str) -> list[int]:
         numbers = (path.name[len(kind) + 1:] for path in self.folder.glob(f"{kind}-*"))
@@ -72,7 +65,7 @@ class Store:
             mapped.release(state)  # if it comes from another file
             return True
         except OSError as error:
-            self._warn(f"{error.strerror or error} in {self.folder}")
+            self._warn_of(error)
             return False
 
     def _delete(self, is_unwanted: Callable[[int], bool]) -> None:
@@ -83,7 +76,7 @@ class Store:
 
     def _measure_room(self) -> None:
         with suppress(OSError):
-            self._room = min(LOG_BYTES_MAX, int(LOG_SPACE_SHARE * shutil.disk_usage(self.folder).free))
+            self._room = int(LOG_SPACE_SHARE * shutil.disk_usage(self.folder).free)
 
     # ---- reading ---------------------------------------------------------------------------------------
 
@@ -135,15 +128,15 @@ class Store:
             if self._write(f"result-{cycle}", result):
                 self._written = cycle
 
-        self._writing = _submit(self._writer, write)
+        self._writer.submit(write)
 
     def append(self, cycle: int, result: State, size: int) -> None:
         """Begins to write a result of so many bytes. Its tensors must not change before ``wait``. If the log takes
         too much time or space, it ends until the next snapshot."""
         if not self.reaches(cycle - 1):
             return
-        self._room -= size
-        if self._room < 0:
+        self._logged, self._result_size = self._logged + size, size
+        if self._logged > min(self._room, 2 * self._log_bytes):
             self._warn("the results since its last snapshot take too much space")
         elif not self._log_time.has_room:
             self._warn("its disk is too slow for the result of each exchange")
@@ -152,43 +145,68 @@ class Store:
 
     def wait(self) -> None:
         """Waits until the last result is written."""
-        writing, self._writing = self._writing, None
-        if writing and not writing.done():
+        if not self._writer.is_idle:
             with self._log_time.spending():
-                writing.result()
+                self._writer.wait()
+
+    def settle(self) -> None:
+        """Waits for all files."""
+        self._writer.wait()
+        self._flusher.wait()
+
+    @property
+    def _log_bytes(self) -> int:
+        return max(LOG_RESULTS * self._result_size, LOG_BYTES)
 
     @property
     def has_time_for_snapshot(self) -> bool:
-        return self._snapshot_time.has_room and (not self._flushing or self._flushing.done())
+        """It also has if the next result fills the log."""
+        return (self._snapshot_time.has_room or self._logged + self._result_size >= self._log_bytes) and self._flusher.is_idle
 
-    def write_snapshot(self, cycle: int, read: Callable[[], State], result: State) -> bool:
+    def start_snapshot(self, cycle: int, read: Callable[[], State], result: State) -> None:
         """Writes the state after a cycle, and its result if the log lacks that. Older files go when these are flushed.
-        Returns whether both are written."""
-        # The one before the first step is free, so another follows soon: a trainer that repeats its whole run would
-        # also load its own checkpoints.
-        with self._snapshot_time.spending() if cycle else nullcontext():
-            if not self._write(f"snapshot-{cycle}", read()):
-                return False
-            if self._writing:
-                self._writing.result()
-            if self._written != cycle and not self._write(f"result-{cycle}", result):
-                return False
-        self._written = cycle
-        self._measure_room()
+        The state may change at once, the result after ``wait``. The background finishes a large file."""
+        def write_result() -> None:
+            if self._written == cycle or self._write(f"result-{cycle}", result):
+                self._written = cycle
+
+        def finish() -> None:
+            has_result.result()
+            try:
+                draft.finish(flush=False)
+            except OSError as error:
+                self._warn_of(error)
 
         def flush() -> None:
-            with suppress(OSError):
+            with suppress(OSError):  # also if one is missing
                 flush_files(self.folder / f"snapshot-{cycle}", self.folder / f"result-{cycle}", self.folder,
                             self.folder.parent)
                 self._delete(cycle.__gt__)
 
-        self._flushing = _submit(self._flusher, flush)
-        return True
+        # The one before the first step is free, so another follows soon: a trainer that repeats its whole run would
+        # also load its own checkpoints.
+        with self._snapshot_time.spending() if cycle else nullcontext():
+            try:
+                draft = Draft(self.folder / f"snapshot-{cycle}", read())
+            except OSError as error:
+                return self._warn_of(error)
+            has_result = self._writer.submit(write_result)
+            if draft.size < SMALL_BYTES:
+                finish()
+            else:
+                self._flusher.submit(finish)
+        self._logged = 0
+        self._measure_room()
+        self._flusher.submit(flush)
+
+    def write_snapshot(self, cycle: int, read: Callable[[], State], result: State) -> bool:
+        """The same, but waits. Returns whether both are written."""
+        self.start_snapshot(cycle, read, result)
+        self.settle()
+        return self._written == cycle and (self.folder / f"snapshot-{cycle}").exists()
 
     def clear(self) -> None:
         """Deletes all files."""
-        for work in (self._writing, self._flushing):
-            if work:
-                work.result()
+        self.settle()
         shutil.rmtree(self.folder, ignore_errors=True)
         self._written = -1

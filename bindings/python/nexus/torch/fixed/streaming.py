@@ -98,7 +98,7 @@ class Streaming:
 
     def write_model(self) -> None:
         for fragment in self._base.travelling:
-            fragment.write(self._base.select(self._replayed, fragment) if self._replayed else fragment.base)
+            self._fragments.write(fragment, self._base.select(self._replayed, fragment) if self._replayed else fragment.base)
 
     def find(self, tensor: torch.Tensor) -> torch.Tensor | None:
         if self._window:
@@ -151,7 +151,7 @@ class Streaming:
             if not window.advance(batches, hurry, applies, self._is_closing):
                 return False
             notes, self._window = window.notes, None
-            self.is_common, self._exchange_seconds = window.is_common and not batches, window.seconds
+            self.is_common, self._exchange_seconds = not batches and window.is_common, window.seconds
             checksums = {note.checksum for note in notes.training.values()}
             self.learned_the_same = len(notes.training) > 1 and len(checksums) == 1 and 0 not in checksums
             self._complete(notes, window.result)
@@ -198,9 +198,10 @@ class Streaming:
             if self.is_asked:
                 self._help(read if can_continue else None)
             if can_continue and self._wants_snapshot:
-                self._store.write_snapshot(self.version, read, self._result())
+                self._store.start_snapshot(self.version, read, self._result())
             if can_continue and self._wants_checkpoint:
-                checkpoints.write(self._checkpoint, self.version, read(), self._result())
+                self._checkpoint.start(self.version, {"state": read(), "result": self._result()},
+                                       list(self._base.as_result().values()), self._fragments.background)
             self._wants_snapshot = False
 
     def _help(self, read: Callable[[], State] | None) -> None:
@@ -223,13 +224,7 @@ class Streaming:
     # ---- the end -----------------------------------------------------------------------------------------
 
     def _model_checksum(self) -> int:
-        total = 0
-        for fragment in self._fragments.trained:
-            values = self._fragments.lend(fragment)
-            fragment.read(values)
-            total += checksum(values)
-            self._fragments.release(fragment, values)
-        return total % 2**32
+        return sum(checksum(values) for _, values in self._fragments.read_each()) % 2**32
 
     def _write_final(self, note: Note, read: Callable[[], State]) -> None:
         if self.version and not self._has_final:
@@ -252,6 +247,7 @@ class Streaming:
     def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
         own = self._model_checksum() if changed else checksum(self._fragments.base)
         while True:
+            self._store.settle()
             if not self._store.reaches(self.version) and not self._replayed and not self._notes.is_end:
                 self._store.write_snapshot(self.version, read, self._result())  # soon no other rank can help this one
             notes, result = self._find_repeated()

@@ -9,13 +9,14 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Collection
+from concurrent.futures import Future
 from typing import Any, NamedTuple
-
-import torch
 
 from nexus._call import Call
 from nexus.torch.core import outliers
+from nexus.torch.core.background import finished
 from nexus.torch.core.fragments import Fragment
+from nexus.torch.core.push import Push
 from nexus.torch.fixed.base import Base
 from nexus.torch.fixed.exchange import State
 from nexus.torch.fixed.notes import Board, Notes
@@ -65,13 +66,15 @@ class Window:
                   (overlap, False, buffers)]
         self._events = deque(event for event in events if len(event[2].base))
         self._notes: Notes | None = None
-        self._sent: dict[Fragment, torch.Tensor] = {}
-        self._jumps: dict[Fragment, outliers.Jump | None] = {}
-        self._calls: dict[Fragment, Call[Any]] = {}
+        self._pushes: dict[Fragment, Push] = {}
         self._began = time.perf_counter()
         self._spans: list[tuple[float, float]] = []
-        self.is_common = True
-        """The model has the results, and nothing else."""
+        self._equal: list[Future[bool]] = []  # whether the model had what was sent
+
+    @property
+    def is_common(self) -> bool:
+        """Whether the model has the results, and nothing else."""
+        return all(one.result() for one in self._equal)
 
     @property
     def notes(self) -> Notes:
@@ -94,25 +97,25 @@ class Window:
         while self._events and (hurry or self._events[0][0] <= batches):
             _, leaves, fragment = self._events.popleft()
             if leaves:
-                self._sent[fragment], self._jumps[fragment] = self._take(fragment)
+                self._pushes[fragment] = self._take(fragment)
                 self._send(wait=False)
             else:
                 self._send(wait=True)
-                self._receive(fragment, applies, replaces)
+                self._receive(fragment, applies, replaces, has_trained=batches > 0)
         due = next((batch for batch, leaves, _ in self._events if not leaves), 0)
         self._send(wait=due - batches < _SHORT)
         return not self._events
 
     def settle(self) -> None:
         """Waits until nothing writes into the base."""
-        for call in self._calls.values():
-            call.wait()
+        for push in self._pushes.values():
+            push.wait()
 
-    def _take(self, fragment: Fragment) -> tuple[torch.Tensor, outliers.Jump | None]:
-        fragments = self._base.fragments
+    def _take(self, fragment: Fragment) -> Push:
+        fragments, has_base = self._base.fragments, fragment not in self._merged
         if self._is_lost:
-            return fragments.lend(fragment).copy_(fragment.base), None
-        return outliers.take(fragments, fragment, self._rank, has_base=fragment not in self._merged)
+            return Push(fragments, fragment, lambda _: None, fragments.lend(fragment).copy_(fragment.base))
+        return Push(fragments, fragment, lambda sent: outliers.check(fragments, fragment, sent, self._rank, has_base))
 
     def _rule(self, fragment: Fragment) -> tuple[float, float]:
         """Returns the outer rate and momentum."""
@@ -124,30 +127,30 @@ class Window:
         """Sends the fragments that have left, as soon as the notes say how they are merged."""
         if not (wait or isinstance(self._source, Notes) or self._source.done()):
             return
-        notes = self.notes
-        for fragment, sent in self._sent.items():
-            if fragment in self._calls or fragment in self._merged:
-                continue
-            is_exact = fragment is self._base.fragments.buffers or any(note.weights for note in notes.training.values())
-            codec = "none" if is_exact else "int8" if self._codec == "top_k" and notes.first.is_closing else self._codec
-            weight = outliers.JUMP_WEIGHT if self._jumps[fragment] else float(not self._is_lost)
-            self._calls[fragment] = self._base.merge(fragment, sent, *self._rule(fragment), weight, codec)
-            if self._overlap:
-                self._measure(self._calls[fragment])
+        _ = self.notes
+        for push in self._pushes.values():
+            if not push.has_started and push.fragment not in self._merged:
+                push.start(self._merge, measures=self._overlap > 0)
 
-    def _measure(self, call: Call[Any]) -> None:
-        began = time.perf_counter()
-        call.add_done_callback(lambda _: self._spans.append((began, time.perf_counter())))
+    def _merge(self, push: Push) -> Call[Any]:
+        notes, fragment = self.notes, push.fragment
+        is_exact = fragment is self._base.fragments.buffers or any(note.weights for note in notes.training.values())
+        codec = "none" if is_exact else "int8" if self._codec == "top_k" and notes.first.is_closing else self._codec
+        weight = outliers.JUMP_WEIGHT if push.jump else float(not self._is_lost)
+        return self._base.merge(fragment, push.sent, *self._rule(fragment), weight, codec)
 
-    def _receive(self, fragment: Fragment, applies: bool, replaces: bool) -> None:
-        if fragment in self._calls:
-            self._calls[fragment].wait()
-        if jump := self._jumps.pop(fragment):
-            jump.check_result(self._rule(fragment)[0])
-        sent = self._sent.pop(fragment)
-        values = self._base.select(self.result, fragment) if self.result else fragment.base
-        if applies and replaces:
-            fragment.write(values)
-        elif not (applies and fragment.apply(sent, values)):
-            self.is_common = False
-        self._base.fragments.release(fragment, sent)
+    def _receive(self, fragment: Fragment, applies: bool, replaces: bool, has_trained: bool) -> None:
+        fragments, push = self._base.fragments, self._pushes.pop(fragment)
+        push.wait()
+        self._spans += [push.span] if push.span[1] else []
+        if push.jump:
+            push.jump.check_result(self._rule(fragment)[0])
+        logged = self._base.select(self.result, fragment) if self.result else None
+        if applies and not replaces:
+            is_equal = fragments.apply(fragment, push.sent, logged, compares=not has_trained)
+            self._equal.append(finished(False) if has_trained else is_equal)
+            return
+        fragments.release(fragment, push.sent)
+        if applies:
+            fragments.write(fragment, fragment.base if logged is None else logged)
+        self._equal.append(finished(applies))

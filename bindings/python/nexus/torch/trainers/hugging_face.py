@@ -25,7 +25,7 @@ log = logging.getLogger("nexus")
 class _Hooks:
     """The methods ``on_...`` are those of a callback. ``WRAPPED`` names those that run in place of the trainer's."""
 
-    WRAPPED: tuple[str, ...] = ("train", "training_step")
+    WRAPPED: tuple[str, ...] = ("train", "training_step", "get_train_dataloader")
 
     def __init__(self, run: DiLoCo, trainer: Any):
         self._run, self._trainer, self._meter = run, trainer, Meter(run)
@@ -77,8 +77,6 @@ class _Hooks:
 class _Fixed(_Hooks):
     """A restarted rank lets the trainer resume in its own way, from a folder that says at which step the rank was."""
 
-    WRAPPED = (*_Hooks.WRAPPED, "get_train_dataloader")
-
     def __init__(self, run: DiLoCo, trainer: Any):
         super().__init__(run, trainer)
         self._share: Share | None = None
@@ -93,8 +91,9 @@ class _Fixed(_Hooks):
         if saved["ended"]:  # the trainer makes a step even if it resumes at its last one
             state["global_step"] = sys.maxsize * (state["max_steps"] + 1)
         with tempfile.TemporaryDirectory(dir=Path(os.environ["NEXUS_TASK_FILE"]).parent) as folder:
-            trainer.save_model(folder, _internal_call=True)
             Path(folder, "trainer_state.json").write_text(json.dumps(state))
+            wrap(trainer, "_load_from_checkpoint",  # the model has its weights
+                 lambda load, path, *others, **options: None if path == folder else load(path, *others, **options))
             trainer.args.ignore_data_skip = False
             return train(folder)
 
@@ -173,6 +172,22 @@ class _Elastic(_Hooks):
         if checkpoint:
             refuse_resuming(self._run, "resume_from_checkpoint")
         return train(None)
+
+    def get_train_dataloader(self, make: Any) -> Any:
+        """Each process gets all batches, so the trainer counts the same steps on ranks of any size."""
+        accelerator = self._trainer.accelerator
+        if not self._called:
+            return make()
+        if self._run.processes == 1 or not isinstance(self._trainer.train_dataset, IterableDataset):
+            self._run.divide(loader := make())
+            return loader
+        prepare = sys.modules["accelerate.data_loader"].prepare_data_loader
+        accelerator.prepare_data_loader = lambda loader, **_: prepare(loader, accelerator.device, 1, 0, put_on_device=True,
+                                                                      dispatch_batches=False)
+        try:
+            return make()
+        finally:
+            del accelerator.prepare_data_loader
 
     def get_batch_samples(self, get: Any, _: Any, count: int, *arguments: Any, **options: Any) -> Any:
         batches = self._epoch.next_step()
@@ -275,9 +290,14 @@ class _Elastic(_Hooks):
 
 def connect(run: DiLoCo, trainer: Any) -> None:
     """Adds the callback to a trainer. Raises :class:`Refusal` if it cannot train with DiLoCo."""
-    if trainer.args.world_size > 1 or trainer.is_deepspeed_enabled or trainer.is_fsdp_enabled:
-        raise Refusal("the trainer is set up for a parallel training of its own: remove launch: torchrun from the job, "
-                      "and DeepSpeed or FSDP from the arguments; or do not call diloco")
+    if trainer.is_deepspeed_enabled:
+        raise Refusal("DeepSpeed keeps its own copy of the weights, so it would undo each exchange: use FSDP2 instead")
+    if trainer.args.world_size > run.processes:
+        raise Refusal("the trainer is set up for a parallel training of its own over several ranks: submit the job with "
+                      "--processes instead of launch: torchrun; or do not call diloco")
+    if trainer.args.world_size < run.processes:
+        raise Refusal(f"the rank has {run.processes} processes, but the trainer does not join them: give the job GPUs, or the "
+                      "trainer use_cpu=True")
     if trainer.args.auto_find_batch_size:
         raise Refusal("with auto_find_batch_size the ranks may choose different sizes: set per_device_train_batch_size")
     bases = _Elastic if run.is_elastic else _Fixed, sys.modules["transformers"].TrainerCallback
@@ -285,5 +305,5 @@ def connect(run: DiLoCo, trainer: Any) -> None:
     trainer.add_callback(hooks)
     for name in hooks.WRAPPED:
         wrap(trainer, name, getattr(hooks, name))
-    trainer.is_world_process_zero = lambda: run.rank == 0  # only one rank reports to other services
-    trainer.state.is_world_process_zero = run.rank == 0
+    is_first = trainer.state.is_world_process_zero = run.rank == run.process == 0
+    trainer.is_world_process_zero = lambda: is_first  # only one process reports to other services

@@ -124,8 +124,8 @@ class _Fixed(_Hooks):
         self._shares: dict[int, Share | None] = {}  # of the present loaders
         self._loaded_epoch = -1  # in which the trainer has taken these loaders
         self._saved: dict[str, Any] = {}
-        # As in the trainer's own parallel training: scripts divide streams by these.
-        trainer.strategy.global_rank, trainer.strategy.world_size = run.rank, run.world
+        if not hasattr(trainer.strategy, "parallel_devices"):  # as in a parallel training: scripts divide streams by these
+            trainer.strategy.global_rank, trainer.strategy.world_size = run.rank, run.world
 
     def _join(self) -> None:
         self._refuse_second_fit()
@@ -272,6 +272,7 @@ class _Elastic(_Hooks):
         return self._validates and bool(trainer.fit_loop.epoch_loop._should_check_val_epoch())
 
     def _take(self, loader: Any) -> Any:
+        self._run.divide(loader)
         trainer, length = self._trainer, find_length(loader)
         if length is None:
             limit = trainer.limit_train_batches
@@ -365,9 +366,14 @@ def connect(run: DiLoCo, trainer: Any) -> None:
     """Adds the callback to a trainer. Raises :class:`Refusal` if it cannot train with DiLoCo."""
     name = next(kind.__module__ for kind in type(trainer).__mro__ if kind.__module__.endswith(".trainer.trainer"))
     package, strategy = sys.modules[name.removesuffix(".trainer.trainer")], trainer.strategy
-    if not isinstance(strategy, package.strategies.SingleDeviceStrategy):
-        raise Refusal(f"the trainer has the strategy {type(strategy).__name__}, a parallel training of its own: give each "
-                      "rank one device (devices=1) and remove launch: torchrun from the job; or do not call diloco")
+    kinds, count = package.strategies, max(trainer.num_devices * trainer.num_nodes, strategy.world_size)
+    if isinstance(strategy, (kinds.DeepSpeedStrategy, kinds.FSDPStrategy)):
+        raise Refusal(f"Nexus cannot reach the weights in a {type(strategy).__name__}: use ModelParallelStrategy with "
+                      "fully_shard, which is FSDP2")
+    if count != run.processes:
+        raise Refusal(f"the trainer has the strategy {type(strategy).__name__} with {count} devices, and the rank has "
+                      f"{run.processes} processes. For a parallel training of its own, submit the job with --processes instead "
+                      "of launch: torchrun, and give the trainer as many devices; otherwise give it devices=1")
     hooks = type("DiLoCoCallback", (_Elastic if run.is_elastic else _Fixed, package.Callback), {})(run, trainer)
     trainer.callbacks.insert(0, hooks)  # as the first one, it lets the others see the common model
-    package.utilities.rank_zero_only.rank = run.rank  # only rank 0 logs
+    package.utilities.rank_zero_only.rank = run.rank * run.processes + run.process  # only rank 0 logs

@@ -1,0 +1,74 @@
+"""Work that the training thread leaves to another one."""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+#: Less data is not worth a change of the thread.
+SMALL_BYTES = 4 << 20
+_IDLE_S = 60.0  # then the thread ends
+
+
+def finished(result: T) -> Future[T]:
+    future: Future[T] = Future()
+    future.set_result(result)
+    return future
+
+
+class Background:
+    """Does one piece of work after the other. After an error, all later ones fail with it.
+
+    Unlike an executor, it works while Python shuts down, and does not keep a process alive that has failed.
+    is_inline: ``submit`` does the work itself, and raises its error.
+    """
+
+    def __init__(self, name: str, is_inline: bool = False):
+        self._name, self._is_inline = f"nexus-{name}", is_inline
+        self._queue: deque[tuple[Callable[[], Any], Future[Any]]] = deque()
+        self._changed, self._has_thread = threading.Condition(), False
+        self._last: Future[Any] = finished(None)
+        self._error: BaseException | None = None
+
+    def _run(self, idle_s: float) -> None:
+        while True:
+            with self._changed:
+                if not self._changed.wait_for(lambda: self._queue, idle_s):
+                    self._has_thread = False
+                    return
+                work, future = self._queue.popleft()
+            try:
+                if self._error:
+                    raise self._error
+                future.set_result(work())
+            except BaseException as error:
+                self._error = error
+                future.set_exception(error)
+            del work, future  # they may keep large tensors
+
+    def submit(self, work: Callable[[], T]) -> Future[T]:
+        if self._is_inline:
+            return finished(work())
+        future: Future[T] = Future()
+        with self._changed:
+            self._queue.append((work, future))
+            self._changed.notify()
+            self._last, has_thread, self._has_thread = future, self._has_thread, True
+        if not has_thread:
+            try:
+                threading.Thread(target=self._run, args=(_IDLE_S,), name=self._name, daemon=True).start()
+            except RuntimeError:  # the program is ending, and Python starts no thread
+                self._run(0)
+        return future
+
+    @property
+    def is_idle(self) -> bool:
+        return self._last.done()
+
+    def wait(self) -> None:
+        """Waits for all work so far."""
+        self._last.result()

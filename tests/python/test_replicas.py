@@ -1,0 +1,201 @@
+"""A rank with several processes is one learner, with PyTorch's DDP or with FSDP2 inside."""
+# ruff: noqa: F811 - the fixtures are imported
+
+import json
+import os
+import re
+import signal
+import time
+from collections import Counter
+from pathlib import Path
+
+import pytest
+import torch
+import torch.distributed as dist
+from device import device_cluster, standin_path  # noqa: F401
+from torch import nn
+from torch.utils.data import DataLoader, DistributedSampler, TensorDataset
+
+import nexus.torch
+from nexus.torch.core import fragments
+
+RANK, PROCESS, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", "PROCESS", "ATTEMPT"))
+SAMPLES, EPOCHS = 192, 3
+LOSS_MAX = 0.2  # it begins at 0.7
+RESTART = {"attempts": 2, "delay": "100ms"}
+needs_fsdp = pytest.mark.skipif(torch.__version__ < "2.6", reason="FSDP2 needs PyTorch 2.6")
+
+
+def make(inside, batch=4, device="cpu", dropout=0.0):
+    """The rows of the layers are no multiples of the processes, and the last shards of the last layer are empty."""
+    fragments.FRAGMENT_ELEMENTS = 3000
+    torch.manual_seed(0)
+    inputs = torch.randn(SAMPLES, 5)
+    data = TensorDataset(inputs, inputs.sum(1, keepdim=True).tanh(), torch.arange(SAMPLES))
+    model = nn.Sequential(nn.Linear(5, 7).requires_grad_(False), nn.Linear(7, 131), nn.Tanh(), nn.Dropout(dropout),
+                          nn.Linear(131, 127), nn.Tanh(), nn.Linear(127, 1)).to(device)
+    sampler = None
+    if inside:
+        dist.init_process_group("gloo" if device == "cpu" else "nccl")
+        sampler = DistributedSampler(data, shuffle=False)
+        torch.manual_seed(PROCESS)
+    if inside == "fsdp":
+        from torch.distributed.fsdp import fully_shard
+        fully_shard(model[4])
+        fully_shard(model)
+    elif inside == "ddp":
+        model = nn.parallel.DistributedDataParallel(model)
+    optimizer = torch.optim.AdamW([one for one in model.parameters() if one.requires_grad], 0.003, eps=1e-3)
+    return model, optimizer, DataLoader(data, batch, sampler=sampler)
+
+
+def step(model, optimizer, batch):
+    device = next(model.parameters()).device
+    optimizer.zero_grad()
+    (model(batch[0].to(device)) - batch[1].to(device)).square().mean().backward()
+    optimizer.step()
+
+
+def die_at(count, steps, victim):
+    if (RANK, PROCESS, ATTEMPT, steps) == (*victim, 0, count):
+        os.kill(os.getpid(), signal.SIGKILL)
+
+
+def show_model(run, model, loader):
+    """The file must have the model that all processes compute with, as one that has never seen FSDP2 reads it."""
+    inputs, targets, _ = loader.dataset.tensors
+    with torch.no_grad():
+        outputs = model(inputs.to(next(model.parameters()).device)).cpu()
+    run.save("model.pt")
+    if not PROCESS:
+        plain = make(None)[0]
+        plain.load_state_dict(torch.load("model.pt", map_location="cpu"))
+        assert torch.allclose(plain.eval()(inputs), outputs, atol=1e-5)
+        print("model", json.dumps({"outputs": outputs.flatten().tolist(), "loss": float((outputs - targets).square().mean())}))
+
+
+def train(inside, form, batch=4, dies_at=-1, dropout=0.0, device="cpu"):
+    """After each epoch the script tests its model, so FSDP2 has whole parameters when the next one begins."""
+    model, optimizer, loader = make(inside, batch, device, dropout)
+    average = [torch.zeros_like(one) for one in model.parameters()]
+    options = {"every": 5, "overlap": 3, "state": {"average": average}}
+    run = nexus.torch.DiLoCo(model, optimizer, **options) if form == "class" else nexus.torch.diloco(model, optimizer, loader,
+                                                                                                   **options)
+    for _ in run.epochs(EPOCHS) if form == "class" else range(EPOCHS):
+        model.train()
+        for batch in run.batches(loader) if form == "class" else loader:
+            step(model, optimizer, batch)
+            for mean, tensor in zip(average, model.parameters()):
+                mean.lerp_(tensor.detach(), 0.1)
+            if form == "class":
+                run.step()
+            die_at(dies_at, run.steps, (1, 1))
+        with torch.no_grad():
+            model.eval()(loader.dataset.tensors[0].to(device))
+    run.finish()
+    show_model(run, model, loader)
+    print("average", RANK, PROCESS, [float((one.to_local() if inside == "fsdp" else one).sum()) for one in average])
+
+
+def read_model(printed):
+    return json.loads(re.search(r"^model (.*)", printed, re.MULTILINE)[1])
+
+
+@pytest.fixture(scope="module")
+def joined(cluster):
+    return read_model(cluster.run(train, None, "class", 8)[0])
+
+
+@pytest.mark.parametrize("inside, form", [("ddp", "class"), pytest.param("fsdp", "lines", marks=needs_fsdp)])
+def test_two_processes_match_one_with_the_joined_batch(cluster, joined, inside, form):
+    first, second = map(read_model, cluster.run(train, inside, form, processes=2))
+    assert first == second and first["outputs"] == pytest.approx(joined["outputs"], abs=2e-5)
+    assert first["loss"] < LOSS_MAX
+
+
+@pytest.mark.parametrize("inside, form", [pytest.param("fsdp", "class", marks=needs_fsdp),
+                                          pytest.param("fsdp", "lines", marks=[needs_fsdp, pytest.mark.nightly]),
+                                          pytest.param("ddp", "lines", marks=pytest.mark.nightly)])
+def test_a_killed_follower_changes_no_bit(cluster, inside, form):
+    calm, killed = (cluster.run(train, inside, form, 4, at, 0.2, processes=2, restart=RESTART) for at in (-1, 20))
+    assert "rank 1 continues at step" in killed[1]
+    assert read_model(killed[1]) == read_model(calm[1])
+    averages = [sorted(re.findall("average .*", "".join(printed))) for printed in (calm, killed)]
+    assert len(averages[0]) == 4 and averages[0] == averages[1]
+
+
+@needs_fsdp
+@pytest.mark.nightly
+def test_a_replica_on_the_device_gets_the_bits_of_the_processor(cluster, device_cluster):
+    on_device = device_cluster.run(train, "fsdp", "class", 4, 20, 0.0, "cuda", processes=2, restart=RESTART)
+    assert read_model(on_device[1]) == read_model(cluster.run(train, "fsdp", "class", processes=2)[1])
+
+
+# ---- elastic jobs --------------------------------------------------------------------------------------------
+
+
+def meet(folder):
+    """The ranks begin together, however long their imports take."""
+    Path(folder, f"rank {RANK}").touch()
+    while len(list(Path(folder).glob("rank *"))) < int(os.environ["NEXUS_WORLD_SIZE"]):
+        time.sleep(0.05)
+
+
+def train_elastic(inside, form, folder):
+    """Steps take time, so each rank trains a part."""
+    model, optimizer, loader = make(inside, batch=2)
+    meet(folder)
+    run = nexus.torch.DiLoCo(model, optimizer, every=4) if form == "class" else nexus.torch.diloco(model, optimizer, loader, every=4)
+    batches, steps = run.batches(loader) if form == "class" else loader, 0
+    scheduler = run.state["scheduler"] = torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0.1, 2 * EPOCHS * len(batches))
+    with Path(folder, f"samples {RANK} {PROCESS} {ATTEMPT}").open("w", buffering=1) as diary:
+        for epoch in run.epochs(2 * EPOCHS) if form == "class" else range(2 * EPOCHS):
+            for batch in batches:
+                step(model, optimizer, batch)
+                scheduler.step()
+                if form == "class":
+                    run.step()
+                if not run.is_void:
+                    print(*(f"{epoch}:{index}" for index in batch[2].tolist()), file=diary)
+                time.sleep(0.02)
+                die_at(30, steps := steps + 1, (int(os.environ["VICTIM"]), 1))
+    run.finish()
+    show_model(run, model.eval(), loader)
+    print("end", RANK, run.processes, run.progress, len(batches), scheduler.last_epoch)
+
+
+@pytest.mark.parametrize("inside, form", [pytest.param("fsdp", "lines", marks=needs_fsdp),
+                                          pytest.param("ddp", "class", marks=pytest.mark.nightly)])
+def test_an_elastic_job_trains_each_sample_with_a_killed_follower(cluster, tmp_path, inside, form):
+    printed = cluster.run(train_elastic, inside, form, str(tmp_path), processes=2, restart=RESTART, env={"VICTIM": "0"},
+                          gang={"min": 1, "max": 2, "elastic": True})
+    samples = Counter(" ".join(path.read_text() for path in tmp_path.glob("samples *")).split())
+    assert (tmp_path / "samples 0 1 1").exists() and read_model(printed[0])["loss"] < LOSS_MAX
+    assert set(Counter(sample.split(":")[1] for sample in samples.elements()).values()) <= set(range(2 * EPOCHS, 3 * EPOCHS + 1))
+    assert len(samples) > 0.95 * 2 * EPOCHS * SAMPLES and sum(samples.values()) < 1.15 * 2 * EPOCHS * SAMPLES
+    assert re.findall("end 0 (.*)", printed[0]) == [f"2 {EPOCHS * SAMPLES} {SAMPLES // 2} {EPOCHS * SAMPLES}"] * 2
+
+
+# ---- what is refused -----------------------------------------------------------------------------------------
+
+
+def misuse(kind):
+    model, optimizer, loader = make("fsdp" if kind == "over ranks" else "no wrapper")
+    if kind == "tensor parallel":
+        from torch.distributed.tensor.parallel import ColwiseParallel, RowwiseParallel, parallelize_module
+        parallelize_module(model, dist.init_device_mesh("cpu", (2,)), {"1": ColwiseParallel(), "4": RowwiseParallel()})
+    run = nexus.torch.diloco(model, optimizer, loader, every=2)
+    for batch in loader:
+        step(model, optimizer, batch)
+        if kind == "merges alone" and PROCESS:
+            run.merge()
+
+
+@pytest.mark.parametrize("kind, fields, text", [
+    ("no wrapper", {"processes": 2}, "processes 0 and 1 of a rank have different values in 1.weight"),
+    pytest.param("merges alone", {"processes": 2}, "have taken different ways", marks=pytest.mark.nightly),
+    pytest.param("tensor parallel", {"processes": 2}, "no tensor parallelism", marks=[needs_fsdp, pytest.mark.nightly]),
+    pytest.param("over ranks", {"launch": "torchrun"}, "submit the job with --processes", marks=[needs_fsdp, pytest.mark.nightly])])
+def test_a_replica_that_is_not_one_model_fails_with_the_reason(cluster, kind, fields, text):
+    job = cluster.submit(misuse, kind, **fields)
+    assert cluster.wait(job) == "failed" and text in cluster.nexus("job", "logs", job)
