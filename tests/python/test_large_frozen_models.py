@@ -244,6 +244,31 @@ def test_ddp_sends_only_the_tensors_that_differ(cluster):
     assert 1 << 18 < largest(cluster, job, "start") < 1 << 20  # the bias, and not the weight
 
 
+def adapt_synchronously(dying, other_file):
+    torch.manual_seed(0)
+    model = nn.Sequential(nn.Linear(8, 1 << 19).requires_grad_(False), nn.AvgPool1d(1 << 16), nn.Linear(8, 1))
+    model[0].weight[77] += ATTEMPT * other_file
+    optimizer, loader = torch.optim.SGD(model[2].parameters(), 0.05), make_loader()
+    net = nexus.torch.DistributedDataParallel(model, optimizer, loader)
+    for number, (x, y) in enumerate(loader):
+        if RANK in dying and not ATTEMPT and number == 2:
+            die(True)
+        optimizer.zero_grad()
+        (net(x) - y).square().mean().backward()
+        optimizer.step()
+        model[0].bias += 0.01
+    show(model)
+
+
+@pytest.mark.nightly
+def test_ddp_gives_a_restarted_rank_only_the_frozen_weights_that_have_changed(cluster):
+    calm, killed, other = (cluster.submit(adapt_synchronously, *arguments, restart=RESTART)
+                           for arguments in (((), False), ((1,), False), ((1,), True)))
+    assert results(cluster, killed) == results(cluster, calm) and "continues at step" in cluster.logs(killed, 1)
+    assert largest(cluster, killed, "traffic") < 8 << 20  # the bias has 2 MiB, and the weight 16
+    assert cluster.wait(other) == "failed" and "other values in the frozen 0.weight" in cluster.logs(other, 1)
+
+
 @pytest.fixture
 def mix(cluster):
     """Submits a job in which the attempts that match a pattern "RANK-ATTEMPT" run release 0.2.0."""

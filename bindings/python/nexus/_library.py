@@ -112,6 +112,7 @@ _PLAIN: tuple[tuple[Any, ...], ...] = (
     ("nexus_comm_rank", c.c_int, _comm),
     ("nexus_comm_size", c.c_int, _comm),
     ("nexus_comm_sites", c.c_int, _comm),
+    ("nexus_comm_workers", c.c_int, _comm),
     ("nexus_comm_set_timeout", None, _comm, c.c_int64),
     ("nexus_elastic_destroy", None, c.POINTER(c.c_void_p)),
     ("nexus_plugin_name", c.c_char_p, c.c_void_p),

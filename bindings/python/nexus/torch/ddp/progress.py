@@ -29,6 +29,7 @@ from nexus.torch.core.state import list_state, tell_restored
 from nexus.torch.core.state_file import plain
 from nexus.torch.core.tensors import read_gradients, write_gradients
 from nexus.torch.ddp.diary import Diary
+from nexus.torch.ddp.frozen import Frozen
 
 State = dict[str, Any]
 #: Rank 0 adds this to its seed if it was restarted. Ranks of earlier releases take it as a part of the seed.
@@ -49,7 +50,7 @@ class Progress:
         self._loader, self._diary, self._starts = loader, Diary(folder / "generators"), Diary(folder / "passes")
         self._batches: int | None = None  # of a pass, if that is known
         self.holders, holders.rest.models = holders, [model]
-        self.script = Script(group, holders)
+        self.script, self._frozen = Script(group, holders), Frozen(model)
         self._variables: Values = {}  # of the script, after the batch of the last exchange
         self._named: State | None = None  # at the same moment
         self._epochs: dict[str, int] = {}  # some variables, as the first pass began
@@ -78,6 +79,8 @@ class Progress:
         own = self._division.seed + _RESTARTED * bool(self._group.attempt)
         is_restarted, seed = divmod(int(self._group.broadcast(torch.tensor([own], device="cpu"))), _RESTARTED)
         self._division, self._agreed = agree(self._group, self._loader, seed), True
+        if self._group.world_size > 1 and self._division.fingerprints:  # release 0.2.0 has none
+            self._frozen.agree(self._group)
         return bool(is_restarted)
 
     def begin(self, state: State) -> None:
@@ -89,10 +92,13 @@ class Progress:
             check_again(self._loader, group.rank, group.world_size, self._division)
             self.has_old_rank, self._epochs = state.get("old", True), state.get("epochs", {})
             self.script.expect(state.get("script", {}))
+            self._frozen.sums = dict(state.get("frozen", {}))
             if "checkpoint" not in state:  # otherwise the script may have loaded one of its own
                 self.restore_model()
         # If all ranks have failed before the first checkpoint, they share the state of a rank that begins.
         self.returning = bool(state) and state["steps"] > 0
+        if not self.returning and state:
+            self._frozen.check(group.rank)
         if not state.get("agreed", True):
             self._division = agree(group, self._loader, self._division.seed)
         self._agreed = True
@@ -113,7 +119,8 @@ class Progress:
 
     def restore_model(self) -> None:
         for name, tensor in tensors_of(self._model).items():
-            mapped.copy(tensor, self._state["model"][name])
+            if name not in self._frozen.sums:
+                mapped.copy(tensor, self._state["model"][name])
         self._keep_buffers()
         self.restored()
 
@@ -158,10 +165,10 @@ class Progress:
     def read(self) -> State:
         """Returns the state after the last step: plain values, and the tensors themselves."""
         position = self._position
-        model = {name: tensor.detach() for name, tensor in tensors_of(self._model).items()}
+        model = self._frozen.leave_out({name: one.detach() for name, one in tensors_of(self._model).items()}, self.holders.rest)
         return {**(self._end_of_pass or self._read_holders()), "model": {**model, **self._buffers},
                 "seed": self._division.seed, "division": astuple(self._division), "agreed": self._agreed,
-                "fingerprints": self._division.fingerprints,
+                "fingerprints": self._division.fingerprints, "frozen": self._frozen.sums,
                 "old": self.has_old_rank, "steps": self.steps, "position": (position.number, position.given),
                 "details": {name: getattr(position, name) for name in ("ended", "unused", "pending", "period")},
                 "script": self.script.read(self._variables, for_others=True), "epochs": self._epochs,
@@ -238,6 +245,7 @@ class Progress:
         """The loop gets its first new batch: undoes what the script did on its way there."""
         if not self.returning or not self._passes:
             return
+        self._frozen.check(self._group.rank)
         self.restore_model()
         self._position = self._target()
         state, self._state, self.returning = self._state, {}, False
