@@ -19,6 +19,7 @@ from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Su
 
 import nexus.torch
 from nexus.elastic import Lease
+from nexus.torch.core.replica import replica
 from nexus.torch.elastic.batches import Batches, Leases, StreamBatches
 from nexus.torch.trainers.common import find_step
 from nexus.torch.elastic.notes import Note
@@ -53,7 +54,7 @@ class Coordinator:
 def test_the_leases_of_a_pass_give_each_batch_of_the_loader_once(options):
     loader = DataLoader(range(30), shuffle="batch_sampler" not in options, **options)
     coordinator, found = Coordinator(), []
-    batches, leases = Batches(loader, 4), Leases(coordinator, 2)
+    batches, leases = Batches(loader, 4), Leases(coordinator, 2, lambda unit: False)
     assert len(batches) == len(loader)
     for start, stop in ((3, len(loader)), (0, 1), (1, 3)):  # the sampler ends each time, and does not wait
         coordinator.leases += [Lease(1, 1, 0, 2), Lease(2, 2, start, stop)]
@@ -62,6 +63,16 @@ def test_the_leases_of_a_pass_give_each_batch_of_the_loader_once(options):
         found += [torch.as_tensor(batch).reshape(-1).tolist() for _, (batch,) in loaded]
     assert sorted(map(len, found)) == sorted(torch.as_tensor(batch).numel() for batch in loader)
     assert max(Counter(sample for batch in found for sample in batch).values()) == 1
+
+
+@pytest.mark.parametrize("process, expected", [(0, [[1, 4], [7]]), (1, [[2, 5], [8]]), (2, [[3, 6], [7]])])
+def test_a_step_of_a_replica_has_a_unit_for_each_process(monkeypatch, process, expected):
+    monkeypatch.setattr(replica, "size", 3)
+    monkeypatch.setattr(replica, "process", process)
+    coordinator = Coordinator()
+    coordinator.leases, leases = [Lease(2, 2, 0, 2), Lease(2, 2, 2, 9)], Leases(coordinator, 2, lambda unit: not unit[2])
+    assert [[unit[2] for unit in leases] for _ in range(2)] == expected
+    assert [len(step) for step in leases.steps] == [2]  # the repeated unit does not count
 
 
 def test_all_ranks_draw_the_same_order_and_each_pass_another():

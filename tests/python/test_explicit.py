@@ -6,7 +6,7 @@ import random
 import re
 import sys
 import time
-from collections import Counter, deque
+from collections import Counter, OrderedDict, deque
 from pathlib import Path
 
 import numpy
@@ -62,6 +62,13 @@ def test_named_state_is_restored_in_place(tmp_path):
     assert (again["best"], again["later"].tolist(), again["seen"]) == (0.5, [1, 1], {"a"})
     assert (weight.tolist(), list(losses), losses.maxlen, array.tolist()) == ([1, 1, 1], [2, 3], 2, [7, 7])
     assert torch.equal(layer.weight, state["parts"][0].weight) and draw(again) == draw(state)
+
+
+@pytest.mark.parametrize("kind", [OrderedDict, Counter])
+def test_a_special_dict_is_restored_whole(tmp_path, kind):
+    again = {"best": kind(old=1)}
+    Named(again).write(through_file(Named({"best": kind(b=2, a=3)}).read(), tmp_path))
+    assert type(again["best"]) is kind and list(again["best"].items()) == [("b", 2), ("a", 3)]
 
 
 def test_a_generator_with_another_seed_keeps_its_own_numbers(tmp_path):
@@ -187,6 +194,33 @@ def late_object(run):
 def test_a_wrong_loop_fails_already_outside_a_job(loop, words):
     with pytest.raises(nexus.Invalid, match=words), nexus.torch.DiLoCo(make()[0]) as run:
         loop(run)
+
+
+@pytest.mark.parametrize("change", [0, 1])
+def test_steps_that_change_no_weight_cause_a_warning(caplog, change):
+    model = nn.Linear(2, 1)
+    with nexus.torch.DiLoCo(model) as run:
+        for _ in run.batches(3):
+            model.bias.detach().add_(change)
+            run.step()
+    assert ("no weight has changed" in caplog.text) == (not change)
+
+
+def slip(kind):
+    model, optimizer, loader = make()
+    with nexus.torch.DiLoCo(model, optimizer, **{"outer_rate": 0.7} if kind == "keyword" else {"every": 2}) as run:
+        for batch in run.batches(DataLoader(loader.dataset, 10_000, drop_last=True) if kind == "no batch" else loader):
+            loss(model, *batch).backward()
+            optimizer.step()
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("kind", "words"), [("keyword", "outer_rate"), ("no batch", "the loader gives no batch"),
+                                             ("no step", "does not call run.step")])
+def test_a_slip_fails_the_job_without_a_restart(cluster, kind, words):
+    job = cluster.submit(slip, kind, restart={"attempts": 3})
+    assert cluster.wait(job) == "failed"
+    assert re.search(f"code 78.*{words}", cluster.nexus("job", "show", job))
 
 
 # ---- a fixed job -----------------------------------------------------------------------------------------------

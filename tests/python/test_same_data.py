@@ -71,6 +71,11 @@ def test_one_changed_target_in_an_array_is_found(build):
     assert take(build(change(Y, 1234))).compare(newest) == (Kind.COPY, "the arrays of the datasets differ")
 
 
+def test_equal_inputs_with_other_labels_are_no_division():
+    assert compare(TensorDataset(X, Y), TensorDataset(X, (Y + 1) % 10)) is Kind.COPY
+    assert compare(TensorDataset(torch.arange(2000), X), TensorDataset(torch.arange(2000), -X)) is Kind.OTHER
+
+
 @pytest.mark.parametrize("count", [30, 300])
 def test_an_older_copy_of_files_is_found(count):
     older = change(X[:, 0], random.Random(1).sample(range(1024), count))

@@ -11,6 +11,7 @@ from typing import Any, Literal, Protocol
 
 import torch
 
+from nexus.errors import Invalid
 from nexus.group import in_job
 from nexus.torch.core import share
 from nexus.torch.core.ending import Refusal, refusing
@@ -18,6 +19,7 @@ from nexus.torch.core.messages import log
 from nexus.torch.core.run import Options, Run, as_list, join_once, unwrap
 from nexus.torch.core.share import Share
 from nexus.torch.core.state import REMEDY, Holders
+from nexus.torch.core.weights import sample
 from nexus.torch.core.whole_data import make_whole
 from nexus.torch.elastic import framework as elastic_framework
 from nexus.torch.elastic import learner as elastic_learner
@@ -197,6 +199,7 @@ class DiLoCo(Run):
         self._passed = -1  # the last epoch in which the script has taken batches
         self._open: Generator[Any, None, None] | None = None  # its batches
         self._unstepped = 0  # batches since the last step
+        self._first: torch.Tensor | None = None  # a sample of the weights before the training
         self._has_model = is_told
         self._has_started = self._has_stepped = self._has_finished = self._is_in_step = False
 
@@ -236,6 +239,7 @@ class DiLoCo(Run):
         if in_job() and not self.rank and (unsaved := self._holders.find_unsaved()):
             log.warning("a restarted rank would lose %s: %s", ", ".join(unsaved), REMEDY)
         loop.start()
+        self._first = self._sample() if self._own_loop and not self.attempt else None
 
     def finish(self) -> None:
         """Ends the training: gives all ranks the common model. The end of the ``with`` statement calls it."""
@@ -246,6 +250,11 @@ class DiLoCo(Run):
                 raise Refusal(_NO_STEP)
             self._has_finished = True
             (self._framework or self._loop).finish()
+            if self._first is not None and self.steps and not self.rank and torch.equal(self._first, self._sample()):
+                log.warning("no weight has changed in %d steps: does the loop call backward and optimizer.step?", self.steps)
+
+    def _sample(self) -> torch.Tensor:
+        return sample(one for model in self._run._models for one in model.parameters())
 
     # ---- the loop ----
 
@@ -296,12 +305,17 @@ class DiLoCo(Run):
 
     def _count(self, batches: Generator[Any, None, None]) -> Generator[Any, None, None]:
         is_empty = self._has_stepped  # the first loop of a restarted rank may begin at the end of a stream
-        with closing(batches):
-            for batch in batches:
-                self._unstepped, is_empty = self._unstepped + 1, False
-                yield batch
-                if self._unstepped > _BATCHES_WITHOUT_STEP_MAX:
-                    raise Refusal(_NO_STEP)
+        try:
+            with closing(batches):
+                for batch in batches:
+                    self._unstepped, is_empty = self._unstepped + 1, False
+                    yield batch
+                    if self._unstepped > _BATCHES_WITHOUT_STEP_MAX:
+                        raise Refusal(_NO_STEP)
+        except Invalid as error:  # an exchange takes weights that change without a step for loaded ones
+            if self._has_stepped or not self._unstepped or "set different weights" not in str(error):
+                raise
+            raise Refusal(_NO_STEP) from error
         if is_empty:
             raise Refusal(f"the data has no batch for epoch {self._passed}: give run.batches a DataLoader, not an iterator")
 

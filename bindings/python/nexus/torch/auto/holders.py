@@ -60,7 +60,12 @@ def _find(optimizers: Sequence[Any], others: bool) -> list[Any]:
     return sorted(filter(is_wanted, _with_state()), key=_order)
 
 
-def _longest(scheduler: Any) -> int:
+def find_schedulers(optimizers: Sequence[Any]) -> list[Any]:
+    """Returns the learning rate schedulers of the optimizers, whatever their class."""
+    return _find(optimizers, False)
+
+
+def longest(scheduler: Any) -> int:
     """Returns the largest integer that a scheduler was made with, also in its functions."""
     values = list(vars(scheduler).values())
     for function in getattr(scheduler, "lr_lambdas", ()):
@@ -71,8 +76,8 @@ def _longest(scheduler: Any) -> int:
 
 def warn_of_schedulers(optimizers: Sequence[Any], before: int, now: int) -> None:
     """Warns of schedulers that seem to count the batches that the loader had before."""
-    for scheduler in _find(optimizers, False) if before != now else ():
-        if (steps := _longest(scheduler)) >= before:
+    for scheduler in find_schedulers(optimizers) if before != now else ():
+        if (steps := longest(scheduler)) >= before:
             log.warning("%s was made for %d steps. If it steps after each batch, make it after the call of diloco: then "
                         "len(loader) is %d instead of %d", type(scheduler).__name__, steps, now, before)
 

@@ -43,6 +43,11 @@ def refusing() -> Iterator[None]:
         yield
     except Refusal:
         raise
+    except TypeError as error:  # such as an unknown keyword
+        vars(error)["is_refusal"] = True
+        if in_job():
+            show_errors()
+        raise
     except Invalid as error:
         raise Refusal(*error.args).with_traceback(error.__traceback__) from error.__cause__
 
@@ -103,6 +108,8 @@ def _show_exception(process: int) -> None:
     error = getattr(sys, "last_value", None) if os.getpid() == process else None
     if isinstance(error, Refusal):
         _fail(error)
+    elif getattr(error, "is_refusal", False):
+        _fail(Refusal(f"TypeError: {error}"))
     elif isinstance(error, Error):
         _show(error)
 

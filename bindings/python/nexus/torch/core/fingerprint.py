@@ -74,6 +74,7 @@ class Fingerprint:
     part: int = 0
     random_fields: int = 0  # a bit for each field of a sample that changes when it is read again. These don't count.
     arrays: int = 0  # a checksum of their names
+    inputs: int = 0  # a checksum of the first field of some samples; 0: it does not tell them apart, or is their index
     samples: list[int] = field(default_factory=list)  # 0: not measured
     blocks: list[int] = field(default_factory=list)
 
@@ -110,6 +111,8 @@ class Fingerprint:
         if samples:
             place = _choose_places(self.size)[samples[0]]
             detail = f"{len(samples)} of {count} compared samples differ, for example sample {place}"
+        if self.inputs and self.inputs == other.inputs and 2 * len(samples) > count:
+            return Difference(Kind.COPY, "the inputs agree, and the other fields do not: sort the names of the classes")
         return Difference(Kind.COPY if count and 1 - len(samples) / count - chance > 0.5 else Kind.OTHER, detail)
 
 
@@ -214,6 +217,8 @@ def take_fingerprint(loader: Any, world: int, description: Description) -> Finge
     samples, found.random_fields = _read_samples(dataset, places)
     found.samples = [combine([one for number, one in enumerate(fields) if not found.random_fields >> number % 32 & 1]).number
                      if fields else 0 for fields in samples]
+    inputs = [fields[0] for fields, place in zip(samples[:_SAMPLES_MIN], places) if fields and fields[0] != measure(place)]
+    found.inputs = _checksum(inputs) if len(set(inputs)) == _SAMPLES_MIN and not found.random_fields & 1 else 0
     # An attribute counts as data if the samples show its rows.
     names = sorted(name for name, row in rows.items()
                    if len(set(row)) > 1 and all(one in fields for one, fields in zip(row, samples)))

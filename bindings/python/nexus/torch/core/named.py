@@ -135,7 +135,8 @@ class Named:
             present = present if isinstance(present, dict) else {}
             items = {key: self._decode(f"{path}[{key!r}]", present.get(key), item) for key, item in value.items()}
             present.clear()
-            dict.update(present, items)
+            for key, item in items.items():  # update would add to a Counter
+                present[key] = item
         elif kind in _CONTAINERS:
             return self._decode_items(path, present if type(present) is _CONTAINERS[kind] else _CONTAINERS[kind](), value)
         elif kind == "object" and is_stateful(present):

@@ -82,6 +82,9 @@ class Share:
         if len(self._whole) < self._stride:
             raise Invalid(f"the loader has {len(self._whole)} {'samples' if self._by_sample else 'batches'} for "
                           f"{world} ranks{f' of {processes} processes' * (processes > 1)}: use fewer ranks")
+        if not len(self):
+            raise Refusal(f"the loader gives no batch: with drop_last, {len(self._whole)} samples for {self._stride} ranks are too "
+                          f"few for batches of {self._size}")
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):

@@ -225,7 +225,7 @@ class Holders:
 
 def list_state(saved: dict[str, Any]) -> list[str]:
     """Names the parts of a result of :meth:`Holders.read`."""
-    parts = {"optimizers": "the optimizer", "also": "the objects of also", "model rest": "the untrained state of the model"}
+    parts = {"optimizers": "the optimizer", "also": "the objects of also", "model rest": "what the model has beside its trained weights"}
     return [*(name for key, name in parts.items() if saved.get(key)), *(saved.get("kinds") or ()),
             *(f"state[{name!r}]" for name in saved.get("named", ()))]
 
