@@ -48,4 +48,4 @@ cp "$example/train.py" "$work/"
 } >"$work/job.yaml"
 job=$(admin job submit "$work/job.yaml")
 train devices 3.6
-admin job logs "$job" | grep -q '\[process 2\]' || fail "no rank has three processes"
+expect 0 " w2 +3 " admin job show "$job"

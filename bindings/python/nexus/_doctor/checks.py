@@ -96,14 +96,17 @@ class Training(NamedTuple):
     """For the distance between the two models, as a part of the way that the training has gone."""
     fields: Callable[[int], dict[str, Any]] = lambda ranks: {}
     """Returns further fields of the job."""
+    is_replica: bool = False
+    """One rank has all GPUs, and a process for each."""
 
     def check(self, machine: Machine, cluster: Cluster) -> Finding:
         if machine.torch_lacks:
             return Finding("skipped", machine.torch_lacks)
-        ranks = max(machine.working, 2)
+        ranks, cards = (1, machine.working) if self.is_replica else (max(machine.working, 2), 1)
         fields: dict[str, Any] = {"ranks": ranks, "aggregation": _AGGREGATION, **self.fields(ranks)}
+        fields.update({"processes": cards} if self.is_replica else {})
         # A single GPU serves two ranks, one on each worker.
-        gpus: dict[str, Any] = ({"resources": {"gpus": 1}} if machine.working > 1 else
+        gpus: dict[str, Any] = ({"resources": {"gpus": cards}} if machine.working > 1 else
                                 {"env": {"CUDA_VISIBLE_DEVICES": os.environ.get("CUDA_VISIBLE_DEVICES", "0")}})
         results = cluster.run("trainings", self.loop, "cuda", **gpus, **fields)
         expected = cluster.run("trainings", self.loop, "cpu", env={"CUDA_VISIBLE_DEVICES": ""}, **fields)[0]
@@ -116,12 +119,18 @@ class Training(NamedTuple):
         errors = [math.dist(result["last"], expected["last"]) / way for result in results]
         worst = max(errors, key=lambda error: math.inf if math.isnan(error) else error)
         text = f"the models of {len(results)} ranks differ from the processor's by {worst:.2g} (limit {self.tolerance:g})"
+        text = text.replace("models of 1 ranks differ", "model differs")
         return Finding("ok" if worst <= self.tolerance else "failed", text)
+
+
+def _make_elastic(ranks: int) -> dict[str, Any]:
+    return {"gang": {"min": ranks, "max": ranks, "elastic": True}}
 
 
 TRAININGS = {
     "fixed DiLoCo": Training("fixed", 0.001),
-    "elastic DiLoCo": Training("elastic", 0.01, lambda ranks: {"gang": {"min": ranks, "max": ranks, "elastic": True}}),
+    "elastic DiLoCo": Training("elastic", 0.01, _make_elastic),
+    "replica": Training("replica", 0.01, _make_elastic, is_replica=True),
     "DDP": Training("ddp", 0.001),
     "backend nexus": Training("backend", 0.001, lambda ranks: {"launch": "torchrun"}),
 }

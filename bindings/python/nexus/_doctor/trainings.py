@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import os
 import sys
 from typing import Any
@@ -12,6 +13,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
 from nexus._doctor import print_result
+from nexus.torch.core.shards import whole
 
 _INPUTS, _OUTPUTS, _BATCH = 16, 4096, 32
 
@@ -22,7 +24,7 @@ class Problem:
     def __init__(self, device: str):
         torch.manual_seed(0)
         self.rank, self.ranks = int(os.environ["NEXUS_RANK"]), int(os.environ["NEXUS_WORLD_SIZE"])
-        inputs = torch.randn(8 * _BATCH * self.ranks, _INPUTS)
+        inputs = torch.randn(8 * _BATCH * self.ranks * nexus.torch.Run.processes, _INPUTS)
         self.data = TensorDataset(inputs, inputs @ torch.randn(_INPUTS, _OUTPUTS))
         self.loader = DataLoader(self.data, _BATCH)
         self._directions = torch.randn(32, (_INPUTS + 1) * _OUTPUTS)
@@ -38,7 +40,7 @@ class Problem:
 
     def summarize(self) -> list[float]:
         """Returns a few numbers. They keep the distances between models, roughly."""
-        parameters = torch.cat([one.detach().cpu().flatten() for one in self.model.parameters()])
+        parameters = torch.cat([whole(one).cpu().flatten() for one in self.model.parameters()])
         return list((self._directions @ parameters).tolist())
 
 
@@ -59,6 +61,17 @@ def elastic(problem: Problem) -> None:
     diloco(problem, epochs=8, outer_lr=0.7, outer_momentum=0.0)
 
 
+def replica(problem: Problem) -> None:
+    dist.init_process_group("nccl" if problem.device == "cuda" else "gloo")
+    if torch.__version__ >= "2.6":
+        mesh = importlib.import_module("torch.distributed.device_mesh").init_device_mesh(problem.device, (dist.get_world_size(),))
+        importlib.import_module("torch.distributed.fsdp").fully_shard(problem.model, mesh=mesh)
+        problem.optimizer = torch.optim.SGD(problem.model.parameters(), **problem.optimizer.defaults)
+    else:
+        problem.model = torch.nn.parallel.DistributedDataParallel(problem.model)  # type: ignore[assignment]
+    elastic(problem)
+
+
 def ddp(problem: Problem) -> None:
     model = nexus.torch.DistributedDataParallel(problem.model, problem.optimizer, problem.loader)
     for x, y in problem.loader:
@@ -77,7 +90,9 @@ def main(loop: str, device: str) -> None:
     problem = Problem(device)
     first = problem.summarize()
     globals()[loop](problem)
-    print_result({"first": first, "last": problem.summarize()})
+    last = problem.summarize()
+    if not nexus.torch.Run.process:
+        print_result({"first": first, "last": last})
 
 
 if __name__ == "__main__":
