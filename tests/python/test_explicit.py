@@ -359,7 +359,7 @@ def test_ranks_of_an_elastic_job_begin_in_the_open_epoch_with_the_named_state(cl
     logs = first, again, late = [cluster.logs(job, rank, "--attempt", attempt) for rank, attempt in ("00", "01", "10")]
     assert phase == "succeeded", "\n".join(logs)
     assert "starts with 0.0 False" in first and "starts with 1.0 True" in again
-    assert "has restored: the model, the untrained state of the model, OneCycleLR, state['epochs'], state['large']" in again
+    assert "restored: the model, what the model has beside its trained weights, OneCycleLR, state['epochs'], state['large']" in again
     batches = [[[*map(int, line.split())] for line in re.findall(r"^batch (.*)$", text, re.MULTILINE)] for text in logs]
     assert batches[1][0][0] == 2 and batches[2][0][0] in (2, 3)
     counts = Counter(number for some in batches for batch in some for number in batch[3:])

@@ -32,7 +32,7 @@ def make_step(group, rank, seed, kind=torch.optim.AdamW, rate=0.1, scale=1.0, cl
     model, source = torch.nn.Embedding(5000, 2), torch.Generator().manual_seed(seed)
     optimizer = kind(model.parameters(), rate, weight_decay=0.1)
     state = {"unused": torch.Generator().manual_seed(0), "data": [source if named else None]}
-    first = first_step.FirstStep(SimpleNamespace(rank=rank, group=group, timeline=1, is_void=False, models=[model],
+    first = first_step.FirstStep(SimpleNamespace(rank=rank, process=0, group=group, timeline=1, is_void=False, models=[model],
                                                  holders=Holders([optimizer], state=state)))
     for _ in range(2):
         first.before_batch()

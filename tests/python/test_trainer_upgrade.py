@@ -14,6 +14,8 @@ from torch.optim.lr_scheduler import CosineAnnealingLR, StepLR
 
 import nexus.torch
 
+pytestmark = pytest.mark.nightly
+
 CACHE = os.environ.get("XDG_CACHE_HOME", str(Path.home() / ".cache"))  # before a fixture replaces it
 INPUTS = torch.randn(256, 8, generator=torch.Generator().manual_seed(0))
 SAMPLES = [{"x": x, "labels": x[:1] - x[1:2]} for x in INPUTS]
@@ -71,7 +73,6 @@ def lightning():
     module.model.show(trainer.global_step, trainer.optimizers[0])
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize("is_elastic", [False, True])
 @pytest.mark.parametrize("function", [hugging_face, lightning])
 def test_the_next_attempt_continues_with_this_release(cluster, function, is_elastic):

@@ -47,13 +47,13 @@ _generator = torch.Generator()
 def _move(to, source, size, wait):
     """Copies between addresses on the current stream. A copy that is not waited for is late."""
     stream = _shim.standin_stream()
-    sent = len(_pending[stream])
     if not wait:
         _cuda.cudaLaunchHostFunc(_Pointer(stream), _usleep, _Pointer(_DELAY_US))
     assert not _cuda.double_copy(_Pointer(to), _Pointer(source), ctypes.c_size_t(size), _Pointer(stream))
     if wait:
+        sent, _pending[stream] = _pending[stream], []  # another thread may add to it, or wait too
         _cuda.cudaStreamSynchronize(_Pointer(stream))
-        del _pending[stream][:sent]
+        sent.clear()
 
 
 @contextlib.contextmanager

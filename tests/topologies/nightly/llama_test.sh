@@ -44,6 +44,7 @@ cp "$example/train.py" "$work/"
 {
     grep -v '^command:' "$example/job.yaml"
     echo "command: [python3, -c, 'import standin, train', --width, '16', --layers, '1', --batch, '2', --steps, '150']"
+    # shellcheck disable=SC2154  # the library of the topologies sets it
     echo "env: {PYTHONPATH: '$doubles', LD_LIBRARY_PATH: '$build/tests/doubles', STANDIN_CACHE: '$STANDIN_CACHE'}"
 } >"$work/job.yaml"
 job=$(admin job submit "$work/job.yaml")
