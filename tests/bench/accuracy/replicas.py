@@ -34,6 +34,11 @@ def workers_with_gpus() -> Iterator[None]:
                                  "--name", f"g{size}", "--dir", folder.parent / f"g{size}", "--gpus", str(size), "--cpu", "1"],
                                 env=others, stderr=subprocess.DEVNULL) for size in SIZES]
     try:
+        deadline = time.monotonic() + 60
+        while len(re.findall(r"^g\d .* yes ", nexus("worker", "list"), re.MULTILINE)) < len(SIZES):
+            if time.monotonic() > deadline:
+                raise RuntimeError(f"a worker has not joined:\n{nexus('worker', 'list')}")
+            time.sleep(0.2)
         yield
     finally:
         for worker in workers:
