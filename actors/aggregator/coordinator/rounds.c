@@ -11,6 +11,10 @@ enum {
     /*  A rank whose step is longer than so many cycles adds too little to be worth longer cycles. */
     STEP_CYCLES_MAX = 16,
 };
+/*  A round waits for the ranks that train this share of the batches. A late push counts a cycle later, and
+    if most do, the outer momentum makes the model oscillate. */
+#define MAIN_SHARE          0.7
+#define SIMILAR             1.25 /* steps that differ by at most this factor */
 #define GRACE_NS_MIN        20e6
 #define GRACE_NS_MAX        3600e9
 #define CLOSING_NS_MIN      2e9
@@ -21,40 +25,58 @@ static bool contributes (const peer_t *peer)
     return peer->is_healthy && peer->state.contributes;
 }
 
-/*  The fastest and the usual times of the ranks that contribute; 0: not known. */
+/*  Of the ranks that contribute; 0: not known. The usual times are those that MAIN_SHARE of the work keeps. */
 typedef struct {
-    double step_ns, cycle_ns, delivery_ns;
+    double shortest_step_ns, cycle_ns;
+    double step_ns, delivery_ns;
 } times_t;
 
-static int compare_times (const void *a, const void *b)
+typedef struct {
+    double ns, speed;
+} sample_t;
+typedef ARRAY (sample_t) sample_list_t;
+
+static int compare_samples (const void *a, const void *b)
 {
-    const uint64_t *first = a, *second = b;
-    return (*first > *second) - (*first < *second);
+    const sample_t *first = a, *second = b;
+    return (first->ns > second->ns) - (first->ns < second->ns);
+}
+
+/*  Returns the weighted quantile at MAIN_SHARE, and frees the samples. */
+static double take_usual (sample_list_t *samples)
+{
+    double total = 0, sum = 0, ns = 0;
+    if (samples->count)
+        qsort (samples->items, samples->count, sizeof (sample_t), compare_samples);
+    for (size_t i = 0; i < samples->count; i++)
+        total += samples->items[i].speed;
+    for (size_t i = 0; i < samples->count && sum < MAIN_SHARE * total; i++) {
+        sum += samples->items[i].speed;
+        ns = samples->items[i].ns;
+    }
+    array_free (samples);
+    return ns;
 }
 
 static times_t measure (const peers_t *peers, uint64_t every)
 {
-    ARRAY (uint64_t) deliveries = {0};
+    sample_list_t steps = {0}, deliveries = {0};
     uint64_t step_ns = UINT64_MAX, batch_ns = UINT64_MAX;
-    times_t times = {0};
     for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
         if (contributes (peer) && peer->state.step_ns) {
             step_ns = least_of (step_ns, peer->state.step_ns);
             batch_ns = least_of (batch_ns, peer->state.batch_ns);
+            *array_add (&steps) = (sample_t){(double)peer->state.step_ns, 1 / peer->batch_ns};
         }
         if (contributes (peer) && peer->state.delivery_ns)
-            *array_add (&deliveries) = peer->state.delivery_ns;
+            *array_add (&deliveries) =
+                (sample_t){(double)peer->state.delivery_ns, 1 / peer->batch_ns};
     }
+    times_t times = {.step_ns = take_usual (&steps), .delivery_ns = take_usual (&deliveries)};
     if (step_ns < UINT64_MAX) {
-        times.step_ns = (double)step_ns;
+        times.shortest_step_ns = (double)step_ns;
         times.cycle_ns = fmax (times.step_ns, (double)every * (double)batch_ns);
     }
-    if (deliveries.count) {
-        const size_t median = (deliveries.count - 1) / 2;
-        qsort (deliveries.items, deliveries.count, sizeof (uint64_t), compare_times);
-        times.delivery_ns = (double)deliveries.items[median];
-    }
-    array_free (&deliveries);
     return times;
 }
 
@@ -67,7 +89,7 @@ static bool is_expected (const rank_state_t *rank, const times_t *times, bool wa
         return times->step_ns <= 0;
     if (!waits)
         return step_ns <= fmax (2 * times->step_ns, times->cycle_ns / 4);
-    return step_ns <= 1.25 * times->step_ns &&
+    return step_ns <= SIMILAR * times->step_ns &&
            (double)rank->delivery_ns <= 3 * times->delivery_ns + times->step_ns;
 }
 
@@ -92,9 +114,11 @@ void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *positi
             continue;
         if (step_ns <= STEP_CYCLES_MAX * times.cycle_ns && !PLANTED (NO_ROUND_LIMIT))
             completed = least_of (completed, state->completed);
+        /*  Similar ranks that have waited for one result also end their steps together. */
+        const double steps = waits && step_ns <= SIMILAR * times.shortest_step_ns ? 0.5 : 1.5;
         if (is_expected (state, &times, waits) || PLANTED (EXPECT_SLOW_RANKS))
             expect (&self->ordinary, rank,
-                    GRACE_NS_MIN + 2 * times.delivery_ns + trip_ns + (waits ? 0.5 : 1.5) * step_ns);
+                    GRACE_NS_MIN + 2 * times.delivery_ns + trip_ns + steps * step_ns);
         /*  A late push would cost all ranks another closing cycle. */
         expect (&self->closing, rank,
                 CLOSING_NS_MIN + 2 * step_ns + 2 * trip_ns +

@@ -347,6 +347,45 @@ static void messages_stay_small_with_1000_ranks_and_a_billion_batches (void **st
     free_job (job);
 }
 
+/*  Returns a bit for each rank that a round waits for. All times are in ms. */
+static unsigned find_expected (size_t count, const uint64_t (*times)[3])
+{
+    peer_t items[4] = {0};
+    const peers_t peers = {.items = items, .count = count};
+    const position_t position = {.counters = {.fragments = 1, .pace = {.every = 4, .waits = true}}};
+    for (size_t i = 0; i < count; i++)
+        items[i] = (peer_t){.is_healthy = true,
+                            .batch_ns = (double)times[i][1] * 1e6,
+                            .state = {.contributes = true,
+                                      .step_ns = times[i][0] * 1000000,
+                                      .batch_ns = times[i][1] * 1000000,
+                                      .delivery_ns = times[i][2] * 1000000}};
+    rounds_t rounds = {0};
+    unsigned expected = 0;
+    rounds_plan (&rounds, &peers, &position);
+    for (size_t i = 0; i < count; i++)
+        if (intervals_size_within (&rounds.ordinary.expected, i, i + 1)) {
+            expected |= 1U << i;
+            assert_true (rounds.ordinary.grace_ns > (times[i][0] / 2 + times[i][2]) * 1000000);
+        }
+    rounds_free (&rounds);
+    return expected;
+}
+
+static void a_round_waits_for_the_ranks_that_do_most_of_the_work (void **state)
+{
+    (void)state;
+    /*  step, batch, delivery */
+    const uint64_t slow_and_small[][3] = {{60, 60, 5}, {60, 60, 5}, {120, 120, 5}, {300, 300, 5}};
+    const uint64_t slow_and_wide[][3] = {{60, 60, 5}, {90, 45, 5}, {120, 15, 5}, {600, 600, 5}};
+    const uint64_t far_and_small[][3] = {{60, 60, 5}, {60, 30, 5}, {60, 60, 900}};
+    const uint64_t far_and_wide[][3] = {{60, 60, 5}, {60, 60, 5}, {60, 15, 900}};
+    assert_int_equal (find_expected (4, slow_and_small), 3);
+    assert_int_equal (find_expected (4, slow_and_wide), 7);
+    assert_int_equal (find_expected (3, far_and_small), 3);
+    assert_int_equal (find_expected (3, far_and_wide), 7);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -356,6 +395,7 @@ int main (void)
         cmocka_unit_test (rejected_batches_are_leased_again),
         cmocka_unit_test (a_stream_gets_new_notes_without_a_closing_cycle),
         cmocka_unit_test (a_restore_repeats_what_was_not_merged),
+        cmocka_unit_test (a_round_waits_for_the_ranks_that_do_most_of_the_work),
         cmocka_unit_test (timelines_grow_and_differ),
         cmocka_unit_test (only_the_process_in_the_view_is_heard),
         cmocka_unit_test (messages_stay_small_with_1000_ranks_and_a_billion_batches),
