@@ -179,11 +179,17 @@ static uint64_t count_gpus (arena_t *arena)
     return count;
 }
 
-/*  The first worker has all GPUs, so that one rank can get them all. It has the cores of a worker for each
-    of them, so that each can also get a rank of its own. */
+/*  Unless the user asks for several machines, one worker has all GPUs, so that one rank can get them all. */
+static uint64_t count_gpu_parts (const local_cluster_t *cluster)
+{
+    return cluster->divides_gpus && cluster->workers ? cluster->workers : 1;
+}
+
+/*  A worker has its cores once for each GPU, so that each of them can get a rank of its own. */
 static double count_cores (size_t worker, const local_cluster_t *cluster, arena_t *arena)
 {
-    const uint64_t gpus = worker ? 0 : count_gpus (arena);
+    const uint64_t parts = count_gpu_parts (cluster);
+    const uint64_t gpus = worker < parts ? (count_gpus (arena) + parts - 1 - worker) / parts : 0;
     return gpus ? fmin (cluster->cpu * (double)gpus, LOCAL_CORES_MAX) : cluster->cpu;
 }
 
@@ -199,7 +205,8 @@ static int make_worker (const char *dir, size_t i, const local_cluster_t *cluste
     config.masters.count = peer_count;
     config.token = arena_printf (arena, "%s/join-token", config.dir);
     config.resources.cpu = count_cores (i, cluster, arena);
-    config.shares_machine = i > 0;
+    config.gpu_parts = count_gpu_parts (cluster);
+    config.gpu_part = i;
     config.lane.bind = "tcp://127.0.0.1:*";
     config.log.file = arena_printf (arena, "%s/node.log", config.dir);
     /*  Hide this directory from tasks, because it contains the masters' keys and the

@@ -149,6 +149,7 @@ static int prepare (up_t *self, nexus_error_t *error)
     self->cluster = (local_cluster_t){.masters = choose (self, "masters", existing.masters),
                                       .workers = choose (self, "workers", existing.workers),
                                       .sites = choose (self, "sites", existing.sites)};
+    self->cluster.divides_gpus = options_source (self->options, "workers") != OPTION_DEFAULT;
     uint64_t port =
         choose (self, "port", existing.ports.count ? (uint64_t)existing.ports.items[0] : 0);
     if (!unit_parse_cores (cpu, &self->cluster.cpu) ||
@@ -189,7 +190,8 @@ const command_t command_up = {
                "with the same cluster and the same options; only --cpu can change. Each node is a "
                "process of its own, and "
                "is restarted if it ends. Ctrl-C stops the cluster.\n\n"
-               "The worker w1 offers all GPUs of this machine, and the cores of --cpu for each of them.",
+               "The worker w1 offers all GPUs of this machine; with --workers, the workers divide "
+               "them. A worker has the cores of --cpu for each of its GPUs.",
     .example = "nexus up --detach\n"
                "nexus status",
     .options = up_options,

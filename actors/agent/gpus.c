@@ -27,7 +27,15 @@ typedef struct {
 
 static uint64_t count_allowed (const gpus_t *self)
 {
-    return self->args->configured || self->args->shares_machine ? self->args->configured : GPUS_MAX;
+    const gpus_args_t *args = self->args;
+    return args->configured || (args->parts && args->part >= args->parts) ? args->configured
+                                                                          : GPUS_MAX;
+}
+
+/*  position: among the visible GPUs. */
+static bool is_own (const gpus_args_t *args, uint64_t position)
+{
+    return args->configured || !args->parts || position % args->parts == args->part;
 }
 
 /*  ---- what CUDA says ------------------------------------------------------------------------- */
@@ -96,11 +104,11 @@ static void set_names (const gpus_t *self, arena_t *arena)
 /*  Lists the GPUs that the driver knows, at most as many as configured. */
 static void list_found (const gpus_t *self, arena_t *arena, gpu_states_t *out)
 {
-    uint64_t left = count_allowed (self);
+    uint64_t left = count_allowed (self), position = 0;
     out->gpus.items = arena_alloc (arena, (self->table.count + 1) * sizeof (gpu_t));
     for (size_t i = 0; out->gpus.items && left && i < self->table.count; i++) {
         const gpu_entry_t *entry = &self->table.items[i];
-        if (!entry->is_visible || entry->is_replaced)
+        if (!entry->is_visible || entry->is_replaced || !is_own (self->args, position++))
             continue;
         left -= !entry->device.is_forbidden;
         out->gpus.items[out->gpus.count++] = (gpu_t){.index = entry->number,

@@ -21,7 +21,7 @@ typedef struct {
     const char *program; /* nexus, for the probes; NULL: CUDA is not tried */
     gpu_names_t *names;  /* gets them; or NULL */
     int limit_ms;        /* for an answer of NVML; 0: SELF_QUERY_MS */
-    bool shares_machine; /* another worker offers the GPUs: configured 0 means none */
+    uint64_t part, parts; /* gpu_part and gpu_parts of the configuration; parts 0: all GPUs */
 } gpus_args_t;
 
 extern const behaviour_t gpus_behaviour; /* "gpus" */

@@ -390,7 +390,8 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     self->gpus = (gpus_args_t){.configured = config->resources.gpus,
                                .program = find_nexus (self, program_dir),
                                .names = gpu_names_new (),
-                               .shares_machine = config->shares_machine};
+                               .part = config->gpu_part,
+                               .parts = config->gpu_parts};
     self->memory_watch = (memory_watch_args_t){.tasks = &config->tasks, .gpus = self->gpus.names};
     char interface[IF_NAMESIZE];
     bool found = own_address_interface (self->agent.addresses.address, interface);

@@ -126,7 +126,8 @@ RECORD_DECLARE (task_files_config, TASK_FILES_CONFIG)
     F (RECORD, log, log_config, .doc = "Log.") \
     F (RECORD, output, output_config, .doc = "The output of ranks.") \
     F (STRINGS, master_urls, _, .since = 2, .max = 9, .doc = "Further addresses at which the worker tries each master: https://HOST:PORT. nexus worker --master URL writes the one by which it has joined.") \
-    F (BOOL, shares_machine, _, .since = 3, .doc = "true: another worker on this machine offers its GPUs, so resources.gpus 0 means none. nexus up writes it for all workers except w1.")
+    F (UINT, gpu_parts, _, .since = 3, .def = "1", .max = 64, .doc = "So many workers of this machine divide its GPUs, in turn. It has no effect if resources.gpus is above 0.") \
+    F (UINT, gpu_part, _, .since = 3, .max = 64, .doc = "Which of them this one is, from 0. With gpu_parts or more, it offers no GPU.")
 RECORD_DECLARE (worker_config, WORKER_CONFIG)
 
 /*  The configuration of `nexus` as a client. nexus up writes it. */

@@ -4,7 +4,7 @@
 export LD_LIBRARY_PATH=$build/tests/doubles NEXUS_TEST_GPUS=$work/gpus
 unset CUDA_VISIBLE_DEVICES
 echo ok ok ok ok ok ok ok ok >"$work/gpus"
-start_cluster --masters 1 --workers 2 --sites 2 >/dev/null
+start_cluster --masters 1 --sites 2 >/dev/null
 until_true 60 "w1 offers the GPUs" expect 0 "16 cores, .* 8 GPUs" "$nexus" worker show w1
 
 # submit COMMAND FIELDS: prints the job's id.
@@ -20,7 +20,7 @@ got=$(seen 1 8); [ "$got" = 0,1,2,3,4,5,6,7 ] || fail "one rank: $got"
 got=$(seen 8 1); [ "$got" = "0 1 2 3 4 5 6 7" ] || fail "eight ranks: $got"
 expect 0 "2 cores, .* 0 GPUs" "$nexus" worker show w2
 
-# A worker knows PyTorch by the name of its library. The rank on w2 is told, too.
+# A worker knows PyTorch by the name of its library. The rank on another worker is told, too.
 cp /bin/sh "$work/libtorch_cpu.so"
 waits="-c, 'until [ -e $work/end ]; do sleep 0.1; done'"
 other=$(submit "[sh, $waits]" "")
@@ -30,7 +30,16 @@ for rank in 0 1; do
 done
 touch "$work/end"
 for job in "$torch" "$other"; do until_true 60 "$job succeeds" succeeds "$job"; done
-expect 0 "w2" "$nexus" job show "$torch"
+expect 0 "w[2-4]" "$nexus" job show "$torch"
 expect 0 "^Note +rank 0 runs PyTorch without a GPU" "$nexus" job show "$torch"
 said=$("$nexus" job show "$other" && "$nexus" job logs "$other")
 [[ $said != *--gpus* ]] || fail "a job without PyTorch is told of GPUs: $said"
+
+# With --workers, they divide the GPUs.
+"$nexus" down --dir "$dir" >/dev/null && rm -r "$dir"
+start_cluster --masters 1 --workers 3 >/dev/null
+for offer in "w1 6 3" "w2 6 3" "w3 4 2"; do
+    read -r worker cores gpus <<<"$offer"
+    until_true 60 "$worker offers its GPUs" expect 0 "$cores cores, .* $gpus GPUs" "$nexus" worker show "$worker"
+done
+got=$(seen 8 1); [ "$got" = "0 1 2 3 4 5 6 7" ] || fail "eight ranks on three workers: $got"
