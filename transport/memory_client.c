@@ -1,9 +1,9 @@
 /*  memory_client - the task's side of shared memory */
 #include "transport/memory_knock.h"
-#include "transport/ranges.h"
 #include "transport/shared_memory.h"
 
 #include "runtime/clock.h"
+#include "runtime/ranges.h"
 
 #include <arpa/inet.h>
 #include <errno.h>

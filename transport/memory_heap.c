@@ -1,7 +1,7 @@
 #include "transport/memory_heap.h"
 
+#include "runtime/ranges.h"
 #include "transport/memory_segment.h"
-#include "transport/ranges.h"
 
 #include <fcntl.h>
 #include <sys/mman.h>

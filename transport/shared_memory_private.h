@@ -4,8 +4,8 @@
 #pragma once
 
 #include "runtime/key_table.h"
+#include "runtime/ranges.h"
 #include "transport/memory_segment.h"
-#include "transport/ranges.h"
 #include "transport/shared_memory.h"
 
 #include <pthread.h>

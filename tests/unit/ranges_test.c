@@ -1,6 +1,6 @@
 /*  ranges_test - random use of an address space, compared with a map of its units */
 #include "runtime/random.h"
-#include "transport/ranges.h"
+#include "runtime/ranges.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

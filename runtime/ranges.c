@@ -1,4 +1,4 @@
-#include "transport/ranges.h"
+#include "runtime/ranges.h"
 
 #include <assert.h>
 #include <stdbool.h>
