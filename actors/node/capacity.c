@@ -12,6 +12,9 @@
 #include <string.h>
 #include <unistd.h>
 
+/*  What is not spare: messages on their way need it. */
+enum { RESERVE_SHARE = 16, RESERVE_MAX = 256 << 20 };
+
 /*  ---- the limits of one group ----------------------------------------------------------- */
 
 static FILE *open_in (const char *dir, const char *name)
@@ -42,20 +45,50 @@ static void limit_cores (capacity_t *self, uint64_t quota, uint64_t period)
         self->cores = fmin (self->cores, (double)quota / (double)period);
 }
 
-static void limit_memory (capacity_t *self, uint64_t bytes)
+/*  Returns the number after a key in a file of such lines, or otherwise. */
+static uint64_t read_field (const char *dir, const char *name, const char *key, uint64_t otherwise)
 {
-    if (bytes && bytes < self->memory)
-        self->memory = bytes;
+    char line[128];
+    FILE *file = open_in (dir, name);
+    bool found = false;
+    while (file && !found && fgets (line, sizeof line, file))
+        found = !strncmp (line, key, strlen (key));
+    if (file)
+        fclose (file);
+    return found ? strtoull (line + strlen (key), NULL, 10) : otherwise;
+}
+
+/*  The files of a group's memory, and the keys of its page cache in memory.stat. */
+typedef struct {
+    const char *limit, *usage, *cache[2];
+} memory_files_t;
+
+static void apply_memory (capacity_t *self, const char *dir, const memory_files_t *files)
+{
+    uint64_t limit = read_limit (dir, files->limit, 0);
+    if (!limit || limit > INT64_MAX / 2) /* v1 writes "no limit" as a huge number */
+        return;
+    uint64_t room = limit, usage = read_limit (dir, files->usage, 0);
+    for (size_t i = 0; i < 2; i++)
+        room += read_field (dir, "memory.stat", files->cache[i], 0);
+    room = room > usage ? room - usage : 0;
+    self->memory = limit < self->memory ? limit : self->memory;
+    self->spare = room < self->spare ? room : self->spare;
 }
 
 /*  A group has only the files of its version and its controllers. */
 static void apply_group (capacity_t *self, const char *dir)
 {
+    static const memory_files_t v2 = {
+        "memory.max", "memory.current", {"active_file ", "inactive_file "}};
+    static const memory_files_t v1 = {"memory.limit_in_bytes",
+                                      "memory.usage_in_bytes",
+                                      {"total_active_file ", "total_inactive_file "}};
     limit_cores (self, read_limit (dir, "cpu.max", 0), read_limit (dir, "cpu.max", 1));
     limit_cores (self, read_limit (dir, "cpu.cfs_quota_us", 0),
                  read_limit (dir, "cpu.cfs_period_us", 0));
-    limit_memory (self, read_limit (dir, "memory.max", 0));
-    limit_memory (self, read_limit (dir, "memory.limit_in_bytes", 0));
+    apply_memory (self, dir, &v2);
+    apply_memory (self, dir, &v1);
 }
 
 /*  ---- the groups of this process -------------------------------------------------------- */
@@ -142,14 +175,18 @@ capacity_t capacity_find (const char *root)
     capacity_t self = {.cores = count_cores (),
                        .memory =
                            (uint64_t)sysconf (_SC_PHYS_PAGES) * (uint64_t)sysconf (_SC_PAGESIZE)};
+    self.spare = 1024 * (read_field (root, "proc/meminfo", "MemAvailable:", self.memory / 1024) +
+                         read_field (root, "proc/meminfo", "SwapFree:", 0));
     FILE *groups = open_in (root, "proc/self/cgroup");
-    if (!groups)
-        return self;
     char *line = NULL;
-    for (size_t size = 0; getline (&line, &size, groups) > 0;)
+    for (size_t size = 0; groups && getline (&line, &size, groups) > 0;)
         apply_hierarchy (&self, root, line);
     free (line);
-    fclose (groups);
+    if (groups)
+        fclose (groups);
+    uint64_t reserve =
+        self.memory / RESERVE_SHARE < RESERVE_MAX ? self.memory / RESERVE_SHARE : RESERVE_MAX;
+    self.spare = self.spare > reserve ? self.spare - reserve : 0;
     return self;
 }
 

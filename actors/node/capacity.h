@@ -9,6 +9,9 @@
 typedef struct {
     double cores;    /* above 0; a quota may be a fraction */
     uint64_t memory; /* bytes */
+    /*  Bytes that can be taken now, without a reserve for other needs. Free swap space and the page
+        cache count as free. */
+    uint64_t spare;
 } capacity_t;
 
 /*  Returns the lowest limits of the machine, the CPU affinity of this thread, and the control

@@ -85,6 +85,23 @@ static void control_groups_limit_the_capacity (void **state)
     }
 }
 
+static void spare_memory_is_the_least_that_is_free (void **state)
+{
+    (void)state;
+    char root[64];
+    write_file (temp_dir_new (root), "proc/self/cgroup", "0::/a/b\n");
+    write_file (root, "proc/self/mountinfo", V2 ("/"));
+    write_file (root, "proc/meminfo", "MemFree: 1 kB\nMemAvailable:   40960 kB\nSwapFree: 10240 kB\n");
+    write_file (root, "cg/a/memory.max", "167772160\n"); /* so 10 MiB are the reserve */
+    assert_int_equal (capacity_find (root).spare, 40 * MIB);
+    write_file (root, "cg/a/memory.current", "157286400\n");
+    write_file (root, "cg/a/memory.stat", "file 99999999\ninactive_file 2097152\nactive_file 1048576\n");
+    assert_int_equal (capacity_find (root).spare, 3 * MIB);
+    write_file (root, "cg/a/memory.current", "267286400\n");
+    assert_int_equal (capacity_find (root).spare, 0);
+    temp_dir_remove (root);
+}
+
 static void the_affinity_limits_the_cores (void **state)
 {
     (void)state;
@@ -107,6 +124,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (control_groups_limit_the_capacity),
+        cmocka_unit_test (spare_memory_is_the_least_that_is_free),
         cmocka_unit_test (the_affinity_limits_the_cores),
         cmocka_unit_test (each_core_gets_an_io_thread_beside_that_for_control)};
     return cmocka_run_group_tests (tests, NULL, NULL);
