@@ -1,6 +1,7 @@
 #include "runtime/memory.h"
 
 #include <assert.h>
+#include <malloc.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -76,6 +77,13 @@ void memory_keep_freed (void)
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     pthread_once (&once, raise_thresholds);
+}
+
+void memory_give_back (void)
+{
+#ifdef __GLIBC__
+    malloc_trim (0);
+#endif
 }
 
 char *memory_copy_text (const char *text)

@@ -51,6 +51,9 @@ void memory_refused (size_t size);
     pages from the kernel, which takes as long as its encryption. This only frees one large block,
     as the program might: it sets no option, and thresholds that the program has set stay. */
 void memory_keep_freed (void);
+/*  Returns all free pages of malloc to the kernel, also those between blocks in use. It takes
+    milliseconds: call it after much was freed for good. */
+void memory_give_back (void);
 
 /*  ---- for shells, which run actors --------------------------------------- */
 

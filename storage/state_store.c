@@ -4,6 +4,7 @@
 #include "storage/disk_room.h"
 #include "storage/little_endian.h"
 #include "storage/tree.h"
+#include "storage/spill.h"
 
 #include <assert.h>
 #include <dirent.h>
@@ -16,8 +17,9 @@
 
 enum { NAME_BYTES = 64, ITEM_HEADER = 12, HEAD_MAX = 1 << 16, KEEP = 2, DAY_S = 86400 };
 /*  What one item may have: a chunk of parameters, the state of an optimizer, a residual. */
-#define DATA_MAX (UINT64_C (1) << 30)
-#define ALL      UINT64_MAX /* the number of a file that stands for all numbers */
+#define DATA_MAX       (UINT64_C (1) << 30)
+#define RESIDENT_BYTES (UINT64_C (16) << 20) /* of a state that is read; the rest is spilled */
+#define ALL            UINT64_MAX            /* the number of a file that stands for all numbers */
 
 struct state_file {
     state_store_t *store;
@@ -66,6 +68,14 @@ static uint64_t data_size (const state_item_t *item)
     return size;
 }
 
+static int write_part (checkpoint_writer_t *writer, payload_t *part, nexus_error_t *error)
+{
+    payload_t *data = spill_load (part, error);
+    int rc = data ? checkpoint_write (writer, data->data, data->size, error) : -1;
+    payload_release (&data);
+    return rc;
+}
+
 static int write_item (checkpoint_writer_t *writer, const state_item_t *item, nexus_error_t *error)
 {
     uint8_t header[ITEM_HEADER];
@@ -76,7 +86,7 @@ static int write_item (checkpoint_writer_t *writer, const state_item_t *item, ne
         rc = checkpoint_write (writer, item->head->data, item->head->size, error);
     for (size_t k = 0; k < STATE_PARTS && rc == 0; k++)
         if (item->parts[k])
-            rc = checkpoint_write (writer, item->parts[k]->data, item->parts[k]->size, error);
+            rc = write_part (writer, item->parts[k], error);
     return rc;
 }
 
@@ -131,10 +141,12 @@ static payload_t *read_payload (checkpoint_reader_t *reader, uint64_t size, nexu
 }
 
 /*  The hash of the file is correct, so a wrong size can only come from a faulty program. */
-static int read_items (checkpoint_reader_t *reader, state_t *state, nexus_error_t *error)
+static int read_items (checkpoint_reader_t *reader, spill_t *spill, state_t *state,
+                       nexus_error_t *error)
 {
     uint8_t header[ITEM_HEADER];
     int64_t got;
+    uint64_t total = 0;
     while ((got = checkpoint_read (reader, header, sizeof (header), error)) == sizeof (header)) {
         uint64_t head = get_u32 (header), size = get_u64 (header + 4);
         if (head > HEAD_MAX || size > DATA_MAX)
@@ -144,6 +156,9 @@ static int read_items (checkpoint_reader_t *reader, state_t *state, nexus_error_
         item->parts[0] = item->head ? read_payload (reader, size, error) : NULL;
         if (!item->parts[0])
             return -1;
+        total += size;
+        if (size && total > RESIDENT_BYTES)
+            (void)spill_write (spill, &item->parts[0], NULL); /* else it stays in memory */
     }
     return got == 0 ? 0 : -1;
 }
@@ -154,7 +169,9 @@ static int read_state (const state_file_t *file, const char *dir, state_t *state
     checkpoint_reader_t *reader = checkpoint_open_newest (dir, file->name, file->number, error);
     if (!reader)
         return error->code == NEXUS_NOT_FOUND ? 0 : -1;
-    int rc = read_items (reader, state, error);
+    spill_t *spill = spill_new (file->store->dir);
+    int rc = read_items (reader, spill, state, error);
+    spill_destroy (&spill);
     checkpoint_close (&reader);
     if (rc < 0)
         state_free (state);

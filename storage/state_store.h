@@ -2,6 +2,7 @@
 
     A *state* is a list of items. Each item has a description, which only its owner interprets, and
     data. The data is not copied: the store holds references to payloads until it has written them.
+    Data may be spilled (spill.h). So is most data of a large state that was read.
 
     One thread does all the work, so the functions below never wait for the disk. Each state is a
     checkpoint (checkpoint.h): DIR/NAME/NUMBER-SEQUENCE.checkpoint. So a write that is interrupted
@@ -17,7 +18,7 @@
 #include "runtime/log.h"
 #include "runtime/message.h"
 
-enum { STATE_PARTS = 3 };
+enum { STATE_PARTS = 12 };
 
 typedef struct {
     payload_t *head;               /* the description */

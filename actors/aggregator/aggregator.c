@@ -3,7 +3,6 @@
 
 #include "actors/aggregator/coordinator/coordinator.h"
 #include "actors/aggregator/level.h"
-#include "actors/aggregator/shard/shard.h"
 #include "actors/protocol/adopted.h"
 #include "actors/protocol/coordination.h"
 #include "actors/protocol/reach.h"
@@ -173,6 +172,7 @@ static int spawn (aggregator_t *self, context_t *ctx, hosted_t *hosted, const gr
                            .relay = hosted->relay,
                            .view = view, /* only its start function reads it */
                            .bytes_max = self->args->shard_bytes_max,
+                           .host = &self->args->host,
                            .memory = self->args->memory,
                            .store = self->args->store,
                            .adoption = self->args->adoption,
@@ -357,6 +357,7 @@ static void receive_down (aggregator_t *self, context_t *ctx, const down_t *down
         remove_hosted (self, hosted);
     else
         fail (ctx, hosted, down->reason);
+    memory_give_back ();
     update (self, ctx);
     report (self, ctx);
 }

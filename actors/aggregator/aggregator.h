@@ -17,6 +17,7 @@
 */
 #pragma once
 
+#include "actors/aggregator/shard/shard.h"
 #include "actors/protocol/cluster.h"
 #include "runtime/adoption.h"
 #include "runtime/behaviour.h"
@@ -30,6 +31,7 @@ typedef struct {
     const char *forwarder;    /* an actor that gets the orders first; NULL: none */
     unsigned threads_max;     /* 0: as many as there are processors */
     uint64_t shard_bytes_max; /* 0: see shard.h */
+    shard_host_t host;        /* all zero: shards have only memory, and that is not checked */
     state_store_t *store;     /* where shards save their state; borrowed; NULL: nowhere */
     shared_memory_t *memory;  /* shared with the tasks of this worker; borrowed; NULL: none */
     adoption_t *adoption;     /* borrowed; NULL: the worker never restarts itself */

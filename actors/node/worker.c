@@ -26,6 +26,7 @@
 #include "actors/node/restarter.h"
 #include "actors/paths/paths.h"
 #include "actors/protocol/adopted.h"
+#include "actors/protocol/aggregator_memory.h"
 #include "actors/protocol/catalog.h"
 #include "actors/protocol/restart.h"
 #include "actors/roots/membership_file.h"
@@ -129,6 +130,11 @@ static uint64_t used_memory (void)
 static const char *path_in (worker_node_t *self, const char *name)
 {
     return arena_printf (&self->arena, "%s/%s", self->config->dir, name);
+}
+
+static uint64_t find_spare (void)
+{
+    return capacity_find ("").spare;
 }
 
 /*  ---- links ----------------------------------------------------------------------------- */
@@ -397,13 +403,16 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     bool found = own_address_interface (self->agent.addresses.address, interface);
     /*  Second copies and relays idle much, and 16 parts have up to 48 actors on a worker. */
     unsigned threads = 48 + 4 * (unsigned)ceil (capacity.cores);
-    self->aggregator = (aggregator_args_t){.keyring = self->keyring,
-                                           .domain = LANE_DOMAIN,
-                                           .forwarder = FORWARDER_ACTOR,
-                                           .memory = self->memory,
-                                           .store = self->states,
-                                           .adoption = self->adoption,
-                                           .threads_max = threads};
+    self->aggregator =
+        (aggregator_args_t){.keyring = self->keyring,
+                            .domain = LANE_DOMAIN,
+                            .forwarder = FORWARDER_ACTOR,
+                            .shard_bytes_max = capacity.memory,
+                            .host = {config->dir, AGGREGATOR_RESIDENT_BYTES, find_spare},
+                            .memory = self->memory,
+                            .store = self->states,
+                            .adoption = self->adoption,
+                            .threads_max = threads};
     self->process.adoption = self->adoption;
     self->restarter.config = config;
     self->process.launch =

@@ -16,5 +16,6 @@
     B (REJECTED_COUNTS,      "rejected-counts",      "a rejected contribution is added",                  "actors/aggregator/shard/merge_intake.c, add") \
     B (NO_GRACE,             "no-grace",             "a round waits for a frozen rank",                   "actors/aggregator/shard/merge_round.c, close_round") \
     B (OLDER_BASE_STAYS,     "older-base-stays",     "a new shard keeps the version of a slow rank",      "actors/aggregator/shard/merge_intake.c, is_ahead") \
+    B (SPILLED_IS_LOST,      "spilled-is-lost",      "an array returns from its file as zeros",           "actors/aggregator/shard/spilling.c, read_array") \
     B (OLDER_TIMELINE_WINS,  "older-timeline-wins",  "a lower timeline replaces a higher one",            "actors/aggregator/shard/merge_intake.c, find_tensor")
 /* clang-format on */

@@ -659,7 +659,8 @@ static void watch_shards (cluster_t *cluster)
 
 static int boot_worker (simulator_t *sim, unsigned node, void *context, nexus_error_t *error)
 {
-    static const aggregator_args_t args = {.threads_max = 1};
+    /*  Shards keep the arrays of merges in files, however small they are. */
+    static const aggregator_args_t args = {.threads_max = 1, .host = {"/var/tmp"}};
     child_t agent = {.behaviour = &agent_behaviour, .name = "agent", .args = &context};
     child_t child = {.behaviour = &aggregator_behaviour, .name = "aggregator", .args = &args};
     return simulator_spawn (sim, node, &agent, error) < 0

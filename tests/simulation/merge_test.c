@@ -705,6 +705,7 @@ static trial_t *new_trial (const scenario_t *scenario, uint64_t seed)
     world->parts = 1 + draw (world, 2);
     world->copies = world->parts * (scenario->parts_fail && seed % 2 ? 1 : 2);
     world->view_ms = scenario->is_timed || scenario->is_steady ? 1 : seed % 2 ? 300 : 1200;
+    world->spills = seed % 4 == 1;
     world->start_process = start_process;
     world_start (world, seed, scenario->profile);
     for (size_t i = MIN_RANKS; i < RANKS; i++)

@@ -45,6 +45,7 @@ typedef struct {
 
 typedef struct world world_t;
 struct world {
+    bool spills; /* shards keep their arrays in files, however small they are */
     simulator_t *sim;
     uint64_t random;
     size_t parts, copies;
@@ -214,10 +215,13 @@ static int boot_worker (simulator_t *sim, unsigned node, void *context, nexus_er
                                                 .state_size = sizeof (agent_t),
                                                 .start = agent_start,
                                                 .receive = agent_receive};
-    static const aggregator_args_t args = {.threads_max = 1};
+    static const aggregator_args_t args[] = {{.threads_max = 1},
+                                             {.threads_max = 1, .host = {"/var/tmp"}}};
+    const world_t *world = context;
     child_t agent = {
         .behaviour = &agent_behaviour, .name = "agent", .args = (const void *)&context};
-    child_t child = {.behaviour = &aggregator_behaviour, .name = "aggregator", .args = &args};
+    child_t child = {
+        .behaviour = &aggregator_behaviour, .name = "aggregator", .args = &args[world->spills]};
     return simulator_spawn (sim, node, &agent, error) < 0
                ? -1
                : simulator_spawn (sim, node, &child, error);

@@ -4,6 +4,7 @@
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
 #include "actors/aggregator/shard/compute.h"
+#include "actors/aggregator/shard/spilling.h"
 
 #include <stdio.h>
 
@@ -70,12 +71,20 @@ static void describe_difference (const step_t *step, const chunk_push_t *push, c
     json_decref (terms);
 }
 
-bool admission_check_terms (const place_t *place, const chunk_push_t *push, char text[300])
+static bool has_other_base (part_t *self, const place_t *place, const chunk_push_t *push)
 {
-    const payload_t *base = push->hash ? series_find_base (place) : NULL;
+    payload_t *base = push->hash ? spilling_load (self, series_find_base (place)) : NULL;
+    bool differs = base && chunk_hash (base->data, base->size) != push->hash;
+    payload_release (&base);
+    return differs;
+}
+
+bool admission_check_terms (part_t *self, const place_t *place, const chunk_push_t *push,
+                            char text[300])
+{
     if (push->fault && *push->fault)
         snprintf (text, 300, "%s", push->fault);
-    else if (base && chunk_hash (base->data, base->size) != push->hash)
+    else if (has_other_base (self, place, push))
         snprintf (text, 300,
                   "the parameters %s of rank %llu differ from those of the group at version %llu: "
                   "something other than an update has changed them",

@@ -8,7 +8,8 @@
 
 /*  Returns false, and writes why, if the rank does not mean the same as those that have contributed
     to the step before, or has other parameters than the group. */
-bool admission_check_terms (const place_t *place, const chunk_push_t *push, char text[300]);
+bool admission_check_terms (part_t *self, const place_t *place, const chunk_push_t *push,
+                            char text[300]);
 
 /*  Makes the summand of a push, with a reference to its payload: without NaN, if the job wants
     that. Returns NULL; or the reason for nexus_aggregator_refused_total, with an error. */

@@ -1,5 +1,6 @@
 /*  answers - what the members and the other copy are told */
 #include "actors/aggregator/shard/answers.h"
+#include "actors/aggregator/shard/spilling.h"
 
 #include <assert.h>
 #include <stdarg.h>
@@ -22,10 +23,10 @@ static chunk_result_t make_result (const part_t *self, uint64_t ticket, chunk_st
 static void send_result (part_t *self, context_t *ctx, const address_t *to,
                          const chunk_result_t *result, payload_t *payload)
 {
-    payload_t *shared = payload ? payload_retain (payload) : NULL;
     if (payload)
         metric_add (self->bytes_out, (double)payload->size);
-    context_send_payload (ctx, to, &chunk_result_record, result, &shared);
+    part_send (self, ctx, to, &chunk_result_record, result,
+               payload ? payload_retain (payload) : NULL);
 }
 
 /*  ---- to the sender of a message ------------------------------------------------------------- */
@@ -36,6 +37,15 @@ void answer_status (part_t *self, context_t *ctx, const question_t *question, ch
     chunk_result_t result = make_result (self, question->ticket, status);
     result.text = text ? text : "";
     result.step = question->step;
+    send_result (self, ctx, &question->message->from, &result, NULL);
+}
+
+void answer_postpone (part_t *self, context_t *ctx, const question_t *question,
+                      const nexus_error_t *error)
+{
+    chunk_result_t result = make_result (self, question->ticket, CHUNK_PENDING);
+    result.code = (uint64_t)error->code;
+    result.text = error->text;
     send_result (self, ctx, &question->message->from, &result, NULL);
 }
 
@@ -178,7 +188,9 @@ void answer_deliver (part_t *self, context_t *ctx, const place_t *place, size_t 
     if (to->arrived_ns && to->arrived_ns < round->closed_ns)
         result.waited_us = (uint64_t)(round->closed_ns - to->arrived_ns) / 1000;
     round->told |= UINT64_C (1) << member % 64;
+    payload = spilling_load (self, payload);
     answer_member (self, ctx, member, &result, payload);
+    payload_release (&payload);
 }
 
 void answer_pass_on (part_t *self, context_t *ctx, size_t member, uint64_t ticket,
@@ -227,6 +239,7 @@ place_t answer_finish_round (part_t *self, context_t *ctx, const place_t *place)
     assert (!round_check (place->round));
     if (is_update)
         answer_older (self, ctx, place);
+    spilling_put_results (self, place);
     store_trim (&self->store, series, context_now (ctx));
     return is_update ? series_place (series, step + 1, place->local) : (place_t){0};
 }

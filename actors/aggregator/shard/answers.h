@@ -13,6 +13,9 @@ typedef struct {
 /*  Answers without a payload. text may be NULL. */
 void answer_status (part_t *self, context_t *ctx, const question_t *question, chunk_status_t status,
                     const char *text);
+/*  Answers "pending" with an error that may pass, so the sender tries again. */
+void answer_postpone (part_t *self, context_t *ctx, const question_t *question,
+                      const nexus_error_t *error);
 /*  Counts a push that was refused, in nexus_aggregator_refused_total{reason}. */
 void answer_count_refused (context_t *ctx, const char *reason);
 void answer_refuse (part_t *self, context_t *ctx, const question_t *question, const char *reason,

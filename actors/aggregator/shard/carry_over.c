@@ -5,6 +5,7 @@
 #include "actors/aggregator/shard/lates.h"
 #include "actors/aggregator/shard/merge_state.h"
 #include "actors/protocol/adopted.h"
+#include "actors/aggregator/shard/spilling.h"
 
 static uint64_t owner_of (const part_t *part)
 {
@@ -13,37 +14,40 @@ static uint64_t owner_of (const part_t *part)
 
 /*  ---- writing -------------------------------------------------------------------------------- */
 
-static record_bytes_t bytes_of (const payload_t *payload)
+static size_t size_of (const payload_t *payload)
 {
-    return payload ? (record_bytes_t){payload->data, payload->size} : (record_bytes_t){NULL, 0};
+    return payload ? payload->size : 0;
 }
 
-static record_bytes_t bytes_of_floats (const float *floats, size_t count)
+/*  The data of the item is the arrays, one after the other. */
+static void put_arrays (part_t *part, const record_t *kind, const void *body,
+                        payload_t *const *arrays, size_t count)
 {
-    return (record_bytes_t){(const uint8_t *)floats, floats ? count * sizeof (float) : 0};
-}
-
-static void put (const part_t *part, const record_t *kind, const void *body, const payload_t *data)
-{
-    const record_bytes_t bytes = bytes_of (data);
+    payload_t *data = spilling_join (part, arrays, count);
+    const record_bytes_t bytes = {data ? data->data : NULL, size_of (data)};
     adoption_put_data (part->args->adoption, kind, body, owner_of (part), &bytes, 1);
+    payload_release (&data);
+}
+
+static void put (part_t *part, const record_t *kind, const void *body, payload_t *data)
+{
+    put_arrays (part, kind, body, &data, 1);
 }
 
 /*  An update that waits for the second copy counts as done: the optimizer has made its step. */
-static void write_round (const part_t *part, const place_t *place)
+static void write_round (part_t *part, const place_t *place)
 {
     const round_t *round = place->round;
     const uint64_t chunk = store_chunk (&part->store, place);
     if (round->state == ROUND_DONE || round->result) {
-        const record_bytes_t parts[] = {bytes_of (round->result), bytes_of (round->encoded)};
+        payload_t *arrays[] = {round->result, round->encoded};
         const adopted_result_t item = {.terms = place->step->terms,
                                        .chunk = chunk,
-                                       .size = parts[0].size,
+                                       .size = size_of (round->result),
                                        .codec = round->encoded_codec,
                                        .is_change = round->is_change,
                                        .restored = round->restored};
-        adoption_put_data (part->args->adoption, &adopted_result_record, &item, owner_of (part),
-                           parts, 2);
+        put_arrays (part, &adopted_result_record, &item, arrays, 2);
     } else if (round->reduced && round->reduced_codec > CODEC_NONE) {
         put (
             part, &adopted_sum_record,
@@ -52,16 +56,14 @@ static void write_round (const part_t *part, const place_t *place)
     }
 }
 
-static void write_slot (const part_t *part, const place_t *place, slot_t *slot)
+static void write_slot (part_t *part, const place_t *place, slot_t *slot)
 {
-    const record_bytes_t parts[] = {bytes_of_floats (slot->state, slot->state_count),
-                                    bytes_of_floats (slot->residual, slot->residual_count),
-                                    bytes_of_floats (slot->sum_residual, slot->sum_residual_count)};
     adopted_slot_t item = {.terms = place->step->terms,
                            .chunk = store_chunk (&part->store, place),
-                           .state = parts[0].size / sizeof (float),
-                           .residual = parts[1].size / sizeof (float),
-                           .sum_residual = parts[2].size / sizeof (float),
+                           .state = size_of (slot->arrays[SLOT_STATE]) / sizeof (float),
+                           .residual = size_of (slot->arrays[SLOT_RESIDUAL]) / sizeof (float),
+                           .sum_residual =
+                               size_of (slot->arrays[SLOT_SUM_RESIDUAL]) / sizeof (float),
                            .sum_weight = slot->sum_weight};
     if (!item.state && !item.residual && !item.sum_residual && !slot->tallies.count)
         return;
@@ -70,8 +72,7 @@ static void write_slot (const part_t *part, const place_t *place, slot_t *slot)
         item.tallies.items[item.tallies.count++] = (int64_t)slot->tallies.items[i].accepted;
         item.tallies.items[item.tallies.count++] = (int64_t)slot->tallies.items[i].counted;
     }
-    adoption_put_data (part->args->adoption, &adopted_slot_record, &item, owner_of (part), parts,
-                       3);
+    put_arrays (part, &adopted_slot_record, &item, slot->arrays, SLOT_ARRAYS);
     free (item.tallies.items);
     for (size_t i = 0; i < slot->lates.count; i++) {
         const late_t *late = &slot->lates.items[i];
@@ -83,7 +84,7 @@ static void write_slot (const part_t *part, const place_t *place, slot_t *slot)
     }
 }
 
-static void write_series (const part_t *part, series_t *series)
+static void write_series (part_t *part, series_t *series)
 {
     place_t place = {.series = series};
     slot_t *slot;
@@ -102,18 +103,24 @@ static void write_series (const part_t *part, series_t *series)
          NULL);
 }
 
-static void write_merged (const part_t *part, const merged_chunk_t *chunk)
+static void write_merged (part_t *part, const merged_chunk_t *chunk)
 {
     adopted_merge_t item = {
         .terms = chunk->tensor->terms, .chunk = chunk->number, .stamp = chunk->state.stamp};
-    payload_t *data = merge_state_write (chunk, &item.merged);
-    const record_bytes_t parts[] = {bytes_of (data),
-                                    bytes_of_floats (chunk->mean_residual, chunk->count)};
-    item.mean_residual = parts[1].size / sizeof (float);
-    adoption_put_data (part->args->adoption, &adopted_merge_record, &item, owner_of (part), parts,
-                       2);
+    payload_t *arrays[MERGE_STATE_ARRAYS + 1] = {[MERGE_STATE_ARRAYS] = chunk->mean_residual};
+    merge_state_list (chunk, &item.merged, arrays);
+    item.mean_residual = size_of (chunk->mean_residual) / sizeof (float);
+    put_arrays (part, &adopted_merge_record, &item, arrays, MERGE_STATE_ARRAYS + 1);
     merge_state_free (&item.merged);
-    payload_release (&data);
+}
+
+/*  The next process makes its own arrays while the state exists, and the other shards write theirs at
+    the same time. */
+bool carry_over_fits (part_t *part)
+{
+    quota_t *quota = &part->store.quota;
+    uint64_t spilled = spill_count_bytes (part->spill);
+    return !spilled || !quota->find_spare || quota->find_spare () >= 2 * (quota->bytes + spilled);
 }
 
 void carry_over_write (part_t *part, merge_store_t *merged)
@@ -125,27 +132,16 @@ void carry_over_write (part_t *part, merge_store_t *merged)
         write_series (part, series);
     for (size_t i = 0; i < part->sums.count; i++)
         put (part, &adopted_sum_record, part->sums.items[i]->body, part->sums.items[i]->payload);
-    put (part, &adopted_shard_record, &(adopted_shard_t){part->job_id, part->args->generation},
-         NULL);
+    if (!part->fault.code) /* without this item, the others are not read */
+        put (part, &adopted_shard_record, &(adopted_shard_t){part->job_id, part->args->generation},
+             NULL);
 }
 
 /*  ---- reading -------------------------------------------------------------------------------- */
 
-static payload_t *copy_bytes (const uint8_t *bytes, size_t size)
+static payload_t *take_floats (const uint8_t **data, size_t count)
 {
-    uint8_t *data;
-    if (!size)
-        return NULL;
-    payload_t *copy = payload_alloc (size, &data);
-    memcpy (data, bytes, size);
-    return copy;
-}
-
-static float *take_floats (const uint8_t **data, size_t count)
-{
-    if (!count)
-        return NULL;
-    float *copy = memcpy (memory_new (count * sizeof (float)), *data, count * sizeof (float));
+    payload_t *copy = spilling_new (*data, count * sizeof (float));
     *data += count * sizeof (float);
     return copy;
 }
@@ -168,11 +164,12 @@ static void read_result (part_t *part, const adopted_result_t *item, const paylo
         place.round->result = compute_allocate (part, item->size, &bytes);
         memcpy (bytes, data->data, item->size);
     }
-    place.round->encoded = copy_bytes (data->data + item->size, data->size - item->size);
+    place.round->encoded = spilling_new (data->data + item->size, data->size - item->size);
     place.round->encoded_codec = (uint8_t)item->codec;
     place.round->is_change = item->is_change;
     place.round->restored = item->restored;
     store_finish (&part->store, &place);
+    spilling_put_results (part, &place);
 }
 
 static void read_slot (part_t *part, const adopted_slot_t *item, const payload_t *data)
@@ -183,10 +180,11 @@ static void read_slot (part_t *part, const adopted_slot_t *item, const payload_t
         !make_place (part, &item->terms, item->chunk, &place))
         return;
     slot_t *slot = series_slot (place.series, place.local);
-    slot_clear (slot);
-    slot->state = take_floats (&at, slot->state_count = item->state);
-    slot->residual = take_floats (&at, slot->residual_count = item->residual);
-    slot->sum_residual = take_floats (&at, slot->sum_residual_count = item->sum_residual);
+    store_clear_slot (&part->store, slot);
+    slot->arrays[SLOT_STATE] = take_floats (&at, item->state);
+    slot->arrays[SLOT_RESIDUAL] = take_floats (&at, item->residual);
+    slot->arrays[SLOT_SUM_RESIDUAL] = take_floats (&at, item->sum_residual);
+    spilling_put_slot (part, &place);
     slot->sum_weight = item->sum_weight;
     for (size_t i = 0; i + 1 < item->tallies.count; i += 2)
         *slot_tally (slot, i / 2) =
@@ -198,7 +196,7 @@ static void read_late (part_t *part, const adopted_late_t *item, const payload_t
     place_t place;
     if (!data->size || !make_place (part, &item->terms, item->chunk, &place))
         return;
-    summand_t summand = {copy_bytes (data->data, data->size), item->weight, item->step,
+    summand_t summand = {spilling_new (data->data, data->size), item->weight, item->step,
                          (uint8_t)item->codec, false};
     lates_add (part, series_slot (place.series, place.local), item->member, &summand);
     payload_release (&summand.payload);
@@ -216,7 +214,7 @@ static void read_series (const part_t *part, const adopted_series_t *item)
 
 static void read_sum (part_t *part, const message_t *item)
 {
-    payload_t *data = copy_bytes (item->payload->data, item->payload->size);
+    payload_t *data = spilling_new (item->payload->data, item->payload->size);
     if (data)
         *array_add (&part->sums) =
             message_new (item->kind, item->body, &data, &item->to, &item->from);

@@ -10,6 +10,8 @@
 
 #include "actors/aggregator/shard/merge_store.h"
 
+/*  Returns whether the worker can spare the memory for a copy of all that the part holds. */
+bool carry_over_fits (part_t *part);
 void carry_over_write (part_t *part, merge_store_t *merged);
 /*  Takes over what the former process has written. Returns false if that has no such shard. */
 bool carry_over_read (part_t *part, merge_store_t *merged);

@@ -3,6 +3,7 @@
 
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
+#include "actors/aggregator/shard/spilling.h"
 
 #include <assert.h>
 
@@ -195,19 +196,14 @@ data_codec_t compute_choose_codec (part_t *self, const round_terms_t *terms)
 /*  Encodes x, and stores in the residual what that loses. sender: see compute_encode_reduced; 0 for
     results. */
 static payload_t *encode (part_t *self, const place_t *place, data_codec_t codec, const float *x,
-                          float **residual, size_t *residual_count, uint64_t sender)
+                          float *residual, uint64_t sender)
 {
     uint8_t *data;
     size_t count = store_elements (&self->store, place);
-    if (*residual_count != count) {
-        free (*residual);
-        *residual = memory_new (count * sizeof (float));
-        *residual_count = count;
-    }
     int64_t begun_ns = profiler_begin_work (&self->profiler);
     uint64_t chunk = store_chunk (&self->store, place);
     payload_t *encoded = payload_alloc (codec_bound (codec, count), &data);
-    encoded->size = codec_encode (codec, x, *residual, count,
+    encoded->size = codec_encode (codec, x, residual, count,
                                   place->step->terms.step << 24 ^ chunk ^ sender, data);
     profiler_end_work (&self->profiler, WORK_ENCODING, begun_ns);
     return encoded;
@@ -218,13 +214,15 @@ void compute_encode_reduced (part_t *self, const place_t *place, data_codec_t co
 {
     round_t *round = place->round;
     slot_t *slot = series_slot (place->series, place->local);
+    size_t count = store_elements (&self->store, place);
+    float *residual = spilling_open (self, &slot->arrays[SLOT_SUM_RESIDUAL], count);
     codec_scale_residual (
-        slot->sum_residual, slot->sum_residual_count,
+        residual, count,
         codec_residual_factor (&place->step->terms, slot->sum_weight, round->weight));
     slot->sum_weight = round->weight;
-    payload_t *encoded =
-        encode (self, place, codec, (const float *)(const void *)round->reduced->data,
-                &slot->sum_residual, &slot->sum_residual_count, sender);
+    payload_t *encoded = encode (
+        self, place, codec, (const float *)(const void *)round->reduced->data, residual, sender);
+    spilling_put_slot (self, place);
     payload_release (&round->reduced);
     round->reduced = encoded;
     round->reduced_codec = (uint8_t)codec;
@@ -243,7 +241,9 @@ static void encode_result (part_t *self, const place_t *place, data_codec_t code
     round_t *round = place->round;
     slot_t *slot = series_slot (place->series, place->local);
     codec = compute_result_codec (codec);
-    round->encoded = encode (self, place, codec, x, &slot->residual, &slot->residual_count, 0);
+    round->encoded = encode (self, place, codec, x,
+                             spilling_open (self, &slot->arrays[SLOT_RESIDUAL], count), 0);
+    spilling_put_slot (self, place);
     round->encoded_codec = (uint8_t)codec;
     int rc = codec_decode (codec, round->encoded->data, round->encoded->size, count, x);
     assert (rc == 0); /* an encoded payload can be decoded */
@@ -291,8 +291,20 @@ static float *decode_reduced (const round_t *round, size_t count)
     return gradient;
 }
 
-payload_t *compute_update (part_t *self, const place_t *place, const payload_t *parameters,
-                           data_codec_t codec)
+/*  Replaces the new parameters by those that ranks get from the encoded change. */
+static void encode_change (part_t *self, const place_t *place, data_codec_t codec,
+                           const float *before, float *after)
+{
+    size_t count = store_elements (&self->store, place);
+    for (size_t i = 0; i < count; i++)
+        after[i] -= before[i];
+    encode_result (self, place, codec, after, count);
+    place->round->is_change = true;
+    for (size_t i = 0; i < count; i++)
+        after[i] += before[i];
+}
+
+payload_t *compute_update (part_t *self, const place_t *place, payload_t *base, data_codec_t codec)
 {
     uint8_t *data;
     round_t *round = place->round;
@@ -300,11 +312,8 @@ payload_t *compute_update (part_t *self, const place_t *place, const payload_t *
     size_t count = store_elements (&self->store, place);
     slot_t *slot = series_slot (place->series, place->local);
     size_t floats = count * optimizer_state_count ((optimizer_t)terms->update.optimizer);
-    if (slot->state_count != floats) {
-        free (slot->state);
-        slot->state = memory_new (floats * sizeof (float));
-        slot->state_count = floats;
-    }
+    float *state = spilling_open (self, &slot->arrays[SLOT_STATE], floats);
+    payload_t *parameters = spilling_load (self, base);
     update_rule_t rule = compute_rule (&terms->update);
     const float *before = (const float *)(const void *)parameters->data;
     float *gradient = decode_reduced (round, count);
@@ -313,17 +322,13 @@ payload_t *compute_update (part_t *self, const place_t *place, const payload_t *
     int64_t begun_ns = profiler_begin_work (&self->profiler);
     optimizer_step (&rule, terms->step,
                     gradient ? gradient : (const float *)(const void *)round->reduced->data, before,
-                    slot->state, count, after);
+                    state, count, after);
     free (gradient);
     profiler_end_work (&self->profiler, WORK_SUMMING, begun_ns);
-    if (codec == CODEC_NONE)
-        return result;
-    for (size_t i = 0; i < count; i++)
-        after[i] -= before[i];
-    encode_result (self, place, codec, after, count);
-    round->is_change = true;
-    for (size_t i = 0; i < count; i++)
-        after[i] += before[i];
+    spilling_put_slot (self, place);
+    if (codec != CODEC_NONE)
+        encode_change (self, place, codec, before, after);
+    payload_release (&parameters);
     return result;
 }
 

@@ -33,8 +33,7 @@ payload_t *compute_collect (part_t *self, const place_t *place);
 update_rule_t compute_rule (const update_terms_t *terms);
 /*  Returns the next version of the parameters, from the last one and the mean gradient in
     round->reduced. */
-payload_t *compute_update (part_t *self, const place_t *place, const payload_t *parameters,
-                           data_codec_t codec);
+payload_t *compute_update (part_t *self, const place_t *place, payload_t *base, data_codec_t codec);
 /*  Returns a payload as a result in the tensor's type, in memory that the ranks of this machine can
     read. base: the version before, if the payload is a change to it; else NULL. NULL if the payload
     is not valid. */

@@ -13,7 +13,8 @@ typedef struct {
     recovery_t recovery;
     primary_t primary;
     merges_t merges;
-    bool in_use; /* by the last view */
+    bool in_use;   /* by the last view */
+    bool is_short; /* of memory for the last data of the other copy */
 } part_copy_t;
 
 /*  Call it when the view or the recovery may have changed. */
@@ -40,6 +41,7 @@ static void ended (void *owner, context_t *ctx, transfer_t *transfer, const chun
     (void)payload;
     part_copy_t *self = owner;
     self->primary.copy_is_silent = false;
+    self->part->shortage[0] = '\0';
     if (merge_copy_owns (transfer))
         merges_take_answer (&self->merges, ctx, transfer, (chunk_status_t)result->status);
     else if (transfer->kind <= REPLICATION_STATE || transfer->kind == REPLICATION_LATE)
@@ -52,6 +54,7 @@ static void replaced (void *owner, context_t *ctx, size_t peer)
 {
     (void)peer;
     part_copy_t *self = owner;
+    self->part->shortage[0] = '\0';
     primary_forget_copy (&self->primary);
     recovery_renew_claim (&self->recovery);
     if (self->in_use)
@@ -116,6 +119,26 @@ static chunk_status_t follow (part_copy_t *self, context_t *ctx, const replica_m
     return CHUNK_DONE;
 }
 
+/*  Returns whether there is memory for what the other copy has sent. If not, it answers. */
+static bool has_room (part_copy_t *self, context_t *ctx, const question_t *question)
+{
+    nexus_error_t error;
+    part_t *part = self->part;
+    bool was_short = self->is_short;
+    const payload_t *payload = question->message->payload;
+    if (!payload)
+        return true;
+    self->is_short = !quota_allows (&part->store.quota, payload->size);
+    if (!self->is_short)
+        return true;
+    store_refuse_memory (&part->store, &error);
+    if (!was_short)
+        log_warning (context_log (ctx), "the second copy of an aggregator lacks memory",
+                     LOG_TEXT ("job", part->job_id), LOG_TEXT ("reason", error.text));
+    answer_postpone (part, ctx, question, &error);
+    return false;
+}
+
 static void receive_replica (part_copy_t *self, context_t *ctx, const message_t *message,
                              const replica_message_t *body)
 {
@@ -136,6 +159,8 @@ static void receive_replica (part_copy_t *self, context_t *ctx, const message_t 
                                                                  : CODEC_NONE,
                             0, message->payload->size);
     recovery_yield (&self->recovery);
+    if (!has_room (self, ctx, &question))
+        return;
     if (body->kind == &replica_result_record)
         continue_intake (self, ctx,
                          intake_from_copy (part, ctx, &question, &body->result.terms,
@@ -162,7 +187,25 @@ static void receive_merged (part_copy_t *self, context_t *ctx, const message_t *
                             step ? (data_codec_t)step->step.codec : CODEC_NONE, 0,
                             message->payload->size);
     recovery_yield (&self->recovery);
-    answer_status (part, ctx, &question, merge_copy_follow (&self->merges.copy, message), NULL);
+    if (has_room (self, ctx, &question))
+        answer_status (part, ctx, &question, merge_copy_follow (&self->merges.copy, message), NULL);
+}
+
+/*  Updates wait for a copy that may take over. If that lacks memory, the ranks must learn it. */
+static bool refuse_for_copy (part_copy_t *self, context_t *ctx, const message_t *message,
+                             const chunk_push_t *push)
+{
+    payload_t *payload;
+    const char *shortage = self->part->shortage;
+    const group_shard_t *other = part_other_copy (self->part);
+    if (!*shortage || push->terms.operation != OPERATION_UPDATE || !other || !other->ready)
+        return false;
+    if (!intake_admit (self->part, ctx, message, push, &payload))
+        return true;
+    payload_release (&payload);
+    answer_refuse (self->part, ctx, &(question_t){message, push->ticket, push->terms.step},
+                   "memory", NEXUS_EXHAUSTED, "the second copy of %s", shortage);
+    return true;
 }
 
 static void copy_receive (void *state, context_t *ctx, const message_t *message)
@@ -176,9 +219,11 @@ static void copy_receive (void *state, context_t *ctx, const message_t *message)
         receive_merged (self, ctx, message, about);
     else if (replication_read (self->part, message, &body))
         receive_replica (self, ctx, message, &body);
-    else if (push && push->terms.timeline)
+    else if (!push || refuse_for_copy (self, ctx, message, push))
+        return;
+    else if (push->terms.timeline)
         merge_intake_push (&self->merges, ctx, message, push);
-    else if (push)
+    else
         continue_intake (self, ctx, intake_push (self->part, ctx, message, push));
 }
 
@@ -228,6 +273,10 @@ static void copy_set_view (void *state, context_t *ctx)
 static void copy_poll (void *state, context_t *ctx)
 {
     part_copy_t *self = state;
+    if (!self->part->up.count)
+        self->part->shortage[0] = '\0';
+    if (*self->part->shortage) /* rounds go on without a copy that is not ready */
+        self->primary.copy_is_silent = self->merges.copy.is_silent = true;
     if (self->in_use)
         primary_poll (&self->primary, ctx);
     update_serving (self);
@@ -287,9 +336,12 @@ static void copy_adopt (void *state, context_t *ctx)
 static void stop (void *state)
 {
     part_copy_t *self = state;
-    if (adoption_has_begun (self->part->args->adoption) && self->recovery.state == RECOVERY_READY)
-        carry_over_write (self->part, &self->merges.store);
-    recovery_stop (&self->recovery);
+    part_t *part = self->part;
+    bool carries = adoption_has_begun (part->args->adoption) &&
+                   self->recovery.state == RECOVERY_READY && carry_over_fits (part);
+    if (carries)
+        carry_over_write (part, &self->merges.store);
+    recovery_stop (&self->recovery, !carries && !part->fault.code);
     merges_free (&self->merges);
 }
 

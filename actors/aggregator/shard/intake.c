@@ -122,6 +122,12 @@ static intake_t take_hold (part_t *self, context_t *ctx, const question_t *quest
 static intake_t adopt (part_t *self, context_t *ctx, const question_t *question,
                        const place_t *place, data_codec_t codec, payload_t *payload)
 {
+    nexus_error_t error;
+    if (payload && !quota_allows (&self->store.quota, payload->size)) {
+        store_refuse_memory (&self->store, &error);
+        answer_refuse (self, ctx, question, "memory", error.code, "a result: %s", error.text);
+        return nothing;
+    }
     const char *fault = compute_check_payload (
         &place->step->terms, store_elements (&self->store, place), codec, payload, true);
     payload_t *result =
@@ -230,7 +236,7 @@ static intake_t take_in_time (const arrival_t *in, const place_t *place, round_v
 {
     char text[300];
     step_t *step = place->step;
-    bool fails = !step->fault && !admission_check_terms (place, in->push, text);
+    bool fails = !step->fault && !admission_check_terms (in->part, place, in->push, text);
     if (fails)
         fail_step (in->part, in->ctx, step, text);
     if (!step->fault)

@@ -89,7 +89,7 @@ static void send_data (part_t *part, context_t *ctx, const address_t *to, const 
     if (payload)
         part_count_traffic (part, &part_peer (part)->address.node, (data_codec_t)codec,
                             payload->size, 0);
-    context_send_payload (ctx, to, kind, body, &payload);
+    part_send (part, ctx, to, kind, body, payload);
 }
 
 void merge_copy_write (merge_copy_t *self, context_t *ctx, const address_t *to,
@@ -116,7 +116,7 @@ void merge_copy_write (merge_copy_t *self, context_t *ctx, const address_t *to,
                    proposal->mean ? payload_retain (proposal->mean) : NULL, proposal->step.codec);
     } else {
         replica_merge_state_t message = {.about = about};
-        payload_t *payload = merge_state_write (chunk, &message.state);
+        payload_t *payload = merge_state_write (part, chunk, &message.state);
         send_data (part, ctx, to, &replica_merge_state_record, &message, payload, CODEC_NONE);
         merge_state_free (&message.state);
     }

@@ -51,9 +51,9 @@ static float *accept_payload (const merge_arrival_t *in, data_codec_t codec)
 {
     nexus_error_t error;
     const char *fault;
-    const store_t *store = &in->part->store;
+    store_t *store = &in->part->store;
     size_t count = chunk_count (in->push->terms.count, store->args.chunk_bytes, in->push->chunk);
-    if (store->quota.bytes + count * sizeof (float) > store->quota.bytes_max) {
+    if (!quota_allows (&store->quota, count * sizeof (float))) {
         store_refuse_memory (store, &error);
         refuse (in, "memory", error.code, error.text);
         return NULL;
@@ -156,7 +156,7 @@ static void add (const merge_arrival_t *in)
                                           chunk->state.first_version, context_now (in->ctx));
     int64_t begun_ns = profiler_begin_work (&in->part->profiler);
     if (x && (!seat->tally.rejected || PLANTED (REJECTED_COUNTS)))
-        merge_math_add (seat->tally.late ? &chunk->late : &chunk->open, x, chunk->count,
+        merge_math_add (in->part, seat->tally.late ? &chunk->late : &chunk->open, x, chunk->count,
                         push->weight);
     free (x);
     profiler_end_work (&in->part->profiler, WORK_SUMMING, begun_ns);

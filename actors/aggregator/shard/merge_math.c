@@ -6,6 +6,7 @@
 #include "actors/aggregator/kernels/optimizer.h"
 #include "actors/aggregator/shard/compute.h"
 #include "runtime/planted.h"
+#include "actors/aggregator/shard/spilling.h"
 
 #include <assert.h>
 #include <math.h>
@@ -16,15 +17,10 @@
 
 /*  ---- sums ----------------------------------------------------------------------------------- */
 
-static float *new_floats (size_t count)
-{
-    return memory_new (count * sizeof (float));
-}
-
 float *merge_math_decode (size_t count, data_codec_t codec, const payload_t *payload,
                           const char **ret_fault)
 {
-    float *x = new_floats (count);
+    float *x = memory_new (count * sizeof (float));
     const char *fault = NULL;
     unsigned wild = 0;
     if (!payload || codec_decode (codec, payload->data, payload->size, count, x) < 0)
@@ -40,43 +36,48 @@ float *merge_math_decode (size_t count, data_codec_t codec, const payload_t *pay
     return NULL;
 }
 
-/*  sum += weight * x, with the vectorised loop of a codec. x may be NULL. */
-static void add_to (float *sum, const float *x, size_t count, double weight)
+/*  sum += weight * x, with the vectorised loop of a codec. */
+static void add_to (float *sum, const void *x, size_t count, double weight)
 {
-    if (x)
-        (void)codec_add (CODEC_NONE, x, count * sizeof (float), count, weight, sum);
+    (void)codec_add (CODEC_NONE, x, count * sizeof (float), count, weight, sum);
 }
 
-void merge_math_add (weighted_sum_t *sum, const float *x, size_t count, double weight)
+void merge_math_add (part_t *part, weighted_sum_t *sum, const float *x, size_t count, double weight)
 {
-    sum->data = sum->data ? sum->data : new_floats (count);
     sum->weight += weight;
-    add_to (sum->data, x, count, weight);
+    add_to (spilling_open (part, &sum->data, count), x, count, weight);
+}
+
+static void add_sum (part_t *part, weighted_sum_t *sum, const weighted_sum_t *other, size_t count)
+{
+    payload_t *x = spilling_load (part, other->data);
+    if (x)
+        add_to (spilling_open (part, &sum->data, count), x->data, count, 1);
+    sum->weight += other->weight;
+    payload_release (&x);
 }
 
 /*  Adds another sum, and frees that. */
-static void move_sum (weighted_sum_t *sum, weighted_sum_t *other, size_t count)
+static void move_sum (part_t *part, weighted_sum_t *sum, weighted_sum_t *other, size_t count)
 {
-    if (sum->data) {
-        add_to (sum->data, other->data, count, 1);
-        free (other->data);
-    } else {
+    if (!sum->data) {
         sum->data = other->data;
+        other->data = NULL;
     }
-    sum->weight += other->weight;
-    *other = (weighted_sum_t){0};
+    add_sum (part, sum, other, count);
+    weighted_sum_free (other);
 }
 
 /*  Encodes x and the residual, and leaves in the residual what that loses. */
 static payload_t *encode (part_t *part, const merged_chunk_t *chunk, data_codec_t codec,
-                          const float *x, float **residual, uint64_t seed)
+                          const float *x, payload_t **lost, uint64_t seed)
 {
     uint8_t *data;
     int64_t begun_ns = profiler_begin_work (&part->profiler);
-    if (!*residual && codec != CODEC_NONE)
-        *residual = new_floats (chunk->count);
+    float *residual =
+        *lost || codec != CODEC_NONE ? spilling_open (part, lost, chunk->count) : NULL;
     payload_t *encoded = payload_alloc (codec_bound (codec, chunk->count), &data);
-    encoded->size = codec_encode (codec, x, *residual, chunk->count, seed ^ chunk->number, data);
+    encoded->size = codec_encode (codec, x, residual, chunk->count, seed ^ chunk->number, data);
     profiler_end_work (&part->profiler, WORK_ENCODING, begun_ns);
     return encoded;
 }
@@ -90,21 +91,21 @@ void merge_math_propose (part_t *part, merged_chunk_t *chunk, data_codec_t codec
     proposal->step.codec = (int)codec;
     if (!(chunk->late.weight + (closes ? chunk->open.weight + stored->weight : 0) > 0))
         return;
-    move_sum (&sum, &chunk->late, chunk->count);
+    move_sum (part, &sum, &chunk->late, chunk->count);
     if (closes) {
-        move_sum (&sum, &chunk->open, chunk->count);
-        sum.data = sum.data ? sum.data : new_floats (chunk->count);
-        add_to (sum.data, stored->data, chunk->count, 1);
-        sum.weight += stored->weight;
+        move_sum (part, &sum, &chunk->open, chunk->count);
+        add_sum (part, &sum, stored, chunk->count);
     }
-    kernel_divide (TYPE_FLOAT32, sum.data, sum.weight, chunk->count);
+    float *mean = spilling_open (part, &sum.data, chunk->count);
+    kernel_divide (TYPE_FLOAT32, mean, sum.weight, chunk->count);
     proposal->step.weight = sum.weight;
     proposal->mean =
-        encode (part, chunk, codec, sum.data, closes ? &chunk->mean_residual : &chunk->late.data,
+        encode (part, chunk, codec, mean, closes ? &chunk->mean_residual : &chunk->late.data,
                 proposal->stamp ^ MEAN_SEED);
     if (chunk->late.data) /* what the late mean has lost follows with the next step */
-        codec_scale_residual (chunk->late.data, chunk->count, sum.weight);
-    free (sum.data);
+        codec_scale_residual (spilling_open (part, &chunk->late.data, chunk->count), chunk->count,
+                              sum.weight);
+    weighted_sum_free (&sum);
 }
 
 /*  ---- the changes that are kept -------------------------------------------------------------- */
@@ -140,17 +141,12 @@ size_t merge_math_count_changes (const chunk_state_t *state, const asker_t *aske
                : SIZE_MAX;
 }
 
-payload_t *merge_math_join_changes (const chunk_state_t *state, size_t count)
+payload_t *merge_math_join_changes (part_t *part, const chunk_state_t *state, size_t count)
 {
-    uint8_t *data;
-    const change_t *first = &state->changes[state->change_count - count];
-    size_t size = first->payload->size;
-    if (count == 1)
-        return payload_retain (first->payload);
-    payload_t *all = payload_alloc (count * size, &data);
+    payload_t *changes[MERGE_CHANGES_MAX] = {0};
     for (size_t i = 0; i < count; i++)
-        memcpy (data + i * size, first[i].payload->data, size);
-    return all;
+        changes[i] = state->changes[state->change_count - count + i].payload;
+    return spilling_join (part, changes, count);
 }
 
 /*  ---- steps ---------------------------------------------------------------------------------- */
@@ -182,7 +178,7 @@ static void encode_change (part_t *part, merged_chunk_t *chunk, data_codec_t cod
     int rc = codec_decode (codec, change->data, change->size, chunk->count, after);
     assert (rc == 0); /* an encoded payload can be decoded */
     if (PLANTED (RESIDUAL_DROPPED))
-        memset (state->residual, 0, chunk->count * sizeof (float));
+        payload_release (&state->residual);
     add_to (after, before, chunk->count, 1);
     keep_change (state, codec, change);
 }
@@ -193,18 +189,15 @@ static void update (part_t *part, merged_chunk_t *chunk, const merge_step_t *ste
     uint8_t *data;
     chunk_state_t *state = &chunk->state;
     update_rule_t rule = compute_rule (&step->update);
-    if (state->moment_arrays != optimizer_state_count (rule.optimizer)) {
-        free (state->moments);
-        state->moment_arrays = optimizer_state_count (rule.optimizer);
-        state->moments = new_floats (state->moment_arrays * chunk->count);
-    }
+    state->moment_arrays = optimizer_state_count (rule.optimizer);
+    float *moments = spilling_open (part, &state->moments, state->moment_arrays * chunk->count);
     payload_t *result = compute_allocate (part, state->parameters->size, &data);
     const float *before = (const float *)(const void *)state->parameters->data;
     float *after = (float *)(void *)data;
     int64_t begun_ns = profiler_begin_work (&part->profiler);
     int rc = codec_decode ((data_codec_t)step->codec, mean->data, mean->size, chunk->count, after);
     assert (rc == 0); /* merge_math_fits has checked its size */
-    optimizer_step (&rule, state->version - state->first_version + 1, after, before, state->moments,
+    optimizer_step (&rule, state->version - state->first_version + 1, after, before, moments,
                     chunk->count, after);
     profiler_end_work (&part->profiler, WORK_SUMMING, begun_ns);
     if (step->result_codec == CODEC_NONE)
@@ -214,13 +207,13 @@ static void update (part_t *part, merged_chunk_t *chunk, const merge_step_t *ste
     take_parameters (state, result, state->version + 1);
 }
 
-static void store_late (merged_chunk_t *chunk, const merge_step_t *step, const payload_t *mean)
+static void store_late (part_t *part, merged_chunk_t *chunk, const merge_step_t *step,
+                        const payload_t *mean)
 {
     weighted_sum_t *late = &chunk->state.late;
-    late->data = late->data ? late->data : new_floats (chunk->count);
     late->weight += step->weight;
     int rc = codec_add ((data_codec_t)step->codec, mean->data, mean->size, chunk->count,
-                        step->weight, late->data);
+                        step->weight, spilling_open (part, &late->data, chunk->count));
     assert (rc == 0); /* as above */
 }
 
@@ -246,7 +239,7 @@ void merge_math_apply (part_t *part, merged_chunk_t *chunk, const merge_step_t *
     if (step->weight > 0 && step->round)
         update (part, chunk, step, mean);
     else if (step->weight > 0)
-        store_late (chunk, step, mean);
+        store_late (part, chunk, step, mean);
     if (step->round && !PLANTED (LATE_COUNTS_AGAIN))
         weighted_sum_free (&state->late);
     if (step->round)

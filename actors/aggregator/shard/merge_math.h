@@ -12,7 +12,8 @@
 float *merge_math_decode (size_t count, data_codec_t codec, const payload_t *payload,
                           const char **ret_fault);
 /*  Adds weight * x to a sum. */
-void merge_math_add (weighted_sum_t *sum, const float *x, size_t count, double weight);
+void merge_math_add (part_t *part, weighted_sum_t *sum, const float *x, size_t count,
+                     double weight);
 /*  Sets the parameters of a state to a copy of these. */
 void merge_math_set (part_t *part, merged_chunk_t *chunk, const void *parameters, uint64_t version);
 
@@ -28,4 +29,4 @@ void merge_math_apply (part_t *part, merged_chunk_t *chunk, const merge_step_t *
     SIZE_MAX if they are not kept. */
 size_t merge_math_count_changes (const chunk_state_t *state, const asker_t *asker);
 /*  Returns the last changes, at least one, as one payload. */
-payload_t *merge_math_join_changes (const chunk_state_t *state, size_t count);
+payload_t *merge_math_join_changes (part_t *part, const chunk_state_t *state, size_t count);

@@ -4,6 +4,7 @@
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/shard/merge_math.h"
 #include "runtime/planted.h"
+#include "actors/aggregator/shard/spilling.h"
 
 static size_t change_size (const merge_state_t *state, size_t count)
 {
@@ -17,14 +18,6 @@ static size_t payload_size (const merge_state_t *state, size_t count)
 }
 
 /*  ---- writing -------------------------------------------------------------------------------- */
-
-static uint8_t *put (uint8_t *to, const void *data, size_t size)
-{
-    if (!data)
-        return to;
-    memcpy (to, data, size);
-    return to + size;
-}
 
 static merge_state_t describe (const merged_chunk_t *chunk)
 {
@@ -48,22 +41,24 @@ static merge_state_t describe (const merged_chunk_t *chunk)
     return state;
 }
 
-payload_t *merge_state_write (const merged_chunk_t *chunk, merge_state_t *ret_state)
+void merge_state_list (const merged_chunk_t *chunk, merge_state_t *ret_state,
+                       payload_t *ret_arrays[MERGE_STATE_ARRAYS])
 {
-    uint8_t *data;
     const chunk_state_t *from = &chunk->state;
-    size_t size = chunk->count * sizeof (float);
     *ret_state = describe (chunk);
-    if (payload_size (ret_state, chunk->count) == size)
-        return payload_retain (from->parameters);
-    payload_t *payload = payload_alloc (payload_size (ret_state, chunk->count), &data);
-    data = put (data, from->parameters->data, size);
-    data = put (data, from->moments, from->moment_arrays * size);
-    data = put (data, from->residual, size);
-    data = put (data, ret_state->late_weight > 0 ? from->late.data : NULL, size);
-    for (size_t i = 0; i < from->change_count; i++)
-        data = put (data, from->changes[i].payload->data, from->changes[i].payload->size);
-    return payload;
+    *ret_arrays++ = from->parameters;
+    *ret_arrays++ = from->moments;
+    *ret_arrays++ = from->residual;
+    *ret_arrays++ = ret_state->late_weight > 0 ? from->late.data : NULL;
+    for (size_t i = 0; i < MERGE_CHANGES_MAX; i++)
+        ret_arrays[i] = i < from->change_count ? from->changes[i].payload : NULL;
+}
+
+payload_t *merge_state_write (part_t *part, const merged_chunk_t *chunk, merge_state_t *ret_state)
+{
+    payload_t *arrays[MERGE_STATE_ARRAYS];
+    merge_state_list (chunk, ret_state, arrays);
+    return spilling_join (part, arrays, MERGE_STATE_ARRAYS);
 }
 
 void merge_state_free (merge_state_t *state)
@@ -75,12 +70,9 @@ void merge_state_free (merge_state_t *state)
 /*  ---- reading -------------------------------------------------------------------------------- */
 
 /*  Returns a copy of the next floats; NULL if there are none. */
-static float *take_floats (const uint8_t **data, size_t count)
+static payload_t *take_floats (const uint8_t **data, size_t count)
 {
-    if (!count)
-        return NULL;
-    float *copy = memory_new (count * sizeof (float));
-    memcpy (copy, *data, count * sizeof (float));
+    payload_t *copy = spilling_new (*data, count * sizeof (float));
     *data += count * sizeof (float);
     return copy;
 }
@@ -101,12 +93,9 @@ static void load (part_t *part, merged_chunk_t *chunk, const merge_state_t *stat
     if (state->late_weight > 0)
         to->late = (weighted_sum_t){take_floats (&data, count), state->late_weight};
     to->change_codec = (data_codec_t)state->codec;
-    for (size_t i = 0; i < state->hashes.count; i++, data += size) {
-        uint8_t *bytes;
+    for (size_t i = 0; i < state->hashes.count; i++, data += size)
         to->changes[to->change_count++] =
-            (change_t){payload_alloc (size, &bytes), (uint64_t)state->hashes.items[i]};
-        memcpy (bytes, data, size);
-    }
+            (change_t){spilling_new (data, size), (uint64_t)state->hashes.items[i]};
     merge_round_count (&chunk->round, state->tallies.items, state->tallies.count);
 }
 

@@ -4,8 +4,14 @@
 
 #include "actors/aggregator/shard/merge_store.h"
 
-/*  Returns the payload, and sets the record. Free its lists with merge_state_free. */
-payload_t *merge_state_write (const merged_chunk_t *chunk, merge_state_t *ret_state);
+enum { MERGE_STATE_ARRAYS = 4 + MERGE_CHANGES_MAX };
+
+/*  Sets the record, and the arrays that make up the payload. These are borrowed, and may be NULL or
+    spilled. Free the lists of the record with merge_state_free. */
+void merge_state_list (const merged_chunk_t *chunk, merge_state_t *ret_state,
+                       payload_t *ret_arrays[MERGE_STATE_ARRAYS]);
+/*  The same, but returns the payload. */
+payload_t *merge_state_write (part_t *part, const merged_chunk_t *chunk, merge_state_t *ret_state);
 void merge_state_free (merge_state_t *state);
 /*  Replaces a chunk, and its tensor if that has another timeline or size. The terms must have passed
     part_check_round. Returns NULL if the payload does not fit, or if there is no room. */

@@ -1,13 +1,15 @@
 /*  merge_store - the tensors of elastic merges, and their memory */
 #include "actors/aggregator/shard/merge_store.h"
 
+#include "actors/aggregator/shard/spilling.h"
+
 #include <stdio.h>
 
 /*  ---- chunks --------------------------------------------------------------------------------- */
 
 void weighted_sum_free (weighted_sum_t *self)
 {
-    free (self->data);
+    payload_release (&self->data);
     *self = (weighted_sum_t){0};
 }
 
@@ -18,24 +20,33 @@ void proposal_free (proposal_t *self)
     *self = (proposal_t){0};
 }
 
-static uint64_t size_of (const payload_t *payload)
+enum { SPILLED_MAX = 6 + MERGE_CHANGES_MAX };
+
+/*  Lists the arrays that may be spilled, and returns their number. */
+static size_t list_arrays (merged_chunk_t *chunk, payload_t **arrays[SPILLED_MAX])
 {
-    return payload ? payload->size : 0;
+    chunk_state_t *state = &chunk->state;
+    size_t count = 0;
+    arrays[count++] = &state->moments;
+    arrays[count++] = &state->residual;
+    arrays[count++] = &state->late.data;
+    arrays[count++] = &chunk->open.data;
+    arrays[count++] = &chunk->late.data;
+    arrays[count++] = &chunk->mean_residual;
+    for (size_t i = 0; i < state->change_count; i++)
+        arrays[count++] = &state->changes[i].payload;
+    return count;
 }
 
-static uint64_t count_chunk_bytes (const merged_chunk_t *chunk)
+static uint64_t count_chunk_bytes (merged_chunk_t *chunk)
 {
-    const chunk_state_t *state = &chunk->state;
-    const float *arrays[] = {state->residual, state->late.data, chunk->open.data, chunk->late.data,
-                             chunk->mean_residual};
-    uint64_t size = chunk->count * sizeof (float);
-    uint64_t bytes = sizeof (*chunk) + size_of (state->parameters) + state->moment_arrays * size +
-                     size_of (chunk->proposal.mean) + merge_round_count_bytes (&chunk->round) +
+    payload_t **arrays[SPILLED_MAX];
+    uint64_t bytes = sizeof (*chunk) + spill_count_resident (chunk->state.parameters) +
+                     spill_count_resident (chunk->proposal.mean) +
+                     merge_round_count_bytes (&chunk->round) +
                      chunk->readers.capacity * sizeof (asker_t);
-    for (size_t i = 0; i < sizeof (arrays) / sizeof (arrays[0]); i++)
-        bytes += arrays[i] ? size : 0;
-    for (size_t i = 0; i < state->change_count; i++)
-        bytes += size_of (state->changes[i].payload);
+    for (size_t i = list_arrays (chunk, arrays); i > 0; i--)
+        bytes += spill_count_resident (*arrays[i - 1]);
     return bytes;
 }
 
@@ -54,6 +65,9 @@ static void count_bytes (merge_store_t *self, uint64_t before, uint64_t now)
 
 void merge_store_settle (merge_store_t *self, merged_chunk_t *chunk)
 {
+    payload_t **arrays[SPILLED_MAX];
+    for (size_t i = list_arrays (chunk, arrays); i > 0; i--)
+        spilling_put (self->part, arrays[i - 1]);
     uint64_t bytes = count_chunk_bytes (chunk);
     count_bytes (self, chunk->bytes, bytes);
     chunk->bytes = bytes;
@@ -85,8 +99,7 @@ void merge_store_abandon (merge_store_t *self, merged_chunk_t *chunk)
     weighted_sum_free (&chunk->open);
     weighted_sum_free (&chunk->late);
     proposal_free (&chunk->proposal);
-    free (chunk->mean_residual);
-    chunk->mean_residual = NULL;
+    payload_release (&chunk->mean_residual);
     merge_store_settle (self, chunk);
 }
 
@@ -94,8 +107,8 @@ static void empty_chunk (merge_store_t *self, merged_chunk_t *chunk)
 {
     chunk_state_t *state = &chunk->state;
     payload_release (&state->parameters);
-    free (state->moments);
-    free (state->residual);
+    payload_release (&state->moments);
+    payload_release (&state->residual);
     weighted_sum_free (&state->late);
     for (size_t i = 0; i < state->change_count; i++)
         payload_release (&state->changes[i].payload);
@@ -239,7 +252,7 @@ void merge_store_clear (merge_store_t *self)
 const char *merge_store_check (const merge_store_t *self)
 {
     uint64_t bytes = 0;
-    const merged_chunk_t *chunk;
+    merged_chunk_t *chunk;
     for (size_t i = 0; i < self->tensors.count; i++)
         bytes += tensor_size (self->tensors.items[i]->count);
     for (merge_cursor_t at = {0}; (chunk = merge_store_next (self, &at));) {

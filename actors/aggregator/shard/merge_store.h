@@ -4,7 +4,8 @@
 
     The *state* of a chunk is the same on both copies, and changes only by a step (merge_math.h).
     The rest of a chunk exists only at the copy in use. Contributions are added as they arrive, so
-    a chunk has a fixed number of arrays, however many ranks there are.
+    a chunk has a fixed number of arrays, however many ranks there are. All but the parameters and the
+    mean of a proposal may be spilled (spilling.h).
 */
 #pragma once
 
@@ -15,7 +16,7 @@ enum { MERGE_TENSORS_MAX = 1024, MERGE_CHANGES_MAX = 8 };
 
 /*  The sum of weight * difference over some contributions. */
 typedef struct {
-    float *data; /* NULL: all 0 */
+    payload_t *data; /* NULL: all 0 */
     double weight;
 } weighted_sum_t;
 
@@ -32,9 +33,9 @@ typedef struct {
     uint64_t first_version; /* that a rank has given */
     uint64_t round;         /* the last one that was closed */
     bool restored;          /* it was read from disk, and no step has followed */
-    float *moments;         /* of the optimizer; NULL: all 0 */
+    payload_t *moments;     /* of the optimizer; NULL: all 0 */
     size_t moment_arrays;
-    float *residual;     /* what encoded changes have lost; NULL: nothing */
+    payload_t *residual; /* what encoded changes have lost; NULL: nothing */
     weighted_sum_t late; /* counts in the next round */
     /*  Those that have led to this version, the oldest first. They are smaller than the parameters. */
     change_t changes[MERGE_CHANGES_MAX];
@@ -70,7 +71,7 @@ struct merged_chunk {
 
     /*  Of the copy in use: */
     weighted_sum_t open, late; /* of the seats in these stages */
-    float *mean_residual;      /* what encoded means have lost; NULL: nothing */
+    payload_t *mean_residual;  /* what encoded means have lost; NULL: nothing */
     proposal_t proposal;
     ARRAY (asker_t) readers; /* they wait until the other copy has the state */
     copy_knowledge_t copy;   /* whether it has */
@@ -123,7 +124,8 @@ typedef struct {
 /*  Returns the next chunk of the store, or NULL. A cursor begins all zero. */
 merged_chunk_t *merge_store_next (const merge_store_t *self, merge_cursor_t *cursor);
 
-/*  Counts the memory of a chunk, and lists it if ranks wait for it. Call it after each change. */
+/*  Spills the arrays of a chunk, counts its memory, and lists it if ranks wait for it. Call it after
+    each change. */
 void merge_store_settle (merge_store_t *self, merged_chunk_t *chunk);
 /*  Records whether the other copy has the state. Stops the transfer to it. */
 void merge_store_set_copy (merge_store_t *self, merged_chunk_t *chunk, copy_knowledge_t copy);

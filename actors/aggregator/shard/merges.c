@@ -41,7 +41,7 @@ static void send_version (part_t *part, context_t *ctx, merged_chunk_t *chunk, c
     if (!result.is_change) {
         payload = payload_retain (state->parameters);
     } else if (changes) {
-        payload = merge_math_join_changes (state, changes);
+        payload = merge_math_join_changes (part, state, changes);
         result.codec = (int)state->change_codec;
         result.changes = changes;
     }

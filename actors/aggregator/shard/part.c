@@ -154,6 +154,15 @@ const uplink_peer_t *part_peer (const part_t *self)
     return &self->up.peers.items[0];
 }
 
+void part_send (const part_t *self, context_t *ctx, const address_t *to, const record_t *kind,
+                const void *body, payload_t *payload)
+{
+    if (self->fault.code)
+        payload_release (&payload);
+    else
+        context_send_payload (ctx, to, kind, body, &payload);
+}
+
 void part_count_traffic (part_t *self, const record_key_t *node, data_codec_t codec, size_t sent,
                          size_t received)
 {
@@ -212,6 +221,10 @@ int part_init (part_t *self, context_t *ctx, const shard_args_t *args, nexus_err
                                 .bytes_max = args->bytes_max ? args->bytes_max : BYTES_MAX,
                                 .forget = cancel_transfers,
                                 .owner = &self->up});
+    self->store.quota.find_spare = args->host ? args->host->find_spare : NULL;
+    if (args->host && args->host->dir && !args->relay)
+        self->spill = spill_new (args->host->dir);
+    self->log = context_log (ctx);
     start_metrics (self, ctx);
     use_view (self);
     return 0;
@@ -221,6 +234,7 @@ void part_free (part_t *self)
 {
     uplink_free (&self->up);
     store_free (&self->store);
+    spill_destroy (&self->spill);
     leases_free (&self->leases, self->args->memory);
     roster_release (&self->roster);
     roster_release (&self->other);

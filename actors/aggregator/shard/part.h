@@ -22,10 +22,14 @@ typedef struct {
     const roster_t *roster; /* of all ranks of the view */
     const roster_t *other;  /* of the last other group that a round has needed; or NULL */
     store_t store;
+    spill_t *spill;      /* or NULL */
+    nexus_error_t fault; /* why a spilled array is lost; all zero: none is */
+    log_t *log;
     leases_t leases;
-    uplink_t up;                        /* of a relay: to the shard; else to the other copy */
-    record_key_t dialled;               /* the node of that shard, if the lane connects to it */
-    codec_auto_t encoding;              /* on the way to other workers */
+    uplink_t up;           /* of a relay: to the shard; else to the other copy */
+    char shortage[200];    /* why that copy has no memory for a transfer; empty: it has */
+    record_key_t dialled;  /* the node of that shard, if the lane connects to it */
+    codec_auto_t encoding; /* on the way to other workers */
     ARRAY (const summand_t *) summands; /* scratch of compute_reduce */
     ARRAY (const void *) buffers;       /* the same */
     ARRAY (message_t *) sums; /* of a relay: adopted_sum items that wait for their round */
@@ -63,6 +67,9 @@ const uplink_peer_t *part_peer (const part_t *self);
 /*  Returns the description of a worker in the view, or NULL. */
 const group_host_t *part_find_host (const part_t *self, const record_key_t *node);
 bool part_is_remote (const part_t *self, const record_key_t *node);
+/*  Sends a message, and takes over the payload, which may be NULL. Sends nothing after a fault. */
+void part_send (const part_t *self, context_t *ctx, const address_t *to, const record_t *kind,
+                const void *body, payload_t *payload);
 /*  Counts data that was sent to, or came from, a node. */
 void part_count_traffic (part_t *self, const record_key_t *node, data_codec_t codec, size_t sent,
                          size_t received);

@@ -261,7 +261,7 @@ static bool take_reduction (part_t *part, context_t *ctx, const place_t *place)
 static bool take_update (part_t *part, context_t *ctx, const place_t *place)
 {
     const round_terms_t *terms = &place->step->terms;
-    const payload_t *base = series_find_base (place);
+    payload_t *base = series_find_base (place);
     if (!base) {
         place_t before = series_place (place->series, terms->step - 1, place->local);
         if (before.round && before.round->state != ROUND_DONE)

@@ -24,12 +24,11 @@ void recovery_start (recovery_t *self, merge_store_t *merged)
     self->state = self->file && args->generation > 1 ? RECOVERY_READING : RECOVERY_WAITING;
 }
 
-void recovery_stop (recovery_t *self)
+void recovery_stop (recovery_t *self, bool saves)
 {
     state_t state = {0};
     const store_t *store = &self->part->store;
-    if (self->file && self->state == RECOVERY_READY && store->versions != self->versions &&
-        !adoption_has_begun (self->part->args->adoption))
+    if (self->file && self->state == RECOVERY_READY && store->versions != self->versions && saves)
         saved_write (self->merged, &state);
     if (state.items.count)
         state_file_save (self->file, &state);
@@ -113,13 +112,15 @@ chunk_status_t recovery_take_claim (recovery_t *self, context_t *ctx, uint64_t p
 void recovery_tick (recovery_t *self, context_t *ctx)
 {
     state_t state;
+    nexus_error_t error;
     part_t *part = self->part;
     if (self->state == RECOVERY_READING && state_file_read (self->file, &state)) {
-        if (saved_read (self->merged, ctx, &state))
+        if (saved_read (self->merged, ctx, &state, &error) == 0)
             self->items = state.items.count;
         else
-            log_error (context_log (ctx), "a saved state does not fit to its job, and is not used",
-                       LOG_TEXT ("job", part->job_id), LOG_UINT ("shard", part->index));
+            log_error (context_log (ctx), "a saved state is not used",
+                       LOG_TEXT ("job", part->job_id), LOG_UINT ("shard", part->index),
+                       LOG_TEXT ("reason", error.text));
         state_free (&state);
         self->state = RECOVERY_WAITING;
         self->progress = saved_progress (self->merged);

@@ -36,8 +36,8 @@ typedef struct {
 } recovery_t;
 
 void recovery_start (recovery_t *self, merge_store_t *merged);
-/*  Saves the state, unless the next process of the worker adopts it. Only part_free may follow. */
-void recovery_stop (recovery_t *self);
+/*  Saves the state, if saves is set. Only part_free may follow. */
+void recovery_stop (recovery_t *self, bool saves);
 /*  Takes over the saved state when it has been read, and decides. */
 void recovery_tick (recovery_t *self, context_t *ctx);
 /*  Becomes ready if no other copy can have newer state. */

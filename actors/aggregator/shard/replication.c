@@ -3,6 +3,7 @@
 
 #include "actors/aggregator/shard/lates.h"
 #include "runtime/planted.h"
+#include "actors/aggregator/shard/spilling.h"
 
 /*  ---- transfers ------------------------------------------------------------------------------ */
 
@@ -87,22 +88,14 @@ static payload_t *retain (payload_t *payload)
 
 /*  Returns the parameters, the state of the optimizer and the residual, one after the other; of an
     older version only the parameters. */
-static payload_t *load_state (const place_t *place)
+static payload_t *load_state (part_t *self, const place_t *place)
 {
-    uint8_t *data;
     payload_t *parameters = place->round->result;
     if (!parameters || replication_is_old (place) || PLANTED (OPTIMIZER_FORGOTTEN))
-        return retain (parameters);
+        return spilling_load (self, parameters);
     const slot_t *slot = series_slot (place->series, place->local);
-    size_t state = slot->state_count * sizeof (float);
-    size_t residual = slot->residual ? slot->residual_count * sizeof (float) : 0;
-    payload_t *payload = payload_alloc (parameters->size + state + residual, &data);
-    memcpy (data, parameters->data, parameters->size);
-    if (state)
-        memcpy (data + parameters->size, slot->state, state);
-    if (residual)
-        memcpy (data + parameters->size + state, slot->residual, residual);
-    return payload;
+    payload_t *arrays[] = {parameters, slot->arrays[SLOT_STATE], slot->arrays[SLOT_RESIDUAL]};
+    return spilling_join (self, arrays, 3);
 }
 
 /*  The caller frees the items. */
@@ -123,11 +116,11 @@ static void send_message (const part_t *self, context_t *ctx, const address_t *t
 {
     const group_host_t *host = part_find_host (self, &part_peer (self)->address.node);
     if (host && host->features & WORKER_FEATURE_PARCELS) { /* it came with the same release */
-        context_send_payload (ctx, to, message->kind, &message->head, &payload);
+        part_send (self, ctx, to, message->kind, &message->head, payload);
         return;
     }
     chunk_push_t push = legacy_write (message);
-    context_send_payload (ctx, to, &chunk_push_record, &push, &payload);
+    part_send (self, ctx, to, &chunk_push_record, &push, payload);
 }
 
 static int codec_or_none (uint8_t codec)
@@ -148,12 +141,12 @@ static void send_data (part_t *self, context_t *ctx, const address_t *to, replic
     if (kind == REPLICATION_RESULT) {
         message =
             (replica_message_t){&replica_result_record, .result = {*head, *terms, chunk, false}};
-        payload = retain (round->result);
+        payload = spilling_load (self, round->result);
     } else if (kind == REPLICATION_STATE) {
         counted = list_counted (place);
         message = (replica_message_t){&replica_state_record,
                                       .state = {*head, *terms, chunk, round->restored, counted}};
-        payload = load_state (place);
+        payload = load_state (self, place);
     } else {
         int result_codec = round->encoded ? round->encoded_codec : CODEC_NONE;
         codec = codec_or_none (round->reduced_codec);

@@ -20,9 +20,37 @@
 #include <assert.h>
 #include <stdlib.h>
 
+/*  So much is always allowed: refusing it would not save the worker. */
+#define UNCHECKED_BYTES (UINT64_C (8) << 20)
+/*  One question grants a share of the spare memory, because the other shards of the worker ask too. */
+#define GRANT_BYTES_MAX (UINT64_C (64) << 20)
+enum { GRANT_SHARE = 32 };
+
+bool quota_allows (quota_t *self, uint64_t size)
+{
+    self->is_short = false;
+    if (size > self->bytes_max || self->bytes > self->bytes_max - size)
+        return false;
+    uint64_t wanted = self->bytes + size;
+    if (!self->find_spare || wanted <= self->granted || wanted <= UNCHECKED_BYTES)
+        return true;
+    self->spare = self->find_spare ();
+    self->is_short = self->spare < size;
+    if (self->is_short)
+        return false;
+    uint64_t share = (self->spare - size) / GRANT_SHARE;
+    self->granted = wanted + (share < GRANT_BYTES_MAX ? share : GRANT_BYTES_MAX);
+    return true;
+}
+
+void quota_expire (quota_t *self)
+{
+    self->granted = 0;
+}
+
 bool quota_take (quota_t *self, uint64_t size)
 {
-    if (size > self->bytes_max || self->bytes > self->bytes_max - size)
+    if (!quota_allows (self, size))
         return false;
     self->bytes += size;
     return true;

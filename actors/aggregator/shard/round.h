@@ -21,9 +21,17 @@
 /*  The memory that a shard holds. */
 typedef struct {
     uint64_t bytes, bytes_max;
+    uint64_t (*find_spare) (void); /* as in shard_host_t; or NULL */
+    uint64_t spare;                /* its last answer */
+    bool is_short;                 /* that was the reason of the last refusal */
+    uint64_t granted;              /* up to so many bytes, it need not be asked again */
 } quota_t;
 
-/*  Counts bytes. Returns false if that is more than the shard may have. */
+/*  Returns whether the shard may have so many more bytes, and its worker can spare them. */
+bool quota_allows (quota_t *self, uint64_t size);
+/*  Lets the next growth ask the worker again, because others may have taken its memory. */
+void quota_expire (quota_t *self);
+/*  Counts bytes. Returns false if they are not allowed. */
 bool quota_take (quota_t *self, uint64_t size);
 void quota_give (quota_t *self, uint64_t size);
 
@@ -70,8 +78,8 @@ typedef struct {
     const roster_t *roster;  /* NULL if members is */
     contribution_t *members; /* as roster->members; NULL: none yet, or done */
     payload_t *reduced;      /* of a closed round: the sum, or the mean gradient */
-    payload_t *result;       /* in the tensor's type; or NULL */
-    payload_t *encoded;      /* the same for members on other workers; or NULL */
+    payload_t *result;       /* in the tensor's type; or NULL. An older version may be spilled. */
+    payload_t *encoded;      /* the same for other workers; or NULL. It may be spilled. */
     uint64_t told;           /* bit n: the result was sent to the members n, n + 64, ... */
     uint64_t holder_ticket;
     double weight; /* of reduced */

@@ -51,12 +51,12 @@ static payload_t *describe (const store_t *store, const place_t *place)
         &(saved_chunk_t){.terms = place->step->terms, .chunk = store_chunk (store, place)});
 }
 
-/*  Makes a payload of an array, and takes it over. */
-static payload_t *give_floats (float **floats, size_t count)
+static void add_item (state_t *state, payload_t *head, payload_t *const *arrays, size_t count)
 {
-    float *data = *floats;
-    *floats = NULL;
-    return data && count ? payload_new (data, count * sizeof (float), free, data) : NULL;
+    state_item_t *item = array_add (&state->items);
+    *item = (state_item_t){.head = head};
+    for (size_t i = 0; i < count; i++)
+        item->parts[i] = arrays[i] ? payload_retain (arrays[i]) : NULL;
 }
 
 /*  Finds the newest version of a chunk. The members may not have got it yet. */
@@ -73,8 +73,7 @@ static bool find_newest (series_t *series, size_t local, place_t *ret_place)
 }
 
 /*  Adds a chunk in its newest version, and the version before: if the ranks were stopped within a
-    step, some chunks are one version ahead, and all ranks need the version that all chunks have.
-    Takes over the slot's arrays. */
+    step, some chunks are one version ahead, and all ranks need the version that all chunks have. */
 static void add_chunk (const store_t *store, series_t *series, size_t local, state_t *state)
 {
     place_t newest;
@@ -83,25 +82,23 @@ static void add_chunk (const store_t *store, series_t *series, size_t local, sta
     uint64_t version = newest.step->terms.step;
     place_t before = version ? series_place (series, version - 1, local) : (place_t){0};
     if (before.round && before.round->result)
-        *array_add (&state->items) =
-            (state_item_t){describe (store, &before), {payload_retain (before.round->result)}};
-    slot_t *slot = series_slot (series, local);
-    *array_add (&state->items) = (state_item_t){
-        describe (store, &newest),
-        {payload_retain (newest.round->result), give_floats (&slot->state, slot->state_count),
-         give_floats (&slot->residual, slot->residual_count)}};
+        add_item (state, describe (store, &before), &before.round->result, 1);
+    const slot_t *slot = series_slot (series, local);
+    payload_t *arrays[] = {newest.round->result, slot->arrays[SLOT_STATE],
+                           slot->arrays[SLOT_RESIDUAL]};
+    add_item (state, describe (store, &newest), arrays, 3);
 }
 
-/*  Empties the chunk, so that saving needs little more memory. */
-static void add_merged (merge_store_t *merged, merged_chunk_t *chunk, state_t *state)
+static void add_merged (const merged_chunk_t *chunk, state_t *state)
 {
+    _Static_assert((int)MERGE_STATE_ARRAYS <= (int)STATE_PARTS, "an item holds all arrays");
+    payload_t *arrays[MERGE_STATE_ARRAYS];
     saved_chunk_t head = {
         .terms = chunk->tensor->terms, .chunk = chunk->number, .stamp = chunk->state.stamp};
-    payload_t *data = merge_state_write (chunk, &head.merged);
+    merge_state_list (chunk, &head.merged, arrays);
     head.merged.restored = true;
-    *array_add (&state->items) = (state_item_t){encode_head (&head), {data}};
+    add_item (state, encode_head (&head), arrays, MERGE_STATE_ARRAYS);
     merge_state_free (&head.merged);
-    merge_store_renew_chunk (merged, chunk->tensor, chunk->number);
 }
 
 void saved_write (merge_store_t *merged, state_t *state)
@@ -109,7 +106,7 @@ void saved_write (merge_store_t *merged, state_t *state)
     merged_chunk_t *chunk;
     store_t *store = &merged->part->store;
     for (merge_cursor_t at = {0}; (chunk = merge_store_next (merged, &at));)
-        add_merged (merged, chunk, state);
+        add_merged (chunk, state);
     STORE_EACH_SERIES (series, store)
         for (size_t local = 0, count = count_chunks (series); local < count; local++)
             add_chunk (store, series, local, state);
@@ -117,22 +114,41 @@ void saved_write (merge_store_t *merged, state_t *state)
 
 /*  ---- reading -------------------------------------------------------------------------------- */
 
-static bool read_item (merge_store_t *merged, context_t *ctx, const state_item_t *item,
-                       arena_t *arena)
+static bool take_item (merge_store_t *merged, context_t *ctx, const payload_t *head,
+                       const payload_t *data, arena_t *arena)
 {
     part_t *part = merged->part;
     saved_chunk_t chunk;
     nexus_error_t error;
-    if (record_decode (&saved_chunk_record, item->head->data, item->head->size, arena, &chunk,
-                       &error) < 0 ||
+    if (record_decode (&saved_chunk_record, head->data, head->size, arena, &chunk, &error) < 0 ||
         chunk.terms.operation != OPERATION_UPDATE ||
         part_check_round (part, &chunk.terms, chunk.chunk))
         return false;
     if (chunk.terms.timeline)
         return merge_state_read (merged, &chunk.terms, chunk.chunk, chunk.stamp, &chunk.merged,
-                                 item->parts[0]);
+                                 data);
     replica_state_t state = {.terms = chunk.terms, .chunk = chunk.chunk, .restored = true};
-    return standby_load_state (part, ctx, &state, item->parts[0]);
+    return standby_load_state (part, ctx, &state, data);
+}
+
+static int read_item (merge_store_t *merged, context_t *ctx, state_item_t *item,
+                      nexus_error_t *error)
+{
+    arena_t arena;
+    store_t *store = &merged->part->store;
+    if (!quota_allows (&store->quota, item->parts[0]->size)) {
+        store_refuse_memory (store, error);
+        return -1;
+    }
+    payload_t *data = spill_load (item->parts[0], error);
+    payload_release (&item->parts[0]);
+    if (!data)
+        return -1;
+    arena_init (&arena, 0, NULL, 0);
+    bool fits = take_item (merged, ctx, item->head, data, &arena);
+    arena_reset (&arena);
+    payload_release (&data);
+    return fits ? 0 : nexus_error_set (error, NEXUS_INVALID, "it does not fit to its job");
 }
 
 void saved_drop (merge_store_t *merged)
@@ -141,18 +157,14 @@ void saved_drop (merge_store_t *merged)
     merge_store_clear (merged);
 }
 
-bool saved_read (merge_store_t *merged, context_t *ctx, const state_t *state)
+int saved_read (merge_store_t *merged, context_t *ctx, state_t *state, nexus_error_t *error)
 {
-    bool good = true;
-    for (size_t i = 0; i < state->items.count && good; i++) {
-        arena_t arena;
-        arena_init (&arena, 0, NULL, 0);
-        good = read_item (merged, ctx, &state->items.items[i], &arena);
-        arena_reset (&arena);
-    }
-    if (!good)
-        saved_drop (merged);
-    return good;
+    for (size_t i = 0; i < state->items.count; i++)
+        if (read_item (merged, ctx, &state->items.items[i], error) < 0) {
+            saved_drop (merged);
+            return -1;
+        }
+    return 0;
 }
 
 uint64_t saved_progress (const merge_store_t *merged)

@@ -6,10 +6,11 @@
 
 #include "actors/aggregator/shard/merge_store.h"
 
-/*  Adds all chunks to the state. Takes data out of the stores, so they may only be freed afterwards. */
+/*  Adds all chunks to the state. It shares their arrays, so the stores may only be freed afterwards. */
 void saved_write (merge_store_t *merged, state_t *state);
-/*  Takes over a state. Returns false, and keeps nothing of it, if this shard cannot have saved it. */
-bool saved_read (merge_store_t *merged, context_t *ctx, const state_t *state);
+/*  Takes over a state, and frees the data of its items. Returns -1 with an error, and keeps nothing of
+    it, if this shard cannot have saved it, or has no memory for it. */
+int saved_read (merge_store_t *merged, context_t *ctx, state_t *state, nexus_error_t *error);
 /*  Frees all parameters. */
 void saved_drop (merge_store_t *merged);
 /*  Returns how far the parameters are: the sum over all chunks of their version + 1. */

@@ -3,7 +3,9 @@
 #include "actors/aggregator/shard/invariants.h"
 #include "transport/link.h"
 
-enum { HELLOS = 30, HELLO_MS = 2000, PROFILE_MS = 2000 };
+#include <stdio.h>
+
+enum { HELLOS = 30, HELLO_MS = 2000, PROFILE_MS = 2000, GRANT_MS = 1000 };
 enum { TIMER_TICK = PART_TIMER_ROUNDS + 1, TIMER_HELLO };
 /*  A store with more series is walked less often, so that tests take linear time. */
 enum { WALKED_SERIES = 64 };
@@ -14,12 +16,15 @@ typedef struct {
     void *state;        /* of the role */
     uint64_t held;      /* bytes, as the metric has them */
     int64_t profile_at; /* when the agent got the last measurement */
+    int64_t expired_at; /* when the quota last forgot what the worker can spare */
     size_t unwalked;    /* steps since all invariants were checked */
 } shard_actor_t;
 
-static void end_step (shard_actor_t *self, const context_t *ctx)
+static void end_step (shard_actor_t *self, context_t *ctx)
 {
     const part_t *part = &self->part;
+    if (part->fault.code)
+        context_fail (ctx, &part->fault);
     if (self->held != part->store.quota.bytes)
         metric_add (part->held, (double)part->store.quota.bytes - (double)self->held);
     self->held = part->store.quota.bytes;
@@ -62,6 +67,14 @@ static void receive_load (part_t *part, context_t *ctx, const link_load_t *load)
               LOG_UINT ("busy_percent_without", encoding->percent));
 }
 
+static void receive_result (part_t *part, context_t *ctx, const message_t *message,
+                            const chunk_result_t *result)
+{
+    if (uplink_receive (&part->up, ctx, message, result) && result->status == CHUNK_PENDING &&
+        result->code == NEXUS_EXHAUSTED)
+        snprintf (part->shortage, sizeof (part->shortage), "%s", result->text);
+}
+
 static void shard_receive (void *state, context_t *ctx, const message_t *message)
 {
     shard_actor_t *self = state;
@@ -76,7 +89,7 @@ static void shard_receive (void *state, context_t *ctx, const message_t *message
             metric_add (part->bytes_in, (double)message->payload->size);
     }
     if (result)
-        uplink_receive (&part->up, ctx, message, result);
+        receive_result (part, ctx, message, result);
     else if (view && message->role == ROLE_LOCAL)
         receive_view (self, ctx, view);
     else if (load && message->role == ROLE_LOCAL)
@@ -107,6 +120,14 @@ static void send_profile (shard_actor_t *self, context_t *ctx)
     context_send (ctx, &agent, &exchange_profile_record, &profile);
 }
 
+static void expire_grant (shard_actor_t *self, const context_t *ctx)
+{
+    if (context_now (ctx) - self->expired_at < MS_TO_NS (GRANT_MS))
+        return;
+    self->expired_at = context_now (ctx);
+    quota_expire (&self->part.store.quota);
+}
+
 static void shard_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
 {
     (void)timer;
@@ -114,6 +135,7 @@ static void shard_timer (void *state, context_t *ctx, uint64_t timer, uint64_t d
     if (data == PART_TIMER_ROUNDS) {
         self->role->poll (self->state, ctx);
     } else if (data == TIMER_TICK) {
+        expire_grant (self, ctx);
         uplink_tick (&self->part.up, ctx);
         self->role->poll (self->state, ctx);
         if (self->role->tick)

@@ -27,8 +27,8 @@
     Elastic jobs merge their parameters in rounds that wait for no rank for long. The files merge*
     have them; docs/internals/aggregation.md explains them.
 
-    Memory is limited (bytes_max). What exceeds it or is malformed is refused, and counted in
-    nexus_aggregator_refused_total{reason}.
+    Memory is limited by bytes_max, and by what the worker can spare. What exceeds that or is malformed
+    is refused, and counted in nexus_aggregator_refused_total{reason}.
 
     Sends: chunk_result to "contributor" or "shard"; sum_order to "contributor"; chunk_push and
            replica_* to "shard"; shard_ready to "aggregator"; exchange_profile to "agent".
@@ -51,6 +51,7 @@
         standby  intake  replication       the second copy; pushes of members; messages to the other copy
         admission  lates                   whether a contribution counts; gradients that came too late
         answers  compute  legacy
+        spilling                           arrays that wait in a file
         part                               what all roles have
         store  leases  rendezvous          rounds by name; results that ranks have yet to read; NCCL
         round  merge_round                 pure: decide what happens to one chunk
@@ -65,6 +66,14 @@
 #include "storage/state_store.h"
 #include "transport/shared_memory.h"
 
+/*  What the worker offers to all its shards. */
+typedef struct {
+    const char *dir;         /* for arrays that are seldom read (spilling.h); NULL: none */
+    uint64_t resident_bytes; /* a shard that holds more uses dir */
+    /*  Returns the bytes of memory that may be taken now. Thread-safe; NULL: not known. */
+    uint64_t (*find_spare) (void);
+} shard_host_t;
+
 typedef struct {
     const char *job_id;
     uint64_t index;           /* in the view; of a relay: its part */
@@ -72,6 +81,7 @@ typedef struct {
     relay_kind_t relay;       /* RELAY_NONE: a shard or its copy */
     const group_view_t *view; /* the first one */
     uint64_t bytes_max;       /* 0: 16 GiB */
+    const shard_host_t *host; /* NULL: it has only memory, and that is not checked */
     shared_memory_t *memory;  /* NULL: none */
     state_store_t *store;     /* where states are saved; NULL: nowhere */
     adoption_t *adoption;     /* gets its state if the worker restarts; or NULL */

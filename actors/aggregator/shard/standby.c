@@ -5,6 +5,7 @@
 #include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/lates.h"
 #include "runtime/planted.h"
+#include "actors/aggregator/shard/spilling.h"
 
 /*  Returns the newest result of a chunk if it has at least the version of the terms; else none. */
 static place_t find_as_new (const part_t *self, const round_terms_t *terms, uint64_t chunk)
@@ -92,7 +93,7 @@ chunk_status_t standby_take_update (part_t *self, context_t *ctx, const replica_
         return CHUNK_DONE;
     if (!gradient || !store_find (&self->store, &update->terms, update->chunk, true, &place, NULL))
         return CHUNK_MISSING;
-    const payload_t *base = series_find_base (&place);
+    payload_t *base = series_find_base (&place);
     size_t count = store_elements (&self->store, &place);
     if (place.round->state != ROUND_OPEN || !base || base->size != count * sizeof (float) ||
         compute_check_payload (&place.step->terms, count, codec, gradient, false))
@@ -102,13 +103,6 @@ chunk_status_t standby_take_update (part_t *self, context_t *ctx, const replica_
     place.round->result = compute_update (self, &place, base, (data_codec_t)update->result_codec);
     finish (self, ctx, &place, &update->counted);
     return CHUNK_DONE;
-}
-
-static float *copy_floats (const uint8_t *data, size_t floats)
-{
-    float *copy = memory_new (floats * sizeof (float));
-    memcpy (copy, data, floats * sizeof (float));
-    return copy;
 }
 
 bool standby_load_state (part_t *self, context_t *ctx, const replica_state_t *state,
@@ -126,15 +120,12 @@ bool standby_load_state (part_t *self, context_t *ctx, const replica_state_t *st
         (arrays > 1 && arrays != 1 + states && arrays != 2 + states))
         return false;
     slot_t *slot = series_slot (place.series, place.local);
-    slot_clear (slot);
-    if (arrays > 1) {
-        slot->state_count = count * states;
-        slot->state = copy_floats (payload->data + size, slot->state_count);
-    }
-    if (arrays == 2 + states) {
-        slot->residual = copy_floats (payload->data + size * (1 + states), count);
-        slot->residual_count = count;
-    }
+    store_clear_slot (&self->store, slot);
+    if (arrays > 1)
+        slot->arrays[SLOT_STATE] = spilling_new (payload->data + size, size * states);
+    if (arrays == 2 + states)
+        slot->arrays[SLOT_RESIDUAL] = spilling_new (payload->data + size * (1 + states), size);
+    spilling_put_slot (self, &place);
     /*  This shard may have closed the round when it was in use. */
     payload_release (&place.round->result);
     payload_release (&place.round->encoded);

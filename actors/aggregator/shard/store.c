@@ -36,7 +36,7 @@ static size_t block_size (const step_t *step, size_t block)
 /*  Returns the memory of a step without that of its contributions. */
 static uint64_t count_step_bytes (const step_t *step)
 {
-    uint64_t bytes = step_size (step->count) + step->bytes;
+    uint64_t bytes = step_size (step->count) + step->bytes - step->spilled;
     for (size_t i = 0; i < count_blocks (step->count); i++)
         bytes += step->blocks[i] ? block_size (step, i) : 0;
     return bytes;
@@ -82,10 +82,20 @@ static void remove_step (store_t *self, series_t *series, size_t i)
 
 void store_refuse_memory (const store_t *self, nexus_error_t *error)
 {
-    nexus_error_set (error, NEXUS_EXHAUSTED,
-                     "aggregator %zu has %llu bytes, and may have %llu: use more shards",
-                     self->args.part, (unsigned long long)self->quota.bytes,
-                     (unsigned long long)self->quota.bytes_max);
+    const quota_t *quota = &self->quota;
+    const char *disk = self->lacks_disk ? ", make room on its disk," : "";
+    if (quota->is_short)
+        nexus_error_set (
+            error, NEXUS_EXHAUSTED,
+            "aggregator %zu holds %llu MiB, and its worker can spare only %llu MiB more: "
+            "free memory there%s or use more shards on more workers",
+            self->args.part, (unsigned long long)quota->bytes >> 20,
+            (unsigned long long)quota->spare >> 20, disk);
+    else
+        nexus_error_set (error, NEXUS_EXHAUSTED,
+                         "aggregator %zu has %llu bytes, and may have %llu: use more shards",
+                         self->args.part, (unsigned long long)quota->bytes,
+                         (unsigned long long)quota->bytes_max);
 }
 
 /*  Returns the step, or NULL with an error. */
@@ -186,13 +196,28 @@ slot_t *series_next_slot (const series_t *series, size_t *local)
     return NULL;
 }
 
-void slot_clear (slot_t *self)
+static uint64_t count_slot_bytes (const slot_t *slot)
 {
-    free (self->state);
-    free (self->residual);
-    free (self->sum_residual);
-    array_free (&self->tallies);
-    *self = (slot_t){.lates = self->lates};
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < SLOT_ARRAYS; i++)
+        bytes += spill_count_resident (slot->arrays[i]);
+    return bytes;
+}
+
+void store_count_slot (store_t *self, slot_t *slot)
+{
+    quota_give (&self->quota, slot->bytes);
+    slot->bytes = count_slot_bytes (slot);
+    self->quota.bytes += slot->bytes;
+}
+
+void store_clear_slot (store_t *self, slot_t *slot)
+{
+    for (size_t i = 0; i < SLOT_ARRAYS; i++)
+        payload_release (&slot->arrays[i]);
+    store_count_slot (self, slot);
+    array_free (&slot->tallies);
+    *slot = (slot_t){.lates = slot->lates};
 }
 
 void store_remove_late (store_t *self, slot_t *slot, size_t i)
@@ -265,7 +290,7 @@ static void remove_series (store_t *self, series_t *series)
     for (size_t i = 0; i < series->step_count; i++)
         free_step (self, series->steps[i]);
     for (size_t i = 0; (slot = series_next_slot (series, &i)); i++) {
-        slot_clear (slot);
+        store_clear_slot (self, slot);
         while (slot->lates.count)
             store_remove_late (self, slot, 0);
     }
@@ -450,7 +475,7 @@ place_t series_newest (series_t *series, size_t local)
     return (place_t){0};
 }
 
-const payload_t *series_find_base (const place_t *place)
+payload_t *series_find_base (const place_t *place)
 {
     const round_terms_t *terms = &place->step->terms;
     if (terms->operation != OPERATION_UPDATE || !terms->step)
@@ -489,6 +514,12 @@ void store_finish (store_t *self, const place_t *place)
     self->versions += place->series->operation == OPERATION_UPDATE;
     place->step->bytes += size;
     place->step->done++;
+}
+
+void store_count_spilled (store_t *self, const place_t *place)
+{
+    quota_give (&self->quota, place->round->result->size);
+    place->step->spilled += place->round->result->size;
 }
 
 bool series_admit_result (const place_t *place)
@@ -543,13 +574,14 @@ void store_drop_restored (store_t *self, series_t *series, size_t local)
     place_t newest = series_newest (series, local);
     if (!newest.round || !newest.round->restored)
         return;
-    slot_clear (series_slot (series, local));
+    store_clear_slot (self, series_slot (series, local));
     for (size_t i = series->step_count; i > 0; i--) {
         step_t *step = series->steps[i - 1];
         round_t *round = step_find_round (step, local);
         if (!round || !round->restored)
             continue;
-        quota_give (&self->quota, round->result->size);
+        quota_give (&self->quota, spill_count_resident (round->result));
+        step->spilled -= round->result->size - spill_count_resident (round->result);
         step->bytes -= round->result->size;
         step->done--;
         round_free (round, &self->quota);
@@ -564,7 +596,7 @@ void store_drop_restored (store_t *self, series_t *series, size_t local)
 static const char *check_step (const step_t *step, uint64_t *bytes)
 {
     const round_t *round;
-    uint64_t done = 0, results = 0;
+    uint64_t done = 0, results = 0, resident = 0;
     for (size_t i = 0; (round = step_next_round (step, &i)); i++) {
         const char *violated = round_check (round);
         if (violated)
@@ -573,10 +605,13 @@ static const char *check_step (const step_t *step, uint64_t *bytes)
             return "a round has another group than its step";
         done += round->state == ROUND_DONE;
         results += round->state == ROUND_DONE && round->result ? round->result->size : 0;
+        resident += round->state == ROUND_DONE ? spill_count_resident (round->result) : 0;
         *bytes += round_count_bytes (round);
     }
     *bytes += count_step_bytes (step);
-    return done == step->done && results == step->bytes ? NULL : "a step miscounts its results";
+    return done == step->done && results == step->bytes && results - resident == step->spilled
+               ? NULL
+               : "a step miscounts its results";
 }
 
 static const char *check_series (const series_t *series, uint64_t *bytes)
@@ -584,6 +619,7 @@ static const char *check_series (const series_t *series, uint64_t *bytes)
     const slot_t *slot;
     const char *violated = NULL;
     for (size_t i = 0; (slot = series_next_slot (series, &i)); i++) {
+        *bytes += count_slot_bytes (slot);
         for (size_t k = 0; k < slot->lates.count; k++)
             *bytes += slot->lates.items[k].summand.payload->size;
         for (size_t k = 0; k < slot->tallies.count; k++)

@@ -13,6 +13,7 @@
 #include "actors/aggregator/profiler.h"
 #include "actors/aggregator/shard/round.h"
 #include "actors/aggregator/uplink.h"
+#include "storage/spill.h"
 
 #include <sys/queue.h>
 
@@ -32,6 +33,7 @@ typedef struct {
     size_t count;      /* chunks of this part */
     size_t done;       /* of them */
     uint64_t bytes;    /* of their results */
+    uint64_t spilled;  /* of these bytes */
     round_t *blocks[]; /* by chunk / parts / BLOCK_ROUNDS; NULL: no push was about them */
 } step_t;
 
@@ -47,15 +49,19 @@ typedef struct {
     int64_t due_ns;       /* when the rank is answered without that copy */
 } late_t;
 
+/*  Arrays of floats, which may be spilled (spilling.h). NULL stands for all 0. */
+enum {
+    SLOT_STATE,        /* of the optimizer */
+    SLOT_RESIDUAL,     /* what encoded results have lost so far */
+    SLOT_SUM_RESIDUAL, /* the same of round->reduced */
+    SLOT_ARRAYS
+};
+
 /*  What a chunk of parameters has beyond the parameters themselves. */
 typedef struct {
-    float *state;       /* of the optimizer; NULL: all 0 */
-    size_t state_count; /* floats */
-    float *residual;    /* what encoded results have lost so far; NULL: nothing */
-    size_t residual_count;
-    float *sum_residual; /* the same of round->reduced */
-    size_t sum_residual_count;
-    double sum_weight; /* of the sum that has left it */
+    payload_t *arrays[SLOT_ARRAYS];
+    uint64_t bytes;    /* of them, as the quota counts them */
+    double sum_weight; /* of the sum that has left its residual */
     uint64_t copied;   /* the step that the other copy has, plus 1 */
     bool has_base;     /* it has the parameters of the version before */
     bool copying;      /* it is on its way there */
@@ -115,6 +121,7 @@ typedef struct {
     uint64_t added;            /* series so far */
     uint64_t versions;         /* chunks of parameters that were finished so far */
     uint8_t *dropped;          /* a Bloom filter of the series that were dropped; or NULL */
+    bool lacks_disk;           /* an array could not be spilled */
     bool keeps_steps;          /* during store_visit_open */
 } store_t;
 
@@ -148,8 +155,8 @@ size_t store_elements (const store_t *self, const place_t *place);
 place_t series_place (series_t *series, uint64_t step, size_t local);
 /*  Returns the newest result of a chunk. Accepts NULL. */
 place_t series_newest (series_t *series, size_t local);
-/*  Returns the parameters before this update, or NULL if they are not kept here. */
-const payload_t *series_find_base (const place_t *place);
+/*  Returns the parameters before this update, which may be spilled; NULL if they are not kept here. */
+payload_t *series_find_base (const place_t *place);
 /*  Returns a round, or NULL if no push was about it. */
 round_t *step_find_round (const step_t *step, size_t local);
 /*  Returns the first such round from *local on, and sets *local to it; or NULL. */
@@ -166,7 +173,9 @@ slot_t *series_slot (series_t *series, size_t local);
 /*  Returns the first slot from *local on, and sets *local to it; or NULL. */
 slot_t *series_next_slot (const series_t *series, size_t *local);
 /*  Frees what the slot has, except its late gradients. */
-void slot_clear (slot_t *self);
+void store_clear_slot (store_t *self, slot_t *slot);
+/*  Counts the memory of its arrays anew. */
+void store_count_slot (store_t *self, slot_t *slot);
 void store_remove_late (store_t *self, slot_t *slot, size_t i);
 /*  Returns the tally of a member; adds it if needed. */
 tally_t *slot_tally (slot_t *self, size_t member);
@@ -175,6 +184,8 @@ tally_t *slot_tally (slot_t *self, size_t member);
 
 /*  Ends a round with the result that it has, and counts the memory of that. */
 void store_finish (store_t *self, const place_t *place);
+/*  Reports that the result of a round that is done has been spilled. */
+void store_count_spilled (store_t *self, const place_t *place);
 /*  Returns false if this complete round may repeat one whose result was dropped, and lacks ranks
     that took part then. Otherwise notes which ranks it lacks. */
 bool series_admit_result (const place_t *place);
