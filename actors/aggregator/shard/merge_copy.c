@@ -7,7 +7,7 @@
 #include "runtime/planted.h"
 
 enum { SILENT_MS = 30000 };
-#define WINDOW_BYTES ((size_t)8 << 20) /* of parameters on their way to a new copy */
+#define WINDOW_BYTES ((size_t)8 << 20) /* of states on their way to a new copy */
 
 /*  ---- the copy in use ------------------------------------------------------------------------ */
 
@@ -39,7 +39,7 @@ void merge_copy_send (merge_copy_t *self, context_t *ctx, merged_chunk_t *chunk)
         &(transfer_t){.push = {.mode = PUSH_RESULT},
                       .kind = is_step ? REPLICATION_MERGE_STEP : REPLICATION_MERGE_STATE,
                       .context = chunk,
-                      .bytes = is_step ? 0 : chunk->state.parameters->size});
+                      .bytes = is_step ? 0 : merge_state_count_bytes (chunk)});
 }
 
 static bool has_waited (const merge_copy_t *self, context_t *ctx, const merged_chunk_t *chunk)

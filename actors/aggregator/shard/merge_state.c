@@ -61,6 +61,14 @@ payload_t *merge_state_write (part_t *part, const merged_chunk_t *chunk, merge_s
     return spilling_join (part, arrays, MERGE_STATE_ARRAYS);
 }
 
+size_t merge_state_count_bytes (const merged_chunk_t *chunk)
+{
+    merge_state_t state = describe (chunk);
+    size_t size = payload_size (&state, chunk->count);
+    merge_state_free (&state);
+    return size;
+}
+
 void merge_state_free (merge_state_t *state)
 {
     free (state->hashes.items);

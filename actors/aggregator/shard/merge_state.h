@@ -12,6 +12,8 @@ void merge_state_list (const merged_chunk_t *chunk, merge_state_t *ret_state,
                        payload_t *ret_arrays[MERGE_STATE_ARRAYS]);
 /*  The same, but returns the payload. */
 payload_t *merge_state_write (part_t *part, const merged_chunk_t *chunk, merge_state_t *ret_state);
+/*  Returns the size of that payload. */
+size_t merge_state_count_bytes (const merged_chunk_t *chunk);
 void merge_state_free (merge_state_t *state);
 /*  Replaces a chunk, and its tensor if that has another timeline or size. The terms must have passed
     part_check_round. Returns NULL if the payload does not fit, or if there is no room. */

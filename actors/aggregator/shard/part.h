@@ -24,6 +24,7 @@ typedef struct {
     store_t store;
     spill_t *spill;      /* or NULL */
     nexus_error_t fault; /* why a spilled array is lost; all zero: none is */
+    uint64_t given_back; /* store.versions when freed memory last went back to the system */
     log_t *log;
     leases_t leases;
     uplink_t up;           /* of a relay: to the shard; else to the other copy */

@@ -1,6 +1,7 @@
 /*  shard - the actor: its messages and timers, and the invariants after each of them */
 #include "actors/aggregator/shard/answers.h"
 #include "actors/aggregator/shard/invariants.h"
+#include "actors/aggregator/shard/spilling.h"
 #include "transport/link.h"
 
 #include <stdio.h>
@@ -22,7 +23,8 @@ typedef struct {
 
 static void end_step (shard_actor_t *self, context_t *ctx)
 {
-    const part_t *part = &self->part;
+    part_t *part = &self->part;
+    spilling_give_back (part);
     if (part->fault.code)
         context_fail (ctx, &part->fault);
     if (self->held != part->store.quota.bytes)

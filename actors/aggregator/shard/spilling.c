@@ -3,6 +3,9 @@
 
 #include "runtime/planted.h"
 
+/*  Memory is given back after new versions of so many bytes, and this share of the shard. */
+enum { GIVE_BACK_BYTES = 8 << 20, GIVE_BACK_SHARE = 32 };
+
 payload_t *spilling_new (const void *data, size_t size)
 {
     uint8_t *bytes;
@@ -69,6 +72,17 @@ float *spilling_open (part_t *self, payload_t **array, size_t count)
         payload_release (&before);
     }
     return (float *)(uintptr_t)(*array)->data;
+}
+
+void spilling_give_back (part_t *self)
+{
+    const store_t *store = &self->store;
+    uint64_t replaced = (store->versions - self->given_back) * store->args.chunk_bytes;
+    if (replaced < GIVE_BACK_BYTES + store->quota.bytes / GIVE_BACK_SHARE)
+        return;
+    self->given_back = store->versions;
+    if (spill_count_bytes (self->spill))
+        memory_give_back ();
 }
 
 /*  ---- the parameters of fixed jobs ----------------------------------------------------------- */

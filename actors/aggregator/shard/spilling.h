@@ -22,6 +22,9 @@ float *spilling_open (part_t *self, payload_t **array, size_t count);
 payload_t *spilling_load (part_t *self, payload_t *array);
 /*  Returns one or more arrays as one payload in memory; NULL if all of them are NULL. */
 payload_t *spilling_join (part_t *self, payload_t *const *arrays, size_t count);
+/*  Returns freed memory to the system while a large shard makes new versions. malloc would keep it: the
+    queues to a new copy, or all parameters after they have moved to the memory of a new rank. */
+void spilling_give_back (part_t *self);
 
 /*  Counts the arrays of a chunk's slot, and puts them if they belong to a merge. Call it after each
     change of them. */
