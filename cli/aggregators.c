@@ -1,6 +1,8 @@
 /*  aggregators - says how many aggregators of a job are ready */
 #include "cli/aggregators.h"
 
+#include "actors/protocol/sizing.h"
+
 #include <stdio.h>
 
 static bool is_ready (const shard_t *shard)
@@ -28,6 +30,22 @@ aggregators_text_t aggregators_describe (const job_detail_t *detail)
     else if (twice)
         snprintf (out.text + used, sizeof (out.text) - (size_t)used, ", %zu of them on 2 workers",
                   twice);
+    return out;
+}
+
+aggregators_text_t aggregators_describe_memory (const job_detail_t *detail)
+{
+    const job_t *job = &detail->job;
+    aggregators_text_t out = {""};
+    size_t placed = 0;
+    for (size_t i = 0; i < detail->shards.count; i++)
+        placed += detail->shards.items[i].phase != SHARD_WAITING;
+    if (job->shard_memory)
+        (void)snprintf (out.text, sizeof (out.text),
+                        "each needs %s for %s parameters; %s are set aside on the workers",
+                        figure_bytes (job->shard_memory).text,
+                        sizing_describe_model (&job->model).text,
+                        figure_bytes (placed * job->shard_memory).text);
     return out;
 }
 
@@ -60,8 +78,9 @@ aggregators_text_t aggregators_warn_of_missing_copies (const job_detail_t *detai
                   parts == 1    ? " has"
                   : single == 1 ? "s has"
                                 : "s have",
-                  aggregation->replicas > 1 ? "add a worker that can host aggregators"
-                                            : "the job says aggregation.replicas: 1");
+                  aggregation->replicas < 2  ? "the job says aggregation.replicas: 1"
+                  : detail->job.shard_memory ? "add a worker that has the memory for aggregators"
+                                             : "add a worker that can host aggregators");
     return out;
 }
 

@@ -12,6 +12,8 @@ typedef struct {
 
 /*  Returns "4/4 ready, each on 2 workers". */
 aggregators_text_t aggregators_describe (const job_detail_t *detail);
+/*  Says what they need for the model; "" if the model is unknown. */
+aggregators_text_t aggregators_describe_memory (const job_detail_t *detail);
 
 /*  Return a warning, or "": some aggregators of a job that runs have no second copy, or have it at
     another site. */

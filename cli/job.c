@@ -171,6 +171,8 @@ static void print_shards (const job_detail_t *detail)
             table_cell (table, "%s", i < parts ? "" : figure_count ((double)(i - parts)).text);
     }
     table_show (&table, 2);
+    if (detail->job.shard_memory)
+        printable_print (stdout, "  %s\n", aggregators_describe_memory (detail).text);
     const aggregators_text_t missing = aggregators_warn_of_missing_copies (detail);
     const aggregators_text_t far = aggregators_warn_of_far_copies (detail);
     if (*missing.text)

@@ -3,6 +3,7 @@
 
 #include "actors/protocol/job_input.h"
 #include "actors/protocol/job_processes.h"
+#include "actors/protocol/sizing.h"
 #include "cli/client/files.h"
 #include "cli/client/job_backend.h"
 #include "cli/client/job_needs.h"
@@ -178,14 +179,16 @@ static json_t *describe_module (reader_t *self, nexus_error_t *error)
     return job;
 }
 
-/*  Each aggregator is one thread. Their number stays, so an elastic job gets those of a medium size. */
-static void add_aggregators (job_spec_t *spec)
+/*  Each aggregator is one thread. Their number grows only for a large model, so an elastic job gets those of a
+    medium size. */
+static void add_aggregators (job_spec_t *spec, arena_t *arena)
 {
     double of_rank = fmax (1, fmax (floor (spec->resources.cpu), (double)spec->resources.gpus));
     const gang_t *gang = &spec->gang;
     double ranks =
         gang->elastic ? ceil (sqrt ((double)(gang->min * gang->max))) : (double)gang->min;
     spec->aggregation.shards = (uint64_t)fmin (ranks * of_rank, SHARDS_MAX);
+    job_add_label (spec, SIZING_LABEL, SIZING_LABEL_AUTO, arena);
 }
 
 /*  Sets what the options have left open. With the word "nexus", the program imports the package or
@@ -196,7 +199,7 @@ static void choose_defaults (const reader_t *self, job_draft_t *source)
 {
     bool uses_nexus = !self->main || program_contains (self->main, "nexus");
     if (uses_nexus && source->wants_aggregators)
-        add_aggregators (&source->spec);
+        add_aggregators (&source->spec, self->arena);
     if (options_source (self->options, "launch") != OPTION_UNSET ||
         !(!self->main  ? !strcmp (self->file, "nexus.torch")
           : uses_nexus ? job_backend_is_nexus (self->main)
@@ -211,14 +214,14 @@ static void choose_defaults (const reader_t *self, job_draft_t *source)
                stderr);
 }
 
-void job_source_inspect (job_draft_t *source, const job_files_t *files)
+void job_source_inspect (job_draft_t *source, const job_files_t *files, arena_t *arena)
 {
     size_t count;
     const job_chunk_t *chunks = job_files_chunks (files, &count);
     for (size_t i = 0; i < count && source->wants_aggregators && !source->spec.aggregation.shards;
          i++)
         if (!chunks[i].offset && source->wants_aggregators (chunks[i].path))
-            add_aggregators (&source->spec);
+            add_aggregators (&source->spec, arena);
 }
 
 /*  ---- job files --------------------------------------------------------------------------- */

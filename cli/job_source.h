@@ -52,4 +52,4 @@ int job_source_read (const options_t *options, arena_t *arena, job_draft_t *ret_
 
 /*  Gives the job aggregators if one of the files that travel with it needs them. Call it after
     job_files_name. */
-void job_source_inspect (job_draft_t *source, const job_files_t *files);
+void job_source_inspect (job_draft_t *source, const job_files_t *files, arena_t *arena);

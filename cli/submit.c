@@ -151,13 +151,14 @@ static int send_job (client_t *client, const options_t *options, const job_spec_
 typedef struct {
     const options_t *options;
     job_draft_t *source;
+    arena_t *arena;
 } inspection_t;
 
 static void inspect_files (void *owner, const job_files_t *files, const bundle_t *bundle)
 {
     const inspection_t *self = owner;
     left_behind_explain (self->options, files, bundle);
-    job_source_inspect (self->source, files);
+    job_source_inspect (self->source, files, self->arena);
 }
 
 static int submit (const options_t *options, arena_t *arena)
@@ -170,7 +171,7 @@ static int submit (const options_t *options, arena_t *arena)
         rc = command_fail (&error);
     if (rc == 0 && source.spec.files.count &&
         (options_flag (options, "dry-run") ? upload_rehearse : upload_files) (
-            client, &source, inspect_files, &(inspection_t){options, &source}, arena, &error))
+            client, &source, inspect_files, &(inspection_t){options, &source, arena}, arena, &error))
         rc = command_fail (&error);
     if (rc == 0) {
         source.spec.files = source.named_files;

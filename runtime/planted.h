@@ -23,6 +23,7 @@
 #include "runtime/planted/root.h"
 #include "runtime/planted/rotation.h"
 #include "runtime/planted/sharing.h"
+#include "runtime/planted/sizing.h"
 
 #include <stdbool.h>
 
@@ -81,6 +82,7 @@ typedef enum {
     PLANTED_ROOT,         PLANTED_ROOT_BUGS (PLANTED_ID)
     PLANTED_SHARING,      PLANTED_SHARING_BUGS (PLANTED_ID)
     PLANTED_CHAINS,       PLANTED_CHAINS_BUGS (PLANTED_ID)
+    PLANTED_SIZING,       PLANTED_SIZING_BUGS (PLANTED_ID)
     PLANTED_COUNT
 } planted_t;
 /* clang-format on */

@@ -41,6 +41,7 @@ typedef struct {
     bool follows_keys;        /* as in its task_join */
     const message_t *profile; /* its last exchange_profile, retained; or NULL */
     rank_progress_t progress;
+    model_size_t model; /* as in its task_join */
 } client_t;
 
 typedef struct {
@@ -149,6 +150,7 @@ static void list_tasks (const agent_t *self, int64_t now_ns, worker_report_t *ou
                 continue;
             task->bytes_pushed = client->pushed;
             task->bytes_pulled = client->pulled;
+            task->model = client->model;
             rank_progress_report (&client->progress, now_ns, task);
         }
     }
@@ -190,7 +192,7 @@ static bool send_report (agent_t *self, context_t *ctx)
         .assignment = get_assignment (self) ? get_assignment (self)->version : 0,
         .resources = find_resources (self),
         .labels = args->labels,
-        .features = WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS | WORKER_FEATURE_PARCELS |
+        .features = WORKER_FEATURE_SIZING | WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS | WORKER_FEATURE_PARCELS |
                     WORKER_FEATURE_MERGE | WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS |
                     WORKER_FEATURE_PROCESSES |
                     WORKER_FEATURE_METER | WORKER_FEATURE_RESTART | WORKER_FEATURE_SETUP_TIMEOUT,
@@ -329,7 +331,10 @@ static bool answer_join (agent_t *self, context_t *ctx, const message_t *message
         return false;
     client->address = message->from;
     client->has_joined = true;
-    client->follows_keys = ((const task_join_t *)message->body)->follows_keys;
+    const task_join_t *join = message->body;
+    client->follows_keys = join->follows_keys;
+    self->changed |= join->model.parameters != client->model.parameters;
+    client->model = join->model;
     update_client (self, ctx, client);
     return true;
 }

@@ -29,7 +29,7 @@ typedef enum { HOSTED_RUNNING, HOSTED_STOPPING, HOSTED_FAILED } hosted_state_t;
 typedef struct {
     char job_id[64];
     uint64_t index, generation;
-    uint64_t part;
+    uint64_t part, parts;
     relay_kind_t relay;
     bool coordinates;
     address_t address;
@@ -104,6 +104,9 @@ static bool is_same (const hosted_t *hosted, const wanted_t *wanted)
 
 static bool is_wanted (const aggregator_t *self, const hosted_t *hosted)
 {
+    const group_view_t *view = find_view (self, hosted->job_id);
+    if (view && view->aggregation.shards != hosted->parts) /* a relay has no generation */
+        return false;
     for (size_t i = 0; i < self->wanted.count; i++)
         if (is_same (hosted, &self->wanted.items[i]) &&
             hosted->generation == self->wanted.items[i].generation)
@@ -210,6 +213,7 @@ static void start_hosted (aggregator_t *self, context_t *ctx, const wanted_t *wa
     hosted_t *hosted = array_add (&self->hosted);
     *hosted = (hosted_t){.index = wanted->index,
                          .part = part_of (view, wanted->index),
+                         .parts = view->aggregation.shards,
                          .generation = wanted->generation,
                          .relay = wanted->relay,
                          .coordinates = wanted->coordinates,

@@ -194,6 +194,9 @@ void application_place_task (application_t *self, const job_state_t *state, task
                               .worker = worker->key,
                               .worker_name = worker->name,
                               .gpus = job_has_gpu_range (&job->spec) ? need.gpus : 0};
+    runs[keep].awaits_sizing = job->spec.aggregation.shards &&
+                               worker->features & WORKER_FEATURE_SIZING &&
+                               application_has_version (self, CLUSTER_VERSION_0_3);
     task->runs.items = runs;
     task->runs.count = keep + 1;
     application_choose_gpus (self, worker, &job->spec, need.gpus, &task->gpus);

@@ -182,6 +182,8 @@ int apply_end_job (application_t *self, const void *body);
 int apply_purge_jobs (application_t *self, const void *body);
 int apply_place_job (application_t *self, const void *body);
 int apply_shrink_job (application_t *self, const void *body);
+int apply_size_shards (application_t *self, const void *body);
+int apply_move_shard (application_t *self, const void *body);
 int apply_explain_job (application_t *self, const void *body);
 int apply_set_stall (application_t *self, const void *body);
 int apply_update_tasks (application_t *self, const void *body);

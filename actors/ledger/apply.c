@@ -10,6 +10,7 @@
 #include "actors/protocol/failures.h"
 #include "actors/protocol/purge.h"
 #include "actors/protocol/rotation.h"
+#include "actors/protocol/sizing.h"
 #include "actors/protocol/scaling.h"
 #include "actors/protocol/secret.h"
 
@@ -69,6 +70,8 @@ static const struct {
     {&renew_membership_record, apply_renew_membership},
     {&set_user_record, apply_set_user},
     {&preempt_job_record, apply_preempt_job},
+    {&size_shards_record, apply_size_shards},
+    {&move_shard_record, apply_move_shard},
     {&purge_jobs_record, apply_purge_jobs},
 };
 

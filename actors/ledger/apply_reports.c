@@ -324,6 +324,8 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
         task->finishing = report->finishing;
         task->running_clock_ms = task->running_clock_ms ? task->running_clock_ms : clock_ms;
         note_progress (command, task, report);
+        if (report->model.parameters > state->job.model.parameters)
+            state->job.model = report->model;
         if (task_has_run_long (task, clock_ms))
             application_judge_suspect (self, state, task);
     } else if (stopping)

@@ -7,6 +7,7 @@
 #include "actors/protocol/gang.h"
 #include "actors/protocol/gpu_range.h"
 #include "actors/protocol/preparation.h"
+#include "actors/protocol/sizing.h"
 #include "runtime/planted.h"
 
 #include <inttypes.h>
@@ -48,6 +49,8 @@ static bool yields_to_rank_0 (const task_t *task)
 
 static const char *describe_yield (application_t *self, const task_t *task)
 {
+    if (!strcmp (task->yields_to, SIZING_YIELDS_TO))
+        return SIZING_RANK_RESTARTS;
     return yields_to_rank_0 (task)
                ? "gives its place to rank 0"
                : arena_printf (&self->arena, "makes room for job %s, which has a higher priority",

@@ -14,6 +14,7 @@
 #include "actors/protocol/gpu_range.h"
 #include "actors/protocol/job_waits.h"
 #include "runtime/array.h"
+#include "actors/protocol/sizing.h"
 #include "runtime/planted.h"
 
 #include <stdio.h>
@@ -201,6 +202,25 @@ void sharing_note_start (application_t *self, job_t *job, const place_job_t *pla
 
 /*  ---- preemption ------------------------------------------------------------------------ */
 
+void sharing_stop_ranks (application_t *self, job_state_t *state, const char *yields_to,
+                         const char *why)
+{
+    application_restart_together (self, state, 0);
+    state->job.yields_to = yields_to;
+    for (task_t *task = state->tasks; task < state->tasks + state->task_count; task++) {
+        if (!task_is_placed (task))
+            continue;
+        task->leaving = true;
+        task->yields_to = yields_to;
+        task->reason = why;
+        task->failures += PLANTED (PREEMPTION_COSTS);
+        if (task->lost)
+            application_end_run (self, state, task, TASK_WAITING, why);
+        application_put_task (self, task);
+    }
+    state->job.epoch++;
+}
+
 int apply_preempt_job (application_t *self, const void *body)
 {
     const preempt_job_t *command = body;
@@ -218,32 +238,28 @@ int apply_preempt_job (application_t *self, const void *body)
                                               "job %s cannot be preempted for job %s", job->id,
                                               command->yields_to);
     application_clock (self, command->clock_ms);
-    application_restart_together (self, &state, 0);
-    job->yields_to = command->yields_to;
     job->preemptions++;
     const char *why = arena_printf (
-        &self->arena, "makes room for job %s, which has a higher priority", job->yields_to);
-    for (task_t *task = state.tasks; why && task < state.tasks + state.task_count; task++) {
-        if (!task_is_placed (task))
-            continue;
-        task->leaving = true;
-        task->yields_to = job->yields_to;
-        task->reason = why;
-        task->failures += PLANTED (PREEMPTION_COSTS);
-        application_put_task (self, task);
-    }
-    job->epoch++;
+        &self->arena, "makes room for job %s, which has a higher priority", command->yields_to);
+    sharing_stop_ranks (self, &state, command->yields_to, why ? why : "");
     application_update_phase (self, &state, command->time_ms);
     return 0;
 }
 
 static void explain_preemption (application_t *self, job_t *job, const char *next)
 {
+    const uint64_t parts = job->spec.aggregation.shards;
     const char *message =
-        arena_printf (&self->arena, "preempted for job %s, which has a higher priority; %s",
-                      job->yields_to, next);
+        sizing_restarts (job)
+            ? arena_printf (&self->arena,
+                            "it starts again with room for its %s parameters: %u aggregator%s of %s",
+                            sizing_describe_model (&job->model).text, (unsigned)parts,
+                            parts == 1 ? "" : "s", figure_bytes (job->shard_memory).text)
+            : arena_printf (&self->arena, "preempted for job %s, which has a higher priority; %s",
+                            job->yields_to, next);
     if (message)
-        application_explain (self, job, "Preempted", message);
+        application_explain (self, job, sizing_restarts (job) ? REASON_RESIZING : "Preempted",
+                             message);
 }
 
 static bool is_safe_copy (application_t *self, const shard_t *shard)

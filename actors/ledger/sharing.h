@@ -6,6 +6,10 @@
 
 int apply_set_user (application_t *self, const void *body);
 int apply_preempt_job (application_t *self, const void *body);
+/*  Stops all ranks of a job at no cost, and then returns it to the queue. application_update_phase must
+    follow. */
+void sharing_stop_ranks (application_t *self, job_state_t *state, const char *yields_to,
+                         const char *why);
 
 /*  Returns -1 if the owner may not submit the job. */
 int sharing_check_job (application_t *self, const char *owner, const job_spec_t *spec);

@@ -26,6 +26,7 @@
 #include "actors/protocol/scaling.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
+#include "actors/protocol/sizing.h"
 #include "actors/protocol/snapshot.h"
 #include "actors/protocol/traffic.h"
 #include "actors/protocol/user.h"
@@ -189,7 +190,8 @@ static const catalog_entry_t command_entries[] = {
     {&set_roots_record, 0},           {&note_root_holder_record, 0}, {&reseal_secret_record, 0},
     {&renew_membership_record, 0},    {&start_drill_record, 0},      {&advance_drill_record, 0},
     {&set_user_record, 0},            {&preempt_job_record, 0},      {&note_scaling_record, 0},
-    {&expire_drain_record, 0},        {&purge_jobs_record, 0},
+    {&expire_drain_record, 0},        {&purge_jobs_record, 0},       {&size_shards_record, 0},
+    {&move_shard_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

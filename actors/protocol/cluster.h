@@ -40,6 +40,7 @@ enum {
     WORKER_FEATURE_METER = 64, /* it answers meter_get */
     WORKER_FEATURE_RESTART = 512, /* it answers restart_order */
     WORKER_FEATURE_SETUP_TIMEOUT = 1024,
+    WORKER_FEATURE_SIZING = 4096, /* it reports the models that ranks announce */
     WORKER_FEATURE_PROCESSES = 8192,
 };
 
@@ -76,7 +77,7 @@ RECORD_DECLARE (worker_mark, WORKER_MARK)
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
-    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic. 512: restarts that keep its ranks. 1024: setup_timeout. 8192: processes.") \
+    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic. 512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192: processes.") \
     F (KEY, credential, _, .since = 2, .doc = "The public key with which it authenticates; zero: its first one.") \
     F (KEY, next_credential, _, .since = 2, .doc = "During a rotation: the key that replaces that one, and is accepted too; else zero.") \
     F (INT, rotated_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When its key was last replaced; 0: never.") \
@@ -335,7 +336,8 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (BOOL, can_move, _, .since = 3, .doc = "With failed: another worker has room for the rank. The leader sets it.") \
     F (UINT, idle_ms, _, .since = 3, .unit = "ms", .max = 31536000000, .doc = "With running: how long its training has made no progress, if that is unusually long; else 0.") \
     F (BOOL, blocked, _, .since = 3, .doc = "With idle_ms: it waits in a call, for other ranks or for aggregators.") \
-    F (BOOL, missed_gpus, _, .since = 3, .doc = "As of a task_run.")
+    F (BOOL, missed_gpus, _, .since = 3, .doc = "As of a task_run.") \
+    F (RECORD, model, model_size, .since = 3, .doc = "With running: what it has announced.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
@@ -429,7 +431,8 @@ RECORD_DECLARE (group_host, GROUP_HOST)
     F (RECORDS, shards, group_shard, .max = 1024, .doc = "By index.") \
     F (RECORDS, hosts, group_host, .max = 8192, .since = 1, .doc = "Each worker that has a rank or a shard of the job.") \
     F (STRING, waits_for, _, .since = 2, .max = 600, .doc = "REASON: MESSAGE while the ranks wait for a worker, a path or a master; else empty. The worker adds what only it knows.") \
-    F (UINT, min_ranks, _, .since = 2, .max = 4096, .doc = "Of an elastic job: gang.min. Then members has gang.max entries, and complete needs only the shards. 0: the job is not elastic.")
+    F (UINT, min_ranks, _, .since = 2, .max = 4096, .doc = "Of an elastic job: gang.min. Then members has gang.max entries, and complete needs only the shards. 0: the job is not elastic.") \
+    F (BOOL, awaits_model, _, .since = 3, .doc = "A rank that has announced its model waits while this is true.")
 RECORD_DECLARE (group_view, GROUP_VIEW)
 
 /*  Where a rank is among the ranks of its job. Groups, address and port are only set with launch:
@@ -654,7 +657,8 @@ RECORD_DECLARE (task_file, TASK_FILE)
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
     F (UINT, rank, _, .doc = "Rank.") \
     F (UINT, attempt, _, .doc = "Incarnation.") \
-    F (BOOL, follows_keys, _, .since = 2, .doc = "It dials workers by the credentials in the view. If false, the view names them by these.")
+    F (BOOL, follows_keys, _, .since = 2, .doc = "It dials workers by the credentials in the view. If false, the view names them by these.") \
+    F (RECORD, model, model_size, .since = 3, .doc = "The largest model that its program has announced.")
 RECORD_DECLARE (task_join, TASK_JOIN)
 /*  Reports new metric values and the traffic so far. A request of a task to "agent". The reply is a
     done. */

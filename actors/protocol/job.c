@@ -49,6 +49,9 @@ RECORD_DEFINE (job_spec, 0, 0, "A job as its user submits it.", JOB_SPEC)
 #define RECORD_SELF job_stall_t
 RECORD_DEFINE (job_stall, 0, 0, "What a job waits for.", JOB_STALL)
 #undef RECORD_SELF
+#define RECORD_SELF model_size_t
+RECORD_DEFINE (model_size, 0, 0, "The size of the model that a job trains.", MODEL_SIZE)
+#undef RECORD_SELF
 #define RECORD_SELF job_t
 RECORD_DEFINE (job, 0, 0, "A job as the cluster keeps it.", JOB)
 #undef RECORD_SELF
@@ -153,6 +156,23 @@ const checkpoint_copy_t *job_find_checkpoint (const job_t *job, const task_t *ta
 bool job_restarts_together (const job_t *job)
 {
     return job->spec.launch == LAUNCH_TORCHRUN;
+}
+
+void job_add_label (job_spec_t *spec, const char *key, const char *value, arena_t *arena)
+{
+    enum { LABELS_MAX = 64 };
+    const size_t count = spec->labels.count;
+    record_pair_t *items =
+        count < LABELS_MAX ? arena_alloc (arena, (count + 1) * sizeof (*items)) : NULL;
+    if (!items)
+        return;
+    for (size_t i = 0; i < count; i++) {
+        items[i] = spec->labels.items[i];
+        if (!strcmp (items[i].key, key))
+            return;
+    }
+    items[count] = (record_pair_t){key, value};
+    spec->labels = (record_map_t){items, count + 1};
 }
 
 const char *job_find_backend (const job_spec_t *spec)

@@ -169,6 +169,13 @@ bool job_phase_ended (job_phase_t phase);
     F (STRING, message, _, .max = 500, .doc = "Who cannot reach whom, and what to do.")
 RECORD_DECLARE (job_stall, JOB_STALL)
 
+/*  What a rank announces (sizing.h). */
+#define MODEL_PARAMETERS_MAX 999000000000
+#define MODEL_SIZE(F) \
+    F (UINT, parameters, _, .since = 3, .max = MODEL_PARAMETERS_MAX, .doc = "Elements that the ranks exchange; 0: not known, or few.") \
+    F (BOOL, merges, _, .since = 3, .doc = "true: the aggregators keep them, and merge the ranks' models. false: they add gradients.")
+RECORD_DECLARE (model_size, MODEL_SIZE)
+
 /*  A job in the ledger. */
 #define JOB(F) \
     F (STRING, id, _, .flags = RECORD_COLUMN, .max = 63, .doc = "NAME-NUMBER, after a restore NAME-TAG-NUMBER. Numbers grow with the cluster's jobs.") \
@@ -194,14 +201,17 @@ RECORD_DECLARE (job_stall, JOB_STALL)
     F (BOOL, blocked, _, .since = 2, .doc = "It waits for other jobs (after) or for the limit of its array. Meanwhile it is queued, but asks for no resources.") \
     F (STRING, array_id, _, .since = 2, .max = 63, .doc = "The array that it is a member of; empty: none.") \
     F (UINT, array_index, _, .since = 2, .doc = "Its index in that array.") \
-    F (STRING, yields_to, _, .since = 2, .max = 63, .doc = "The job for which it was preempted, until it starts again; else empty.") \
+    F (STRING, yields_to, _, .since = 2, .max = 63, .doc = "The job for which it was preempted, or the word aggregators if its model needs other ones, until it starts again; else empty.") \
     F (UINT, preemptions, _, .since = 2, .doc = "How many times it was preempted.") \
     F (UINT, preempted_ms, _, .since = 2, .unit = "ms", .doc = "How long it was queued after preemptions. max_runtime does not count this time.") \
     F (UINT, waited_ms, _, .since = 2, .unit = "ms", .doc = "How long it was queued before its starts. If it must wait again, it keeps that age.") \
     F (UINT, counted_ranks, _, .since = 2, .doc = "Its ranks that count for its owner's quota; 0 until a user has got a setting.") \
     F (INT, purged_ms, _, .since = 3, .unit = "ms since 1970", .doc = "When its files, outputs and checkpoints were deleted by a purge; 0: they were not.") \
     F (STRING, purged_by, _, .since = 3, .max = 63, .doc = "The user that has purged it.") \
-    F (UINT, counted_extra_gpus, _, .since = 3, .doc = "The GPUs that its counted_ranks have above resources.gpus.")
+    F (UINT, counted_extra_gpus, _, .since = 3, .doc = "The GPUs that its counted_ranks have above resources.gpus.") \
+    F (RECORD, model, model_size, .since = 3, .doc = "The largest model that a rank has announced.") \
+    F (UINT, shard_memory, _, .since = 3, .unit = "bytes", .doc = "What each aggregator and each second copy claims of its worker for that model; 0: nothing.") \
+    F (INT, moved_clock_ms, _, .since = 3, .unit = "ms of the cluster clock", .doc = "When an aggregator last began to move to a worker that has joined; 0: never.")
 RECORD_DECLARE (job, JOB)
 /*  Returns true if the job waits for the network. */
 bool job_is_stalled (const job_t *job);
@@ -242,7 +252,8 @@ RECORD_DECLARE (kept_outputs, KEPT_OUTPUTS)
     F (BOOL, unrunnable, _, .since = 3, .doc = "Its program has reported a wrong argument, a syntax error, or a missing module or command.") \
     F (BOOL, moved, _, .since = 3, .doc = "After this failure the rank gave up its worker, to try another one.") \
     F (BOOL, missed_gpus, _, .since = 3, .doc = "It has loaded PyTorch on a machine with GPUs, and its job has asked for none.") \
-    F (UINT, gpus, _, .since = 3, .max = 1024, .doc = "How many GPUs it got, if the job has a range (max_gpus); else 0.")
+    F (UINT, gpus, _, .since = 3, .max = 1024, .doc = "How many GPUs it got, if the job has a range (max_gpus); else 0.") \
+    F (BOOL, awaits_sizing, _, .since = 3, .doc = "If it announces its model, it waits until the aggregators fit.")
 RECORD_DECLARE (task_run, TASK_RUN)
 #define TASK_MISSED_GPUS \
     "runs PyTorch without a GPU, although its machine has some: submit the job with --gpus 1 (resources.gpus)"
@@ -315,6 +326,8 @@ const checkpoint_copy_t *job_find_checkpoint (const job_t *job, const task_t *ta
 /*  Returns true if the ranks of the job can only run together (launch: torchrun): if one of them
     ends too early, all stop and start again. */
 bool job_restarts_together (const job_t *job);
+/*  Adds a label, unless the job has one with this key, or no room for it. */
+void job_add_label (job_spec_t *spec, const char *key, const char *value, arena_t *arena);
 #define JOB_BACKEND_LABEL "backend"
 #define JOB_BACKEND_NEXUS "nexus"
 /*  Returns the backend of torch.distributed that the job's label names, or NULL. */

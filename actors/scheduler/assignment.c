@@ -3,6 +3,7 @@
 
 #include "actors/protocol/gpu_range.h"
 #include "actors/protocol/preparation.h"
+#include "actors/protocol/sizing.h"
 #include "actors/scheduler/stalls.h"
 
 #include <string.h>
@@ -30,6 +31,7 @@ static void add_group (const cluster_state_t *cluster, const cluster_job_t *job,
     if (!view->aggregation.quorum)
         view->aggregation.quorum = view->min_ranks;
     view->complete = true;
+    view->awaits_model = sizing_awaits_model (&job->job, job->tasks, job->task_count);
     view->waits_for = describe_wait (job, arena);
     view->members.items = arena_alloc (arena, (job->task_count + 1) * sizeof (group_member_t));
     view->shards.items = arena_alloc (arena, (job->shard_count + 1) * sizeof (group_shard_t));

@@ -5,6 +5,7 @@
 #include "actors/protocol/failures.h"
 #include "actors/protocol/gpu_range.h"
 #include "actors/scheduler/devices.h"
+#include "actors/scheduler/host_memory.h"
 #include "actors/scheduler/host_sites.h"
 #include "actors/scheduler/rank_sites.h"
 #include "actors/scheduler/reach_table.h"
@@ -39,6 +40,7 @@ typedef struct {
     trial_t *taken;          /* for each rank in the plan */
     bool spreads_over_sites; /* cluster_spreads_over_sites */
     double quota_gpus;       /* with a range of GPUs: how many the owner's quota still allows */
+    bool is_optional;        /* the job can run without the ranks of this plan */
 } share_t;
 
 /*  Returns false if the arena is full. */
@@ -167,6 +169,8 @@ static bool can_run (const cluster_state_t *cluster, const share_t *share, const
     return resources_fit (&room, &job->job.spec.resources) &&
            !(job->one_site && find_order (share, &cluster->workers[worker]) == SITE_UNCHOSEN) &&
            cluster_worker_is_allowed (cluster, worker, job) &&
+           (!share->is_optional || !cluster->workers[worker].shard_memory ||
+            host_memory_find_room (&cluster->workers[worker]) >= job->rank_memory) &&
            (cluster->workers[worker].gate == GATE_OPEN || !share->ranks[worker]);
 }
 
@@ -210,6 +214,7 @@ static void place_rank (cluster_state_t *cluster, const cluster_job_t *job, size
                         size_t worker, share_t *share, place_job_t *plan)
 {
     share->taken[plan->tasks.count] = (trial_t){worker, cluster->workers[worker].free};
+    cluster->workers[worker].rank_memory += job->rank_memory;
     share->planned[rank] = true;
     share->ranks[worker]++;
     share->site_ranks[cluster->workers[worker].site]++;
@@ -411,6 +416,17 @@ static bool can_host (const cluster_state_t *cluster, const share_t *share,
            find_other_host (cluster, share, job, shard) != worker;
 }
 
+/*  A second copy leaves room for a rank that an elastic job may still put on the worker. */
+static bool has_room (const cluster_state_t *cluster, const share_t *share,
+                      const cluster_job_t *job, bool is_second, size_t worker)
+{
+    uint64_t bytes = job->job.shard_memory;
+    if (bytes && is_second && job_is_elastic (&job->job) && !share->ranks[worker] &&
+        job->counts.placed < job->task_count && cluster_worker_is_allowed (cluster, worker, job))
+        bytes += job->job.spec.resources.memory + job->rank_memory;
+    return host_memory_find_room (&cluster->workers[worker]) >= bytes;
+}
+
 /*  Returns -1 if worker a is clearly nearer to the first copy than b, 1 if b is, and else 0. */
 static int compare_distances (const cluster_worker_t *first, const cluster_worker_t *a,
                               const cluster_worker_t *b, const cluster_state_t *cluster)
@@ -451,18 +467,30 @@ static bool is_better_host (const cluster_state_t *cluster, const share_t *share
     return share->ranks[a] > share->ranks[b];
 }
 
-/*  Returns the best worker for the shard, or worker_count if none can host it. */
+/*  Returns the best worker for the shard at these sites (NULL: at any), or worker_count if none can host it. */
+static size_t choose_host_at (const cluster_state_t *cluster, const share_t *share,
+                              const cluster_job_t *job, size_t shard, const bool *sites)
+{
+    const size_t none = cluster->worker_count, first = find_other_host (cluster, share, job, shard);
+    size_t best = none;
+    for (size_t i = 0; i < none; i++)
+        if ((!sites || sites[cluster->workers[i].site]) && can_host (cluster, share, job, shard, i) &&
+            has_room (cluster, share, job, first < none, i) &&
+            (best == none || is_better_host (cluster, share, first, i, best)))
+            best = i;
+    return best;
+}
+
+/*  A first copy goes to the best sites, unless their memory is used up. */
 static size_t choose_host (const cluster_state_t *cluster, const share_t *share,
                            const cluster_job_t *job, size_t shard)
 {
-    size_t best = cluster->worker_count;
-    size_t first = find_other_host (cluster, share, job, shard);
-    const bool *sites = first == cluster->worker_count ? host_sites_choose (share->host_sites) : NULL;
-    for (size_t i = 0; i < cluster->worker_count; i++)
-        if ((!sites || sites[cluster->workers[i].site]) && can_host (cluster, share, job, shard, i) &&
-            (best == cluster->worker_count || is_better_host (cluster, share, first, i, best)))
-            best = i;
-    return best;
+    const size_t none = cluster->worker_count;
+    const size_t best =
+        find_other_host (cluster, share, job, shard) == none
+            ? choose_host_at (cluster, share, job, shard, host_sites_choose (share->host_sites))
+            : none;
+    return best < none ? best : choose_host_at (cluster, share, job, shard, NULL);
 }
 
 static void place_shard (const cluster_state_t *cluster, const cluster_job_t *job, size_t shard,
@@ -472,6 +500,7 @@ static void place_shard (const cluster_state_t *cluster, const cluster_job_t *jo
         host_sites_add (share->host_sites, cluster->workers[worker].site);
     share->hosts[shard] = worker;
     share->shards[worker]++;
+    cluster->workers[worker].free.memory -= job->job.shard_memory;
     plan->shards.items[plan->shards.count++] =
         (place_t){job->shards[shard].index, cluster->workers[worker].worker.key};
 }
@@ -523,6 +552,7 @@ static bool place_shards (const cluster_state_t *cluster, const cluster_job_t *j
     for (size_t s = 0; s < job->shard_count; s++) {
         const cluster_worker_t *last = cluster_find_worker (cluster, &job->shards[s].last_worker);
         if (share->hosts[s] == cluster->worker_count && last &&
+            last->free.memory >= job->job.shard_memory &&
             can_host (cluster, share, job, s, (size_t)(last - cluster->workers)))
             place_shard (cluster, job, s, (size_t)(last - cluster->workers), share, plan);
     }
@@ -669,6 +699,7 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
                        job_is_elastic (&job->job) || wish.only_hosts ? wish.most : job->task_count,
                        arena))
         return fail_memory (ret_reason, ret_message);
+    share.is_optional = !wish.least;
     if (job_is_elastic (&job->job))
         fill_ranks (cluster, job, wish.least, wish.most, &share, plan);
     else if (!wish.only_hosts)
@@ -679,11 +710,23 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
         close_probes (cluster, plan);
         return plan->tasks.count + plan->shards.count > 0;
     }
-    for (size_t i = plan->tasks.count; i-- > 0;)
+    for (size_t i = 0; i < plan->shards.count; i++) {
+        cluster_worker_t *host = cluster_find_worker (cluster, &plan->shards.items[i].worker);
+        if (host)
+            host->free.memory += job->job.shard_memory;
+    }
+    const char *shortage =
+        ranks && job->job.shard_memory ? host_memory_explain_wait (cluster, job, arena) : NULL;
+    for (size_t i = plan->tasks.count; i-- > 0;) {
         cluster->workers[share.taken[i].worker].free = share.taken[i].free;
+        cluster->workers[share.taken[i].worker].rank_memory -= job->rank_memory;
+    }
     if (!has_memory)
         return fail_memory (ret_reason, ret_message);
-    if (ranks) {
+    if (shortage) {
+        *ret_reason = WAIT_CAPACITY;
+        *ret_message = shortage;
+    } else if (ranks) {
         *ret_reason = WAIT_NO_WORKER;
         *ret_message = "no active worker can host its aggregators: start one without --lane none "
                        "(lane.bind: none)";

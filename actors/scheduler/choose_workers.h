@@ -2,7 +2,7 @@
 
     A gang gets workers for all its ranks or for none. The two copies of an aggregator
     (aggregation.replicas) get different workers. If there is only one worker, the job runs without
-    the second copy.
+    the second copy. The same holds if no other worker has the memory for it (host_memory.h).
 
     rank_sites.h chooses the sites of the ranks, and host_sites.h those of the aggregators. This module
     chooses within them. Workers that may be broken (failures.h) come last.

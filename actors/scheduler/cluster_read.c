@@ -9,6 +9,7 @@
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/constraints.h"
 #include "actors/scheduler/devices.h"
+#include "actors/scheduler/host_memory.h"
 #include "actors/scheduler/resources.h"
 #include "runtime/planted.h"
 
@@ -101,10 +102,22 @@ static void unlink_job (cluster_state_t *self, cluster_job_t *job)
     job->host_count = job->group_count = 0;
 }
 
+static void count_memory (cluster_worker_t *worker, const cluster_job_t *job)
+{
+    for (size_t i = 0; job->rank_memory && i < job->task_count; i++)
+        if (task_is_placed (&job->tasks[i]) &&
+            record_key_equal (&job->tasks[i].worker, &worker->worker.key))
+            worker->known_rank_memory += job->rank_memory;
+    for (size_t i = 0; job->job.shard_memory && i < job->shard_count; i++)
+        if (record_key_equal (&job->shards[i].worker, &worker->worker.key))
+            worker->shard_memory += job->job.shard_memory;
+}
+
 /*  Counts from the start, so that no error of rounding adds up. */
 static void count_claims (cluster_worker_t *worker)
 {
     worker->unclaimed = worker->worker.resources;
+    worker->known_rank_memory = worker->shard_memory = 0;
     for (size_t i = 0; i < worker->jobs.count; i++) {
         const cluster_job_t *job = worker->jobs.items[i];
         for (const task_t *task = job->tasks; task < job->tasks + job->task_count; task++)
@@ -112,7 +125,10 @@ static void count_claims (cluster_worker_t *worker)
                 const resources_t used = task_resources (&job->job.spec, task);
                 resources_take (&worker->unclaimed, &used);
             }
+        count_memory (worker, job);
     }
+    if (!PLANTED (FREE_SHARDS))
+        resources_take (&worker->unclaimed, &(resources_t){.memory = worker->shard_memory});
     devices_count (worker);
 }
 
@@ -262,7 +278,8 @@ static bool must_watch (const cluster_job_t *job)
 {
     const job_spec_t *spec = &job->job.spec;
     return job->waits || job->grace_ms || spec->gang.elastic || spec->preemptible ||
-           spec->max_runtime_ms || spec->secrets.count || PLANTED (PREEMPT_ANY);
+           spec->max_runtime_ms || spec->secrets.count || host_memory_is_due (job) ||
+           PLANTED (PREEMPT_ANY);
 }
 
 static void add_job (cluster_state_t *self, cluster_job_t *job)
@@ -334,6 +351,7 @@ static int load_job (cluster_state_t *self, cluster_job_t *job, tables_txn_t *tx
         return -1;
     }
     cluster_describe_job (job);
+    job->rank_memory = host_memory_of_rank (job);
     add_job (self, job);
     return 0;
 }
@@ -488,6 +506,7 @@ static int begin_plan (cluster_state_t *self, nexus_error_t *error)
     for (cluster_worker_t *worker = self->workers; worker < self->workers + self->worker_count;
          worker++) {
         worker->free = worker->unclaimed;
+        worker->rank_memory = worker->known_rank_memory;
         worker->reserved = (resources_t){.cpu = 0};
         worker->gate = GATE_OPEN;
         worker->devices.reserved_for = NULL;

@@ -46,6 +46,9 @@ typedef struct {
     resources_t unclaimed; /* in the ledger */
     resources_t reserved; /* taken off free for the job that has the reservation (reservation.h) */
     resources_t gap;    /* free without what is lent; used while the reserved resources are lent */
+    /*  Bytes that its ranks use without a claim (host_memory.h): in this plan, and in the ledger. */
+    uint64_t rank_memory, known_rank_memory;
+    uint64_t shard_memory; /* that its aggregators claim in the ledger */
     worker_gate_t gate; /* whether it gets new ranks */
     size_t site;        /* index in the sites of the cluster */
     unsigned traits;
@@ -64,6 +67,7 @@ struct cluster_job {
     size_t task_count;
     shard_t *shards; /* by index */
     size_t shard_count;
+    uint64_t rank_memory; /* host_memory_of_rank */
     gang_counts_t counts; /* if it is elastic */
     bool lacks_workers; /* some ranks or parts of the parameters have no worker */
     bool waits;         /* ... or their worker is lost, or the second copy of a part has none */
@@ -120,7 +124,7 @@ typedef struct {
     queue_index_t queue;
     ARRAY (cluster_job_t *) loaded; /* by number */
     /*  The loaded jobs that a plan looks at, by number: they wait, may give up ranks, or have a time
-        limit or secrets. The others only take resources. */
+        limit, secrets or a new model. The others only take resources. */
     cluster_job_t **jobs;
     size_t job_count, job_room;
     ARRAY (cluster_usage_t) usages; /* by name */

@@ -9,9 +9,10 @@ enum { QUEUE_DECISIONS_MAX = 512 };
     and clock_ms of the commands. */
 typedef struct {
     const cluster_job_t *job;
-    bool placed, shrinks;
+    bool placed, shrinks, moves;
     place_job_t places;  /* if placed */
     shrink_job_t shrink; /* if it shrinks */
+    place_t move;        /* if it moves an aggregator */
     const cluster_job_t *yields_to; /* the whole job is preempted for this one; or NULL */
     wait_reason_t reason;           /* otherwise */
     const char *message;

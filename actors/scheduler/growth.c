@@ -1,9 +1,11 @@
 /*  growth - what elastic jobs get and give up while they run */
 #include "actors/scheduler/growth.h"
 
+#include "actors/protocol/sizing.h"
 #include "actors/scheduler/choose_workers.h"
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/shares.h"
+#include "actors/scheduler/spread.h"
 #include "runtime/planted.h"
 
 #include <stdlib.h>
@@ -164,7 +166,10 @@ static bool plan_job (growth_t *self, cluster_job_t *job, queue_decision_t *deci
     if (decision->placed)
         shares_take_plan (self->cluster->shares, job, &decision->places);
     decision->shrinks = !decision->placed && make_room_for_rank_0 (self, job, &decision->shrink);
-    return decision->placed || decision->shrinks;
+    decision->moves = !decision->placed && !decision->shrinks &&
+                      spread_choose (self->cluster, job, self->clock_ms, &self->next_ms,
+                                     self->arena, &decision->move);
+    return decision->placed || decision->shrinks || decision->moves;
 }
 
 typedef struct {
@@ -203,6 +208,8 @@ int64_t growth_plan (cluster_state_t *cluster, int64_t clock_ms, arena_t *arena,
     size_t count = 0;
     for (size_t i = 0; jobs && i < cluster->job_count; i++) {
         const job_t *job = &cluster->jobs[i]->job;
+        if (sizing_restarts (job)) /* it holds no aggregators until its ranks fit, too */
+            continue;
         if (job_is_elastic (job)
                 ? job->epoch && job->phase != JOB_STOPPING && !job_is_yielding (job)
                 : lacks_copies (cluster->jobs[i]))

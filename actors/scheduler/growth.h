@@ -8,6 +8,7 @@
     - It fills vacant ranks: first those of the job with the highest priority, then of the user with the
       lowest share, then with the fewest ranks. It stays within quotas (shares.h).
     - It makes room for rank 0.
+    - It spreads aggregators over the workers that have joined (spread.h).
 
     It also replaces the copies of aggregators that any preempted job loses while it is queued.
 

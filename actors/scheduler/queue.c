@@ -3,6 +3,7 @@
 
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/job_waits.h"
+#include "actors/protocol/sizing.h"
 #include "actors/scheduler/choose_workers.h"
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/preemption.h"
@@ -279,6 +280,8 @@ static void explain_order (const planning_t *self, const cluster_job_t *job,
 /*  Says first why a preempted job, or an elastic job that has run, needs ranks. */
 static const char *add_shortage (const planning_t *self, const cluster_job_t *job, const char *text)
 {
+    if (sizing_restarts (&job->job))
+        return text;
     /*  A job's message has 500 bytes at most. */
     if (job_is_preempted (&job->job) && text && strlen (text) <= 410)
         return arena_printf (self->arena, "preempted for job %s: %s", job->job.yields_to, text);
@@ -497,7 +500,8 @@ static void plan_next (planning_t *self)
 /*  ---- plans and questions --------------------------------------------------------------- */
 
 /*  An elastic job would keep what it gets, and the reserved workers may stay busy for as long as it runs.
-    So unless the start of the reserved job is known, nothing is left on any worker that could run it. */
+    So unless the start of the reserved job is known, no core is left on any worker that could run it.
+    The copies of aggregators may still use memory there. */
 static void keep_from_growth (const planning_t *self)
 {
     cluster_state_t *cluster = self->cluster;
@@ -505,7 +509,7 @@ static void keep_from_growth (const planning_t *self)
         if (resources_fit (&cluster->workers[i].worker.resources,
                            &self->reserved->job.spec.resources) &&
             cluster_worker_is_allowed (cluster, i, self->reserved))
-            cluster->workers[i].free = (resources_t){.cpu = 0};
+            cluster->workers[i].free = (resources_t){.memory = cluster->workers[i].free.memory};
 }
 
 /*  Gives the jobs their questions, or takes these back. Returns how many of the jobs wait. */

@@ -284,12 +284,16 @@ bool reservation_make (reservation_t *self, cluster_state_t *cluster, const clus
 
 /*  ---- lending --------------------------------------------------------------------------- */
 
-/*  Returns true if the job has a rank on a worker of the reservation. */
+/*  Returns true if the job has a rank, or the memory of an aggregator, on a worker of the reservation. */
 static bool is_in_the_way (const reservation_t *self, const cluster_job_t *job)
 {
     for (size_t t = 0; job->job.epoch && t < job->task_count; t++)
         for (size_t i = 0; task_is_placed (&job->tasks[t]) && i < self->places.count; i++)
             if (record_key_equal (&job->tasks[t].worker, &self->places.items[i].worker))
+                return true;
+    for (size_t s = 0; job->job.shard_memory && s < job->shard_count; s++)
+        for (size_t i = 0; i < self->places.count; i++)
+            if (record_key_equal (&job->shards[s].worker, &self->places.items[i].worker))
                 return true;
     return false;
 }

@@ -5,6 +5,7 @@
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/job_waits.h"
 #include "actors/scheduler/growth.h"
+#include "actors/scheduler/host_memory.h"
 #include "actors/scheduler/job_secrets.h"
 #include "actors/protocol/preparation.h"
 #include "actors/scheduler/preview.h"
@@ -129,6 +130,30 @@ static void end_without_secrets (scheduler_t *self, context_t *ctx)
         }
 }
 
+/*  Decides on one model, because the next decision must see its claims. */
+static void size_aggregators (scheduler_t *self, context_t *ctx, int64_t clock_ms)
+{
+    arena_t arena = {.limit = MEMORY_MAX};
+    host_memory_verdict_t verdict;
+    for (size_t i = 0; i < self->cluster.job_count && !self->plan_count; i++) {
+        cluster_job_t *job = self->cluster.jobs[i];
+        if (!host_memory_is_due (job))
+            continue;
+        plan_at (self, clock_ms + AGEING_MS);
+        if (!host_memory_judge (&self->cluster, job, clock_ms, &arena, &verdict))
+            continue;
+        verdict.size.time_ms = context_wall_ms (ctx);
+        verdict.size.clock_ms = clock_ms;
+        if (verdict.failure)
+            propose_plan (self, ctx, &end_job_record,
+                          &(end_job_t){job->job.id, JOB_FAILED, REASON_MODEL_TOO_LARGE,
+                                       verdict.failure, verdict.size.time_ms});
+        else
+            propose_plan (self, ctx, &size_shards_record, &verdict.size);
+    }
+    arena_reset (&arena);
+}
+
 /*  Adds to the copy of the ledger what only this actor knows. */
 static void complete_cluster (scheduler_t *self, context_t *ctx)
 {
@@ -148,6 +173,7 @@ static void plan (scheduler_t *self, context_t *ctx)
     end_overdue (self, ctx, clock_ms);
     end_succeeded (self, ctx, clock_ms);
     end_without_secrets (self, ctx);
+    size_aggregators (self, ctx, clock_ms);
     if (self->plan_count)
         return;
     arena_init (&arena, MEMORY_MAX, NULL, 0);
@@ -178,6 +204,10 @@ static void plan (scheduler_t *self, context_t *ctx)
             worker_sync_expect (&self->workers, &decision->places);
         } else if (decision->shrinks)
             propose_plan (self, ctx, &shrink_job_record, &decision->shrink);
+        else if (decision->moves)
+            propose_plan (self, ctx, &move_shard_record,
+                          &(move_shard_t){decision->job->job.id, decision->job->job.epoch,
+                                          decision->move, context_wall_ms (ctx), clock_ms});
         else if (decision->yields_to)
             propose_plan (self, ctx, &preempt_job_record,
                           &(preempt_job_t){decision->job->job.id, decision->yields_to->job.id,

@@ -160,6 +160,7 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
                !record_key_equal (&task->key, &state->key) ||
                !task->idle_since_ms != !state->idle_ms || task->blocked != state->blocked ||
                (!record_key_is_zero (&task->suspect) && task_has_run_long (task, clock_ms)) ||
+               state->model.parameters > job->job.model.parameters ||
                (task->runs.count &&
                 (state->memory_peak > task_memory_peak (task) ||
                  state->missed_gpus > task->runs.items[task->runs.count - 1].missed_gpus));
@@ -244,6 +245,7 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
         if (cluster->version < CLUSTER_VERSION_0_3) {
             state.idle_ms = 0;
             state.blocked = state.missed_gpus = false;
+            state.model = (model_size_t){0};
         }
         const cluster_job_t *job = find_job_of (worker, state.job_id);
         if (!is_new_task_state (job, peer, &state, clock_ms))

@@ -10,6 +10,7 @@
 #include "actors/node/capacity.h"
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/parcel.h"
+#include "actors/protocol/sizing.h"
 #include "nexus_version.h"
 #include "rank_lock.h"
 #include "runtime/memory.h"
@@ -478,6 +479,20 @@ int nexus_min_ranks (const nexus_group_t *group)
 int nexus_has_old_worker (const nexus_group_t *group)
 {
     return atomic_load (&group->shared.has_old_worker);
+}
+
+int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,
+                          nexus_error_t *error)
+{
+    if (atomic_load (&forked))
+        return refuse_child (error);
+    if (parameters > MODEL_PARAMETERS_MAX)
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "a model has at most 999,000 million parameters");
+    if (parameters < SIZING_PARAMETERS_MIN || !atomic_load (&group->shared.has_aggregators))
+        return 0;
+    const contributor_join_t join = {group->join_ms, {parameters, merges != 0}};
+    return group_ask (group, "contributor", &contributor_join_record, &join, NULL, error);
 }
 
 int nexus_stopping (const nexus_group_t *group)

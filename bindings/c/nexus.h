@@ -201,6 +201,16 @@ typedef enum {
     NEXUS_AS_TOP_K /* the 1 % of the values that are the largest */
 } nexus_codec_t;
 
+/*  Tells the masters the size of the model, so that they plan the memory of the job's aggregators. Call
+    it once, before the first exchange. merges is 1 for a training with nexus_start_merge, and 0 for one
+    that adds its gradients with all_reduce.
+
+    Blocks until the aggregators fit. Fails with NEXUS_CANCELLED if the rank must stop instead: the job
+    starts again with other aggregators, or the cluster cannot hold it. Returns at once for a small
+    model, and with older masters or workers. Of several models, the largest one counts. */
+NEXUS_EXPORT int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,
+                                       nexus_error_t *error);
+
 typedef struct nexus_tensor nexus_tensor_t;
 typedef struct nexus_call nexus_call_t;
 

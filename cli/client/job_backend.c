@@ -6,8 +6,6 @@
 #include <stdio.h>
 #include <string.h>
 
-enum { LABELS_MAX = 64 }; /* as in a job_spec */
-
 /*  A backend stands alone in quotes, or after a device: "cpu:gloo,cuda:nccl". */
 static bool names_backend (const char *path, const char *backend)
 {
@@ -61,18 +59,10 @@ static bool runs_on_nexus (const job_spec_t *spec, const char *folder, arena_t *
 
 void job_backend_label (job_spec_t *spec, const char *folder, arena_t *arena)
 {
-    record_map_t *labels = &spec->labels;
-    if (spec->launch != LAUNCH_TORCHRUN || job_find_backend (spec) || labels->count >= LABELS_MAX)
+    if (spec->launch != LAUNCH_TORCHRUN || job_find_backend (spec))
         return;
     if (spec->workdir && *spec->workdir == '/')
         folder = spec->workdir;
-    if (!runs_on_nexus (spec, folder, arena))
-        return;
-    record_pair_t *items = arena_alloc (arena, (labels->count + 1) * sizeof *items);
-    if (!items)
-        return;
-    for (size_t i = 0; i < labels->count; i++)
-        items[i] = labels->items[i];
-    items[labels->count] = (record_pair_t){JOB_BACKEND_LABEL, JOB_BACKEND_NEXUS};
-    *labels = (record_map_t){items, labels->count + 1};
+    if (runs_on_nexus (spec, folder, arena))
+        job_add_label (spec, JOB_BACKEND_LABEL, JOB_BACKEND_NEXUS, arena);
 }

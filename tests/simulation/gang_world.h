@@ -40,7 +40,7 @@ typedef struct {
     const char *site;
     record_key_t key;
     double cpu;
-    uint64_t gpus, features, session, unsent_logs;
+    uint64_t memory, gpus, features, session, unsent_logs;
     bool is_silent;      /* it gets and sends nothing, but its processes continue */
     bool cannot_start;   /* ranks */
     bool breaks_ranks;   /* each fails at once */
@@ -53,6 +53,7 @@ typedef struct {
     int64_t cut_ms;      /* ... since then */
     int64_t prepare_ms;  /* from an order to the start */
     int64_t save_ms;     /* from the end of the work to the success of a rank */
+    int64_t copy_ms;     /* that a new aggregator needs beyond a second */
     int64_t stop_ms;     /* from the order to stop to the end */
     uint64_t assignment; /* version */
     ARRAY (process_t) processes;
@@ -61,6 +62,8 @@ typedef struct {
 typedef struct {
     char id[64];
     job_spec_t spec;
+    model_size_t model; /* that its ranks announce */
+    uint64_t peak;      /* of their memory */
     double work_s;
     int64_t worked_ms;           /* when work was left last */
     job_state_t state;           /* as the ledger has it now */
@@ -185,7 +188,7 @@ static inline worker_t world_describe (const machine_t *machine, worker_state_t 
                                                            : "no heartbeat",
                       .session = machine->session,
                       .features = machine->features,
-                      .resources = {.cpu = machine->cpu, .gpus = machine->gpus},
+                      .resources = {.cpu = machine->cpu, .memory = machine->memory, .gpus = machine->gpus},
                       .lane = "tcp://192.0.2.1:7500"};
 }
 
@@ -213,20 +216,24 @@ static inline nexus_code_t world_drain (world_t *self, const machine_t *machine,
                             world_describe (machine, drain ? WORKER_DRAINING : WORKER_ACTIVE));
 }
 
-static inline machine_t *world_add_worker (world_t *self, double cpu)
+static inline machine_t *world_add_machine (world_t *self, machine_t like)
 {
     machine_t *machine = &self->workers[self->worker_count++];
-    *machine = (machine_t){.key = key_of ((unsigned)self->worker_count),
-                           .site = self->site,
-                           .cpu = cpu,
-                           .session = 1,
-                           .features = WORKER_FEATURE_MERGE};
+    *machine = like;
+    machine->key = key_of ((unsigned)self->worker_count);
+    machine->session = 1;
     snprintf (machine->name, sizeof machine->name, "w%u", (unsigned)self->worker_count % 100);
     assert_int_equal (WORLD_APPLY (self, add_worker,
                                    .worker = world_describe (machine, WORKER_ACTIVE),
                                    .token = key_of (999)),
                       NEXUS_OK);
     return machine;
+}
+
+static inline machine_t *world_add_worker (world_t *self, double cpu)
+{
+    return world_add_machine (
+        self, (machine_t){.site = self->site, .cpu = cpu, .features = WORKER_FEATURE_MERGE});
 }
 
 static inline size_t world_find_job (const world_t *self, const char *id)
@@ -250,7 +257,7 @@ static inline process_t *world_order (world_t *self, machine_t *machine, process
         process = array_add (&machine->processes);
         *process = wanted;
         process->phase = TASK_ASSIGNED;
-        process->due_ms = self->now_ms + (wanted.is_shard ? 1000 : machine->prepare_ms);
+        process->due_ms = self->now_ms + (wanted.is_shard ? 1000 + machine->copy_ms : machine->prepare_ms);
     }
     process->is_ordered = true;
     return process;
@@ -356,6 +363,10 @@ static inline void world_report (world_t *self, const machine_t *machine)
                 .reason = process->phase == TASK_FAILED ? "exited with code 1" : "",
                 .exit_code = process->phase == TASK_FAILED ? machine->exit_code : 0,
                 .not_started = process->not_started,
+                .memory_peak = process->phase == TASK_RUNNING ? self->jobs[process->job].peak : 0,
+                .model = process->phase == TASK_RUNNING && machine->features & WORKER_FEATURE_SIZING
+                             ? self->jobs[process->job].model
+                             : (model_size_t){0},
                 .unrunnable = process->phase == TASK_FAILED && machine->is_unrunnable,
                 .idle_ms = process->phase == TASK_RUNNING ? machine->idle_ms : 0,
                 .blocked = process->phase == TASK_RUNNING && machine->is_blocked,
@@ -419,6 +430,18 @@ static inline world_job_t *world_submit (world_t *self, job_spec_t spec, double 
     return job;
 }
 
+/*  Returns true if a rank of the job on this worker has announced its model, and does not train yet. */
+static inline bool world_awaits_sizing (const world_job_t *job, const machine_t *machine)
+{
+    if (!job->model.parameters || !(machine->features & WORKER_FEATURE_SIZING))
+        return false;
+    const assignment_t *assignment = job->assignment->body;
+    const group_view_t *view = assignment->groups.items;
+    while (strcmp (view->job_id, job->id) != 0)
+        view++;
+    return view->awaits_model || !view->complete;
+}
+
 static inline void world_work (world_t *self)
 {
     size_t running[WORLD_JOBS_MAX] = {0};
@@ -427,7 +450,8 @@ static inline void world_work (world_t *self)
         for (size_t i = 0; i < machine->processes.count; i++) {
             process_t *process = &machine->processes.items[i];
             world_advance (self, machine, process);
-            running[process->job] += !process->is_shard && process->phase == TASK_RUNNING;
+            running[process->job] += !process->is_shard && process->phase == TASK_RUNNING &&
+                                     !world_awaits_sizing (&self->jobs[process->job], machine);
         }
     for (size_t i = 0; i < self->job_count; i++)
         if (running[i] >= self->jobs[i].spec.gang.min && self->jobs[i].work_s > 0) {

@@ -139,7 +139,14 @@ static void check_join (contributor_t *self, context_t *ctx)
 {
     if (!self->join)
         return;
-    if (self->exchange.has_view && self->exchange.view.complete && is_in_view (self) &&
+    const bool announces = self->exchange.model.parameters > 0;
+    if (announces && atomic_load (&self->exchange.args->shared->stopping)) {
+        context_reply_failure (ctx, self->join, NEXUS_CANCELLED,
+                               "this rank must stop before it trains: nexus job show %s says why",
+                               self->exchange.args->job_id);
+        message_release (&self->join);
+    } else if (self->exchange.has_view && self->exchange.view.complete && is_in_view (self) &&
+        !(announces && self->exchange.view.awaits_model) &&
         record_key_equal (&self->exchange.view.members.items[self->exchange.args->rank].key,
                           context_node (ctx))) {
         context_reply (ctx, self->join, &done_record, &(done_t){0});
@@ -149,6 +156,8 @@ static void check_join (contributor_t *self, context_t *ctx)
         char text[300], limit[DEADLINES_TEXT_MAX];
         deadlines_explain (&self->exchange.deadlines, "NEXUS_JOIN_TIMEOUT", limit);
         exchange_describe_wait (&self->exchange, NULL, text);
+        if (announces && self->exchange.view.complete)
+            snprintf (text, sizeof (text), "the masters to plan the memory of its aggregators");
         context_reply_failure (ctx, self->join, NEXUS_DEADLINE,
                                "the group of job %s did not come together in time: waited for %s%s",
                                self->exchange.args->job_id, text, limit);
@@ -338,7 +347,14 @@ static void receive_local (contributor_t *self, context_t *ctx, const message_t 
         self->join = message_retain ((message_t *)message);
         self->join_since_ns = context_now (ctx);
         self->join_ms = join->timeout_ms;
+        if (join->model.parameters > self->exchange.model.parameters) {
+            self->exchange.model = join->model;
+            self->exchange.asked_at = 0;
+            exchange_ask_view (&self->exchange, ctx);
+        }
         check_join (self, ctx);
+    } else if (join) {
+        context_reply_failure (ctx, message, NEXUS_INVALID, "another thread announces a model");
     } else if (leave) {
         receive_leave (self, ctx, message, leave);
     } else if (report) {
@@ -389,7 +405,7 @@ static void contributor_timer (void *state, context_t *ctx, uint64_t timer, uint
     (void)data;
     contributor_t *self = state;
     int64_t now = context_now (ctx);
-    bool whole = self->exchange.has_view && self->exchange.view.complete;
+    bool whole = self->exchange.has_view && self->exchange.view.complete && !self->join;
     if (now - self->exchange.asked_at >= MS_TO_NS (whole ? 10000 : 1000))
         exchange_ask_view (&self->exchange, ctx);
     report_wait (self, ctx);

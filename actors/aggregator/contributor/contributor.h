@@ -131,8 +131,10 @@ struct contributor_call {
 #define CALL_START(F) F (UINT, call, _, .doc = "Pointer to a contributor_call_t.")
 RECORD_DECLARE (call_start, CALL_START)
 
-/*  As a request: wait for the whole group. The reply is a done. */
-#define CONTRIBUTOR_JOIN(F) F (INT, timeout_ms, _, .unit = "ms", .doc = "At most; 0: the default, as for calls.")
+/*  As a request: wait for the whole group, and for aggregators that fit the model. The reply is a done. */
+#define CONTRIBUTOR_JOIN(F) \
+    F (INT, timeout_ms, _, .unit = "ms", .doc = "At most; 0: the default, as for calls.") \
+    F (RECORD, model, model_size, .doc = "To announce (actors/protocol/sizing.h); without parameters: none.")
 RECORD_DECLARE (contributor_join, CONTRIBUTOR_JOIN)
 /*  As a request: wait until no other rank needs this one and all metrics are delivered. The reply
     is a done. */

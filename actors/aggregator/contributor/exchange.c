@@ -16,7 +16,8 @@ void exchange_ask_view (exchange_t *self, context_t *ctx)
     task_join_t join = {.job_id = self->args->job_id,
                         .rank = self->args->rank,
                         .attempt = self->args->attempt,
-                        .follows_keys = true};
+                        .follows_keys = true,
+                        .model = self->model};
     self->asked_at = now;
     context_send (ctx, &self->agent, &task_join_record, &join);
 }

@@ -716,6 +716,16 @@ class JobStall(Record):
 
 
 @dataclass
+class ModelSize(Record):
+    """The size of the model that a job trains."""
+
+    parameters: int = 0
+    """Elements that the ranks exchange; 0: not known, or few."""
+    merges: bool = False
+    """true: the aggregators keep them, and merge the ranks' models. false: they add gradients."""
+
+
+@dataclass
 class JobInfo(Record):
     """A job as the cluster keeps it."""
 
@@ -769,7 +779,8 @@ class JobInfo(Record):
     array_index: int = 0
     """Its index in that array."""
     yields_to: str = ""
-    """The job for which it was preempted, until it starts again; else empty."""
+    """The job for which it was preempted, or the word aggregators if its model needs other ones,
+    until it starts again; else empty."""
     preemptions: int = 0
     """How many times it was preempted."""
     preempted_ms: int = 0
@@ -785,8 +796,16 @@ class JobInfo(Record):
     """The user that has purged it."""
     counted_extra_gpus: int = 0
     """The GPUs that its counted_ranks have above resources.gpus."""
+    model: ModelSize = field(default_factory=ModelSize)
+    """The largest model that a rank has announced."""
+    shard_memory: int = 0
+    """What each aggregator and each second copy claims of its worker for that model; 0: nothing.
+    (bytes)"""
+    moved_clock_ms: int = 0
+    """When an aggregator last began to move to a worker that has joined; 0: never. (ms of the
+    cluster clock)"""
 
-    _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json)
+    _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json, model=ModelSize.from_json)
 
 
 @dataclass
@@ -924,6 +943,8 @@ class TaskRun(Record):
     """It has loaded PyTorch on a machine with GPUs, and its job has asked for none."""
     gpus: int = 0
     """How many GPUs it got, if the job has a range (max_gpus); else 0."""
+    awaits_sizing: bool = False
+    """If it announces its model, it waits until the aggregators fit."""
 
     _converters = dict(kept=KeptOutputs.from_json)
 
@@ -1501,7 +1522,8 @@ class Worker(Record):
     features: int = 0
     """What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels
     between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic.
-    512: restarts that keep its ranks. 1024: setup_timeout. 8192: processes."""
+    512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192:
+    processes."""
     credential: str = ""
     """The public key with which it authenticates; zero: its first one."""
     next_credential: str = ""

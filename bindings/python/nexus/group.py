@@ -356,6 +356,11 @@ class Group:
         outcome = started.outcome
         return Call(self._watcher, [started], lambda: Merged(outcome.version, bool(outcome.late), bool(outcome.rejected)))
 
+    def announce_model(self, parameters: int, *, merges: bool) -> None:
+        """Tells the masters the size of the model before the first exchange, and waits until the job's aggregators have
+        the memory for it. ``merges``: the training uses :meth:`merge`, not :meth:`all_reduce`. ``nexus.torch`` calls it."""
+        _library.call("nexus_announce_model", self._live(), parameters, merges)
+
     def release_base(self, name: str) -> None:
         """Ends the use of the base of this name, if there is one. Then the program may change the array."""
         if name in self._bases and self._handle is not None and os.getpid() == self._pid:

@@ -190,6 +190,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             raise ending.Refusal("DistributedDataParallel needs all ranks in every step, but the job is elastic "
                                  "(gang.elastic, --ranks MIN:MAX): use --ranks N, or nexus.torch.diloco")
         show_log()
+        group.announce_model(sum(parameter.numel() for parameter in trained), merges=False)
         self._loans = loans.Loans(group, 4 * sum(parameter.numel() for parameter in trained) >= loans.BYTES_MIN)
         rounds = _make_rounds(group, module, optimizer, loader, also, state, self._loans)
         if rounds:

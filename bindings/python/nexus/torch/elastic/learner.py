@@ -151,6 +151,7 @@ class Learner(JobRun):
 
     def _meet(self, state: JointState) -> tuple[Coordinator, Merger, Timeline]:
         layout = Layout(self._tensors)
+        self.group.announce_model(len(layout.fragments.base), merges=True)
         facts = [*map(same_model.checksum, self._models), len(layout.fragments.base), int(self._tensors.frozen_checksum())]
         model = int.from_bytes(hashlib.sha256(repr(facts).encode()).digest()[:8], "little")
         try:

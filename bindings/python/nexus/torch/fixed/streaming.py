@@ -43,6 +43,7 @@ class Streaming:
         self._group, self._store, self._codec = group, store, codec
         self._base, self._board = Base(group, Layout(tensors)), Board(group)
         self._fragments = self._base.fragments
+        group.announce_model(len(self._fragments.base), merges=True)
         self._checkpoint = GroupCheckpoint(group)
         self._pace, self._clock = Pace(wishes, group.world_size, len(self._fragments.trained)), Clock()
         self.version = self.seed = 0
