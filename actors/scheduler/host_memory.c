@@ -4,6 +4,8 @@
 #include "actors/scheduler/gang_limits.h"
 #include "runtime/record/units.h"
 
+#include <assert.h>
+
 enum {
     RESERVE_DIVISOR = 16, /* of a worker's memory: for the system, the worker, and small aggregators */
     COPIES_MS = 15000
@@ -75,6 +77,7 @@ static uint64_t *list_empty_rooms (const cluster_state_t *cluster, const cluster
 static uint64_t count_copies (const cluster_state_t *cluster, const job_t *job,
                               const uint64_t *rooms, uint64_t parts)
 {
+    assert (parts > 0);
     const uint64_t bytes = sizing_count_bytes (job, parts);
     uint64_t places = 0;
     for (size_t i = 0; i < cluster->worker_count; i++)

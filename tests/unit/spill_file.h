@@ -22,9 +22,9 @@ static inline const char *spill_file_new_dir (char path[64])
 static inline int spill_file_find (const char *dir)
 {
     for (int fd = 0; fd < 100; fd++) {
-        char link[40], path[200] = "";
-        snprintf (link, sizeof (link), "/proc/self/fd/%d", fd);
-        if (readlink (link, path, sizeof (path) - 1) > 0 && strstr (path, dir))
+        char path[40], target[200] = "";
+        snprintf (path, sizeof (path), "/proc/self/fd/%d", fd);
+        if (readlink (path, target, sizeof (target) - 1) > 0 && strstr (target, dir))
             return fd;
     }
     return -1;
