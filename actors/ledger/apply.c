@@ -10,9 +10,9 @@
 #include "actors/protocol/failures.h"
 #include "actors/protocol/purge.h"
 #include "actors/protocol/rotation.h"
-#include "actors/protocol/sizing.h"
 #include "actors/protocol/scaling.h"
 #include "actors/protocol/secret.h"
+#include "actors/protocol/sizing.h"
 
 enum { CHORE_STEPS = 256 }; /* jobs that are changed without a pause: a few milliseconds */
 

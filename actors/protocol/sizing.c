@@ -9,10 +9,10 @@
 
 /* clang-format off */
 #define RECORD_SELF size_shards_t
-RECORD_DEFINE (size_shards, 241, 0, "Fit the aggregators of a job to its model.", SIZE_SHARDS)
+RECORD_DEFINE (size_shards, 950, 0, "Fit the aggregators of a job to its model.", SIZE_SHARDS)
 #undef RECORD_SELF
 #define RECORD_SELF move_shard_t
-RECORD_DEFINE (move_shard, 242, 0, "Move a copy of an aggregator to another worker.", MOVE_SHARD)
+RECORD_DEFINE (move_shard, 951, 0, "Move a copy of an aggregator to another worker.", MOVE_SHARD)
 #undef RECORD_SELF
 /* clang-format on */
 
