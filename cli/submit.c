@@ -171,7 +171,8 @@ static int submit (const options_t *options, arena_t *arena)
         rc = command_fail (&error);
     if (rc == 0 && source.spec.files.count &&
         (options_flag (options, "dry-run") ? upload_rehearse : upload_files) (
-            client, &source, inspect_files, &(inspection_t){options, &source, arena}, arena, &error))
+            client, &source, inspect_files, &(inspection_t){options, &source, arena}, arena,
+            &error))
         rc = command_fail (&error);
     if (rc == 0) {
         source.spec.files = source.named_files;

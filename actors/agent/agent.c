@@ -192,9 +192,9 @@ static bool send_report (agent_t *self, context_t *ctx)
         .assignment = get_assignment (self) ? get_assignment (self)->version : 0,
         .resources = find_resources (self),
         .labels = args->labels,
-        .features = WORKER_FEATURE_SIZING | WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS | WORKER_FEATURE_PARCELS |
+        .features = WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS | WORKER_FEATURE_PARCELS |
                     WORKER_FEATURE_MERGE | WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS |
-                    WORKER_FEATURE_PROCESSES |
+                    WORKER_FEATURE_PROCESSES | WORKER_FEATURE_SIZING | WORKER_FEATURE_COLLECTIONS |
                     WORKER_FEATURE_METER | WORKER_FEATURE_RESTART | WORKER_FEATURE_SETUP_TIMEOUT,
         .unsent_logs = self->unsent_logs,
         .restart_ms = self->restart_ms,

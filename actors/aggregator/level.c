@@ -16,6 +16,7 @@ typedef struct {
     size_t numbers[RELAY_KINDS]; /* of its relays as members, during level_list_members */
     /*  Of the first worker of a site: */
     size_t busy;  /* workers of the site that run ranks */
+    size_t site_ranks;
     size_t first; /* in level_t.candidates */
     size_t count; /* how many there are */
 } host_place_t;
@@ -30,6 +31,7 @@ struct level {
     const group_view_t *view;
     host_place_t *workers; /* as view->hosts */
     size_t *places;        /* by rank: its worker; or LEVEL_NONE */
+    size_t *shard_places;  /* by part: the worker of the copy in use; or LEVEL_NONE */
     size_t *candidates;    /* workers that can run the relay of their site, by site */
     size_t busy_sites;     /* that run ranks */
 };
@@ -96,6 +98,16 @@ static void place_ranks (level_t *self)
         self->places[rank] = worker ? (size_t)(worker - self->workers) : LEVEL_NONE;
         if (worker && !worker->ranks++ && !self->workers[worker->site].busy++)
             self->busy_sites++;
+        if (worker)
+            self->workers[worker->site].site_ranks++;
+    }
+    for (size_t part = 0; part < self->view->aggregation.shards; part++) {
+        const size_t shard = level_copy_in_use (self->view, part);
+        const host_place_t *worker =
+            shard < self->view->shards.count
+                ? key_table_find (&table, &self->view->shards.items[shard].node)
+                : NULL;
+        self->shard_places[part] = worker ? (size_t)(worker - self->workers) : LEVEL_NONE;
     }
     key_table_free (&table);
 }
@@ -106,6 +118,7 @@ level_t *level_new (const group_view_t *view)
     self->view = view;
     self->workers = memory_new ((view->hosts.count + 1) * sizeof (*self->workers));
     self->places = memory_new ((view->members.count + 1) * sizeof (*self->places));
+    self->shard_places = memory_new ((view->aggregation.shards + 1) * sizeof (*self->shard_places));
     self->candidates = memory_new ((view->hosts.count + 1) * sizeof (*self->candidates));
     for (size_t i = 0; i < view->hosts.count; i++) {
         self->workers[i].host = &view->hosts.items[i];
@@ -124,6 +137,7 @@ void level_destroy (level_t **self_p)
         return;
     free (self->workers);
     free (self->places);
+    free (self->shard_places);
     free (self->candidates);
     free (self);
 }
@@ -155,6 +169,22 @@ static stop_t find_above (const level_t *self, size_t part, stop_t from)
     return site == LEVEL_NONE ? shard : (stop_t){RELAY_OF_SITE, site};
 }
 
+static stop_t find_collector (const level_t *self, size_t part, size_t worker)
+{
+    const stop_t none = {RELAY_NONE, LEVEL_NONE};
+    if (!self->view->min_ranks || self->view->aggregation.exact || worker == LEVEL_NONE ||
+        self->shard_places[part] == LEVEL_NONE)
+        return none;
+    const host_place_t *shard = &self->workers[self->shard_places[part]];
+    const host_place_t *site = &self->workers[self->workers[worker].site];
+    if (site->site_ranks < 2 || !site->count || site->site == shard->site)
+        return none;
+    const size_t chosen = self->candidates[site->first + part % site->count];
+    return self->workers[chosen].host->features & shard->host->features & WORKER_FEATURE_COLLECTIONS
+               ? (stop_t){RELAY_OF_SITE, chosen}
+               : none;
+}
+
 static stop_t find_stop (const level_t *self, const relay_t *relay)
 {
     size_t worker = LEVEL_NONE;
@@ -175,7 +205,8 @@ bool level_has_relay (const level_t *self, size_t part, const relay_t *relay)
     if (stop.worker == LEVEL_NONE)
         return false;
     relay_kind_t below = stop.kind == RELAY_OF_SITE ? RELAY_OF_WORKER : RELAY_NONE;
-    stop_t found = find_above (self, part, (stop_t){below, stop.worker});
+    stop_t found = self->view->min_ranks ? find_collector (self, part, stop.worker)
+                                         : find_above (self, part, (stop_t){below, stop.worker});
     return found.kind == stop.kind && found.worker == stop.worker;
 }
 
@@ -187,6 +218,11 @@ relay_t level_above_rank (const level_t *self, size_t part, size_t rank)
 relay_t level_above_relay (const level_t *self, size_t part, const relay_t *relay)
 {
     return describe (self, find_above (self, part, find_stop (self, relay)));
+}
+
+relay_t level_find_collector (const level_t *self, size_t part, size_t rank)
+{
+    return describe (self, find_collector (self, part, self->places[rank]));
 }
 
 /*  ---- members -------------------------------------------------------------------------------- */
@@ -221,7 +257,8 @@ void level_list_members (const level_t *self, size_t part, const relay_t *relay,
             self->workers[i].numbers[kind] = LEVEL_NONE;
     for (size_t rank = 0; rank < self->view->members.count; rank++) {
         stop_t from = {RELAY_NONE, self->places[rank]};
-        stop_t above = find_above (self, part, from);
+        const stop_t collector = find_collector (self, part, from.worker);
+        stop_t above = to.kind && collector.kind ? collector : find_above (self, part, from);
         while (above.kind && !(above.kind == to.kind && above.worker == to.worker)) {
             from = above;
             above = find_above (self, part, from);
@@ -236,5 +273,7 @@ void level_list_members (const level_t *self, size_t part, const relay_t *relay,
             self->workers[from.worker].numbers[from.kind] = rank;
         members[rank].included_by = number;
         add_rank (self, rank, from, &members[number]);
+        if (!to.kind)
+            members[number].collector = describe (self, collector).worker;
     }
 }

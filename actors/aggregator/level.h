@@ -15,7 +15,11 @@
     The order of additions is by rank within a worker, then by the lowest rank of each worker, then
     of each site. So the result has the same bits wherever the shards are. With aggregation.exact
     there are no relays, and the bits do not depend on the place of the ranks either. Jobs with a
-    quorum and elastic jobs have no relays, because their rounds count single ranks.
+    quorum have no relays, because their rounds count single ranks.
+
+    So do those of elastic jobs, where each rank is a member of the shard. But a site with several ranks
+    has a *collector* for each part whose shard is elsewhere: a relay of the site that ranks may use for
+    their merges, and can do without.
 
     Pure functions.
 */
@@ -38,6 +42,7 @@ typedef struct {
     record_key_t key;     /* of the process that sends its contributions; zero: it does not run */
     record_key_t node;    /* the worker on which that runs */
     uint64_t incarnation; /* changes when one of its ranks is replaced */
+    record_key_t collector; /* at a shard: the worker that may send its merges; zero: none */
     size_t
         included_by; /* the member that includes this rank, also if exists is false; or LEVEL_NONE */
 } member_t;
@@ -61,6 +66,8 @@ bool level_has_relay (const level_t *self, size_t part, const relay_t *relay);
 /*  Return where a rank, or a relay, sends its contributions to a part. */
 relay_t level_above_rank (const level_t *self, size_t part, size_t rank);
 relay_t level_above_relay (const level_t *self, size_t part, const relay_t *relay);
+/*  Returns the collector of a rank; its kind is RELAY_NONE if there is none. */
+relay_t level_find_collector (const level_t *self, size_t part, size_t rank);
 
 /*  Fills in the members of a relay or shard, by their lowest ranks: members has one item for each
     rank of the job. */

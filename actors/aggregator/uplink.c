@@ -10,7 +10,28 @@ enum {
     STALE_MS = 100,     /* until the views agree */
     FLOWS_MS = 1000,    /* a shard that has answered so lately is not asked */
     HOLDS_MAX = 6,      /* after so many questions, no shard needs the result any more */
+    DETOUR_TRIES = 2,   /* a push and a question */
+    AVOID_MS = 60000,   /* a detour that has answered neither */
 };
+
+/*  Returns the peer that has a transfer now. */
+static size_t peer_of (const transfer_t *transfer)
+{
+    return transfer->detour ? transfer->detour : transfer->peer;
+}
+
+static bool is_ready (const uplink_t *self, size_t peer)
+{
+    return peer < self->peers.count && self->peers.items[peer].address.ready;
+}
+
+/*  Lets a transfer begin again, without a detour. */
+static void restart_transfer (transfer_t *transfer, int64_t now_ns)
+{
+    transfer->sent = transfer->lost = false;
+    transfer->detour = transfer->tries = 0;
+    transfer->due_ns = now_ns;
+}
 
 /*  ---- the table of transfers ------------------------------------------------------------ */
 
@@ -74,15 +95,17 @@ static address_t address_of (context_t *ctx, const shard_address_t *shard)
 static void send_push (uplink_t *self, context_t *ctx, const address_t *to, transfer_t *transfer,
                        push_mode_t mode)
 {
-    const uplink_peer_t *peer = &self->peers.items[transfer->peer];
+    const uplink_peer_t *peer = &self->peers.items[peer_of (transfer)];
     chunk_push_t push = transfer->push;
     push.job_id = self->job_id;
     push.epoch = self->epoch;
     push.mode = (int)mode;
     push.shard = peer->address.shard;
     push.generation = peer->address.generation;
-    push.member = self->member;
-    push.incarnation = self->incarnation;
+    if (!push.collected.count) {
+        push.member = self->member;
+        push.incarnation = self->incarnation;
+    }
     push.codec = CODEC_NONE;
     push.lost = transfer->lost;
     payload_t *payload = NULL;
@@ -94,7 +117,7 @@ static void send_push (uplink_t *self, context_t *ctx, const address_t *to, tran
 /*  Sends the push of a transfer, in this mode. */
 static void push (uplink_t *self, context_t *ctx, transfer_t *transfer, push_mode_t mode)
 {
-    address_t to = address_of (ctx, &self->peers.items[transfer->peer].address);
+    address_t to = address_of (ctx, &self->peers.items[peer_of (transfer)].address);
     if (self->send)
         self->send (self->owner, ctx, &to, transfer, mode);
     else
@@ -147,7 +170,10 @@ transfer_t *uplink_start (uplink_t *self, context_t *ctx, const transfer_t *with
     self->transfers.items[slot] = transfer;
     self->count++;
     self->bytes += with->bytes;
-    if (with->peer < self->peers.count && self->peers.items[with->peer].address.ready)
+    if (!is_ready (self, with->detour) ||
+        self->peers.items[with->detour].avoided_until_ns > transfer->due_ns)
+        transfer->detour = 0;
+    if (is_ready (self, peer_of (transfer)))
         send_transfer (self, ctx, transfer);
     return transfer;
 }
@@ -166,18 +192,32 @@ static bool flows (const uplink_t *self, context_t *ctx, size_t peer)
     return heard && context_now (ctx) - heard < MS_TO_NS (FLOWS_MS);
 }
 
+/*  Leaves a detour that is gone, or has not answered a question. */
+static void check_detour (uplink_t *self, context_t *ctx, transfer_t *transfer)
+{
+    const int64_t now = context_now (ctx);
+    uplink_peer_t *peer = &self->peers.items[transfer->detour];
+    const bool is_silent = transfer->due_ns <= now && transfer->tries >= DETOUR_TRIES &&
+                           !transfer->answered && !flows (self, ctx, transfer->detour);
+    if (is_silent)
+        peer->avoided_until_ns = now + MS_TO_NS (AVOID_MS);
+    if (is_silent || !peer->address.ready)
+        restart_transfer (transfer, now);
+}
+
 void uplink_tick (uplink_t *self, context_t *ctx)
 {
     int64_t now = context_now (ctx);
     for (size_t i = 0; i < self->transfers.count; i++) {
         transfer_t *transfer = self->transfers.items[i];
-        if (!transfer || transfer->due_ns > now || transfer->peer >= self->peers.count ||
-            !self->peers.items[transfer->peer].address.ready)
+        if (transfer && transfer->detour)
+            check_detour (self, ctx, transfer);
+        if (!transfer || transfer->due_ns > now || !is_ready (self, peer_of (transfer)))
             continue;
         if (transfer->push.mode == PUSH_HOLD && transfer->tries >= HOLDS_MAX) {
             self->peers.items[transfer->peer].misses_offers |= !transfer->answered;
             uplink_cancel (self, transfer);
-        } else if (transfer->sent && !transfer->lost && flows (self, ctx, transfer->peer))
+        } else if (transfer->sent && !transfer->lost && flows (self, ctx, peer_of (transfer)))
             transfer->due_ns = now + MS_TO_NS (FLOWS_MS);
         else
             send_transfer (self, ctx, transfer);
@@ -190,15 +230,12 @@ static void start_anew (uplink_t *self, context_t *ctx, size_t peer)
 {
     for (size_t i = 0; i < self->transfers.count; i++) {
         transfer_t *transfer = self->transfers.items[i];
-        if (!transfer || transfer->peer != peer)
+        if (!transfer || peer_of (transfer) != peer)
             continue;
-        if (transfer->push.mode == PUSH_HOLD) {
+        if (transfer->push.mode == PUSH_HOLD)
             uplink_cancel (self, transfer);
-            continue;
-        }
-        transfer->sent = transfer->lost = false;
-        transfer->tries = 0;
-        transfer->due_ns = context_now (ctx);
+        else
+            restart_transfer (transfer, context_now (ctx));
     }
     self->peers.items[peer].misses_offers = false;
     self->events->replaced (self->owner, ctx, peer);
@@ -237,7 +274,7 @@ void uplink_set_peer (uplink_t *self, context_t *ctx, size_t i, const shard_addr
     if (!same) {
         peer->changed = true;
         peer->start = 0;
-        peer->heard_ns = 0;
+        peer->heard_ns = peer->avoided_until_ns = 0;
         peer->waiting[0] = '\0';
     }
     if (!becomes_ready)
@@ -267,7 +304,7 @@ static void doubt_transfers (uplink_t *self, context_t *ctx, size_t peer)
 {
     for (size_t i = 0; i < self->transfers.count; i++) {
         transfer_t *transfer = self->transfers.items[i];
-        if (!transfer || !transfer->sent || transfer->peer != peer)
+        if (!transfer || !transfer->sent || peer_of (transfer) != peer)
             continue;
         transfer->lost = true;
         transfer->tries = 0;
@@ -312,6 +349,12 @@ static void handle (uplink_t *self, context_t *ctx, transfer_t *transfer,
 {
     uplink_peer_t *peer = &self->peers.items[transfer->peer];
     transfer->answered = true;
+    if (transfer->detour && result->status != CHUNK_DONE && result->status != CHUNK_PENDING) {
+        restart_transfer (transfer, context_now (ctx));
+        if (is_ready (self, transfer->peer))
+            send_transfer (self, ctx, transfer);
+        return;
+    }
     switch ((chunk_status_t)result->status) {
     case CHUNK_DONE:
     case CHUNK_REFUSED:
@@ -325,7 +368,8 @@ static void handle (uplink_t *self, context_t *ctx, transfer_t *transfer,
     case CHUNK_ALONE:
     case CHUNK_MISSING:
         if (transfer->push.mode != PUSH_CONTRIBUTE ||
-            (result->status == CHUNK_ALONE && transfer->push.combined)) {
+            (result->status == CHUNK_ALONE &&
+             (transfer->push.combined || transfer->push.collected.count))) {
             end_transfer (self, ctx, transfer, result, payload);
             break;
         }
@@ -382,7 +426,7 @@ bool uplink_receive (uplink_t *self, context_t *ctx, const message_t *message,
         uplink_tick (self, ctx);
     }
     transfer_t *transfer = find_transfer (self, result->ticket);
-    if (transfer && transfer->peer == i)
+    if (transfer && peer_of (transfer) == i)
         handle (self, ctx, transfer, result, message->payload);
     return true;
 }

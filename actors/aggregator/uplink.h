@@ -9,6 +9,9 @@
     start again, and the owner is told, because the new shard may need results that the owner still
     has.
 
+    A transfer may try a *detour* first: a peer that can deliver it, but need not. Unless that answers
+    "done" or "pending", the transfer starts again with its own peer.
+
     The lower half of a ticket is the *slot* of its transfer. A shard keeps a result in shared memory
     until a push has the same slot again. So the owner must read such a result in `ended`, before it
     starts another transfer, or call uplink_reserve.
@@ -35,6 +38,7 @@ typedef struct {
     void *context; /* the owner's */
     size_t bytes;  /* what it adds to uplink_t.bytes */
     size_t peer;
+    size_t detour; /* a peer to try first; 0: none, or none any more */
 
     /*  For the uplink only. */
     int64_t due_ns; /* when it is sent, or asked about */
@@ -48,8 +52,8 @@ typedef struct {
     /*  Returns the payload, or NULL if there is none, and sets push->codec, weight, place and size.
         Called for each time that the data is sent. */
     payload_t *(*load) (void *owner, context_t *ctx, transfer_t *transfer, chunk_push_t *push);
-    /*  The transfer has ended: result->status is done or refused; after a combined contribution also
-        alone; after a push that is no contribution also missing. The transfer is valid during the call. */
+    /*  The transfer has ended: result->status is done or refused; after a combined contribution or a
+        collection also alone; after a push that is no contribution also missing. The transfer is valid during the call. */
     void (*ended) (void *owner, context_t *ctx, transfer_t *transfer, const chunk_result_t *result,
                    payload_t *payload);
     /*  Frees the context of a transfer that ends without a result. NULL: there is nothing to
@@ -70,6 +74,7 @@ typedef struct {
     int64_t heard_ns;  /* when its last result came */
     bool changed;      /* it is another one than when it was ready last */
     bool misses_offers; /* there was no path to it while the owner offered its results */
+    int64_t avoided_until_ns; /* as a detour, because it has not answered */
     char waiting[300]; /* what it waits for, as it said last */
 } uplink_peer_t;
 

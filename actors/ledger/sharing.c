@@ -251,10 +251,11 @@ static void explain_preemption (application_t *self, job_t *job, const char *nex
     const uint64_t parts = job->spec.aggregation.shards;
     const char *message =
         sizing_restarts (job)
-            ? arena_printf (&self->arena,
-                            "it starts again with room for its %s parameters: %u aggregator%s of %s",
-                            sizing_describe_model (&job->model).text, (unsigned)parts,
-                            parts == 1 ? "" : "s", figure_bytes (job->shard_memory).text)
+            ? arena_printf (
+                  &self->arena,
+                  "it starts again with room for its %s parameters: %u aggregator%s of %s",
+                  sizing_describe_model (&job->model).text, (unsigned)parts, parts == 1 ? "" : "s",
+                  figure_bytes (job->shard_memory).text)
             : arena_printf (&self->arena, "preempted for job %s, which has a higher priority; %s",
                             job->yields_to, next);
     if (message)

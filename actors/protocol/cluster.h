@@ -42,6 +42,7 @@ enum {
     WORKER_FEATURE_SETUP_TIMEOUT = 1024,
     WORKER_FEATURE_SIZING = 4096, /* it reports the models that ranks announce */
     WORKER_FEATURE_PROCESSES = 8192,
+    WORKER_FEATURE_COLLECTIONS = 16384, /* of the contributions of a site, in an elastic job */
 };
 
 /*  The first part of a drain, in which the worker gets no new work and keeps what it has. */

@@ -19,6 +19,9 @@ RECORD_DEFINE (update_terms, 0, 0, "What a shard does with a mean gradient.", UP
 #define RECORD_SELF round_terms_t
 RECORD_DEFINE (round_terms, 0, 0, "A round, as all ranks must describe it.", ROUND_TERMS)
 #undef RECORD_SELF
+#define RECORD_SELF collected_push_t
+RECORD_DEFINE (collected_push, 0, 0, "A contribution in a collection.", COLLECTED_PUSH)
+#undef RECORD_SELF
 #define RECORD_SELF chunk_push_t
 RECORD_DEFINE (chunk_push, 64, RECORD_DATA_PLANE, "A member's contribution to a chunk.", CHUNK_PUSH)
 #undef RECORD_SELF

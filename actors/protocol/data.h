@@ -33,7 +33,7 @@
 
     Elastic merges
 
-    An update whose terms have a timeline is a merge of an elastic job. There are no relays. Each
+    An update whose terms have a timeline is a merge of an elastic job. Each
     chunk has its own version. Ranks need to agree only on terms.count; terms.group is not used.
     Each push says what the rank has of the chunk: base_version, and hash (0: it has nothing).
 
@@ -71,6 +71,12 @@
                           payload: the base is the newest version.
 
     The shard sends changes only if base_version and hash are those of a version that it remembers.
+
+    A rank whose shard is in another site first sends its contribution to the relay of its site. That
+    joins contributions with the same round and base into a collection: one push with their weighted mean,
+    the sum of their weights, and their names in `collected`. The shard counts all of them or none, and
+    answers once. It answers "alone" if it has one of them already, or cannot take the collection. After any
+    answer of the relay except "done" and "pending", or after none, the rank goes to the shard.
 
     A higher timeline replaces the tensor, except in a read. A lower one is refused with
     NEXUS_CONFLICT, and NaN or infinity with NEXUS_INVALID. A tensor that was read from disk and not
@@ -147,8 +153,14 @@ RECORD_ENUM (push_mode, PUSH_MODES)
     E (CHUNK_WANTED, "wanted")   /* the shard needs the data: send it */ \
     E (CHUNK_STALE, "stale")     /* incarnation, generation or key differ from those that the shard knows: retry later */ \
     E (CHUNK_REFUSED, "refused") /* permanent error: see code and text */ \
-    E (CHUNK_ALONE, "alone")     /* the relay does not accept a combined contribution: send the own one */
+    E (CHUNK_ALONE, "alone")     /* a combined contribution or a collection is not accepted: send the own one */
 RECORD_ENUM (chunk_status, CHUNK_STATUSES)
+
+#define COLLECTED_PUSH(F) \
+    F (UINT, member, _, .max = 4095, .doc = "The rank.") \
+    F (UINT, incarnation, _, .doc = "Its process.") \
+    F (UINT, sequence, _, .min = 1, .def = "1", .doc = "Its contribution.")
+RECORD_DECLARE (collected_push, COLLECTED_PUSH)
 
 #define CHUNK_PUSH(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
@@ -177,7 +189,8 @@ RECORD_ENUM (chunk_status, CHUNK_STATUSES)
     F (UINT, sequence, _, .since = 2, .doc = "With a timeline: counts this process's merges of the tensor, from 1.") \
     F (UINT, base_version, _, .since = 2, .doc = "With a timeline: the version of this chunk that the rank has.") \
     F (UINT, grace_us, _, .since = 2, .max = 3600000000, .unit = "us", .doc = "With a timeline: how long the round waits after its first contribution.") \
-    F (BYTES, expected, _, .since = 2, .max = 512, .doc = "With a timeline: the ranks that the round waits for. Rank r is bit r % 8 of byte r / 8.")
+    F (BYTES, expected, _, .since = 2, .max = 512, .doc = "With a timeline: the ranks that the round waits for. Rank r is bit r % 8 of byte r / 8.") \
+    F (RECORDS, collected, collected_push, .since = 3, .max = 4096, .doc = "With a timeline, from the relay of a site: the contributions whose mean this is.")
 RECORD_DECLARE (chunk_push, CHUNK_PUSH)
 
 #define CHUNK_RESULT(F) \

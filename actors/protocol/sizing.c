@@ -24,7 +24,8 @@ uint64_t sizing_count_bytes (const job_t *job, uint64_t parts)
     const uint64_t elements = (model->parameters + parts - 1) / parts;
     /*  Serving adds what the ranks have on their way, and all parts share that. */
     const aggregator_memory_t whole = aggregator_memory (model->parameters);
-    const uint64_t bytes = aggregator_memory (elements).second + (whole.in_use - whole.second) / parts;
+    const uint64_t bytes =
+        aggregator_memory (elements).second + (whole.in_use - whole.second) / parts;
     /*  The sums of the last two steps stay in memory. */
     return model->merges ? bytes : bytes + elements * sizeof (float);
 }

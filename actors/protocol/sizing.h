@@ -15,15 +15,16 @@
 #define REASON_MODEL_TOO_LARGE "ModelTooLarge"
 #define REASON_RESIZING        "ResizingAggregators"
 /*  In job.yields_to and task.yields_to: the ranks start again for other aggregators. No job has this ID. */
-#define SIZING_YIELDS_TO "aggregators"
+#define SIZING_YIELDS_TO     "aggregators"
 #define SIZING_RANK_RESTARTS "starts again, because the model needs other aggregators"
 /*  A job with this label lets the scheduler raise aggregation.shards. Masters of all releases keep a label. */
 #define SIZING_LABEL      "shards"
 #define SIZING_LABEL_AUTO "auto"
 
 enum {
-    SIZING_PARAMETERS_MIN = 1 << 22, /* a smaller model is not announced: the worker's reserve holds it */
-    SIZING_PARTS_MAX = 128           /* up to which the scheduler raises aggregation.shards */
+    SIZING_PARAMETERS_MIN =
+        1 << 22,           /* a smaller model is not announced: the worker's reserve holds it */
+    SIZING_PARTS_MAX = 128 /* up to which the scheduler raises aggregation.shards */
 };
 
 /* clang-format off */

@@ -474,7 +474,8 @@ static size_t choose_host_at (const cluster_state_t *cluster, const share_t *sha
     const size_t none = cluster->worker_count, first = find_other_host (cluster, share, job, shard);
     size_t best = none;
     for (size_t i = 0; i < none; i++)
-        if ((!sites || sites[cluster->workers[i].site]) && can_host (cluster, share, job, shard, i) &&
+        if ((!sites || sites[cluster->workers[i].site]) &&
+            can_host (cluster, share, job, shard, i) &&
             has_room (cluster, share, job, first < none, i) &&
             (best == none || is_better_host (cluster, share, first, i, best)))
             best = i;

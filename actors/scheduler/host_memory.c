@@ -7,7 +7,8 @@
 #include <assert.h>
 
 enum {
-    RESERVE_DIVISOR = 16, /* of a worker's memory: for the system, the worker, and small aggregators */
+    RESERVE_DIVISOR =
+        16, /* of a worker's memory: for the system, the worker, and small aggregators */
     COPIES_MS = 15000
 };
 
@@ -234,9 +235,10 @@ bool host_memory_judge (const cluster_state_t *cluster, cluster_job_t *job, int6
     const job_t *record = &job->job;
     const uint64_t present = record->spec.aggregation.shards;
     size_shards_t *size = &ret_verdict->size;
-    *ret_verdict = (host_memory_verdict_t){.size = {.job_id = record->id,
-                                                    .epoch = record->epoch,
-                                                    .memory = sizing_count_bytes (record, present)}};
+    *ret_verdict =
+        (host_memory_verdict_t){.size = {.job_id = record->id,
+                                         .epoch = record->epoch,
+                                         .memory = sizing_count_bytes (record, present)}};
     const bool is_queued = sizing_restarts (record);
     if (!is_queued && !sizing_awaits_model (record, job->tasks, job->task_count))
         return true;

@@ -97,7 +97,7 @@ static void find_distance_and_price (host_sites_t *self, size_t host)
 
 static bool has_relays (const job_t *job)
 {
-    return !job->spec.aggregation.exact && !job->spec.aggregation.quorum && !job_is_elastic (job);
+    return !job->spec.aggregation.exact && (!job->spec.aggregation.quorum || job_is_elastic (job));
 }
 
 host_sites_t *host_sites_new (const cluster_state_t *cluster, const cluster_job_t *job,

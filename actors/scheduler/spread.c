@@ -11,11 +11,11 @@ typedef struct {
     const cluster_state_t *cluster;
     const cluster_job_t *job;
     size_t parts;
-    size_t *hosts;                     /* by shard: its worker */
-    size_t *ranks, *detours;           /* by worker */
-    size_t *firsts, *copies;           /* by worker */
-    size_t *site_ranks;                /* by site */
-    size_t *targets, target_count;     /* workers that may get a copy */
+    size_t *hosts;                 /* by shard: its worker */
+    size_t *ranks, *detours;       /* by worker */
+    size_t *firsts, *copies;       /* by worker */
+    size_t *site_ranks;            /* by site */
+    size_t *targets, target_count; /* workers that may get a copy */
     arena_t *arena;
 } spread_t;
 
@@ -137,7 +137,8 @@ static bool choose_move (const spread_t *self, size_t begin, size_t *ret_shard, 
 bool spread_choose (cluster_state_t *cluster, const cluster_job_t *job, int64_t clock_ms,
                     int64_t *next_ms, arena_t *arena, place_t *ret_move)
 {
-    const size_t parts = (size_t)job->job.spec.aggregation.shards, count = cluster->worker_count + 1;
+    const size_t parts = (size_t)job->job.spec.aggregation.shards,
+                 count = cluster->worker_count + 1;
     if (cluster->version < CLUSTER_VERSION_0_3 || job->job.phase != JOB_RUNNING || !parts ||
         job->shard_count != 2 * parts || job->host_count < 3 || host_memory_is_due (job) ||
         !is_past (job->job.moved_clock_ms + SPREAD_PAUSE_MS, clock_ms, next_ms))

@@ -17,5 +17,8 @@
     B (NO_GRACE,             "no-grace",             "a round waits for a frozen rank",                   "actors/aggregator/shard/merge_round.c, close_round") \
     B (OLDER_BASE_STAYS,     "older-base-stays",     "a new shard keeps the version of a slow rank",      "actors/aggregator/shard/merge_intake.c, is_ahead") \
     B (SPILLED_IS_LOST,      "spilled-is-lost",      "an array returns from its file as zeros",           "actors/aggregator/shard/spilling.c, read_array") \
+    B (COLLECTION_HAS_ONE_WEIGHT, "collection-has-one-weight", "a site counts as its first rank",                 "actors/aggregator/shard/collector.c, send_collection") \
+    B (COLLECTION_MIXES_BASES,   "collection-mixes-bases",   "a rank gets the answer for another base",           "actors/aggregator/shard/collector.c, fits") \
+    B (COLLECTION_COUNTS_AGAIN,  "collection-counts-again",  "a collection counts after one of its ranks has",        "actors/aggregator/shard/merge_round.c, merge_round_judge") \
     B (OLDER_TIMELINE_WINS,  "older-timeline-wins",  "a lower timeline replaces a higher one",            "actors/aggregator/shard/merge_intake.c, find_tensor")
 /* clang-format on */

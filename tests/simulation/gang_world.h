@@ -179,17 +179,18 @@ static inline void world_fail_over (world_t *self)
 
 static inline worker_t world_describe (const machine_t *machine, worker_state_t state)
 {
-    return (worker_t){.key = machine->key,
-                      .name = machine->name,
-                      .site = machine->site,
-                      .state = (int)state,
-                      .reason = state == WORKER_ACTIVE     ? ""
-                                : state == WORKER_DRAINING ? "new disk"
-                                                           : "no heartbeat",
-                      .session = machine->session,
-                      .features = machine->features,
-                      .resources = {.cpu = machine->cpu, .memory = machine->memory, .gpus = machine->gpus},
-                      .lane = "tcp://192.0.2.1:7500"};
+    return (worker_t){
+        .key = machine->key,
+        .name = machine->name,
+        .site = machine->site,
+        .state = (int)state,
+        .reason = state == WORKER_ACTIVE     ? ""
+                  : state == WORKER_DRAINING ? "new disk"
+                                             : "no heartbeat",
+        .session = machine->session,
+        .features = machine->features,
+        .resources = {.cpu = machine->cpu, .memory = machine->memory, .gpus = machine->gpus},
+        .lane = "tcp://192.0.2.1:7500"};
 }
 
 static inline void world_hear (world_t *self, machine_t *machine, worker_state_t state)
@@ -257,7 +258,8 @@ static inline process_t *world_order (world_t *self, machine_t *machine, process
         process = array_add (&machine->processes);
         *process = wanted;
         process->phase = TASK_ASSIGNED;
-        process->due_ms = self->now_ms + (wanted.is_shard ? 1000 + machine->copy_ms : machine->prepare_ms);
+        process->due_ms =
+            self->now_ms + (wanted.is_shard ? 1000 + machine->copy_ms : machine->prepare_ms);
     }
     process->is_ordered = true;
     return process;

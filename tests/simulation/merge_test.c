@@ -11,6 +11,7 @@
     4. A lost or frozen rank delays a round by at most the grace.
     5. The versions of a rank fall only with a new timeline.
     6. The memory of a shard is bounded. When the faults stop, all ranks have the same parameters.
+    7. All that also holds with two sites. Without faults, the contributions of a site leave it once.
 
     Each contribution *marks* an element of its own in each chunk, so the parameters show when it has
     counted, and how much. Encoded contributions are noise instead.
@@ -45,6 +46,7 @@ typedef struct {
     bool restores;   /* new timelines begin */
     bool is_timed;   /* no merge may take much longer than the grace */
     bool is_steady;  /* the first ranks always push the same, and no other one joins */
+    bool has_sites;
     bool has_quorum; /* ranks push gradients, as nexus_push_pull does */
 } scenario_t;
 
@@ -107,13 +109,16 @@ struct trial {
     process_t *processes[SIMULATOR_NODES_MAX]; /* by node */
     uint64_t timeline;
     ledger_t ledgers[TIMELINES][TENSORS];
+    unsigned
+        crossings;  /* contributions and results that have reached or left the site of the shards */
     bool is_ending; /* all weights are 0 */
     char fault[400];
 };
 
 /*  What has happened in all trials. */
 static struct {
-    unsigned late, rejected, catch_ups, conflicts, outcasts, replayed;
+    unsigned late, rejected, catch_ups, conflicts, outcasts, replayed, collections,
+        refused_collections;
 } seen;
 
 static void fault (trial_t *trial, const char *format, ...) __attribute__ ((format (printf, 2, 3)));
@@ -225,6 +230,12 @@ static void watch (simulator_t *sim, void *context, unsigned node, bool received
     process_t *self = trial->processes[node];
     const chunk_push_t *push = message_body (message, chunk_push);
     const chunk_result_t *result = message_body (message, chunk_result);
+    const bool is_at_shard = node < WORKERS && !self && (received ? push : (const void *)result);
+    if (is_at_shard && (push ? push->shard : result->shard) < SHARD_RELAY) {
+        trial->crossings += message->payload != NULL;
+        seen.collections += push && push->collected.count;
+        seen.refused_collections += result && result->status == CHUNK_ALONE;
+    }
     if (self && push && !received && (push->mode == PUSH_CONTRIBUTE || push->mode == PUSH_READ)) {
         self->flights[push->chunk] = *push;
         if (push->sequence)
@@ -505,7 +516,7 @@ static void push_nan (trial_t *trial, const process_t *process)
     uint8_t *data;
     world_t *world = &trial->world;
     chunk_push_t push = process->last_push;
-    if (!push.sequence || process->timeline != push.terms.timeline)
+    if (!push.sequence || push.shard >= SHARD_RELAY || process->timeline != push.terms.timeline)
         return;
     push.job_id = JOB_ID;
     push.terms.tensor = names[0];
@@ -660,6 +671,10 @@ static void check_steady (trial_t *trial, const process_t *process)
     const double unit = 2.0 / 127;
     uint64_t rounds = process->versions[0][0];
     assert_true (rounds > 30);
+    /*  One push and one result in each round, and a few for the start. */
+    if (trial->scenario.has_sites && trial->crossings > 2 * (rounds + 4) * CHUNKS * TENSORS)
+        fault (trial, "%u payloads have crossed the sites in %llu rounds", trial->crossings,
+               (unsigned long long)rounds);
     for (size_t i = 0; i < FLOATS; i++) {
         double mean = 0, expected = 0;
         for (size_t rank = 0; rank < MIN_RANKS; rank++)
@@ -706,6 +721,8 @@ static trial_t *new_trial (const scenario_t *scenario, uint64_t seed)
     world->copies = world->parts * (scenario->parts_fail && seed % 2 ? 1 : 2);
     world->view_ms = scenario->is_timed || scenario->is_steady ? 1 : seed % 2 ? 300 : 1200;
     world->spills = seed % 4 == 1;
+    world->has_sites = scenario->has_sites;
+    world->rank_workers = scenario->has_sites && scenario->is_steady ? 2 : 0;
     world->start_process = start_process;
     world_start (world, seed, scenario->profile);
     for (size_t i = MIN_RANKS; i < RANKS; i++)
@@ -801,6 +818,19 @@ static void test_parts_fail (void **state)
     run_seeds (6, (scenario_t){"lan", CODEC_INT4, .workers_fail = true, .parts_fail = true});
 }
 
+static void test_sites (void **state)
+{
+    (void)state;
+    static const char *const profiles[] = {"lan", "wan", "swarm"};
+    run_seeds (2, (scenario_t){"calm", CODEC_INT8, .is_steady = true, .has_sites = true});
+    for (size_t i = 0; i < 3; i++)
+        run_seeds (6, (scenario_t){profiles[i], CODEC_NONE, .ranks_fail = true,
+                                   .workers_fail = true, .restores = !i, .has_sites = true});
+    run_seeds (4, (scenario_t){"lan", CODEC_INT4, .ranks_fail = true, .has_sites = true});
+    run_seeds (2, (scenario_t){"lan", CODEC_INT4, .workers_fail = true, .parts_fail = true,
+                               .has_sites = true});
+}
+
 /*  Updates with a quorum, while ranks are vacant, join and leave. */
 static void test_quorum (void **state)
 {
@@ -819,15 +849,17 @@ static void test_coverage (void **state)
         return;
     assert_true (seen.late > 100 && seen.rejected > 10 && seen.catch_ups > 10);
     assert_true (seen.conflicts > 3 && seen.outcasts > 3 && seen.replayed > 5000);
+    assert_true (seen.collections > 1000 && seen.refused_collections > 10);
 }
 
 static int run_all (void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test (test_ranks_fail),   cmocka_unit_test (test_encoding_loses_nothing),
-        cmocka_unit_test (test_encoded),      cmocka_unit_test (test_timelines),
-        cmocka_unit_test (test_parts_fail),   cmocka_unit_test (test_quorum),
-        cmocka_unit_test (test_workers_fail), cmocka_unit_test (test_coverage),
+        cmocka_unit_test (test_ranks_fail), cmocka_unit_test (test_encoding_loses_nothing),
+        cmocka_unit_test (test_encoded),    cmocka_unit_test (test_timelines),
+        cmocka_unit_test (test_parts_fail), cmocka_unit_test (test_quorum),
+        cmocka_unit_test (test_sites),      cmocka_unit_test (test_workers_fail),
+        cmocka_unit_test (test_coverage),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

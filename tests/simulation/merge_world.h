@@ -45,7 +45,9 @@ typedef struct {
 
 typedef struct world world_t;
 struct world {
-    bool spills; /* shards keep their arrays in files, however small they are */
+    bool spills;           /* shards keep their arrays in files, however small they are */
+    bool has_sites;        /* the first two workers are in one, and the others in another */
+    unsigned rank_workers; /* ranks run only on so many of the last workers; 0: on all */
     simulator_t *sim;
     uint64_t random;
     size_t parts, copies;
@@ -120,8 +122,9 @@ static void make_view (const world_t *self, view_buffer_t *out)
                                     .hosts = {out->hosts, WORKERS},
                                     .min_ranks = MIN_RANKS}};
     for (size_t i = 0; i < WORKERS; i++)
-        out->hosts[i] = (group_host_t){self->workers[i].key, "hq", "tcp://127.0.0.1:1",
-                                       .features = WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE};
+        out->hosts[i] = (group_host_t){
+            self->workers[i].key, self->has_sites && i >= 2 ? "home" : "hq", "tcp://127.0.0.1:1",
+            .features = WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE | WORKER_FEATURE_COLLECTIONS};
     for (size_t i = 0; i < RANKS; i++) {
         const rank_t *rank = &self->ranks[i];
         out->members[i] = (group_member_t){.rank = i, .attempt = rank->attempt};
@@ -332,7 +335,8 @@ static void place_ranks (world_t *self)
         rank_t *rank = &self->ranks[i];
         if (rank->runs || !is_due (self, rank->start_at))
             continue;
-        rank->worker = (unsigned)draw (self, WORKERS);
+        const unsigned choices = self->rank_workers ? self->rank_workers : WORKERS;
+        rank->worker = WORKERS - choices + (unsigned)draw (self, choices);
         if (self->workers[rank->worker].back_at)
             continue;
         rank->runs = true;

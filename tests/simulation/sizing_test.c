@@ -266,9 +266,8 @@ static void a_training_on_an_older_worker_is_only_counted (void **state)
 {
     (void)state;
     begin ();
-    world_add_machine (&world, (machine_t){.cpu = 1,
-                                           .memory = per_mille (100),
-                                           .features = WORKER_FEATURE_MERGE});
+    world_add_machine (
+        &world, (machine_t){.cpu = 1, .memory = per_mille (100), .features = WORKER_FEATURE_MERGE});
     const world_job_t *job = submit (describe (1, 2, 8, true), FOR_EVER_S);
     run (10);
     add_worker (1, 100, NULL);
@@ -374,7 +373,7 @@ static void jobs_end_and_moves_cease (void **state)
 {
     (void)state;
     const uint64_t first = getenv ("SEED") ? strtoull (getenv ("SEED"), NULL, 10) : 1;
-    const uint64_t count = getenv ("SEEDS") ? strtoull (getenv ("SEEDS"), NULL, 10)
+    const uint64_t count = getenv ("SEEDS")  ? strtoull (getenv ("SEEDS"), NULL, 10)
                            : getenv ("SEED") ? 1
                                              : SEEDS;
     unsigned all_moves = 0, all_restarts = 0;

@@ -40,7 +40,7 @@ typedef struct {
     exchange_t exchange;
     rank_metrics_t metrics;
     arena_t arena;         /* of the view */
-    record_key_t *dialled; /* by part */
+    record_key_t *dialled; /* by peer of the uplink: the shard of each part, then its collector */
 
     message_t *join;
     int64_t join_since_ns, join_ms;
@@ -62,7 +62,7 @@ static const group_host_t *find_host (const contributor_t *self, const record_ke
 
 static bool is_used (const contributor_t *self, const record_key_t *node)
 {
-    for (size_t i = 0; i < self->exchange.view.aggregation.shards; i++)
+    for (size_t i = 0; i < self->exchange.up.peers.count; i++)
         if (record_key_equal (&self->exchange.up.peers.items[i].address.node, node))
             return true;
     return false;
@@ -146,9 +146,9 @@ static void check_join (contributor_t *self, context_t *ctx)
                                self->exchange.args->job_id);
         message_release (&self->join);
     } else if (self->exchange.has_view && self->exchange.view.complete && is_in_view (self) &&
-        !(announces && self->exchange.view.awaits_model) &&
-        record_key_equal (&self->exchange.view.members.items[self->exchange.args->rank].key,
-                          context_node (ctx))) {
+               !(announces && self->exchange.view.awaits_model) &&
+               record_key_equal (&self->exchange.view.members.items[self->exchange.args->rank].key,
+                                 context_node (ctx))) {
         context_reply (ctx, self->join, &done_record, &(done_t){0});
         message_release (&self->join);
     } else if (deadlines_is_over (&self->exchange.deadlines, context_now (ctx), self->join_since_ns,
@@ -181,9 +181,15 @@ static void use_view (contributor_t *self, context_t *ctx)
         uplink_set_identity (&self->exchange.up, ctx, self->exchange.args->rank,
                              members[self->exchange.args->rank].incarnation);
         uplink_set_peer (&self->exchange.up, ctx, part, &address);
+        const relay_t collector = level_find_collector (level, part, self->exchange.args->rank);
+        address = collector.kind ? uplink_find_address (&self->exchange.view, part, &collector)
+                                 : (shard_address_t){0};
+        if (self->exchange.view.min_ranks)
+            uplink_set_peer (&self->exchange.up, ctx, self->exchange.view.aggregation.shards + part,
+                             &address);
     }
-    for (size_t part = 0; part < self->exchange.view.aggregation.shards; part++)
-        dial (self, ctx, part);
+    for (size_t peer = 0; peer < self->exchange.up.peers.count; peer++)
+        dial (self, ctx, peer);
     sums_set_view (&self->exchange, ctx, level);
     free (members);
     level_destroy (&level);
@@ -234,7 +240,7 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     self->exchange.view = copy;
     permit_hosts (self);
     if (!self->exchange.has_view)
-        self->dialled = memory_new ((copy.aggregation.shards + 1) * sizeof (*self->dialled));
+        self->dialled = memory_new ((2 * copy.aggregation.shards + 1) * sizeof (*self->dialled));
     self->exchange.has_view = true;
     atomic_store (&self->exchange.args->shared->epoch, copy.epoch);
     atomic_store (&self->exchange.args->shared->quorum, (int)copy.aggregation.quorum);

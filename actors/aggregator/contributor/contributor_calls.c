@@ -663,6 +663,8 @@ static void offer (void *owner, series_t *series, const chunk_push_t *push)
 static void replaced (void *owner, context_t *ctx, size_t peer)
 {
     exchange_t *self = owner;
+    if (peer >= self->view.aggregation.shards) /* a collector */
+        return;
     window_reset (&self->window);
     series_list_kept (&self->series, peer, self->view.aggregation.shards, offer,
                       &(offering_t){self, ctx});

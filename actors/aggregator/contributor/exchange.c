@@ -258,8 +258,14 @@ void exchange_send (exchange_t *self, context_t *ctx, flight_t *flight, const ch
         exchange_free_flight (self, flight);
         return;
     }
-    uplink_send (&self->up, ctx, part_of (self, flight->chunk), push, flight,
-                 exchange_count (self, flight) * sizeof (float));
+    const size_t part = part_of (self, flight->chunk);
+    const bool merges = push->terms.timeline && push->terms.step && push->mode == PUSH_CONTRIBUTE;
+    uplink_start (&self->up, ctx,
+                  &(transfer_t){.push = *push,
+                                .context = flight,
+                                .bytes = exchange_count (self, flight) * sizeof (float),
+                                .peer = part,
+                                .detour = merges ? self->view.aggregation.shards + part : 0});
 }
 
 void exchange_send_empty (exchange_t *self, context_t *ctx, flight_t *flight,

@@ -82,7 +82,7 @@ typedef struct {
     address_t agent;
     group_view_t view;
     bool has_view;
-    model_size_t model; /* the largest one that the program has announced */
+    model_size_t model;    /* the largest one that the program has announced */
     int64_t asked_at;      /* when the view was asked for last */
     const char *dismissal; /* why this process is no member any more; NULL: it is one */
     deadlines_t deadlines;

@@ -167,6 +167,21 @@ void answer_member (part_t *self, context_t *ctx, size_t member, const chunk_res
     send_result (self, ctx, &address, &result, result.place ? NULL : payload);
 }
 
+void answer_collector (part_t *self, context_t *ctx, size_t member, const chunk_result_t *answer,
+                       payload_t *payload)
+{
+    const record_key_t *node = &self->roster->members[member].collector;
+    const chunk_result_t result = sign (self, answer);
+    const address_t address = address_remote (
+        node, "shard",
+        shard_instance (self->job_id, shard_relay_index (RELAY_OF_SITE, self->number)));
+    if (record_key_is_zero (node))
+        return;
+    if (payload)
+        part_count_traffic (self, node, (data_codec_t)result.codec, payload->size, 0);
+    send_result (self, ctx, &address, &result, payload);
+}
+
 void answer_deliver (part_t *self, context_t *ctx, const place_t *place, size_t member,
                      const contribution_t *to)
 {

@@ -29,6 +29,9 @@ void answer_pending (part_t *self, context_t *ctx, const question_t *question,
     payload where it is, if it can. The caller keeps its reference. */
 void answer_member (part_t *self, context_t *ctx, size_t member, const chunk_result_t *answer,
                     payload_t *payload);
+/*  Sends it to the member's collector instead, if there is one. */
+void answer_collector (part_t *self, context_t *ctx, size_t member, const chunk_result_t *answer,
+                       payload_t *payload);
 /*  Sends the result of a round to a member. */
 void answer_deliver (part_t *self, context_t *ctx, const place_t *place, size_t member,
                      const contribution_t *to);

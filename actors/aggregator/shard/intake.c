@@ -369,12 +369,30 @@ static intake_t take_push (const arrival_t *in)
 
 /*  ---- accepted senders ----------------------------------------------------------------------- */
 
+/*  Returns whether the sender may speak for this process. */
+static bool speaks_for (const part_t *self, const record_key_t *sender, const chunk_push_t *push,
+                        uint64_t number, uint64_t incarnation)
+{
+    const member_t *member = number < self->roster->ranks ? &self->roster->members[number] : NULL;
+    return member && member->exists && member->incarnation == incarnation &&
+           record_key_equal (push->collected.count ? &member->collector : &member->key, sender);
+}
+
+static bool is_from_members (const part_t *self, const message_t *message, const chunk_push_t *push)
+{
+    const record_key_t *sender = part_sender (self, message);
+    const collected_push_t *all = push->collected.items;
+    for (size_t i = 0; i < push->collected.count; i++)
+        if (!speaks_for (self, sender, push, all[i].member, all[i].incarnation))
+            return false;
+    return speaks_for (self, sender, push, push->member, push->incarnation);
+}
+
 /*  Returns whether this shard does not accept the push now, and writes why. */
 static bool is_stale (const part_t *self, const message_t *message, const chunk_push_t *push,
                       char text[200])
 {
     const roster_t *all = self->roster;
-    const member_t *member = push->member < all->ranks ? &all->members[push->member] : NULL;
     if (strcmp (push->job_id ? push->job_id : "", self->job_id) != 0 || push->shard != self->index)
         snprintf (text, 200, "this is aggregator %llu of job %s", (unsigned long long)self->index,
                   self->job_id);
@@ -386,9 +404,7 @@ static bool is_stale (const part_t *self, const message_t *message, const chunk_
                   (unsigned long long)self->number);
     else if (push->mode > PUSH_RESULT)
         snprintf (text, 200, "not the other copy");
-    else if (!member || !member->exists ||
-             !record_key_equal (&member->key, part_sender (self, message)) ||
-             member->incarnation != push->incarnation)
+    else if (!is_from_members (self, message, push))
         snprintf (text, 200,
                   "rank %llu is another process, or contributes in another way (epoch %llu, here "
                   "%llu)",
@@ -425,7 +441,8 @@ bool intake_admit (part_t *self, context_t *ctx, const message_t *message, const
     arrival_t in = {self, ctx, {message, push->ticket, push->terms.step}, push, NULL};
     if (is_stale (self, message, push, why)) {
         answer_count_refused (ctx, "stale");
-        answer_status (self, ctx, &in.question, CHUNK_STALE, why);
+        answer_status (self, ctx, &in.question, push->collected.count ? CHUNK_ALONE : CHUNK_STALE,
+                       why);
         return false;
     }
     if (message->role == ROLE_TASK)

@@ -179,6 +179,9 @@ static void take_contribution (const merge_arrival_t *in)
     case MERGE_DELIVER:
         deliver (in, in->chunk);
         break;
+    case MERGE_ALONE:
+        reply (in, CHUNK_ALONE, NULL);
+        break;
     case MERGE_NEW:
         add (in);
         break;
@@ -286,7 +289,9 @@ static void take_push (merge_arrival_t *in)
         return;
     in->chunk = merge_store_find_chunk (&in->merges->store, in->tensor, push->chunk);
     bool contributes = push->mode <= PUSH_ASK;
-    if (push->mode == PUSH_READ)
+    if (push->collected.count && !(contributes && push->terms.step && !is_ahead (in)))
+        reply (in, CHUNK_ALONE, NULL);
+    else if (push->mode == PUSH_READ)
         take_read (in);
     else if (contributes && !push->terms.step)
         take_set (in);
@@ -309,6 +314,7 @@ void merge_intake_push (merges_t *self, context_t *ctx, const message_t *message
     if (self->serves)
         take_push (&in);
     else
-        reply (&in, CHUNK_STALE, "the aggregator does not have its state yet");
+        reply (&in, push->collected.count ? CHUNK_ALONE : CHUNK_STALE,
+               "the aggregator does not have its state yet");
     payload_release (&in.payload);
 }

@@ -12,7 +12,18 @@ asker_t merge_asker (const chunk_push_t *push)
                      .ticket = push->ticket,
                      .version = push->base_version,
                      .hash = push->hash,
-                     .sequence = push->terms.step ? push->sequence : 0};
+                     .sequence = push->terms.step ? push->sequence : 0,
+                     .is_collected = push->collected.count};
+}
+
+/*  Returns a collection's push as that of one of its ranks. */
+static chunk_push_t pick_rank (const chunk_push_t *collection, size_t i)
+{
+    chunk_push_t push = *collection;
+    push.member = collection->collected.items[i].member;
+    push.incarnation = collection->collected.items[i].incarnation;
+    push.sequence = collection->collected.items[i].sequence;
+    return push;
 }
 
 static seat_t *find_seat (merge_round_t *self, uint64_t member)
@@ -29,12 +40,13 @@ kept_tally_t *merge_round_find_tally (merge_round_t *self, uint64_t member, uint
     return kept && kept->tally.sequence && kept->tally.incarnation == incarnation ? kept : NULL;
 }
 
-merge_verdict_t merge_round_judge (merge_round_t *self, const chunk_push_t *push)
+static merge_verdict_t judge_rank (merge_round_t *self, const chunk_push_t *push)
 {
     seat_t *seat = find_seat (self, push->member);
     if (seat && seat->tally.incarnation == push->incarnation &&
         seat->tally.sequence >= push->sequence) {
-        if (seat->tally.sequence == push->sequence)
+        if (seat->tally.sequence == push->sequence &&
+            (seat->asker.is_collected || !push->collected.count))
             seat->asker = merge_asker (push);
         return MERGE_PENDING;
     }
@@ -42,6 +54,18 @@ merge_verdict_t merge_round_judge (merge_round_t *self, const chunk_push_t *push
     if (!kept || kept->tally.sequence < push->sequence)
         return push->mode == PUSH_CONTRIBUTE ? MERGE_NEW : MERGE_MISSING;
     return push->mode == PUSH_ASK && kept->is_told && !push->lost ? MERGE_SENT : MERGE_DELIVER;
+}
+
+/*  The tallies of a collection's ranks may come from their own pushes, so one answer might not fit all. */
+merge_verdict_t merge_round_judge (merge_round_t *self, const chunk_push_t *push)
+{
+    const merge_verdict_t verdict = judge_rank (self, push);
+    for (size_t i = 0; i < push->collected.count && !PLANTED (COLLECTION_COUNTS_AGAIN); i++) {
+        const chunk_push_t one = pick_rank (push, i);
+        if (judge_rank (self, &one) != verdict)
+            return MERGE_ALONE;
+    }
+    return push->collected.count && verdict == MERGE_DELIVER ? MERGE_ALONE : verdict;
 }
 
 void merge_round_excuse (merge_round_t *self, size_t rank)
@@ -66,7 +90,7 @@ static void open_round (merge_round_t *self, const chunk_push_t *push, int64_t n
             merge_round_excuse (self, self->seats.items[i].tally.member);
 }
 
-const seat_t *merge_round_add (merge_round_t *self, const chunk_push_t *push, uint64_t version,
+static const seat_t *add_rank (merge_round_t *self, const chunk_push_t *push, uint64_t version,
                                uint64_t first_version, int64_t now_ns)
 {
     bool is_late = push->round <= self->closed;
@@ -89,6 +113,16 @@ const seat_t *merge_round_add (merge_round_t *self, const chunk_push_t *push, ui
                      .stage = is_late ? SEAT_LATE : SEAT_OPEN,
                      .arrived_ns = now_ns};
     return seat;
+}
+
+const seat_t *merge_round_add (merge_round_t *self, const chunk_push_t *push, uint64_t version,
+                               uint64_t first_version, int64_t now_ns)
+{
+    for (size_t i = 0; i < push->collected.count; i++) {
+        const chunk_push_t one = pick_rank (push, i);
+        add_rank (self, &one, version, first_version, now_ns);
+    }
+    return add_rank (self, push, version, first_version, now_ns);
 }
 
 /*  ---- steps ---------------------------------------------------------------------------------- */

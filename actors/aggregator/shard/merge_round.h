@@ -22,6 +22,7 @@ typedef struct {
     uint64_t member, incarnation, ticket;
     uint64_t version, hash;
     uint64_t sequence; /* of its contribution; 0: it has sent none */
+    bool is_collected; /* the ticket is that of its collector */
 } asker_t;
 
 typedef enum { SEAT_OPEN, SEAT_LATE, SEAT_PROPOSED } seat_stage_t;
@@ -57,13 +58,15 @@ typedef enum {
     MERGE_PENDING, /* it has a seat: answer that it waits */
     MERGE_SENT,    /* answer that the result is on its way */
     MERGE_DELIVER, /* it has a tally: send the newest version */
+    MERGE_ALONE,   /* of a collection: its ranks must come one by one */
     MERGE_NEW      /* check the payload, and call merge_round_add */
 } merge_verdict_t;
 
 asker_t merge_asker (const chunk_push_t *push);
-/*  Decides about a contribution, or a question about one. A seat gets the ticket of the push. */
+/*  Decides about a contribution, or a question about one. A seat gets the ticket of the push,
+    but a collection does not replace that of a rank. */
 merge_verdict_t merge_round_judge (merge_round_t *self, const chunk_push_t *push);
-/*  Gives a new contribution a seat, and returns that. The chunk has this version, and has begun
+/*  Gives a new contribution a seat, and returns that; of a collection, one of its equal seats. The chunk has this version, and has begun
     here with first_version. */
 const seat_t *merge_round_add (merge_round_t *self, const chunk_push_t *push, uint64_t version,
                                uint64_t first_version, int64_t now_ns);

@@ -16,6 +16,15 @@ static const member_t *find_member (const part_t *part, const asker_t *asker)
     return member && member->incarnation == asker->incarnation ? member : NULL;
 }
 
+static void send_answer (part_t *part, context_t *ctx, const asker_t *asker,
+                         const chunk_result_t *answer, payload_t *payload)
+{
+    if (asker->is_collected)
+        answer_collector (part, ctx, asker->member, answer, payload);
+    else
+        answer_member (part, ctx, asker->member, answer, payload);
+}
+
 static void send_version (part_t *part, context_t *ctx, merged_chunk_t *chunk, const asker_t *asker,
                           int64_t waited_ns)
 {
@@ -45,7 +54,7 @@ static void send_version (part_t *part, context_t *ctx, merged_chunk_t *chunk, c
         result.codec = (int)state->change_codec;
         result.changes = changes;
     }
-    answer_member (part, ctx, asker->member, &result, payload);
+    send_answer (part, ctx, asker, &result, payload);
     payload_release (&payload);
 }
 
@@ -53,7 +62,7 @@ static void send_status (part_t *part, context_t *ctx, const asker_t *asker, chu
 {
     answer.ticket = asker->ticket;
     if (find_member (part, asker))
-        answer_member (part, ctx, asker->member, &answer, NULL);
+        send_answer (part, ctx, asker, &answer, NULL);
 }
 
 void merges_dismiss (merges_t *self, context_t *ctx, const merged_chunk_t *chunk,
@@ -98,17 +107,37 @@ static void propose (part_t *part, context_t *ctx, merged_chunk_t *chunk)
     merge_math_propose (part, chunk, choose_mean_codec (part, terms));
 }
 
-static void commit (part_t *part, context_t *ctx, merged_chunk_t *chunk)
+/*  Answers the proposed seats. A collection gets one answer. */
+static void answer_seats (part_t *part, context_t *ctx, merged_chunk_t *chunk)
 {
     seat_t seat;
+    ARRAY (uint64_t) tickets = {0};
+    while (merge_round_take_proposed (&chunk->round, &seat)) {
+        const asker_t *asker = &seat.asker;
+        bool is_told = false;
+        for (size_t i = 0; asker->is_collected && i < tickets.count; i++)
+            is_told |= tickets.items[i] == asker->ticket;
+        if (is_told) {
+            merge_round_find_tally (&chunk->round, asker->member, asker->incarnation)->is_told =
+                true;
+            continue;
+        }
+        if (asker->is_collected && find_member (part, asker))
+            *array_add (&tickets) = asker->ticket;
+        send_version (part, ctx, chunk, asker, seat.waited_ns);
+    }
+    array_free (&tickets);
+}
+
+static void commit (part_t *part, context_t *ctx, merged_chunk_t *chunk)
+{
     proposal_t *proposal = &chunk->proposal;
     merge_math_apply (part, chunk, &proposal->step, proposal->mean, proposal->stamp);
     if (proposal->step.round && chunk->number == part->number)
         profiler_begin_round (&part->profiler, &chunk->tensor->rounds, context_now (ctx), 0);
     metric_add (part->rounds, proposal->step.round != 0);
     proposal_free (proposal);
-    while (merge_round_take_proposed (&chunk->round, &seat))
-        send_version (part, ctx, chunk, &seat.asker, seat.waited_ns);
+    answer_seats (part, ctx, chunk);
 }
 
 static void wake_at (merges_t *self, context_t *ctx, int64_t due_ns)

@@ -222,7 +222,7 @@ int part_init (part_t *self, context_t *ctx, const shard_args_t *args, nexus_err
                                 .forget = cancel_transfers,
                                 .owner = &self->up});
     self->store.quota.find_spare = args->host ? args->host->find_spare : NULL;
-    if (args->host && args->host->dir && !args->relay)
+    if (args->host && args->host->dir && (!args->relay || view->min_ranks))
         self->spill = spill_new (args->host->dir);
     self->log = context_log (ctx);
     start_metrics (self, ctx);

@@ -160,10 +160,13 @@ static int shard_start (void *state, context_t *ctx, const void *args, nexus_err
     shard_actor_t *self = state;
     if (part_init (&self->part, ctx, args, error) < 0)
         return -1;
-    self->role = self->part.args->relay ? &relay_role : &copy_role;
+    self->role = !self->part.args->relay     ? &copy_role
+                 : self->part.view.min_ranks ? &collector_role
+                                             : &relay_role;
     self->state = memory_new (self->role->size);
     self->role->start (self->state, &self->part);
-    self->role->adopt (self->state, ctx);
+    if (self->role->adopt)
+        self->role->adopt (self->state, ctx);
     address_t lane = address_local ("lane", 0);
     context_send (ctx, &lane, &link_subscribe_record, &(link_subscribe_t){0});
     self->role->set_view (self->state, ctx);

@@ -4,7 +4,7 @@
     to chunks (actors/protocol/data.h). When all of them have contributed to a chunk, the shard
     reduces the contributions in the order of ranks and sends every member the result.
 
-    The same behaviour has three roles:
+    The same behaviour has four roles:
 
     - A *shard* that is in use computes the results. Of an update it keeps the parameters and the optimizer's
       state.
@@ -12,6 +12,7 @@
       gradient of each round, and answers the members after the copy has applied it. So the loss of one worker
       loses nothing. A new copy gets the whole state first; then the aggregator reports it as ready.
     - A *relay* forwards the sum of a worker's or a site's ranks to the shard (level.h), and hands the result back.
+    - A *collector* does that for the merges of a site in an elastic job.
 
     Only the processes that the group's view names may speak, recognised by the key of their
     connection; all others get the answer "stale". A contribution counts once. If a rank is
@@ -39,7 +40,7 @@
 
         shard                              the actor
         invariants
-        copy  relay                        the roles
+        copy  relay  collector               the roles
         role  merge_intake                 pushes with a timeline
         primary  merges                    the copy in use: its rounds; its elastic rounds
         merge_copy                         keeps merged chunks equal on both copies

@@ -115,7 +115,7 @@ typedef struct {
     quota_t quota;
     TAILQ_HEAD (, series) all;
     ARRAY (series_t *) buckets;
-    uint64_t merged_bytes;     /* of the quota: what merge_store.h holds */
+    uint64_t merged_bytes;     /* of the quota: what merge_store.h or a collector holds */
     size_t count, collectives; /* series; those that are not parameters */
     size_t lates;              /* in all slots */
     uint64_t added;            /* series so far */

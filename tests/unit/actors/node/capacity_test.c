@@ -91,11 +91,13 @@ static void spare_memory_is_the_least_that_is_free (void **state)
     char root[64];
     write_file (temp_dir_new (root), "proc/self/cgroup", "0::/a/b\n");
     write_file (root, "proc/self/mountinfo", V2 ("/"));
-    write_file (root, "proc/meminfo", "MemFree: 1 kB\nMemAvailable:   40960 kB\nSwapFree: 10240 kB\n");
+    write_file (root, "proc/meminfo",
+                "MemFree: 1 kB\nMemAvailable:   40960 kB\nSwapFree: 10240 kB\n");
     write_file (root, "cg/a/memory.max", "167772160\n"); /* so 10 MiB are the reserve */
     assert_int_equal (capacity_find (root).spare, 40 * MIB);
     write_file (root, "cg/a/memory.current", "157286400\n");
-    write_file (root, "cg/a/memory.stat", "file 99999999\ninactive_file 2097152\nactive_file 1048576\n");
+    write_file (root, "cg/a/memory.stat",
+                "file 99999999\ninactive_file 2097152\nactive_file 1048576\n");
     assert_int_equal (capacity_find (root).spare, 3 * MIB);
     write_file (root, "cg/a/memory.current", "267286400\n");
     assert_int_equal (capacity_find (root).spare, 0);
