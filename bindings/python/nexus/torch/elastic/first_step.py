@@ -25,7 +25,9 @@ _NAME = "first step"
 def _mark(tensors: Iterable[torch.Tensor]) -> int:
     """Returns 0 if the values tell nothing about a batch: all are zero, or some are not finite."""
     values = [as_real(one._values() if one.is_sparse else one.detach()) for one in tensors]
-    sums = [one.sum(dtype=torch.float32) for one in values]  # a sample may miss the few rows that a batch changes
+    sums = [one.new_zeros((), dtype=torch.float32) for one in values]  # a sample may miss the few rows that a batch changes
+    for total, one in zip(sums, values):  # a new result between two conversions would keep malloc from reusing their memory
+        total += one.sum(dtype=torch.float32)
     table = sample([*values, *sums])
     return zlib.crc32(table.numpy().tobytes()) if table.any() and table.isfinite().all() else 0
 
