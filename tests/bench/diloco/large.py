@@ -50,11 +50,11 @@ class Node:
         self.disk_of_ranks = max(self.disk_of_ranks, sum(size for of_rank, size in sizes.values() if of_rank))
 
 
-def measure_row(millions: int, processes: int, cycles: int) -> str:
+def measure_row(millions: int, processes: int) -> str:
     with local_cluster(workers=2):
         folder = Path(os.environ["NEXUS_DIR"]).resolve()
         master, *workers = (Node(folder / name) for name in ("m1", "w1", "w2"))
-        job = Job([PYTHON, str(Path(__file__).with_name("large_rank.py")), json.dumps([millions, cycles])], aggregation={"shards": 2},
+        job = Job([PYTHON, str(Path(__file__).with_name("large_rank.py")), json.dumps([millions])], aggregation={"shards": 2},
                   gang={"min": 2, "max": 2, "elastic": True}, **({"processes": processes} if processes > 1 else {}))
         while job.phase() not in ENDED:
             for node in (master, *workers):
@@ -77,4 +77,4 @@ def measure(options: argparse.Namespace) -> None:
           "pause, s for each billion | computing in it | bare copies |\n" + "| --- " * 12 + "|")
     most = int((read_status("/proc/meminfo", "MemAvailable") - 2e9) / BYTES_OF_PARAMETER / 1e6)
     for millions, processes in [(one, 1) for one in options.millions] if options.millions else ROWS:
-        print(measure_row(millions if options.millions else min(millions, most), processes, 4), flush=True)
+        print(measure_row(millions if options.millions else min(millions, most), processes), flush=True)
