@@ -193,6 +193,7 @@ def misuse(kind):
 
 @pytest.mark.parametrize("kind, fields, text", [
     ("no wrapper", {"processes": 2}, "processes 0 and 1 of a rank have different values in 1.weight"),
+    ("no wrapper", {"processes": 2, "ranks": 1}, "wrap the model in PyTorch's DistributedDataParallel"),
     pytest.param("merges alone", {"processes": 2}, "have taken different ways", marks=pytest.mark.nightly),
     pytest.param("tensor parallel", {"processes": 2}, "no tensor parallelism", marks=[needs_fsdp, pytest.mark.nightly]),
     pytest.param("over ranks", {"launch": "torchrun"}, "submit the job with --processes", marks=[needs_fsdp, pytest.mark.nightly])])

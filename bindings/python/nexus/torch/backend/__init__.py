@@ -41,7 +41,7 @@ def _join_fixed() -> groups.Group:
     if group.min_ranks:
         ending.show_errors()
         raise ending.Refusal("torch.distributed needs all ranks, but the job is elastic (gang.elastic, --ranks MIN:MAX): "
-                             "use --ranks N, or nexus.torch.diloco")
+                             "add --processes and use nexus.torch.diloco, or use --ranks N")
     return group
 
 

@@ -123,8 +123,8 @@ def compare_processes(trained: Mapping[str, torch.Tensor]) -> None:
     for process, theirs in enumerate(replica.ask("sample"), 1):
         for name, own in _sample_replicated(trained).items():
             if differ(own[None].nan_to_num(), theirs[name][None].nan_to_num()).any():
-                raise Refusal(f"processes 0 and {process} of a rank have different values in {name}, so they do not train one "
-                              "model: wrap it in PyTorch's DistributedDataParallel, or call fully_shard")
+                raise Refusal("wrap the model in PyTorch's DistributedDataParallel, or call fully_shard: "
+                              f"processes 0 and {process} of a rank have different values in {name}")
 
 
 def follow(tensors: Tensors) -> None:
@@ -136,5 +136,5 @@ def follow(tensors: Tensors) -> None:
     if replica.process:
         background = Background("copies")
         replica.serve("copy", copy)
-        replica.serve("sample", lambda: _sample_replicated(tensors.trained))
+        replica.serve("sample", lambda: _sample_replicated(tensors.learned))
         replica.serve("frozen", tensors.sum_frozen)

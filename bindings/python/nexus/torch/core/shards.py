@@ -96,8 +96,8 @@ def _check(name: str, tensor: Any) -> None:
         raise Invalid(f"{name} is on a mesh of {count} processes, and the rank has {replica.size}: pipelines and experts "
                       "inside a rank are not supported. Shard the whole model with fully_shard")
     if count > 1 and not (_sharded and is_sharded(tensor)):
-        raise Invalid(f"{name} has the placements {tensor.placements}, but inside a rank only fully_shard along the first "
-                      "dimension is supported, and no tensor parallelism: use fully_shard or DistributedDataParallel alone")
+        raise Invalid("a rank can have no tensor parallelism: use fully_shard with its default placement, or "
+                      f"DistributedDataParallel. {name} is divided in another way: {tensor.placements}")
 
 
 def take(models: Sequence[torch.nn.Module]) -> None:

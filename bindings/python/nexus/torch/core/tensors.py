@@ -75,6 +75,11 @@ class Tensors:
     def exchanged(self) -> Named:
         return {**self.trained, **self.averaged}
 
+    @property
+    def learned(self) -> Named:
+        """The trained parameters, also of a single rank, which exchanges none."""
+        return {name: one for name, one in self.own.items() if one.requires_grad} if self.alone else self.trained
+
     @staticmethod
     def find(models: Sequence[torch.nn.Module], world: int, average_buffers: bool,
              optimizers: Sequence[Any] = ()) -> Tensors:

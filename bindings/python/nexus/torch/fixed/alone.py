@@ -8,8 +8,10 @@ from collections.abc import Callable
 import torch
 
 from nexus.group import Group
+from nexus.torch.core import copies
 from nexus.torch.core.group_checkpoint import GroupCheckpoint
 from nexus.torch.core.recipe import INTERVALS, Wishes
+from nexus.torch.core.tensors import Tensors
 from nexus.torch.fixed import checkpoints
 from nexus.torch.fixed.exchange import Check, Cycle, Signs, State
 from nexus.torch.fixed.store import Store
@@ -23,8 +25,8 @@ class Alone:
     waited_seconds = 0.0
     is_asked = has_old_ranks = False
 
-    def __init__(self, group: Group, store: Store, wishes: Wishes):
-        self._store, self._checkpoint = store, GroupCheckpoint(group)
+    def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes):
+        self._store, self._checkpoint, self._tensors = store, GroupCheckpoint(group), tensors
         self.every = wishes.every or INTERVALS[0]
         self.version, self.seed = 0, torch.initial_seed() & 0xffffff
         self.is_common, self.learned_the_same, self.pace_state = True, False, None
@@ -40,6 +42,8 @@ class Alone:
 
     def advance(self, batches: int, hurry: bool, applies: bool) -> bool:
         self.version += 1
+        if not self.version & self.version - 1:  # ever more rarely, because it waits
+            copies.compare_processes(self._tensors.learned)
         return True
 
     def save(self, read: Callable[[], State], can_continue: bool) -> None:

@@ -47,5 +47,5 @@ def choose_exchange(group: Group, tensors: Tensors, wishes: Wishes, codec: str) 
             return LegacyExchange(group, tensors, wishes, codec, None, has_begun)
     tensors.average_extra(False)
     if world == 1:
-        return Alone(group, store, wishes)
+        return Alone(group, store, tensors, wishes)
     return Streaming(group, store, tensors, wishes, codec)
