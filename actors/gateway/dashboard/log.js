@@ -74,8 +74,8 @@ export function Log({ job, ranks }) {
     );
     return () => stop.abort();
   }, [job, rank]);
-  function scrolled() {
-    const { scrollTop, clientHeight, scrollHeight } = box.current;
+  function scrolled(event) {
+    const { scrollTop, clientHeight, scrollHeight } = event.target;
     sticks.current = scrollTop + clientHeight > scrollHeight - 20;
     setFollows(sticks.current);
   }
