@@ -113,44 +113,38 @@ static uint64_t choose_parts (const cluster_state_t *cluster, const job_t *job,
 
 /*  ---- texts ----------------------------------------------------------------------------- */
 
-typedef struct {
-    uint64_t sum, most;
-} figures_t;
-
-static figures_t sum_up (const cluster_state_t *cluster, const uint64_t *rooms)
+static uint64_t sum_up (const cluster_state_t *cluster, const uint64_t *rooms)
 {
-    figures_t free = {0};
-    for (size_t i = 0; rooms && i < cluster->worker_count; i++) {
-        free.sum += rooms[i];
-        free.most = rooms[i] > free.most ? rooms[i] : free.most;
-    }
-    return free;
+    uint64_t sum = 0;
+    for (size_t i = 0; rooms && i < cluster->worker_count; i++)
+        sum += rooms[i];
+    return sum;
 }
 
-static const char *compare (const job_t *job, figures_t free, arena_t *arena)
+static const char *compare (const job_t *job, uint64_t room, arena_t *arena)
 {
     const uint64_t parts = job->spec.aggregation.shards, bytes = sizing_count_bytes (job, parts);
     const char *text = arena_printf (
         arena, "the aggregators need %s for %s parameters, and the workers have %s free",
         figure_bytes (parts * bytes).text, sizing_describe_model (&job->model).text,
-        figure_bytes (free.sum).text);
-    return free.sum < parts * bytes
+        figure_bytes (room).text);
+    return room < parts * bytes
                ? text
-               : arena_printf (arena, "%s, at most %s on one, but each aggregator needs %s", text,
-                               figure_bytes (free.most).text, figure_bytes (bytes).text);
+               : arena_printf (arena, "%s, but too few have room for an aggregator of %s", text,
+                               figure_bytes (bytes).text);
 }
 
 static const char *explain_failure (const cluster_state_t *cluster, const job_t *job,
                                     const uint64_t *rooms, arena_t *arena)
 {
-    const figures_t free = sum_up (cluster, rooms);
+    const uint64_t room = sum_up (cluster, rooms);
     const uint64_t parts = job->spec.aggregation.shards, bytes = sizing_count_bytes (job, parts);
-    if (free.sum < parts * bytes || sizing_may_divide (&job->spec))
+    if (room < parts * bytes || sizing_may_divide (&job->spec))
         return arena_printf (arena, "%s: add a worker or memory%s, or train fewer parameters",
-                             compare (job, free, arena),
+                             compare (job, room, arena),
                              job->spec.resources.memory ? ", lower resources.memory" : "");
     return arena_printf (arena, "%s: raise aggregation.shards (--shards)",
-                         compare (job, free, arena));
+                         compare (job, room, arena));
 }
 
 const char *host_memory_explain_wait (const cluster_state_t *cluster, const cluster_job_t *job,
