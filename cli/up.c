@@ -20,6 +20,7 @@ static const option_t up_options[] = {
     {"masters", 'm', "N", .def = "3", .min = 1, .max = 9,
      .doc = "Start N masters, 1 to 9. Odd numbers are best."},
     {"workers", 'w', "N", .def = "4", .max = LOCAL_WORKERS_MAX, .doc = "Start N workers, 0 to 64."},
+    {"all-gpus", .doc = "Let w1 offer all GPUs, also with --workers."},
     {"sites", 's', "N", .def = "2", .min = 1, .max = 16, .doc = "Spread the nodes over N sites."},
     {"cpu", 0, "CORES", .def = "2", .doc = "Offer this many CPU cores per worker to jobs."},
     {"port", 'p', "PORT", .def = "7400", .max = 65535,
@@ -149,7 +150,8 @@ static int prepare (up_t *self, nexus_error_t *error)
     self->cluster = (local_cluster_t){.masters = choose (self, "masters", existing.masters),
                                       .workers = choose (self, "workers", existing.workers),
                                       .sites = choose (self, "sites", existing.sites)};
-    self->cluster.divides_gpus = options_source (self->options, "workers") != OPTION_DEFAULT;
+    self->cluster.divides_gpus = options_source (self->options, "workers") != OPTION_DEFAULT &&
+                                 !options_flag (self->options, "all-gpus");
     uint64_t port =
         choose (self, "port", existing.ports.count ? (uint64_t)existing.ports.items[0] : 0);
     if (!unit_parse_cores (cpu, &self->cluster.cpu) ||

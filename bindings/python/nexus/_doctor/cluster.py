@@ -47,7 +47,7 @@ class Cluster:
     def start(self) -> None:
         prctl = ctypes.CDLL(None).prctl
         self._supervisor = subprocess.Popen(
-            [self._program, "up", "--masters", "1", "--workers", "2", "--sites", "1", "--port", "0"],
+            [self._program, "up", "--masters", "1", "--workers", "2", "--all-gpus", "--sites", "1", "--port", "0"],
             env=self._environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
             start_new_session=True,
             preexec_fn=lambda: prctl(_PR_SET_PDEATHSIG, signal.SIGTERM))  # noqa: PLW1509 - no threads
