@@ -62,8 +62,9 @@ class Loop:
             if lease := self.coordinator.next_lease():
                 if (self.group.rank, self.group.attempt, number) == (1, 0, 0):
                     os._exit(1)  # with this lease
-                with pytest.raises(nexus.Invalid, match="expected at most"):
-                    self.coordinator.trained(lease, lease.stop - lease.start + 1)
+                if (number, lease.start) == (0, 0):  # near the end of a pass, another rank may take a lease over
+                    with pytest.raises(nexus.Invalid, match="expected at most"):
+                        self.coordinator.trained(lease, lease.stop - lease.start + 1)
                 self.model[:, lease.origin * BATCHES:][:, lease.start:lease.stop] += 1
                 self.coordinator.trained(lease, lease.stop - lease.start)
             else:
