@@ -261,7 +261,7 @@ def test_the_label_of_the_backend(master, content, labels):
 def test_a_program_gets_the_label_of_its_backend(master):
     save({"a.py": "init_process_group('nexus')"})
     compare(master, ["a.py", "--launch", "torchrun"], lambda: Job.program("a.py", launch="torchrun"),
-            {"labels": NEXUS_LABEL})
+            {"labels.backend": "nexus"})
 
 
 # ---- programs -----------------------------------------------------------------------------------
@@ -279,7 +279,7 @@ PROGRAMS = [
     ({"a.c": "int main;"}, "is not executable"),
     ({"a.py": "import nexus"}, {"aggregation.shards": 2, "launch": "plain"}),
     ({"a.py": "init_process_group()"}, {"aggregation.shards": 0, "launch": "torchrun"}),
-    ({"a.py": "import nexus.torch; init_process_group('nexus')"}, {"launch": "torchrun", "labels": {"backend": "nexus"}}),
+    ({"a.py": "import nexus.torch; init_process_group('nexus')"}, {"launch": "torchrun", "labels": {"backend": "nexus", "shards": "auto"}}),
     ({"a.py": "import nexus.torch; init_process_group('gloo')"}, {"launch": "plain"}),
     ({"a.py": "import b", "b.py": "import nexus; nexus.join()"}, {"aggregation.shards": 2}),
     ({"a.sh": "python3 -m src.b", "src/b.py": "def f():\r\n\tfrom nexus.torch import x"}, {"aggregation.shards": 2}),
@@ -324,9 +324,9 @@ TRAINS = "import nexus.torch; nexus.torch.diloco(trainer)"
      {"name": "my-train", "command": ["python3", "-m", "p.my_train", "-x", "t.py"], "files": ["p"], "aggregation.shards": 2}),
     ("p.__main__", {"p/__main__.py": "import p.a", "p/a.py": "import nexus"}, {"name": "p", "aggregation.shards": 2}),
     ("a", {"a.py": "init_process_group()"}, {"files": ["a.py"], "launch": "torchrun", "aggregation.shards": 0}),
-    ("p", {"p/__main__.py": "init_process_group('nexus')"}, {"launch": "torchrun", "labels": NEXUS_LABEL}),
+    ("p", {"p/__main__.py": "init_process_group('nexus')"}, {"launch": "torchrun", "labels.backend": "nexus"}),
     ("installed.train", {}, {"name": "train", "bundle": False, "launch": "plain", "aggregation.shards": 2}),
-    ("nexus.torch", {"t.py": ""}, {"files": ["t.py"], "launch": "torchrun", "labels": NEXUS_LABEL}),
+    ("nexus.torch", {"t.py": ""}, {"files": ["t.py"], "launch": "torchrun", "labels.backend": "nexus"}),
     ("p.trian", {"p/train.py": ""}, "there is no file p/trian.py"),
     ("p/train.py", {"p/train.py": ""}, "expected the name of a module"),
 ])

@@ -225,6 +225,7 @@ class Job:
             self._prefer_torchrun()
         if self._chooses_shards and b"nexus" in text:
             fields["aggregation"]["shards"] = _count_aggregators(fields["gang"], fields["resources"])
+            fields["labels"] = {"shards": "auto", **(fields.get("labels") or {})}  # a large model may get more
 
     def __repr__(self) -> str:
         return f"Job({self.fields['name']!r}, {self.fields['command']!r})"
@@ -302,6 +303,8 @@ async def _send(connection: Connection, job: Job | str | os.PathLike[str] | Mapp
         if found and "shards" not in described.entries("aggregation") and any(map(wants, found.values())):
             shards = _count_aggregators(described.entries("gang"), described.entries("resources"))
             whole = Document(whole).add_entry("aggregation", "shards", shards) or whole
+            if "shards" not in described.entries("labels"):
+                whole = Document(whole).add_entry("labels", "shards", "auto") or whole
         return job_backend.add(Document(whole), folder) or whole
 
     if (whole := await transport.call(add_defaults)) != text:
