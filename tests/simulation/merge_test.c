@@ -16,6 +16,7 @@
     Each contribution *marks* an element of its own in each chunk, so the parameters show when it has
     counted, and how much. Encoded contributions are noise instead.
     NEXUS_SEEDS sets the number of seeds, NEXUS_SEED selects one, and NEXUS_TEST a test. */
+#include "actors/aggregator/shard/merge_round.h"
 #include "find_planted.h"
 #include "merge_world.h"
 
@@ -831,6 +832,23 @@ static void test_sites (void **state)
                                .has_sites = true});
 }
 
+/*  A rank that has given up its collector may reach the shard before the collection does. Few seeds have
+    that order, so this test makes it. */
+static void test_collection_is_overtaken (void **state)
+{
+    (void)state;
+    collected_push_t ranks[] = {{0, 1, 1}, {1, 1, 1}};
+    const chunk_push_t collection = {
+        .mode = PUSH_CONTRIBUTE, .incarnation = 1, .sequence = 1, .collected = {ranks, 2}};
+    merge_round_t round = {.closed = 0};
+    const merge_verdict_t in_time = merge_round_judge (&round, &collection);
+    merge_round_count (&round, &(merge_tally_t){.member = 1, .incarnation = 1, .sequence = 1}, 1);
+    const merge_verdict_t overtaken = merge_round_judge (&round, &collection);
+    merge_round_free (&round);
+    assert_int_equal (in_time, MERGE_NEW);
+    assert_int_equal (overtaken, MERGE_ALONE);
+}
+
 /*  Updates with a quorum, while ranks are vacant, join and leave. */
 static void test_quorum (void **state)
 {
@@ -855,10 +873,15 @@ static void test_coverage (void **state)
 static int run_all (void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test (test_ranks_fail), cmocka_unit_test (test_encoding_loses_nothing),
-        cmocka_unit_test (test_encoded),    cmocka_unit_test (test_timelines),
-        cmocka_unit_test (test_parts_fail), cmocka_unit_test (test_quorum),
-        cmocka_unit_test (test_sites),      cmocka_unit_test (test_workers_fail),
+        cmocka_unit_test (test_ranks_fail),
+        cmocka_unit_test (test_encoding_loses_nothing),
+        cmocka_unit_test (test_encoded),
+        cmocka_unit_test (test_timelines),
+        cmocka_unit_test (test_parts_fail),
+        cmocka_unit_test (test_quorum),
+        cmocka_unit_test (test_sites),
+        cmocka_unit_test (test_workers_fail),
+        cmocka_unit_test (test_collection_is_overtaken),
         cmocka_unit_test (test_coverage),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
