@@ -1,7 +1,7 @@
 # Nexus: the build. A folder is a layer, a file a class; whatever stands in a layer's folder is
 # built, so a new file needs no line here. Layers see only what lies below them:
 # cli -> bindings -> actors -> transport, storage -> runtime.
-cmake_minimum_required (VERSION 3.25)
+cmake_minimum_required (VERSION 3.22)
 project (nexus VERSION 0.3.0 LANGUAGES NONE DESCRIPTION "One training cluster out of scattered machines")
 
 option (NEXUS_WERROR "Treat warnings as errors" OFF)

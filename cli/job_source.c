@@ -310,7 +310,8 @@ static void add_variable (reader_t *self, json_t *map, const char *text)
     size_t size = strcspn (text, "=");
     const char *value = text[size] ? text + size + 1 : getenv (text);
     if (value)
-        json_object_setn_new (map, text, size, make_text (self, "env", value));
+        json_object_set_new (map, arena_strndup (self->arena, text, size),
+                             make_text (self, "env", value));
     else
         record_fault (&self->faults, self->arena, "env", 0,
                       "%s has no value here; write --env %s=VALUE", text, text);
@@ -408,8 +409,8 @@ static json_t *make_split_value (reader_t *self, const char *option, const recor
             if (!is_map)
                 json_array_append_new (value, make_text (self, option, item));
             else if (!item[size] ||
-                     json_object_setn_new (value, item, size,
-                                           make_text (self, option, item + size + 1)))
+                     json_object_set_new (value, arena_strndup (self->arena, item, size),
+                                          make_text (self, option, item + size + 1)))
                 record_fault (&self->faults, self->arena, option, 0,
                               "expected NAME=VALUE, such as disk=ssd; found \"%.40s\"", item);
         }

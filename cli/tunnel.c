@@ -74,7 +74,6 @@ static bool connect_to (connection_t *self, const char *endpoint, const name_add
     CURL *curl = self->master;
     curl_easy_reset (curl);
     curl_easy_setopt (curl, CURLOPT_URL, endpoint);
-    curl_easy_setopt (curl, CURLOPT_PROTOCOLS_STR, "https");
     curl_easy_setopt (curl, CURLOPT_CONNECT_ONLY, 1L);
     curl_easy_setopt (curl, CURLOPT_SSL_ENABLE_ALPN, 0L); /* the browser speaks HTTP/1.1 */
     curl_easy_setopt (curl, CURLOPT_CONNECTTIMEOUT_MS, (long)CONNECT_MS);

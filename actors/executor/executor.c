@@ -6,6 +6,7 @@
 #include "actors/executor/shorten.h"
 #include "actors/protocol/adopted.h"
 #include "actors/protocol/bundle.h"
+#include "actors/executor/signal_name.h"
 #include "actors/protocol/kept.h"
 #include "actors/protocol/restart.h"
 #include "actors/protocol/task_memory.h"
@@ -648,7 +649,7 @@ static void explain_end (const executor_t *self, const run_t *run, const process
                          char *text, size_t size)
 {
     int64_t exit_code = ended->exit_code, number = exit_code - 128;
-    const char *name = number > 0 && number < NSIG ? sigabbrev_np ((int)number) : NULL;
+    const char *name = signal_name (number);
     if (ended->names_process && !run->state.out_of_memory) {
         const int used = snprintf (text, size, "process %" PRIu64 " ", ended->process);
         text += used;

@@ -325,7 +325,6 @@ static CURLcode send_once (client_t *self, const target_t *target, int connect_m
     curl_easy_setopt (curl, CURLOPT_ERRORBUFFER, self->curl_error);
     curl_easy_setopt (curl, CURLOPT_CONNECTTIMEOUT_MS, (long)connect_ms);
     curl_easy_setopt (curl, CURLOPT_TIMEOUT_MS, (long)(ANSWER_MS + self->wait_ms));
-    curl_easy_setopt (curl, CURLOPT_PROTOCOLS_STR, "https");
     curl_easy_setopt (curl, CURLOPT_WRITEFUNCTION, receive_body);
     curl_easy_setopt (curl, CURLOPT_WRITEDATA, &receiving);
     curl_easy_setopt (curl, CURLOPT_HEADERFUNCTION, receive_header);

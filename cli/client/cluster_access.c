@@ -296,6 +296,8 @@ void cluster_access_trust (const cluster_access_t *access, void *curl)
         curl_easy_setopt (curl, CURLOPT_CAINFO, access->authority);
     if (!access->system_authorities) {
         curl_easy_setopt (curl, CURLOPT_CAPATH, NULL);
+#if CURL_AT_LEAST_VERSION(7, 87, 0)                            /* older ones have no such cache */
         curl_easy_setopt (curl, CURLOPT_CA_CACHE_TIMEOUT, 0L); /* the file changes with the root */
+#endif
     }
 }

@@ -21,6 +21,11 @@ void proxy_prepare (CURL *curl, const char *url, proxy_route_t *route)
     proxy_find (route->server.host, route->server.port, &route->proxy);
     curl_easy_setopt (curl, CURLOPT_PROXY, route->proxy.url);
     curl_easy_setopt (curl, CURLOPT_NOPROXY, "");
+#if CURL_AT_LEAST_VERSION(7, 85, 0)
+    curl_easy_setopt (curl, CURLOPT_PROTOCOLS_STR, "https");
+#else
+    curl_easy_setopt (curl, CURLOPT_PROTOCOLS, (long)CURLPROTO_HTTPS);
+#endif
 }
 
 bool proxy_explain (CURL *curl, const char *url, const proxy_route_t *route, CURLcode code,

@@ -12,7 +12,7 @@ typedef struct {
     proxy_t proxy; /* without a variable: there is none */
 } proxy_route_t;
 
-/*  Chooses the proxy for a transfer to this URL, or none. */
+/*  Chooses the proxy for a transfer to this URL, or none. Allows only HTTPS. */
 void proxy_prepare (CURL *curl, const char *url, proxy_route_t *route);
 
 /*  If the failed transfer went through a proxy, sets an error that names the proxy, without its

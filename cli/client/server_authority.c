@@ -58,7 +58,6 @@ static int fetch_from (const char *url, const name_address_t *address, long time
     if (!curl)
         return nexus_error_set (error, NEXUS_EXHAUSTED, "cannot initialize libcurl");
     curl_easy_setopt (curl, CURLOPT_URL, url);
-    curl_easy_setopt (curl, CURLOPT_PROTOCOLS_STR, "https");
     curl_easy_setopt (curl, CURLOPT_CONNECT_ONLY, 1L);
     curl_easy_setopt (curl, CURLOPT_CERTINFO, 1L);
     curl_easy_setopt (curl, CURLOPT_SSL_VERIFYPEER, 0L);

@@ -43,12 +43,12 @@ static bool add_entries (record_loader_t *self, record_node_t *map, const record
         return false;
     }
     for (const record_node_t *entry = source->first; entry; entry = entry->next)
-        if (!json_object_getn (keys, entry->key, entry->key_size) &&
+        if (!json_object_get (keys, entry->key) &&
             !record_loader_copy (self, entry, line, map, depth + 1))
             return false;
     /*  Only now, so that a key which source has twice is reported later. */
     for (const record_node_t *entry = source->first; entry; entry = entry->next)
-        json_object_setn_new_nocheck (keys, entry->key, entry->key_size, json_true ());
+        json_object_set_new_nocheck (keys, entry->key, json_true ());
     return true;
 }
 
@@ -57,7 +57,7 @@ bool record_loader_merge (record_loader_t *self, record_node_t *map, const recor
 {
     json_t *keys = json_object ();
     for (const record_node_t *entry = map->first; entry; entry = entry->next)
-        json_object_setn_new_nocheck (keys, entry->key, entry->key_size, json_true ());
+        json_object_set_new_nocheck (keys, entry->key, json_true ());
     bool list = merged->kind == RECORD_NODE_LIST, good = true;
     for (const record_node_t *source = list ? merged->first : merged; source && good;
          source = source->next)

@@ -107,9 +107,15 @@ static int spawn (const console_command_t *command, int output, pid_t *ret_pid)
     posix_spawn_file_actions_adddup2 (&actions, input, STDIN_FILENO);
     posix_spawn_file_actions_adddup2 (&actions, output, STDOUT_FILENO);
     posix_spawn_file_actions_adddup2 (&actions, output, STDERR_FILENO);
-    if (command->dir)
-        posix_spawn_file_actions_addchdir_np (&actions, command->dir);
-    int rc = posix_spawnp (ret_pid, command->words[0], &actions, NULL, command->words, environ);
+    /*  glibc 2.28 has no action for the directory. This process has only one thread. */
+    const int here = command->dir ? open (".", O_PATH | O_CLOEXEC) : -1;
+    int rc = command->dir && (here < 0 || chdir (command->dir))
+                 ? errno
+                 : posix_spawnp (ret_pid, command->words[0], &actions, NULL, command->words, environ);
+    if (here >= 0) {
+        (void)!fchdir (here);
+        close (here);
+    }
     posix_spawn_file_actions_destroy (&actions);
     close (input);
     return rc;
