@@ -4,6 +4,7 @@
 
 #include "runtime/clock.h"
 #include "runtime/ranges.h"
+#include "transport/memory_constants.h"
 
 #include <arpa/inet.h>
 #include <errno.h>

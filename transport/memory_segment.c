@@ -1,6 +1,7 @@
 #include "transport/memory_segment.h"
 
 #include "runtime/memory.h"
+#include "transport/memory_constants.h"
 
 #include <assert.h>
 #include <errno.h>

@@ -71,13 +71,11 @@ static void *run_attempt (void *argument)
 /*  Returns an errno. The thread takes no signals: they are for the program's own threads. */
 static int start_thread (attempt_t *attempt)
 {
-    pthread_attr_t attributes;
-    sigset_t all;
+    sigset_t all, own;
     sigfillset (&all);
-    pthread_attr_init (&attributes);
-    pthread_attr_setsigmask_np (&attributes, &all);
-    int rc = pthread_create (&attempt->thread, &attributes, run_attempt, attempt);
-    pthread_attr_destroy (&attributes);
+    pthread_sigmask (SIG_SETMASK, &all, &own);
+    int rc = pthread_create (&attempt->thread, NULL, run_attempt, attempt);
+    pthread_sigmask (SIG_SETMASK, &own, NULL);
     return rc;
 }
 
