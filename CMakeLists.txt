@@ -100,7 +100,7 @@ nexus_layer (actors actors)
 nexus_layer (api bindings/c)
 include (cmake/dashboard.cmake)
 include (cmake/cuda.cmake)
-include (actors/executor/setup/embed.cmake)
+include (cmake/embed.cmake)
 
 # libnexus: everything, static (with all symbols, for tests and the command) and shared (public
 # symbols only).

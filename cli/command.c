@@ -85,16 +85,26 @@ void command_created (const char *what, const char *id)
     signal (SIGPIPE, SIG_IGN); /* command_finish reports a closed pipe */
 }
 
-void command_hide_output (void)
+static void hide_file (int fd)
 {
     struct stat status;
-    if (fstat (STDOUT_FILENO, &status) || !S_ISREG (status.st_mode) || !(status.st_mode & 077))
+    if (fstat (fd, &status) || !S_ISREG (status.st_mode) || !(status.st_mode & 077))
         return;
-    if (fchmod (STDOUT_FILENO, status.st_mode & 0700))
+    if (fchmod (fd, status.st_mode & 0700))
         fprintf (stderr,
                  "nexus: warning: other users can read the file that gets this secret, and its "
                  "permissions cannot be changed: %s\n",
                  strerror (errno));
+}
+
+void command_hide_output (void)
+{
+    hide_file (STDOUT_FILENO);
+}
+
+void command_hide_errors (void)
+{
+    hide_file (STDERR_FILENO);
 }
 
 int command_finish (int code)

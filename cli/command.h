@@ -130,6 +130,8 @@ void command_created (const char *what, const char *id);
 /*  Call this before a secret is printed. If standard output is a file that others can read,
     makes it readable only by its owner, or prints a warning. */
 void command_hide_output (void);
+/*  Does the same for standard error. */
+void command_hide_errors (void);
 
 /*  Closes standard output at the end of every command. Returns the command's exit code. If the
     command succeeded but its output could not be written, prints an error and returns EX_IOERR. */

@@ -5,13 +5,17 @@
 #include "bindings/c/embed.h"
 #include "cli/client/printable.h"
 #include "cli/command.h"
+#include "cli/ephemeral.h"
 #include "cli/setup/master_setup.h"
 #include "cli/setup/master_welcome.h"
+#include "cli/worker_restart.h"
 #include "cli/worker_setup.h"
+#include "runtime/record/units.h"
 
 #include "nexus.h"
 
 #include <czmq.h>
+#include <libgen.h>
 #include <signal.h>
 #include <stdio.h>
 #include <sys/resource.h>
@@ -26,7 +30,7 @@
 static const option_t master_options[] = {CONFIG_OPTION, MASTER_OPTIONS, {0}};
 static const option_t worker_options[] = {CONFIG_OPTION, WORKER_OPTIONS, {0}};
 
-/*  Returns a descriptor that reads SIGTERM and SIGINT, and for a worker SIGUSR2. Blocks these signals
+/*  Returns a descriptor that reads SIGTERM and SIGINT, and for a worker SIGUSR2 and SIGALRM. Blocks these signals
     for this thread and the threads that it creates. They stay blocked through a restart. */
 static int open_signals (bool is_worker)
 {
@@ -34,8 +38,10 @@ static int open_signals (bool is_worker)
     sigemptyset (&set);
     sigaddset (&set, SIGTERM);
     sigaddset (&set, SIGINT);
-    if (is_worker)
+    if (is_worker) {
         sigaddset (&set, SIGUSR2);
+        sigaddset (&set, SIGALRM);
+    }
     sigprocmask (SIG_BLOCK, &set, NULL);
     signal (SIGPIPE, SIG_IGN);
     return signalfd (-1, &set, SFD_CLOEXEC);
@@ -79,14 +85,14 @@ static int check_started (zactor_t *node, nexus_error_t *error)
 }
 
 /*  Waits until the node ends by itself or a signal stops it. The first signal makes a worker
-    stop its tasks; a second one kills them. Meanwhile it finishes the set-up of a master, unless
+    stop its tasks; a second one kills them. The alarm of a lifetime stops them too, but is not counted. Meanwhile it finishes the set-up of a master, unless
     welcome is NULL. reexec is NULL for a master. Returns the exit code. */
-static int await_end (zactor_t *node, int signals, const reexec_t *reexec,
+static int await_end (zactor_t *node, int signals, const reexec_t *reexec, bool is_ephemeral,
                       master_welcome_t *welcome)
 {
     zpoller_t *poller = zpoller_new (node, &signals, NULL);
     bool stopping = false, ended = false;
-    int code = 0;
+    int code = 0, stop_signals = 0;
     while (!ended) {
         struct signalfd_siginfo info;
         char *word = NULL, *reason = NULL, *number = NULL;
@@ -101,11 +107,16 @@ static int await_end (zactor_t *node, int signals, const reexec_t *reexec,
             bool restarts = ended && reexec && adoption_has_begun (reexec->adoption);
             if (restarts && stopping) /* the signal came too late: the next program gets it */
                 kill (getpid (), SIGTERM);
-            else if (ended && !stopping && !restarts)
+            else if (ended && !stopping && !restarts &&
+                     !(is_ephemeral && error.code == NEXUS_REMOVED))
                 code = command_fail (&error);
         } else if (read (signals, &info, sizeof (info)) == sizeof (info) && reexec) {
+            stop_signals += info.ssi_signo == SIGTERM || info.ssi_signo == SIGINT;
+            if (info.ssi_signo == SIGUSR2)
+                zstr_send (node, "RESTART");
+            else if (!stopping || (stop_signals > 1 && info.ssi_signo != SIGALRM))
+                zstr_send (node, "STOP");
             stopping |= info.ssi_signo != SIGUSR2;
-            zstr_send (node, info.ssi_signo == SIGUSR2 ? "RESTART" : "STOP");
         } else
             ended = true;
         zstr_free (&word);
@@ -117,7 +128,8 @@ static int await_end (zactor_t *node, int signals, const reexec_t *reexec,
 }
 
 /*  Runs the worker of reexec, or else the master of config. */
-static int run_node (const char *config, reexec_t *reexec, master_welcome_t *welcome)
+static int run_node (const char *config, reexec_t *reexec, bool is_ephemeral,
+                     master_welcome_t *welcome)
 {
     nexus_error_t error;
     int signals = open_signals (reexec);
@@ -134,7 +146,7 @@ static int run_node (const char *config, reexec_t *reexec, master_welcome_t *wel
             reexec_back (reexec, &error);
         return command_fail (&error);
     }
-    int code = await_end (node, signals, reexec, welcome);
+    int code = await_end (node, signals, reexec, is_ephemeral, welcome);
     zactor_destroy (&node);
     close (signals);
     if (!reexec || !adoption_has_begun (reexec->adoption))
@@ -165,12 +177,12 @@ static int run_master (options_t *options)
         return command_fail_usage (
             "--config cannot be combined with --new, --join, --dir or --api-name");
     if (!without_file && options_text (options, "config"))
-        return run_node (options_text (options, "config"), NULL, NULL);
+        return run_node (options_text (options, "config"), NULL, false, NULL);
     if (master_setup (options, welcome.dir, &error))
         return error.code == NEXUS_NOT_FOUND && !is_new && !joins ? command_fail_usage (error.text)
                                                                   : command_fail (&error);
     snprintf (file, sizeof (file), "%s/master.yaml", welcome.dir);
-    return run_node (file, NULL, &welcome);
+    return run_node (file, NULL, false, &welcome);
 }
 
 /*  --dir is an exception, because the service of the Debian package always has it. */
@@ -184,24 +196,49 @@ static void warn_unused_options (const options_t *options, const char *config)
                              table[i].name, config);
 }
 
+/*  An alarm outlasts a restart of the worker. */
+static void set_alarm (int64_t leaving_s)
+{
+    const int64_t left_s = leaving_s - time (NULL);
+    close (open_signals (true));
+    alarm (left_s > 1 ? (unsigned)left_s : 1);
+    fprintf (stderr, "nexus: this worker begins to leave in %s, before its time is over\n",
+             figure_duration (left_s > 1 ? 1000 * left_s : 1000).text);
+}
+
+/*  Runs a worker that has no --config. After a restart, it is set up already. */
+static int run_in_dir (const options_t *options, reexec_t *reexec)
+{
+    char dir[PATH_MAX];
+    nexus_error_t error;
+    if (!*reexec->config) {
+        const int64_t leaving_s = ephemeral_find_leaving_s (options);
+        if (worker_setup (options, reexec->program, reexec->config, &error))
+            return command_fail (&error);
+        if (!*reexec->config)
+            return 0;
+        if (leaving_s)
+            set_alarm (leaving_s);
+    }
+    memcpy (dir, reexec->config, sizeof (dir));
+    worker_restart_note_program (dirname (dir));
+    const int code = run_node (NULL, reexec, ephemeral_is_wanted (options), NULL);
+    ephemeral_remove_dir (dir);
+    return code;
+}
+
 static int run_worker (options_t *options)
 {
     const char *config = options_text (options, "config");
-    char file[1200];
-    nexus_error_t error;
     if (config && is_given (options, "master"))
         return command_fail_usage ("--config and --master cannot be combined");
     if (config)
         warn_unused_options (options, config);
     reexec_t reexec;
     reexec_init (&reexec);
-    int code = !*reexec.config && !config && worker_setup (options, file, &error)
-                   ? command_fail (&error)
-                   : 0;
-    if (!code && !*reexec.config)
-        snprintf (reexec.config, sizeof (reexec.config), "%s", config ? config : file);
-    if (!code)
-        code = run_node (NULL, &reexec, NULL);
+    if (config && !*reexec.config)
+        snprintf (reexec.config, sizeof (reexec.config), "%s", config);
+    const int code = config ? run_node (NULL, &reexec, false, NULL) : run_in_dir (options, &reexec);
     reexec_clear (&reexec);
     return code;
 }
@@ -226,10 +263,11 @@ const command_t command_worker = {
     .details =
         "Joins the cluster at the first start. Runs in the foreground until it gets SIGTERM or "
         "SIGINT: the first signal stops the tasks, a second one kills them. SIGUSR2 restarts it, "
-        "and keeps them. The worker stores the options below in DIR/worker.yaml, and keeps each "
+        "and keeps them. The worker stores its settings in DIR/worker.yaml, and keeps each "
         "one until you give it another value. You may also edit that file; nexus reference lists "
         "its fields.",
-    .example = "nexus worker --master https://m1.example.org:7443 --token nexus-join-...",
+    .example = "nexus worker --master https://m1.example.org:7443 --token nexus-join-...\n"
+               "nexus worker --master https://m1.example.org:7443 --idle 10m",
     .options = worker_options,
     .run = run_worker,
 };

@@ -179,6 +179,10 @@ static void print_worker (const void *value)
                      reason, *reason ? ")" : "");
     print_drain (&worker->drain_wait);
     print_mark (worker);
+    if (worker->ephemeral)
+        printf (
+            "%-11swhen it ends%s%s\n", "Leaves", worker->idle_timeout_ms ? ", or is idle for " : "",
+            worker->idle_timeout_ms ? figure_duration ((int64_t)worker->idle_timeout_ms).text : "");
     printable_print (stdout, "%-11s%s\n", "Address", worker->address);
     printf ("%-11s%g core%s, %s of memory, %" PRIu64 " GPU%s\n", "Offers", offer->cpu,
             offer->cpu == 1 ? "" : "s", figure_bytes (offer->memory).text, offer->gpus,

@@ -1,6 +1,10 @@
 /*  worker_restart - nexus worker restart and reload: restart a worker, and keep its ranks */
+#include "cli/worker_restart.h"
+
+#include "actors/node/program_dir.h"
 #include "actors/node/restarter.h"
 #include "actors/protocol/restart.h"
+#include "cli/client/files.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"
@@ -14,6 +18,8 @@
 #include <string.h>
 #include <sys/file.h>
 #include <unistd.h>
+
+#define PROGRAM_FILE "program"
 
 enum {
     ANSWER_MS = 45000, /* the master answers when the worker is back */
@@ -146,6 +152,64 @@ static int run_reload (options_t *options)
         return command_fail (&error);
     printf ("the worker in %s has restarted, and has kept its ranks\n", path);
     return 0;
+}
+
+/*  ---- nexus worker --upgrade ------------------------------------------------------------ */
+
+bool worker_restart_is_running (const char *dir)
+{
+    const int fd = open (dir, O_PATH | O_DIRECTORY | O_CLOEXEC);
+    const bool runs = fd >= 0 && is_locked (fd);
+    if (fd >= 0)
+        close (fd);
+    return runs;
+}
+
+void worker_restart_note_program (const char *dir)
+{
+    arena_t arena = {.limit = 0};
+    const char *own = program_dir_find (&arena);
+    if (own)
+        (void)file_write (arena_printf (&arena, "%s/" PROGRAM_FILE, dir), own, strlen (own), NULL);
+    arena_reset (&arena);
+}
+
+/*  Portable builds lie side by side, and the worker was started through the link to the current one. */
+static int upgrade (int dir, const char *path, const char *own, nexus_error_t *error)
+{
+    char its[PATH_MAX];
+    (void)read_text (dir, PROGRAM_FILE, its, sizeof (its));
+    if (strcmp (its, own) == 0) {
+        printable_print (stdout,
+                         "The worker in %s runs this version, so nothing has changed. To change "
+                         "its options, stop it first.\n",
+                         path);
+        return 0;
+    }
+    const bool is_sibling = strncmp (its, own, (size_t)(strrchr (own, '/') - own) + 1) == 0;
+    if (is_sibling && reload (dir, path, error))
+        return -1;
+    (void)read_text (dir, PROGRAM_FILE, its, sizeof (its));
+    if (strcmp (its, own) != 0)
+        return nexus_error_set (error, NEXUS_EXISTS,
+                                "the worker in %s runs another installation of Nexus: stop it "
+                                "first, or give the new one another --name",
+                                path);
+    printable_print (stdout, "The worker in %s runs this version now, and has kept its ranks.\n",
+                     path);
+    return 0;
+}
+
+int worker_restart_upgrade (const char *dir, nexus_error_t *error)
+{
+    arena_t arena = {.limit = 0};
+    const char *own = program_dir_find (&arena);
+    const int fd = open (dir, O_PATH | O_DIRECTORY | O_CLOEXEC);
+    const int rc = upgrade (fd, dir, own ? own : "/", error);
+    if (fd >= 0)
+        close (fd);
+    arena_reset (&arena);
+    return rc;
 }
 
 const command_t command_worker_restart = {

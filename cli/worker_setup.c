@@ -1,6 +1,7 @@
 /*  worker_setup - sets up a worker that is started without a configuration file */
 #include "cli/worker_setup.h"
 
+#include "actors/node/join.h"
 #include "actors/node/key_file.h"
 #include "actors/node/node.h"
 #include "actors/protocol/invitation.h"
@@ -9,9 +10,12 @@
 #include "cli/client/printable.h"
 #include "cli/command.h"
 #include "cli/enrol.h"
+#include "cli/ephemeral.h"
 #include "cli/setup/config_file.h"
 #include "cli/setup/same_file.h"
 #include "cli/site_choice.h"
+#include "cli/worker_restart.h"
+#include "cli/worker_service.h"
 #include "runtime/first_word.h"
 #include "runtime/record/units.h"
 #include "transport/resolve.h"
@@ -33,6 +37,7 @@ typedef struct {
     worker_config_t config;
     const char *dir;
     bool joined;
+    bool is_ephemeral; /* and this process has made its directory */
     char *token;     /* the option's value, or NULL */
     char file[1200]; /* DIR/worker.yaml */
     cluster_access_t masters;
@@ -52,7 +57,9 @@ static int choose_name (setup_t *self, nexus_error_t *error)
     const char *name = options_text (self->options, "name");
     if (!name && gethostname (host, sizeof (host) - 1) == 0)
         host[strcspn (host, ".")] = 0;
-    name = name ? name : arena_strdup (&self->arena, host);
+    if (!name)
+        name = ephemeral_is_wanted (self->options) ? ephemeral_make_name (host, &self->arena)
+                                                   : arena_strdup (&self->arena, host);
     self->config.name = name;
     if (*name && strlen (name) <= 63 && worker_name_check (name))
         return 0;
@@ -68,12 +75,17 @@ static int make_dir (setup_t *self, nexus_error_t *error)
     if (!dir && !(home && *home))
         return nexus_error_set (error, NEXUS_INVALID,
                                 "--dir DIR is required, because HOME is not set");
-    self->dir =
-        dir ? dir
-            : arena_printf (&self->arena, "%s/.local/share/nexus/%s", home, self->config.name);
+    const bool is_ephemeral = ephemeral_is_wanted (self->options);
+    const char *parent = dir ? dir : arena_printf (&self->arena, "%s/.local/share/nexus", home);
+    self->dir = dir && !is_ephemeral
+                    ? dir
+                    : arena_printf (&self->arena, "%s/%s", parent, self->config.name);
     if (!*self->dir || strlen (self->dir) > 1024)
         return nexus_error_set (error, NEXUS_INVALID, "--dir: expected a path of 1 to 1024 bytes");
     snprintf (self->file, sizeof (self->file), "%s/worker.yaml", self->dir);
+    if (is_ephemeral && ephemeral_make_dir (parent, self->config.name, error))
+        return -1;
+    self->is_ephemeral = is_ephemeral;
     self->joined = access (path_in (self, "membership"), F_OK) == 0;
     return file_make_dirs (self->dir, error);
 }
@@ -87,6 +99,8 @@ static int read_config (setup_t *self, nexus_error_t *error)
         config->dir = self->dir;
         config->resources.cpu = 0;
         config->tasks.memory_limit = MEMORY_LIMIT_ENFORCE;
+        config->ephemeral = self->is_ephemeral;
+        config->idle_timeout_ms = (uint64_t)options_time_ms (self->options, "idle");
         return 0;
     }
     if (node_config_load (&worker_config_record, self->file, NULL, &self->arena, config, error))
@@ -474,10 +488,18 @@ static int save_config (setup_t *self, nexus_error_t *error)
     return rc;
 }
 
-static int setup (setup_t *self, nexus_error_t *error)
+static int upgrade (const setup_t *self, nexus_error_t *error)
 {
-    if (choose_name (self, error) || make_dir (self, error) || read_config (self, error) ||
-        read_cpu (self, error) || read_memory (self, error) || read_gpus (self, error) ||
+    if (options_flag (self->options, "service") && !worker_service_exists (self->config.name))
+        return nexus_error_set (error, NEXUS_EXISTS,
+                                "the worker in %.300s runs without a service: stop it first",
+                                self->dir);
+    return worker_restart_upgrade (self->dir, error);
+}
+
+static int configure (setup_t *self, nexus_error_t *error)
+{
+    if (read_cpu (self, error) || read_memory (self, error) || read_gpus (self, error) ||
         read_memory_limit (self, error) || read_labels (self, error) || set_lane (self, error) ||
         find_masters (self, error) ||
         (self->joined ? continue_membership (self, error) : join (self, error)))
@@ -486,17 +508,59 @@ static int setup (setup_t *self, nexus_error_t *error)
     return save_config (self, error);
 }
 
-int worker_setup (const options_t *options, char ret_config[1200], nexus_error_t *error)
+/*  Joins before a service starts, so that the user sees why that fails. */
+static int join_now (setup_t *self, nexus_error_t *error)
+{
+    keypair_t key;
+    record_key_t id;
+    const int lock = node_lock_dir (self->dir, error);
+    if (lock < 0)
+        return -1;
+    log_t *log = log_new (STDERR_FILENO, false, LOG_LEVEL_WARNING, self->config.name);
+    zsys_handler_set (NULL);
+    const int rc = key_file_open (path_in (self, "node.key"), &key, &id, error) ||
+                   node_join (&self->config, &id, path_in (self, "membership"), log, error);
+    keypair_wipe (&key);
+    log_destroy (&log);
+    close (lock);
+    return rc ? -1 : 0;
+}
+
+/*  Returns 1 if another process runs the worker. */
+static int setup (setup_t *self, const char *program, nexus_error_t *error)
+{
+    const bool is_service = options_flag (self->options, "service");
+    if (is_service && ephemeral_is_wanted (self->options))
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "--service starts a worker again, and an ephemeral one ends for "
+                                "good: choose one of them");
+    if ((is_service && worker_service_check (error)) || choose_name (self, error) ||
+        make_dir (self, error) || read_config (self, error))
+        return -1;
+    if (options_flag (self->options, "upgrade") && worker_restart_is_running (self->dir))
+        return upgrade (self, error) ? -1 : 1;
+    if (configure (self, error) ||
+        (is_service && (join_now (self, error) ||
+                        worker_service_install (self->config.name, self->dir, program, error))))
+        return -1;
+    return is_service;
+}
+
+int worker_setup (const options_t *options, const char *program, char ret_config[1200],
+                  nexus_error_t *error)
 {
     setup_t self = {.options = options};
     arena_init (&self.arena, 0, NULL, 0);
     record_init (&worker_config_record, &self.config);
     take_token (&self);
-    int rc = setup (&self, error);
-    if (!rc)
-        memcpy (ret_config, self.file, sizeof (self.file));
+    const int rc = setup (&self, program, error);
+    snprintf (ret_config, sizeof (self.file), "%s", rc ? "" : self.file);
+    if (rc < 0 && self.is_ephemeral)
+        ephemeral_remove_dir (self.dir);
+    else if (rc < 0 && self.dir && !options_text (options, "dir"))
+        (void)rmdir (self.dir); /* if it is empty */
     if (self.token)
         explicit_bzero (self.token, strlen (self.token));
     arena_reset (&self.arena);
-    return rc;
+    return rc < 0 ? -1 : 0;
 }

@@ -31,9 +31,21 @@
     {"labels", 0, "LIST", .group = "Without a configuration file", .doc = "Replace the worker's labels: KEY=VALUE,KEY=VALUE. An empty LIST removes them."}, \
     {"lane", 0, "HOST:PORT", .group = "Without a configuration file", \
      .doc = "Tell other workers to try this address too, such as a forwarded port. auto: listen on " \
-            "port 7500, or a free one; it need not be open. none: run no aggregators. A new worker has auto."}
+            "port 7500, or a free one; it need not be open. none: run no aggregators. A new worker has auto."}, \
+    {"service", 0, .group = "Without a configuration file", \
+     .doc = "Let systemd run the worker as this user, also after a reboot, and return."}, \
+    {"upgrade", 0, .group = "Without a configuration file", \
+     .doc = "If the worker runs already, let it change to this portable build, and return."}, \
+    {"ephemeral", 0, .group = "For machines that come and go", \
+     .doc = "Join with a new name, in a new folder of DIR. At the end, drain, leave the cluster and delete that folder."}, \
+    {"idle", 0, "TIME", .is_time = true, .min = 1, .max = 31536000, .group = "For machines that come and go", \
+     .doc = "Be ephemeral, and end after this time without work."}, \
+    {"lifetime", 0, "TIME", .is_time = true, .min = 1, .max = 31536000, .group = "For machines that come and go", \
+     .doc = "Be ephemeral, and leave before this time is over. In a Slurm job, an ephemeral worker asks Slurm."}
 /* clang-format on */
 
 /*  Prepares the directory. The options' table must include WORKER_OPTIONS. Blocks until a master
-    has answered. Returns -1 with the reason. */
-int worker_setup (const options_t *options, char ret_config[1200], nexus_error_t *error);
+    has answered. program: as this one was started. Returns -1 with the reason. Sets "" if another process
+    runs the worker (--service, --upgrade). */
+int worker_setup (const options_t *options, const char *program, char ret_config[1200],
+                  nexus_error_t *error);

@@ -2,6 +2,7 @@
 #include "cli/client_options.h"
 #include "cli/command.h"
 #include "cli/enrol.h"
+#include "cli/install_line.h"
 
 #include <stdio.h>
 
@@ -26,6 +27,8 @@ static int run (options_t *options)
                                     .valid_ms = (uint64_t)options_time_ms (options, "valid")};
     client_t *client = client_new (options, &error);
     int rc = client ? enrol_create_join_token (client, &request, &token, &error) : -1;
+    arena_t arena = {.limit = 0};
+    const char *line = rc ? NULL : install_line_make (client, NULL, &arena);
     client_destroy (&client);
     if (rc)
         return command_fail (&error);
@@ -33,7 +36,12 @@ static int run (options_t *options)
     command_hide_output ();
     command_created ("a join token", "which is lost, because it is secret and not shown here; "
                                      "create another one");
-    puts (text);
+    if (puts (text) >= 0 && fflush (stdout) == 0) {
+        if (line)
+            command_hide_errors ();
+        install_line_print (stderr, line, text, NULL);
+    }
+    arena_reset (&arena);
     join_token_text_free (&text);
     join_token_wipe (&token);
     return 0;
@@ -42,9 +50,10 @@ static int run (options_t *options)
 const command_t command_worker_token = {
     .name = "worker token",
     .summary = "Create a join token for a new worker",
-    .details = "Prints the token. A worker joins with nexus worker --master URL --token TOKEN. The "
-               "token is secret until it is used up or expires. nexus worker token > FILE creates "
-               "a file that only its owner can read.",
+    .details = "Prints the token. A worker joins with nexus worker --master URL --token TOKEN. If "
+               "the master has a portable build, standard error gets a line that installs Nexus "
+               "on a machine, and joins with this token. The token is secret until it is used up "
+               "or expires. nexus worker token > FILE creates a file that only its owner can read.",
     .example = "nexus worker token --site berlin > join-token",
     .options = options_table + 1,
     .run = run,

@@ -1,11 +1,13 @@
 /*  agent - the actor that represents a worker to the masters */
 #include "actors/agent/agent.h"
 
+#include "actors/agent/leaving.h"
 #include "actors/agent/rank_progress.h"
 #include "actors/agent/waits.h"
 #include "actors/protocol/logs_unsent.h"
 #include "actors/protocol/adopted.h"
 #include "actors/protocol/api.h"
+#include "actors/protocol/departure.h"
 #include "actors/protocol/known_masters.h"
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/profile.h"
@@ -93,6 +95,8 @@ typedef struct {
     uint64_t restart_ms;      /* that the reports announce; 0: no restart has begun */
     message_t *pause;         /* its restart_pause, until the leader knows it; or NULL */
     bool is_adopting;         /* the executor waits until this process knows the GPUs */
+    int64_t stopped_ns;       /* when leave_cluster came; 0: not yet */
+    int64_t led_ns, used_ns;  /* for the times of leaving_facts_t */
 } agent_t;
 
 static void retain (const message_t **slot, const message_t *message)
@@ -177,6 +181,18 @@ static void list_addresses (const agent_t *self, arena_t *arena, worker_report_t
         addresses_add_seen (&out->addresses, self->answers.items[i].seen, own->port, arena);
 }
 
+static leaving_facts_t describe_leaving (const agent_t *self, int64_t now_ns)
+{
+    const task_states_t *tasks = self->tasks ? self->tasks->body : NULL;
+    return (leaving_facts_t){.is_closing = tasks && tasks->closing,
+                             .stopped_ms =
+                                 self->stopped_ns ? NS_TO_MS (now_ns - self->stopped_ns) : -1,
+                             .has_news = (tasks && tasks->tasks.count) || self->points.count,
+                             .unled_ms = NS_TO_MS (now_ns - self->led_ns),
+                             .unused_ms = NS_TO_MS (now_ns - self->used_ns),
+                             .idle_timeout_ms = self->args->idle_timeout_ms};
+}
+
 /*  Sends every master the same report, except for the timestamp that each master uses to measure
     its round-trip time. Returns true if the tasks need new views. */
 static bool send_report (agent_t *self, context_t *ctx)
@@ -185,6 +201,7 @@ static bool send_report (agent_t *self, context_t *ctx)
     const agent_args_t *args = self->args;
     const int64_t now_ns = context_now (ctx);
     self->made_ns = now_ns > self->made_ns ? now_ns : self->made_ns + 1;
+    const leaving_facts_t leaving = describe_leaving (self, now_ns);
     worker_report_t out = {
         .session = self->session,
         .made_ns = (uint64_t)self->made_ns,
@@ -197,6 +214,7 @@ static bool send_report (agent_t *self, context_t *ctx)
                     WORKER_FEATURE_PROCESSES | WORKER_FEATURE_SIZING | WORKER_FEATURE_COLLECTIONS |
                     WORKER_FEATURE_METER | WORKER_FEATURE_RESTART | WORKER_FEATURE_SETUP_TIMEOUT,
         .unsent_logs = self->unsent_logs,
+        .leaving = (int)(args->is_ephemeral ? leaving_stage (&leaving) : LEAVING_NOT),
         .restart_ms = self->restart_ms,
         .load = args->load ? args->load () : 0};
     const gpu_states_t *gpus = self->gpus ? self->gpus->body : NULL;
@@ -585,9 +603,10 @@ static void take_masters (agent_t *self, context_t *ctx, const master_list_t *ma
 /*  Stops the tasks as their jobs specify. The masters have already placed them on other workers. */
 static void retire (agent_t *self, context_t *ctx)
 {
-    log_error (context_log (ctx),
-               "this worker was removed from the cluster: it stops its tasks and ends. To join "
-               "again, it needs an empty directory and a new join token");
+    if (!self->args->is_ephemeral)
+        log_error (context_log (ctx),
+                   "this worker was removed from the cluster: it stops its tasks and ends. To join "
+                   "again, it needs an empty directory and a new join token");
     self->removed_ns = context_now (ctx);
     for (size_t i = 0; i < self->clients.count; i++) {
         const task_order_t *order = find_order (self, &self->clients.items[i]);
@@ -610,10 +629,40 @@ static void end_if_idle (const agent_t *self, context_t *ctx)
         context_now (ctx) - self->removed_ns < MS_TO_NS (self->args->heartbeat_ms))
         return;
     nexus_error_t error;
-    nexus_error_set (&error, NEXUS_REMOVED,
-                     "this worker was removed from the cluster. To join again, it needs an empty "
-                     "directory and a new join token");
+    nexus_error_set (
+        &error, NEXUS_REMOVED, "%s",
+        !self->args->is_ephemeral
+            ? "this worker was removed from the cluster. To join again, it needs an empty "
+              "directory and a new join token"
+        : self->stopped_ns ? "this worker has left the cluster"
+                           : "this worker ends, because the masters have removed it: it was idle "
+                             "or lost, or an operator did that");
     context_fail (ctx, &error);
+}
+
+static void end_if_forsaken (agent_t *self, context_t *ctx)
+{
+    const assignment_t *assignment = get_assignment (self);
+    const task_states_t *tasks = self->tasks ? self->tasks->body : NULL;
+    if ((tasks && tasks->tasks.count) || (assignment && assignment->shards.count))
+        self->used_ns = context_now (ctx);
+    const leaving_facts_t facts = describe_leaving (self, context_now (ctx));
+    if (!leaving_gives_up (&facts))
+        return;
+    nexus_error_t error;
+    nexus_error_set (&error, NEXUS_REMOVED,
+                     "this worker ends without an answer of the masters. They remove it later, if "
+                     "they all have version 0.3.0");
+    context_fail (ctx, &error);
+}
+
+static void take_leave (agent_t *self, context_t *ctx)
+{
+    self->stopped_ns = context_now (ctx);
+    self->changed = true;
+    if (get_assignment (self) && get_assignment (self)->shards.count)
+        log_info (context_log (ctx), "this worker waits until its aggregators have moved to other "
+                                     "workers. A second signal ends it at once");
 }
 
 static void end_announcement (agent_t *self, context_t *ctx)
@@ -643,6 +692,8 @@ static void take_ack (agent_t *self, context_t *ctx, const message_t *message)
     snprintf (answer->seen, sizeof (answer->seen), "%s", seen);
     if (answer->ack.leading)
         waits_take_leader (&self->waits, context_now (ctx));
+    if (answer->ack.leading && answer->ack.ephemeral)
+        self->led_ns = context_now (ctx);
     if (answer->ack.leading && answer->ack.restarting)
         end_announcement (self, ctx);
     if (answer->ack.removed && !self->removed_ns)
@@ -791,6 +842,8 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
             self->is_adopting = false;
         } else if (message_body (message, restart_pause)) {
             announce_restart (self, ctx, message);
+        } else if (message_body (message, leave_cluster)) {
+            take_leave (self, ctx);
         } else if (message_body (message, lane_addresses)) {
             retain (&self->addresses, message);
             self->changed = true;
@@ -850,6 +903,8 @@ static void agent_timer (void *state, context_t *ctx, uint64_t id, uint64_t data
     }
     if (self->removed_ns)
         end_if_idle (self, ctx);
+    else if (self->args->is_ephemeral)
+        end_if_forsaken (self, ctx);
     drop_early_joins (self);
     excuse_waits (self, context_now (ctx));
     self->changed = true;
@@ -863,6 +918,7 @@ static int agent_start (void *state, context_t *ctx, const void *args, nexus_err
     agent_t *self = state;
     self->args = args;
     self->interval_ms = self->args->heartbeat_ms;
+    self->led_ns = self->used_ns = context_now (ctx);
     /*  Not 0, and below 2^63, because some JSON readers support only signed numbers. */
     self->session = (context_random (ctx) >> 1) | 1;
     (void)error;

@@ -6,7 +6,8 @@
     It sends the worker's tasks the members of their groups, and sends their metrics to the leader.
 
     If no master is reachable, everything on the worker continues to run. A worker that was removed
-    from the cluster stops its tasks; then the agent fails with NEXUS_REMOVED.
+    from the cluster stops its tasks; then the agent fails with NEXUS_REMOVED. An ephemeral worker
+    always ends in that way (leaving.h).
 
     It keeps the last measurements of tasks and aggregators until a master asks for them
     (profile.h).
@@ -51,6 +52,8 @@ typedef struct {
     shared_memory_t *memory; /* or NULL: tasks get none */
     bool tells_paths;        /* the actors "paths" and "torchrun" run, and get what they need */
     adoption_t *adoption;    /* keeps its state through a restart of the worker; or NULL */
+    bool is_ephemeral;       /* these two as in the configuration */
+    int64_t idle_timeout_ms;
 } agent_args_t;
 
 extern const behaviour_t agent_behaviour; /* "agent" */

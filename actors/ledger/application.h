@@ -193,6 +193,7 @@ int apply_add_metrics (application_t *self, const void *body);
 int apply_add_worker (application_t *self, const void *body);
 int apply_set_worker (application_t *self, const void *body);
 int apply_expire_drain (application_t *self, const void *body);
+int apply_advance_departures (application_t *self, const void *body);
 int apply_expire_mark (application_t *self, const void *body);
 int apply_note_scaling (application_t *self, const void *body);
 int apply_remove_worker (application_t *self, const void *body);

@@ -7,6 +7,7 @@
 #include "actors/ledger/sharing.h"
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/cluster_version.h"
+#include "actors/protocol/departure.h"
 #include "actors/protocol/failures.h"
 #include "actors/protocol/purge.h"
 #include "actors/protocol/rotation.h"
@@ -32,6 +33,7 @@ static const struct {
     {&add_worker_record, apply_add_worker},
     {&set_worker_record, apply_set_worker},
     {&expire_drain_record, apply_expire_drain},
+    {&advance_departures_record, apply_advance_departures},
     {&expire_mark_record, apply_expire_mark},
     {&note_scaling_record, apply_note_scaling},
     {&remove_worker_record, apply_remove_worker},

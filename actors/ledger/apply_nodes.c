@@ -1,6 +1,7 @@
 /*  apply_nodes - commands that change workers and join tokens */
 #include "actors/ledger/application.h"
 #include "actors/ledger/apply_roots.h"
+#include "actors/protocol/departure.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/scaling.h"
 
@@ -683,6 +684,41 @@ int apply_remove_worker (application_t *self, const void *body)
         return -1;
     remove_worker (self, &worker, "removed by its operator", "removed", command->time_ms);
     return 0;
+}
+
+/*  The leader has chosen the step some entries ago, so its conditions are checked again. */
+static int advance_departure (application_t *self, worker_t *worker, departure_step_t step,
+                              int64_t time_ms)
+{
+    bool has_work = false;
+    tables_each (self->txn, LEDGER_PLACEMENTS, (slice_t){worker->key.bytes, sizeof (record_key_t)},
+                 (slice_t){NULL, 0}, stop_at_first, &has_work);
+    if (step == DEPARTURE_RELEASE && !has_work)
+        remove_worker (self, worker, "it is ephemeral, and has left", "left", time_ms);
+    if (step == DEPARTURE_FORGET && worker->state == WORKER_LOST)
+        remove_worker (self, worker, "it is ephemeral, and has not returned", "gone", time_ms);
+    if (step != DEPARTURE_CORDON && step != DEPARTURE_EVICT)
+        return 0;
+    const set_worker_t drain = {
+        .worker = {.key = worker->key, .name = "", .state = WORKER_DRAINING, .reason = "it leaves"},
+        .time_ms = time_ms,
+        .force = true,
+        .wait = step == DEPARTURE_CORDON};
+    return apply_set_worker (self, &drain);
+}
+
+int apply_advance_departures (application_t *self, const void *body)
+{
+    const advance_departures_t *command = body;
+    for (size_t i = 0; i < command->departures.count && !self->fatal; i++) {
+        const departure_t *departure = &command->departures.items[i];
+        worker_t worker;
+        if (application_get (self, LEDGER_WORKERS, ledger_key_node (&departure->worker), &worker) &&
+            worker.ephemeral &&
+            advance_departure (self, &worker, (departure_step_t)departure->step, command->time_ms))
+            return -1;
+    }
+    return self->fatal ? -1 : 0;
 }
 
 /*  ---- tokens -------------------------------------------------------------- */

@@ -79,7 +79,11 @@ static int check_answer (const join_reply_t *join_reply, const join_token_t *tok
 static int ask (const worker_config_t *config, runtime_t *runtime, const join_token_t *token,
                 const record_key_t *key, const char *certificate, nexus_error_t *error)
 {
-    join_request_t join_request = {.key = *key, .name = config->name, .site = config->site};
+    join_request_t join_request = {.key = *key,
+                                   .name = config->name,
+                                   .site = config->site,
+                                   .ephemeral = config->ephemeral,
+                                   .idle_timeout_ms = config->idle_timeout_ms};
     int64_t end = clock_now_ns () + MS_TO_NS (JOIN_TIMEOUT_MS);
     for (size_t i = 0;; i++) {
         address_t to =

@@ -15,6 +15,7 @@
 #include "actors/gateway/plugins/plugins.h"
 #include "actors/ledger/ledger.h"
 #include "actors/node/masters_file.h"
+#include "actors/node/own_archive.h"
 #include "actors/protocol/catalog.h"
 #include "actors/protocol/consensus.h"
 #include "actors/protocol/known_masters.h"
@@ -423,7 +424,8 @@ static void compose (master_node_t *self, size_t me)
                                     .dir = config->dir,
                                     .names = self->api_names,
                                     .roots = self->roots,
-                                    .door_port = self->api_port};
+                                    .door_port = self->api_port,
+                                    .url = own->api};
     self->tunnels = (tunnel_host_args_t){.bytes_per_s = config->tunnel.bytes_per_second};
 
     self->chunks = (chunks_args_t){.name = "chunks",
@@ -529,6 +531,7 @@ static int start (master_node_t *self, log_t *log, nexus_error_t *error)
         find_self (self, &me, error) || know_masters (self, log, error) ||
         open_api_port (self, error))
         return -1;
+    own_archive_make (self->config->dir, log);
     node_plan_dials (self->masters, self->master_count, &self->key.public_key, &self->arena,
                      &self->peers);
     self->keyring = keyring_new ();

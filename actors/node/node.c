@@ -2,6 +2,7 @@
 #include "actors/node/node.h"
 
 #include "actors/executor/messages.h"
+#include "actors/protocol/departure.h"
 #include "actors/protocol/known_masters.h"
 
 #include <errno.h>
@@ -51,9 +52,13 @@ static void node_receive (void *state, context_t *ctx, const message_t *message)
     const tasks_stopped_t *stopped =
         message->role == ROLE_LOCAL ? message_body (message, tasks_stopped) : NULL;
     address_t logs = address_local ("logs", 0);
+    address_t agent = address_local ("agent", 0);
+    const bool is_flushed = message->flags & MESSAGE_REPLY && message->correlation == self->flush;
     if (stopped && !stopped->now)
         self->flush = context_request (ctx, &logs, &logs_flush_record, &(logs_flush_t){0}, LOGS_MS);
-    else if (stopped || (message->flags & MESSAGE_REPLY && message->correlation == self->flush))
+    else if (is_flushed && self->args->is_ephemeral)
+        context_send (ctx, &agent, &leave_cluster_record, &(leave_cluster_t){0});
+    else if (stopped || is_flushed)
         context_after (ctx, MS_TO_NS (LAST_REPORT_MS), 0);
     const down_t *down = message_body (message, down);
     if (!down || message->role != ROLE_LOCAL)
@@ -63,7 +68,10 @@ static void node_receive (void *state, context_t *ctx, const message_t *message)
     /*  This is not a failure: the node must end. */
     if (down->code == NEXUS_REMOVED || down->code == NEXUS_DUPLICATE) {
         nexus_error_set (&error, (nexus_code_t)down->code, "%s", reason);
-        log_error (context_log (ctx), reason);
+        if (down->code == NEXUS_REMOVED && self->args->is_ephemeral)
+            log_info (context_log (ctx), reason);
+        else
+            log_error (context_log (ctx), reason);
         context_fail (ctx, &error);
         return;
     }

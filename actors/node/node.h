@@ -17,6 +17,7 @@ typedef struct {
     size_t count;
     const link_dial_t *dials; /* sent to "link" when all children run */
     size_t dial_count;
+    bool is_ephemeral; /* when the tasks have stopped, "agent" decides when the worker ends */
 } node_args_t;
 
 extern const behaviour_t node_behaviour; /* "node" */

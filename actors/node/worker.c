@@ -382,6 +382,8 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                  .used_memory = used_memory,
                                  .memory = self->memory,
                                  .tells_paths = true,
+                                 .is_ephemeral = config->ephemeral,
+                                 .idle_timeout_ms = (int64_t)config->idle_timeout_ms,
                                  .adoption = self->adoption};
     if (compose_paths (self, &self->agent.door, error))
         return -1;
@@ -504,6 +506,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                    "room for each service");
     memcpy (self->service_children, children, sizeof (children));
     self->service_node = (node_args_t){.children = self->service_children,
+                                       .is_ephemeral = config->ephemeral,
                                        .count = sizeof (children) / sizeof (children[0])};
     if (self->lane_plan.count) {
         self->service_children[self->service_node.count++] =

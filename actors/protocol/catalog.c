@@ -26,6 +26,7 @@
 #include "actors/protocol/scaling.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
+#include "actors/protocol/departure.h"
 #include "actors/protocol/sizing.h"
 #include "actors/protocol/snapshot.h"
 #include "actors/protocol/traffic.h"
@@ -228,6 +229,7 @@ static const catalog_entry_t command_entries[] = {
     {&purge_jobs_record, 0},
     {&size_shards_record, 0},
     {&move_shard_record, 0},
+    {&advance_departures_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

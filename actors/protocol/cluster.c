@@ -8,6 +8,7 @@
 
 /* clang-format off */
 RECORD_ENUM_DEFINE (worker_state, WORKER_STATES)
+RECORD_ENUM_DEFINE (leaving, LEAVINGS)
 RECORD_ENUM_DEFINE (worker_gate, WORKER_GATES)
 
 #define RECORD_SELF gpu_t

@@ -86,7 +86,9 @@ RECORD_DECLARE (worker_mark, WORKER_MARK)
     F (UINT, rotations_wanted, _, .since = 2, .doc = "A rotation is pending while this is above rotations.") \
     F (STRING, rotation_waits, _, .since = 2, .max = 300, .doc = "Why a pending rotation waits; empty: it does not.") \
     F (RECORD, drain_wait, drain_wait, .since = 2, .doc = "With drain: whether and how long its jobs may finish.") \
-    F (RECORD, mark, worker_mark, .since = 3, .doc = "Why it may be broken. Other workers get new work first.")
+    F (RECORD, mark, worker_mark, .since = 3, .doc = "Why it may be broken. Other workers get new work first.") \
+    F (BOOL, ephemeral, _, .since = 3, .doc = "The masters drain it when it ends, and remove it when it is gone.") \
+    F (UINT, idle_timeout_ms, _, .since = 3, .unit = "ms", .max = 31536000000, .doc = "With ephemeral: they also remove it when it has been idle for so long; 0: they do not.")
 RECORD_DECLARE (worker, WORKER)
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
@@ -306,7 +308,9 @@ RECORD_DECLARE (master_list, MASTER_LIST)
 #define JOIN_REQUEST(F) \
     F (KEY, key, _, .doc = "The public key that the node will use.") \
     F (STRING, name, _, .min = 1, .max = 63, .doc = "Its name.") \
-    F (STRING, site, _, .max = 63, .doc = "Its site.")
+    F (STRING, site, _, .max = 63, .doc = "Its site.") \
+    F (BOOL, ephemeral, _, .since = 3, .doc = "As of a worker.") \
+    F (UINT, idle_timeout_ms, _, .since = 3, .unit = "ms", .max = 31536000000, .doc = "As of a worker.")
 RECORD_DECLARE (join_request, JOIN_REQUEST)
 #define JOIN_REPLY(F) \
     F (BYTES, certificate, _, .max = 1024, .doc = "Membership, signed by the cluster's root.")
@@ -347,6 +351,12 @@ RECORD_DECLARE (task_state, TASK_STATE)
     F (BOOL, ready, _, .doc = "It serves.")
 RECORD_DECLARE (shard_state, SHARD_STATE)
 
+#define LEAVINGS(E) \
+    E (LEAVING_NOT, "not") \
+    E (LEAVING_STOPS, "stops") /* it stops its ranks, and sends their outputs and logs */ \
+    E (LEAVING_READY, "ready") /* it only waits until its aggregators have moved */
+RECORD_ENUM (leaving, LEAVINGS)
+
 /*  Reports the state of a worker. "agent" sends it to "registry" on every master, after each change
     and at least every interval_ms. The registry answers with a report_ack and forwards it to
     "scheduler". */
@@ -371,7 +381,8 @@ RECORD_DECLARE (shard_state, SHARD_STATE)
     F (UINT, features, _, .since = 2, .doc = "As of a worker.") \
     F (UINT, restart_ms, _, .since = 2, .unit = "ms", .doc = "It restarts and keeps its ranks, so the next report may take so long; 0: it does not restart.") \
     F (UINT, made_ns, _, .since = 2, .unit = "ns", .doc = "When it was made, by the worker's monotonic clock. Higher in each report of a session; 0: unknown.") \
-    F (UINT, unsent_logs, _, .since = 3, .doc = "Logs whose end the masters do not have yet, those of running ranks included.")
+    F (UINT, unsent_logs, _, .since = 3, .doc = "Logs whose end the masters do not have yet, those of running ranks included.") \
+    F (ENUM, leaving, leaving, .since = 3, .doc = "How far an ephemeral worker is on its way out.")
 RECORD_DECLARE (worker_report, WORKER_REPORT)
 /*  Acknowledges a worker_report. */
 #define REPORT_ACK(F) \
@@ -381,7 +392,8 @@ RECORD_DECLARE (worker_report, WORKER_REPORT)
     F (BOOL, alive, _, .since = 1, .doc = "The ledger has the worker as alive, with this session: it can get work.") \
     F (STRING, seen, _, .since = 2, .max = 63, .doc = "The address from which the worker has connected to this master; empty: unknown.") \
     F (BOOL, restarting, _, .since = 2, .doc = "The report has announced a restart, and this master waits for the worker.") \
-    F (UINT, interval_ms, _, .since = 2, .max = 60000, .unit = "ms", .doc = "The cluster is large: send heartbeats no more often than this. 0: as configured.")
+    F (UINT, interval_ms, _, .since = 2, .max = 60000, .unit = "ms", .doc = "The cluster is large: send heartbeats no more often than this. 0: as configured.") \
+    F (BOOL, ephemeral, _, .since = 3, .doc = "The ledger has the worker as ephemeral.")
 RECORD_DECLARE (report_ack, REPORT_ACK)
 
 #define METRIC_REPORT(F) \

@@ -12,7 +12,7 @@
 /*  0: 7317fe0 and older. 1: secrets; requirements and setup of jobs. 2: elastic jobs. 3: prices,
     preferences for sites, rotation of keys, anomalies and drills. 4: quotas, requirements of
     workers, dependencies, arrays and deadlines of drains. 5: purged jobs, time limits of
-    set-ups, the rules of failures.h, and ranks without progress.
+    set-ups, the rules of failures.h, ranks without progress, and ephemeral workers.
 
     A feature names the release that brought it. With CLUSTER_VERSION, it would stop during each upgrade. */
 enum { CLUSTER_VERSION_0_2 = 4, CLUSTER_VERSION_0_3 = 5, CLUSTER_VERSION = CLUSTER_VERSION_0_3 };

@@ -127,7 +127,9 @@ RECORD_DECLARE (task_files_config, TASK_FILES_CONFIG)
     F (RECORD, output, output_config, .doc = "The output of ranks.") \
     F (STRINGS, master_urls, _, .since = 2, .max = 9, .doc = "Further addresses at which the worker tries each master: https://HOST:PORT. nexus worker --master URL writes the one by which it has joined.") \
     F (UINT, gpu_parts, _, .since = 3, .def = "1", .max = 64, .doc = "So many workers of this machine divide its GPUs, in turn. It has no effect if resources.gpus is above 0.") \
-    F (UINT, gpu_part, _, .since = 3, .max = 64, .doc = "Which of them this one is, from 0. With gpu_parts or more, it offers no GPU.")
+    F (UINT, gpu_part, _, .since = 3, .max = 64, .doc = "Which of them this one is, from 0. With gpu_parts or more, it offers no GPU.") \
+    F (BOOL, ephemeral, _, .since = 3, .doc = "It leaves the cluster for good when it stops, and the masters remove it when it is gone. It counts only when the worker joins.") \
+    F (UINT, idle_timeout_ms, _, .since = 3, .name = "idle_timeout", .max = 31536000000, .unit = "ms", .doc = "With ephemeral: it also leaves when it has been idle for so long. 0: never.")
 RECORD_DECLARE (worker_config, WORKER_CONFIG)
 
 /*  The configuration of `nexus` as a client. nexus up writes it. */

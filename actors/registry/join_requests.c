@@ -111,7 +111,9 @@ static void propose_worker (join_requests_t *self, context_t *ctx, const message
                    .state = WORKER_LOST,
                    .reason = "it has joined, but sent no heartbeat yet",
                    .certificate = {pending->certificate, pending->certificate_size},
-                   .joined_ms = context_wall_ms (ctx)},
+                   .joined_ms = context_wall_ms (ctx),
+                   .ephemeral = request->ephemeral,
+                   .idle_timeout_ms = request->ephemeral ? request->idle_timeout_ms : 0},
         .token = message->from.node, /* the node has connected with the token's key */
         .workers_max = rules->workers_max,
         .time_ms = context_wall_ms (ctx),
@@ -147,6 +149,9 @@ void join_requests_take (join_requests_t *self, context_t *ctx, const message_t 
     else if (!is_acceptable_key (rules, &request->key, token))
         context_reply_failure (ctx, message, NEXUS_INVALID,
                                "join_request: key: expected a key that belongs to this node alone");
+    else if (request->ephemeral && !rules->knows_ephemeral)
+        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
+                               "ephemeral workers need version 0.3.0 on all masters");
     else if (check_name (&rules->holder, &error))
         context_reply_failure (ctx, message, error.code, "%s", error.text);
     else

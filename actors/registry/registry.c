@@ -321,8 +321,10 @@ static void take_join_request (registry_t *self, context_t *ctx, const message_t
                           .token_count = self->token_count,
                           .workers_max = self->args->workers_max,
                           .known = worker_monitor_find (self->monitor, &request->key)};
-    if (read_version (self) >= CLUSTER_VERSION_0_3)
+    if (read_version (self) >= CLUSTER_VERSION_0_3) {
         rules.holder = worker_monitor_find_name (self->monitor, ctx, request->name);
+        rules.knows_ephemeral = true;
+    }
     join_requests_take (&self->joins, ctx, message, &rules);
 }
 
@@ -337,7 +339,8 @@ static void acknowledge_report (const registry_t *self, context_t *ctx, const me
                                  worker->session == report->session,
                         .seen = worker_monitor_address (self->monitor, &message->from.node),
                         .restarting = report->restart_ms > 0,
-                        .interval_ms = self->interval_ms};
+                        .interval_ms = self->interval_ms,
+                        .ephemeral = worker && worker->ephemeral};
     context_send (ctx, &message->from, &report_ack_record, &ack);
 }
 

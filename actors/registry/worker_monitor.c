@@ -419,6 +419,12 @@ static void count_worker (site_t *site, bool reachable, bool late)
     site->reachable_late += reachable && late;
 }
 
+/*  The silence of such a worker says nothing about the network. */
+static bool is_leaving (const member_t *member)
+{
+    return member->report && ((const worker_report_t *)member->report->body)->leaving;
+}
+
 static void count_late (worker_monitor_t *self, const context_t *ctx)
 {
     self->cluster = (site_t){.name = ""};
@@ -426,7 +432,7 @@ static void count_late (worker_monitor_t *self, const context_t *ctx)
         self->sites.items[i] = (site_t){.name = self->sites.items[i].name};
     for (size_t i = 0; i < self->members.count; i++) {
         const member_t *member = self->members.items[i].value;
-        if (!member->joined || member->ledger.state == WORKER_LOST)
+        if (!member->joined || member->ledger.state == WORKER_LOST || is_leaving (member))
             continue;
         bool reachable = member->ledger.state != WORKER_UNREACHABLE;
         bool late = liveness_is_late (&member->liveness, context_now (ctx), self->since_ns,
@@ -543,7 +549,7 @@ static void check_worker (worker_monitor_t *self, context_t *ctx, member_t *memb
         check_unreachable (self, ctx, member,
                            are_most (self->cluster.late, self->cluster.workers) ||
                                are_most (site->late, site->workers));
-    else if (self->unreachable_ms && is_in_outage (self, member, site))
+    else if (self->unreachable_ms && !is_leaving (member) && is_in_outage (self, member, site))
         set_unreachable (self, ctx, member);
     else
         set_lost (ctx, member,

@@ -9,6 +9,10 @@ static void note_work (worker_idleness_t *known, const cluster_worker_t *worker,
         known->since_ms = 0;
     else if (!known->since_ms)
         known->since_ms = clock_ms;
+    if (worker->worker.state != WORKER_LOST)
+        known->lost_since_ms = 0;
+    else if (!known->lost_since_ms)
+        known->lost_since_ms = clock_ms;
 }
 
 /*  Both lists are sorted by key. */
@@ -115,6 +119,19 @@ static int by_idle_time (const void *a, const void *b)
     return strcmp (x->name, y->name);
 }
 
+int64_t idleness_of (const idleness_t *self, const cluster_state_t *cluster, size_t index,
+                     const worker_sync_t *reports, int64_t clock_ms, int64_t time_ms)
+{
+    const worker_idleness_t *known = &self->workers[index];
+    const worker_t *worker = &cluster->workers[index].worker;
+    const worker_report_t *report = worker_sync_find_report (reports, &worker->key);
+    if (!known->since_ms || known->kept_until_ms > time_ms ||
+        (!worker_is_silent (worker) && report && report->unsent_logs))
+        return -1;
+    const int64_t idle_ms = clock_ms - known->since_ms, unkept_ms = time_ms - known->kept_until_ms;
+    return idle_ms < unkept_ms ? idle_ms : unkept_ms;
+}
+
 int idleness_list (const idleness_t *self, const cluster_state_t *cluster,
                    const worker_sync_t *reports, int64_t clock_ms, int64_t time_ms, arena_t *arena,
                    scaling_t *out)
@@ -124,14 +141,10 @@ int idleness_list (const idleness_t *self, const cluster_state_t *cluster,
     if (!items)
         return -1;
     for (size_t i = 0; i < self->worker_count; i++) {
-        const worker_idleness_t *known = &self->workers[i];
         const worker_t *worker = &cluster->workers[i].worker;
-        if (!known->since_ms || known->kept_until_ms > time_ms ||
-            (!worker_is_silent (worker) && worker_sync_has_unsent_logs (reports, &worker->key)))
+        const int64_t idle_ms = idleness_of (self, cluster, i, reports, clock_ms, time_ms);
+        if (idle_ms < 0)
             continue;
-        int64_t idle_ms = clock_ms - known->since_ms;
-        if (idle_ms > time_ms - known->kept_until_ms)
-            idle_ms = time_ms - known->kept_until_ms;
         items[count++] = (idle_worker_t){.name = worker->name,
                                          .site = worker->site,
                                          .state = worker->state,

@@ -13,6 +13,7 @@ typedef struct {
     record_key_t key;
     int64_t since_ms;      /* by the cluster clock; 0: it has ranks or aggregators */
     int64_t kept_until_ms; /* time of day until which it keeps outputs */
+    int64_t lost_since_ms; /* by the cluster clock; 0: it is not lost */
 } worker_idleness_t;
 
 /*  All zero: it knows nothing. */
@@ -28,6 +29,9 @@ int idleness_follow (idleness_t *self, const cluster_state_t *cluster, tables_tx
                      int64_t clock_ms, nexus_error_t *error);
 void idleness_clear (idleness_t *self);
 
+/*  Returns for how long the worker with this index has been idle; -1 if it is not. */
+int64_t idleness_of (const idleness_t *self, const cluster_state_t *cluster, size_t index,
+                     const worker_sync_t *reports, int64_t clock_ms, int64_t time_ms);
 /*  Sets out->idle and out->omitted_workers. They point into the arena and into cluster. A worker that
     still sends logs to the masters is left out. Returns -1 if the arena is full. */
 int idleness_list (const idleness_t *self, const cluster_state_t *cluster,

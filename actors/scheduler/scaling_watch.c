@@ -3,6 +3,7 @@
 
 #include "actors/protocol/failures.h"
 #include "actors/scheduler/demand.h"
+#include "actors/scheduler/departures.h"
 
 #include <inttypes.h>
 
@@ -110,6 +111,32 @@ static const worker_t *find_expired (const cluster_state_t *cluster, int64_t clo
     return NULL;
 }
 
+/*  All tasks of a job array may end in the same second, so one command has many steps. */
+static void propose_departures (scaling_watch_t *self, context_t *ctx,
+                                const cluster_state_t *cluster, int64_t clock_ms)
+{
+    departure_t items[DEPARTURES_MAX];
+    advance_departures_t command = {{items, 0}, context_wall_ms (ctx)};
+    for (size_t i = 0; i < cluster->worker_count && command.departures.count < DEPARTURES_MAX;
+         i++) {
+        const worker_t *worker = &cluster->workers[i].worker;
+        if (!worker->ephemeral)
+            continue;
+        const worker_report_t *report = worker_sync_find_report (self->reports, &worker->key);
+        const departure_step_t step = departures_choose (
+            &(departure_facts_t){.worker = worker,
+                                 .leaving = report ? (leaving_t)report->leaving : LEAVING_NOT,
+                                 .has_work = cluster->workers[i].jobs.count > 0,
+                                 .idle_ms = idleness_of (&self->idleness, cluster, i, self->reports,
+                                                         clock_ms, command.time_ms),
+                                 .lost_ms = clock_ms - self->idleness.workers[i].lost_since_ms});
+        if (step != DEPARTURE_NONE)
+            items[command.departures.count++] = (departure_t){worker->key, (int)step};
+    }
+    if (command.departures.count)
+        self->request = command_propose (ctx, &advance_departures_record, &command);
+}
+
 void scaling_watch_tick (scaling_watch_t *self, context_t *ctx, const cluster_state_t *cluster,
                          int64_t clock_ms)
 {
@@ -119,10 +146,14 @@ void scaling_watch_tick (scaling_watch_t *self, context_t *ctx, const cluster_st
         self->compare_ms = clock_ms + SCALING_EVENT_MS;
         announce (self, ctx, cluster, clock_ms);
     }
-    const worker_t *worker = self->request ? NULL : find_expired (cluster, clock_ms);
-    if (!worker)
+    if (self->request)
         return;
     self->proposed = self->announced;
+    const worker_t *worker = find_expired (cluster, clock_ms);
+    if (!worker) {
+        propose_departures (self, ctx, cluster, clock_ms);
+        return;
+    }
     const int64_t time_ms = context_wall_ms (ctx);
     self->request = worker_drain_is_due (worker, clock_ms)
                         ? command_propose (ctx, &expire_drain_record,

@@ -1,7 +1,8 @@
 /*  scaling_watch - the leader's part in adding and removing workers
 
     Answers scaling_get, announces changes of that document as events, and ends the wait of drains and
-    the marks of workers at their deadlines. It has one proposal in flight at most.
+    the marks of workers at their deadlines. It lets ephemeral workers go (departures.h). It has one proposal
+    in flight at most.
 */
 #pragma once
 

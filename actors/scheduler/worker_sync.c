@@ -416,10 +416,9 @@ void worker_sync_take_report (worker_sync_t *self, const context_t *ctx, const m
     self->stalls.is_enabled |= ((const worker_report_t *)message->body)->tracks_waits;
 }
 
-bool worker_sync_has_unsent_logs (const worker_sync_t *self, const record_key_t *key)
+const worker_report_t *worker_sync_find_report (const worker_sync_t *self, const record_key_t *key)
 {
-    const worker_report_t *report = hear_peer (self, key).report;
-    return report && report->unsent_logs;
+    return hear_peer (self, key).report;
 }
 
 void worker_sync_take_health (worker_sync_t *self, const worker_health_t *health)

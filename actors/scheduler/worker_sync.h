@@ -50,8 +50,8 @@ void worker_sync_follow (worker_sync_t *self, context_t *ctx, const cluster_stat
 void worker_sync_expect (worker_sync_t *self, const place_job_t *plan);
 
 void worker_sync_take_report (worker_sync_t *self, const context_t *ctx, const message_t *message);
-/*  Returns true if the worker's last report says that the masters lack the end of a log. */
-bool worker_sync_has_unsent_logs (const worker_sync_t *self, const record_key_t *key);
+/*  Returns the worker's last report, or NULL. */
+const worker_report_t *worker_sync_find_report (const worker_sync_t *self, const record_key_t *key);
 /*  Takes worker_metrics, and replies when the ledger has the values. */
 void worker_sync_take_metrics (worker_sync_t *self, context_t *ctx, const message_t *message);
 void worker_sync_take_health (worker_sync_t *self, const worker_health_t *health);

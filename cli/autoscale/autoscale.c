@@ -13,6 +13,7 @@
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/enrol.h"
+#include "cli/install_line.h"
 #include "cli/table.h"
 #include "runtime/clock.h"
 #include "runtime/random.h"
@@ -356,6 +357,8 @@ static void start_add (autoscaler_t *self, const action_t *action, int64_t deadl
         return;
     }
     char *text = join_token_text (&token);
+    self->runner.line = install_line_make (
+        self->client, *self->file.master ? self->file.master : NULL, &self->round);
     runner_start (&self->runner, action, text, deadline_ns);
     join_token_text_free (&text);
     join_token_wipe (&token);

@@ -1,6 +1,7 @@
 /*  runner - runs the add and remove commands of pools */
 #include "cli/autoscale/runner.h"
 
+#include "cli/setup/shell_word.h"
 #include "runtime/clock.h"
 
 #include <errno.h>
@@ -70,12 +71,16 @@ static char **make_environment (const runner_t *self, const action_t *action, co
                                 arena_t *arena)
 {
     const machine_size_t *size = &action->pool->machine;
+    const char *line = self->line ? self->line
+                                  : arena_printf (arena, "nexus worker --master %s",
+                                                  shell_word (arena, self->master));
     const record_pair_t own[] = {
         {"NEXUS_MACHINE", action->machine},
         {"NEXUS_POOL", action->pool->name},
         {"NEXUS_SITE", action->pool->site},
         {"NEXUS_MASTER", self->master},
         {"NEXUS_JOIN_TOKEN", token},
+        {"NEXUS_WORKER_LINE", token ? line : NULL},
         {"NEXUS_MACHINE_CPU", arena_printf (arena, "%g", size->cpu)},
         {"NEXUS_MACHINE_MEMORY", arena_printf (arena, "%" PRIu64, size->memory)},
         {"NEXUS_MACHINE_GPUS", arena_printf (arena, "%" PRIu64, size->gpus)},

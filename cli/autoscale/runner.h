@@ -13,6 +13,8 @@
 typedef struct {
     const char *dir;    /* in which commands run */
     const char *master; /* URL for new workers */
+    const char *
+        line; /* that installs a worker (install_line.h), for the next command; NULL: there is none */
     ARRAY (pool_command_t) commands;
     ARRAY (pid_t) guards; /* of each command; 0: it has ended */
 } runner_t;

@@ -144,6 +144,11 @@ int64_t client_round_trip_ms (const client_t *self)
     return self->round_trip_us / 1000;
 }
 
+const cluster_access_t *client_cluster (const client_t *self)
+{
+    return &self->cluster;
+}
+
 const problem_t *client_problem (const client_t *self)
 {
     return &self->problem;

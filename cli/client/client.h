@@ -64,6 +64,9 @@ void client_response_free (client_response_t *response);
 /*  Downloads the certificates of the cluster's authorities, in PEM form. */
 int client_get_authorities (client_t *self, client_response_t *response, nexus_error_t *error);
 
+/*  Returns the cluster that the client was made for. */
+const cluster_access_t *client_cluster (const client_t *self);
+
 /*  Returns the details of the last error that a master sent; valid until the next request. */
 const problem_t *client_problem (const client_t *self);
 

@@ -6,6 +6,7 @@
 #include "cli/client/master_address.h"
 #include "cli/command.h"
 #include "cli/enrol.h"
+#include "cli/install_line.h"
 #include "cli/setup/first_login.h"
 #include "cli/setup/master_setup.h"
 #include "cli/setup/shell_word.h"
@@ -77,7 +78,10 @@ static int create_admin (attempt_t *self, cluster_access_t *access, nexus_error_
 static void print_commands (attempt_t *self, const join_token_t *token)
 {
     char *text = join_token_text (token);
-    printf ("\nTo add a worker, run this on its machine:\n\n"
+    putchar ('\n');
+    install_line_print (stdout, install_line_make (self->client, NULL, &self->arena), text,
+                        shell_word (&self->arena, self->dir));
+    printf ("To add a worker where Nexus is installed, run this on its machine:\n\n"
             "  nexus worker --master %s --token %s\n\n"
             "The token is secret. It is valid for %d workers and %d hours; nexus worker token "
             "prints another one.\n"

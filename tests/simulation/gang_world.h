@@ -56,6 +56,9 @@ typedef struct {
     int64_t copy_ms;     /* that a new aggregator needs beyond a second */
     int64_t stop_ms;     /* from the order to stop to the end */
     uint64_t assignment; /* version */
+    bool is_ephemeral;
+    uint64_t idle_timeout_ms;
+    leaving_t leaving;
     ARRAY (process_t) processes;
 } machine_t;
 
@@ -189,6 +192,8 @@ static inline worker_t world_describe (const machine_t *machine, worker_state_t 
                                              : "no heartbeat",
         .session = machine->session,
         .features = machine->features,
+        .ephemeral = machine->is_ephemeral,
+        .idle_timeout_ms = machine->idle_timeout_ms,
         .resources = {.cpu = machine->cpu, .memory = machine->memory, .gpus = machine->gpus},
         .lane = "tcp://192.0.2.1:7500"};
 }
@@ -344,6 +349,7 @@ static inline void world_report (world_t *self, const machine_t *machine)
                               .assignment = machine->assignment,
                               .tracks_waits = true,
                               .unsent_logs = machine->unsent_logs,
+                              .leaving = (int)machine->leaving,
                               .tasks = {memory_new (count * sizeof (task_state_t)), 0},
                               .shards = {memory_new (count * sizeof (shard_state_t)), 0},
                               .missing_paths = {paths, 0}};

@@ -7,6 +7,7 @@
 #include "actors/gateway/http/problem.h"
 #include "actors/gateway/http/upgrade.h"
 #include "actors/gateway/http/uri.h"
+#include "actors/gateway/install/installer.h"
 #include "transport/listener.h"
 
 #include <poll.h>
@@ -69,6 +70,7 @@ typedef struct {
     size_t reserved;                       /* memory for large bodies and responses, in bytes */
     metric_t *seconds;
     websockets_t websockets;
+    installer_t installer;
 } http_t;
 
 /*  Reserves memory for a large body or response. Returns false if the limit is exceeded. */
@@ -188,6 +190,16 @@ static void send_page (http_t *self, request_t *request)
     record_map_t headers = {items, page_headers (page, items)};
     http_answer_t answer = {.status = 200, .data = page->data, .size = page->size};
     respond (self, request, &answer, page->type, &headers);
+}
+
+static void send_installer (http_t *self, request_t *request, const http_head_t *head)
+{
+    installer_answer_t found;
+    installer_answer (&self->installer, request->http.path, http_head_header (head, "range"),
+                      &found);
+    record_pair_t range = {"Content-Range", found.range};
+    found.answer.closes = true; /* a body of the request is not read */
+    respond (self, request, &found.answer, found.type, &(record_map_t){&range, *found.range != 0});
 }
 
 /*  ---- requests --------------------------------------------------------------------- */
@@ -340,6 +352,8 @@ static void take_head (http_t *self, http_client_t *client)
         refuse (self, request, 400, "invalid", error.text);
     else if (strcmp (http->path, WEBSOCKET_PATH) == 0)
         upgrade (self, request);
+    else if (installer_takes (http->method, http->path))
+        send_installer (self, request, head);
     else {
         request->operation = routes_find (http->method, http->path, NULL, NULL);
         request->page = pages_find (http->method, http->path);
@@ -575,6 +589,7 @@ static void http_stop (void *state, context_t *ctx)
         refuse_all (self, &self->waiting[i]);
     refuse_all (self, &self->answered);
     api_server_stop (&self->server);
+    installer_clear (&self->installer);
 }
 
 static int http_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
@@ -583,6 +598,9 @@ static int http_start (void *state, context_t *ctx, const void *args, nexus_erro
     metrics_t *metrics = context_metrics (ctx);
     char address[190], url[200];
     self->server = (api_server_t){.args = args, .ctx = ctx, .serve = serve_ready};
+    self->installer = (installer_t){.dir = self->server.args->dir,
+                                    .url = self->server.args->url,
+                                    .identity = &self->server.identity};
     self->seconds = metrics_histogram (metrics, "nexus_http_request_duration_seconds",
                                        "From a request's head to its answer.", NULL, NULL, 0);
     clients_config_t clients = {

@@ -23,6 +23,7 @@ typedef struct {
     const char *const *names; /* further names for the certificate, NULL-terminated; or NULL */
     const roots_t *roots;     /* from which the authority of the certificate is derived */
     uint16_t door_port;       /* the API port, if a door has it; 0: "http" listens itself */
+    const char *url;          /* at which others reach this master; or NULL */
 } api_server_args_t;
 
 /*  Limits of requests and answers. Bytes are those of an HTTP body or of gRPC messages. */

@@ -1540,6 +1540,11 @@ class Worker(Record):
     """With drain: whether and how long its jobs may finish."""
     mark: WorkerMark = field(default_factory=WorkerMark)
     """Why it may be broken. Other workers get new work first."""
+    ephemeral: bool = False
+    """The masters drain it when it ends, and remove it when it is gone."""
+    idle_timeout_ms: int = 0
+    """With ephemeral: they also remove it when it has been idle for so long; 0: they do not.
+    (ms)"""
 
     _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json,
                        drain_wait=DrainWait.from_json, mark=WorkerMark.from_json)

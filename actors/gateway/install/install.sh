@@ -1,0 +1,95 @@
+# shellcheck shell=sh disable=SC2154,SC3013
+# Installs the portable build of a master, and runs it as a worker. The arguments are those of nexus worker.
+# The master puts $version, $sha256 and $bytes in front of this text; they are empty if it has no such build.
+# Only the last line does something, so a part of this script does nothing.
+
+fail() {
+    code=$1
+    shift
+    printf 'nexus: %s\n' "$*" >&2
+    exit "$code"
+}
+
+find_master() {
+    master=${NEXUS_API_ENDPOINT:-}
+    while [ $# -gt 0 ]; do
+        case $1 in
+        --master | -m) master=${2:-} ;;
+        --master=*) master=${1#*=} ;;
+        esac
+        shift
+    done
+    [ -n "$master" ] || fail 64 "--master URL is missing: run the whole line that nexus worker token prints"
+}
+
+check_machine() {
+    [ "$(uname -sm)" = "Linux x86_64" ] ||
+        fail 69 "this machine is $(uname -sm), but the portable build is for Linux x86_64. Install Nexus from its source here"
+    [ -n "$sha256" ] ||
+        fail 69 "the master has no portable build. Run cmake/portable/build in a checkout of Nexus, and copy the archive into" \
+            "the folder \"portable\" in the master's directory"
+    for program in tar gzip sha256sum; do
+        command -v $program >/dev/null || fail 69 "$program is missing: install it, and run this line again"
+    done
+}
+
+# The checksum has come over a checked connection, so this one needs no check. A master closes the connection of an
+# unknown client after a while. So it continues for as long as bytes arrive.
+download() {
+    echo "nexus: downloading version $version ($(((bytes + 500000) / 1000000)) MB)" >&2
+    size=0 failures=0
+    : >"$stage/archive"
+    while [ "$size" -lt "$bytes" ]; do
+        problem=$(curl -fsSkg --connect-timeout 30 --speed-time 30 --continue-at - --output "$stage/archive" \
+            "${master%/}/install/$sha256" 2>&1) || true
+        before=$size size=$(wc -c <"$stage/archive")
+        if [ "$size" -gt "$before" ]; then failures=0; else failures=$((failures + 1)) && sleep 1; fi
+        [ $failures -lt 5 ] ||
+            fail 69 "the download from $master into $parent has stopped after $size of $bytes bytes: $problem. Run this line again"
+    done
+    [ "$(sha256sum <"$stage/archive")" = "$sha256  -" ] ||
+        fail 65 "the download differs from the master's archive: something on the way has changed it"
+}
+
+unpack() {
+    mkdir "$stage/nexus"
+    gzip --test "$stage/archive" 2>/dev/null ||
+        fail 65 "the master's archive is damaged. Copy it into the folder \"portable\" in the master's directory again"
+    problem=$(tar --extract --gzip --no-same-owner --strip-components=1 --file "$stage/archive" -C "$stage/nexus" 2>&1) ||
+        fail 74 "cannot unpack Nexus in $parent: $(echo "$problem" | head -n 1). NEXUS_INSTALL_DIR names another folder"
+    problem=$("$stage/nexus/nexus" version 2>&1) ||
+        fail 69 "Nexus does not run here. It needs glibc 2.28 or newer, and a folder in which programs may run" \
+            "(NEXUS_INSTALL_DIR names one): $(echo "$problem" | head -n 1)"
+}
+
+# Machines may share the folder, and run this at the same time. So each change is one rename. Former versions stay,
+# because ranks may still use them.
+install_build() {
+    parent=$folder
+    until [ -d "$parent" ]; do parent=$(dirname "$parent"); done
+    stage=$(mktemp -d "$parent/.nexus-XXXXXX" 2>/dev/null) ||
+        fail 73 "cannot write in $parent. Set HOME or NEXUS_INSTALL_DIR to a folder of this user"
+    trap 'rm -rf "$stage"' EXIT
+    trap 'exit 130' HUP INT TERM
+    [ -d "$folder/$build" ] || { download; unpack; }
+    mkdir -p "$folder"
+    [ -d "$folder/$build" ] || mv -T "$stage/nexus" "$folder/$build" 2>/dev/null || [ -d "$folder/$build" ] ||
+        fail 73 "cannot write in $folder"
+    ln -s "$build" "$stage/current"
+    mv -T "$stage/current" "$folder/current"
+    echo "nexus: version $version is installed: $folder/current/nexus" >&2
+}
+
+main() {
+    set -eu
+    find_master "$@"
+    check_machine
+    [ -n "${NEXUS_INSTALL_DIR:-}${HOME:-}" ] || fail 64 "HOME is not set. Set it to a folder of this user"
+    folder=${NEXUS_INSTALL_DIR:-$HOME/.local/lib/nexus}
+    case $folder in /*) ;; *) folder=$PWD/$folder ;; esac
+    build=$version-$(echo "$sha256" | cut -c 1-12)
+    [ "$folder/current" -ef "$folder/$build" ] || (install_build) # -ef: dash and BusyBox have it
+    exec "$folder/current/nexus" worker --upgrade "$@"
+}
+
+main "$@"

@@ -1,0 +1,184 @@
+/*  installer - hands the portable build of Nexus out to new workers */
+#include "actors/gateway/install/installer.h"
+
+#include "nexus_version.h"
+
+#include <dirent.h>
+#include <fcntl.h>
+#include <gnutls/abstract.h>
+#include <jansson.h>
+#include <sodium.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#define PATH   "/install"
+#define PREFIX "nexus-"
+#define SUFFIX "-linux-x86_64.tar.gz"
+
+enum { ARCHIVE_BYTES_MAX = 256 << 20, PIN_SIZE = 45 };
+
+static const char script[] = {
+#include "install.inc"
+    0};
+
+/*  ---- the archive ----------------------------------------------------------------------------- */
+
+/*  Sets "" if the folder has no archive. A newer worker than its masters is not supported. */
+static void choose_version (DIR *folder, char version[32])
+{
+    *version = 0;
+    for (const struct dirent *entry; folder && (entry = readdir (folder));) {
+        char found[32];
+        int end = 0;
+        if (sscanf (entry->d_name, PREFIX "%31[0-9.]" SUFFIX "%n", found, &end) == 1 && end &&
+            !entry->d_name[end] && strverscmp (found, NEXUS_VERSION) <= 0 &&
+            strverscmp (found, version) > 0)
+            memcpy (version, found, sizeof (found));
+    }
+}
+
+static bool is_unchanged (const struct stat *a, const struct stat *b)
+{
+    return a->st_ino == b->st_ino && a->st_size == b->st_size &&
+           a->st_ctim.tv_sec == b->st_ctim.tv_sec && a->st_ctim.tv_nsec == b->st_ctim.tv_nsec;
+}
+
+static void read_archive (installer_t *self, int fd, const struct stat *file)
+{
+    uint8_t *data, hash[crypto_hash_sha256_BYTES];
+    installer_clear (self);
+    self->archive = payload_alloc ((size_t)file->st_size, &data);
+    self->file = *file;
+    if (read (fd, data, self->archive->size) != file->st_size) {
+        installer_clear (self);
+        return;
+    }
+    crypto_hash_sha256 (hash, data, self->archive->size);
+    sodium_bin2hex (self->sha256, sizeof (self->sha256), hash, sizeof (hash));
+}
+
+static void follow_folder (installer_t *self)
+{
+    char path[1200];
+    struct stat file;
+    (void)snprintf (path, sizeof (path), "%s/portable", self->dir);
+    DIR *folder = opendir (path);
+    choose_version (folder, self->version);
+    (void)snprintf (path, sizeof (path), PREFIX "%s" SUFFIX, self->version);
+    const int fd = folder ? openat (dirfd (folder), path, O_RDONLY | O_CLOEXEC | O_NONBLOCK) : -1;
+    if (fd < 0 || fstat (fd, &file) || !S_ISREG (file.st_mode) || !file.st_size ||
+        file.st_size > ARCHIVE_BYTES_MAX)
+        installer_clear (self);
+    else if (!self->archive || !is_unchanged (&file, &self->file))
+        read_archive (self, fd, &file);
+    if (!self->archive)
+        *self->version = 0;
+    if (fd >= 0)
+        close (fd);
+    if (folder)
+        closedir (folder);
+}
+
+void installer_clear (installer_t *self)
+{
+    payload_release (&self->archive);
+    *self->sha256 = 0;
+}
+
+/*  ---- answers --------------------------------------------------------------------------------- */
+
+/*  Takes ownership of the text, which is NULL if memory is short. */
+static void answer_text (installer_answer_t *out, unsigned status, char *text)
+{
+    out->answer = (http_answer_t){.status = text ? status : 503,
+                                  .data = (const uint8_t *)text,
+                                  .size = text ? strlen (text) : 0,
+                                  .release = free,
+                                  .owner = text};
+}
+
+static void answer_script (const installer_t *self, installer_answer_t *out)
+{
+    char *text;
+    const int size = asprintf (&text, "version=%s sha256=%s bytes=%zu\n%s", self->version,
+                               self->sha256, self->archive ? self->archive->size : 0, script);
+    answer_text (out, 200, size < 0 ? NULL : text);
+}
+
+/*  Writes the hash of the certificate's public key, as curl --pinnedpubkey takes it. A renewal keeps that key. */
+static bool find_pin (const tls_identity_t *identity, char pin[PIN_SIZE])
+{
+    gnutls_datum_t certificate, der = {0};
+    gnutls_pubkey_t key = NULL;
+    uint8_t hash[crypto_hash_sha256_BYTES];
+    const bool found =
+        gnutls_certificate_get_crt_raw (identity->credentials, 0, 0, &certificate) >= 0 &&
+        gnutls_pubkey_init (&key) >= 0 &&
+        gnutls_pubkey_import_x509_raw (key, &certificate, GNUTLS_X509_FMT_DER, 0) >= 0 &&
+        gnutls_pubkey_export2 (key, GNUTLS_X509_FMT_DER, &der) >= 0;
+    if (found) {
+        crypto_hash_sha256 (hash, der.data, der.size);
+        sodium_bin2base64 (pin, PIN_SIZE, hash, sizeof (hash), sodium_base64_VARIANT_ORIGINAL);
+    }
+    gnutls_free (der.data);
+    gnutls_pubkey_deinit (key);
+    return found;
+}
+
+static void answer_source (const installer_t *self, installer_answer_t *out)
+{
+    char pin[PIN_SIZE];
+    json_t *json = find_pin (self->identity, pin)
+                       ? json_pack ("{s:s, s:s, s:s}", "url", self->url ? self->url : "", "pin",
+                                    pin, "version", self->version)
+                       : NULL;
+    answer_text (out, 200, json ? json_dumps (json, 0) : NULL);
+    out->type = "application/json";
+    json_decref (json);
+}
+
+static void release_archive (void *archive)
+{
+    payload_release ((payload_t **)&archive);
+}
+
+/*  A server may ignore a range (RFC 9110, section 14.2), and does so with all but "bytes=N-". */
+static void answer_archive (const installer_t *self, const char *range, installer_answer_t *out)
+{
+    const size_t size = self->archive->size;
+    char *end = NULL;
+    size_t from = strncmp (range, "bytes=", 6) == 0 ? strtoul (range + 6, &end, 10) : 0;
+    from = end && strcmp (end, "-") == 0 && from < size ? from : 0;
+    out->answer = (http_answer_t){.status = from ? 206 : 200,
+                                  .data = self->archive->data + from,
+                                  .size = size - from,
+                                  .release = release_archive,
+                                  .owner = payload_retain (self->archive)};
+    out->type = "application/gzip";
+    if (from)
+        (void)snprintf (out->range, sizeof (out->range), "bytes %zu-%zu/%zu", from, size - 1, size);
+}
+
+bool installer_takes (const char *method, const char *path)
+{
+    return (strcmp (method, "GET") == 0 || strcmp (method, "HEAD") == 0) &&
+           (strcmp (path, PATH) == 0 || strncmp (path, PATH "/", sizeof (PATH)) == 0);
+}
+
+void installer_answer (installer_t *self, const char *path, const char *range,
+                       installer_answer_t *out)
+{
+    const char *name = path + strlen (PATH);
+    *out = (installer_answer_t){.type = "text/plain; charset=utf-8"};
+    follow_folder (self);
+    if (!*name)
+        answer_script (self, out);
+    else if (strcmp (name, "/source") == 0)
+        answer_source (self, out);
+    else if (self->archive && strcmp (name + 1, self->sha256) == 0)
+        answer_archive (self, range, out);
+    else
+        answer_text (out, 404, strdup ("This master has no such archive now.\n"));
+}

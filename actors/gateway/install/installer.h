@@ -1,0 +1,39 @@
+/*  installer - hands the portable build of Nexus out to new workers
+
+    No path needs a token, because a new machine has none that the API knows.
+
+        /install          the script (install.sh), with the checksum of the archive
+        /install/SHA256   the archive; "Range: bytes=N-" continues a download
+        /install/source   JSON for the command that prints the line: url, pin and version
+
+    The archive is DIR/portable/nexus-VERSION-linux-x86_64.tar.gz, with the highest version that is not
+    above the master's. It is read when it has changed, and stays in memory.
+*/
+#pragma once
+
+#include "actors/gateway/http/connection.h"
+#include "runtime/message.h"
+
+#include <sys/stat.h>
+
+/*  All zero but the first three, which are borrowed: it has read no archive. */
+typedef struct {
+    const char *dir, *url; /* of this master */
+    const tls_identity_t *identity;
+    payload_t *archive; /* or NULL */
+    struct stat file;
+    char version[32], sha256[65];
+} installer_t;
+
+typedef struct {
+    http_answer_t answer;
+    const char *type;
+    char range[80]; /* for Content-Range; "": none */
+} installer_answer_t;
+
+/*  Returns true if this request is for the installer. */
+bool installer_takes (const char *method, const char *path);
+/*  Answers such a request. range: its header, or "". */
+void installer_answer (installer_t *self, const char *path, const char *range,
+                       installer_answer_t *out);
+void installer_clear (installer_t *self);

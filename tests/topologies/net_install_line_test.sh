@@ -1,0 +1,100 @@
+#!/usr/bin/env bash
+# The line that installs a worker: behind a proxy, run again, with a new build, and with each fault of the download.
+# The archive has the program of this build. nightly/net_portable_test.sh has the real one.
+[ "$(uname -m)" = x86_64 ] || { echo "skipped: the portable build exists only for x86_64"; exit 77; }
+# shellcheck source=tests/topologies/internet.sh
+. "$(dirname "$0")/internet.sh"
+# shellcheck source=tests/topologies/printed.sh
+. "$root/tests/topologies/printed.sh"
+
+add_public server 1
+add_public proxy 2
+add_router office 11 192.168.1
+add_private office pc 192.168.1.10
+new_cluster server 198.51.100.1
+folder=$(master_dir server)/portable
+home=$work/homes/pc
+
+# A function runs the line, because only that has a variable of this shell.
+run() { on pc env "${@:2}" timeout 60 sh -c "$1"; }
+expect_nothing_left() { [ -z "$(ls -A "$home")" ] || fail "left over: $(find "$home")"; }
+pack() {
+    echo "$1" >"$work/build/checksum"
+    sh "$work/build/pack.sh" "$folder"
+}
+
+echo "== without a portable build"
+has_printed server "cmake/portable/build $folder" || fail "the master does not say how to get a portable build"
+expect 0 "cmake/portable/build" on server nexus worker token
+expect 69 "has no portable build.*cmake/portable/build" \
+    run 'curl -sk https://198.51.100.1:7443/install | sh -s -- --master https://198.51.100.1:7443'
+
+mkdir "$work/build"
+strip -o "$work/build/nexus" "$nexus"
+cp "$root/cmake/portable/pack.sh" "$work/build"
+pack first
+echo newer >"$folder/nexus-99.0.0-linux-x86_64.tar.gz"
+echo older >"$folder/nexus-0.1.0-linux-x86_64.tar.gz"
+(umask 022 && on server nexus worker token >"$work/token" 2>"$work/line")
+[[ $(<"$work/token") =~ ^nexus-join-[A-Za-z0-9_-]+$ ]] || fail "standard output is not the token alone"
+[ "$(stat -c %a "$work/line")" = 600 ] || fail "others may read the line"
+line="$(grep -o 'sh -c .*' "$work/line") --name pc --cpu 1"
+
+echo "== faults"
+mkdir "$work/arm"
+printf '#!/bin/sh\necho Linux aarch64\n' >"$work/arm/uname" # a double of a processor that this machine lacks
+chmod +x "$work/arm/uname"
+expect 69 "this machine is Linux aarch64" run "$line" PATH="$work/arm:$PATH"
+expect 69 "public key does not match" run "$(sed -E 's|sha256//....|sha256//AAAA|' <<<"$line")"
+expect 69 "onnect" run "${line//7443/7}"
+expect 73 "cannot write in /proc" run "$line" NEXUS_INSTALL_DIR=/proc/nexus
+through() {
+    [ -z "${path:-}" ] || stop_process KILL "$path"
+    start_at server "$1" /usr/bin/python3 "$root/tests/topologies/bad_path.py" "$(master_dir server)" "$1"
+    path=$!
+    await_printed "$1" listens
+}
+through flip
+expect 65 "something on the way has changed it" run "${line//7443/8443}"
+through stall
+expect 69 "has stopped after [0-9]+ of [0-9]+ bytes" run "${line//7443/8443}"
+archive=$(echo "$folder"/nexus-0.[2-9]*)
+printf damage | dd of="$archive" bs=1 seek=100000 conv=notrunc status=none
+expect 65 "the master's archive is damaged" run "$line"
+expect_nothing_left
+rm "$archive"
+pack first
+
+echo "== a download that breaks again and again"
+through cut
+expect 0 "^Usage: nexus worker" run "${line//7443/8443} --help" NEXUS_INSTALL_DIR="$work/it's there"
+
+echo "== through a proxy"
+start_proxy proxy 7443
+drop_new office forward ip daddr 198.51.100.1
+proxy=https_proxy=http://198.51.100.2:8888
+paste_on pc "env $proxy sh -c 'exec $(sed "s/'/'\\\\''/g" <<<"$line")'"
+worker=$!
+until_true 60 "the worker" sees_worker server pc
+echo "{name: stays, command: [sh, -c, 'echo \$\$; until [ -e $work/end ]; do sleep 0.1; done']}" >"$work/job.yaml"
+on server nexus job submit "$work/job.yaml"
+until_true 60 "the rank" expect 0 '^[0-9]+$' on server nexus job logs stays-1
+
+echo "== again, and with a new build"
+before=$(ls -liA "$home/.local/lib/nexus")
+expect 0 "nothing has changed" run "$line" "$proxy"
+[ "$(ls -liA "$home/.local/lib/nexus")" = "$before" ] || fail "the installation has changed"
+pack second
+expect 0 "runs this version now, and has kept its ranks" run "$line" "$proxy"
+expect 0 '^second$' cat "$(dirname "$(readlink "/proc/$worker/exe")")/checksum"
+touch "$work/end"
+on server nexus job watch stays-1
+[ "$(on server nexus job show stays-1 --json | field attempt)" = 0 ] || fail "the rank was restarted"
+expect 73 "runs another installation" on pc nexus worker --upgrade --name pc
+expect 65 "needs systemd" run "$line --service" "$proxy"
+
+echo "== a master that is a portable build hands itself out"
+add_public second 3
+paste_on second "$work/build/nexus master --new 198.51.100.3"
+await_printed second "sh -c .*pinnedpubkey"
+cmp "$archive" "$(master_dir second)/portable/${archive##*/}"
