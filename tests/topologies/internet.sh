@@ -12,9 +12,11 @@
 #
 # Each machine is a network namespace. The test's own namespace forwards between them, and has no route to the real
 # network. The test needs no root.
+# With INTERNET_USERS=yes it does, and can then change to other users.
 if [ "${INTERNET_INSIDE:-}" != yes ]; then
     PATH=$PATH:/usr/sbin:/sbin
     alone=(unshare --map-root-user --net --mount-proc --pid --fork --kill-child)
+    [ "${INTERNET_USERS:-}" != yes ] || unset 'alone[1]'
     "${alone[@]}" sh -c 'ip link add type veth && nft "add table ip t; add chain ip t c { type nat hook input priority 0; }"' ||
         { echo "cannot emulate networks: this needs user namespaces, iproute2 and nftables with NAT" >&2; exit 77; }
     INTERNET_INSIDE=yes exec "${alone[@]}" bash "$0" "$@"
