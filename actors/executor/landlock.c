@@ -5,7 +5,6 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
-#include <linux/landlock.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>
@@ -14,25 +13,24 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-/*  These are new in Linux 6.12. The values are the same as in the kernel's header. */
-#define SCOPE_SIGNAL (1ULL << 1)
+/*  As in linux/landlock.h. */
+enum { CREATE_RULESET = 444, ADD_RULE, RESTRICT_SELF };
+enum { ASK_VERSION = 1, RULE_PATH_BENEATH = 1, SCOPE_SIGNAL = 1 << 1 };
+enum {
+    ACCESS_FILE = 7,          /* to execute, write and read */
+    ACCESS_DIRECTORY = 0x3ff0 /* to remove, make and move entries; not to list them */
+};
 typedef struct {
     uint64_t handled_access_fs;
     uint64_t handled_access_net;
     uint64_t scoped;
 } ruleset_t;
+typedef struct __attribute__ ((packed)) {
+    uint64_t allowed_access;
+    int32_t parent_fd;
+} path_beneath_t;
 
 enum { ABI_REFER = 2, ABI_SCOPES = 6, SIZE_BEFORE_NET = 8 };
-
-/*  Without LANDLOCK_ACCESS_FS_READ_DIR, so that tasks can still list the directories above a
-    hidden one. */
-static const uint64_t file_access =
-    LANDLOCK_ACCESS_FS_EXECUTE | LANDLOCK_ACCESS_FS_WRITE_FILE | LANDLOCK_ACCESS_FS_READ_FILE;
-static const uint64_t directory_access =
-    LANDLOCK_ACCESS_FS_REMOVE_DIR | LANDLOCK_ACCESS_FS_REMOVE_FILE | LANDLOCK_ACCESS_FS_MAKE_CHAR |
-    LANDLOCK_ACCESS_FS_MAKE_DIR | LANDLOCK_ACCESS_FS_MAKE_REG | LANDLOCK_ACCESS_FS_MAKE_SOCK |
-    LANDLOCK_ACCESS_FS_MAKE_FIFO | LANDLOCK_ACCESS_FS_MAKE_BLOCK | LANDLOCK_ACCESS_FS_MAKE_SYM |
-    LANDLOCK_ACCESS_FS_REFER;
 
 typedef struct {
     int fd;
@@ -44,14 +42,13 @@ typedef struct {
 static int allow (const rules_t *rules, const char *path)
 {
     struct stat status;
-    struct landlock_path_beneath_attr rule = {.parent_fd =
-                                                  open (path, O_PATH | O_NOFOLLOW | O_CLOEXEC)};
+    path_beneath_t rule = {.parent_fd = open (path, O_PATH | O_NOFOLLOW | O_CLOEXEC)};
     if (rule.parent_fd < 0)
         return errno == ENOENT || errno == EACCES ? 0 : errno;
     int rc = fstat (rule.parent_fd, &status) ? errno : 0;
-    rule.allowed_access = file_access | (S_ISDIR (status.st_mode) ? directory_access : 0);
+    rule.allowed_access = ACCESS_FILE | (S_ISDIR (status.st_mode) ? ACCESS_DIRECTORY : 0);
     if (!rc && !S_ISLNK (status.st_mode) &&
-        syscall (SYS_landlock_add_rule, rules->fd, LANDLOCK_RULE_PATH_BENEATH, &rule, 0))
+        syscall (ADD_RULE, rules->fd, RULE_PATH_BENEATH, &rule, 0))
         rc = errno;
     close (rule.parent_fd);
     return rc;
@@ -94,22 +91,22 @@ int landlock_restrict (const char *const *hidden, size_t count, const char *cons
 {
     if (prctl (PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
         return errno;
-    long abi = syscall (SYS_landlock_create_ruleset, NULL, 0, LANDLOCK_CREATE_RULESET_VERSION);
+    long abi = syscall (CREATE_RULESET, NULL, 0, ASK_VERSION);
     if (abi < ABI_REFER) /* older versions do not allow files to move to another directory */
         return abi < 0 ? errno : EOPNOTSUPP;
     if (!count && abi < ABI_SCOPES)
         return 0;
-    ruleset_t set = {.handled_access_fs = count ? file_access | directory_access : 0,
+    ruleset_t set = {.handled_access_fs = count ? ACCESS_FILE | ACCESS_DIRECTORY : 0,
                      .scoped = abi < ABI_SCOPES ? 0 : SCOPE_SIGNAL};
     rules_t rules = {.hidden = hidden, .count = count};
-    rules.fd = (int)syscall (SYS_landlock_create_ruleset, &set,
+    rules.fd = (int)syscall (CREATE_RULESET, &set,
                              abi < ABI_SCOPES ? SIZE_BEFORE_NET : sizeof (set), 0);
     if (rules.fd < 0)
         return errno;
     int rc = count ? allow_others (&rules, "/") : 0;
     for (size_t i = 0; !rc && i < shown_count; i++)
         rc = shown[i] ? allow (&rules, shown[i]) : 0;
-    if (!rc && syscall (SYS_landlock_restrict_self, rules.fd, 0))
+    if (!rc && syscall (RESTRICT_SELF, rules.fd, 0))
         rc = errno;
     close (rules.fd);
     return rc;

@@ -1,7 +1,7 @@
 /*  landlock - the kernel's sandbox for programs without privileges
 
     It uses system calls, because C libraries have no functions for Landlock, and the headers of
-    Debian 12 lack its newer parts. See landlock(7), and Documentation/userspace-api/landlock.rst in
+    older systems lack it. See landlock(7), and Documentation/userspace-api/landlock.rst in
     the kernel's source.
 */
 #pragma once

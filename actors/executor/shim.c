@@ -26,6 +26,10 @@
 #define KEEP_MEMORY
 #endif
 
+#ifndef SYS_close_range
+#define SYS_close_range 436
+#endif
+
 enum {
     PROCESSES_MAX = 65536,
     LOOKS_MAX = 10, /* limit, because some systems hide the parents of other users' processes */

@@ -60,7 +60,8 @@ former=$(cat "$lock")
 stop_process KILL "$former"
 until_true 60 "the next process" eval "[ \"\$(cat '$lock')\" != $former ]"
 echo '{name: path, command: [printenv, PATH]}' >job.yaml
-on server timeout 60 nexus job submit job.yaml --wait | grep -F '/odd "$ path:'
+on server timeout 60 nexus job submit job.yaml --wait
+on server nexus job logs path-3 | grep -F '/odd "$ path:'
 run "systemctl --user disable --now nexus-worker-pc"
 printf '[Service]\nExecStart=\nExecStart=/bin/false\n' >"$work/a home/.config/systemd/user/service.d/broken.conf"
 expect 69 "its service is turned off" run "$line --service --name pc"

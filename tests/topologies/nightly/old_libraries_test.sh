@@ -12,7 +12,7 @@ export PATH=/opt/bin:/usr/bin:/bin HOME=/tmp
 unset NEXUS_DIR XDG_CACHE_HOME
 cd /tmp
 cmake -S /mnt -B build -DNEXUS_WHEEL=ON -DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_FLAGS_DEBUG=-Werror=implicit-function-declaration
-cmake --build build --parallel "$(nproc)"
+cmake --build build --parallel "$(nproc)" -- --keep-going
 echo '{name: hello, command: [echo, hello]}' >job.yaml
 build/nexus up --detach --masters 1 --workers 1
 build/nexus job submit job.yaml --env A=B --wait
@@ -27,5 +27,5 @@ unshare --mount --pid --fork --kill-child bash -euc '
     mount -t proc proc proc
     mount -t tmpfs tmpfs tmp
     chroot . sh -e' - "$("$root/tests/debian11" libraries)" "$root" "$("$root/tests/conda" oldest-cmake)" \
-    <"$work/inside.sh" >"$work/log" 2>&1 || fail "$(tail -40 "$work/log")"
+    <"$work/inside.sh" >"$work/log" 2>&1 || fail "$(grep -v 'Building C' "$work/log" | tail -40)"
 expect 0 succeeded cat "$work/log"
