@@ -498,7 +498,10 @@ grpc_session_t *grpc_session_new (const grpc_events_t *events, void *owner)
         {NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, GRPC_STREAMS_MAX},
         {NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, GRPC_AHEAD_BYTES_MAX},
         {NGHTTP2_SETTINGS_MAX_HEADER_LIST_SIZE, GRPC_HEADER_BYTES_MAX},
-        {NGHTTP2_SETTINGS_NO_RFC7540_PRIORITIES, 1}};
+#if NGHTTP2_VERSION_NUM >= 0x013100
+        {NGHTTP2_SETTINGS_NO_RFC7540_PRIORITIES, 1},
+#endif
+    };
     grpc_session_t *self = calloc (1, sizeof (*self));
     if (!self)
         return NULL;
