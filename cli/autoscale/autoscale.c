@@ -325,13 +325,24 @@ static int read_parked (autoscaler_t *self, planner_input_t *input, nexus_error_
     return 0;
 }
 
+static bool has_joining (const fleet_t *fleet)
+{
+    for (size_t i = 0; i < fleet->machines.count; i++)
+        if (fleet->machines.items[i].phase == MACHINE_JOINING)
+            return true;
+    return false;
+}
+
 static int read_cluster (autoscaler_t *self, planner_input_t *input, nexus_error_t *error)
 {
     *input = (planner_input_t){.file = &self->file,
                                .fleet = self->fleet,
                                .commands = self->runner.commands.items,
                                .command_count = self->runner.commands.count};
-    if (client_fetch (self->client, "/api/v1/workers", NULL, &worker_list_record, &self->round,
+    if ((has_joining (&self->fleet) &&
+         client_fetch (self->client, "/api/v1/events?topic=worker&tail=1000&limit=1000", NULL,
+                       &event_list_record, &self->round, &input->events, error)) ||
+        client_fetch (self->client, "/api/v1/workers", NULL, &worker_list_record, &self->round,
                       &input->workers, error) ||
         read_parked (self, input, error) ||
         client_fetch (self->client, "/api/v1/scaling", NULL, &scaling_record, &self->round,

@@ -249,6 +249,16 @@ static void welcome (planner_t *self, member_t *member)
     check_new_machine (self, member);
 }
 
+/*  Returns whether its worker has come and gone between two plans, as an ephemeral one can. */
+static bool has_left (const planner_t *self, const member_t *member)
+{
+    const event_list_t *list = &self->input->events;
+    for (size_t i = 0; !member->status && i < list->events.count; i++)
+        if (strcmp (list->events.items[i].name, member->machine.name) == 0)
+            return true;
+    return false;
+}
+
 static void step_adding (planner_t *self, member_t *member)
 {
     const pool_command_t *command = member->command;
@@ -268,6 +278,11 @@ static void step_joining (planner_t *self, member_t *member)
 {
     if (has_reported (member))
         welcome (self, member);
+    else if (has_left (self, member))
+        enter (self, member, MACHINE_REMOVING, 0,
+               arena_printf (
+                   self->arena, "its worker has left at once; the pool %s pauses for %" PRId64 " s",
+                   member->pool->name, pause_pool (self, backoff_of (self, member->pool))));
     else if (is_due (self, member))
         give_up (self, member, "no worker of this name has joined within join_timeout");
 }

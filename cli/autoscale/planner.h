@@ -56,6 +56,7 @@ typedef struct {
     const parked_t *parked; /* for each of the workers; NULL: none has parked aggregators */
     scaling_t scaling; /* read after workers: else a job that starts between both counts twice */
     site_list_t sites;
+    event_list_t events; /* the newest of workers, if a machine is joining; read before workers */
     const pool_command_t *commands;
     size_t command_count;
     int64_t now_ms; /* since 1970 */

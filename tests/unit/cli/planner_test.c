@@ -91,6 +91,26 @@ static void test_machines_on_their_way_count (void **state)
     assert_string_equal (added_for (gangs (5, 1, 1)), "cheap");
 }
 
+static void test_a_machine_that_came_and_went_is_replaced (void **state)
+{
+    (void)state;
+    file.pools.items[DEAR].max = file.pools.items[GPU_POOL].max = 0;
+    assert_string_equal (added_for (gangs (1, 1, 2)), "cheap");
+    input.fleet = plan.fleet;
+    input.fleet.machines.items[0].phase = MACHINE_JOINING;
+    event_t event = {.name = "other"};
+    input.events.events.items = &event;
+    input.events.events.count = 1;
+    assert_string_equal (added_for (gangs (1, 1, 2)), "");
+    assert_int_equal (plan.fleet.machines.items[0].phase, MACHINE_JOINING);
+    event.name = input.fleet.machines.items[0].name;
+    assert_string_equal (added_for (gangs (1, 1, 2)), ""); /* the pool pauses */
+    assert_int_equal (plan.fleet.machines.items[0].phase, MACHINE_REMOVING);
+    input.fleet = plan.fleet;
+    input.now_ms += 10 * (int64_t)SECOND;
+    assert_string_equal (added_for (gangs (1, 1, 2)), "cheap");
+}
+
 static void test_a_gang_gets_all_machines_or_none (void **state)
 {
     (void)state;
@@ -638,6 +658,7 @@ int main (void)
     const struct CMUnitTest tests[] = {
         TEST (test_the_lowest_price_for_each_rank_wins),
         TEST (test_machines_on_their_way_count),
+        TEST (test_a_machine_that_came_and_went_is_replaced),
         TEST (test_a_gang_gets_all_machines_or_none),
         TEST (test_requirements_choose_the_pool),
         TEST (test_the_next_pool_follows_a_failure),
