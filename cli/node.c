@@ -32,8 +32,9 @@ static const option_t worker_options[] = {CONFIG_OPTION, WORKER_OPTIONS, {0}};
 
 /*  Returns a descriptor that reads SIGTERM and SIGINT, and for a worker SIGUSR2 and SIGALRM. Blocks these signals
     for this thread and the threads that it creates. They stay blocked through a restart. */
-static int open_signals (bool is_worker)
+static int open_signals (bool is_worker, bool is_ephemeral)
 {
+    struct sigaction hangup;
     sigset_t set;
     sigemptyset (&set);
     sigaddset (&set, SIGTERM);
@@ -42,6 +43,8 @@ static int open_signals (bool is_worker)
         sigaddset (&set, SIGUSR2);
         sigaddset (&set, SIGALRM);
     }
+    if (is_ephemeral && !sigaction (SIGHUP, NULL, &hangup) && hangup.sa_handler != SIG_IGN)
+        sigaddset (&set, SIGHUP); /* its terminal closes, and it has no nohup */
     sigprocmask (SIG_BLOCK, &set, NULL);
     signal (SIGPIPE, SIG_IGN);
     return signalfd (-1, &set, SFD_CLOEXEC);
@@ -85,8 +88,8 @@ static int check_started (zactor_t *node, nexus_error_t *error)
 }
 
 /*  Waits until the node ends by itself or a signal stops it. The first signal makes a worker
-    stop its tasks; a second one kills them. The alarm of a lifetime stops them too, but is not counted. Meanwhile it finishes the set-up of a master, unless
-    welcome is NULL. reexec is NULL for a master. Returns the exit code. */
+    stop its tasks; a second one kills them. SIGALRM and SIGHUP stop them too, but are not counted.
+    Meanwhile it finishes the set-up of a master, unless welcome is NULL. reexec is NULL for a master. Returns the exit code. */
 static int await_end (zactor_t *node, int signals, const reexec_t *reexec, bool is_ephemeral,
                       master_welcome_t *welcome)
 {
@@ -111,10 +114,11 @@ static int await_end (zactor_t *node, int signals, const reexec_t *reexec, bool 
                      !(is_ephemeral && error.code == NEXUS_REMOVED))
                 code = command_fail (&error);
         } else if (read (signals, &info, sizeof (info)) == sizeof (info) && reexec) {
-            stop_signals += info.ssi_signo == SIGTERM || info.ssi_signo == SIGINT;
+            const bool counts = info.ssi_signo == SIGTERM || info.ssi_signo == SIGINT;
+            stop_signals += counts;
             if (info.ssi_signo == SIGUSR2)
                 zstr_send (node, "RESTART");
-            else if (!stopping || (stop_signals > 1 && info.ssi_signo != SIGALRM))
+            else if (!stopping || (counts && stop_signals > 1))
                 zstr_send (node, "STOP");
             stopping |= info.ssi_signo != SIGUSR2;
         } else
@@ -132,7 +136,7 @@ static int run_node (const char *config, reexec_t *reexec, bool is_ephemeral,
                      master_welcome_t *welcome)
 {
     nexus_error_t error;
-    int signals = open_signals (reexec);
+    int signals = open_signals (reexec, is_ephemeral);
     zsys_init ();
     zsys_handler_set (NULL);
     /*  Tasks inherit the limit of a worker, and some programs loop over all possible descriptors. */
@@ -200,7 +204,7 @@ static void warn_unused_options (const options_t *options, const char *config)
 static void set_alarm (int64_t leaving_s)
 {
     const int64_t left_s = leaving_s - time (NULL);
-    close (open_signals (true));
+    close (open_signals (true, true));
     alarm (left_s > 1 ? (unsigned)left_s : 1);
     fprintf (stderr, "nexus: this worker begins to leave in %s, before its time is over\n",
              figure_duration (left_s > 1 ? 1000 * left_s : 1000).text);

@@ -92,7 +92,7 @@ static void print_workers (const void *value)
     arena_reset (&arena);
     table_show (&table, 0);
     if (!list->workers.count)
-        fprintf (stderr, "no workers have joined yet\n");
+        fprintf (stderr, "the cluster has no workers\n");
 }
 
 static int run_list (options_t *options)

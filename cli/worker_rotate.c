@@ -146,7 +146,7 @@ static int conclude (rotation_t *self)
     if (self->is_json)
         print_json (self);
     if (!count)
-        (void)fprintf (stderr, "no workers have joined yet\n");
+        (void)fprintf (stderr, "the cluster has no workers\n");
     if (pending)
         (void)fprintf (stderr,
                        "nexus: %zu of %zu old keys %s still valid. The masters continue by "

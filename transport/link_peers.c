@@ -201,8 +201,10 @@ void link_drop (link_t *self, peer_t *peer, drop_t reason, const char *detail)
         peer = &self->unknown;
     metric_add (self->metrics.dropped[reason], 1);
     uint64_t times = log_repeat_due (&peer->dropped[reason], context_now (self->ctx));
-    /*  A rank that is not connected asks again when it is. */
-    bool harmless = reason == DROP_DEADLINE && self->config->data && peer->entry.role == ROLE_TASK;
+    /*  A rank that is not connected asks again when it is. A removed worker learns that late. */
+    bool harmless =
+        (reason == DROP_DEADLINE && self->config->data && peer->entry.role == ROLE_TASK) ||
+        (reason == DROP_ROLE && peer->entry.role == ROLE_REMOVED);
     if (times)
         log_at (context_log (self->ctx), harmless ? LOG_LEVEL_INFO : LOG_LEVEL_WARNING,
                 "dropped a message", LOG_TEXT ("reason", link_drop_reasons[reason].name),

@@ -43,6 +43,7 @@ typedef struct {
     int control;    /* the shim's end */
     int cgroup;     /* for cgroup_enter; or -1 */
     char name[128]; /* the name that ps shows */
+    bool is_revocable;
 } plan_t;
 
 /*  ---- program --------------------------------------------------------------------------- */
@@ -205,7 +206,7 @@ static void run_child (const void *argument)
 static void run_shim (const void *argument)
 {
     const plan_t *plan = argument;
-    shim_run (plan->control, plan->name, run_child, plan);
+    shim_run (plan->control, plan->name, plan->is_revocable, run_child, plan);
 }
 
 /*  Waits until the program runs. Returns 0, or the errno of the failure; the errno is negative
@@ -440,6 +441,7 @@ static int launch (const launch_config_t *config, const task_order_t *order,
         .program_fd = prepares ? nexus : -1,
         .input = -1,
         .cgroup = -1,
+        .is_revocable = config->is_revocable,
         .output = setup ? setup->output : -1};
     snprintf (plan.name, sizeof (plan.name), "%s.%" PRIu64, order->job_id, order->rank);
     int rc = prepares

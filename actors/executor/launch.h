@@ -25,6 +25,7 @@ typedef struct {
     gpu_names_t *gpu_names; /* NULL: CUDA knows the GPUs by their numbers */
     const char *nexus;      /* that program, as a path or a name for the PATH */
     cgroup_tree_t *cgroups; /* NULL: tasks stay in the worker's cgroup */
+    bool is_revocable;      /* the machine may be taken away, with a signal to each process */
 } launch_config_t;
 
 enum { LAUNCH_VARIABLES_MAX = 8 };

@@ -337,22 +337,36 @@ static bool take_order (pid_t first)
     return true;
 }
 
+/*  Slurm, systemd and a shutdown send SIGTERM to all processes, in any order. A program that ends of it has
+    neither succeeded nor failed, and the worker knows that only if it has ordered the stop before it hears
+    of the end. Returns true if an order has come. */
+static bool await_order (bool is_revocable)
+{
+    struct pollfd control = {.fd = CONTROL, .events = POLLIN};
+    sigset_t pending;
+    return (is_revocable && poll (&control, 1, SHIM_SETTLE_MS) > 0) ||
+           (!sigpending (&pending) && sigismember (&pending, SIGTERM) &&
+            poll (&control, 1, SHIM_SIGNALLED_MS) > 0);
+}
+
 static void wake (int number)
 {
     (void)number;
 }
 
-_Noreturn static void supervise (pid_t first)
+_Noreturn static void supervise (pid_t first, bool is_revocable)
 {
     shim_report_t report = {.pid = first, .exit_code = -1};
     const struct timespec again = {.tv_nsec = KILL_AGAIN_MS * 1000000};
-    bool told = false, killing = false;
+    bool told = false, killing = false, has_order = false;
     sigset_t others;
     sigfillset (&others);
     sigdelset (&others, SIGCHLD); /* SIGCHLD is unblocked only during ppoll */
     signal (SIGCHLD, wake);
     for (;;) {
         report.left = reap (&report);
+        if (report.exit_code >= 0 && !told && !has_order && await_order (is_revocable))
+            killing = !take_order (first);
         if (report.exit_code >= 0 && (!told || !report.left))
             told = send (CONTROL, &report, sizeof (report), MSG_NOSIGNAL) != 0;
         if (!report.left)
@@ -360,13 +374,15 @@ _Noreturn static void supervise (pid_t first)
         if (killing)
             signal_all (first, SIGKILL); /* repeated, because processes may fork */
         struct pollfd control = {.fd = killing ? -1 : CONTROL, .events = POLLIN};
-        if (ppoll (&control, 1, killing ? &again : NULL, &others) > 0)
+        if (ppoll (&control, 1, killing ? &again : NULL, &others) > 0) {
+            has_order = true;
             killing = !take_order (first);
+        }
     }
 }
 
-_Noreturn void shim_run (int control, const char *name, void (*run) (const void *argument),
-                         const void *argument)
+_Noreturn void shim_run (int control, const char *name, bool is_revocable,
+                         void (*run) (const void *argument), const void *argument)
 {
     /*  This copy of the worker's memory contains its keys. The task may run as the same user, so
         it must not be able to read this memory. */
@@ -406,7 +422,7 @@ _Noreturn void shim_run (int control, const char *name, void (*run) (const void 
     dup2 (control, CONTROL);
     shim_close_from (CONTROL + 1);
     drop_memory ();
-    supervise (pid);
+    supervise (pid, is_revocable);
 }
 
 /*  ---- in the worker --------------------------------------------------------------------- */

@@ -26,11 +26,15 @@ typedef struct {
     bool left;     /* the first process has ended, and others of the task still run */
 } shim_report_t;
 
+/*  How long the report of an end waits for the order to stop: if the machine is revocable, and if the shim
+    itself has got SIGTERM. */
+enum { SHIM_SETTLE_MS = 500, SHIM_SIGNALLED_MS = 3000 };
+
 /*  Turns a forked child into the shim. It forks the task's first process, which calls run, and
     ends when the last process of the task has ended. name is the name that ps shows. Uses system
     calls only, because other threads of the worker may have held any lock at the fork. */
-_Noreturn void shim_run (int control, const char *name, void (*run) (const void *argument),
-                         const void *argument);
+_Noreturn void shim_run (int control, const char *name, bool is_revocable,
+                         void (*run) (const void *argument), const void *argument);
 
 /*  Closes all descriptors from first on. Uses system calls only. */
 void shim_close_from (int first);

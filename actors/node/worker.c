@@ -429,6 +429,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                           .sandbox = self->sandbox,
                           .cgroups = self->cgroups,
                           .gpu_names = self->gpus.names,
+                          .is_revocable = config->ephemeral,
                           .nexus = self->gpus.program};
     self->trimmer =
         (trimmer_args_t){.dir = config->dir, .bytes_max = config->files.environment_bytes};

@@ -40,6 +40,7 @@ void missing_outputs_print_place (const job_detail_t *detail, const task_t *task
     if (run && !run->not_started && !(workdir && *workdir))
         printable_print (stderr,
                          "nexus: what rank %" PRIu64 " has written stays on worker %s for up to a "
-                         "week (files.keep), in tasks/%s.%" PRIu64 " of the worker's folder\n",
+                         "week (files.keep), in tasks/%s.%" PRIu64
+                         " of the worker's folder, unless that worker is ephemeral\n",
                          task->rank, run->worker_name, detail->job.id, task->rank);
 }

@@ -15,7 +15,7 @@ start() { "$nexus" worker --dir "$pool" --cpu 1 "$@" >>"$dir/ephemeral/node.log"
 has_workers() { [ "$("$nexus" worker list 2>/dev/null | grep -c "${2:- active  *yes }")" = "$1" ]; }
 has_logged() { "$nexus" job logs "$1" | grep -q "$2"; }
 expect_no_trace() {
-    expect 0 "no workers have joined" "$nexus" worker list
+    expect 0 "has no workers" "$nexus" worker list
     [ "$(ls -A "$pool")" = foreign ] || fail "left over: $(ls -A "$pool")"
 }
 submit() {
@@ -55,6 +55,19 @@ expect_no_trace
 (cd "$work" && "$nexus" job fetch "$job")
 expect 0 '^42$' cat "$work/$job/rank-0/result"
 expect 0 '^last words$' cat "$work/$job/rank-0/rest"
+
+echo "== a rank that is signalled before its worker has not succeeded; a terminal closes"
+start --ephemeral
+job=$(submit signalled "trap \"exit 0\" TERM; echo \$PPID \$\$ >$work/pids; echo runs; while :; do sleep 0.1; done")
+until_true 60 "the rank" has_logged "$job" runs
+read -r shim rank <"$work/pids"
+kill "$shim" "$rank"
+until_true 60 "the end of the rank" test ! -e "/proc/$rank"
+kill -HUP $!
+wait $!
+expect_no_trace
+expect 0 '^ *0  *waiting ' "$nexus" job show "$job"
+"$nexus" job stop "$job"
 
 echo "== it leaves before its lifetime ends"
 start --lifetime 6s

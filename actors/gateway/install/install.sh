@@ -87,6 +87,7 @@ main() {
     [ -n "${NEXUS_INSTALL_DIR:-}${HOME:-}" ] || fail 64 "HOME is not set. Set it to a folder of this user"
     folder=${NEXUS_INSTALL_DIR:-$HOME/.local/lib/nexus}
     case $folder in /*) ;; *) folder=$PWD/$folder ;; esac
+    case $folder in *:*) fail 64 "Python cannot use $folder, because of its colon. NEXUS_INSTALL_DIR names another folder" ;; esac
     build=$version-$(echo "$sha256" | cut -c 1-12)
     [ "$folder/current" -ef "$folder/$build" ] || (install_build) # -ef: dash and BusyBox have it
     exec "$folder/current/nexus" worker --upgrade "$@"

@@ -23,4 +23,4 @@ def describe_place(detail: JobDetail, rank: int = 0) -> str:
     if not runs or runs[-1].not_started or detail.job.spec.workdir:
         return ""
     return (f"; what rank {rank} has written stays on worker {runs[-1].worker_name} for up to a week (files.keep), "
-            f"in tasks/{detail.job.id}.{rank} of the worker's folder")
+            f"in tasks/{detail.job.id}.{rank} of the worker's folder, unless that worker is ephemeral")
