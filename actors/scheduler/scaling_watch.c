@@ -120,7 +120,7 @@ static void propose_departures (scaling_watch_t *self, context_t *ctx,
     for (size_t i = 0; i < cluster->worker_count && command.departures.count < DEPARTURES_MAX;
          i++) {
         const worker_t *worker = &cluster->workers[i].worker;
-        if (!worker->ephemeral)
+        if (!worker->ephemeral) /* NOLINT(clang-analyzer-core.NullDereference): it is in an array */
             continue;
         const worker_report_t *report = worker_sync_find_report (self->reports, &worker->key);
         const departure_step_t step = departures_choose (

@@ -73,6 +73,7 @@ echo "== through a proxy"
 start_proxy proxy 7443
 drop_new office forward ip daddr 198.51.100.1
 proxy=https_proxy=http://198.51.100.2:8888
+# shellcheck disable=SC2001
 paste_on pc "env $proxy sh -c 'exec $(sed "s/'/'\\\\''/g" <<<"$line")'"
 worker=$!
 until_true 60 "the worker" sees_worker server pc

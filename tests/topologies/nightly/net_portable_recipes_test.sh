@@ -15,7 +15,7 @@ runs_pool() {
     until_true 60 "the end of their directories" eval "! find $work/homes -name ephemeral | grep ."
     stop_process TERM $autoscaler
 }
-cd "$work"
+cd "$work" || exit
 
 echo "== Slurm"
 start_slurm server
