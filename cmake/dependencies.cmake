@@ -92,4 +92,4 @@ if (missing)
                          "On Debian and Ubuntu, install them and try again:\n"
                          "   sudo apt-get install${packages}\n")
 endif ()
-target_link_libraries (nexus_dependencies INTERFACE Threads::Threads m)
+target_link_libraries (nexus_dependencies INTERFACE Threads::Threads m ${CMAKE_DL_LIBS})
