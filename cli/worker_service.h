@@ -1,4 +1,4 @@
-/*  worker_service - nexus worker --service: lets systemd run a worker, as the user who asks
+/*  worker_service - nexus worker --service: installs a systemd unit for the current user
 
     Root gets a unit of the system, any other user one of that user.
 */
