@@ -66,6 +66,14 @@ def _is_related(number: int) -> bool:
     return False
 
 
+def _find_program(number: int) -> list[str]:
+    """Returns the role of a related process that runs another program. Threads and a loader's workers have none."""
+    with suppress(OSError):
+        program, ours = (os.readlink(f"/proc/{name}/exe") for name in (number, "self"))
+        return [] if program == ours else [f"process of {os.path.basename(program)}"]
+    return []
+
+
 def _find_clocks(value: float) -> list[str]:
     roles = []
     for name, read in _CLOCKS.items():
@@ -85,6 +93,6 @@ def find_roles(values: dict[str, Any]) -> dict[str, list[str]]:
         for name, value in integers.items():
             roles[name] += opened.get(value, [])
     for name, value in integers.items():
-        if value == os.getpid() or value > _CHANCE_MAX and _is_related(value):
-            roles[name].append("process")
+        if _is_related(value):
+            roles[name] += ["process"] * (value == os.getpid() or value > _CHANCE_MAX) + _find_program(value)
     return {name: found for name, found in roles.items() if found}
