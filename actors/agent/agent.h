@@ -54,6 +54,8 @@ typedef struct {
     adoption_t *adoption;    /* keeps its state through a restart of the worker; or NULL */
     bool is_ephemeral;       /* these two as in the configuration */
     int64_t idle_timeout_ms;
+    protection_t protection;
+    bool runs_images;
 } agent_args_t;
 
 extern const behaviour_t agent_behaviour; /* "agent" */

@@ -25,6 +25,9 @@ RECORD_DEFINE (adopted_task, 0, 0, "The processes of a task.", ADOPTED_TASK)
 #define RECORD_SELF adopted_preparation_t
 RECORD_DEFINE (adopted_preparation, 0, 0, "What a preparer has made so far.", ADOPTED_PREPARATION)
 #undef RECORD_SELF
+#define RECORD_SELF adopted_enclosure_t
+RECORD_DEFINE (adopted_enclosure, 0, 0, "What the tasks of a job or a user share.", ADOPTED_ENCLOSURE)
+#undef RECORD_SELF
 #define RECORD_SELF adopted_output_t
 RECORD_DEFINE (adopted_output, 0, 0, "The output of a run.", ADOPTED_OUTPUT)
 #undef RECORD_SELF
@@ -62,6 +65,7 @@ const record_t *const adopted_kinds[] = {
     &adopted_run_record,
     &adopted_task_record,
     &adopted_preparation_record,
+    &adopted_enclosure_record,
     &adopted_output_record,
     &adopted_session_record,
     &adopted_shard_record,

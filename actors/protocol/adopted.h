@@ -74,7 +74,8 @@ RECORD_DECLARE (adopted_client, ADOPTED_CLIENT)
     F (ENUM, ending, task_phase, .doc = "Its phase after the next two.") \
     F (BOOL, copies_last, _, .doc = "Its last checkpoint is being copied.") \
     F (BOOL, stores, _, .doc = "Its outputs are being stored.") \
-    F (INT, setup_due_ns, _, .since = 3, .doc = "With sets_up: when it reaches setup_timeout; 0: never.")
+    F (INT, setup_due_ns, _, .since = 3, .doc = "With sets_up: when it reaches setup_timeout; 0: never.") \
+    F (BOOL, has_pulled, _, .since = 3, .doc = "Its last preparer has only pulled its image.")
 RECORD_DECLARE (adopted_run, ADOPTED_RUN)
 #define ADOPTED_TASK(F) \
     F (INT, shim, _, .min = 2, .max = 2147483647, .doc = "Process id of its shim, a child of the worker.") \
@@ -91,7 +92,8 @@ RECORD_DECLARE (adopted_run, ADOPTED_RUN)
     F (UINT, memory_limit, _, .doc = "In bytes; 0: none.") \
     F (STRING, job_id, _, .since = 3, .max = 63, .doc = "Job; empty: unknown.") \
     F (UINT, rank, _, .since = 3, .doc = "Rank.") \
-    F (UINT, attempt, _, .since = 3, .doc = "Attempt of the rank.")
+    F (UINT, attempt, _, .since = 3, .doc = "Attempt of the rank.") \
+    F (STRING, enclosure, _, .since = 3, .max = 127, .doc = "Name of its adopted_enclosure; empty: none.")
 RECORD_DECLARE (adopted_task, ADOPTED_TASK)
 /*  Its owner is the shim of its task; 0: the rank is between its preparer and its program. */
 #define ADOPTED_PREPARATION(F) \
@@ -104,8 +106,19 @@ RECORD_DECLARE (adopted_task, ADOPTED_TASK)
     F (BOOL, builds, _, .doc = "The preparer has written to the cache.") \
     F (UINT, python, _, .max = 2, .doc = "Where python3 goes in the command. 0: nowhere. 1: before it. 2: in place of its first word.") \
     F (BYTES, variables, _, .doc = "From the preparer: NAME=value and a zero byte for each.") \
-    F (STRING, failure, _, .max = 199, .doc = "Why the preparer fails.")
+    F (STRING, failure, _, .max = 199, .doc = "Why the preparer fails.") \
+    F (STRING, enclosure, _, .since = 3, .max = 127, .doc = "As of a task.") \
+    F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "Of the image that is pulled; else empty.") \
+    F (INT, image, _, .since = 3, .doc = "With image_digest: descriptor that keeps the image in the cache.") \
+    F (BOOL, pulls, _, .since = 3, .doc = "Its preparer pulls the image.")
 RECORD_DECLARE (adopted_preparation, ADOPTED_PREPARATION)
+#define ADOPTED_ENCLOSURE(F) \
+    F (STRING, name, _, .max = 127, .doc = "Of its job or user (actors/executor/sandbox/enclosure.h).") \
+    F (INT, init, _, .min = 0, .max = 2147483647, .doc = "Process id of the first process in its PID namespace, a child of the worker; 0: none.") \
+    F (INTS, fds, _, .max = 16, .doc = "Descriptors: of the namespaces user, pid, ipc and mnt, the socket to init, the tmpfs, the home, and the user's cache.") \
+    F (STRING, home, _, .max = 1199, .doc = "Its home; empty: that of the machine's user.") \
+    F (STRING, tmp, _, .max = 1199, .doc = "With Landlock: its TMPDIR; else empty.")
+RECORD_DECLARE (adopted_enclosure, ADOPTED_ENCLOSURE)
 #define ADOPTED_OUTPUT(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
     F (UINT, rank, _, .doc = "Rank.") \

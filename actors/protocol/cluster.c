@@ -23,6 +23,10 @@ RECORD_DEFINE (drain_wait, 0, 0, "How long a drain lets jobs finish.", DRAIN_WAI
 #define RECORD_SELF worker_mark_t
 RECORD_DEFINE (worker_mark, 0, 0, "Why a worker may be broken.", WORKER_MARK)
 #undef RECORD_SELF
+RECORD_ENUM_DEFINE (sandbox_kind, SANDBOX_KINDS)
+#define RECORD_SELF protection_t
+RECORD_DEFINE (protection, 0, 0, "How a worker protects jobs and its machine.", PROTECTION)
+#undef RECORD_SELF
 #define RECORD_SELF worker_t
 RECORD_DEFINE (worker, 0, 0, "A worker, as the ledger keeps it.", WORKER)
 #undef RECORD_SELF
@@ -229,10 +233,11 @@ bool worker_name_check (const char *name)
 
 uint64_t job_needed_features (const job_spec_t *spec)
 {
-    bool has_setup = spec->setup.count || (spec->requirements && *spec->requirements);
+    bool has_setup = job_has_image (spec) || spec->setup.count || (spec->requirements && *spec->requirements);
     bool has_limit = has_setup && spec->setup_timeout_ms && job_has_own_setup_timeout (spec);
     return (has_setup ? WORKER_FEATURE_SETUP : 0U) |
            (has_limit ? WORKER_FEATURE_SETUP_TIMEOUT : 0U) |
+           (job_has_image (spec) ? WORKER_FEATURE_IMAGES : 0U) |
            (job_has_processes (spec) ? WORKER_FEATURE_PROCESSES : 0U) |
            (spec->secrets.count ? WORKER_FEATURE_SECRETS : 0U) |
            (spec->gang.elastic ? WORKER_FEATURE_MERGE : 0U);

@@ -43,6 +43,7 @@ enum {
     WORKER_FEATURE_SIZING = 4096, /* it reports the models that ranks announce */
     WORKER_FEATURE_PROCESSES = 8192,
     WORKER_FEATURE_COLLECTIONS = 16384, /* of the contributions of a site, in an elastic job */
+    WORKER_FEATURE_IMAGES = 32768,      /* this also depends on its machine: see protection.no_images */
 };
 
 /*  The first part of a drain, in which the worker gets no new work and keeps what it has. */
@@ -60,6 +61,24 @@ RECORD_DECLARE (drain_wait, DRAIN_WAIT)
     F (INT, until_ms, _, .since = 3, .unit = "ms since 1970", .doc = "When the mark expires.") \
     F (INT, due_clock_ms, _, .since = 3, .unit = "ms of the cluster clock", .doc = "The same; 0: the worker is not marked.")
 RECORD_DECLARE (worker_mark, WORKER_MARK)
+
+#define SANDBOX_KINDS(E) \
+    E (SANDBOX_UNKNOWN, "unknown") /* its release does not say */ \
+    E (SANDBOX_NONE, "none") \
+    E (SANDBOX_LANDLOCK, "landlock") \
+    E (SANDBOX_NAMESPACES, "namespaces")
+RECORD_ENUM (sandbox_kind, SANDBOX_KINDS)
+
+/*  What a worker has found out about its sandbox (actors/executor/sandbox.h), and what its owner permits. */
+#define PROTECTION(F) \
+    F (ENUM, sandbox, sandbox_kind, .since = 3, .doc = "What keeps its jobs from each other, and from the files of nodes.") \
+    F (BOOL, isolated, _, .since = 3, .doc = "Jobs see only the system, the worker's Python, and the folders that its owner shares.") \
+    F (STRING, gaps, _, .since = 3, .max = 400, .doc = "What jobs can reach in spite of that, and the remedy; empty: nothing unusual.") \
+    F (STRING, no_images, _, .since = 3, .max = 200, .doc = "Why it cannot run images; empty: it can, or its release has none.") \
+    F (BOOL, one_user, _, .since = 3, .doc = "It has the work of only one user at a time.") \
+    F (STRINGS, users, _, .since = 3, .max = 256, .doc = "It accepts only the jobs of these users; empty: of all.") \
+    F (BOOL, paused, _, .since = 3, .doc = "Its owner has paused it.")
+RECORD_DECLARE (protection, PROTECTION)
 
 #define WORKER(F) \
     F (KEY, key, _, .doc = "Its identity: its first CURVE public key.") \
@@ -88,7 +107,8 @@ RECORD_DECLARE (worker_mark, WORKER_MARK)
     F (RECORD, drain_wait, drain_wait, .since = 2, .doc = "With drain: whether and how long its jobs may finish.") \
     F (RECORD, mark, worker_mark, .since = 3, .doc = "Why it may be broken. Other workers get new work first.") \
     F (BOOL, ephemeral, _, .since = 3, .doc = "The masters drain it when it ends, and remove it when it is gone.") \
-    F (UINT, idle_timeout_ms, _, .since = 3, .unit = "ms", .max = 31536000000, .doc = "With ephemeral: they also remove it when it has been idle for so long; 0: they do not.")
+    F (UINT, idle_timeout_ms, _, .since = 3, .unit = "ms", .max = 31536000000, .doc = "With ephemeral: they also remove it when it has been idle for so long; 0: they do not.") \
+    F (RECORD, protection, protection, .since = 3, .doc = "How it protects jobs and its machine, and whose jobs it accepts.")
 RECORD_DECLARE (worker, WORKER)
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
@@ -342,7 +362,8 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (UINT, idle_ms, _, .since = 3, .unit = "ms", .max = 31536000000, .doc = "With running: how long its training has made no progress, if that is unusually long; else 0.") \
     F (BOOL, blocked, _, .since = 3, .doc = "With idle_ms: it waits in a call, for other ranks or for aggregators.") \
     F (BOOL, missed_gpus, _, .since = 3, .doc = "As of a task_run.") \
-    F (RECORD, model, model_size, .since = 3, .doc = "With running: what it has announced.")
+    F (RECORD, model, model_size, .since = 3, .doc = "With running: what it has announced.") \
+    F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "Of the image that its worker has pulled; else empty.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
@@ -382,7 +403,8 @@ RECORD_ENUM (leaving, LEAVINGS)
     F (UINT, restart_ms, _, .since = 2, .unit = "ms", .doc = "It restarts and keeps its ranks, so the next report may take so long; 0: it does not restart.") \
     F (UINT, made_ns, _, .since = 2, .unit = "ns", .doc = "When it was made, by the worker's monotonic clock. Higher in each report of a session; 0: unknown.") \
     F (UINT, unsent_logs, _, .since = 3, .doc = "Logs whose end the masters do not have yet, those of running ranks included.") \
-    F (ENUM, leaving, leaving, .since = 3, .doc = "How far an ephemeral worker is on its way out.")
+    F (ENUM, leaving, leaving, .since = 3, .doc = "How far an ephemeral worker is on its way out.") \
+    F (RECORD, protection, protection, .since = 3, .doc = "As of a worker.")
 RECORD_DECLARE (worker_report, WORKER_REPORT)
 /*  Acknowledges a worker_report. */
 #define REPORT_ACK(F) \
@@ -478,7 +500,8 @@ RECORD_DECLARE (rank_place, RANK_PLACE)
     F (STRING, owner, _, .since = 2, .max = 63, .doc = "The job's owner.") \
     F (BYTES, secrets, _, .since = 2, .max = 1048576, .flags = RECORD_SECRET, .doc = "The job's secrets: NAME=value and a zero byte for each.") \
     F (BOOL, hold, _, .since = 2, .doc = "Prepare it, but do not start its program: other ranks are not prepared yet.") \
-    F (BOOL, finishing, _, .since = 2, .doc = "Its program has succeeded on this worker. A worker that was restarted only sends the outputs.")
+    F (BOOL, finishing, _, .since = 2, .doc = "Its program has succeeded on this worker. A worker that was restarted only sends the outputs.") \
+    F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "As of the job. No program starts in an image with another one.")
 RECORD_DECLARE (task_order, TASK_ORDER)
 #define SHARD_ORDER(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

@@ -97,7 +97,12 @@ RECORD_ENUM (memory_limit, MEMORY_LIMITS)
     F (STRING, user, _, .max = 63, .doc = "User that tasks run as. The worker must be started by root. Empty: the worker's own user.") \
     F (BOOL, sandbox, _, .def = "true", .doc = "Keep tasks from the files and processes of nodes. false: tasks may do whatever their user may.") \
     F (STRINGS, hide, _, .max = 64, .doc = "Files and directories to hide from tasks, in addition to the directory of the worker, its token file, /etc/nexus, ~/.config/nexus and ~/.local/share/nexus. List the directories of other nodes on this machine.") \
-    F (ENUM, memory_limit, memory_limit, .def = "warn", .since = 2, .doc = "What happens to a rank that uses more than its resources.memory. enforce: it is killed. warn: it continues, with a warning. nexus up and nexus worker --master write enforce for a new worker.")
+    F (ENUM, memory_limit, memory_limit, .def = "warn", .since = 2, .doc = "What happens to a rank that uses more than its resources.memory. enforce: it is killed. warn: it continues, with a warning. nexus up and nexus worker --master write enforce for a new worker.") \
+    F (BOOL, isolate, _, .since = 3, .doc = "Each job gets a home, /tmp, /dev/shm and processes of its own. It sees only the system, the worker's Python, its GPUs and the shared folders.") \
+    F (STRINGS, share, _, .since = 3, .max = 64, .doc = "Absolute paths that jobs may read in spite of isolate, and in an image. With :rw at its end, they may also write there.") \
+    F (BOOL, allow_unprotected, _, .since = 3, .doc = "If the system has neither namespaces nor Landlock, run the jobs of one user at a time. Without it, a worker with isolate does not start there.") \
+    F (STRINGS, users, _, .since = 3, .max = 256, .doc = "Accept only the jobs of these users of the cluster. Empty: of all.") \
+    F (BOOL, limit_cpu, _, .since = 3, .doc = "Hold each rank to the cores that its job has asked for.")
 RECORD_DECLARE (tasks_config, TASKS_CONFIG)
 
 /*  The files of jobs on a worker. */

@@ -90,7 +90,8 @@ RECORD_ENUM (launch_style, LAUNCH_STYLES)
 #define CONSTRAINTS(F) \
     F (MAP, labels, _, .since = 2, .max = 16, .doc = "Ranks and aggregators run only on workers that have all these labels with these values.") \
     F (STRINGS, gpu_models, _, .since = 2, .max = 16, .doc = "Each GPU of a rank has one of these models. A part of the name is enough, in any case: A100.") \
-    F (UINT, gpu_memory, _, .since = 2, .unit = "bytes", .doc = "Each GPU of a rank has at least this much memory.")
+    F (UINT, gpu_memory, _, .since = 2, .unit = "bytes", .doc = "Each GPU of a rank has at least this much memory.") \
+    F (STRINGS, workers, _, .since = 3, .max = 64, .doc = "Names of the workers that the job trusts. No other one gets its ranks, aggregators or secrets; empty: all.")
 RECORD_DECLARE (constraints, CONSTRAINTS)
 
 /*  The content of a job file. */
@@ -128,8 +129,14 @@ RECORD_DECLARE (constraints, CONSTRAINTS)
     F (BOOL, preemptible, _, .since = 2, .doc = "true: a job of a higher priority may stop it. It returns to the queue, continues from its checkpoints, and loses no attempt.") \
     F (UINT, setup_timeout_ms, _, .name = "setup_timeout", .def = "24h", .since = 3, .max = 31536000000, .unit = "ms", .doc = "The set-up of a rank fails if its requirements and its setup command take longer than this; 0: never.") \
     F (STRING, processes, _, .flags = RECORD_NUMERAL, .since = 3, .max = 16, .doc = "A number, or gpu for one for each GPU of the rank: the worker starts the command so many times in each rank, as torchrun --standalone does. Empty: once, without the variables of torchrun.") \
-    F (UINT, max_gpus, _, .since = 3, .max = 1024, .doc = "In an elastic job: each rank takes the free GPUs of its worker, from resources.gpus up to this number. 0: it takes resources.gpus.")
+    F (UINT, max_gpus, _, .since = 3, .max = 1024, .doc = "In an elastic job: each rank takes the free GPUs of its worker, from resources.gpus up to this number. 0: it takes resources.gpus.") \
+    F (STRING, image, _, .since = 3, .max = 400, .doc = "An OCI image in which the ranks run: pytorch/pytorch:latest. The secret REGISTRY_LOGIN has USER:PASSWORD for its registry.")
 RECORD_DECLARE (job_spec, JOB_SPEC)
+
+static inline bool job_has_image (const job_spec_t *spec)
+{
+    return spec->image && *spec->image;
+}
 
 /*  Returns true if setup_timeout is not the default, which a job gets if an older master drops the field. */
 bool job_has_own_setup_timeout (const job_spec_t *spec);
@@ -211,7 +218,8 @@ RECORD_DECLARE (model_size, MODEL_SIZE)
     F (UINT, counted_extra_gpus, _, .since = 3, .doc = "The GPUs that its counted_ranks have above resources.gpus.") \
     F (RECORD, model, model_size, .since = 3, .doc = "The largest model that a rank has announced.") \
     F (UINT, shard_memory, _, .since = 3, .unit = "bytes", .doc = "What each aggregator and each second copy claims of its worker for that model; 0: nothing.") \
-    F (INT, moved_clock_ms, _, .since = 3, .unit = "ms of the cluster clock", .doc = "When an aggregator last began to move to a worker that has joined; 0: never.")
+    F (INT, moved_clock_ms, _, .since = 3, .unit = "ms of the cluster clock", .doc = "When an aggregator last began to move to a worker that has joined; 0: never.") \
+    F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "sha256:... of its image, as the first worker has pulled it. All ranks get this one.")
 RECORD_DECLARE (job, JOB)
 /*  Returns true if the job waits for the network. */
 bool job_is_stalled (const job_t *job);
