@@ -1,11 +1,15 @@
 /*  parked - finds out whether a worker only keeps aggregators of preempted jobs */
 #include "cli/parked.h"
 
-static bool has_other_host (const job_spec_t *spec, const worker_t *own, const worker_list_t *list)
+#include "actors/protocol/consent.h"
+
+static bool has_other_host (const job_t *job, const worker_t *own, const worker_list_t *list)
 {
+    const job_spec_t *spec = &job->spec;
     for (size_t i = 0; i < list->workers.count; i++) {
         const worker_t *worker = &list->workers.items[i].worker;
         if (worker->state == WORKER_ACTIVE && !record_key_equal (&worker->key, &own->key) &&
+            consent_is_given (worker, job) &&
             worker_can_host (worker, spec) && job_matches (spec, worker->site, &spec->resources))
             return true;
     }
@@ -34,7 +38,7 @@ int parked_find (client_t *client, const worker_status_t *status, const worker_l
         const int rc = client_fetch (client, client_path (client, "/api/v1/jobs/{}", id), NULL,
                                      &job_detail_record, &arena, &detail, error);
         count = rc ? 0 : count_parked (&detail, &status->worker);
-        if (count && !has_other_host (&detail.job.spec, &status->worker, workers))
+        if (count && !has_other_host (&detail.job, &status->worker, workers))
             parked = (parked_t){PARKED_STUCK, id};
         total += count;
         arena_reset (&arena);

@@ -28,6 +28,9 @@ enum {
     PROFILE_MS = 10000,     /* an aggregator that is silent for so long has ended */
     EARLY_JOINS_MAX = 1024, /* further tasks ask again */
     ANNOUNCE_MS = 3000,     /* a restart waits so long for the leader to learn of it */
+    /*  After a pause, the masters have so long to stop the ranks. They also stop those on other
+        workers, which would else fail and use an attempt. */
+    DRAIN_MS = 5000,
 };
 
 enum { TIMER_HEARTBEAT, TIMER_ANNOUNCE };
@@ -97,6 +100,10 @@ typedef struct {
     bool is_adopting;         /* the executor waits until this process knows the GPUs */
     int64_t stopped_ns;       /* when leave_cluster came; 0: not yet */
     int64_t led_ns, used_ns;  /* for the times of leaving_facts_t */
+    bool is_paused;           /* by its owner */
+    int64_t halt_ns;          /* ... and from then on, it stops its ranks itself */
+    bool halts;               /* ... which it does now */
+    bool masters_know_pause;  /* as in a report_ack */
 } agent_t;
 
 static void retain (const message_t **slot, const message_t *message)
@@ -212,11 +219,14 @@ static bool send_report (agent_t *self, context_t *ctx)
         .features = WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS | WORKER_FEATURE_PARCELS |
                     WORKER_FEATURE_MERGE | WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS |
                     WORKER_FEATURE_PROCESSES | WORKER_FEATURE_SIZING | WORKER_FEATURE_COLLECTIONS |
-                    WORKER_FEATURE_METER | WORKER_FEATURE_RESTART | WORKER_FEATURE_SETUP_TIMEOUT,
+                    WORKER_FEATURE_METER | WORKER_FEATURE_RESTART | WORKER_FEATURE_SETUP_TIMEOUT |
+                    (args->runs_images ? WORKER_FEATURE_IMAGES : 0U),
+        .protection = args->protection,
         .unsent_logs = self->unsent_logs,
         .leaving = (int)(args->is_ephemeral ? leaving_stage (&leaving) : LEAVING_NOT),
         .restart_ms = self->restart_ms,
         .load = args->load ? args->load () : 0};
+    out.protection.paused = self->is_paused;
     const gpu_states_t *gpus = self->gpus ? self->gpus->body : NULL;
     out.gpus.items = gpus ? gpus->gpus.items : NULL;
     out.gpus.count = gpus ? gpus->gpus.count : 0;
@@ -225,7 +235,7 @@ static bool send_report (agent_t *self, context_t *ctx)
     arena_init (&arena, 0, NULL, 0);
     list_addresses (self, &arena, &out);
     bool has_news = waits_update (&self->waits, get_assignment (self), &out, context_now (ctx));
-    if (self->tasks && ((const task_states_t *)self->tasks->body)->closing)
+    if (leaving.is_closing || (self->is_paused && !self->masters_know_pause))
         out.resources = (resources_t){.cpu = 0}; /* so that masters place no new tasks here */
     if (shards) {
         out.shards.items = shards->shards.items;
@@ -280,7 +290,7 @@ static void update_client (agent_t *self, context_t *ctx, client_t *client)
         context_send (ctx, &client->address, &group_view_record, &own);
         rank_view_free (&own);
     }
-    if ((!order || order->stop) && !client->stop_sent) {
+    if ((!order || order->stop || self->halts) && !client->stop_sent) {
         client->stop_sent = true;
         task_stop_t stop = {.grace_ms = order ? order->spec.stop.grace_ms : 0};
         context_send (ctx, &client->address, &task_stop_record, &stop);
@@ -552,6 +562,29 @@ static void reply_profiles (agent_t *self, context_t *ctx, const message_t *quer
 
 /*  ---- the assignment -------------------------------------------------------------------- */
 
+static void send_orders (agent_t *self, context_t *ctx)
+{
+    const assignment_t *assignment = get_assignment (self);
+    const size_t count = assignment->tasks.count;
+    address_t executor = address_local ("executor", 0);
+    address_t aggregator = address_local ("aggregator", 0);
+    task_orders_t tasks = {.tasks = {memory_new ((count + 1) * sizeof (task_order_t)), count},
+                           .capacity = find_resources (self)};
+    for (size_t i = 0; i < count; i++) {
+        task_order_t *order = &tasks.tasks.items[i];
+        *order = assignment->tasks.items[i];
+        if (self->halts && !order->stop && !order->finishing)
+            order->stop = order->restarts = true;
+    }
+    shard_orders_t shards = {.shards = {assignment->shards.items, assignment->shards.count},
+                             .groups = {assignment->groups.items, assignment->groups.count}};
+    context_send (ctx, &executor, &task_orders_record, &tasks);
+    context_send (ctx, &aggregator, &shard_orders_record, &shards);
+    free (tasks.tasks.items);
+    for (size_t i = 0; i < self->clients.count; i++)
+        update_client (self, ctx, &self->clients.items[i]);
+}
+
 static void take_assignment (agent_t *self, context_t *ctx, const message_t *message)
 {
     const assignment_t *assignment = message->body;
@@ -571,16 +604,23 @@ static void take_assignment (agent_t *self, context_t *ctx, const message_t *mes
             ctx, &meter, &assignment_record,
             &(assignment_t){.groups = {assignment->groups.items, assignment->groups.count}});
     }
-    address_t executor = address_local ("executor", 0);
-    address_t aggregator = address_local ("aggregator", 0);
-    task_orders_t tasks = {.tasks = {assignment->tasks.items, assignment->tasks.count},
-                           .capacity = find_resources (self)};
-    shard_orders_t shards = {.shards = {assignment->shards.items, assignment->shards.count},
-                             .groups = {assignment->groups.items, assignment->groups.count}};
-    context_send (ctx, &executor, &task_orders_record, &tasks);
-    context_send (ctx, &aggregator, &shard_orders_record, &shards);
-    for (size_t i = 0; i < self->clients.count; i++)
-        update_client (self, ctx, &self->clients.items[i]);
+    send_orders (self, ctx);
+}
+
+static void follow_pause (agent_t *self, context_t *ctx, int64_t patience_ms)
+{
+    const bool is_paused = self->args->is_paused && self->args->is_paused (self->args->pause_file);
+    const bool has_halted = self->halts;
+    if (is_paused != self->is_paused) {
+        self->halt_ns = context_now (ctx) + MS_TO_NS (patience_ms);
+        log_info (context_log (ctx),
+                  is_paused ? "this worker is paused: it runs no ranks until nexus worker resume"
+                            : "this worker is no longer paused");
+    }
+    self->is_paused = is_paused;
+    self->halts = is_paused && context_now (ctx) >= self->halt_ns;
+    if (self->halts && !has_halted && self->assignment && !self->removed_ns)
+        send_orders (self, ctx);
 }
 
 /*  ---- the masters ----------------------------------------------------------------------- */
@@ -701,6 +741,7 @@ static void take_ack (agent_t *self, context_t *ctx, const message_t *message)
     if (answer->ack.alive && !self->alive)
         log_info (context_log (ctx), "this worker is ready for work");
     self->alive |= answer->ack.alive;
+    self->masters_know_pause |= answer->ack.knows_pause;
 }
 
 /*  ---- a restart of the worker ----------------------------------------------------------- */
@@ -906,6 +947,7 @@ static void agent_timer (void *state, context_t *ctx, uint64_t id, uint64_t data
     else if (self->args->is_ephemeral)
         end_if_forsaken (self, ctx);
     drop_early_joins (self);
+    follow_pause (self, ctx, DRAIN_MS);
     excuse_waits (self, context_now (ctx));
     self->changed = true;
     /*  The interval changes only here, so that a report announces it before it begins. */
@@ -924,6 +966,7 @@ static int agent_start (void *state, context_t *ctx, const void *args, nexus_err
     (void)error;
     known_masters_init (&self->masters, self->args->masters_index, self->args->masters,
                         self->args->master_count);
+    follow_pause (self, ctx, 0);
     if (adoption_is_loaded (self->args->adoption))
         adopt_state (self, ctx);
     context_after (ctx, 0, TIMER_HEARTBEAT);

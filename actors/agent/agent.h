@@ -9,6 +9,9 @@
     from the cluster stops its tasks; then the agent fails with NEXUS_REMOVED. An ephemeral worker
     always ends in that way (leaving.h).
 
+    It reports that the owner has paused the worker. The masters then drain it. If they do not, the
+    agent stops the ranks itself.
+
     It keeps the last measurements of tasks and aggregators until a master asks for them
     (profile.h).
 
@@ -56,6 +59,8 @@ typedef struct {
     int64_t idle_timeout_ms;
     protection_t protection;
     bool runs_images;
+    bool (*is_paused) (const char *file); /* by its owner; or NULL. It gets pause_file. */
+    const char *pause_file;
 } agent_args_t;
 
 extern const behaviour_t agent_behaviour; /* "agent" */

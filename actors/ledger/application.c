@@ -213,6 +213,7 @@ void application_place_again (application_t *self, const job_state_t *state, tas
     worker_t worker;
     record_ints_t devices;
     if (application_get (self, LEDGER_WORKERS, ledger_key_node (key), &worker) &&
+        application_admits (self, &worker, &state->job) &&
         constraints_accept_worker (&state->job.spec, &worker) &&
         application_choose_gpus (self, &worker, &state->job.spec, gpus, &devices))
         application_place_task (self, state, task, &worker, gpus);

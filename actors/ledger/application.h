@@ -91,6 +91,8 @@ void application_place_task (application_t *self, const job_state_t *state, task
     now, the rank continues to wait, for any worker. */
 void application_place_again (application_t *self, const job_state_t *state, task_t *task,
                               const record_key_t *key, uint64_t gpus);
+/*  Returns true if the worker may get work of the job now: by consent.h and protection.one_user. */
+bool application_admits (application_t *self, const worker_t *worker, const job_t *job);
 /*  Chooses so many free GPUs of a worker that the job accepts. Returns true if it has enough (gpus.c). */
 bool application_choose_gpus (application_t *self, const worker_t *worker, const job_spec_t *spec,
                               uint64_t count, record_ints_t *ret_gpus);

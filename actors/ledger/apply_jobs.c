@@ -257,7 +257,8 @@ static int check_worker (application_t *self, const job_t *job, const record_key
                                 "worker %s has no room for %" PRIu64 " rank(s) of %s", worker.name,
                                 count, job->id);
     record_ints_t devices;
-    if (!constraints_accept_worker (&job->spec, &worker) ||
+    if (!application_admits (self, &worker, job) ||
+        !constraints_accept_worker (&job->spec, &worker) ||
         (constraints_name_gpus (&job->spec.constraints) &&
          !application_choose_gpus (self, &worker, &job->spec, gpus, &devices)))
         return stale (self, job->id, "a worker of it does not meet its constraints");
@@ -320,7 +321,8 @@ static int check_workers (application_t *self, const job_state_t *state, const p
         if (record_key_is_zero (&plan->shards.items[i].worker))
             continue;
         if (!application_get (self, LEDGER_WORKERS, key, &worker) ||
-            worker.state != WORKER_ACTIVE || !*worker.lane)
+            worker.state != WORKER_ACTIVE || !*worker.lane ||
+            !application_admits (self, &worker, &state->job))
             return self->fatal ? -1
                                : stale (self, state->job.id,
                                         "a worker of it hosts no aggregators (any more)");

@@ -1,6 +1,8 @@
 /*  apply_nodes - commands that change workers and join tokens */
 #include "actors/ledger/application.h"
 #include "actors/ledger/apply_roots.h"
+#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/consent.h"
 #include "actors/protocol/departure.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/scaling.h"
@@ -45,6 +47,22 @@ static bool note_job (void *context, slice_t key, slice_t value)
     return self->jobs[self->count++] != NULL;
 }
 
+bool application_admits (application_t *self, const worker_t *worker, const job_t *job)
+{
+    placed_jobs_t placed = {.arena = &self->scratch};
+    job_t other;
+    if (worker->protection.one_user)
+        tables_each (self->txn, LEDGER_PLACEMENTS,
+                     (slice_t){worker->key.bytes, sizeof (worker->key.bytes)}, (slice_t){NULL, 0},
+                     note_job, &placed);
+    /*  They all have one owner, so the first one tells. */
+    if (placed.count && placed.jobs[0] && strcmp (placed.jobs[0], job->id) != 0 &&
+        application_get (self, LEDGER_JOBS, ledger_key_text (placed.jobs[0]), &other) &&
+        strcmp (other.owner, job->owner) != 0)
+        return false;
+    return consent_is_given (worker, job);
+}
+
 typedef struct {
     worker_t *items;
     size_t count;
@@ -60,7 +78,8 @@ static bool is_last_copy (const job_state_t *state, const shard_t *shard)
 }
 
 /*  Returns true if another one of these workers can get a copy of the shard. */
-static bool can_be_copied (const job_state_t *state, const shard_t *shard, const workers_t *workers)
+static bool can_be_copied (application_t *self, const job_state_t *state, const shard_t *shard,
+                           const workers_t *workers)
 {
     const job_spec_t *spec = &state->job.spec;
     if (job_other_copy (&spec->aggregation, state->shard_count, shard->index) == state->shard_count)
@@ -68,7 +87,8 @@ static bool can_be_copied (const job_state_t *state, const shard_t *shard, const
     for (size_t i = 0; i < workers->count; i++) {
         const worker_t *worker = &workers->items[i];
         if (worker->state == WORKER_ACTIVE && !record_key_equal (&worker->key, &shard->worker) &&
-            worker_can_host (worker, spec) && job_matches (spec, worker->site, &spec->resources))
+            worker_can_host (worker, spec) && job_matches (spec, worker->site, &spec->resources) &&
+            application_admits (self, worker, &state->job))
             return true;
     }
     return false;
@@ -118,7 +138,7 @@ static void displace_job (application_t *self, const char *job_id, const record_
         if (!record_key_equal (&shard->worker, worker))
             continue;
         shard->leaving =
-            !stopping && is_last_copy (&state, shard) && can_be_copied (&state, shard, others);
+            !stopping && is_last_copy (&state, shard) && can_be_copied (self, &state, shard, others);
         if (shard->leaving)
             application_put_shard (self, shard);
         else
@@ -163,7 +183,7 @@ static void mark_job (application_t *self, const char *job_id, const worker_t *w
         finishes |= task->finishing;
         if (task->finishing)
             task->not_before_ms = lost ? application_clock (self, 0) + FINISHING_MS : 0;
-        task->leaving &= worker->drain || *task->yields_to;
+        task->leaving &= worker->drain || worker->protection.paused || *task->yields_to;
         task->reason = lost ? why : "";
         application_put_task (self, task);
     }
@@ -172,7 +192,7 @@ static void mark_job (application_t *self, const char *job_id, const worker_t *w
         if (memcmp (&shard->worker, &worker->key, sizeof (worker->key)))
             continue;
         shard->lost = lost;
-        shard->leaving &= worker->drain;
+        shard->leaving &= worker->drain || worker->protection.paused;
         application_put_shard (self, shard);
     }
     if (lost && job_count_waiting (&state))
@@ -249,8 +269,8 @@ static int list_others (application_t *self, const worker_t *drained, workers_t 
     aggregators get them from another copy or from the ranks, new ranks from the aggregators. So
     they are lost if no rank runs elsewhere and the last copy of a part is on this worker and cannot
     be copied to one of the others. */
-static bool loses_training (const job_state_t *state, const record_key_t *worker,
-                            const workers_t *others)
+static bool loses_training (application_t *self, const job_state_t *state,
+                            const record_key_t *worker, const workers_t *others)
 {
     bool begun = state->job.preemptions > 0, lost = false;
     for (size_t i = 0; i < state->task_count; i++) {
@@ -262,7 +282,7 @@ static bool loses_training (const job_state_t *state, const record_key_t *worker
     for (size_t i = 0; i < state->shard_count; i++)
         lost |= record_key_equal (&state->shards[i].worker, worker) &&
                 is_last_copy (state, &state->shards[i]) &&
-                !can_be_copied (state, &state->shards[i], others);
+                !can_be_copied (self, state, &state->shards[i], others);
     return begun && lost && state->job.phase != JOB_STOPPING;
 }
 
@@ -279,7 +299,7 @@ static int check_trainings (application_t *self, worker_t *worker, const workers
                  (slice_t){NULL, 0}, note_job, &placed);
     for (size_t i = 0; i < placed.count; i++)
         if (application_load (self, placed.jobs[i], &state) &&
-            loses_training (&state, &key, others))
+            loses_training (self, &state, &key, others))
             return nexus_error_set (
                 self->error, NEXUS_CONFLICT,
                 "worker %s has all running ranks of job %s and the only copy of its parameters: if "
@@ -449,7 +469,8 @@ static void remember_removed (application_t *self, const worker_t *worker)
     items[keep] = (removed_worker_t){.key = worker->key,
                                      .name = worker->name,
                                      .credential = worker->credential,
-                                     .next_credential = worker->next_credential};
+                                     .next_credential = worker->next_credential,
+                                     .took_name = worker->took_name};
     removed.workers.items = items;
     removed.workers.count = keep + 1;
     application_put (self, LEDGER_META, ledger_key_text (LEDGER_REMOVED), &removed_workers_record,
@@ -486,6 +507,17 @@ static void audit_join (application_t *self, const add_worker_t *command, bool r
     application_add_audit (self, &entry);
 }
 
+/*  Else a machine could take a name as an ephemeral worker, leave, and join again as a trusted one. */
+static bool was_name_taken (application_t *self, const char *name)
+{
+    removed_workers_t removed = {.workers.count = 0};
+    self->fatal |= ledger_get_removed (self->txn, &self->scratch, &removed, self->error) != 0;
+    for (size_t i = removed.workers.count; i-- > 0;)
+        if (strcmp (removed.workers.items[i].name, name) == 0)
+            return removed.workers.items[i].took_name;
+    return false;
+}
+
 int apply_add_worker (application_t *self, const void *body)
 {
     const add_worker_t *command = body;
@@ -512,6 +544,10 @@ int apply_add_worker (application_t *self, const void *body)
         worker.drain = former.drain; /* an empty directory does not repair a machine */
         remove_worker (self, &former, "a new worker has taken its name", "replaced",
                        command->time_ms);
+    }
+    if (application_has_version (self, CLUSTER_VERSION_0_3)) {
+        worker.first_job = application_number (self, ledger_key_text (LEDGER_JOB_COUNT)) + 1;
+        worker.took_name = replaces || was_name_taken (self, worker.name);
     }
     application_put (self, LEDGER_WORKERS, ledger_key_node (&worker.key), &worker_record, &worker);
     application_put_bytes (self, LEDGER_NAMES, ledger_key_text (worker.name),
@@ -544,10 +580,23 @@ static void take_heard (worker_t *worker, const worker_t *said)
     if (worker_is_silent (said)) {
         worker->state = said->state;
         worker->reason = said->reason;
-    } else if (worker_is_silent (worker)) {
+        return;
+    }
+    if (worker_is_silent (worker) || (worker->protection.paused && !worker->drain)) {
         worker->state = worker->drain ? WORKER_DRAINING : WORKER_ACTIVE;
         worker->reason = worker->drain ? "drained by its operator" : "";
     }
+    worker->protection = said->protection;
+}
+
+/*  A pause is a drain that waits for nothing, and that only the worker ends. */
+static void keep_paused (worker_t *worker)
+{
+    worker->drain_wait = (drain_wait_t){.blocked = ""};
+    if (worker->state != WORKER_ACTIVE)
+        return;
+    worker->state = WORKER_DRAINING;
+    worker->reason = PAUSE_REASON;
 }
 
 /*  Takes over an operator's drain, or its end. */
@@ -619,14 +668,24 @@ int apply_set_worker (application_t *self, const void *body)
         take_heard (&worker, &command->worker);
     else
         take_drain (self, &worker, command);
+    if (worker.protection.paused)
+        keep_paused (&worker);
     application_put (self, LEDGER_WORKERS, key, &worker_record, &worker);
     if (worker.state != before.state)
         note_worker (self, &worker, NULL);
     note_gpus (self, &before, &worker);
     bool restarted = before.session && before.session != worker.session;
     bool drained = worker_is_evicting (&worker) && !worker_is_evicting (&before);
-    bool undrained = !worker.drain && worker_is_evicting (&before);
+    bool undrained = !worker_is_evicting (&worker) && worker_is_evicting (&before);
     const char *reason = drained ? command->worker.reason : worker.reason;
+    if (drained && command->heard && !restarted) {
+        reason = PAUSE_REASON;
+        worker.name = arena_strdup (&self->arena, worker.name); /* loading jobs frees it */
+        if (list_others (self, &worker, &others))
+            return -1;
+        if (before.state == WORKER_LOST)
+            change_jobs (self, &worker, MARK, &others, reason, command->time_ms);
+    }
     if (restarted || drained)
         change_jobs (self, &worker, worker_is_silent (&worker) ? DISPLACE : DISPLACE_RUNNING,
                      &others,
@@ -682,6 +741,7 @@ int apply_remove_worker (application_t *self, const void *body)
         return no_worker (self, command->name);
     if (!command->force && check_trainings (self, &worker, &none, "remove"))
         return -1;
+    worker.took_name = false;
     remove_worker (self, &worker, "removed by its operator", "removed", command->time_ms);
     return 0;
 }

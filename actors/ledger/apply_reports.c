@@ -1,10 +1,12 @@
 /*  apply_reports - commands with reports of tasks, aggregators and metrics */
 #include "actors/ledger/application.h"
 #include "actors/protocol/cluster_version.h"
+#include "actors/protocol/consent.h"
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/failures.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/gpu_range.h"
+#include "actors/protocol/job_image.h"
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/preparation.h"
 #include "actors/protocol/task_memory.h"
@@ -124,7 +126,10 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     /*  A set-up that fails at the first start is most likely wrong, and its user waits for the
         error. Later, a fault of the network must not end a long job. */
     bool is_optional = job_is_elastic (&state->job) && task->rank;
-    bool is_hopeless = report->setup_failed && !report->excused && !is_optional && !has_run (state);
+    bool lacks_image = report->setup_failed && report->exit_code == JOB_IMAGE_EXIT_REFUSED &&
+                       job_has_image (&state->job.spec);
+    bool is_hopeless = lacks_image || (report->setup_failed && !report->excused && !is_optional &&
+                                       !has_run (state));
     bool is_refused = is_refusal (self, &state->job, report);
     const remedy_t remedy = application_has_version (self, CLUSTER_VERSION_0_3)
                                 ? failures_take (state, task, report, healthy, failures)
@@ -160,7 +165,9 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     else if (report->setup_failed && task->runs.count)
         message = arena_printf (&self->arena, "rank %" PRIu64 " on worker %s: %s", task->rank,
                                 task->runs.items[task->runs.count - 1].worker_name, task->reason);
-    const char *fatal = forgiven ? NULL : application_explain_loss (self, state, task, message);
+    const char *fatal = lacks_image ? message
+                        : forgiven  ? NULL
+                                    : application_explain_loss (self, state, task, message);
     if (fatal) {
         application_stop (self, state, JOB_FAILED, reason, fatal);
         return;
@@ -196,6 +203,7 @@ static bool another_to_try (application_t *self, const job_state_t *state, const
         if (workers[i].state == WORKER_ACTIVE &&
             (any_site || !strcmp (workers[i].site, last.site)) &&
             worker_has_features (&workers[i], &state->job.spec) &&
+            consent_is_given (&workers[i], &state->job) &&
             constraints_accept_worker (&state->job.spec, &workers[i]) &&
             job_matches (&state->job.spec, workers[i].site, &workers[i].resources) &&
             !job_could_not_start (state->tasks, state->task_count, &workers[i].key))
@@ -299,15 +307,19 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
         note_memory (self, state, task, report);
         note_missed_gpus (self, task, report);
     }
+    const bool fixes_image = is_present (command, task, report) &&
+                             job_image_takes_digest (&state->job, report->image_digest);
+    if (fixes_image)
+        state->job.image_digest = report->image_digest;
     if (!is_expected (command, state, task, report))
-        return false;
+        return fixes_image;
     bool was_preparing = task->preparing || task->prepared;
     task->reason = report->reason;
     task->preparing = report->phase == TASK_ASSIGNED && report->preparing;
     task->prepared = report->phase == TASK_ASSIGNED && report->prepared;
     if (report->phase == TASK_ASSIGNED) {
         application_put_task (self, task);
-        return task->preparing || task->prepared || was_preparing;
+        return task->preparing || task->prepared || was_preparing || fixes_image;
     }
     task->exit_code = report->exit_code;
     task->outputs_lost = report->outputs_lost;

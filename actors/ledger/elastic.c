@@ -66,7 +66,7 @@ void application_leave (application_t *self, job_state_t *state, task_t *task)
                       worker.state == WORKER_ACTIVE && !PLANTED (NO_HANDOVER);
     task->failures += *task->yields_to && PLANTED (LEAVING_COSTS);
     bool hides_drain = job_is_elastic (&state->job) && strncmp (worker.reason, "drained", 7) != 0 &&
-                       worker.state == WORKER_DRAINING;
+                       worker.state == WORKER_DRAINING && worker.drain;
     const char *why = *task->yields_to
                           ? describe_yield (self, task)
                           : arena_printf (&self->arena, "worker %s: %s%s", worker.name,

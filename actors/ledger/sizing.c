@@ -111,7 +111,8 @@ int apply_move_shard (application_t *self, const void *body)
         job_other_copy (&job->spec.aggregation, state.shard_count, (size_t)to->number);
     if (record_key_equal (&state.shards[other].worker, &to->worker) ||
         !application_get (self, LEDGER_WORKERS, ledger_key_node (&to->worker), &worker) ||
-        worker.state != WORKER_ACTIVE || !worker_can_host (&worker, &job->spec))
+        worker.state != WORKER_ACTIVE || !worker_can_host (&worker, &job->spec) ||
+        !application_admits (self, &worker, job))
         return reject (self, job->id, "the worker cannot host this one");
     vacate (self, &state.shards[to->number]);
     application_place_shard (self, &state.shards[to->number], &to->worker);

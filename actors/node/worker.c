@@ -28,6 +28,7 @@
 #include "actors/protocol/adopted.h"
 #include "actors/protocol/aggregator_memory.h"
 #include "actors/protocol/catalog.h"
+#include "actors/protocol/consent.h"
 #include "actors/protocol/restart.h"
 #include "actors/roots/membership_file.h"
 #include "actors/rotation/keys.h"
@@ -118,6 +119,11 @@ static double load_average (void)
 {
     double load = 0;
     return getloadavg (&load, 1) == 1 ? load : 0;
+}
+
+static bool is_paused (const char *file)
+{
+    return access (file, F_OK) == 0;
 }
 
 static uint64_t used_memory (void)
@@ -379,6 +385,9 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                  .masters_index = self->masters.index,
                                  .heartbeat_ms = (int64_t)config->heartbeat_ms,
                                  .load = load_average,
+                                 .is_paused = is_paused,
+                                 .pause_file = path_in (self, PAUSE_FILE),
+                                 .protection.users = config->tasks.users,
                                  .used_memory = used_memory,
                                  .memory = self->memory,
                                  .tells_paths = true,

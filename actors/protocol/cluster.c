@@ -256,7 +256,7 @@ bool worker_can_host (const worker_t *worker, const job_spec_t *spec)
 
 bool worker_is_evicting (const worker_t *worker)
 {
-    return worker->drain && !worker->drain_wait.active;
+    return worker->protection.paused || (worker->drain && !worker->drain_wait.active);
 }
 
 bool worker_drain_is_due (const worker_t *worker, int64_t clock_ms)

@@ -97,7 +97,7 @@ RECORD_DECLARE (protection, PROTECTION)
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
-    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic. 512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192: processes.") \
+    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic. 512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192: processes. 32768: images.") \
     F (KEY, credential, _, .since = 2, .doc = "The public key with which it authenticates; zero: its first one.") \
     F (KEY, next_credential, _, .since = 2, .doc = "During a rotation: the key that replaces that one, and is accepted too; else zero.") \
     F (INT, rotated_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When its key was last replaced; 0: never.") \
@@ -108,11 +108,13 @@ RECORD_DECLARE (protection, PROTECTION)
     F (RECORD, mark, worker_mark, .since = 3, .doc = "Why it may be broken. Other workers get new work first.") \
     F (BOOL, ephemeral, _, .since = 3, .doc = "The masters drain it when it ends, and remove it when it is gone.") \
     F (UINT, idle_timeout_ms, _, .since = 3, .unit = "ms", .max = 31536000000, .doc = "With ephemeral: they also remove it when it has been idle for so long; 0: they do not.") \
-    F (RECORD, protection, protection, .since = 3, .doc = "How it protects jobs and its machine, and whose jobs it accepts.")
+    F (RECORD, protection, protection, .since = 3, .doc = "How it protects jobs and its machine, and whose jobs it accepts.") \
+    F (UINT, first_job, _, .since = 3, .doc = "Number of the first job that was submitted after it joined. Earlier jobs do not trust it by its name.") \
+    F (BOOL, took_name, _, .since = 3, .doc = "It has the name of a worker that no operator has removed. No job trusts it by that name.")
 RECORD_DECLARE (worker, WORKER)
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
-/*  Returns true if the worker is drained, and its work must leave it now. */
+/*  Returns true if the worker is drained or paused, and its work must leave it now. */
 bool worker_is_evicting (const worker_t *worker);
 /*  Returns true if its drain lets jobs finish, and has reached its deadline. */
 bool worker_drain_is_due (const worker_t *worker, int64_t clock_ms);
@@ -187,7 +189,8 @@ enum { REMOVED_WORKERS_MAX = 1024 };
     F (KEY, key, _, .doc = "Its public key.") \
     F (STRING, name, _, .max = 63, .doc = "The name that it had.") \
     F (KEY, credential, _, .since = 2, .doc = "As of a worker.") \
-    F (KEY, next_credential, _, .since = 2, .doc = "As of a worker.")
+    F (KEY, next_credential, _, .since = 2, .doc = "As of a worker.") \
+    F (BOOL, took_name, _, .since = 3, .doc = "As of a worker, unless an operator has removed it. The next one of this name inherits it.")
 RECORD_DECLARE (removed_worker, REMOVED_WORKER)
 RECORD_DECLARE (removed_workers, REMOVED_WORKERS)
 
@@ -415,7 +418,8 @@ RECORD_DECLARE (worker_report, WORKER_REPORT)
     F (STRING, seen, _, .since = 2, .max = 63, .doc = "The address from which the worker has connected to this master; empty: unknown.") \
     F (BOOL, restarting, _, .since = 2, .doc = "The report has announced a restart, and this master waits for the worker.") \
     F (UINT, interval_ms, _, .since = 2, .max = 60000, .unit = "ms", .doc = "The cluster is large: send heartbeats no more often than this. 0: as configured.") \
-    F (BOOL, ephemeral, _, .since = 3, .doc = "The ledger has the worker as ephemeral.")
+    F (BOOL, ephemeral, _, .since = 3, .doc = "The ledger has the worker as ephemeral.") \
+    F (BOOL, knows_pause, _, .since = 3, .doc = "All masters know protection.paused.")
 RECORD_DECLARE (report_ack, REPORT_ACK)
 
 #define METRIC_REPORT(F) \

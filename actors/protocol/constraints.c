@@ -19,13 +19,15 @@ bool constraints_name_gpus (const constraints_t *self)
 
 bool constraints_are_set (const constraints_t *self)
 {
-    return self->labels.count || constraints_name_gpus (self);
+    return self->labels.count || self->workers.count || constraints_name_gpus (self);
 }
 
 bool constraints_are_equal (const constraints_t *a, const constraints_t *b)
 {
     bool equal = a->gpu_memory == b->gpu_memory && a->gpu_models.count == b->gpu_models.count &&
-                 a->labels.count == b->labels.count;
+                 a->labels.count == b->labels.count && a->workers.count == b->workers.count;
+    for (size_t i = 0; equal && i < a->workers.count; i++)
+        equal = strcmp (a->workers.items[i], b->workers.items[i]) == 0;
     for (size_t i = 0; equal && i < a->gpu_models.count; i++)
         equal = strcmp (a->gpu_models.items[i], b->gpu_models.items[i]) == 0;
     return equal && !constraints_find_missing_label (a, &b->labels);
@@ -121,6 +123,9 @@ const char *constraints_text (const constraints_t *self, arena_t *arena)
     if (text && self->gpu_memory)
         text = arena_printf (arena, "%s%s%s of GPU memory", text, *text ? ", " : "",
                              figure_bytes (self->gpu_memory).text);
+    for (size_t i = 0; text && i < self->workers.count; i++)
+        text = arena_printf (arena, "%s%s%s%s", text, *text && !i ? ", " : "",
+                             i ? " or " : "worker ", self->workers.items[i]);
     return text ? text : "";
 }
 
@@ -136,6 +141,12 @@ void constraints_check (const job_spec_t *spec, arena_t *arena, record_faults_t 
             record_fault (faults, arena, arena_printf (arena, "constraints.gpu_models[%zu]", i), 0,
                           "expected a part of one model's name, such as A100; found \"%.40s\"",
                           model);
+    }
+    for (size_t i = 0; i < self->workers.count; i++) {
+        const char *name = self->workers.items[i];
+        if (!*name || strlen (name) > 63 || !worker_name_check (name))
+            record_fault (faults, arena, arena_printf (arena, "constraints.workers[%zu]", i), 0,
+                          "expected the name of one worker; found \"%.70s\"", name);
     }
     if (self->gpu_memory && self->gpu_memory < 1 << 20)
         record_fault (faults, arena, "constraints.gpu_memory", 0,

@@ -7,6 +7,7 @@
 #include "actors/protocol/gang.h"
 #include "actors/protocol/gpu_range.h"
 #include "actors/protocol/job_array.h"
+#include "actors/protocol/job_image.h"
 #include "actors/protocol/job_processes.h"
 #include "actors/protocol/task_variables.h"
 
@@ -488,6 +489,7 @@ int job_spec_check (const job_spec_t *spec, arena_t *arena, record_faults_t *fau
     check_paths (spec, arena, faults);
     check_files (spec, arena, faults);
     check_setup (spec, arena, faults);
+    job_image_check (spec, arena, faults);
     check_secrets (spec, arena, faults);
     constraints_check (spec, arena, faults);
     dependencies_check (spec, arena, faults);

@@ -34,7 +34,9 @@ enum {
     F (INT, priority, _, .doc = "The highest priority of these jobs.") \
     F (STRING, oldest_job, _, .max = 63, .doc = "The job that has waited longest.") \
     F (INT, since_ms, _, .unit = "ms since 1970", .doc = "Since when that job waits.") \
-    F (UINT, waited_ms, _, .unit = "ms", .doc = "How long that is.")
+    F (UINT, waited_ms, _, .unit = "ms", .doc = "How long that is.") \
+    F (BOOL, images, _, .since = 3, .doc = "A worker must be able to run images.") \
+    F (STRING, user, _, .since = 3, .max = 63, .doc = "The owner of the jobs. Empty if all workers accept all users at any time.")
 RECORD_DECLARE (demand, DEMAND)
 
 #define IDLE_WORKER(F) \

@@ -46,6 +46,7 @@ typedef struct {
     uint64_t master_request; /* proposal of that record in flight; 0: none */
     uint64_t master_index;   /* log index at which it was accepted */
     int64_t master_retry_ns; /* not proposed again before */
+    uint64_t version; /* of the cluster, as last read */
 } registry_t;
 
 /*  What the ledger says of nodes. Its memory is in the registry's arena. */
@@ -304,12 +305,14 @@ static int follow_ledger (registry_t *self, context_t *ctx, nexus_error_t *error
 
 /*  ---- messages -------------------------------------------------------------------------- */
 
-static uint64_t read_version (const registry_t *self)
+static uint64_t read_version (registry_t *self)
 {
+    if (self->version >= CLUSTER_VERSION) /* it never falls */
+        return self->version;
     tables_txn_t *txn = tables_begin (self->args->tables, false, NULL);
-    const uint64_t version = txn ? ledger_number (txn, LEDGER_CLUSTER_VERSION) : 0;
+    self->version = txn ? ledger_number (txn, LEDGER_CLUSTER_VERSION) : 0;
     tables_abort (&txn);
-    return version;
+    return self->version;
 }
 
 static void take_join_request (registry_t *self, context_t *ctx, const message_t *message)
@@ -340,7 +343,8 @@ static void acknowledge_report (const registry_t *self, context_t *ctx, const me
                         .seen = worker_monitor_address (self->monitor, &message->from.node),
                         .restarting = report->restart_ms > 0,
                         .interval_ms = self->interval_ms,
-                        .ephemeral = worker && worker->ephemeral};
+                        .ephemeral = worker && worker->ephemeral,
+                        .knows_pause = self->version >= CLUSTER_VERSION_0_3};
     context_send (ctx, &message->from, &report_ack_record, &ack);
 }
 
@@ -413,7 +417,7 @@ static void registry_end_turn (void *state, context_t *ctx)
     if (self->stale && follow_ledger (self, ctx, &error))
         context_fail (ctx, &error);
     else if (self->leadership.leading)
-        worker_monitor_compare_reports (self->monitor, ctx);
+        worker_monitor_compare_reports (self->monitor, ctx, read_version (self));
 }
 
 static void registry_timer (void *state, context_t *ctx, uint64_t id, uint64_t data)

@@ -1,6 +1,7 @@
 /*  worker_monitor - decides which workers are active, unreachable or lost */
 #include "actors/registry/worker_monitor.h"
 
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/restart.h"
 #include "actors/registry/failed_starts.h"
 #include "runtime/key_table.h"
@@ -216,7 +217,7 @@ static void propose_worker (context_t *ctx, member_t *member, const worker_t *wo
 }
 
 /*  Proposes what the last report says and the ledger does not. */
-static void compare_report (context_t *ctx, member_t *member)
+static void compare_report (context_t *ctx, member_t *member, uint64_t version)
 {
     const worker_report_t *report = member->report->body;
     worker_t worker = member->ledger;
@@ -230,6 +231,12 @@ static void compare_report (context_t *ctx, member_t *member)
     worker.gpus.count = report->gpus.count;
     worker.labels = report->labels;
     worker.session = report->session;
+    if (version >= CLUSTER_VERSION_0_3)
+        worker.protection = report->protection;
+    else if (report->protection.users.count) { /* an older master would drop the list */
+        worker.resources = (resources_t){.cpu = 0};
+        worker.lane = "";
+    }
     if (worker_is_silent (&worker)) {
         worker.state = WORKER_ACTIVE;
         worker.reason = "";
@@ -244,14 +251,14 @@ static void compare_report (context_t *ctx, member_t *member)
     propose_worker (ctx, member, &worker);
 }
 
-void worker_monitor_compare_reports (worker_monitor_t *self, context_t *ctx)
+void worker_monitor_compare_reports (worker_monitor_t *self, context_t *ctx, uint64_t version)
 {
     for (size_t i = 0; i < self->unchecked.count; i++) {
         member_t *member = self->unchecked.items[i];
         member->unchecked = member->agrees = false;
         if (member->joined && member->report && !member->request && !member->liveness.broken_ns &&
             !liveness_is_lost (&member->liveness, context_now (ctx), 0, &self->lost_after))
-            compare_report (ctx, member);
+            compare_report (ctx, member, version);
     }
     self->unchecked.count = 0;
 }

@@ -191,6 +191,7 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
         order->finishing = task->finishing;
         order->submitted_ms = job->job.submitted_ms;
         order->owner = job->job.owner;
+        order->image_digest = job->job.image_digest;
         order->restarts = (job_restarts_together (&job->job) || task->leaving || task->strikes) &&
                           job->job.phase != JOB_STOPPING;
         if (gpus.count)

@@ -9,9 +9,11 @@
 #include "actors/scheduler/host_sites.h"
 #include "actors/scheduler/rank_sites.h"
 #include "actors/scheduler/reach_table.h"
+#include "actors/scheduler/refusals.h"
 #include "actors/scheduler/resources.h"
 #include "actors/scheduler/shares.h"
 #include "actors/scheduler/shortlist.h"
+#include "actors/scheduler/tenancy.h"
 
 #include <string.h>
 
@@ -602,8 +604,28 @@ static const char *explain_sites (const cluster_state_t *cluster, const job_spec
                  : "no worker is active: start workers (nexus worker list shows their state)";
 }
 
+/*  For a job that no active worker may run. */
+static const char *explain_absence (const cluster_state_t *cluster, const cluster_job_t *job,
+                                    arena_t *arena)
+{
+    const job_spec_t *spec = &job->job.spec;
+    bool has_others = spec->constraints.workers.count;
+    for (size_t i = 0; i < cluster->worker_count && !has_others; i++) {
+        const worker_t *worker = &cluster->workers[i].worker;
+        has_others =
+            worker->state == WORKER_ACTIVE && job_matches (spec, worker->site, &spec->resources);
+    }
+    return has_others ? arena_printf (arena,
+                                      "needs %s; no worker that may run it is active (nexus worker "
+                                      "list shows their state)",
+                                      choose_workers_need (job, job->needed, arena))
+                      : explain_sites (cluster, spec, arena);
+}
+
 static const char *name_newest_feature (const job_t *job)
 {
+    if (job_has_image (&job->spec))
+        return "images";
     if (job_needed_features (&job->spec) & WORKER_FEATURE_PROCESSES)
         return "ranks with processes";
     if (job_needed_features (&job->spec) & WORKER_FEATURE_SETUP_TIMEOUT)
@@ -620,8 +642,10 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
     resources_t most = {.cpu = 0};
     for (size_t i = 0; i < cluster->worker_count; i++) {
         const resources_t room = devices_room (&cluster->workers[i], job), *free = &room;
-        if (!cluster_worker_matches (&cluster->workers[i], &job->job.spec) ||
+        if (!cluster_worker_matches (&cluster->workers[i], &job->job) ||
             cluster->workers[i].traits & job->avoids)
+            continue;
+        if (refusals_bar_image (&cluster->workers[i].worker, &job->job.spec))
             continue;
         if (!worker_has_features (&cluster->workers[i].worker, &job->job.spec)) {
             example = outdated++ ? example : cluster->workers[i].worker.name;
@@ -632,7 +656,8 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
         most.memory = free->memory > most.memory ? free->memory : most.memory;
         most.gpus = free->gpus > most.gpus ? free->gpus : most.gpus;
     }
-    const char *unmet = matching ? NULL : devices_explain (cluster, &job->job.spec, arena);
+    const char *unmet = matching ? NULL : devices_explain (cluster, &job->job, arena);
+    const char *refusal = refusals_explain (cluster, job, false, arena);
     *ret_reason = matching ? WAIT_CAPACITY : WAIT_NO_WORKER;
     *ret_message =
         matching
@@ -645,14 +670,17 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
                       : arena_printf (arena, "on %zu matching worker%s", matching,
                                       matching == 1 ? "" : "s"),
                   resources_text (&most, &job->job.spec.resources, arena))
-        : unmet ? unmet
-                : explain_sites (cluster, &job->job.spec, arena);
+        : refusal ? "no worker can run it"
+        : unmet   ? unmet
+                  : explain_absence (cluster, job, arena);
     if (outdated)
         *ret_message =
             arena_printf (arena, "%s; the version of worker %s%s knows no %s: upgrade %s",
                           matching ? *ret_message : "no worker can run it", example,
                           outdated > 1 ? arena_printf (arena, " and %zu more", outdated - 1) : "",
                           name_newest_feature (&job->job), outdated > 1 ? "them" : "it");
+    if (refusal)
+        *ret_message = arena_printf (arena, "%s; %s", *ret_message, refusal);
 }
 
 /*  ---- the whole job --------------------------------------------------------------------- */
@@ -665,11 +693,15 @@ typedef struct {
     bool only_hosts;
 } wish_t;
 
-/*  A worker that is being probed gets one rank. */
-static void close_probes (const cluster_state_t *cluster, const place_job_t *plan)
+/*  Notes whose work the workers have now. One that is being probed gets one rank. */
+static void occupy_workers (const cluster_state_t *cluster, const cluster_job_t *job,
+                            const place_job_t *plan)
 {
+    for (size_t i = 0; i < plan->shards.count; i++)
+        tenancy_add (cluster_find_worker (cluster, &plan->shards.items[i].worker), job);
     for (size_t i = 0; i < plan->tasks.count; i++) {
         cluster_worker_t *worker = cluster_find_worker (cluster, &plan->tasks.items[i].worker);
+        tenancy_add (worker, job);
         if (worker->gate == GATE_PROBE)
             worker->gate = GATE_CLOSED;
     }
@@ -708,7 +740,7 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
     bool ranks = plan->tasks.count >= wish.least;
     bool has_memory = !ranks || survey_hosts (cluster, job, &share, arena);
     if (ranks && has_memory && place_shards (cluster, job, &share, plan)) {
-        close_probes (cluster, plan);
+        occupy_workers (cluster, job, plan);
         return plan->tasks.count + plan->shards.count > 0;
     }
     for (size_t i = 0; i < plan->shards.count; i++) {
@@ -728,9 +760,12 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
         *ret_reason = WAIT_CAPACITY;
         *ret_message = shortage;
     } else if (ranks) {
+        const char *refusal = refusals_explain (cluster, job, true, arena);
         *ret_reason = WAIT_NO_WORKER;
-        *ret_message = "no active worker can host its aggregators: start one without --lane none "
-                       "(lane.bind: none)";
+        *ret_message =
+            arena_printf (arena, "no active worker%s can host its aggregators: %s",
+                          job->job.spec.constraints.workers.count ? " that it trusts" : "",
+                          refusal ? refusal : "start one without --lane none (lane.bind: none)");
     } else
         explain (cluster, job, wish.lost, plan->tasks.count, arena, ret_reason, ret_message);
     return false;
@@ -780,7 +815,8 @@ bool choose_has_other_worker (const cluster_state_t *cluster, const cluster_job_
         const resources_t room = devices_room (other, job);
         if (resources_fit (&room, &spec->resources) && other->gate != GATE_CLOSED &&
             (other->site == worker->site || !job_restarts_together (&job->job)) &&
-            worker_has_features (&other->worker, spec) && cluster_worker_matches (other, spec) &&
+            worker_has_features (&other->worker, spec) &&
+            cluster_worker_matches (other, &job->job) &&
             !job_could_not_start (job->tasks, job->task_count, &other->worker.key))
             return true;
     }

@@ -7,10 +7,10 @@
 #include "actors/scheduler/cluster_state.h"
 
 #include "actors/protocol/cluster_version.h"
-#include "actors/protocol/constraints.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/host_memory.h"
 #include "actors/scheduler/resources.h"
+#include "actors/scheduler/tenancy.h"
 #include "runtime/planted.h"
 
 #include <stdio.h>
@@ -490,10 +490,9 @@ static int note_rejected (cluster_state_t *self, cluster_job_t *job)
         }
     for (size_t i = 0; rejected && i < self->worker_count; i++) {
         const worker_t *worker = &self->workers[i].worker;
-        others += !rejected[i] && worker->state == WORKER_ACTIVE &&
+        others += !rejected[i] && cluster_worker_matches (&self->workers[i], &job->job) &&
                   (!job->one_site || self->workers[i].site == job->site) &&
                   worker_has_features (worker, &job->job.spec) &&
-                  constraints_accept_worker (&job->job.spec, worker) &&
                   job_matches (&job->job.spec, worker->site, &worker->resources);
     }
     job->rejected = others ? rejected : NULL;
@@ -503,6 +502,7 @@ static int note_rejected (cluster_state_t *self, cluster_job_t *job)
 static int begin_plan (cluster_state_t *self, nexus_error_t *error)
 {
     self->traits = 0;
+    self->limits_users = false;
     for (cluster_worker_t *worker = self->workers; worker < self->workers + self->worker_count;
          worker++) {
         worker->free = worker->unclaimed;
@@ -510,6 +510,8 @@ static int begin_plan (cluster_state_t *self, nexus_error_t *error)
         worker->reserved = (resources_t){.cpu = 0};
         worker->gate = GATE_OPEN;
         worker->devices.reserved_for = NULL;
+        tenancy_begin (worker);
+        self->limits_users |= worker->tenancy.is_limited || worker->worker.protection.users.count;
         if (worker->traits && (worker->jobs.count || worker->worker.state == WORKER_ACTIVE))
             self->traits |= worker->traits;
     }

@@ -2,7 +2,9 @@
     active jobs */
 #include "actors/scheduler/cluster_state.h"
 
+#include "actors/protocol/consent.h"
 #include "actors/protocol/constraints.h"
+#include "actors/scheduler/tenancy.h"
 
 #include <math.h>
 #include <stdlib.h>
@@ -142,20 +144,28 @@ int64_t cluster_end_graces (cluster_state_t *self, int64_t clock_ms)
     return next_ms;
 }
 
-static bool is_usable (const worker_t *worker, const job_spec_t *spec)
+static bool is_usable (const worker_t *worker, const job_t *job)
 {
-    return worker->state == WORKER_ACTIVE && job_matches (spec, worker->site, &spec->resources);
+    return worker->state == WORKER_ACTIVE &&
+           job_matches (&job->spec, worker->site, &job->spec.resources) &&
+           consent_is_given (worker, job);
 }
 
-bool cluster_worker_matches (const cluster_worker_t *worker, const job_spec_t *spec)
+bool cluster_worker_matches (const cluster_worker_t *worker, const job_t *job)
 {
-    return is_usable (&worker->worker, spec) && constraints_accept_worker (spec, &worker->worker);
+    return is_usable (&worker->worker, job) &&
+           constraints_accept_worker (&job->spec, &worker->worker);
+}
+
+bool cluster_worker_could_host (const cluster_worker_t *worker, const cluster_job_t *job)
+{
+    return is_usable (&worker->worker, &job->job) && !(worker->traits & job->avoids) &&
+           worker_can_host (&worker->worker, &job->job.spec);
 }
 
 bool cluster_worker_can_host (const cluster_worker_t *worker, const cluster_job_t *job)
 {
-    return is_usable (&worker->worker, &job->job.spec) && !(worker->traits & job->avoids) &&
-           worker_can_host (&worker->worker, &job->job.spec);
+    return tenancy_admits (worker, job) && cluster_worker_could_host (worker, job);
 }
 
 bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,
@@ -166,7 +176,7 @@ bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,
            !(job->unnamed_sites && self->sites[self->workers[worker].site].is_named) &&
            !(self->workers[worker].traits & job->avoids) &&
            worker_has_features (&self->workers[worker].worker, &job->job.spec) &&
-           cluster_worker_matches (&self->workers[worker], &job->job.spec);
+           cluster_worker_matches (&self->workers[worker], &job->job);
 }
 
 bool cluster_spreads_over_sites (const cluster_job_t *job)

@@ -41,6 +41,14 @@ typedef struct {
     bool is_lent;                      /* the reserved resources are lent now */
 } cluster_devices_t;
 
+/*  Whose work a worker has in this plan (tenancy.h). */
+typedef struct {
+    bool is_limited;      /* to one user at a time; else the rest is zero */
+    const char *user;     /* NULL: it has no work; "": of several users, from before the limit */
+    size_t count;         /* its ranks and aggregators */
+    const char *kept_for; /* the user whose turn is next; or NULL */
+} cluster_tenancy_t;
+
 typedef struct {
     resources_t free;      /* in this plan */
     resources_t unclaimed; /* in the ledger */
@@ -54,6 +62,7 @@ typedef struct {
     unsigned traits;
     bool is_changed; /* it is among the changes of the last read */
     cluster_devices_t devices;
+    cluster_tenancy_t tenancy;
     ARRAY (cluster_job_t *) jobs; /* that it works for, by id */
     worker_t worker;
 } cluster_worker_t;
@@ -118,6 +127,7 @@ typedef struct {
     size_t worker_count, site_count;
     resources_t largest_site; /* no site has more of any resource */
     unsigned traits;          /* of all workers that are active or have work */
+    bool limits_users;        /* a worker accepts only some users, or one at a time */
     site_map_t map;
     user_amount_t total; /* of the active workers */
 
@@ -197,9 +207,11 @@ size_t cluster_ranks_needed (const cluster_job_t *job, bool lost);
 /*  Returns true if the job asks for ranks at many sites, and can run so. */
 bool cluster_spreads_over_sites (const cluster_job_t *job);
 
-/*  Returns true if the worker is active, at one of the job's sites, and meets its constraints. */
-bool cluster_worker_matches (const cluster_worker_t *worker, const job_spec_t *spec);
-/*  Returns true if this worker may get aggregators of the job. */
+/*  Returns true if the worker is active, at one of the job's sites, meets its constraints, and
+    both consent (consent.h). */
+bool cluster_worker_matches (const cluster_worker_t *worker, const job_t *job);
+/*  Return true if this worker may get aggregators of the job: if no other job ran, and now. */
+bool cluster_worker_could_host (const cluster_worker_t *worker, const cluster_job_t *job);
 bool cluster_worker_can_host (const cluster_worker_t *worker, const cluster_job_t *job);
 /*  Returns true if this worker may get ranks of the job, apart from its free resources. */
 bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,

@@ -19,6 +19,7 @@ uint64_t demand_hash_text (uint64_t hash, const char *text)
     return fnv_add (hash, text, strlen (text) + 1);
 }
 
+/*  Leaves out the user: that field comes and goes with workers, and the back-off of a pool must last. */
 uint64_t demand_hash (const demand_t *demand)
 {
     const uint64_t numbers[] = {(uint64_t)(demand->resources.cpu * 1e6),
@@ -28,6 +29,7 @@ uint64_t demand_hash (const demand_t *demand)
                                 demand->aggregators,
                                 demand->optional,
                                 demand->one_site,
+                                demand->images,
                                 demand->gpu_memory};
     uint64_t hash = fnv_add (FNV_EMPTY, numbers, sizeof (numbers));
     hash ^= hash >> 32; /* the table uses the lower bits */
@@ -102,6 +104,8 @@ static demand_t describe_job (const groups_t *self, const cluster_job_t *job, in
                        .labels = spec->constraints.labels,
                        .gpu_models = spec->constraints.gpu_models,
                        .gpu_memory = spec->constraints.gpu_memory,
+                       .images = job_has_image (spec),
+                       .user = self->cluster->limits_users ? user_name (job->job.owner) : "",
                        .priority = spec->priority,
                        .oldest_job = job->job.id,
                        .since_ms = self->time_ms - waited_ms,
@@ -139,6 +143,8 @@ static int add_needs (groups_t *self, const cluster_job_t *job, int64_t waited_m
     demand.jobs = job->job.phase == JOB_QUEUED ? shares_take_jobs (self->shares, job, jobs) : jobs;
     if (demand.jobs < jobs)
         (void)shares_keep (self->shares, self->cluster, job);
+    if (job->job.spec.constraints.workers.count) /* it trusts no new worker */
+        return 0;
     demand.gang = job->needed;
     demand.ranks = demand.jobs * job->needed;
     demand.aggregators = lacks_aggregator (job);
@@ -196,7 +202,8 @@ static int add_line (groups_t *self, const queue_line_t *line)
 static int add_wish (groups_t *self, const cluster_job_t *job)
 {
     if (!job_is_elastic (&job->job) || !job->job.started_ms || job->job.phase == JOB_QUEUED ||
-        job->job.phase == JOB_STOPPING || job->counts.is_finished)
+        job->job.phase == JOB_STOPPING || job->counts.is_finished ||
+        job->job.spec.constraints.workers.count)
         return 0;
     int64_t since_ms = INT64_MAX;
     size_t vacant = 0;

@@ -1,9 +1,11 @@
 /*  devices - what a worker offers to a job that accepts only some of its GPUs */
 #include "actors/scheduler/devices.h"
 
+#include "actors/protocol/consent.h"
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/gpu_range.h"
 #include "actors/scheduler/resources.h"
+#include "actors/scheduler/tenancy.h"
 #include "runtime/record/units.h"
 
 #include <inttypes.h>
@@ -80,6 +82,8 @@ resources_t devices_room (const cluster_worker_t *worker, const cluster_job_t *j
 {
     const cluster_devices_t *devices = &worker->devices;
     resources_t room = worker->free;
+    if (!tenancy_admits (worker, job))
+        return (resources_t){.cpu = 0};
     if (!devices->used || !job->job.spec.resources.gpus)
         return room;
     const uint64_t reserved = devices->is_lent ? 0 : worker->reserved.gpus;
@@ -180,15 +184,19 @@ static void add_gpus (examples_t *self, const worker_t *worker, arena_t *arena)
     }
 }
 
-const char *devices_explain (const cluster_state_t *cluster, const job_spec_t *spec, arena_t *arena)
+const char *devices_explain (const cluster_state_t *cluster, const job_t *job, arena_t *arena)
 {
+    const job_spec_t *spec = &job->spec;
     const constraints_t *wanted = &spec->constraints;
-    const char *where = spec->sites.count ? " at its sites" : "";
+    const char *where = wanted->workers.count ? " that it trusts"
+                        : spec->sites.count   ? " at its sites"
+                                              : "";
     examples_t labels = {.count = 0}, gpus = {.count = 0};
     bool has_labels = false;
     for (size_t i = 0; i < cluster->worker_count; i++) {
         const worker_t *worker = &cluster->workers[i].worker;
-        if (worker->state != WORKER_ACTIVE || !job_matches (spec, worker->site, &spec->resources))
+        if (worker->state != WORKER_ACTIVE || !consent_is_given (worker, job) ||
+            !job_matches (spec, worker->site, &spec->resources))
             continue;
         if (constraints_accept_worker (spec, worker))
             return NULL;

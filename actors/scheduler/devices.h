@@ -15,7 +15,7 @@ void devices_count (cluster_worker_t *worker);
 
 /*  Returns what the worker would offer to the job if nothing else ran. */
 resources_t devices_capacity (const cluster_worker_t *worker, const cluster_job_t *job);
-/*  Returns what is free on the worker for the job. */
+/*  Returns what is free on the worker for the job: nothing in another user's turn (tenancy.h). */
 resources_t devices_room (const cluster_worker_t *worker, const cluster_job_t *job);
 /*  Returns what the job gains when this rank of the donor leaves the worker. */
 resources_t devices_freed (const cluster_worker_t *worker, const task_t *task,
@@ -26,5 +26,5 @@ resources_t devices_reserve (cluster_worker_t *worker, const cluster_job_t *job,
 
 /*  Says which constraint of the job no active worker at its sites meets, and what these workers have.
     Returns NULL if one meets them all, or if there is no such worker. */
-const char *devices_explain (const cluster_state_t *cluster, const job_spec_t *spec,
+const char *devices_explain (const cluster_state_t *cluster, const job_t *job,
                              arena_t *arena);

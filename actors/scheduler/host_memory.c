@@ -57,7 +57,7 @@ static uint64_t *list_empty_rooms (const cluster_state_t *cluster, const cluster
     uint64_t *rooms = arena_alloc (arena, (cluster->worker_count + 1) * sizeof (*rooms));
     for (size_t i = 0; rooms && i < cluster->worker_count; i++) {
         const uint64_t memory = cluster->workers[i].worker.resources.memory;
-        if (cluster_worker_can_host (&cluster->workers[i], job))
+        if (cluster_worker_could_host (&cluster->workers[i], job))
             rooms[i] = memory - memory / RESERVE_DIVISOR;
     }
     for (const task_t *task = job->tasks; rooms && task < job->tasks + ranks; task++) {

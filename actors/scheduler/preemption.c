@@ -4,6 +4,7 @@
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/resources.h"
+#include "actors/scheduler/tenancy.h"
 #include "runtime/planted.h"
 
 #include <stdlib.h>
@@ -207,12 +208,17 @@ static size_t clear_place (const cluster_worker_t *worker, candidate_t *first,
                            const cluster_job_t *job, offer_t *offer)
 {
     resources_t room = offer->room;
+    /*  Another user must leave the whole worker. An aggregator never does. */
+    size_t foreign = tenancy_is_taken (worker, job) ? worker->tenancy.count : 0;
     for (candidate_t *candidate = first; candidate; candidate = candidate->next) {
         if (!may_take (candidate, job))
             continue;
         take (candidate, job);
-        room = resources_add (room,
-                              devices_freed (worker, candidate->task, candidate->donor->job, job));
+        if (!foreign)
+            room = resources_add (
+                room, devices_freed (worker, candidate->task, candidate->donor->job, job));
+        else if (--foreign == 0)
+            room = devices_capacity (worker, job);
         size_t ranks = resources_count_fitting (&room, &job->job.spec.resources, job->needed);
         if (ranks == offer->ranks)
             continue;
@@ -250,7 +256,7 @@ static void list_offers (const cluster_state_t *cluster, const cluster_job_t *jo
             continue;
         const resources_t room = devices_room (worker, job);
         offers[i] =
-            (offer_t){!is_reserved (reservation, worker), room,
+            (offer_t){!is_reserved (reservation, worker) && !tenancy_is_kept (worker, job), room,
                       resources_count_fitting (&room, &job->job.spec.resources, job->needed)};
         ranks[find_pool (cluster, job, i)] += offers[i].ranks;
     }
@@ -406,7 +412,9 @@ static void add_decision (preemption_t *self, donor_t *donor, const cluster_job_
 static bool has_host (const cluster_state_t *cluster, const cluster_job_t *job)
 {
     for (size_t i = 0; i < cluster->worker_count && job->shard_count; i++)
-        if (cluster_worker_can_host (&cluster->workers[i], job))
+        if (cluster_worker_can_host (&cluster->workers[i], job) ||
+            (cluster_worker_could_host (&cluster->workers[i], job) &&
+             cluster_worker_is_allowed (cluster, i, job)))
             return true;
     return !job->shard_count;
 }
@@ -434,8 +442,10 @@ size_t preemption_make_room (preemption_t *self, const cluster_job_t *job,
         const offer_t *offer = &search.offers[i];
         resources_t kept = resources_multiply (&job->job.spec.resources, offer->ranks);
         resources_t *free = &cluster->workers[i].free;
-        if (offer->ranks && find_pool (cluster, job, i) == search.pool)
-            *free = resources_min (*free, resources_subtract (offer->room, kept));
+        if (!offer->ranks || find_pool (cluster, job, i) != search.pool)
+            continue;
+        *free = resources_min (*free, resources_subtract (offer->room, kept));
+        tenancy_keep (&cluster->workers[i], job);
     }
     return leaving;
 }

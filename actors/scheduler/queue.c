@@ -1,12 +1,14 @@
 /*  queue - which waiting jobs are placed now, and why the others wait */
 #include "actors/scheduler/queue.h"
 
+#include "actors/protocol/consent.h"
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/job_waits.h"
 #include "actors/protocol/sizing.h"
 #include "actors/scheduler/choose_workers.h"
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/preemption.h"
+#include "actors/scheduler/refusals.h"
 #include "actors/scheduler/resources.h"
 #include "actors/scheduler/shares.h"
 
@@ -14,7 +16,7 @@
 #include <string.h>
 
 /*  WRITES_MAX reasons for the ledger leave decisions for jobs that can be placed. */
-enum { WRITES_MAX = 32, FAILURES_MAX = 8 };
+enum { WRITES_MAX = 32, FAILURES_MAX = 8, MESSAGE_MAX = 500 };
 
 /*  ---- order ----------------------------------------------------------------------------- */
 
@@ -110,6 +112,7 @@ typedef struct {
     bool one_site;
     constraints_t constraints;
     int64_t priority; /* if it counts; else 0 */
+    const char *user; /* if it counts; else "" */
 } shape_t;
 
 typedef struct {
@@ -122,29 +125,37 @@ static bool needs_as_much (const shape_t *a, const shape_t *b)
 {
     return a->ranks >= b->ranks && a->need.cpu >= b->need.cpu && a->need.memory >= b->need.memory &&
            a->need.gpus >= b->need.gpus && a->one_site >= b->one_site &&
-           a->priority <= b->priority &&
+           a->priority <= b->priority && strcmp (a->user, b->user) == 0 &&
            ((!constraints_are_set (&b->constraints) && !b->need.gpus) ||
             constraints_are_equal (&a->constraints, &b->constraints));
 }
 
-static bool is_hopeless (const failures_t *self, const cluster_job_t *job, int64_t priority)
+static shape_t describe_need (const cluster_state_t *cluster, const cluster_job_t *job,
+                              int64_t priority)
 {
-    const shape_t wanted = {job->job.spec.resources, job->needed, job->one_site,
-                            job->job.spec.constraints, priority};
+    return (shape_t){job->job.spec.resources, job->needed, job->one_site, job->job.spec.constraints,
+                     priority, cluster->limits_users ? user_name (job->job.owner) : ""};
+}
+
+static bool is_hopeless (const failures_t *self, const cluster_state_t *cluster,
+                         const cluster_job_t *job, int64_t priority)
+{
+    const shape_t wanted = describe_need (cluster, job, priority);
     for (size_t i = 0; i < self->count; i++)
         if (needs_as_much (&wanted, &self->items[i]))
             return true;
     return false;
 }
 
-static void note_failure (failures_t *self, const cluster_job_t *job, int64_t priority)
+static void note_failure (failures_t *self, const cluster_state_t *cluster,
+                          const cluster_job_t *job, int64_t priority)
 {
-    const shape_t failure = {job->job.spec.resources, job->needed, job->one_site,
-                             job->job.spec.constraints, priority};
+    const shape_t failure = describe_need (cluster, job, priority);
     size_t kept = 0;
     /*  A job that may run on some workers only proves nothing about the others. */
     if (job->job.epoch || job->avoids || job->unnamed_sites || job->job.spec.sites.count ||
-        job->job.spec.aggregation.shards || job_needed_features (&job->job.spec))
+        job->job.spec.aggregation.shards || job_needed_features (&job->job.spec) ||
+        job->job.spec.constraints.workers.count)
         return;
     for (size_t i = 0; i < self->count; i++)
         if (!needs_as_much (&self->items[i], &failure))
@@ -178,7 +189,7 @@ typedef struct {
 static bool try_place (planning_t *self, const cluster_job_t *job, failures_t *failures,
                        queue_decision_t *decision)
 {
-    if (is_hopeless (failures, job, 0))
+    if (is_hopeless (failures, self->cluster, job, 0))
         return false;
     /*  The hosts of its aggregators are chosen better if all its workers are known. */
     bool takes_rest = self->is_last && job_is_elastic (&job->job) && !job->job.epoch;
@@ -188,7 +199,7 @@ static bool try_place (planning_t *self, const cluster_job_t *job, failures_t *f
          choose_workers (self->cluster, job, self->arena, &decision->places, &decision->reason,
                          &decision->message));
     if (!decision->placed)
-        note_failure (failures, job, 0);
+        note_failure (failures, self->cluster, job, 0);
     return decision->placed;
 }
 
@@ -275,6 +286,9 @@ static void explain_order (const planning_t *self, const cluster_job_t *job,
         "needs %s; other jobs are ahead of it in the queue, and it starts as soon as it "
         "delays none of them",
         choose_workers_need (job, job->needed, self->arena));
+    const char *refusal = refusals_explain (self->cluster, job, false, self->arena);
+    if (refusal)
+        decision->message = arena_printf (self->arena, "%s; %s", decision->message, refusal);
 }
 
 /*  Says first why a preempted job, or an elastic job that has run, needs ranks. */
@@ -300,11 +314,11 @@ static const char *add_shortage (const planning_t *self, const cluster_job_t *jo
 /*  Returns true if the job would fit if no other one ran. */
 static bool is_possible (planning_t *self, const cluster_job_t *job)
 {
-    if (is_hopeless (&self->oversized, job, 0))
+    if (is_hopeless (&self->oversized, self->cluster, job, 0))
         return false;
     const bool possible = gang_limits_fit (self->cluster, job, false);
     if (!possible)
-        note_failure (&self->oversized, job, 0);
+        note_failure (&self->oversized, self->cluster, job, 0);
     return possible;
 }
 
@@ -313,7 +327,8 @@ static bool preempt (planning_t *self, const cluster_job_t *job, queue_decision_
 {
     const int64_t priority = job->job.spec.priority;
     if (priority <= self->floor || decision->reason ||
-        is_hopeless (&self->preemption_failures, job, priority) || !is_possible (self, job))
+        is_hopeless (&self->preemption_failures, self->cluster, job, priority) ||
+        !is_possible (self, job))
         return false;
     if (!self->preemption)
         self->preemption = preemption_new (self->cluster, self->arena);
@@ -321,7 +336,7 @@ static bool preempt (planning_t *self, const cluster_job_t *job, queue_decision_
     const size_t ranks =
         self->preemption ? preemption_make_room (self->preemption, job, reservation, self->out) : 0;
     if (!ranks) {
-        note_failure (&self->preemption_failures, job, priority);
+        note_failure (&self->preemption_failures, self->cluster, job, priority);
         return false;
     }
     decision->reason = WAIT_PREEMPTING;
@@ -355,8 +370,8 @@ static void reserve (planning_t *self, const cluster_job_t *job, bool explains,
 static bool competes (const planning_t *self, const cluster_job_t *job)
 {
     for (size_t i = 0; i < self->cluster->worker_count; i++)
-        if (cluster_worker_matches (&self->cluster->workers[i], &job->job.spec) &&
-            cluster_worker_matches (&self->cluster->workers[i], &self->reserved->job.spec))
+        if (cluster_worker_matches (&self->cluster->workers[i], &job->job) &&
+            cluster_worker_matches (&self->cluster->workers[i], &self->reserved->job))
             return true;
     return false;
 }
@@ -406,18 +421,35 @@ static bool keeps_reason (const planning_t *self, const cluster_job_t *job)
            self->cluster->version < JOB_WAITS_CLUSTER_VERSION;
 }
 
+static const char *clip_message (const char *text, arena_t *arena)
+{
+    size_t size = text ? strnlen (text, MESSAGE_MAX) : 0;
+    while (size && ((uint8_t)text[size] & 0xc0) == 0x80) /* within a character */
+        size--;
+    return text && text[size] ? arena_strndup (arena, text, size) : text;
+}
+
 static void add_reason (planning_t *self, const cluster_job_t *job, queue_decision_t *decision)
 {
     const bool is_new = decision->reason != job->reason || !job->job.waiting_clock_ms;
     if (!decision->reason || !decision->message || (!is_new && !job->question))
         return;
-    decision->message = add_shortage (self, job, decision->message);
+    decision->message = clip_message (add_shortage (self, job, decision->message), self->arena);
     if (job->question)
         job->question->answer = *decision;
     if (self->is_asked || !is_new || self->out->count == QUEUE_DECISIONS_MAX)
         return;
     self->writes++;
     self->out->items[self->out->count++] = *decision;
+}
+
+/*  Returns true if later jobs of its line may trust a worker that this job does not. */
+static bool predates_worker (const cluster_state_t *cluster, const job_t *job)
+{
+    for (size_t i = 0; job->spec.constraints.workers.count && i < cluster->worker_count; i++)
+        if (consent_find (&cluster->workers[i].worker, job) == CONSENT_JOINED_LATER)
+            return true;
+    return false;
 }
 
 static outlook_t plan_one (planning_t *self, cluster_job_t *job)
@@ -446,7 +478,8 @@ static outlook_t plan_one (planning_t *self, cluster_job_t *job)
         add_reason (self, job, &decision);
     if (exceeds_quota)
         return LINE_IS_CLOSED;
-    return preempts || keeps_more ? LINE_GOES_ON : LINE_FAILS;
+    return preempts || keeps_more || predates_worker (self->cluster, &job->job) ? LINE_GOES_ON
+                                                                                : LINE_FAILS;
 }
 
 static outlook_t plan_entry (planning_t *self, const queue_entry_t *entry)

@@ -39,6 +39,7 @@ static job_spec_t make_shape (const job_spec_t *spec, record_pair_t *backend)
     *backend = (record_pair_t){JOB_BACKEND_LABEL, job_find_backend (spec)};
     shape.labels = (record_map_t){backend, backend->value != NULL};
     shape.requirements = job_needed_features (spec) & WORKER_FEATURE_SETUP ? "some" : "";
+    shape.image = job_has_image (spec) ? "some" : "";
     shape.name = shape.workdir = shape.array = "";
     shape.command = shape.files = shape.outputs = shape.setup = none;
     shape.after = shape.after_any = shape.after_failure = none;

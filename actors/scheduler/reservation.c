@@ -5,6 +5,7 @@
 #include "actors/protocol/preparation.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/resources.h"
+#include "actors/scheduler/tenancy.h"
 
 #include <stdio.h>
 
@@ -107,6 +108,12 @@ static void add_slots (slots_t *slots, const cluster_state_t *cluster, size_t in
     release_t *releases = list_releases (worker, job, clock_ms, &count);
     resources_t room = devices_room (worker, job);
     slot_t slot = {.from_ms = clock_ms, .worker = index, .certain = true};
+    if (!tenancy_admits (worker, job)) { /* all that is there must end, also aggregators */
+        room = capacity;
+        next = count;
+        slot.from_ms = count ? releases[count - 1].end_ms : clock_ms + UNKNOWN_MIN_MS;
+        slot.certain = false;
+    }
     for (size_t found = 0; found < needed;) {
         if (resources_fit (&room, need)) {
             room = resources_subtract (room, *need);
@@ -237,6 +244,7 @@ static void keep_resources (reservation_t *self, cluster_state_t *cluster, const
             left.gpus = resources_subtract (worker->free, kept).gpus;
         worker->reserved = resources_subtract (worker->free, left);
         worker->free = left;
+        tenancy_keep (worker, job);
     }
     if (share > self->share + 1e-6) {
         self->share = share;
@@ -284,16 +292,20 @@ bool reservation_make (reservation_t *self, cluster_state_t *cluster, const clus
 
 /*  ---- lending --------------------------------------------------------------------------- */
 
-/*  Returns true if the job has a rank, or the memory of an aggregator, on a worker of the reservation. */
-static bool is_in_the_way (const reservation_t *self, const cluster_job_t *job)
+/*  Returns true if the job has a rank, or an aggregator that takes memory or the whole worker, on a
+    worker of the reservation. */
+static bool is_in_the_way (const reservation_t *self, const cluster_state_t *cluster,
+                           const cluster_job_t *job)
 {
     for (size_t t = 0; job->job.epoch && t < job->task_count; t++)
         for (size_t i = 0; task_is_placed (&job->tasks[t]) && i < self->places.count; i++)
             if (record_key_equal (&job->tasks[t].worker, &self->places.items[i].worker))
                 return true;
-    for (size_t s = 0; job->job.shard_memory && s < job->shard_count; s++)
+    for (size_t s = 0; job->job.epoch && s < job->shard_count; s++)
         for (size_t i = 0; i < self->places.count; i++)
-            if (record_key_equal (&job->shards[s].worker, &self->places.items[i].worker))
+            if (record_key_equal (&job->shards[s].worker, &self->places.items[i].worker) &&
+                (job->job.shard_memory ||
+                 cluster_find_worker (cluster, &job->shards[s].worker)->tenancy.is_limited))
                 return true;
     return false;
 }
@@ -313,7 +325,7 @@ static bool ends_in_time (const reservation_t *self, const cluster_job_t *job, i
 bool reservation_lend (const reservation_t *self, cluster_state_t *cluster,
                        const cluster_job_t *job, int64_t clock_ms)
 {
-    if (!ends_in_time (self, job, clock_ms) && !is_in_the_way (self, job))
+    if (!ends_in_time (self, job, clock_ms) && !is_in_the_way (self, cluster, job))
         return false;
     for (size_t i = 0; i < self->places.count; i++) {
         cluster_worker_t *worker = cluster_find_worker (cluster, &self->places.items[i].worker);

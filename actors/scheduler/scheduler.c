@@ -319,18 +319,13 @@ static bool begin_answer (scheduler_t *self, context_t *ctx)
     return true;
 }
 
-static job_wait_cause_t describe_answer (const queue_decision_t *answer, arena_t *arena)
+static job_wait_cause_t describe_answer (const queue_decision_t *answer)
 {
-    enum { MESSAGE_MAX = 500 };
     if (answer->placed && !answer->job->job.epoch)
         return (job_wait_cause_t){"Queued", "waits for the scheduler"};
     if (answer->placed || !answer->message)
         return (job_wait_cause_t){"", ""};
-    size_t size = strnlen (answer->message, MESSAGE_MAX);
-    while (size && ((uint8_t)answer->message[size] & 0xc0) == 0x80) /* within a character */
-        size--;
-    return (job_wait_cause_t){wait_reason_name (answer->reason),
-                              arena_strndup (arena, answer->message, size)};
+    return (job_wait_cause_t){wait_reason_name (answer->reason), answer->message};
 }
 
 static const record_strings_t *ids_of (const message_t *question)
@@ -361,7 +356,7 @@ static void answer_waits (scheduler_t *self, context_t *ctx)
         queue_explain (&self->cluster, &self->reservation, cluster_clock_ms (&self->clock, ctx),
                        questions, count, &arena);
     for (size_t i = 0; i < count; i++)
-        causes[i] = describe_answer (&questions[i].answer, &arena);
+        causes[i] = describe_answer (&questions[i].answer);
     for (size_t i = 0, next = 0; i < self->questions.count; i++) {
         const job_waits_t waits = {{causes + next, ids_of (self->questions.items[i])->count}};
         context_reply (ctx, self->questions.items[i], &job_waits_record, &waits);

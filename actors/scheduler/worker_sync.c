@@ -3,6 +3,7 @@
 
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/failures.h"
+#include "actors/protocol/job_image.h"
 #include "actors/protocol/task_memory.h"
 #include "actors/scheduler/assignment.h"
 #include "actors/scheduler/choose_workers.h"
@@ -154,6 +155,8 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
     if (!record_key_equal (&task->worker, &peer->key) || task->attempt != state->attempt ||
         !task_is_placed (task))
         return false;
+    if (job_image_takes_digest (&job->job, state->image_digest))
+        return true;
     bool explained = strcmp (task->reason ? task->reason : "", state->reason ? state->reason : "");
     if (state->phase == TASK_RUNNING)
         return task->phase != TASK_RUNNING || explained || task->finishing != state->finishing ||

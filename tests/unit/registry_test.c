@@ -1073,6 +1073,26 @@ static void test_a_node_takes_only_the_name_of_a_silent_worker (void **state)
     assert_int_equal (role_of (&former), ROLE_REMOVED);
 }
 
+static void test_protection_waits_for_the_last_master (void **state)
+{
+    const worker_report_t report = {.session = 1,
+                                    .interval_ms = 500,
+                                    .resources.cpu = 2,
+                                    .protection.users = {(const char *[]){"ann"}, 1}};
+    (void)state;
+    know_master ();
+    add_worker (1);
+    lead (true);
+    for (size_t is_upgraded = 0; is_upgraded < 2; is_upgraded++) {
+        send_report (1, ROLE_WORKER, &report);
+        assert_int_equal (commit (expect_proposal (&set_worker_record)), NEXUS_OK);
+        const worker_t worker = ledger_fixture_worker (&fixture, 1);
+        assert_int_equal (worker.protection.users.count, is_upgraded);
+        assert_int_equal (worker.resources.cpu > 0, is_upgraded);
+        assert_int_equal (COMMAND (&fixture, set_cluster_version, CLUSTER_VERSION_0_3), NEXUS_OK);
+    }
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -1134,6 +1154,7 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_messages_of_other_roles_are_ignored, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_node_takes_only_the_name_of_a_silent_worker, setup,
                                          teardown),
+        cmocka_unit_test_setup_teardown (test_protection_waits_for_the_last_master, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_damaged_ledger_stops_the_registry, setup, teardown),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);

@@ -10,6 +10,7 @@
 #include "actors/protocol/batch_counts.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/cluster_version.h"
+#include "actors/protocol/consent.h"
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/dependencies.h"
 #include "actors/protocol/job_array.h"
@@ -90,6 +91,33 @@ static int check_site_choice (call_t *call, job_spec_t *spec)
     return nexus_error_set (&call->error, NEXUS_INVALID, "near: %s", why);
 }
 
+/*  A worker that joins later is not trusted, so the job would wait for it in vain. */
+static int check_trusted (call_t *call, const job_spec_t *spec)
+{
+    const record_strings_t *names = &spec->constraints.workers;
+    const job_t job = {.spec = *spec};
+    if (names->count &&
+        cluster_version_require (call, CLUSTER_VERSION_0_3, "jobs with constraints.workers"))
+        return -1;
+    for (size_t i = 0; i < names->count; i++) {
+        worker_t worker;
+        const int found =
+            ledger_find_worker (call->txn, names->items[i], &call->arena, &worker, &call->error);
+        if (found < 0)
+            return -1;
+        if (found && !worker.took_name)
+            continue;
+        const char *why = found ? consent_explain (&worker, &job, &call->arena)
+                                : arena_printf (&call->arena,
+                                                "there is no worker \"%s\": nexus worker list "
+                                                "shows the names",
+                                                names->items[i]);
+        record_fault (&call->faults, &call->arena, "constraints.workers", 0, "%s", why);
+        return nexus_error_set (&call->error, NEXUS_INVALID, "constraints.workers: %s", why);
+    }
+    return 0;
+}
+
 int api_accept_job (call_t *call)
 {
     job_spec_t *spec = arena_copy (&call->arena, call->input, sizeof (*spec));
@@ -102,7 +130,10 @@ int api_accept_job (call_t *call)
                                 faults->count, faults->count == 1 ? "" : "s", faults->items[0].path,
                                 faults->items[0].message);
     if (site_names_check (&spec->sites, "sites", &call->error) ||
-        call_check_sites (call, &spec->sites) || api_check_sharing (call, spec))
+        call_check_sites (call, &spec->sites) || api_check_sharing (call, spec) ||
+        check_trusted (call, spec))
+        return -1;
+    if (job_has_image (spec) && cluster_version_require (call, CLUSTER_VERSION_0_3, "images"))
         return -1;
     if (job_needed_features (spec) & WORKER_FEATURE_PROCESSES &&
         cluster_version_require (call, CLUSTER_VERSION_0_3, "jobs with processes"))

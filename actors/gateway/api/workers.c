@@ -220,6 +220,11 @@ int api_undrain_worker (call_t *call)
     worker_t *worker = &command.worker;
     if (find_managed (call, request->worker_id, worker))
         return -1;
+    if (worker->protection.paused && !worker->drain)
+        return nexus_error_set (&call->error, NEXUS_CONFLICT,
+                                "worker %s is paused by its owner: only nexus worker resume on its "
+                                "machine ends that",
+                                worker->name);
     if (worker_is_silent (worker) && !worker->drain)
         return nexus_error_set (
             &call->error, NEXUS_CONFLICT,
