@@ -1,6 +1,7 @@
 /*  packing - how many machines of which pool the waiting jobs need */
 #include "cli/autoscale/packing.h"
 
+#include "actors/protocol/consent.h"
 #include "actors/protocol/constraints.h"
 #include "actors/scheduler/resources.h"
 
@@ -39,6 +40,15 @@ static bool hosts_aggregators (const bin_t *bin)
     return !bin->worker || (bin->worker->lane && *bin->worker->lane);
 }
 
+const char *packing_find_refusal (const worker_t *worker, const demand_t *demand)
+{
+    if (demand->gang && demand->images && !(worker->features & WORKER_FEATURE_IMAGES))
+        return "it cannot run images";
+    return demand->user && *demand->user && !consent_accepts_user (worker, demand->user)
+               ? "it accepts no jobs of this user"
+               : NULL;
+}
+
 static size_t count_fitting (const bin_t *bin, const demand_t *demand, size_t max)
 {
     const worker_t *worker = bin->worker;
@@ -47,7 +57,8 @@ static size_t count_fitting (const bin_t *bin, const demand_t *demand, size_t ma
     constraints_t constraints = {.labels = demand->labels,
                                  .gpu_models = demand->gpu_models,
                                  .gpu_memory = demand->gpu_memory};
-    if (!allows_site (demand, worker ? worker->site : pool->site))
+    if (!allows_site (demand, worker ? worker->site : pool->site) ||
+        (worker && packing_find_refusal (worker, demand)))
         return 0;
     if (!demand->gang && demand->aggregators) /* no other worker could host them */
         return pool && hosts_aggregators (bin) ? max : 0;

@@ -39,6 +39,8 @@ bool packing_place (packing_t *self, const demand_t *demand);
 
 /*  Returns whether a rank of these jobs can run on a machine of the pool. */
 bool packing_suits (const machine_pool_t *pool, const demand_t *demand);
+/*  Returns why the worker runs none of these jobs, whatever its size; or NULL. */
+const char *packing_find_refusal (const worker_t *worker, const demand_t *demand);
 /*  Returns whether these jobs cannot use a worker, even if it is empty, although its pool suits them. */
 bool packing_disappoints (const machine_pool_t *pool, const worker_t *worker,
                           const demand_t *demand);

@@ -193,6 +193,9 @@ static const char *explain_mismatch (const planner_t *self, const member_t *memb
 {
     const char *text = pool_compare (member->pool, &member->status->worker, self->arena);
     const char *lane = member->status->worker.lane;
+    const char *refusal = packing_find_refusal (&member->status->worker, demand);
+    if (refusal)
+        text = arena_printf (self->arena, "%s%s%s", text, *text ? "; " : "", refusal);
     if (demand->aggregators && !(lane && *lane))
         text = arena_printf (self->arena, "%s%sit hosts no aggregators", text, *text ? "; " : "");
     return arena_printf (self->arena, "job %s cannot use it: %s", demand->oldest_job, text);
@@ -385,6 +388,8 @@ static bool takes_work (const worker_status_t *status)
 
 static resources_t free_of (const worker_status_t *status)
 {
+    if (status->worker.protection.one_user && status->jobs.count) /* perhaps of another user */
+        return (resources_t){.cpu = 0};
     return (resources_t){
         .cpu = status->free.cpu, .memory = status->free.memory, .gpus = status->free.gpus};
 }
@@ -416,7 +421,9 @@ static void list_bins (planner_t *self, packing_t *packing)
                    ? (bin_t){.pool = member->pool, .free = pool_resources (member->pool)}
                    : (bin_t){.pool = member->pool,
                              .worker = &status->worker,
-                             .free = status->tasks ? free_of (status) : status->worker.resources};
+                             .free = status->tasks || status->worker.protection.one_user
+                                         ? free_of (status)
+                                         : status->worker.resources};
         member->bin = bin;
     }
 }

@@ -283,6 +283,20 @@ static void test_a_useless_machine_is_given_up_for_the_next_pool (void **state)
     assert_int_equal (plan.fleet.mismatches.count, 0);
 }
 
+static void test_a_machine_must_accept_the_user_and_the_image (void **state)
+{
+    (void)state;
+    demand_t demand = gangs (1, 1, 1);
+    have_small_machine ()->worker.protection.users = (record_strings_t){(const char *[]){"bob"}, 1};
+    demand.user = "ann";
+    assert_string_equal (added_for (demand), "dear");
+    assert_non_null (strstr (last_change (), "it accepts no jobs of this user"));
+    demand.user = "bob";
+    assert_string_equal (added_for (demand), "");
+    demand.images = true;
+    assert_string_equal (added_for (demand), "dear");
+}
+
 static void test_a_machine_that_differs_stays_if_it_is_of_use (void **state)
 {
     (void)state;
@@ -669,6 +683,7 @@ int main (void)
         TEST (test_a_machine_counts_between_its_admission_and_its_report),
         TEST (test_every_difference_from_the_file_is_named),
         TEST (test_a_useless_machine_is_given_up_for_the_next_pool),
+        TEST (test_a_machine_must_accept_the_user_and_the_image),
         TEST (test_a_machine_that_differs_stays_if_it_is_of_use),
         TEST (test_a_machine_without_a_lane_hosts_no_aggregators),
         TEST (test_parked_aggregators_keep_a_machine_only_if_they_cannot_move),
