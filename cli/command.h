@@ -64,6 +64,8 @@ extern const command_t command_worker_paths;
 extern const command_t command_scaling;
 extern const command_t command_worker_drain;
 extern const command_t command_worker_undrain;
+extern const command_t command_worker_pause;
+extern const command_t command_worker_resume;
 extern const command_t command_worker_restart;
 extern const command_t command_worker_reload;
 extern const command_t command_worker_rotate;

@@ -88,6 +88,8 @@ const command_t *const commands[] = {
     &command_worker_paths,
     &command_worker_drain,
     &command_worker_undrain,
+    &command_worker_pause,
+    &command_worker_resume,
     &command_worker_restart,
     &command_worker_reload,
     &command_worker_rotate,
