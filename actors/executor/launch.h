@@ -7,7 +7,7 @@
 #pragma once
 
 #include "actors/executor/cgroup.h"
-#include "actors/executor/sandbox.h"
+#include "actors/executor/sandbox/sandbox.h"
 #include "actors/protocol/gpu_names.h"
 #include "transport/keyring.h"
 

@@ -69,7 +69,7 @@ RECORD_DECLARE (worker_mark, WORKER_MARK)
     E (SANDBOX_NAMESPACES, "namespaces")
 RECORD_ENUM (sandbox_kind, SANDBOX_KINDS)
 
-/*  What a worker has found out about its sandbox (actors/executor/sandbox.h), and what its owner permits. */
+/*  What a worker has found out about its sandbox (actors/executor/sandbox/sandbox.h), and what its owner permits. */
 #define PROTECTION(F) \
     F (ENUM, sandbox, sandbox_kind, .since = 3, .doc = "What keeps its jobs from each other, and from the files of nodes.") \
     F (BOOL, isolated, _, .since = 3, .doc = "Jobs see only the system, the worker's Python, and the folders that its owner shares.") \

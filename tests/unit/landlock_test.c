@@ -1,5 +1,5 @@
 /*  landlock_test - what the kernel's sandbox forbids, and what it allows */
-#include "actors/executor/landlock.h"
+#include "actors/executor/sandbox/landlock.h"
 #include "temp_dir.h"
 
 #include <errno.h>

@@ -1,5 +1,5 @@
 /*  shared_memory_test - a worker and tasks, which are processes of their own and may be hostile */
-#include "actors/executor/landlock.h"
+#include "actors/executor/sandbox/landlock.h"
 #include "runtime/host.h"
 #include "transport/memory_knock.h"
 #include "transport/shared_memory_private.h"

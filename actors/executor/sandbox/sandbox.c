@@ -1,7 +1,7 @@
 /*  sandbox - keeps tasks away from the files and processes of nodes */
-#include "actors/executor/sandbox.h"
+#include "actors/executor/sandbox/sandbox.h"
 
-#include "actors/executor/landlock.h"
+#include "actors/executor/sandbox/landlock.h"
 #include "actors/executor/setup/cache.h"
 #include "runtime/memory.h"
 

@@ -18,7 +18,7 @@
 */
 #pragma once
 
-#include "actors/executor/hidden_files.h"
+#include "actors/executor/sandbox/hidden_files.h"
 
 #include <sys/types.h>
 

@@ -1,5 +1,5 @@
 /*  landlock - the kernel's sandbox for programs without privileges */
-#include "actors/executor/landlock.h"
+#include "actors/executor/sandbox/landlock.h"
 
 #include <dirent.h>
 #include <errno.h>

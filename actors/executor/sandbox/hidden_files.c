@@ -1,7 +1,7 @@
 /*  hidden_files - hides the files of nodes from tasks */
-#include "actors/executor/hidden_files.h"
+#include "actors/executor/sandbox/hidden_files.h"
 
-#include "actors/executor/landlock.h"
+#include "actors/executor/sandbox/landlock.h"
 #include "actors/executor/setup/cache.h"
 
 #include <errno.h>
