@@ -92,6 +92,7 @@ static void set_names (const gpus_t *self, arena_t *arena)
         const gpu_entry_t *entry = &self->table.items[i];
         names[i] = (gpu_name_t){entry->number, .has_cuda_number = has_cuda_number (self, entry)};
         memcpy (names[i].uuid, entry->device.uuid, sizeof (names[i].uuid));
+        memcpy (names[i].device, entry->device.file, sizeof (names[i].device));
     }
     gpu_names_set (self->args->names, names, self->table.count);
     gpu_names_set_usable (self->args->names, self->has_driver

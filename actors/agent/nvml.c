@@ -24,6 +24,7 @@ typedef struct {
     int (*get_uuid) (void *device, char *text, unsigned size);
     int (*get_memory) (void *device, memory_info_t *info);
     int (*get_ecc_errors) (void *device, int type, int period, unsigned long long *count);
+    int (*get_minor) (void *device, unsigned *minor); /* or NULL */
     bool has_mig; /* drivers before version 450 do not have these: */
     int (*get_mig_mode) (void *device, unsigned *current, unsigned *pending);
     int (*get_instances_max) (void *device, unsigned *count);
@@ -39,6 +40,7 @@ static bool find (void *library, const char *name, void *function)
 
 static bool find_functions (nvml_t *self, void *library)
 {
+    (void)find (library, "nvmlDeviceGetMinorNumber", &self->get_minor);
     self->has_mig = find (library, "nvmlDeviceGetMigMode", &self->get_mig_mode) &&
                     find (library, "nvmlDeviceGetMaxMigDeviceCount", &self->get_instances_max) &&
                     find (library, "nvmlDeviceGetMigDeviceHandleByIndex", &self->get_instance);
@@ -98,11 +100,14 @@ static bool add_instances (const nvml_t *self, void *handle, const nvml_device_t
 static bool add_gpu (const nvml_t *self, unsigned index, unsigned ordinal, nvml_devices_t *devices)
 {
     void *handle = NULL;
+    unsigned minor = 0;
     unsigned long long errors = 0;
     nvml_device_t gpu = {.index = index, .ordinal = ordinal};
     int code = self->get_device (index, &handle);
     gpu.is_forbidden = code == ERROR_NO_PERMISSION;
     code = code ? code : describe (self, handle, &gpu);
+    if (!code && self->get_minor && !self->get_minor (handle, &minor))
+        snprintf (gpu.file, sizeof (gpu.file), "/dev/nvidia%u", minor);
     code = code ? code
                 : ignore_missing (self->get_ecc_errors (handle, UNCORRECTED_ERRORS,
                                                         SINCE_DRIVER_START, &errors));

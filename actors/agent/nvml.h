@@ -22,6 +22,7 @@ typedef struct {
     char name[96];
     uint64_t memory; /* bytes; 0: not known */
     char fault[200]; /* why ranks cannot use it; empty: they can */
+    char file[GPU_DEVICE_SIZE]; /* "/dev/nvidia3", of the whole GPU; empty: not known */
 } nvml_device_t;
 typedef ARRAY (nvml_device_t) nvml_devices_t;
 

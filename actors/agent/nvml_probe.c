@@ -15,7 +15,8 @@ enum { WAIT_MS = 200 };
     F (STRING, gpu_uuid, _, .max = 95, .doc = "Of the whole GPU.") \
     F (STRING, name, _, .max = 95, .doc = "Its model.") \
     F (UINT, memory, _, .unit = "bytes", .doc = "0: not known.") \
-    F (STRING, fault, _, .max = 199, .doc = "Why ranks cannot use it; empty: they can.")
+    F (STRING, fault, _, .max = 199, .doc = "Why ranks cannot use it; empty: they can.") \
+    F (STRING, file, _, .since = 3, .max = 23, .doc = "The device file of the whole GPU; empty: not known.")
 RECORD_DECLARE (listed_gpu, LISTED_GPU)
 #define RECORD_SELF listed_gpu_t
 RECORD_DEFINE (listed_gpu, 0, 0, "A GPU or a MIG instance as NVML sees it.", LISTED_GPU)
@@ -47,7 +48,8 @@ int nvml_probe_main (void)
                                               .gpu_uuid = gpu->gpu_uuid,
                                               .name = gpu->name,
                                               .memory = gpu->memory,
-                                              .fault = gpu->fault};
+                                              .fault = gpu->fault,
+                                              .file = gpu->file};
     }
     int status = self_query_answer (&nvml_probe_record,
                                     &(nvml_probe_t){error.text, {listed.items, listed.count}});
@@ -77,6 +79,7 @@ static int take_devices (const nvml_probe_t *probe, nvml_devices_t *devices, nex
         snprintf (gpu.gpu_uuid, sizeof (gpu.gpu_uuid), "%s", listed->gpu_uuid);
         snprintf (gpu.name, sizeof (gpu.name), "%s", listed->name);
         snprintf (gpu.fault, sizeof (gpu.fault), "%s", listed->fault);
+        snprintf (gpu.file, sizeof (gpu.file), "%s", listed->file);
         *array_add (devices) = gpu;
     }
     return 1;

@@ -61,37 +61,90 @@ static const gpu_name_t *find_name (const gpu_names_t *self, int64_t number)
     return NULL;
 }
 
-/*  PyTorch does not accept numbers and UUIDs in one list. */
-static const char *join_names (const gpu_names_t *self, const record_ints_t *gpus, arena_t *arena)
+static int64_t find_position (int64_t number, const record_ints_t *visible)
 {
+    int64_t position = 0;
+    for (size_t i = 0; visible && i < visible->count; i++) {
+        size_t first = 0;
+        while (visible->items[first] != visible->items[i])
+            first++;
+        position += first == i && visible->items[i] < number;
+    }
+    return visible ? position : number;
+}
+
+/*  PyTorch does not accept numbers and UUIDs in one list. A position depends on all visible GPUs. */
+static const char *join_names (const gpu_names_t *self, const record_ints_t *gpus,
+                               const record_ints_t *visible, arena_t *arena)
+{
+    const record_ints_t *counted = visible ? visible : gpus;
     const char *text = "";
     bool needs_uuids = false;
-    for (size_t i = 0; i < gpus->count; i++) {
-        const gpu_name_t *name = find_name (self, gpus->items[i]);
+    for (size_t i = 0; i < counted->count; i++) {
+        const gpu_name_t *name = find_name (self, counted->items[i]);
         needs_uuids |= name && !name->has_cuda_number;
     }
     for (size_t i = 0; i < gpus->count && text; i++) {
         const gpu_name_t *name = needs_uuids ? find_name (self, gpus->items[i]) : NULL;
         const char *comma = i ? "," : "";
         text = name ? arena_printf (arena, "%s%s%s", text, comma, name->uuid)
-                    : arena_printf (arena, "%s%s%" PRId64, text, comma, gpus->items[i]);
+                    : arena_printf (arena, "%s%s%" PRId64, text, comma,
+                                    find_position (gpus->items[i], visible));
     }
     return text;
 }
 
-const char *gpu_names_list (gpu_names_t *self, const record_ints_t *gpus, arena_t *arena)
+static void lock_when_set (gpu_names_t *self)
 {
     struct timespec until;
-    if (!self || !gpus->count)
-        return join_names (NULL, gpus, arena);
     clock_gettime (CLOCK_MONOTONIC, &until);
     until.tv_sec += FIRST_TABLE_SECONDS;
     pthread_mutex_lock (&self->lock);
     for (int rc = 0; !self->is_set && !rc;)
         rc = pthread_cond_timedwait (&self->changed, &self->lock, &until);
-    const char *text = join_names (self, gpus, arena);
+}
+
+const char *gpu_names_list (gpu_names_t *self, const record_ints_t *gpus, arena_t *arena)
+{
+    return gpu_names_list_among (self, gpus, NULL, arena);
+}
+
+const char *gpu_names_list_among (gpu_names_t *self, const record_ints_t *gpus,
+                                  const record_ints_t *visible, arena_t *arena)
+{
+    if (!self || !gpus->count)
+        return join_names (NULL, gpus, visible, arena);
+    lock_when_set (self);
+    const char *text = join_names (self, gpus, visible, arena);
     pthread_mutex_unlock (&self->lock);
     return text;
+}
+
+static bool add_device (record_strings_t *files, const gpu_name_t *name, arena_t *arena)
+{
+    if (!name || !name->device[0])
+        return false;
+    for (size_t i = 0; i < files->count; i++)
+        if (!strcmp (files->items[i], name->device))
+            return true;
+    return (files->items[files->count++] = arena_strdup (arena, name->device)) != NULL;
+}
+
+record_strings_t gpu_names_devices (gpu_names_t *self, const record_ints_t *gpus, arena_t *arena,
+                                    bool *ret_known)
+{
+    const record_strings_t none = {NULL, 0};
+    *ret_known = !gpus->count;
+    if (!self || !gpus->count)
+        return none;
+    record_strings_t files = {arena_alloc (arena, gpus->count * sizeof (*files.items)), 0};
+    bool known = files.items != NULL;
+    lock_when_set (self);
+    for (size_t i = 0; known && i < gpus->count; i++)
+        known = add_device (&files, find_name (self, gpus->items[i]), arena);
+    pthread_mutex_unlock (&self->lock);
+    *ret_known = known;
+    return known ? files : none;
 }
 
 void gpu_names_set_usable (gpu_names_t *self, bool any)

@@ -11,12 +11,13 @@
 
 #include "runtime/record/record.h"
 
-enum { GPU_UUID_SIZE = 96 };
+enum { GPU_UUID_SIZE = 96, GPU_DEVICE_SIZE = 24 };
 
 typedef struct {
     uint64_t number;
     char uuid[GPU_UUID_SIZE]; /* "GPU-8932f937-..." or "MIG-..."; empty: not known */
     bool has_cuda_number;     /* CUDA counts it by that number, in the order PCI_BUS_ID */
+    char device[GPU_DEVICE_SIZE]; /* "/dev/nvidia3", of the whole GPU; empty: not known */
 } gpu_name_t;
 
 typedef struct gpu_names gpu_names_t;
@@ -30,6 +31,14 @@ void gpu_names_set (gpu_names_t *self, const gpu_name_t *names, size_t count);
 /*  Returns the value of CUDA_VISIBLE_DEVICES for these GPUs, in the arena. If the worker has just started,
     waits up to 5 s for the first table. With self NULL, returns the numbers. */
 const char *gpu_names_list (gpu_names_t *self, const record_ints_t *gpus, arena_t *arena);
+/*  As gpu_names_list, for a process that can open only the device files of visible, which includes gpus (unsorted,
+    may repeat; NULL: all). CUDA then counts only those, so numbers become positions among them; UUIDs stay. */
+const char *gpu_names_list_among (gpu_names_t *self, const record_ints_t *gpus,
+                                  const record_ints_t *visible, arena_t *arena);
+/*  Returns the device files of these GPUs, each once, in the arena; none, with *ret_known false, if one is
+    unknown. Waits for the first table as gpu_names_list does. Accepts self NULL. */
+record_strings_t gpu_names_devices (gpu_names_t *self, const record_ints_t *gpus, arena_t *arena,
+                                    bool *ret_known);
 
 /*  These say whether a job could get a GPU of this machine, also from another worker on it. At first: no. */
 void gpu_names_set_usable (gpu_names_t *self, bool any);

@@ -34,6 +34,7 @@ EXPORT int nvmlDeviceGetCount_v2 (unsigned *count);
 EXPORT int nvmlDeviceGetHandleByIndex_v2 (unsigned index, device_t **device);
 EXPORT int nvmlDeviceGetName (const device_t *device, char *text, unsigned size);
 EXPORT int nvmlDeviceGetUUID (const device_t *device, char *text, unsigned size);
+EXPORT int nvmlDeviceGetMinorNumber (const device_t *device, unsigned *minor);
 EXPORT int nvmlDeviceGetMemoryInfo (const device_t *device, memory_info_t *info);
 EXPORT int nvmlDeviceGetTotalEccErrors (const device_t *device, int type, int period,
                                         unsigned long long *count);
@@ -106,6 +107,13 @@ int nvmlDeviceGetUUID (const device_t *device, char *text, unsigned size)
     snprintf (text, size, "%s-%02x%02x0000-0000-0000-0000-000000000000",
               device->instance ? "MIG" : "GPU", gpus.items[device->gpu].id, device->instance);
     return 0;
+}
+
+/*  As on many machines, the device files have another order than the indices. */
+int nvmlDeviceGetMinorNumber (const device_t *device, unsigned *minor)
+{
+    *minor = (unsigned)gpus.items[device->gpu].id ^ 1U;
+    return device->instance || double_gpu_is (&gpus, device->gpu, "old") ? NOT_SUPPORTED : 0;
 }
 
 int nvmlDeviceGetMemoryInfo (const device_t *device, memory_info_t *info)

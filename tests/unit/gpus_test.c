@@ -208,6 +208,43 @@ static void test_gpu_that_is_too_old (void **state)
     assert_non_null (strstr (states->gpus.items[1].lacks, "compute capability 7.0"));
 }
 
+#define GPUS(...) \
+    (&(record_ints_t){(int64_t[]){__VA_ARGS__}, sizeof ((int64_t[]){__VA_ARGS__}) / sizeof (int64_t)})
+
+static void expect_devices (gpu_names_t *names, const record_ints_t *gpus, const char *expected)
+{
+    bool known;
+    const record_strings_t files = gpu_names_devices (names, gpus, &arena, &known);
+    const char *text = known ? "" : "unknown";
+    for (size_t i = 0; i < files.count; i++)
+        text = arena_printf (&arena, "%s%s%s", text, i ? " " : "", files.items[i]);
+    assert_string_equal (text, expected);
+}
+
+static void test_device_files (void **state)
+{
+    (void)state;
+    expect_numbers (find ("ok old mig"), "0 1 3 4");
+    expect_devices (args.names, GPUS (3, 0, 4), "/dev/nvidia3 /dev/nvidia1");
+    expect_devices (args.names, GPUS (0, 1), "unknown");
+    expect_devices (args.names, GPUS (9), "unknown");
+    expect_devices (NULL, GPUS (0), "unknown");
+    expect_devices (NULL, &(record_ints_t){NULL, 0}, "");
+    expect_numbers (find ("gone old mig"), "0! 1 3 4");
+    expect_devices (args.names, GPUS (4), "/dev/nvidia3");
+}
+
+static void test_positions_among_visible_gpus (void **state)
+{
+    (void)state;
+    expect_numbers (find ("ok ok ok ok skipped"), "0 1 2 3 4");
+    assert_string_equal (gpu_names_list_among (args.names, GPUS (3, 1), GPUS (3, 1, 2, 1), &arena),
+                         "2,0");
+    assert_string_equal (gpu_names_list_among (args.names, GPUS (1), GPUS (4, 1), &arena),
+                         "GPU-0100" ZEROS);
+    assert_string_equal (gpu_names_list_among (NULL, GPUS (5), GPUS (5, 2), &arena), "1");
+}
+
 static void expect_no_child (void)
 {
     assert_int_equal (waitpid (-1, NULL, WNOHANG), -1);
@@ -275,6 +312,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_mig, set_up, tear_down),
         cmocka_unit_test_setup_teardown (test_one_mig_instance, set_up, tear_down),
         cmocka_unit_test_setup_teardown (test_gpu_that_is_too_old, set_up, tear_down),
+        cmocka_unit_test_setup_teardown (test_device_files, set_up, tear_down),
+        cmocka_unit_test_setup_teardown (test_positions_among_visible_gpus, set_up, tear_down),
         cmocka_unit_test_setup_teardown (test_driver_that_hangs_or_crashes, set_up, tear_down),
         cmocka_unit_test (test_hung_driver_does_not_delay_a_stop),
         cmocka_unit_test (test_stuck_probes_do_not_pile_up),
