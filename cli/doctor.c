@@ -1,6 +1,7 @@
 /*  doctor - nexus doctor: checks whether this machine can join a cluster and train, or checks its GPUs */
 #include "actors/node/program_dir.h"
 #include "cli/client/printable.h"
+#include "cli/client_options.h"
 #include "cli/command.h"
 #include "cli/doctor_findings.h"
 
@@ -11,7 +12,7 @@
 #include <strings.h>
 #include <unistd.h>
 
-enum { API_PORT = 7443, HTTPS_PORT = 443 };
+enum { API_PORT = 7443, HTTPS_PORT = 443, LIST_PATIENCE_MS = 2000 };
 
 static const option_t doctor_options[] = {
     {"gpus", 0, .doc = "Check the GPUs of this machine, not the way to a master."},
@@ -89,6 +90,42 @@ static int check_gpus (bool as_json)
     return command_fail (&error);
 }
 
+/*  Returns a client for this master, if the user's login names it. No other server may get the token. */
+static client_t *find_login (const options_t *defaults, const host_port_t *master)
+{
+    cluster_access_t login;
+    nexus_error_t error;
+    host_port_t known;
+    if (client_find_cluster (defaults, &login, &error))
+        return NULL;
+    for (size_t i = 0; i < login.endpoint_count; i++)
+        if (read_url (login.endpoints[i], &known) && known.port == master->port &&
+            strcasecmp (known.host, master->host) == 0) {
+            memmove (login.endpoints[0], login.endpoints[i], sizeof (login.endpoints[0]));
+            login.endpoint_count = 1;
+            return client_new_for (&login, &error);
+        }
+    return NULL;
+}
+
+static void check_workers (const host_port_t *master, findings_t *findings)
+{
+    static const option_t table[] = {CLUSTER_OPTIONS, {0}};
+    nexus_error_t error;
+    worker_list_t list;
+    arena_t arena = {.limit = CLIENT_DECODED_MAX};
+    options_t *defaults = options_parse (table, 0, NULL, &error);
+    client_t *client = find_login (defaults, master);
+    if (client)
+        client_set_patience (client, LIST_PATIENCE_MS);
+    const bool has_list = client && !client_fetch (client, "/api/v1/workers", NULL,
+                                                   &worker_list_record, &arena, &list, &error);
+    doctor_judge_workers (has_list ? &list : NULL, findings);
+    arena_reset (&arena);
+    client_destroy (&client);
+    options_destroy (&defaults);
+}
+
 static int run_doctor (options_t *options)
 {
     host_port_t master;
@@ -104,6 +141,8 @@ static int run_doctor (options_t *options)
             "URL: expected the API of a master: https://HOST:PORT, HOST:PORT or HOST");
     doctor_survey (&master, &survey);
     doctor_judge (&survey, &findings);
+    if (findings.ready)
+        check_workers (&master, &findings);
     if (options_flag (options, "json"))
         print_json (&findings);
     else
@@ -119,6 +158,7 @@ const command_t command_doctor = {
                "The command needs no token, and ends within 15 s. It checks the name, the proxy,\n"
                "which protocols pass, the certificate, the round trip, the clock, the MTU, NAT,\n"
                "the ports of a worker, and BBR. Each warning or failure has a remedy.\n"
+               "If you are logged in at URL, it then says which protection the workers have.\n"
                "\n"
                "With --gpus, it runs the CUDA kernels of Nexus, NCCL and short trainings on the\n"
                "GPUs of this machine, and compares the results with those of the processor. That\n"

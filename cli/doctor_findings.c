@@ -1,6 +1,7 @@
 /*  doctor_findings - says what a survey means, and what to do; without I/O */
 #include "cli/doctor_findings.h"
 
+#include "cli/protection_text.h"
 #include "transport/door/door.h"
 
 #include <errno.h>
@@ -311,4 +312,69 @@ void doctor_judge (const doctor_survey_t *survey, findings_t *ret_findings)
             checks[i].run (&judge);
     }
     ret_findings->ready &= is_master (judge.api);
+}
+
+/*  ---- the workers of the cluster ------------------------------------------------------------- */
+
+static bool are_alike (const protection_t *a, const protection_t *b)
+{
+    return a->sandbox == b->sandbox && a->isolated == b->isolated && a->one_user == b->one_user &&
+           strcmp (a->gaps, b->gaps) == 0 && strcmp (a->no_images, b->no_images) == 0;
+}
+
+static const char *name_alike (const worker_list_t *list, const protection_t *protection,
+                               arena_t *arena)
+{
+    enum { NAMES_SHOWN = 3 };
+    const char *text = "";
+    size_t count = 0;
+    for (size_t i = 0; i < list->workers.count; i++) {
+        const worker_t *worker = &list->workers.items[i].worker;
+        if (are_alike (&worker->protection, protection) && count++ < NAMES_SHOWN)
+            text = arena_printf (arena, "%s%s%s", text, *text ? ", " : "", worker->name);
+    }
+    return count > NAMES_SHOWN ? arena_printf (arena, "%s and %zu more", text, count - NAMES_SHOWN)
+                               : text;
+}
+
+static void check_protection (judge_t *self, const worker_list_t *list,
+                              const protection_t *protection)
+{
+    arena_t arena = {.limit = 0};
+    const char *gaps = protection->gaps, *no_images = protection->no_images;
+    find (self, protection->isolated && !*gaps ? FINDING_OK : FINDING_WARNING, "%s: %s%s%s%s%s",
+          name_alike (list, protection, &arena), protection_text_long (protection, &arena),
+          *no_images ? ". No images: " : "", no_images, *gaps ? ". Gaps: " : "", gaps);
+    if (protection->sandbox == SANDBOX_UNKNOWN)
+        advise (self, "upgrade the masters and these workers");
+    else if (!protection->isolated && protection->sandbox != SANDBOX_NONE)
+        advise (self, "if other people submit jobs, start these workers with --isolate");
+    arena_reset (&arena);
+}
+
+void doctor_judge_workers (const worker_list_t *list, findings_t *findings)
+{
+    judge_t judge = {.check = "protection", .findings = findings};
+    const protection_t *groups[FINDINGS_MAX];
+    size_t count = 0, left_out = 0;
+    if (!list)
+        find (&judge, FINDING_OK,
+              "the workers were not checked, because that needs a valid login at this address");
+    for (size_t i = 0; list && i < list->workers.count; i++) {
+        const protection_t *protection = &list->workers.items[i].worker.protection;
+        bool is_named = false;
+        for (size_t j = 0; j < count; j++)
+            is_named |= are_alike (groups[j], protection);
+        if (is_named)
+            continue;
+        if (findings->count + 1 < FINDINGS_MAX) {
+            groups[count++] = protection;
+            check_protection (&judge, list, protection);
+        } else
+            left_out++;
+    }
+    if (left_out) {
+        find (&judge, FINDING_WARNING, "workers that are not shown here: %zu", left_out);
+        advise (&judge, "see nexus worker list");
+    }
 }

@@ -1,6 +1,7 @@
 /*  doctor_findings - says what a survey means, and what to do; without I/O */
 #pragma once
 
+#include "actors/protocol/api.h"
 #include "cli/doctor_probe.h"
 
 typedef enum {
@@ -16,7 +17,7 @@ typedef struct {
     char remedy[512]; /* empty with FINDING_OK */
 } finding_t;
 
-enum { FINDINGS_MAX = 12 };
+enum { FINDINGS_MAX = 24 };
 
 typedef struct {
     finding_t items[FINDINGS_MAX];
@@ -25,3 +26,6 @@ typedef struct {
 } findings_t;
 
 void doctor_judge (const doctor_survey_t *survey, findings_t *ret_findings);
+/*  Appends a finding for each group of workers with the same protection. None of them is a failure. list: NULL if
+    it is not available. */
+void doctor_judge_workers (const worker_list_t *list, findings_t *findings);

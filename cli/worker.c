@@ -4,6 +4,7 @@
 #include "cli/client_options.h"
 #include "cli/command.h"
 #include "cli/drain_wait.h"
+#include "cli/protection_text.h"
 #include "cli/table.h"
 #include "cli/user.h"
 #include "runtime/clock.h"
@@ -72,7 +73,7 @@ static void print_workers (const void *value)
     table_t *table = table_new ("gpus,load,aggregators,memory,cpu,labels,free");
     table_record_headers (table, &worker_record);
     table_headers (table, "alive,>cpu,>memory,>gpus,>ranks,>aggregators,>load,free");
-    table_headers (table, has_labels ? "labels,reason" : "reason");
+    table_headers (table, has_labels ? "labels,reason,protection" : "reason,protection");
     for (size_t i = 0; i < list->workers.count; i++) {
         const worker_status_t *status = &list->workers.items[i];
         const resources_t *resources = &status->worker.resources;
@@ -88,6 +89,7 @@ static void print_workers (const void *value)
         if (has_labels)
             table_cell (table, "%s", join_labels (&status->worker, &arena));
         table_cell (table, "%s", find_reason (status));
+        table_cell (table, "%s", protection_text_short (&status->worker.protection, &arena));
     }
     arena_reset (&arena);
     table_show (&table, 0);
@@ -193,6 +195,7 @@ static void print_worker (const void *value)
         printable_print (stdout, "%-11s%s\n", i ? "" : "Jobs", status->jobs.items[i]);
     for (size_t i = 0; i < status->keeps.count; i++)
         printable_print (stdout, "%-11s%s\n", i ? "" : "Outputs", status->keeps.items[i]);
+    protection_text_print (stdout, worker);
     print_key (worker);
     print_gpus (worker);
 }

@@ -59,6 +59,12 @@ function describeWait({ drain_wait: wait, reason, state }) {
   return `${reason}; jobs may finish${wait.deadline_ms ? ` until ${date(wait.deadline_ms)}` : ""}`;
 }
 
+function Protection({ sandbox = "unknown", isolated, gaps, no_images, users, one_user, paused }) {
+  const notes = [isolated && "isolated", gaps && "gaps", paused && "paused"];
+  const details = [gaps, no_images && `No images: ${no_images}`, users?.length && `Only for ${users.join(", ")}`, one_user && "One user at a time"];
+  return html`<span title=${details.filter(Boolean).join("\n")}>${sandbox} <small>${notes.filter(Boolean).join(", ")}</small></span>`;
+}
+
 const columns = (caller) => [
   { title: "Worker", class: "name", show: ({ worker }) => worker.name },
   { title: "State", class: "slim", show: (status) => html`<${State} is=${state(status)} />` },
@@ -83,11 +89,12 @@ const columns = (caller) => [
     class: "slim right wide",
     show: (status) => (status.alive ? milliseconds(status.round_trip_ms) : "–"),
   },
+  { title: "Protection", class: "slim wide", show: ({ worker }) => html`<${Protection} ...${worker.protection} />` },
   {
     title: "Why",
     class: "grows wide",
     show: ({ worker, suspended }) =>
-      html`<${Cut}>${suspended || describeWait(worker) || worker.reason || worker.mark?.reason || worker.gpus.find((gpu) => gpu.fault)?.fault || worker.rotation_waits}<//>`,
+      html`<${Cut}>${suspended || describeWait(worker) || worker.reason || worker.mark?.reason || worker.gpus.find((gpu) => gpu.fault)?.fault || worker.rotation_waits || worker.protection?.gaps}<//>`,
   },
   { title: "", class: "slim right", show: (status) => mayManage(caller, status.worker) && html`<${Drain} status=${status} />` },
 ];

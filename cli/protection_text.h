@@ -1,0 +1,13 @@
+/*  protection_text - says how a worker protects jobs and its machine */
+#pragma once
+
+#include "actors/protocol/cluster.h"
+
+#include <stdio.h>
+
+/*  Returns one word for a table, in the arena: "landlock,isolated,paused". */
+const char *protection_text_short (const protection_t *protection, arena_t *arena);
+/*  Returns what its sandbox does, in the arena. */
+const char *protection_text_long (const protection_t *protection, arena_t *arena);
+/*  Prints the lines of nexus worker show. */
+void protection_text_print (FILE *file, const worker_t *worker);
