@@ -213,6 +213,8 @@ static int make_worker (const char *dir, size_t i, const local_cluster_t *cluste
         administrator's token. */
     config.tasks.hide = (record_strings_t){&dir, 1};
     config.tasks.memory_limit = MEMORY_LIMIT_ENFORCE;
+    config.tasks.isolate = cluster->isolate;
+    config.tasks.share = cluster->share;
     return file_make_dir (config.dir, error) ||
            file_write_record (&worker_config_record, &config,
                               arena_printf (arena, "%s/worker.yaml", config.dir), error);

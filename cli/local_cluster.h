@@ -23,7 +23,9 @@
     F (UINT, sites, _, .def = "2", .min = 1, .max = 16, .doc = "Number of sites that the nodes are spread over.") \
     F (INTS, ports, _, .max = 27, .doc = "Two per master: for other nodes, and for its HTTPS API. Then one per master: for its gRPC API.") \
     F (REAL, cpu, _, .def = "2", .max = 4096, .unit = "cores", .doc = "CPU cores that each worker offers to jobs.") \
-    F (BOOL, divides_gpus, _, .since = 3, .doc = "The workers get the GPUs in turn. Otherwise w1 has all.")
+    F (BOOL, divides_gpus, _, .since = 3, .doc = "The workers get the GPUs in turn. Otherwise w1 has all.") \
+    F (BOOL, isolate, _, .since = 3, .doc = "tasks.isolate of a worker that is created.") \
+    F (STRINGS, share, _, .since = 3, .max = 64, .doc = "Its tasks.share.")
 RECORD_DECLARE (local_cluster, LOCAL_CLUSTER)
 
 enum { LOCAL_WORKERS_MAX = 64, LOCAL_CORES_MAX = 4096 };

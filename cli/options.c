@@ -129,7 +129,7 @@ bool options_may_be_empty (const char *placeholder)
 
 static bool takes_empty (const option_t *option)
 {
-    return options_may_be_empty (option->argument) ||
+    return options_may_be_empty (option->argument) || !strcmp (option->argument, "PATH[:rw]") ||
            (!strcmp (option->name, "after") && option->def && !*option->def);
 }
 

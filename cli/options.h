@@ -12,8 +12,8 @@
     mixed; "--" ends the options. Every table has --help.
 
     An empty value is refused, because it usually comes from a shell variable that is not set. It
-    passes where it has a meaning: for the placeholders that options_may_be_empty knows, and for
-    an --after whose default is empty, which is the start of a list.
+    passes where it has a meaning: for the placeholders that options_may_be_empty knows, for --share,
+    and for an --after whose default is empty, which is the start of a list.
 */
 #pragma once
 

@@ -1,6 +1,9 @@
 /*  up - nexus up: runs a cluster on this machine, in the foreground or in the background */
+#include "actors/node/node.h"
 #include "cli/command.h"
+#include "cli/setup/config_file.h"
 #include "cli/supervisor.h"
+#include "cli/task_options.h"
 #include "runtime/record/units.h"
 
 #include <errno.h>
@@ -27,6 +30,7 @@ static const option_t up_options[] = {
      .doc = "Use ports from PORT on, three per master. 0: any free ports."},
     {"detach", 'D', .doc = "Return when the cluster is ready; run it in the background."},
     LOCAL_DIR_OPTION,
+    ISOLATION_OPTIONS,
     {"endpoint", 'e', "URL", .group = FORMER, .doc = "Has no effect."},
     {"token", 0, "TOKEN", .group = FORMER, .doc = "Has no effect.", .is_secret = true},
     {"authority", 0, "FILE", .group = FORMER, .doc = "Has no effect."},
@@ -139,6 +143,25 @@ static uint64_t choose (const up_t *self, const char *name, uint64_t existing)
     return self->found && !asked ? existing : options_number (self->options, name);
 }
 
+/*  Applies --isolate and --share to a cluster that exists. */
+static int change_isolation (up_t *self, const tasks_config_t *tasks, nexus_error_t *error)
+{
+    if (!options_flag (self->options, "isolate") && !options_text (self->options, "share"))
+        return 0;
+    for (size_t i = 1; i <= self->cluster.workers; i++) {
+        const char *file = arena_printf (&self->arena, "%s/w%zu/worker.yaml", self->dir, i);
+        worker_config_t config;
+        if (node_config_load (&worker_config_record, file, NULL, &self->arena, &config, error) ||
+            task_options_read_isolation (self->options, &self->arena, &config.tasks, error) ||
+            config_file_save (&worker_config_record, &config, file, error))
+            return -1;
+    }
+    self->cluster.isolate = tasks->isolate;
+    self->cluster.share = tasks->share;
+    return config_file_save (&local_cluster_record, &self->cluster,
+                             arena_printf (&self->arena, "%s/cluster.yaml", self->dir), error);
+}
+
 static int prepare (up_t *self, nexus_error_t *error)
 {
     const char *dir = options_text (self->options, "dir"),
@@ -147,9 +170,14 @@ static int prepare (up_t *self, nexus_error_t *error)
     record_init (&local_cluster_record, &existing);
     if (local_cluster_find (dir, &self->arena, &existing, &self->found, error))
         return -1;
+    tasks_config_t tasks = {.isolate = existing.isolate, .share = existing.share};
+    if (task_options_read_isolation (self->options, &self->arena, &tasks, error))
+        return -1;
     self->cluster = (local_cluster_t){.masters = choose (self, "masters", existing.masters),
                                       .workers = choose (self, "workers", existing.workers),
-                                      .sites = choose (self, "sites", existing.sites)};
+                                      .sites = choose (self, "sites", existing.sites),
+                                      .isolate = tasks.isolate,
+                                      .share = tasks.share};
     self->cluster.divides_gpus = options_source (self->options, "workers") != OPTION_DEFAULT &&
                                  !options_flag (self->options, "all-gpus");
     uint64_t port =
@@ -167,7 +195,8 @@ static int prepare (up_t *self, nexus_error_t *error)
         return nexus_error_set (error, NEXUS_IO, "cannot use the directory %s: %s", dir,
                                 strerror (strlen (self->dir) > 900 ? ENAMETOOLONG : errno));
     return take_pid_file (self, error) ||
-           local_cluster_make (self->dir, port, &self->cluster, &self->arena, error);
+           local_cluster_make (self->dir, port, &self->cluster, &self->arena, error) ||
+           (self->found && change_isolation (self, &tasks, error));
 }
 
 static int run_up (options_t *options)
@@ -189,8 +218,8 @@ const command_t command_up = {
     .name = "up",
     .summary = "Start a cluster on this machine",
     .details = "The first start creates keys and configuration files in DIR. Later starts continue "
-               "with the same cluster and the same options; only --cpu can change. Each node is a "
-               "process of its own, and "
+               "with the same cluster and the same options; only --cpu, --isolate and --share can "
+               "change. Each node is a process of its own, and "
                "is restarted if it ends. Ctrl-C stops the cluster.\n\n"
                "The worker w1 offers all GPUs of this machine; with --workers, the workers divide "
                "them. A worker has the cores of --cpu for each of its GPUs.",

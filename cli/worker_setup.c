@@ -13,6 +13,7 @@
 #include "cli/ephemeral.h"
 #include "cli/setup/config_file.h"
 #include "cli/setup/same_file.h"
+#include "cli/setup/yaml_edit.h"
 #include "cli/site_choice.h"
 #include "cli/worker_restart.h"
 #include "cli/worker_service.h"
@@ -488,19 +489,34 @@ static int save_config (setup_t *self, nexus_error_t *error)
     return rc;
 }
 
-static int upgrade (const setup_t *self, nexus_error_t *error)
+/*  Fails after the upgrade if the owner would otherwise rely on a protection that the worker lacks. */
+static int upgrade (setup_t *self, nexus_error_t *error)
 {
+    worker_config_t wanted = self->config;
+    buffer_t changes = {0};
     if (options_flag (self->options, "service") && !worker_service_exists (self->config.name))
         return nexus_error_set (error, NEXUS_EXISTS,
                                 "the worker in %.300s runs without a service: stop it first",
                                 self->dir);
-    return worker_restart_upgrade (self->dir, error);
+    if (task_options_read (self->options, &self->arena, &wanted.tasks, error) ||
+        worker_restart_upgrade (self->dir, error))
+        return -1;
+    yaml_edit_list_changes (&worker_config_record, &self->config, &wanted, &changes);
+    if (!changes.size)
+        return 0;
+    nexus_error_set (error, NEXUS_EXISTS,
+                     "cannot change %.*s while the worker in %.300s runs: stop it, and run this "
+                     "command again",
+                     (int)changes.size, (const char *)changes.data, self->dir);
+    buffer_free (&changes);
+    return -1;
 }
 
 static int configure (setup_t *self, nexus_error_t *error)
 {
     if (read_cpu (self, error) || read_memory (self, error) || read_gpus (self, error) ||
         read_memory_limit (self, error) || read_labels (self, error) || set_lane (self, error) ||
+        task_options_read (self->options, &self->arena, &self->config.tasks, error) ||
         find_masters (self, error) ||
         (self->joined ? continue_membership (self, error) : join (self, error)))
         return -1;

@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "cli/options.h"
+#include "cli/task_options.h"
 
 /* clang-format off */
 #define WORKER_OPTIONS \
@@ -36,6 +36,7 @@
      .doc = "Let systemd run the worker as this user, also after a reboot, and return."}, \
     {"upgrade", 0, .group = "Without a configuration file", \
      .doc = "If the worker runs already, let it change to this portable build, and return."}, \
+    TASK_OPTIONS, \
     {"ephemeral", 0, .group = "For machines that come and go", \
      .doc = "Join with a new name, in a new folder of DIR. At the end, drain, leave the cluster and delete that folder."}, \
     {"idle", 0, "TIME", .is_time = true, .min = 1, .max = 31536000, .group = "For machines that come and go", \

@@ -45,6 +45,23 @@ for text in "changed resources.cpu, resources.gpus, labels in" "name other is no
     expect 0 "$text" cat pc.log
 done
 
+# So do the options for protection. A worker that runs cannot take them, and the command says so.
+mkdir data out odd:rw
+ln -s data link
+tasks() { sed -n '/^tasks:/,/^[a-z]/p' "$1/worker.yaml" | tr -d " \n\"'"; }
+start --isolate --share out:rw --share "$work/link/:ro" --users "ann, bob" --limit-cpu --allow-unprotected
+expect 0 "nothing has changed" worker --upgrade --isolate --users ann,bob
+expect 73 "cannot change tasks.users while" worker --upgrade --users ann
+stop
+for text in "share:.$(pwd -P)/out:rw.$work/link[^/:]" users:.ann.bob; do expect 0 "$text" tasks pc; done
+expect 66 "--share: cannot use nowhere: No such" worker --share nowhere:rw
+expect 65 "rename it" worker --share odd:rw:ro
+expect 65 "--users: expected" worker --users ,
+start --share "" --users ""
+stop
+expect 0 "changed tasks.share, tasks.users in" cat pc.log
+for text in isolate limit_cpu allow_unprotected; do expect 0 "$text:true" tasks pc; done
+
 # A file that cannot be changed in place is written anew, and its former text stays beside it.
 cp pc/worker.yaml plain
 value() { sed -n "s/^ *$1: //p" plain | tr -d "\"'" | head -1; }
@@ -92,6 +109,12 @@ echo "# mine" >>"$dir/w1/worker.yaml"
 mv "$dir/cluster.yaml" .
 expect 73 "cluster.yaml is missing" start_cluster
 mv cluster.yaml "$dir"
-start_cluster --cpu 0.05
+start_cluster --cpu 0.05 --isolate --share data
 shows w1 '"cpu": ?0.05'
 expect 0 "# mine" cat "$dir/w1/worker.yaml"
+for text in isolate:true "share:.$(pwd -P)/data"; do expect 0 "$text" tasks "$dir/w1"; done
+expect 0 "isolate: true" cat "$dir/cluster.yaml"
+
+# nexus doctor shows that, but uses the login only at its own address.
+expect 0 "protection +(pc, )?w1" "$nexus" doctor "$url"
+expect 0 "protection +the workers were not checked" "$nexus" doctor "${url/127.0.0.1/localhost}"
