@@ -360,10 +360,15 @@ static void print_job (const void *value)
     print_missed_gpus (detail);
     job_array_print_relations (job);
     print_command ("Command", &job->spec.command);
+    if (job_has_image (&job->spec))
+        printable_print (stdout, "%-11s%s\n", "Image", job->spec.image);
+    if (job->image_digest && *job->image_digest)
+        printable_print (stdout, "%-11s%s\n", "Digest", job->image_digest);
     if (job->spec.requirements && *job->spec.requirements)
         printable_print (stdout, "%-11s%s\n", "Packages", job->spec.requirements);
     print_command ("Setup", &job->spec.setup);
     print_names ("Secrets", &job->spec.secrets);
+    print_names ("Trusts", &job->spec.constraints.workers);
     if (job->spec.outputs.count) {
         printf ("%-11s", "Outputs");
         for (size_t i = 0; i < job->spec.outputs.count; i++)

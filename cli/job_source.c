@@ -42,6 +42,7 @@ static const struct {
     {"gpu-model", "constraints", "gpu_models", .splits = true},
     {"gpu-memory", "constraints", "gpu_memory"},
     {"worker-label", "constraints", "labels", .adds = true, .splits = true},
+    {"workers", "constraints", "workers", .splits = true},
     {"after", NULL, "after", .adds = true, .splits = true},
     {"after-any", NULL, "after_any", .adds = true, .splits = true},
     {"after-failure", NULL, "after_failure", .adds = true, .splits = true},
@@ -57,6 +58,7 @@ static const struct {
     {"name", NULL, "name"},
     {"env", NULL, "env", .adds = true},
     {"files", NULL, "files", .adds = true},
+    {"image", NULL, "image"},
     {"requirements", NULL, "requirements"},
     {"setup", NULL, "setup"},
     {"setup-timeout", NULL, "setup_timeout"},
@@ -557,8 +559,8 @@ static void print_advice (const reader_t *self, const nexus_error_t *error)
 /*  Says what a valid job will not do although its user may expect it. */
 static void print_notes (const reader_t *self, const job_draft_t *source)
 {
-    static const char *const lists[] = {"outputs", "secret",    "env",         "site",
-                                        "after",   "gpu-model", "worker-label"};
+    static const char *const lists[] = {"outputs", "secret",    "env",          "site",
+                                        "after",   "gpu-model", "worker-label", "workers"};
     for (size_t i = 0; i < sizeof (lists) / sizeof (*lists); i++)
         if (options_known (self->options, lists[i]) &&
             options_argument_after (self->options, lists[i]))
@@ -571,8 +573,8 @@ static void print_notes (const reader_t *self, const job_draft_t *source)
     else if (!self->main && strcmp (self->file, "nexus.torch") != 0)
         printable_print (stderr,
                          "nexus: the module %s is not in the current folder, so it must be "
-                         "installed on the workers%s\n",
-                         self->file,
+                         "installed %s%s\n",
+                         self->file, job_has_image (&source->spec) ? "in the image" : "on the workers",
                          is_from_job_file (self, "launch") && !source->spec.gang.elastic &&
                                  source->spec.gang.min > 1 && !job_has_processes (&source->spec)
                              ? "; if it calls init_process_group, add --launch torchrun"

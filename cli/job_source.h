@@ -22,6 +22,7 @@
     {"gpu-model", 0, "MODEL", .doc = "Use only GPUs with this in their name: A100. With A100,H100 either is accepted."}, \
     {"gpu-memory", 0, "SIZE", .doc = "Use only GPUs that each have at least this much memory: 40GB"}, \
     {"worker-label", 0, "NAME=VALUE", .doc = "Use only workers with this label. Repeat the option for several."}, \
+    {"workers", 0, "NAMES", .doc = "Trust only these workers with the job and its secrets: w1,w2"}, \
     {"after", 0, "ID", .doc = "Start after this job or array has succeeded. Repeat the option for several."}, \
     {"after-any", 0, "ID", .doc = "Start after this job or array has ended in any way."}, \
     {"after-failure", 0, "ID", .doc = "Start after this job or array has failed or timed out."}, \
@@ -37,6 +38,7 @@
     {"name", 0, "NAME", .doc = "Set the job's name. Default for a program or a module: the last name in FILE."}, \
     {"env", 0, "NAME=VALUE", .doc = "Set an environment variable. Repeat the option for several."}, \
     {"files", 'f', "PATH", .doc = "Send this file or folder with the job. Repeat the option for several."}, \
+    {"image", 0, "NAME", .doc = "Run the ranks in this container image: pytorch/pytorch:latest. For a private registry, add --secret REGISTRY_LOGIN, whose value is USER:PASSWORD."}, \
     {"requirements", 0, "FILE", .doc = "Install the Python packages of this requirements.txt or pyproject.toml on each worker, in a virtual environment. The file travels with the job."}, \
     {"setup", 0, "COMMAND", .doc = "Run this command line once on each worker before the ranks start, for example a download."}, \
     {"setup-timeout", 0, "TIME", .max = 31536000, .is_time = true, .doc = "Let the job fail if its requirements and its setup command take longer on a worker; 0: never. Default: 24h."}, \

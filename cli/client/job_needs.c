@@ -324,7 +324,7 @@ static bool explain_folder (const char *folder, arena_t *arena)
 void job_needs_explain_unused (const job_draft_t *source, const char *program, arena_t *arena)
 {
     const job_spec_t *spec = &source->spec;
-    bool is_done = spec->requirements && *spec->requirements;
+    bool is_done = job_has_image (spec) || (spec->requirements && *spec->requirements);
     for (size_t i = 0; i < USUAL_NAMES; i++)
         is_done |=
             mentions (&spec->setup, usual_names[i]) || mentions (&spec->command, usual_names[i]);

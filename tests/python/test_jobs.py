@@ -258,3 +258,14 @@ def test_a_line_without_a_time_is_read() -> None:
     line = LogLine.parse("2.1 - [nexus: 3000 bytes of older output were deleted]")
     assert line == "[nexus: 3000 bytes of older output were deleted]\n"
     assert (line.rank, line.attempt, line.time.timestamp()) == (2, 1, 0)
+
+
+def test_image_and_trusted_workers():
+    assert not {"image", "constraints"} & set(nexus.Job("a", ["true"]).fields)  # older masters reject them
+    for workers in ("w1, w2", ("w1", "w2")):
+        job = nexus.Job("a", ["true"], image="debian:11", workers=workers, constraints={"labels": {"a": "b"}})
+        assert job.fields["image"] == "debian:11"
+        assert job.fields["constraints"] == {"labels": {"a": "b"}, "workers": ["w1", "w2"]}
+    for empty in ({"image": ""}, {"workers": ""}, {"workers": []}):
+        with pytest.raises(nexus.Invalid, match="empty"):
+            nexus.Job("a", ["true"], **empty)

@@ -1,4 +1,4 @@
-// Owners, free resources, demand, and a drain that lets jobs finish. For sharing_views_test.sh:
+// Owners, free resources, demand, protection, images, and a drain that lets jobs finish. For sharing_views_test.sh:
 //   node sharing_views.mjs CHROMIUM NEXUS
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -38,6 +38,29 @@ async function drain(page, deadline) {
   await page.click("Drain the worker", "dialog button");
 }
 
+// Protection depends on the machine, and a digest on a registry, so the page gets them in changed answers.
+async function seeProtection(page) {
+  const TEXT = "<img src=x>";
+  await page.run((gaps) => {
+    const real = window.fetch;
+    window.fetch = async (address, options) => {
+      const response = await real(address, options);
+      if (!/v1\/(workers|jobs\/[^/]*)$/.test(address) || !response.ok) return response;
+      const answer = await response.json();
+      if (answer.job) answer.job.image_digest = "sha256:abc";
+      else answer.workers[0].worker.protection = { sandbox: "landlock", isolated: true, paused: true, gaps };
+      return new Response(JSON.stringify(answer), { headers: response.headers });
+    };
+  }, TEXT);
+  await hasRow(page, "Workers", { Protection: "landlock isolated, gaps, paused", Why: TEXT });
+  const { id } = ask("job", "submit", "hold.yaml", "--after", "hold-1", "--image", "localhost/a:1", "--workers", "w1,w2");
+  assert.match(String(execFileSync(nexus, ["job", "show", id])), /^Image +localhost\/a:1$.*^Trusts +w1, w2$/ms);
+  await page.run((job) => (location.hash = `#/jobs/${job}`), id);
+  for (const text of ["localhost/a:1", "sha256:abc", "w1, w2"]) await page.shows(text, ".facts dd");
+  ask("job", "stop", id);
+  await page.click("Workers", "nav a");
+}
+
 const browser = await Browser.start(chromium);
 try {
   const page = await browser.open(link);
@@ -52,6 +75,8 @@ try {
   await hasRow(page, "Waiting for workers", demand);
   ask("job", "stop", "hold-2-array");
   await page.until("no demand", () => !document.body.innerText.includes("Waiting for workers"));
+
+  await seeProtection(page);
 
   await drain(page, "");
   await hasRow(page, "Workers", { State: "draining", Ranks: 1, Free: "–", Why: "new disk; jobs may finish" });

@@ -153,6 +153,9 @@ export function Job({ id, part }) {
       !!job.array_id && ["Array", `${job.array_id}, index ${job.array_index}`],
       ...describeAfter(job.spec),
       !!describeConstraints(job.spec) && ["Requires", describeConstraints(job.spec)],
+      job.spec.constraints?.workers?.length > 0 && ["Trusts", job.spec.constraints.workers.join(", ")],
+      !!job.spec.image && ["Image", job.spec.image],
+      !!job.image_digest && ["Digest", job.image_digest],
       !over &&
         data.shards.length > 0 && [
           "Aggregators",

@@ -27,6 +27,7 @@ TaskPhase = Literal["waiting", "assigned", "running", "succeeded", "failed", "st
 ShardPhase = Literal["waiting", "assigned", "ready"]
 WorkerRefState = Literal["active", "draining", "lost", "unreachable"]
 HopTrafficHop = Literal["within_worker", "between_workers"]
+ProtectionSandbox = Literal["unknown", "none", "landlock", "namespaces"]
 WorkerPathKind = Literal["none", "direct", "proxy", "dialled_back", "via_worker", "via_master"]
 DrillPhase = Literal["cutting", "recovering", "recovered", "failed"]
 MasterInfoRole = Literal["voter", "learner"]
@@ -606,6 +607,9 @@ class Constraints(Record):
     A100."""
     gpu_memory: int = 0
     """Each GPU of a rank has at least this much memory. (bytes)"""
+    workers: list[str] = field(default_factory=list)
+    """Names of the workers that the job trusts. No other one gets its ranks, aggregators or
+    secrets; empty: all."""
 
 
 @dataclass
@@ -698,6 +702,9 @@ class JobSpec(Record):
     max_gpus: int = 0
     """In an elastic job: each rank takes the free GPUs of its worker, from resources.gpus up to
     this number. 0: it takes resources.gpus."""
+    image: str = ""
+    """An OCI image in which the ranks run: pytorch/pytorch:latest. The secret REGISTRY_LOGIN has
+    USER:PASSWORD for its registry."""
 
     _converters = dict(resources=Resources.from_json, gang=Gang.from_json,
                        restart=RestartPolicy.from_json, stop=StopPolicy.from_json,
@@ -804,6 +811,8 @@ class JobInfo(Record):
     moved_clock_ms: int = 0
     """When an aggregator last began to move to a worker that has joined; 0: never. (ms of the
     cluster clock)"""
+    image_digest: str = ""
+    """sha256:... of its image, as the first worker has pulled it. All ranks get this one."""
 
     _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json, model=ModelSize.from_json)
 
@@ -1483,6 +1492,26 @@ class WorkerMark(Record):
 
 
 @dataclass
+class Protection(Record):
+    """How a worker protects jobs and its machine."""
+
+    sandbox: ProtectionSandbox = "unknown"
+    """What keeps its jobs from each other, and from the files of nodes."""
+    isolated: bool = False
+    """Jobs see only the system, the worker's Python, and the folders that its owner shares."""
+    gaps: str = ""
+    """What jobs can reach in spite of that, and the remedy; empty: nothing unusual."""
+    no_images: str = ""
+    """Why it cannot run images; empty: it can, or its release has none."""
+    one_user: bool = False
+    """It has the work of only one user at a time."""
+    users: list[str] = field(default_factory=list)
+    """It accepts only the jobs of these users; empty: of all."""
+    paused: bool = False
+    """Its owner has paused it."""
+
+
+@dataclass
 class Worker(Record):
     """A worker, as the ledger keeps it."""
 
@@ -1545,9 +1574,12 @@ class Worker(Record):
     idle_timeout_ms: int = 0
     """With ephemeral: they also remove it when it has been idle for so long; 0: they do not.
     (ms)"""
+    protection: Protection = field(default_factory=Protection)
+    """How it protects jobs and its machine, and whose jobs it accepts."""
 
     _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json,
-                       drain_wait=DrainWait.from_json, mark=WorkerMark.from_json)
+                       drain_wait=DrainWait.from_json, mark=WorkerMark.from_json,
+                       protection=Protection.from_json)
 
 
 @dataclass

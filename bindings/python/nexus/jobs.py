@@ -124,6 +124,9 @@ class Job:
         do the local files that it names. Each worker builds a virtual environment from it.
     setup: A command that each worker runs once before the ranks, written as ``command`` is.
     secrets: Names of the user's secrets. The ranks get each as an environment variable.
+    image: A container image in which the ranks run. For a private registry, add the secret ``REGISTRY_LOGIN``,
+        whose value is ``USER:PASSWORD``.
+    workers: The only workers that get the job and its secrets: ``["w1", "w2"]`` or ``"w1,w2"``. None: all.
     fields: Any other field of the job file, for example ``env={"A": "b"}``, ``max_runtime="2h"``,
         ``prefer="cheap"``, ``near="lab"``, ``after=[other.id]``, ``constraints={"gpu_models": ["A100"]}``,
         ``array=range(100)``, ``processes="gpu"`` or ``restart={"attempts": 0}``.
@@ -135,15 +138,23 @@ class Job:
                  files: Paths = (), outputs: Paths = (),
                  ranks: Ranks = 1, cpu: float | str = 1, memory: int | str = 0, gpus: Ranks = 0,
                  shards: int | None = None, requirements: str | os.PathLike[str] | None = None,
-                 setup: Sequence[str] = (), secrets: Sequence[str] = (), **fields: Any):
+                 setup: Sequence[str] = (), secrets: Sequence[str] = (), image: str | None = None,
+                 workers: Sequence[str] | None = None, **fields: Any):
+        if isinstance(workers, str):
+            workers = [worker.strip() for worker in workers.split(",")]
         _check_times({name: fields.get(name, 0) for name in ("max_runtime", "setup_timeout", "restart", "stop")})
         refuse_empty({"files": files, "outputs": outputs, "requirements": requirements, "secrets": secrets,
+                      "image": image, "workers": workers,
                       "setup": setup if isinstance(setup, str) else None,  # its arguments may be empty
                       **{name: value for name, value in fields.items() if name not in ("workdir", "bundle")}})
 
         def section(name: str, **values: Any) -> dict[str, Any]:
             return {**values, **fields.get(name, {})}
 
+        if workers is not None:
+            if not workers:
+                raise Invalid("workers: the list is empty; to trust all workers, leave the argument out")
+            fields["constraints"] = {**(fields.get("constraints") or {}), "workers": list(workers)}
         if bounds := _read_range("gpus", gpus):
             gpus, fields["max_gpus"] = bounds
         self.fields: dict[str, Any] = {
@@ -153,7 +164,7 @@ class Job:
             "aggregation": section("aggregation", shards=shards or 0)}
         self._chooses_shards = shards is None and "shards" not in fields.get("aggregation", {})
         # Masters of older releases reject these fields, also if they are empty.
-        needs = {"requirements": requirements, "setup": setup, "secrets": secrets}
+        needs = {"requirements": requirements, "setup": setup, "secrets": secrets, "image": image}
         self.fields.update({name: value for name, value in needs.items() if value})
 
     @classmethod
@@ -205,8 +216,9 @@ class Job:
         if module == "nexus.torch":
             job._prefer_torchrun()
         elif not found:
-            logger.warning('the module %s is not in the current folder, so it must be installed on the workers; if it '
-                           'calls init_process_group, it needs launch="torchrun"', module)
+            logger.warning('the module %s is not in the current folder, so it must be installed %s; if it '
+                           'calls init_process_group, it needs launch="torchrun"', module,
+                           "in the image" if fields.get("image") else "on the workers")
         job._choose_defaults(Path(module), Path(found.main) if found else None)
         return job
 
@@ -256,7 +268,7 @@ def _find_files(document: Document, folder: Path, files: list[str], program: Pat
         raise Invalid("requirements: expected the path of one requirements.txt or pyproject.toml")
     if requirements:
         named += job_needs.find_requirements(folder, requirements[0])
-    else:
+    elif not document.texts("image"):
         folders = [*([program.parent] if program else ()), *(folder / name for name in named), *map(Path, files)]
         job_needs.explain_unused(folders, setup + document.texts("command"))
     named += job_needs.find_scripts(folder, setup)

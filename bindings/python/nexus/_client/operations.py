@@ -167,7 +167,8 @@ class Operations:
                    after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
                    after_failure: Sequence[str] | None = None, array: str | None = None,
                    preemptible: bool | None = None, setup_timeout: int | str | None = None,
-                   processes: str | None = None, max_gpus: int | None = None) -> JobInfo:
+                   processes: str | None = None, max_gpus: int | None = None,
+                   image: str | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -223,6 +224,8 @@ class Operations:
             variables of torchrun.
         max_gpus: In an elastic job: each rank takes the free GPUs of its worker, from
             resources.gpus up to this number. 0: it takes resources.gpus.
+        image: An OCI image in which the ranks run: pytorch/pytorch:latest. The secret
+            REGISTRY_LOGIN has USER:PASSWORD for its registry.
         """
         return self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command, env=env,
                           workdir=workdir, resources=resources, gang=gang, priority=priority,
@@ -233,7 +236,7 @@ class Operations:
                           near=near, across_sites=across_sites, constraints=constraints,
                           after=after, after_any=after_any, after_failure=after_failure,
                           array=array, preemptible=preemptible, setup_timeout=setup_timeout,
-                          processes=processes, max_gpus=max_gpus)
+                          processes=processes, max_gpus=max_gpus, image=image)
 
     def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                   cursor: str | None = None, phase: str | None = None, reverse: bool | None = None,
@@ -275,7 +278,8 @@ class Operations:
                  after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
                  after_failure: Sequence[str] | None = None, array: str | None = None,
                  preemptible: bool | None = None, setup_timeout: int | str | None = None,
-                 processes: str | None = None, max_gpus: int | None = None) -> JobPlan:
+                 processes: str | None = None, max_gpus: int | None = None,
+                 image: str | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -333,6 +337,8 @@ class Operations:
             variables of torchrun.
         max_gpus: In an elastic job: each rank takes the free GPUs of its worker, from
             resources.gpus up to this number. 0: it takes resources.gpus.
+        image: An OCI image in which the ranks run: pytorch/pytorch:latest. The secret
+            REGISTRY_LOGIN has USER:PASSWORD for its registry.
         """
         return self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                           command=command, env=env, workdir=workdir, resources=resources, gang=gang,
@@ -343,7 +349,8 @@ class Operations:
                           secrets=secrets, prefer=prefer, near=near, across_sites=across_sites,
                           constraints=constraints, after=after, after_any=after_any,
                           after_failure=after_failure, array=array, preemptible=preemptible,
-                          setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus)
+                          setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus,
+                          image=image)
 
     def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                 wait: int | str | None = None) -> JobDetail:
@@ -1077,7 +1084,8 @@ class AsyncOperations:
                          after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
                          after_failure: Sequence[str] | None = None, array: str | None = None,
                          preemptible: bool | None = None, setup_timeout: int | str | None = None,
-                         processes: str | None = None, max_gpus: int | None = None) -> JobInfo:
+                         processes: str | None = None, max_gpus: int | None = None,
+                         image: str | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -1133,6 +1141,8 @@ class AsyncOperations:
             variables of torchrun.
         max_gpus: In an elastic job: each rank takes the free GPUs of its worker, from
             resources.gpus up to this number. 0: it takes resources.gpus.
+        image: An OCI image in which the ranks run: pytorch/pytorch:latest. The secret
+            REGISTRY_LOGIN has USER:PASSWORD for its registry.
         """
         return await self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command,
                                 env=env, workdir=workdir, resources=resources, gang=gang,
@@ -1144,7 +1154,8 @@ class AsyncOperations:
                                 prefer=prefer, near=near, across_sites=across_sites,
                                 constraints=constraints, after=after, after_any=after_any,
                                 after_failure=after_failure, array=array, preemptible=preemptible,
-                                setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus)
+                                setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus,
+                                image=image)
 
     async def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                         cursor: str | None = None, phase: str | None = None,
@@ -1189,7 +1200,8 @@ class AsyncOperations:
                        after: Sequence[str] | None = None, after_any: Sequence[str] | None = None,
                        after_failure: Sequence[str] | None = None, array: str | None = None,
                        preemptible: bool | None = None, setup_timeout: int | str | None = None,
-                       processes: str | None = None, max_gpus: int | None = None) -> JobPlan:
+                       processes: str | None = None, max_gpus: int | None = None,
+                       image: str | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -1247,6 +1259,8 @@ class AsyncOperations:
             variables of torchrun.
         max_gpus: In an elastic job: each rank takes the free GPUs of its worker, from
             resources.gpus up to this number. 0: it takes resources.gpus.
+        image: An OCI image in which the ranks run: pytorch/pytorch:latest. The secret
+            REGISTRY_LOGIN has USER:PASSWORD for its registry.
         """
         return await self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                                 command=command, env=env, workdir=workdir, resources=resources,
@@ -1258,7 +1272,8 @@ class AsyncOperations:
                                 prefer=prefer, near=near, across_sites=across_sites,
                                 constraints=constraints, after=after, after_any=after_any,
                                 after_failure=after_failure, array=array, preemptible=preemptible,
-                                setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus)
+                                setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus,
+                                image=image)
 
     async def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                       wait: int | str | None = None) -> JobDetail:
