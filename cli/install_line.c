@@ -15,7 +15,8 @@ static const char *compose (const cluster_access_t *cluster, const char *url, co
             ? arena_printf (arena, "k --pinnedpubkey %s",
                             shell_word (arena, arena_printf (arena, "sha256//%s", pin)))
             : "";
-    return arena_printf (arena, "sh -c \"$(curl -fsS%s%s %s || echo exit 69)\" sh --master %s",
+    return arena_printf (arena,
+                         "sh -c \"$(curl -fsS%s%s %s || echo exit 69)\" sh --master %s --isolate",
                          strchr (url, '[') ? "g" : "", check,
                          shell_word (arena, arena_printf (arena, "%s/install", url)),
                          shell_word (arena, url));

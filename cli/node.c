@@ -270,8 +270,8 @@ const command_t command_worker = {
         "and keeps them. The worker stores its settings in DIR/worker.yaml, and keeps each "
         "one until you give it another value. You may also edit that file; nexus reference lists "
         "its fields.",
-    .example = "nexus worker --master https://m1.example.org:7443 --token nexus-join-...\n"
-               "nexus worker --master https://m1.example.org:7443 --idle 10m",
+    .example = "nexus worker --master https://m1.example.org:7443 --isolate --token TOKEN\n"
+               "nexus worker --master https://m1.example.org:7443 --isolate --idle 10m",
     .options = worker_options,
     .run = run_worker,
 };

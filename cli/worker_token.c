@@ -50,10 +50,11 @@ static int run (options_t *options)
 const command_t command_worker_token = {
     .name = "worker token",
     .summary = "Create a join token for a new worker",
-    .details = "Prints the token. A worker joins with nexus worker --master URL --token TOKEN. If "
-               "the master has a portable build, standard error gets a line that installs Nexus "
-               "on a machine, and joins with this token. The token is secret until it is used up "
-               "or expires. nexus worker token > FILE creates a file that only its owner can read.",
+    .details = "Prints the token. A worker joins with nexus worker --master URL --isolate "
+               "--token TOKEN. If the master has a portable build, standard error gets a line that "
+               "installs Nexus on a machine, and joins with this token. The token is secret until "
+               "it is used up or expires. nexus worker token > FILE creates a file that only "
+               "its owner can read.",
     .example = "nexus worker token --site berlin > join-token",
     .options = options_table + 1,
     .run = run,

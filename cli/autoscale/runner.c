@@ -72,7 +72,7 @@ static char **make_environment (const runner_t *self, const action_t *action, co
 {
     const machine_size_t *size = &action->pool->machine;
     const char *line = self->line ? self->line
-                                  : arena_printf (arena, "nexus worker --master %s",
+                                  : arena_printf (arena, "nexus worker --master %s --isolate",
                                                   shell_word (arena, self->master));
     const record_pair_t own[] = {
         {"NEXUS_MACHINE", action->machine},

@@ -82,7 +82,7 @@ static void print_commands (attempt_t *self, const join_token_t *token)
     install_line_print (stdout, install_line_make (self->client, NULL, &self->arena), text,
                         shell_word (&self->arena, self->dir));
     printf ("To add a worker where Nexus is installed, run this on its machine:\n\n"
-            "  nexus worker --master %s --token %s\n\n"
+            "  nexus worker --master %s --isolate --token %s\n\n"
             "The token is secret. It is valid for %d workers and %d hours; nexus worker token "
             "prints another one.\n"
             "To add a master: nexus master invite HOST\n\n",

@@ -29,7 +29,7 @@ hangs) sleep 600 & echo $! >sleeper; wait ;;
 mute) exit 0 ;;
 esac
 until [ -e go ] || [ ! -e add ]; do sleep 0.1; done
-exec "$EXAMPLE/add-worker"
+exec "$EXAMPLE/add-worker" --share "$(dirname "$MACHINES_DIR")"
 END
 cat >remove <<'END'
 #!/bin/sh

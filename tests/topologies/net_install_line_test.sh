@@ -38,7 +38,9 @@ echo older >"$folder/nexus-0.1.0-linux-x86_64.tar.gz"
 (umask 022 && on server nexus worker token >"$work/token" 2>"$work/line")
 [[ $(<"$work/token") =~ ^nexus-join-[A-Za-z0-9_-]+$ ]] || fail "standard output is not the token alone"
 [ "$(stat -c %a "$work/line")" = 600 ] || fail "others may read the line"
-line="$(grep -o 'sh -c .*' "$work/line") --name pc --cpu 1"
+line="$(grep -o 'sh -c .*' "$work/line") --name pc --cpu 1 --share $work/shared"
+mkdir "$work/shared"
+[[ $line == *" --isolate "* && $worker_command == *" --isolate "* ]] || fail "a printed command lacks --isolate"
 
 echo "== faults"
 mkdir "$work/arm"
@@ -77,7 +79,7 @@ proxy=https_proxy=http://198.51.100.2:8888
 paste_on pc "env $proxy sh -c 'exec $(sed "s/'/'\\\\''/g" <<<"$line")'"
 worker=$!
 until_true 60 "the worker" sees_worker server pc
-echo "{name: stays, command: [sh, -c, 'echo \$\$; until [ -e $work/end ]; do sleep 0.1; done']}" >"$work/job.yaml"
+echo "{name: stays, command: [sh, -c, 'echo \$\$; until [ -e $work/shared/end ]; do sleep 0.1; done']}" >"$work/job.yaml"
 on server nexus job submit "$work/job.yaml"
 until_true 60 "the rank" expect 0 '^[0-9]+$' on server nexus job logs stays-1
 
@@ -88,7 +90,7 @@ expect 0 "nothing has changed" run "$line" "$proxy"
 pack second
 expect 0 "runs this version now, and has kept its ranks" run "$line" "$proxy"
 expect 0 '^second$' cat "$(dirname "$(readlink "/proc/$worker/exe")")/checksum"
-touch "$work/end"
+touch "$work/shared/end"
 on server nexus job watch stays-1
 [ "$(on server nexus job show stays-1 --json | field attempt)" = 0 ] || fail "the rank was restarted"
 expect 73 "runs another installation" on pc nexus worker --upgrade --name pc

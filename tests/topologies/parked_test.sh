@@ -28,7 +28,7 @@ pools:
   machine: {cpu: 1, memory: 1GiB}
   max: 1
   idle: 1s
-  add: $example/add-worker
+  add: $example/add-worker --share $work --share $build
   remove: $example/remove-worker && echo \$NEXUS_MACHINE >removed
 END
 cat >steps.yaml <<END

@@ -34,7 +34,7 @@ chown 1000:1000 "$old/home/alice"
 as_alice=(chroot --userspec=1000:1000 "$old" env -i HOME=/home/alice PATH=/opt/env/bin:/usr/bin:/bin)
 expect 1 "not permitted" "${as_alice[@]}" unshare --user true
 began=$EPOCHREALTIME
-start_at pc pc "${as_alice[@]}" sh -c "exec $line --name pc --cpu 1"
+start_at pc pc "${as_alice[@]}" sh -c "exec $line --name pc --cpu 1 --allow-unprotected --share $shared:rw"
 until_true 60 "the PC" sees_worker server pc
 echo "from the line to a worker that is alive: $(awk "BEGIN { print $EPOCHREALTIME - $began }") s"
 
@@ -47,13 +47,13 @@ expect 0 '^/home/alice/wheel/' "${as_alice[@]}" PYTHONPATH=/home/alice/wheel pyt
 
 echo "== a worker on this system, and one in an allocation"
 add_public cloud 2
-paste_on cloud "env PATH=$torch/bin:$PATH $nexus worker ${worker_command#nexus worker} --name cloud --cpu 1"
+paste_on cloud "env PATH=$torch/bin:$PATH $nexus worker ${worker_command#nexus worker} --name cloud --cpu 1 --share $shared:rw"
 add_router campus 12 192.168.2
 add_private campus node 192.168.2.10
 start_slurm node
 mkdir -p "$work/homes/node/scratch"
 ln -s "$torch" "$work/homes/node/env"
-recipe "A Slurm job array" | sed 's/1-8/1-1/; s/4:00:00/2/; s/--idle/--cpu 1 &/' >"$work/slurm.sh"
+recipe "A Slurm job array" | sed "s/1-8/1-1/; s/4:00:00/2/; s|--idle|--cpu 1 --share $shared:rw &|" >"$work/slurm.sh"
 on node env TMPDIR="$work/homes/node/scratch" sbatch --output "$dir/slurmd/job.log" "$work/slurm.sh"
 until_true 60 "the allocation" sees_worker server "$(hostname -s)-[0-9a-f]{8}"
 
