@@ -368,7 +368,6 @@ static void print_job (const void *value)
         printable_print (stdout, "%-11s%s\n", "Packages", job->spec.requirements);
     print_command ("Setup", &job->spec.setup);
     print_names ("Secrets", &job->spec.secrets);
-    print_names ("Trusts", &job->spec.constraints.workers);
     if (job->spec.outputs.count) {
         printf ("%-11s", "Outputs");
         for (size_t i = 0; i < job->spec.outputs.count; i++)

@@ -4,6 +4,7 @@
 #include "actors/aggregator/cuda/cuda.h"
 #include "actors/executor/launcher.h"
 #include "actors/executor/setup/preparer.h"
+#include "actors/executor/setup/puller.h"
 #include "actors/node/program_dir.h"
 #include "actors/node/reexec.h"
 #include "cli/autoscale/autoscale.h"
@@ -288,6 +289,8 @@ static int run (int argc, char **argv)
         return reexec_check_main (argc, argv);
     if (!strcmp (argv[1], PREPARER_ARGUMENT))
         return preparer_main (argc, argv);
+    if (!strcmp (argv[1], PULLER_ARGUMENT))
+        return puller_main (argc, argv);
     if (!strcmp (argv[1], LAUNCHER_ARGUMENT))
         return launcher_main (argc, argv);
     if (argc > 2 && !strcmp (argv[1], "completion") && !strcmp (argv[2], "--")) {

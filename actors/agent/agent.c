@@ -569,7 +569,8 @@ static void send_orders (agent_t *self, context_t *ctx)
     address_t executor = address_local ("executor", 0);
     address_t aggregator = address_local ("aggregator", 0);
     task_orders_t tasks = {.tasks = {memory_new ((count + 1) * sizeof (task_order_t)), count},
-                           .capacity = find_resources (self)};
+                           .capacity = find_resources (self),
+                           .one_user = self->args->protection.one_user};
     for (size_t i = 0; i < count; i++) {
         task_order_t *order = &tasks.tasks.items[i];
         *order = assignment->tasks.items[i];

@@ -212,6 +212,13 @@ int cgroup_make (cgroup_tree_t *self, const char *job_id, uint64_t rank, const r
     return -1;
 }
 
+void cgroup_limit_cpu (const cgroup_tree_t *self, const cgroup_t *group, double cores)
+{
+    if (self->has_cpu &&
+        cores > 0) /* microseconds in the default period; the kernel's least is 1 ms */
+        set_number (self->dir, group->name, "cpu.max", (uint64_t)fmax (cores * 100000, 1000));
+}
+
 bool cgroup_enter (int fd)
 {
     return write (fd, "0", 1) == 1;

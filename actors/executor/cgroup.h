@@ -47,6 +47,8 @@ typedef struct {
     the caller closes, or -1 with an error. */
 int cgroup_make (cgroup_tree_t *self, const char *job_id, uint64_t rank, const resources_t *limits,
                  cgroup_t *ret_group, nexus_error_t *error);
+/*  Limits the processor time of a group, if the controller is on. */
+void cgroup_limit_cpu (const cgroup_tree_t *self, const cgroup_t *group, double cores);
 /*  Moves the calling process into the group. Uses system calls only. Returns false if it cannot. */
 bool cgroup_enter (int fd);
 /*  Returns true if the kernel has killed processes because of the group's own limit, and not because

@@ -2,17 +2,21 @@
 #include "actors/executor/environment.h"
 
 #include "actors/executor/error_file.h"
+#include "actors/executor/setup/cache.h"
 #include "actors/executor/task_secrets.h"
 #include "actors/protocol/job_array.h"
 #include "actors/protocol/job_processes.h"
 #include "actors/protocol/task_variables.h"
 
+#include <fcntl.h>
 #include <fnmatch.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 #include <unistd.h>
+
+enum { IMAGE_VARIABLES_BYTES = 256 << 10 };
 
 static void put (environment_t *self, arena_t *arena, const char *name, const char *value)
 {
@@ -36,24 +40,79 @@ const char *environment_get (const environment_t *self, const char *name)
     return NULL;
 }
 
+static void append_folder (environment_t *self, arena_t *arena, const char *name,
+                           const char *folder)
+{
+    const char *list = environment_get (self, name);
+    if (folder)
+        put (self, arena, name,
+             list && *list ? arena_printf (arena, "%s:%s", list, folder) : folder);
+}
+
+static bool has_image (const environment_t *self)
+{
+    return self->isolation && self->isolation->image;
+}
+
+/*  The manifest of its entry lists them. A set-up could have changed that file, but only for its own jobs. */
+static void put_image (arena_t *arena, environment_t *self)
+{
+    char *text = arena_alloc (arena, IMAGE_VARIABLES_BYTES + 1);
+    const int entry = open (self->isolation->image, O_PATH | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+    const int fd = entry < 0 ? -1 : cache_open_manifest (entry);
+    const ssize_t size = fd < 0 || !text ? 0 : read (fd, text, IMAGE_VARIABLES_BYTES);
+    put (self, arena, "PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
+    for (ssize_t at = 0; at < size && self->count < ENVIRONMENT_MAX / 3;) {
+        char *value = text + at;
+        at += (ssize_t)strlen (value) + 1;
+        const char *name = strsep (&value, "=");
+        if (value)
+            put (self, arena, name, value);
+    }
+    if (fd >= 0)
+        close (fd);
+    if (entry >= 0)
+        close (entry);
+}
+
+static void put_isolation (arena_t *arena, environment_t *self)
+{
+    const confinement_t *task = self->isolation;
+    if (task->image)
+        put_image (arena, self);
+    put (self, arena, "HOME", task->enclosure->home);
+    if (*task->enclosure->tmp)
+        put (self, arena, "TMPDIR", task->enclosure->tmp);
+    if (task->python.user_base)
+        put (self, arena, "PYTHONUSERBASE", task->python.user_base);
+    if (task->python.path)
+        environment_activate (self, arena_printf (arena, "PATH=%s", task->python.path), arena);
+}
+
 static void put_inherited (const launch_config_t *config, arena_t *arena, environment_t *self)
 {
+    /* clang-format off */
     static const char *const inherited[] = {
-        "HOME",         "USER",         "LOGNAME",     "LANG",
-        "LC_ALL",       "TZ",           "TMPDIR",      "LD_LIBRARY_PATH",
-        "ASAN_OPTIONS", "LSAN_OPTIONS", "TSAN_OPTIONS"};
-    for (size_t i = 0; i < sizeof (inherited) / sizeof (inherited[0]); i++)
+        "HOME", "USER", "LOGNAME", "TZ", "ASAN_OPTIONS", "LSAN_OPTIONS", "TSAN_OPTIONS",
+        "LANG", "LC_ALL", "LD_LIBRARY_PATH", /* not in an image */
+        "TMPDIR"};                           /* not if it is isolated */
+    /* clang-format on */
+    const size_t left_out = has_image (self) ? 4 : self->isolation ? 1 : 0;
+    const task_user_t *user = sandbox_user (config->sandbox);
+    for (size_t i = 0; i < sizeof (inherited) / sizeof (inherited[0]) - left_out; i++)
         if (getenv (inherited[i]))
             put (self, arena, inherited[i], getenv (inherited[i]));
-    if (sandbox_user (config->sandbox)) {
-        put (self, arena, "HOME", sandbox_home (config->sandbox));
-        put (self, arena, "USER", sandbox_user (config->sandbox));
-        put (self, arena, "LOGNAME", sandbox_user (config->sandbox));
+    if (user->name) {
+        put (self, arena, "HOME", user->home);
+        put (self, arena, "USER", user->name);
+        put (self, arena, "LOGNAME", user->name);
     }
     const char *path = getenv ("PATH");
     path = path && *path ? path : "/usr/local/bin:/usr/bin:/bin";
     put (self, arena, "PATH",
          config->path ? arena_printf (arena, "%s:%s", config->path, path) : path);
+    if (self->isolation)
+        put_isolation (arena, self);
 }
 
 /*  ---- proxies -------------------------------------------------------------------------------- */
@@ -70,14 +129,16 @@ static bool is_set_by_job (const task_order_t *order, const char *name)
     return false;
 }
 
-/*  Returns whether the task has got one of these variables of the worker. */
+/*  Returns whether the task has got one of these variables of the worker. It gets none with a path
+    that it does not see. */
 static bool inherit (const task_order_t *order, const char *const *names, size_t count,
                      arena_t *arena, environment_t *self)
 {
     bool any = false;
     for (size_t i = 0; i < count; i++) {
         const char *value = getenv (names[i]);
-        if (value && *value && !is_set_by_job (order, names[i])) {
+        if (value && *value && !is_set_by_job (order, names[i]) &&
+            (*value != '/' || !self->isolation || view_shows (&self->isolation->view, value))) {
             put (self, arena, names[i], value);
             any = true;
         }
@@ -153,10 +214,8 @@ static void put_settings (const task_order_t *order, arena_t *arena, environment
 /*  Lets `import nexus` work in every task. A package that the job brings goes first. */
 static void put_python (const launch_config_t *config, arena_t *arena, environment_t *self)
 {
-    const char *path = environment_get (self, "PYTHONPATH");
-    if (config->python)
-        put (self, arena, "PYTHONPATH",
-             path && *path ? arena_printf (arena, "%s:%s", path, config->python) : config->python);
+    append_folder (self, arena, "PYTHONPATH",
+                   has_image (self) ? IMAGE_NEXUS "/python" : config->python);
 }
 
 static const char *number (arena_t *arena, uint64_t value)
@@ -247,7 +306,8 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
         [TASK_VALUE_ERROR_FILE] = arena_printf (arena, "%s" ERROR_FILE_ENDING, file),
         [TASK_VALUE_INTERFACE] = config->interface,
         [TASK_VALUE_THREADS] = number (arena, threads ? threads : 1),
-        [TASK_VALUE_GPUS] = gpu_names_list (config->gpu_names, &place->gpus, arena),
+        [TASK_VALUE_GPUS] =
+            gpu_names_list_among (config->gpu_names, &place->gpus, out->visible_gpus, arena),
         [TASK_VALUE_PROCESSES] = number (arena, processes ? processes : gpus),
     };
     put_inherited (config, arena, out);
@@ -259,6 +319,10 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
             put (out, arena, order->spec.env.items[i].key, order->spec.env.items[i].value);
     put_secrets (order, arena, out);
     put_python (config, arena, out);
+    if (has_image (out) && resources->gpus) {
+        append_folder (out, arena, "LD_LIBRARY_PATH", IMAGE_DRIVER);
+        append_folder (out, arena, "PATH", IMAGE_DRIVER);
+    }
     if (tells_rank)
         put_table (order, values, false, arena, out);
 }

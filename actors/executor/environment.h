@@ -1,6 +1,6 @@
 /*  environment - the environment variables of a task
 
-    A few of the worker's variables, such as its proxies, then defaults, then the machine's settings such as
+    A few of the worker's variables, such as its proxies, then those of an image, then defaults, then the machine's settings such as
     NCCL_*, then the job's env and secrets, then the variables that tell the program its rank (task_variables.h).
     Later ones replace earlier ones.
 */
@@ -13,6 +13,9 @@ enum { ENVIRONMENT_MAX = 1024 };
 typedef struct {
     char *items[ENVIRONMENT_MAX + 1]; /* "NAME=value", for execve */
     size_t count;
+    /*  The caller sets these for an isolated task, and else NULL. */
+    const confinement_t *isolation;
+    const record_ints_t *visible_gpus; /* as for gpu_names_list_among */
 } environment_t;
 
 /*  Fills *out, with all texts in the arena. file: the task's NEXUS_TASK_FILE. */

@@ -2,6 +2,7 @@
 #include "actors/executor/executor.h"
 
 #include "actors/executor/memory_watch.h"
+#include "actors/protocol/job_image.h"
 #include "actors/executor/setup/preparer.h"
 #include "actors/executor/shorten.h"
 #include "actors/protocol/adopted.h"
@@ -54,6 +55,8 @@ typedef struct {
     int64_t setup_due_ns;   /* ... which is stopped at this time; 0: never */
     uint64_t setup_timer;   /* expires then */
     bool is_set_up;         /* "process" keeps what the preparer has made */
+    bool has_pulled;        /* ... and that was the puller (setup/puller.h) */
+    char image_digest[IMAGE_DIGEST_SIZE];
     bool ready;             /* its program starts as soon as its order allows it */
     uint64_t start_request; /* request to "process" in progress; then id is 0 */
     int64_t id;             /* task number of "process"; 0: it does not run */
@@ -169,11 +172,13 @@ static void follow (run_t *run, const task_order_t *order)
     note_files (run, order);
     note_gpus (run, &order->place.gpus);
     run->followed = true;
-    run->sets_up = false;
+    run->sets_up = run->has_pulled = false;
+    *run->image_digest = 0;
     run->state = (task_state_t){.job_id = run->job_id,
                                 .rank = run->state.rank,
                                 .attempt = order->attempt,
-                                .reason = run->reason};
+                                .reason = run->reason,
+                                .image_digest = run->image_digest};
     run->need = order->spec.resources;
     run->memory_peak = 0;
     run->grace_ms = (int64_t)order->spec.stop.grace_ms;
@@ -194,7 +199,8 @@ static bool share_gpu (const record_ints_t *a, const record_ints_t *b)
 static bool must_wait (const executor_t *self, const task_order_t *order)
 {
     const resources_t *need = &order->spec.resources;
-    const resources_t *capacity = &((const task_orders_t *)self->orders->body)->capacity;
+    const task_orders_t *orders = self->orders->body;
+    const resources_t *capacity = &orders->capacity;
     resources_t used = *need;
     bool unwanted = false;
     for (size_t i = 0; i < self->runs.count; i++) {
@@ -202,7 +208,8 @@ static bool must_wait (const executor_t *self, const task_order_t *order)
             continue;
         bool stops = is_unwanted (self, self->runs.items[i]);
         unwanted |= stops;
-        if (stops && share_gpu (&self->runs.items[i]->gpus, &order->place.gpus))
+        if (stops &&
+            (orders->one_user || share_gpu (&self->runs.items[i]->gpus, &order->place.gpus)))
             return true;
         used.cpu += self->runs.items[i]->need.cpu;
         used.memory += self->runs.items[i]->need.memory;
@@ -212,28 +219,20 @@ static bool must_wait (const executor_t *self, const task_order_t *order)
                         used.gpus > capacity->gpus);
 }
 
-static void start_process (context_t *ctx, run_t *run, const task_order_t *order)
+static void start_process (const executor_t *self, context_t *ctx, run_t *run)
 {
-    process_start_t start = {.order = *order, .prepare = run->sets_up};
+    int64_t gpus[1024];
+    process_start_t start = {.order = *run->order, .prepare = run->sets_up, .job_gpus = {gpus, 0}};
     address_t process = process_address ();
+    for (size_t i = 0; run->gpus.count && i < self->runs.count; i++) {
+        const task_order_t *other = self->runs.items[i]->order;
+        for (size_t k = 0; other && k < other->place.gpus.count; k++)
+            if (!strcmp (other->job_id, run->job_id) && start.job_gpus.count < 1024 &&
+                !share_gpu (&start.job_gpus, &(record_ints_t){&other->place.gpus.items[k], 1}))
+                gpus[start.job_gpus.count++] = other->place.gpus.items[k];
+    }
     run->start_request =
         context_request (ctx, &process, &process_start_record, &start, START_TIMEOUT_MS);
-}
-
-/*  Starts the program of a run that is ready, unless other ranks are not. */
-static void start_unless_held (executor_t *self, context_t *ctx, run_t *run)
-{
-    bool held = run->order->hold;
-    if (held ? !run->state.prepared : run->state.preparing) {
-        run->state.preparing = false;
-        set_phase (self, run, TASK_ASSIGNED,
-                   held ? "waits until the other ranks are prepared" : "");
-    }
-    run->state.prepared = true;
-    if (held)
-        return;
-    run->ready = run->is_set_up = false;
-    start_process (ctx, run, run->order);
 }
 
 static void set_setup_timer (context_t *ctx, run_t *run)
@@ -244,10 +243,49 @@ static void set_setup_timer (context_t *ctx, run_t *run)
         run->setup_timer = context_after (ctx, delay_ns > 0 ? delay_ns : 0, 0);
 }
 
+/*  "process" knows whether that is the puller or the preparer. */
+static void start_preparer (executor_t *self, context_t *ctx, run_t *run)
+{
+    run->sets_up = run->state.preparing = true;
+    run->ready = run->is_set_up = run->has_pulled = false;
+    set_setup_timer (ctx, run);
+    set_phase (self, run, TASK_ASSIGNED, "looks for its environment");
+    start_process (self, ctx, run);
+}
+
+static bool needs_set_up (const job_spec_t *spec)
+{
+    return job_has_image (spec) || preparer_is_needed (spec);
+}
+
+/*  Starts the program of a run that is ready, unless other ranks are not. */
+static void start_unless_held (executor_t *self, context_t *ctx, run_t *run)
+{
+    const char *digest = run->order->image_digest;
+    if (run->has_pulled && (!digest || !*digest))
+        return;
+    if (run->has_pulled &&
+        (strcmp (digest, run->image_digest) != 0 || preparer_is_needed (&run->order->spec))) {
+        start_preparer (self, ctx, run);
+        return;
+    }
+    bool held = run->order->hold;
+    if (held ? !run->state.prepared : run->state.preparing) {
+        run->state.preparing = false;
+        set_phase (self, run, TASK_ASSIGNED,
+                   held ? "waits until the other ranks are prepared" : "");
+    }
+    run->state.prepared = true;
+    if (held)
+        return;
+    run->ready = run->is_set_up = false;
+    start_process (self, ctx, run);
+}
+
 /*  Continues when the files are in the working directory. */
 static void set_up (executor_t *self, context_t *ctx, run_t *run)
 {
-    run->sets_up = preparer_is_needed (&run->order->spec);
+    run->sets_up = needs_set_up (&run->order->spec);
     run->ready = !run->sets_up;
     if (run->ready) {
         start_unless_held (self, ctx, run);
@@ -255,10 +293,7 @@ static void set_up (executor_t *self, context_t *ctx, run_t *run)
     }
     uint64_t timeout_ms = run->order->spec.setup_timeout_ms;
     run->setup_due_ns = timeout_ms ? context_now (ctx) + MS_TO_NS (timeout_ms) : 0;
-    set_setup_timer (ctx, run);
-    run->state.preparing = true;
-    set_phase (self, run, TASK_ASSIGNED, "looks for its environment");
-    start_process (ctx, run, run->order);
+    start_preparer (self, ctx, run);
 }
 
 /*  Ends a run that waits for its files or for other ranks. */
@@ -319,7 +354,7 @@ static void begin (executor_t *self, context_t *ctx, run_t *run, const task_orde
         snprintf (reason, sizeof (reason),
                   "gets its checkpoint of %.1f %s from the masters, then it starts",
                   mib < 1024 ? mib : mib / 1024, mib < 1024 ? "MiB" : "GiB");
-    run->state.preparing = *reason || preparer_is_needed (&order->spec);
+    run->state.preparing = *reason || needs_set_up (&order->spec);
     set_phase (self, run, TASK_ASSIGNED, reason);
     if (!order->submitted_ms && !has_files && record_key_is_zero (&order->checkpoint.bundle)) {
         set_up (self, ctx, run);
@@ -736,6 +771,12 @@ static void end_set_up (executor_t *self, context_t *ctx, run_t *run, const proc
     run->sets_up = false;
     run->is_set_up = ended->exit_code == 0;
     run->state.exit_code = 0;
+    run->has_pulled = ended->image_digest && *ended->image_digest;
+    if (run->has_pulled) {
+        snprintf (run->image_digest, sizeof (run->image_digest), "%s", ended->image_digest);
+        set_phase (self, run, TASK_ASSIGNED,
+                   "waits until the masters know the digest of its image");
+    }
     if (run->ending == TASK_STOPPED)
         stop_unstarted (self, ctx, run);
     else if (run->is_set_up)
@@ -953,7 +994,8 @@ static void leave_run (adoption_t *adoption, const run_t *run)
                           .ending = (int)run->ending,
                           .copies_last = run->last_request != 0,
                           .stores = run->store_request != 0,
-                          .setup_due_ns = run->setup_due_ns};
+                          .setup_due_ns = run->setup_due_ns,
+                          .has_pulled = run->has_pulled};
     item.state.reason = adopted_text (run->reason);
     adoption_put (adoption, &adopted_run_record, &item);
 }
@@ -969,6 +1011,7 @@ static void adopt_run (executor_t *self, context_t *ctx, const adopted_run_t *fo
                    .sets_up = former->sets_up,
                    .setup_due_ns = former->setup_due_ns,
                    .is_set_up = former->is_set_up,
+                   .has_pulled = former->has_pulled,
                    .ready = former->ready,
                    .left = former->left,
                    .stopping = former->stopping,
@@ -981,6 +1024,8 @@ static void adopt_run (executor_t *self, context_t *ctx, const adopted_run_t *fo
     snprintf (run->reason, sizeof (run->reason), "%s", former->state.reason);
     snprintf (run->signal, sizeof (run->signal), "%s", former->signal);
     snprintf (run->left_out, sizeof (run->left_out), "%s", former->left_out);
+    snprintf (run->image_digest, sizeof (run->image_digest), "%s", former->state.image_digest);
+    run->state.image_digest = run->image_digest;
     run->state.job_id = run->job_id;
     run->state.reason = run->reason;
     if (record_clone (&bundle_pack_record, &former->outputs, &run->arena, &run->outputs))

@@ -4,8 +4,10 @@
 #include "actors/executor/environment.h"
 #include "actors/executor/error_file.h"
 #include "actors/executor/launcher.h"
+#include "actors/executor/sandbox/unshared.h"
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/setup/preparer.h"
+#include "actors/executor/setup/puller.h"
 #include "actors/executor/shim.h"
 #include "actors/executor/task_secrets.h"
 #include "actors/protocol/job_processes.h"
@@ -35,7 +37,8 @@ typedef struct {
     environment_t environment;
     const char *workdir;
     const sandbox_t *sandbox;
-    task_view_t view;
+    confinement_t confined;
+    const cpu_set_t *cores;
     int program_fd; /* runs instead of launcher or program; or -1 */
     int input;      /* -1: none */
     int output;     /* write end; -1: a new pipe */
@@ -48,15 +51,17 @@ typedef struct {
 
 /*  ---- program --------------------------------------------------------------------------- */
 
-/*  Finds the program. A path is used as it is; a name is searched in the task's PATH. */
+/*  Finds the program. A path is used as it is; a name is searched in the task's PATH. In an image, only
+    the task itself can search. One that the task does not see comes last, so that the failure names it. */
 static int find_program (plan_t *plan, const char *name, const task_order_t *order, arena_t *arena,
                          nexus_error_t *error)
 {
-    if (strchr (name, '/')) {
+    if (strchr (name, '/') || plan->confined.image) {
         plan->program = arena_strdup (arena, name);
         return 0;
     }
     const char *path = environment_get (&plan->environment, "PATH");
+    plan->program = NULL;
     while (path && *path) {
         size_t size = strcspn (path, ":");
         char *program = size ? arena_printf (arena, "%.*s/%s", (int)size, path, name) : NULL;
@@ -64,10 +69,13 @@ static int find_program (plan_t *plan, const char *name, const task_order_t *ord
         if (program && !access (program, X_OK) && !stat (program, &status) &&
             S_ISREG (status.st_mode)) {
             plan->program = program;
-            return 0;
+            if (!plan->confined.is_isolated || view_shows (&plan->confined.view, program))
+                return 0;
         }
         path += size + (path[size] == ':');
     }
+    if (plan->program)
+        return 0;
     for (size_t i = 0; i < order->spec.env.count; i++)
         if (!strcmp (order->spec.env.items[i].key, "PATH"))
             return nexus_error_set (error, NEXUS_NOT_FOUND,
@@ -101,7 +109,7 @@ static int open_task_dir (const launch_config_t *config, const char *path, nexus
         snprintf (link, sizeof (link), "/proc/self/fd/%d", dir);
         chmod (link, (status.st_mode & 07777) | S_IRWXU);
     }
-    if (dir >= 0 && !sandbox_give (config->sandbox, dir))
+    if (dir >= 0 && !task_user_give (sandbox_user (config->sandbox), dir))
         return dir;
     nexus_error_set (error, NEXUS_IO, "cannot make the directory %s: %s", path, strerror (errno));
     if (dir >= 0)
@@ -115,13 +123,13 @@ static int write_task_file (const launch_config_t *config, const task_order_t *o
                             const keypair_t *key, const plan_t *plan, const char *path,
                             arena_t *arena, nexus_error_t *error)
 {
-    int dir = open_task_dir (config, plan->view.dir, error);
+    int dir = open_task_dir (config, plan->confined.dir, error);
     if (dir < 0)
         return -1;
     const char *shared = order->spec.checkpoint.dir;
-    const char *checkpoints = shared && *shared
-                                  ? arena_printf (arena, "%s/%s", shared, order->job_id)
-                                  : arena_printf (arena, "%s/" CHECKPOINT_FOLDER, plan->view.dir);
+    const char *checkpoints =
+        shared && *shared ? arena_printf (arena, "%s/%s", shared, order->job_id)
+                          : arena_printf (arena, "%s/" CHECKPOINT_FOLDER, plan->confined.dir);
     task_file_t file = {.job_id = order->job_id,
                         .rank = order->rank,
                         .world = order->world,
@@ -139,7 +147,7 @@ static int write_task_file (const launch_config_t *config, const task_order_t *o
     int rc = 0;
     close (dir);
     if (fd < 0 || write (fd, text.data, text.size) != (ssize_t)text.size ||
-        sandbox_give (config->sandbox, fd))
+        task_user_give (sandbox_user (config->sandbox), fd))
         rc = nexus_error_set (error, NEXUS_IO, "cannot write %s: %s", path, strerror (errno));
     if (fd >= 0)
         close (fd);
@@ -178,7 +186,7 @@ static void run_child (const void *argument)
     end_before_worker (); /* first, because the sandbox may forbid it */
     if (plan->cgroup >= 0)
         cgroup_enter (plan->cgroup); /* if that fails, the measurement still limits the task */
-    int failure = -sandbox_enter (plan->sandbox, &plan->view);
+    int failure = -sandbox_enter (plan->sandbox, &plan->confined);
     if (failure)
         _exit (write (plan->status, &failure, sizeof (failure)) < 0 ? 126 : 127);
     for (int i = 1; i < NSIG; i++)
@@ -195,7 +203,9 @@ static void run_child (const void *argument)
         shim_close_from (by_fd ? 5 : 4);
         if (by_fd)
             fexecve (4, plan->argv, plan->environment.items);
-        execve (plan->launcher ? plan->launcher : plan->program, plan->argv, plan->environment.items);
+        const char *program = plan->launcher ? plan->launcher : plan->program;
+        environ = (char **)(uintptr_t)plan->environment.items;
+        (strchr (program, '/') ? execv : execvp) (program, plan->argv);
     }
     int reason = errno;
     if (write (3, &reason, sizeof (reason)) < 0)
@@ -206,6 +216,8 @@ static void run_child (const void *argument)
 static void run_shim (const void *argument)
 {
     const plan_t *plan = argument;
+    if (CPU_COUNT (plan->cores))
+        sched_setaffinity (0, sizeof (*plan->cores), plan->cores);
     shim_run (plan->control, plan->name, plan->is_revocable, run_child, plan);
 }
 
@@ -221,9 +233,19 @@ static int await_exec (int status, int control, pid_t *ret_pid)
         return reason;
     /*  exec has closed the pipe. The report was sent before exec. */
     shim_report_t report;
-    if (recv (control, &report, sizeof (report), MSG_DONTWAIT) != sizeof (report))
+    struct ucred sender; /* has its ID outside of the job's PID namespace */
+    union {
+        struct cmsghdr header;
+        char bytes[CMSG_SPACE (sizeof (sender))];
+    } credentials = {.bytes = ""};
+    struct msghdr message = {.msg_iov = &(struct iovec){&report, sizeof (report)},
+                             .msg_iovlen = 1,
+                             .msg_control = &credentials,
+                             .msg_controllen = sizeof (credentials)};
+    if (recvmsg (control, &message, MSG_DONTWAIT) != sizeof (report))
         return ECHILD;
-    *ret_pid = report.pid;
+    memcpy (&sender, CMSG_DATA (&credentials.header), sizeof (sender));
+    *ret_pid = sender.pid ? sender.pid : report.pid;
     return report.pid < 0 ? -report.pid : 0;
 }
 
@@ -235,10 +257,17 @@ static int fail_exec (const plan_t *plan, int reason, nexus_error_t *error)
     if (dir >= 0)
         close (dir);
     if (reason < 0)
-        return nexus_error_set (error, NEXUS_IO,
-                                "cannot set up the sandbox that hides the files of nodes from the "
-                                "task: %s; see `tasks:` in the worker's configuration",
-                                strerror (-reason));
+        return nexus_error_set (
+            error, NEXUS_IO,
+            "cannot set up the sandbox of the task: %s; see `tasks:` in the worker's configuration",
+            strerror (-reason));
+    if (plan->confined.image)
+        return nexus_error_set (
+            error, NEXUS_IO, "cannot run %s in its image: %s%s", plan->program, strerror (reason),
+            reason == ENOEXEC                     ? ": the image may be for another processor"
+            : reason != ENOENT                    ? ""
+            : plan->workdir == plan->confined.dir ? ": the image lacks it, or its interpreter"
+                                                  : ": the image lacks it, or the job's workdir");
     const char *hint = reason != ENOENT && reason != ENOTDIR ? ""
                        : dir < 0 ? ": the job's workdir does not exist on this worker"
                        : exists ? ": the interpreter in its first line (#!) does not exist, or the "
@@ -280,11 +309,13 @@ static int spawn (const launch_config_t *config, plan_t *plan, launched_t *task,
         close_both (status);
         return -1;
     }
-    sandbox_give (config->sandbox, output[1]); /* so that the task can open /dev/stderr */
+    task_user_give (sandbox_user (config->sandbox),
+                    output[1]); /* so that the task can open /dev/stderr */
     plan->output = output[1];
     plan->status = status[1];
     plan->control = control[1];
-    task->shim = sandbox_fork (config->sandbox, run_shim, plan);
+    setsockopt (control[0], SOL_SOCKET, SO_PASSCRED, &(int){1}, sizeof (int));
+    task->shim = sandbox_fork (config->sandbox, &plan->confined, run_shim, plan);
     int reason = task->shim < 0 ? errno : 0;
     close (output[1]);
     close (status[1]);
@@ -301,7 +332,13 @@ static int spawn (const launch_config_t *config, plan_t *plan, launched_t *task,
     close (control[0]); /* the shim then kills what it has started, and ends */
     if (task->shim > 0)
         shim_reap (task->shim, REAP_TIMEOUT_MS);
-    return fail_exec (plan, reason, error);
+    fail_exec (plan, reason, error);
+    char paths[2400];
+    snprintf (paths, sizeof (paths), "'%s' '%s'", plan->program, plan->workdir);
+    if (plan->confined.is_isolated && reason > 0)
+        unshared_explain (sandbox_view (config->sandbox),
+                          (record_bytes_t){(uint8_t *)paths, strlen (paths)}, error->text, 200);
+    return -1;
 }
 
 /*  Checks that rank 0 can open the port at which the other ranks wait for it. Other programs may
@@ -335,24 +372,45 @@ static int check_size (const arena_t *arena, nexus_error_t *error)
                : 0;
 }
 
+static char **prepend (const char *const *words, size_t count, char **argv, arena_t *arena)
+{
+    size_t rest = 0;
+    while (argv && argv[rest])
+        rest++;
+    char **all = arena_alloc (arena, (count + rest + 1) * sizeof (char *));
+    for (size_t i = 0; all && i < count + rest; i++)
+        all[i] = i < count ? arena_strdup (arena, words[i]) : argv[i - count];
+    return all;
+}
+
+/*  Makes nexus the program for the plan's arguments. In an image it runs with the worker's libraries. */
+static int plan_nexus (const launch_config_t *config, const task_order_t *order, int nexus,
+                       plan_t *plan, arena_t *arena, nexus_error_t *error)
+{
+    static const char *const loader[] = {"nexus", "--library-path", IMAGE_HOST,
+                                         IMAGE_NEXUS "/nexus"};
+    if (check_size (arena, error))
+        return -1;
+    if (!plan->confined.image) {
+        plan->program_fd = nexus;
+        return find_program (plan, config->nexus ? config->nexus : "nexus", order, arena, error);
+    }
+    plan->program = IMAGE_HOST "/ld.so";
+    plan->argv = prepend (loader, sizeof (loader) / sizeof (*loader), plan->argv + 1, arena);
+    return check_size (arena, error);
+}
+
 /*  Puts the launcher before the program that the plan has. */
 static int plan_launcher (const launch_config_t *config, const task_order_t *order, int nexus,
                           plan_t *plan, arena_t *arena, nexus_error_t *error)
 {
     const char *const words[LAUNCHER_WORDS] = {"nexus", LAUNCHER_ARGUMENT, plan->program};
-    size_t count = 0;
-    while (plan->argv[count])
-        count++;
-    char **argv = arena_alloc (arena, (LAUNCHER_WORDS + count + 1) * sizeof (char *));
-    for (size_t i = 0; argv && i < LAUNCHER_WORDS + count; i++)
-        argv[i] = i < LAUNCHER_WORDS ? arena_strdup (arena, words[i]) : plan->argv[i - LAUNCHER_WORDS];
-    if (find_program (plan, config->nexus ? config->nexus : "nexus", order, arena, error))
+    plan->argv = prepend (words, LAUNCHER_WORDS, plan->argv, arena);
+    if (plan_nexus (config, order, nexus, plan, arena, error))
         return -1;
     plan->launcher = plan->program;
     plan->program = words[LAUNCHER_WORDS - 1];
-    plan->program_fd = nexus;
-    plan->argv = argv;
-    return check_size (arena, error);
+    return 0;
 }
 
 static int plan_program (const launch_config_t *config, const task_order_t *order,
@@ -380,24 +438,67 @@ static int plan_program (const launch_config_t *config, const task_order_t *orde
 
 /*  A preparer gets no key, and its task file does not exist. */
 static int plan_preparer (const launch_config_t *config, const task_order_t *order,
-                          const launch_setup_t *setup, const char *file, plan_t *plan,
+                          const launch_request_t *request, const char *file, plan_t *plan,
                           arena_t *arena, nexus_error_t *error)
 {
-    const char *const folders[] = {plan->view.dir, plan->view.cache};
-    environment_make_for_preparer (config, order, file, arena, &plan->environment);
-    plan->argv = preparer_make_arguments (order, plan->view.cache, arena);
-    plan->view.writes_cache = true;
-    plan->input = setup->reports;
-    if (check_size (arena, error) ||
-        find_program (plan, config->nexus ? config->nexus : "nexus", order, arena, error))
-        return -1;
-    for (size_t i = 0; i < 2; i++) {
-        int fd = open_task_dir (config, folders[i], error);
+    const char *cache = plan->confined.cache,
+               *home = request->enclosure ? request->enclosure->home : "";
+    task_order_t seen = *order;
+    if (request->setup->pulls) /* the job's variables are meant for its image */
+        seen.spec.env.count = 0;
+    environment_make_for_preparer (config, &seen, file, arena, &plan->environment);
+    plan->argv = request->setup->pulls ? puller_make_arguments (order, cache, arena)
+                                       : preparer_make_arguments (order, cache, home, arena);
+    plan->input = request->setup->reports;
+    return plan_nexus (config, &seen, request->nexus, plan, arena, error);
+}
+
+/*  Checkpoints that go to the job's own /tmp would be lost without a word. */
+static int check_shared (const task_order_t *order, const plan_t *plan, nexus_error_t *error)
+{
+    const char *folder = order->spec.checkpoint.dir;
+    const view_entry_t *entry = folder ? view_find (&plan->confined.view, folder) : NULL;
+    if (folder && *folder == '/' && !(entry && entry->kind == VIEW_WRITE))
+        return nexus_error_set (
+            error, NEXUS_DENIED,
+            "jobs on this worker cannot write in %s (checkpoint.dir): its owner "
+            "can allow it with --share PATH:rw",
+            folder);
+    return 0;
+}
+
+/*  Makes the task's folders, and finds what it sees. */
+static int confine (const launch_config_t *config, const task_order_t *order,
+                    const launch_request_t *request, plan_t *plan, arena_t *arena,
+                    nexus_error_t *error)
+{
+    confinement_t *confined = &plan->confined;
+    const launch_setup_t *setup = request->setup;
+    bool knows_devices = false;
+    const record_strings_t devices =
+        gpu_names_devices (config->gpu_names, &request->job_gpus, arena, &knows_devices);
+    if (knows_devices || !request->job_gpus.count)
+        confined->gpus = arena_copy (arena, &devices, sizeof (devices));
+    if (setup)
+        confined->cache = cache_owner_folder (config->dir, order->owner, arena);
+    if (setup && *setup->image_digest)
+        confined->image = cache_image_folder (confined->cache, setup->image_digest, arena);
+    const char *const folders[] = {confined->dir, confined->cache, NULL};
+    for (size_t i = 0; folders[i]; i++) {
+        const int fd = open_task_dir (config, folders[i], error);
         if (fd < 0)
             return -1;
         close (fd);
     }
-    return 0;
+    const int reason = sandbox_plan (config->sandbox, confined);
+    if (reason)
+        return nexus_error_set (error, NEXUS_IO, "cannot plan the sandbox of the task: %s",
+                                strerror (reason));
+    if (!confined->is_isolated)
+        return 0;
+    plan->environment.isolation = confined;
+    plan->environment.visible_gpus = confined->gpus ? &request->job_gpus : NULL;
+    return check_shared (order, plan, error);
 }
 
 /*  A preparer has no limit of memory: the job's figure is for its program, not for a compiler. */
@@ -413,6 +514,8 @@ static int spawn_in_cgroup (const launch_config_t *config, const task_order_t *o
         cgroup_make (config->cgroups, order->job_id, order->rank, &limits, &task->cgroup, error);
     if (plan->cgroup < 0)
         return -1;
+    if (config->limits_cpu)
+        cgroup_limit_cpu (config->cgroups, &task->cgroup, limits.cpu);
     int rc = spawn (config, plan, task, error);
     close (plan->cgroup);
     if (rc)
@@ -421,9 +524,10 @@ static int spawn_in_cgroup (const launch_config_t *config, const task_order_t *o
 }
 
 static int launch (const launch_config_t *config, const task_order_t *order,
-                   const launch_setup_t *setup, int nexus, launched_t *task, arena_t *arena,
+                   const launch_request_t *request, launched_t *task, arena_t *arena,
                    nexus_error_t *error)
 {
+    const launch_setup_t *setup = request->setup;
     char *dir =
         arena_printf (arena, "%s/tasks/%s.%" PRIu64, config->dir, order->job_id, order->rank);
     keypair_t key;
@@ -434,32 +538,35 @@ static int launch (const launch_config_t *config, const task_order_t *order,
     snprintf (task->file, sizeof (task->file), "%s/task.%" PRIu64 ".%016" PRIx64 ".yaml", dir,
               order->attempt, unique);
     const bool prepares = setup && setup->reports >= 0;
-    plan_t plan = {
-        .workdir = order->spec.workdir && *order->spec.workdir ? order->spec.workdir : dir,
-        .sandbox = config->sandbox,
-        .view = {dir, setup ? cache_owner_folder (config->dir, order->owner, arena) : NULL},
-        .program_fd = prepares ? nexus : -1,
-        .input = -1,
-        .cgroup = -1,
-        .is_revocable = config->is_revocable,
-        .output = setup ? setup->output : -1};
+    const bool has_workdir =
+        order->spec.workdir && *order->spec.workdir && !(prepares && setup->pulls);
+    plan_t plan = {.workdir = has_workdir ? order->spec.workdir : dir,
+                   .sandbox = config->sandbox,
+                   .confined = {request->enclosure, dir, .writes_cache = prepares, .ruleset = -1},
+                   .cores = &request->cores,
+                   .program_fd = -1,
+                   .input = -1,
+                   .cgroup = -1,
+                   .is_revocable = config->is_revocable,
+                   .output = setup ? setup->output : -1};
     snprintf (plan.name, sizeof (plan.name), "%s.%" PRIu64, order->job_id, order->rank);
-    int rc = prepares
-                 ? plan_preparer (config, order, setup, task->file, &plan, arena, error)
-                 : plan_program (config, order, setup, &key, task->file, &plan, arena, error);
+    int rc = confine (config, order, request, &plan, arena, error);
+    if (!rc)
+        rc = prepares ? plan_preparer (config, order, request, task->file, &plan, arena, error)
+                      : plan_program (config, order, setup, &key, task->file, &plan, arena, error);
     keypair_wipe (&key); /* before the fork copies the key */
     if (!rc && !prepares && job_has_processes (&order->spec))
-        rc = plan_launcher (config, order, nexus, &plan, arena, error);
+        rc = plan_launcher (config, order, request->nexus, &plan, arena, error);
     if (!rc)
         rc = spawn_in_cgroup (config, order, &plan, task, error);
+    sandbox_end_plan (&plan.confined);
     if (rc)
         launch_clean_up (config, &task->key, task->file);
     return rc;
 }
 
 int launch_task (const launch_config_t *config, const task_order_t *order,
-                 const launch_setup_t *setup, int nexus, launched_t *ret_task,
-                 nexus_error_t *error)
+                 const launch_request_t *request, launched_t *ret_task, nexus_error_t *error)
 {
     if (!order->spec.command.count || !*order->spec.command.items[0])
         return nexus_error_set (error, NEXUS_INVALID, "the job has no command");
@@ -468,7 +575,7 @@ int launch_task (const launch_config_t *config, const task_order_t *order,
     launched_t task = {.shim = -1};
     arena_t arena;
     arena_init (&arena, MEMORY_MAX, NULL, 0);
-    int rc = launch (config, order, setup, nexus, &task, &arena, error);
+    int rc = launch (config, order, request, &task, &arena, error);
     arena_reset (&arena);
     if (!rc)
         *ret_task = task;

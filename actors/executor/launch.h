@@ -8,8 +8,11 @@
 
 #include "actors/executor/cgroup.h"
 #include "actors/executor/sandbox/sandbox.h"
+#include "actors/protocol/job_image.h"
 #include "actors/protocol/gpu_names.h"
 #include "transport/keyring.h"
+
+#include <sched.h>
 
 /*  All pointers are borrowed. */
 typedef struct {
@@ -26,11 +29,12 @@ typedef struct {
     const char *nexus;      /* that program, as a path or a name for the PATH */
     cgroup_tree_t *cgroups; /* NULL: tasks stay in the worker's cgroup */
     bool is_revocable;      /* the machine may be taken away, with a signal to each process */
+    bool limits_cpu;        /* tasks.limit_cpu */
 } launch_config_t;
 
 enum { LAUNCH_VARIABLES_MAX = 8 };
 
-/*  For a rank with requirements or a setup command (setup/preparation.h). All is borrowed. */
+/*  For a rank with an image, requirements or a setup command (setup/preparation.h). All is borrowed. */
 typedef struct {
     int output;  /* write end of the pipe for its output */
     int reports; /* the preparer's end of its socket, to start the preparer; -1: start the program */
@@ -38,7 +42,18 @@ typedef struct {
     size_t variable_count;
     /*  Where python3 goes, relative to the first word of the job's command. */
     enum { LAUNCH_PYTHON_NOWHERE, LAUNCH_PYTHON_BEFORE, LAUNCH_PYTHON_INSTEAD } python;
+    bool pulls;                           /* the preparer is the puller */
+    char image_digest[IMAGE_DIGEST_SIZE]; /* from the puller; or empty */
 } launch_setup_t;
+
+/*  What a task gets besides its order. All is borrowed. */
+typedef struct {
+    const launch_setup_t *setup; /* or NULL */
+    int nexus;                   /* config->nexus, opened; or -1 */
+    enclosure_t *enclosure;
+    record_ints_t job_gpus; /* of all ranks of its job on this worker */
+    cpu_set_t cores;        /* none: all */
+} launch_request_t;
 
 /*  A running task. */
 typedef struct {
@@ -55,11 +70,9 @@ enum { LAUNCH_TIMEOUT_MS = 10000 }; /* the longest time that launch_task takes *
 
 /*  Starts the program of a task and waits until it runs. The caller must close both descriptors,
     and call launch_clean_up when the task has ended. On failure returns -1 with a reason for the
-    user who submitted the job, and leaves nothing behind. setup may be NULL. nexus is config->nexus,
-    opened, or -1. */
+    user who submitted the job, and leaves nothing behind. */
 int launch_task (const launch_config_t *config, const task_order_t *order,
-                 const launch_setup_t *setup, int nexus, launched_t *ret_task,
-                 nexus_error_t *error);
+                 const launch_request_t *request, launched_t *ret_task, nexus_error_t *error);
 /*  Sets the error for a pipe that cannot be opened, from errno. Returns -1. */
 int launch_fail_pipes (nexus_error_t *error);
 /*  Rejects the task's key from now on, and removes its files. Removes its directory if it is

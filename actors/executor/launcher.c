@@ -168,7 +168,7 @@ static void start_member (launcher_t *self, unsigned number, const char *program
         if (setsid () < 0 || dup2 (ends[1], STDOUT_FILENO) < 0 || dup2 (ends[1], STDERR_FILENO) < 0)
             fail_start ();
         pthread_sigmask (SIG_SETMASK, &none, NULL);
-        execv (program, argv);
+        (strchr (program, '/') ? execv : execvp) (program, argv); /* a name: in an image */
         fail_start ();
     }
     close (ends[1]);

@@ -6,6 +6,7 @@
 #include "actors/executor/log_relay.h"
 #include "actors/executor/mask.h"
 #include "actors/executor/output.h"
+#include "actors/executor/sandbox/unshared.h"
 #include "actors/protocol/adopted.h"
 #include "actors/protocol/restart.h"
 #include "runtime/array.h"
@@ -507,9 +508,13 @@ static void explain_end (logs_t *self, context_t *ctx, process_ended_t ended)
     capture_t *capture = find_capture (self, &run);
     if (capture && capture->fd >= 0)
         drain_rest (self, ctx, capture);
-    const error_line_t line = error_line_find ((record_bytes_t){self->piece, read_end (self, &run)},
-                                               ended.exit_code, ended.process);
-    ended.error = *ended.error ? ended.error : line.text;
+    char reason[180];
+    const record_bytes_t end = {self->piece, read_end (self, &run)};
+    const error_line_t line = error_line_find (end, ended.exit_code, ended.process);
+    snprintf (reason, sizeof (reason), "%s", *ended.error ? ended.error : line.text);
+    if (ended.was_isolated)
+        unshared_explain (self->args->view, end, reason, sizeof (reason));
+    ended.error = reason;
     ended.unrunnable = line.is_unrunnable;
     context_send (ctx, &executor, &process_ended_record, &ended);
 }

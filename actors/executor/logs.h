@@ -15,6 +15,7 @@
 #pragma once
 
 #include "actors/executor/messages.h"
+#include "actors/executor/sandbox/view.h"
 #include "actors/protocol/config.h"
 #include "runtime/adoption.h"
 #include "runtime/behaviour.h"
@@ -26,6 +27,7 @@ typedef struct {
     const output_config_t *config;
     tables_t *tables; /* on a master: of the ledger; on a worker: NULL */
     adoption_t *adoption; /* keeps the pipes through a restart of the worker; or NULL */
+    const view_t *view;   /* of isolated tasks; or NULL */
 } logs_args_t;
 
 extern const behaviour_t logs_behaviour; /* "logs" */

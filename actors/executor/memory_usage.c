@@ -140,22 +140,23 @@ static bool is_in_parents_memory (const listed_process_t *process)
     return true;
 }
 
-uint64_t memory_usage_measure (const process_list_t *list, pid_t shim)
+uint64_t memory_usage_measure (const process_list_t *list, pid_t shim, uint64_t files)
 {
     char text[KERNEL_FILE_MAX];
-    uint64_t bytes = 0, largest = 0;
+    uint64_t bytes = 0, shared = 0, largest = 0;
     for (size_t i = 0; i < list->all.count; i++) {
         const listed_process_t *process = &list->all.items[i];
         if (!is_below (process, shim) || is_in_parents_memory (process))
             continue;
         if (read_process (process->pid, "smaps_rollup", text) &&
-            kernel_file_find (text, "Pss_Anon:"))
+            kernel_file_find (text, "Pss_Anon:")) {
+            shared += KIB * kernel_file_number (text, "Pss_Shmem:");
             bytes += KIB * (kernel_file_number (text, "Pss_Anon:") +
-                            kernel_file_number (text, "Pss_Shmem:") +
                             kernel_file_number (text, "SwapPss:"));
-        else if (read_process (process->pid, "status", text) && count_resident (text) > largest)
+        } else if (read_process (process->pid, "status", text) && count_resident (text) > largest)
             largest = count_resident (text);
     }
+    bytes += shared > files ? shared : files;
     return bytes > largest ? bytes : largest; /* they may have the same pages */
 }
 

@@ -4,7 +4,7 @@
     of them is in swap. The page cache and mapped files do not count. A page that several processes
     have is divided among them (the proportional set size of proc(5)).
 
-    Caveats. Files in /dev/shm that no process has mapped are not seen. Of the processes that the
+    Caveats. Files in /dev/shm that no process has mapped are seen only if the caller names their size. Of the processes that the
     worker may not inspect, only the largest counts, and only if it is larger than all others together.
 */
 #pragma once
@@ -36,8 +36,9 @@ void process_list_free (process_list_t *self);
     has it. *ret_is_exact: no page can be shared. */
 uint64_t memory_usage_bound (const process_list_t *list, pid_t shim, bool *ret_is_exact);
 /*  Makes the kernel visit each page, which takes milliseconds for each GiB. It can be too high if
-    processes begin or end meanwhile. */
-uint64_t memory_usage_measure (const process_list_t *list, pid_t shim);
+    processes begin or end meanwhile. files: the bytes that they have in a tmpfs. These may be the shared
+    memory that they have mapped, so only the larger one counts. */
+uint64_t memory_usage_measure (const process_list_t *list, pid_t shim, uint64_t files);
 
 /*  Returns whether one of these descendants has mapped a file whose name begins like this. */
 bool memory_usage_has_library (const process_list_t *list, pid_t shim, const char *name);

@@ -3,7 +3,10 @@
 
 #include "actors/executor/memory_usage.h"
 
+#include <sys/stat.h>
+#include <sys/statfs.h>
 #include <time.h>
+#include <unistd.h>
 
 #define RECORD_SELF memory_watch_t
 RECORD_DEFINE (memory_watch, 850, 0, "Measure the memory of a task.", MEMORY_WATCH)
@@ -29,6 +32,9 @@ typedef struct {
     int64_t cost_ns;       /* ... and its processor time */
     int64_t started_ns, due_ns;
     bool wants_gpu;
+    int scratch;      /* as in its memory_watch */
+    dev_t device;     /* of that */
+    uint64_t sharers; /* the most tasks that have had it at a time */
 } watched_t;
 
 typedef struct {
@@ -52,14 +58,34 @@ static bool crosses_limit (const watched_t *task, uint64_t bytes)
     return task->limit && task->peak <= task->limit && bytes > task->limit;
 }
 
-static uint64_t measure (watcher_t *self, watched_t *task)
+/*  Its part does not grow when another rank ends. */
+static uint64_t measure_files (const watcher_t *self, watched_t *task)
+{
+    struct statfs status;
+    uint64_t sharers = 0;
+    if (task->scratch <= 0 || fstatfs (task->scratch, &status))
+        return 0;
+    for (size_t i = 0; i < self->tasks.count; i++)
+        sharers += self->tasks.items[i].device == task->device;
+    task->sharers = sharers > task->sharers ? sharers : task->sharers;
+    return (status.f_blocks - status.f_bfree) * (uint64_t)status.f_bsize / task->sharers;
+}
+
+static void forget (watcher_t *self, size_t i)
+{
+    if (self->tasks.items[i].scratch > 0)
+        close (self->tasks.items[i].scratch);
+    array_remove_unordered (&self->tasks, i);
+}
+
+static uint64_t measure (watcher_t *self, watched_t *task, uint64_t files)
 {
     int64_t before_ns = processor_ns ();
-    uint64_t bytes = memory_usage_measure (&self->processes, task->shim);
+    uint64_t bytes = memory_usage_measure (&self->processes, task->shim, files);
     /*  A process that ends meanwhile leaves its share to the others, so it can count twice. */
     for (int i = 0; i < 2 && crosses_limit (task, bytes); i++) {
         process_list_update (&self->processes);
-        uint64_t again = memory_usage_measure (&self->processes, task->shim);
+        uint64_t again = memory_usage_measure (&self->processes, task->shim, files);
         bytes = again < bytes ? again : bytes;
     }
     task->cost_ns = processor_ns () - before_ns;
@@ -70,7 +96,8 @@ static uint64_t measure (watcher_t *self, watched_t *task)
 static uint64_t update_bytes (watcher_t *self, const context_t *ctx, watched_t *task)
 {
     bool is_exact = false;
-    uint64_t bound = memory_usage_bound (&self->processes, task->shim, &is_exact);
+    const uint64_t files = measure_files (self, task);
+    uint64_t bound = files + memory_usage_bound (&self->processes, task->shim, &is_exact);
     uint64_t estimate = task->bytes + (bound > task->bound ? bound - task->bound : 0);
     if (!is_exact && bound <= task->peak)
         return bound;
@@ -80,7 +107,7 @@ static uint64_t update_bytes (watcher_t *self, const context_t *ctx, watched_t *
         factor = REST_FACTOR + URGENT_REST_FACTOR * (int64_t)self->tasks.count;
     if (!is_exact && context_now (ctx) < task->measured_ns + factor * task->cost_ns)
         return estimate;
-    task->bytes = is_exact ? bound : measure (self, task);
+    task->bytes = is_exact ? bound : measure (self, task, files);
     task->bound = bound;
     task->measured_ns = context_now (ctx);
     return task->bytes;
@@ -157,11 +184,17 @@ static void memory_watch_receive (void *state, context_t *ctx, const message_t *
         return;
     for (size_t i = self->tasks.count; i-- > 0;)
         if (self->tasks.items[i].shim == watch->id)
-            array_remove_unordered (&self->tasks, i);
+            forget (self, i);
+    struct stat scratch = {0};
+    if (watch->scratch > 0)
+        fstat ((int)watch->scratch, &scratch);
     if (watch->on)
         *array_add (&self->tasks) =
             (watched_t){.shim = (pid_t)watch->id,
                         .limit = watch->limit,
+                        .scratch = (int)watch->scratch,
+                        .device = scratch.st_dev,
+                        .sharers = 1,
                         .started_ns = context_now (ctx),
                         .due_ns = context_now (ctx) + MS_TO_NS (PAUSE_MIN_MS)};
     schedule (self, ctx);
@@ -180,6 +213,8 @@ static void memory_watch_stop (void *state, context_t *ctx)
 {
     watcher_t *self = state;
     (void)ctx;
+    while (self->tasks.count)
+        forget (self, 0);
     array_free (&self->tasks);
     process_list_free (&self->processes);
 }

@@ -7,6 +7,8 @@
     Tasks in a cgroup are measured, too. The kernel's memory.peak includes the page cache, so it
     would tell users nothing about what to ask for. And a task can change its own cgroup's limit.
 
+    The files in the /tmp and /dev/shm of an isolated job count for its ranks on this worker, in equal parts.
+
     On a machine with GPUs, it also looks whether a task that has grown has loaded PyTorch.
 
     Sends: memory_peak to "executor". Takes: memory_watch from "process".
@@ -22,7 +24,8 @@
 #define MEMORY_WATCH(F) \
     F (INT, id, _, .doc = "Number of the task.") \
     F (BOOL, on, _, .doc = "False: the task has ended.") \
-    F (UINT, limit, _, .unit = "bytes", .doc = "What its job has asked for; 0: no limit.")
+    F (UINT, limit, _, .unit = "bytes", .doc = "What its job has asked for; 0: no limit.") \
+    F (INT, scratch, _, .since = 3, .doc = "Descriptor of the tmpfs of its job, which the receiver closes; 0: none.")
 RECORD_DECLARE (memory_watch, MEMORY_WATCH)
 #define MEMORY_PEAK(F) \
     F (INT, id, _, .doc = "Number of the task.") \

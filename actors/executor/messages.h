@@ -14,7 +14,8 @@
     failure. When the task has ended, process_ended follows. */
 #define PROCESS_START(F) \
     F (RECORD, order, task_order, .doc = "What to run.") \
-    F (BOOL, prepare, _, .since = 2, .doc = "Run its preparer, not its program. If that succeeds, another process_start or a preparation_drop must follow.")
+    F (BOOL, prepare, _, .since = 2, .doc = "Run its preparer, not its program. If that succeeds, another process_start or a preparation_drop must follow.") \
+    F (INTS, job_gpus, _, .since = 3, .max = 1024, .doc = "The GPUs of all ranks of its job on this worker.")
 RECORD_DECLARE (process_start, PROCESS_START)
 #define PROCESS_STARTED(F) \
     F (INT, id, _, .doc = "Number of the task in the other messages.") \
@@ -37,7 +38,9 @@ RECORD_DECLARE (main_process_ended, MAIN_PROCESS_ENDED)
     F (UINT, attempt, _, .since = 3, .doc = "Attempt of the rank.") \
     F (BOOL, unrunnable, _, .since = 3, .doc = "As of a task_run.") \
     F (BOOL, names_process, _, .since = 3, .doc = "The launcher has said which of its processes has failed.") \
-    F (UINT, process, _, .since = 3, .doc = "That process; else 0.")
+    F (UINT, process, _, .since = 3, .doc = "That process; else 0.") \
+    F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "It was a puller, and has got this image; else empty.") \
+    F (BOOL, was_isolated, _, .since = 3, .doc = "It has seen only a part of the machine's files.")
 RECORD_DECLARE (process_ended, PROCESS_ENDED)
 /*  "process" to "executor": a preparer has reached another phase. */
 #define PREPARATION_PHASE(F) \

@@ -1,10 +1,12 @@
 /*  process - the I/O actor that watches, signals and reaps the processes of tasks */
 #include "actors/executor/process.h"
 
+#include "actors/executor/cores.h"
 #include "actors/executor/error_file.h"
 #include "actors/executor/error_line.h"
 #include "actors/executor/memory_watch.h"
 #include "actors/executor/orphans.h"
+#include "actors/executor/sandbox/unshared.h"
 #include "actors/executor/setup/preparation.h"
 #include "actors/executor/shim.h"
 #include "actors/protocol/restart.h"
@@ -40,6 +42,7 @@ typedef struct {
     preparation_t *preparation; /* or NULL */
     bool prepares;              /* it is the preparer */
     buffer_t secrets;           /* as in its order */
+    enclosure_t *enclosure;     /* or NULL */
     cgroup_t cgroup;
     uint64_t memory_limit;
     char job_id[64];
@@ -50,6 +53,7 @@ typedef struct {
     const process_args_t *args;
     ARRAY (task_process_t) tasks;
     ARRAY (preparation_t *) prepared; /* ranks between their preparer and their program */
+    enclosures_t enclosures;          /* of both */
     int nexus; /* open, because the user of tasks may not reach it, and an upgrade may replace it */
     int64_t check_ms; /* until the next check; 0: none is needed */
     bool stopping;
@@ -57,6 +61,11 @@ typedef struct {
 } process_t;
 
 static void read_shim (void *state, context_t *ctx, void *socket, int fd, short events);
+
+static bool is_isolated (const task_process_t *task)
+{
+    return task->enclosure && *task->enclosure->home;
+}
 
 /*  ---- preparations ---------------------------------------------------------------------- */
 
@@ -125,7 +134,12 @@ static void end_preparer (process_t *self, context_t *ctx, task_process_t *task,
         preparation_read (preparation);
     end_reports (ctx, preparation);
     memcpy (text, preparation->failure, sizeof (preparation->failure));
-    if (!task->exit_code && preparation->lock < 0)
+    if (is_isolated (task) && !preparation->launch.pulls)
+        unshared_explain (sandbox_view (self->args->launch.sandbox),
+                          (record_bytes_t){(uint8_t *)text, strlen (text)}, text,
+                          PREPARATION_TEXT_MAX);
+    if (!task->exit_code &&
+        (preparation->launch.pulls ? preparation->image : preparation->lock) < 0)
         task->exit_code = 1;
     if (!task->exit_code) {
         *array_add (&self->prepared) = preparation;
@@ -134,27 +148,72 @@ static void end_preparer (process_t *self, context_t *ctx, task_process_t *task,
     tell_trimmer (self, ctx, preparation->builds);
 }
 
+/*  Ends the enclosures that no task and no prepared rank has. */
+static void process_end_turn (void *state, context_t *ctx)
+{
+    process_t *self = state;
+    for (size_t i = 0; i < self->tasks.count; i++)
+        if (self->tasks.items[i].enclosure)
+            self->tasks.items[i].enclosure->is_used = true;
+    for (size_t i = 0; i < self->prepared.count; i++)
+        if (self->prepared.items[i]->enclosure)
+            self->prepared.items[i]->enclosure->is_used = true;
+    for (size_t i = self->enclosures.count; i-- > 0;) {
+        enclosure_t *enclosure = self->enclosures.items[i];
+        if (enclosure->is_used) {
+            enclosure->is_used = false;
+            continue;
+        }
+        array_remove_unordered (&self->enclosures, i);
+        if (enclosure_destroy (&enclosure))
+            tell_trimmer (self, ctx, true);
+    }
+}
+
 /*  ---- starting -------------------------------------------------------------------------- */
 
 static void tell_memory_watch (const process_t *self, context_t *ctx, const task_process_t *task,
                                bool on)
 {
     address_t watch = address_local (MEMORY_WATCH_ACTOR, 0);
-    if (self->args->measures && !task->prepares && !self->stopping)
-        context_send (ctx, &watch, &memory_watch_record,
-                      &(memory_watch_t){.id = task->shim, .on = on, .limit = task->memory_limit});
+    if (!self->args->measures || task->prepares || self->stopping)
+        return;
+    const bool has_scratch = on && task->enclosure && task->enclosure->init;
+    const memory_watch_t body = {
+        .id = task->shim,
+        .on = on,
+        .limit = task->memory_limit,
+        .scratch =
+            has_scratch ? fcntl (task->enclosure->fds[ENCLOSURE_SCRATCH], F_DUPFD_CLOEXEC, 3) : 0};
+    context_send (ctx, &watch, &memory_watch_record, &body);
 }
 
-/*  Starts the preparer, whose output begins the rank's log. */
-static int launch_preparer (const process_t *self, const task_order_t *order,
-                            preparation_t **preparation_p, launched_t *launched,
-                            nexus_error_t *error)
+static cpu_set_t choose_cores (const process_t *self, double wanted)
 {
-    int output;
-    preparation_t *preparation = *preparation_p = preparation_new (order, &output, error);
-    if (!preparation)
+    core_loads_t loads = {{0}};
+    cpu_set_t cores;
+    for (size_t i = 0; i < self->tasks.count; i++)
+        if (!sched_getaffinity (self->tasks.items[i].shim, sizeof (cores), &cores))
+            cores_count (&loads, &cores);
+    CPU_ZERO (&cores);
+    sched_getaffinity (0, sizeof (cores), &cores);
+    return cores_choose (&loads, &cores, wanted);
+}
+
+/*  Starts a puller or the preparer. The output of the first one begins the rank's log. */
+static int launch_preparer (const process_t *self, const task_order_t *order,
+                            launch_request_t *request, preparation_t **preparation_p,
+                            launched_t *launched, nexus_error_t *error)
+{
+    int output = -1;
+    if (!*preparation_p && !(*preparation_p = preparation_new (order, &output, error)))
         return -1;
-    int rc = launch_task (&self->args->launch, order, &preparation->launch, self->nexus, launched, error);
+    preparation_t *preparation = *preparation_p;
+    preparation->enclosure = request->enclosure;
+    request->setup = &preparation->launch;
+    int rc = preparation_begin_step (preparation, order, error);
+    if (!rc)
+        rc = launch_task (&self->args->launch, order, request, launched, error);
     preparation_close (&preparation->launch.reports);
     if (rc)
         preparation_close (&output);
@@ -181,16 +240,25 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
         return nexus_error_set (error, NEXUS_EXHAUSTED,
                                 "the worker runs %d tasks already, which is the maximum",
                                 TASKS_MAX);
-    if (start->prepare ? launch_preparer (self, order, preparation_p, &launched, error)
-                       : launch_task (&self->args->launch, order,
-                                      *preparation_p ? &(*preparation_p)->launch : NULL,
-                                      self->nexus, &launched, error))
+    launch_request_t request = {.setup = *preparation_p ? &(*preparation_p)->launch : NULL,
+                                .nexus = self->nexus,
+                                .job_gpus = start->job_gpus};
+    if (self->args->launch.limits_cpu)
+        request.cores = choose_cores (self, order->spec.resources.cpu);
+    if (!start->prepare && job_has_image (&order->spec) && !request.setup)
+        return nexus_error_set (error, NEXUS_NOT_FOUND,
+                                "the worker has lost the image of the rank");
+    if (sandbox_enclose (self->args->launch.sandbox, &self->enclosures, order, &request.enclosure,
+                         error) ||
+        (start->prepare ? launch_preparer (self, order, &request, preparation_p, &launched, error)
+                        : launch_task (&self->args->launch, order, &request, &launched, error)))
         return -1;
     task_process_t *task = array_add (&self->tasks);
     *task = (task_process_t){.shim = launched.shim,
                              .control = launched.control,
                              .exit_code = 128 + SIGKILL,
                              .key = launched.key,
+                             .enclosure = request.enclosure,
                              .cgroup = launched.cgroup,
                              .memory_limit = order->spec.resources.memory,
                              .rank = order->rank,
@@ -230,8 +298,10 @@ static void take_start (process_t *self, context_t *ctx, const message_t *messag
     const process_start_t *start = message->body;
     preparation_t *preparation = take_prepared (self, start->order.job_id, start->order.rank);
     nexus_error_t error;
-    if (start->prepare)
+    if (start->prepare && preparation && !preparation->launch.pulls)
         preparation_destroy (&preparation);
+    if (!preparation) /* another user's last task may have ended in this turn */
+        process_end_turn (self, ctx);
     if (start_task (self, ctx, message, &preparation, &error))
         context_reply_failure (ctx, message, error.code, "%s", error.text);
     release (self, ctx, preparation);
@@ -279,22 +349,25 @@ static void end_task (process_t *self, context_t *ctx, size_t i)
     task_process_t *task = &self->tasks.items[i];
     char text[PREPARATION_TEXT_MAX];
     const record_bytes_t secrets = {task->secrets.data, task->secrets.size};
+    const launch_setup_t *setup = task->prepares ? &task->preparation->launch : NULL;
     int process = -1;
     if (task->prepares)
         end_preparer (self, ctx, task, text);
     else
         process = error_file_read (task->file, &secrets, text, ERROR_LINE_MAX);
     char job_id[sizeof (task->job_id)];
-    const process_ended_t ended = {.id = task->shim,
-                                   .exit_code = task->exit_code,
-                                   .error = text,
-                                   .out_of_memory =
-                                       cgroup_hit_limit (self->args->launch.cgroups, &task->cgroup),
-                                   .job_id = memcpy (job_id, task->job_id, sizeof (job_id)),
-                                   .rank = task->rank,
-                                   .attempt = task->attempt,
-                                   .names_process = process >= 0,
-                                   .process = process > 0 ? (uint64_t)process : 0};
+    const process_ended_t ended = {
+        .id = task->shim,
+        .exit_code = task->exit_code,
+        .error = text,
+        .out_of_memory = cgroup_hit_limit (self->args->launch.cgroups, &task->cgroup),
+        .job_id = memcpy (job_id, task->job_id, sizeof (job_id)),
+        .rank = task->rank,
+        .attempt = task->attempt,
+        .names_process = process >= 0,
+        .process = process > 0 ? (uint64_t)process : 0,
+        .image_digest = setup && setup->pulls && !task->exit_code ? setup->image_digest : "",
+        .was_isolated = is_isolated (task)};
     const bool may_explain =
         !task->prepares && *job_id && ended.exit_code > 0 && ended.exit_code < 128;
     const address_t to = address_local (may_explain ? "logs" : "executor", 0);
@@ -446,7 +519,8 @@ static void leave_task (const process_t *self, const task_process_t *task)
                                     .memory_limit = task->memory_limit,
                                     .job_id = task->job_id,
                                     .rank = task->rank,
-                                    .attempt = task->attempt});
+                                    .attempt = task->attempt,
+                                    .enclosure = task->enclosure ? task->enclosure->name : ""});
     if (task->preparation)
         preparation_leave (task->preparation, adoption, (uint64_t)task->shim);
 }
@@ -467,6 +541,23 @@ static void leave_tasks (process_t *self)
         buffer_free (&task->secrets);
     }
     self->tasks.count = 0;
+    while (self->enclosures.count)
+        enclosure_leave (&self->enclosures.items[--self->enclosures.count], self->args->adoption);
+}
+
+static enclosure_t *find_enclosure (const process_t *self, const char *name)
+{
+    for (size_t i = 0; i < self->enclosures.count; i++)
+        if (!strcmp (self->enclosures.items[i]->name, name))
+            return self->enclosures.items[i];
+    return NULL;
+}
+
+static preparation_t *adopt_preparation (const process_t *self, const adopted_preparation_t *former)
+{
+    preparation_t *preparation = preparation_adopt (self->args->adoption, former);
+    preparation->enclosure = find_enclosure (self, former->enclosure);
+    return preparation;
 }
 
 static void adopt_task (process_t *self, const adopted_task_t *former)
@@ -480,6 +571,7 @@ static void adopt_task (process_t *self, const adopted_task_t *former)
                              .killed = former->killed,
                              .key = former->key,
                              .prepares = former->prepares,
+                             .enclosure = find_enclosure (self, former->enclosure),
                              .memory_limit = former->memory_limit,
                              .rank = former->rank,
                              .attempt = former->attempt};
@@ -489,7 +581,7 @@ static void adopt_task (process_t *self, const adopted_task_t *former)
     if (former->secrets.size)
         buffer_append (&task->secrets, former->secrets.data, former->secrets.size);
     message_t *item = adoption_find (adoption, &adopted_preparation_record, (uint64_t)task->shim);
-    task->preparation = item ? preparation_adopt (adoption, item->body) : NULL;
+    task->preparation = item ? adopt_preparation (self, item->body) : NULL;
     task->prepares &= task->preparation != NULL;
     message_release (&item);
 }
@@ -508,10 +600,12 @@ void process_permit_adopted (const adoption_t *adoption, keyring_t *keyring, con
 static void adopt_tasks (process_t *self)
 {
     const adoption_t *adoption = self->args->adoption;
+    ADOPTION_EACH (item, adoption, adopted_enclosure, 0)
+        *array_add (&self->enclosures) = enclosure_adopt (adoption, item->body);
     ADOPTION_EACH (item, adoption, adopted_task, 0)
         adopt_task (self, item->body);
     ADOPTION_EACH (item, adoption, adopted_preparation, 0)
-        *array_add (&self->prepared) = preparation_adopt (adoption, item->body);
+        *array_add (&self->prepared) = adopt_preparation (self, item->body);
 }
 
 /*  ---- the actor ------------------------------------------------------------------------- */
@@ -592,6 +686,8 @@ static void process_stop (void *state, context_t *ctx)
     for (size_t i = 0; i < self->prepared.count; i++)
         preparation_destroy (&self->prepared.items[i]);
     array_free (&self->prepared);
+    process_end_turn (self, ctx);
+    array_free (&self->enclosures);
     preparation_close (&self->nexus);
 }
 
@@ -601,5 +697,6 @@ const behaviour_t process_behaviour = {
     .start = process_begin,
     .receive = process_receive,
     .timer = process_timer,
+    .end_turn = process_end_turn,
     .stop = process_stop,
 };

@@ -309,6 +309,12 @@ static void rename_process (const char *name)
         arguments[i] = *name++;
 }
 
+void shim_forget_worker (const char *name)
+{
+    rename_process (name);
+    drop_memory ();
+}
+
 /*  ---- the loop -------------------------------------------------------------------------- */
 
 /*  Reaps the processes that have ended. Returns false when no process is left. */

@@ -39,6 +39,9 @@ _Noreturn void shim_run (int control, const char *name, bool is_revocable,
 /*  Closes all descriptors from first on. Uses system calls only. */
 void shim_close_from (int first);
 
+/*  For another forked child that stays: gives it a name for ps, and releases its copy of the worker's memory. */
+void shim_forget_worker (const char *name);
+
 /*  Call it in the worker. Returns true if the shim has ended (WEXITED) or is stopped (WSTOPPED).
     Does not reap the shim, so that no other process gets its id. */
 bool shim_is_in_state (pid_t shim, int state);

@@ -278,7 +278,7 @@ static int find_addresses (worker_node_t *self, nexus_error_t *error)
 
 static int give_to_tasks (const void *sandbox, int fd)
 {
-    return sandbox_give (sandbox, fd);
+    return task_user_give (sandbox_user (sandbox), fd);
 }
 
 static void generate_key (const void *worker, keypair_t *ret_key)
@@ -372,7 +372,14 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     if (!self->states)
         return -1;
     choose_memory_limits (self, log);
-    sandbox_args_t sandbox = {.config = &config->tasks, .dir = config->dir, .token = config->token};
+    /*  Tasks can run the programs that are installed in the same directory as this one. */
+    const char *program_dir = program_dir_find (&self->arena);
+    const sandbox_args_t sandbox = {
+        .config = &config->tasks,
+        .dir = config->dir,
+        .token = config->token,
+        .nexus = {program_dir, program_dir_find_python (program_dir, &self->arena)},
+        .is_embedded = !self->process.alone};
     self->sandbox = sandbox_new (&sandbox, log, error);
     if (!self->sandbox)
         return -1;
@@ -387,7 +394,6 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                  .load = load_average,
                                  .is_paused = is_paused,
                                  .pause_file = path_in (self, PAUSE_FILE),
-                                 .protection.users = config->tasks.users,
                                  .used_memory = used_memory,
                                  .memory = self->memory,
                                  .tells_paths = true,
@@ -396,14 +402,14 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                  .adoption = self->adoption};
     if (compose_paths (self, &self->agent.door, error))
         return -1;
+    self->agent.protection = *sandbox_protection (self->sandbox);
+    self->agent.runs_images = !*self->agent.protection.no_images;
     self->agent.resources.gpus = 0;
     capacity_t capacity = capacity_find ("");
     if (self->agent.resources.cpu <= 0)
         self->agent.resources.cpu = capacity.cores;
     if (!self->agent.resources.memory)
         self->agent.resources.memory = capacity.memory;
-    /*  Tasks can run the programs that are installed in the same directory as this one. */
-    const char *program_dir = program_dir_find (&self->arena);
     self->gpus = (gpus_args_t){.configured = config->resources.gpus,
                                .program = find_nexus (self, program_dir),
                                .names = gpu_names_new (),
@@ -429,7 +435,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     self->process.launch =
         (launch_config_t){.dir = config->dir,
                           .path = program_dir_for_path (program_dir, &self->arena),
-                          .python = program_dir_find_python (program_dir, &self->arena),
+                          .python = sandbox.nexus.python,
                           .interface = found ? arena_strdup (&self->arena, interface) : NULL,
                           .endpoint = self->agent_endpoint,
                           .key = self->local_key.public_key,
@@ -439,11 +445,14 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                           .cgroups = self->cgroups,
                           .gpu_names = self->gpus.names,
                           .is_revocable = config->ephemeral,
+                          .limits_cpu = config->tasks.limit_cpu,
                           .nexus = self->gpus.program};
     self->trimmer =
         (trimmer_args_t){.dir = config->dir, .bytes_max = config->files.environment_bytes};
-    self->logs = (logs_args_t){
-        .dir = path_in (self, "logs"), .config = &config->output, .adoption = self->adoption};
+    self->logs = (logs_args_t){.dir = path_in (self, "logs"),
+                               .config = &config->output,
+                               .adoption = self->adoption,
+                               .view = sandbox_view (self->sandbox)};
     self->files = (task_files_args_t){.dir = config->dir,
                                       .name = config->name,
                                       .config = &config->files,
@@ -551,6 +560,8 @@ static const char *find_fixed_change (const worker_config_t *now, const worker_c
         return "dir";
     if (strcmp (now->lane.bind ? now->lane.bind : "", former->lane.bind) != 0)
         return "lane.bind";
+    if (now->tasks.isolate != former->tasks.isolate)
+        return "tasks.isolate";
     return strcmp (now->tasks.user ? now->tasks.user : "", former->tasks.user) ? "tasks.user"
                                                                                : NULL;
 }

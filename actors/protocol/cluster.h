@@ -652,7 +652,8 @@ RECORD_DECLARE (cluster_view, CLUSTER_VIEW)
     after each change. */
 #define TASK_ORDERS(F) \
     F (RECORDS, tasks, task_order, .max = 4096, .doc = "Tasks.") \
-    F (RECORD, capacity, resources, .doc = "What the worker offers: a task that would exceed it waits until those that are being stopped are gone.")
+    F (RECORD, capacity, resources, .doc = "What the worker offers: a task that would exceed it waits until those that are being stopped are gone.") \
+    F (BOOL, one_user, _, .since = 3, .doc = "As of its protection: then each task waits for those.")
 RECORD_DECLARE (task_orders, TASK_ORDERS)
 #define TASK_STATES(F) \
     F (RECORDS, tasks, task_state, .max = 4096, .doc = "Every task.") \

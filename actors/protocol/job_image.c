@@ -1,4 +1,4 @@
-/*  job_image - checks the name and the digest of a job's image */
+/*  job_image - checks and splits the name and the digest of a job's image */
 #include "actors/protocol/job_image.h"
 
 #include <stdlib.h>
@@ -26,9 +26,10 @@ static size_t skip_all (const char **text, const char *characters)
     return count;
 }
 
-static bool is_digest (const char *at)
+bool job_image_is_digest (const char *text)
 {
-    return skip (&at, "sha256:") && skip_all (&at, DIGITS "abcdef") == DIGEST_DIGITS && !*at;
+    return skip (&text, IMAGE_DIGEST_PREFIX) &&
+           skip_all (&text, DIGITS "abcdef") == DIGEST_DIGITS && !*text;
 }
 
 static bool skip_words (const char **at, const char *letters, bool is_path)
@@ -67,8 +68,9 @@ static const char *find_fault (const char *at)
     if (skip (&at, ":") && (!strspn (at, ANY_CASE "_") ||
                             skip_all (&at, ANY_CASE "_.-") > TAG_MAX || (*at && *at != '@')))
         return "a tag of up to 128 letters, digits, '_', '.' and '-' after ':'";
-    return skip (&at, "@") && !is_digest (at) ? "sha256: and 64 lowercase hex digits after '@'"
-                                              : NULL;
+    return skip (&at, "@") && !job_image_is_digest (at)
+               ? "sha256: and 64 lowercase hex digits after '@'"
+               : NULL;
 }
 
 void job_image_check (const job_spec_t *spec, arena_t *arena, record_faults_t *faults)
@@ -87,5 +89,21 @@ void job_image_check (const job_spec_t *spec, arena_t *arena, record_faults_t *f
 
 bool job_image_takes_digest (const job_t *job, const char *text)
 {
-    return job_has_image (&job->spec) && !*job->image_digest && text && is_digest (text);
+    return job_has_image (&job->spec) && !*job->image_digest && text && job_image_is_digest (text);
+}
+
+image_name_t job_image_split (const char *name, arena_t *arena)
+{
+    char *digest = arena_strdup (arena, strncmp (name, "docker://", 9) ? name : name + 9);
+    char *repository = strsep (&digest, "@"), *slash = strrchr (repository, '/');
+    char *tag = slash ? slash : repository;
+    strsep (&tag, ":");
+    const char *first = arena_strndup (arena, repository, slash ? strcspn (repository, "/") : 0);
+    const char *host = arena_strndup (arena, first, strcspn (first, ":"));
+    const bool is_local = !strcmp (host, "localhost") || !strcmp (host, "127.0.0.1");
+    return (image_name_t){.registry = is_local || strpbrk (first, ".:") ? first : "docker.io",
+                          .repository = repository,
+                          .tag = tag ? tag : "latest",
+                          .digest = digest ? digest : "",
+                          .is_local = is_local};
 }

@@ -1,5 +1,6 @@
 /*  The output of a task. Its error goes into the ledger, which takes only valid text. */
 #include "actors/executor/error_line.h"
+#include "actors/executor/sandbox/unshared.h"
 
 #include <assert.h>
 #include <string.h>
@@ -13,5 +14,8 @@ int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
         const error_line_t line = error_line_find ((record_bytes_t){data, size}, exit_codes[i], size % 2);
         assert (record_text_valid (line.text, strlen (line.text)) && !strchr (line.text, '\n'));
     }
+    char reason[180] = "";
+    unshared_explain (&(view_t){0}, (record_bytes_t){data, size}, reason, sizeof (reason));
+    assert (record_text_valid (reason, strlen (reason)) && !strchr (reason, '\n'));
     return 0;
 }

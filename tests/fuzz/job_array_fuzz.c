@@ -1,6 +1,7 @@
-/*  What a user writes as the indexes of an array, and as the model of a GPU. */
+/*  What a user writes as the indexes of an array, as the model of a GPU, and as an image. */
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/job_array.h"
+#include "actors/protocol/job_image.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -22,6 +23,12 @@ int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
         abort ();
     if (*text && !constraints_accept_gpu (&constraints, text, 0))
         abort (); /* each name contains itself */
+    record_faults_t faults = {0};
+    job_image_check (&(job_spec_t){.image = text}, &arena, &faults);
+    const image_name_t image = job_image_split (text, &arena);
+    if (*text && !faults.count &&
+        (!*image.repository || !*image.tag || (*image.digest && !job_image_is_digest (image.digest))))
+        abort ();
     arena_reset (&arena);
     free (text);
     return 0;

@@ -158,6 +158,28 @@ static void test_a_task_succeeds (void **state)
     assert_true (harness_quiet (harness));
 }
 
+/*  Another worker has pulled first, and the tag has moved since. */
+static void test_a_program_starts_only_in_the_image_of_its_job (void **state)
+{
+    static const char *const digests[] = {"sha256:2", "sha256:1"};
+    (void)state;
+    task_order_t *order = add ("job-1", 0, 0);
+    order->spec.image = "base";
+    give ();
+    for (int i = 0; i < 3; i++) {
+        const message_t *request = expect_start (0, 0);
+        assert_int_equal (((const process_start_t *)request->body)->prepare, i < 2);
+        started (request, 100 + i);
+        if (i < 2)
+            harness_deliver (harness, NULL, &process_ended_record,
+                             &(process_ended_t){.id = 100 + i, .image_digest = digests[i]});
+        assert_int_equal (harness_count (harness, &process_start_record), i == 1);
+        order->image_digest = digests[1];
+        give ();
+    }
+    expect_state (0, 0, TASK_RUNNING);
+}
+
 static void test_exit_codes_and_signals_are_explained (void **state)
 {
     (void)state;
@@ -1161,6 +1183,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown (test_a_task_succeeds, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_program_starts_only_in_the_image_of_its_job, setup, teardown),
         cmocka_unit_test_setup_teardown (test_exit_codes_and_signals_are_explained, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_outputs_are_stored_before_a_task_ends, setup,

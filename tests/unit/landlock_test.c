@@ -65,13 +65,15 @@ static bool has_scopes (void)
 
 static void live_in_sandbox (pid_t outside)
 {
-    const char *hidden[] = {in_root ("node")};
-    const char *shown[] = {in_root ("node/tasks"), NULL};
+    view_t view = {.arena = &(arena_t){0}};
+    view_add (&view, VIEW_WRITE, "/");
+    view_add (&view, VIEW_HIDDEN, in_root ("node"));
+    view_add (&view, VIEW_WRITE, in_root ("node/tasks"));
     char their_root[64];
-    int rc = landlock_restrict (hidden, 1, shown, 2);
-    if (rc == ENOSYS || rc == EOPNOTSUPP)
+    int rules = landlock_make_rules (&view);
+    if (rules < 0 && (errno == ENOSYS || errno == EOPNOTSUPP))
         _exit (UNAVAILABLE);
-    EXPECT (!rc);
+    EXPECT (rules >= 0 && !landlock_restrict (landlock_make_scope (true)) && !landlock_restrict (rules));
     EXPECT (try_open (in_root ("node/node.key"), O_RDONLY) == EACCES);
     EXPECT (try_open (in_root ("node/node.key"), O_WRONLY) == EACCES);
     EXPECT (try_open (in_root ("node/new"), O_WRONLY | O_CREAT) == EACCES);

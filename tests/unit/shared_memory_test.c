@@ -448,14 +448,17 @@ static void write_text (const char *path, const char *text)
 
 static void open_in_sandbox (int fd, const memory_offer_t *offer)
 {
-    const char *hidden[] = {"/usr/share"}, *shown[] = {NULL};
+    view_t view = {0};
+    view_put (&view, VIEW_WRITE, "/proc", "/proc");
     char map[40];
     snprintf (map, sizeof (map), "0 %d 1", (int)getuid ());
     if (!unshare (CLONE_NEWUSER | CLONE_NEWNS))
         write_text ("/proc/self/uid_map", map);
     else if (!getuid ())
         EXPECT (!setgid (65534) && !setuid (65534));
-    landlock_restrict (hidden, 1, shown, 0);
+    landlock_restrict (landlock_make_scope (true));
+    landlock_restrict (landlock_make_rules (&view));
+    array_free (&view.entries);
     add_one (fd, offer);
 }
 

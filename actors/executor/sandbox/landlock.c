@@ -17,8 +17,12 @@
 enum { CREATE_RULESET = 444, ADD_RULE, RESTRICT_SELF };
 enum { ASK_VERSION = 1, RULE_PATH_BENEATH = 1, SCOPE_SIGNAL = 1 << 1 };
 enum {
-    ACCESS_FILE = 7,          /* to execute, write and read */
-    ACCESS_DIRECTORY = 0x3ff0 /* to remove, make and move entries; not to list them */
+    ACCESS_READ = 5, /* and to execute */
+    ACCESS_LIST = 8,
+    ACCESS_MOVE = 0x2000,
+    ACCESS_TRUNCATE = 0x4000,
+    ACCESS_FILE = 7 | ACCESS_TRUNCATE,
+    ACCESS_ALL = 0x7fff
 };
 typedef struct {
     uint64_t handled_access_fs;
@@ -30,84 +34,105 @@ typedef struct __attribute__ ((packed)) {
     int32_t parent_fd;
 } path_beneath_t;
 
-enum { ABI_REFER = 2, ABI_SCOPES = 6, SIZE_BEFORE_NET = 8 };
+/*  Versions before ABI_REFER do not allow files to move to another directory. */
+enum { ABI_REFER = 2, ABI_TRUNCATE = 3, ABI_SCOPES = 6, SIZE_BEFORE_NET = 8 };
 
 typedef struct {
     int fd;
-    const char *const *hidden;
-    size_t count;
+    const view_t *view;
 } rules_t;
 
 /*  Adds a rule for a path. A path that no longer exists or is a symbolic link needs none. */
-static int allow (const rules_t *rules, const char *path)
+static int allow (const rules_t *rules, const char *path, uint64_t access)
 {
-    struct stat status;
+    struct stat status = {0};
     path_beneath_t rule = {.parent_fd = open (path, O_PATH | O_NOFOLLOW | O_CLOEXEC)};
     if (rule.parent_fd < 0)
         return errno == ENOENT || errno == EACCES ? 0 : errno;
     int rc = fstat (rule.parent_fd, &status) ? errno : 0;
-    rule.allowed_access = ACCESS_FILE | (S_ISDIR (status.st_mode) ? ACCESS_DIRECTORY : 0);
-    if (!rc && !S_ISLNK (status.st_mode) &&
+    rule.allowed_access = S_ISDIR (status.st_mode) ? access : access & ACCESS_FILE;
+    if (!rc && rule.allowed_access && !S_ISLNK (status.st_mode) &&
         syscall (ADD_RULE, rules->fd, RULE_PATH_BENEATH, &rule, 0))
         rc = errno;
     close (rule.parent_fd);
     return rc;
 }
 
-bool path_is_beneath (const char *path, const char *directory)
-{
-    size_t size = strcmp (directory, "/") ? strlen (directory) : 0;
-    return !strncmp (path, directory, size) && path[size] == '/';
-}
-
-/*  Grants everything in a directory except for what is hidden. */
-static int allow_others (const rules_t *rules, const char *directory)
+/*  Grants everything in a directory, except for the entries of a lower kind in it. */
+static int allow_others (const rules_t *rules, const char *directory, view_kind_t kind,
+                         uint64_t access)
 {
     bool above = false;
-    for (size_t i = 0; i < rules->count; i++) {
-        if (!strcmp (rules->hidden[i], directory))
+    for (size_t i = 0; i < rules->view->entries.count; i++) {
+        const view_entry_t *other = &rules->view->entries.items[i];
+        if (other->kind >= kind || other->kind >= VIEW_WRITE)
+            continue;
+        if (!strcmp (other->source, directory))
             return 0;
-        above |= path_is_beneath (rules->hidden[i], directory);
+        above |= path_is_beneath (other->source, directory) &&
+                 !faccessat (AT_FDCWD, other->source, F_OK, 0);
     }
-    if (!above)
-        return allow (rules, directory);
+    int rc = allow (rules, directory, above ? access & ACCESS_LIST : access);
+    if (rc || !above)
+        return rc;
     DIR *entries = opendir (directory);
     if (!entries)
         return errno;
-    int rc = 0;
     for (const struct dirent *entry; !rc && (entry = readdir (entries));) {
         char path[PATH_MAX];
         int size = snprintf (path, sizeof (path), "%s/%s", strcmp (directory, "/") ? directory : "",
                              entry->d_name);
         if (size < PATH_MAX && strcmp (entry->d_name, ".") && strcmp (entry->d_name, ".."))
-            rc = allow_others (rules, path);
+            rc = allow_others (rules, path, kind, access);
     }
     closedir (entries);
     return rc;
 }
 
-int landlock_restrict (const char *const *hidden, size_t count, const char *const *shown,
-                       size_t shown_count)
+static bool has_abi (long version)
 {
-    if (prctl (PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
-        return errno;
-    long abi = syscall (CREATE_RULESET, NULL, 0, ASK_VERSION);
-    if (abi < ABI_REFER) /* older versions do not allow files to move to another directory */
-        return abi < 0 ? errno : EOPNOTSUPP;
-    if (!count && abi < ABI_SCOPES)
-        return 0;
-    ruleset_t set = {.handled_access_fs = count ? ACCESS_FILE | ACCESS_DIRECTORY : 0,
-                     .scoped = abi < ABI_SCOPES ? 0 : SCOPE_SIGNAL};
-    rules_t rules = {.hidden = hidden, .count = count};
-    rules.fd = (int)syscall (CREATE_RULESET, &set,
-                             abi < ABI_SCOPES ? SIZE_BEFORE_NET : sizeof (set), 0);
-    if (rules.fd < 0)
-        return errno;
-    int rc = count ? allow_others (&rules, "/") : 0;
-    for (size_t i = 0; !rc && i < shown_count; i++)
-        rc = shown[i] ? allow (&rules, shown[i]) : 0;
-    if (!rc && syscall (RESTRICT_SELF, rules.fd, 0))
-        rc = errno;
-    close (rules.fd);
-    return rc;
+    const long abi = syscall (CREATE_RULESET, NULL, 0, ASK_VERSION);
+    if (abi >= 0)
+        errno = EOPNOTSUPP;
+    return abi >= version;
+}
+
+int landlock_make_scope (bool has_rules)
+{
+    const ruleset_t set = {.handled_access_fs = has_rules ? ACCESS_MOVE : 0,
+                           .scoped = SCOPE_SIGNAL};
+    const int fd = has_abi (ABI_SCOPES) ? (int)syscall (CREATE_RULESET, &set, sizeof (set), 0) : -1;
+    if (fd >= 0)
+        allow (&(rules_t){.fd = fd}, "/", set.handled_access_fs);
+    return fd;
+}
+
+int landlock_make_rules (const view_t *view)
+{
+    static const uint64_t rights[VIEW_LINK + 1] = {[VIEW_READ] = ACCESS_READ | ACCESS_LIST,
+                                                   [VIEW_WRITE] = ACCESS_ALL,
+                                                   [VIEW_UNLISTED] = ACCESS_ALL - ACCESS_LIST};
+    const ruleset_t set = {.handled_access_fs =
+                               has_abi (ABI_TRUNCATE) ? ACCESS_ALL : ACCESS_ALL - ACCESS_TRUNCATE};
+    const rules_t rules = {
+        has_abi (ABI_REFER) ? (int)syscall (CREATE_RULESET, &set, SIZE_BEFORE_NET, 0) : -1, view};
+    for (size_t i = 0; rules.fd >= 0 && i < view->entries.count; i++) {
+        const view_entry_t *entry = &view->entries.items[i];
+        const uint64_t access = rights[entry->kind] & set.handled_access_fs;
+        const int reason = access ? allow_others (&rules, entry->source, entry->kind, access) : 0;
+        if (reason) {
+            close (rules.fd);
+            errno = reason;
+            return -1;
+        }
+    }
+    return rules.fd;
+}
+
+int landlock_restrict (int ruleset)
+{
+    return prctl (PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) ||
+                   (ruleset >= 0 && syscall (RESTRICT_SELF, ruleset, 0))
+               ? errno
+               : 0;
 }

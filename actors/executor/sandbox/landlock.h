@@ -3,27 +3,23 @@
     It uses system calls, because C libraries have no functions for Landlock, and the headers of
     older systems lack it. See landlock(7), and Documentation/userspace-api/landlock.rst in
     the kernel's source.
+
+    A restricted thread, and all that it forks, is a domain. It cannot trace other processes, which includes
+    reading their memory, environment, descriptors and directories in /proc.
 */
 #pragma once
 
-#include <stdbool.h>
-#include <stddef.h>
+#include "actors/executor/sandbox/view.h"
 
-/*  Restricts this thread, and all processes that it forks from now on. They may not send signals to
-    other processes (Linux 6.12 and newer). With count hidden files and directories (absolute paths
-    without symbolic links) they also may not
+/*  These return the descriptor of a ruleset, or -1 with errno: ENOSYS or EOPNOTSUPP if the kernel has no
+    Landlock or one that is too old.
 
-    - open or change anything in those, except in shown. Landlock can only grant rights: files that
-      are created later directly in a directory above a hidden one can't be opened either;
-    - trace other processes, which includes reading their memory, environment, descriptors and root
-      directory in /proc;
-    - mount file systems.
+    The first one forbids signals to other domains. It needs Linux 6.12. Set has_rules if the other one
+    follows: else no file could move to another directory. That forbids mounts. */
+int landlock_make_scope (bool has_rules);
+/*  This one permits only the files of a view, and no mounts. Landlock can only grant rights: files that
+    are created later directly in a directory above a hidden one can't be opened either. */
+int landlock_make_rules (const view_t *view);
 
-    Sets no_new_privs. Returns 0, or an errno: ENOSYS or EOPNOTSUPP if the kernel has no Landlock or
-    one that is too old. */
-int landlock_restrict (const char *const *hidden, size_t count, const char *const *shown,
-                       size_t shown_count);
-
-/*  Returns true if path is in directory, at any depth. Both are absolute and do not end with a
-    slash. */
-bool path_is_beneath (const char *path, const char *directory);
+/*  Sets no_new_privs, and restricts this thread unless ruleset is -1. Returns 0 or an errno. */
+int landlock_restrict (int ruleset);

@@ -1,302 +1,407 @@
-/*  sandbox - keeps tasks away from the files and processes of nodes */
+/*  sandbox - keeps tasks away from nodes, from other users' jobs, and from the files of the machine's owner */
 #include "actors/executor/sandbox/sandbox.h"
 
+#include "actors/executor/sandbox/hidden_files.h"
 #include "actors/executor/sandbox/landlock.h"
+#include "actors/executor/sandbox/mounts.h"
 #include "actors/executor/setup/cache.h"
 #include "runtime/memory.h"
 
 #include <errno.h>
 #include <fcntl.h>
-#include <grp.h>
-#include <limits.h>
-#include <linux/capability.h>
-#include <pthread.h>
-#include <pwd.h>
-#include <semaphore.h>
+#include <inttypes.h>
+#include <sched.h>
 #include <signal.h>
 #include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
-#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
-
-enum { GROUPS_MAX = 256 };
 
 struct sandbox {
     sandbox_args_t args;
     arena_t arena;
     hidden_files_t files;
-    bool mounts; /* a mount namespace hides the files */
-
-    const char *user, *home; /* the user of tasks if it is not the worker's user; or NULL */
-    uid_t uid;
-    gid_t gid, groups[GROUPS_MAX];
-    int group_count;
-
-    /*  The thread that forks tasks. */
-    pthread_t thread;
-    bool runs;
-    bool landlock_hides; /* Landlock hides the files */
-    int landlock;        /* errno if Landlock is not available */
-    sem_t go, done;
-    void (*run) (const void *argument); /* NULL: the thread must end */
-    const void *argument;
-    pid_t pid;
-    int reason;
+    task_user_t user;
+    protection_t protection;
+    bool has_user_namespaces; /* root can do without */
+    bool hides;               /* the files of nodes */
+    const char *scratch, *stage;
+    view_t view; /* of all isolated tasks without an image */
+    python_places_t python;
 };
 
-/*  ---- in the child: system calls only --------------------------------------------------- */
-
-/*  Makes the system calls itself. The C library's functions wait for all threads of the process,
-    and a forked child does not have those threads. */
-static int become_user (const sandbox_t *self)
+static bool uses (const sandbox_t *self, sandbox_kind_t kind)
 {
-    if (syscall (SYS_setgroups, self->group_count, self->groups) ||
-        syscall (SYS_setresgid, self->gid, self->gid, self->gid) ||
-        syscall (SYS_setresuid, self->uid, self->uid, self->uid))
+    return self && self->protection.sandbox == (int)kind;
+}
+
+/*  ---- enclosures ------------------------------------------------------------------------- */
+
+/*  In a user namespace, root would lose rights that its jobs have had, such as locking memory for RDMA. */
+static bool needs_user_namespace (const sandbox_t *self, bool isolates)
+{
+    return self->has_user_namespaces && (isolates || geteuid () || self->user.name);
+}
+
+static int give_folder (const sandbox_t *self, const char *path)
+{
+    return self->user.name ? lchown (path, self->user.uid, self->user.gid) : 0;
+}
+
+static int fill (const sandbox_t *self, enclosure_t *enclosure, bool isolates, const char *owner)
+{
+    if (uses (self, SANDBOX_NAMESPACES) &&
+        enclosure_make_namespaces (enclosure, needs_user_namespace (self, isolates),
+                                   isolates ? self->scratch : NULL))
         return errno;
-    return 0;
+    if (!isolates || !owner)
+        return 0;
+    arena_t arena = {.limit = 0};
+    const char *folder = cache_owner_folder (self->files.real_dir, owner, &arena);
+    const bool fails = (mkdir (folder, 0700) && errno != EEXIST) || give_folder (self, folder) ||
+                       enclosure_make_home (enclosure, folder) ||
+                       task_user_give (&self->user, enclosure->fds[ENCLOSURE_HOME]) ||
+                       task_user_give (&self->user, enclosure->fds[ENCLOSURE_CACHE]) ||
+                       (!enclosure->init &&
+                        (enclosure_make_tmp (enclosure) || give_folder (self, enclosure->tmp)));
+    const int reason = fails ? errno : 0;
+    arena_reset (&arena);
+    return reason;
 }
 
-/*  Drops the capabilities with which root could remove the sandbox, or read files and memory
-    outside it. A process with fewer capabilities than a node also cannot trace the node. */
-static int drop_capabilities (void)
+/*  The masters place no such task, unless they are of an older release. */
+static const char *find_refusal (const protection_t *protection, const task_order_t *order)
 {
-    static const int dropped[] = {CAP_SYS_ADMIN,       CAP_SYS_PTRACE, CAP_SYS_MODULE,
-                                  CAP_SYS_RAWIO,       CAP_SYS_BOOT,   CAP_MKNOD,
-                                  CAP_DAC_READ_SEARCH, CAP_MAC_ADMIN,  CAP_MAC_OVERRIDE,
-                                  CAP_PERFMON,         CAP_BPF,        CAP_CHECKPOINT_RESTORE};
-    for (size_t i = 0; i < sizeof (dropped) / sizeof (dropped[0]); i++)
-        if (prctl (PR_CAPBSET_READ, dropped[i], 0, 0, 0) == 1 &&
-            prctl (PR_CAPBSET_DROP, dropped[i], 0, 0, 0))
-            return errno;
+    bool is_listed = !protection->users.count;
+    for (size_t i = 0; i < protection->users.count; i++)
+        is_listed |= order->owner && !strcmp (protection->users.items[i], order->owner);
+    if (!is_listed)
+        return "its owner accepts only the jobs of other users";
+    return job_has_image (&order->spec) && *protection->no_images ? protection->no_images : NULL;
+}
+
+int sandbox_enclose (const sandbox_t *self, enclosures_t *enclosures, const task_order_t *order,
+                     enclosure_t **ret_enclosure, nexus_error_t *error)
+{
+    char name[sizeof ((*ret_enclosure)->name)];
+    *ret_enclosure = NULL;
+    if (!self)
+        return 0;
+    const char *owner = order->owner ? order->owner : "";
+    const char *refusal = find_refusal (&self->protection, order);
+    const bool isolates = self->protection.isolated || job_has_image (&order->spec);
+    if (isolates)
+        snprintf (name, sizeof (name), "job %s.%" PRId64, order->job_id, order->submitted_ms);
+    else
+        snprintf (name, sizeof (name), "user %s", owner);
+    for (size_t i = 0; !refusal && i < enclosures->count; i++)
+        if (!strcmp (enclosures->items[i]->name, name)) {
+            *ret_enclosure = enclosures->items[i];
+            return 0;
+        }
+    if (self->protection.one_user && enclosures->count)
+        refusal = "it has no sandbox, and a job of another user still runs";
+    if (refusal)
+        return nexus_error_set (error, NEXUS_DENIED, "this worker refuses the job: %s", refusal);
+    enclosure_t *enclosure = enclosure_new (name);
+    const int reason = fill (self, enclosure, isolates, owner);
+    if (reason) {
+        enclosure_destroy (&enclosure);
+        return nexus_error_set (error, NEXUS_IO, "cannot make the sandbox of the job: %s",
+                                strerror (reason));
+    }
+    *ret_enclosure = *array_add (enclosures) = enclosure;
     return 0;
 }
 
-int sandbox_enter (const sandbox_t *self, const task_view_t *view)
+/*  ---- one task --------------------------------------------------------------------------- */
+
+static void add_hidden (const sandbox_t *self, view_t *view)
+{
+    for (size_t i = 0; i < self->files.hidden_count; i++)
+        view_put (view, VIEW_HIDDEN, self->files.hidden[i], self->files.hidden[i]);
+}
+
+static int add_machine (const sandbox_t *self, view_t *view, nexus_error_t *error)
+{
+    add_hidden (self, view);
+    view_add (view, VIEW_FOLDER, self->args.dir);
+    const int rc = shown_files_add_shares (view, &self->args.config->share, error);
+    shown_files_add_system (view, &self->args.nexus);
+    return rc;
+}
+
+/*  Tasks own these folders, so no link in their place is followed. */
+static void add_own (const sandbox_t *self, view_t *view, view_kind_t kind, const char *path)
+{
+    const char *real =
+        arena_printf (view->arena, "%s%s", self->files.real_dir, path + strlen (self->args.dir));
+    view_put (view, kind, real, real);
+}
+
+static void add_enclosure (const sandbox_t *self, view_t *view, const enclosure_t *enclosure)
+{
+    static const char *const temporary[][2] = {
+        {"tmp", "/tmp"}, {"tmp", "/var/tmp"}, {"shm", "/dev/shm"}};
+    const char *home = enclosure->home;
+    for (size_t i = 0; enclosure->init && i < sizeof (temporary) / sizeof (*temporary); i++)
+        if (!view_shows (view, temporary[i][1]))
+            view_put (view, VIEW_WRITE,
+                      arena_printf (view->arena, "%s/%s", self->scratch, temporary[i][0]),
+                      temporary[i][1]);
+    if (!enclosure->init) {
+        view_put (view, VIEW_WRITE, enclosure->tmp, enclosure->tmp);
+        view_add (view, VIEW_WRITE, "/proc");
+        view_add (view, VIEW_UNLISTED, "/dev/shm");
+    }
+    if (*home) {
+        const char *cache = arena_printf (view->arena, "%.*s/" CACHE_OF_HOMES,
+                                          (int)(strrchr (home, '/') - home), home);
+        view_put (view, VIEW_WRITE, home, home);
+        view_put (view, VIEW_WRITE, cache, cache);
+    }
+}
+
+int sandbox_plan (const sandbox_t *self, confinement_t *task)
+{
+    view_t *view = &task->view;
+    *view = (view_t){.arena = &task->arena, .is_image = task->image};
+    task->ruleset = -1;
+    task->is_isolated = self && (task->enclosure->init || *task->enclosure->home);
+    if (!task->is_isolated)
+        view_put (view, VIEW_WRITE, "/", "/");
+    else if (task->image)
+        add_machine (self, view, NULL);
+    else {
+        for (size_t i = 0; i < self->view.entries.count; i++)
+            *array_add (&view->entries) = self->view.entries.items[i];
+        task->python = self->python;
+    }
+    if (task->is_isolated) {
+        shown_files_add_devices (view, task->gpus);
+        add_enclosure (self, view, task->enclosure);
+    } else if (self && self->hides)
+        add_hidden (self, view);
+    if (self && self->hides) {
+        add_own (self, view, VIEW_WRITE, task->dir);
+        if (task->cache)
+            add_own (self, view, task->writes_cache ? VIEW_WRITE : VIEW_READ, task->cache);
+    }
+    return uses (self, SANDBOX_LANDLOCK) && (task->ruleset = landlock_make_rules (view)) < 0 ? errno
+                                                                                             : 0;
+}
+
+void sandbox_end_plan (confinement_t *task)
+{
+    if (task->ruleset >= 0)
+        close (task->ruleset);
+    array_free (&task->view.entries);
+    arena_reset (&task->arena);
+}
+
+pid_t sandbox_fork (const sandbox_t *self, const confinement_t *task,
+                    void (*run) (const void *argument), const void *argument)
+{
+    fork_request_t request = {.run = run, .argument = argument};
+    if (!self || !self->args.config->sandbox)
+        return forker_fork (NULL, &request);
+    enclosure_t *enclosure = task->enclosure;
+    request.namespaces = enclosure->fds;
+    request.namespace_count = enclosure->init ? ENCLOSURE_MOUNTS + 1 : 0;
+    if (!enclosure->forker)
+        enclosure->forker = forker_new (uses (self, SANDBOX_LANDLOCK));
+    return enclosure->forker ? forker_fork (enclosure->forker, &request) : -1;
+}
+
+static int enter_view (const sandbox_t *self, const confinement_t *task)
+{
+    const int user_namespace = task->enclosure->fds[ENCLOSURE_USER];
+    if (task->enclosure->init)
+        return mounts_make_root (&task->view, self->stage, task->image);
+    if (!uses (self, SANDBOX_NAMESPACES))
+        return task->ruleset < 0 ? 0 : landlock_restrict (task->ruleset);
+    return user_namespace >= 0 && setns (user_namespace, 0) ? errno : mounts_hide (&task->view);
+}
+
+int sandbox_enter (const sandbox_t *self, const confinement_t *task)
 {
     if (!self)
         return 0;
     int at_parents_death = 0;
     pid_t parent = getppid ();
     prctl (PR_GET_PDEATHSIG, &at_parents_death);
-    int rc = self->mounts ? hidden_files_enter (&self->files, view) : 0;
-    if (!rc && self->user)
-        rc = become_user (self);
+    int rc = enter_view (self, task);
+    if (!rc && self->user.name)
+        rc = task_user_become (&self->user);
     if (!rc && self->args.config->sandbox && !geteuid ())
-        rc = drop_capabilities ();
+        rc = task_user_drop_capabilities ();
     /*  The kernel resets this signal when a process changes its user. */
     if (prctl (PR_SET_PDEATHSIG, at_parents_death) || getppid () != parent)
         _exit (127);
     return rc;
 }
 
-/*  ---- the thread that forks ------------------------------------------------------------- */
-
-static void wait_for (sem_t *semaphore)
-{
-    while (sem_wait (semaphore))
-        ;
-}
-
-static void *launch (void *argument)
-{
-    sandbox_t *self = argument;
-    const hidden_files_t *files = &self->files;
-    if (self->args.config->sandbox)
-        self->landlock =
-            landlock_restrict (files->hidden, self->landlock_hides ? files->hidden_count : 0,
-                               files->shown, self->landlock_hides ? 2 : 0);
-    sem_post (&self->done);
-    for (;;) {
-        wait_for (&self->go);
-        if (!self->run)
-            return NULL;
-        self->pid = fork ();
-        if (self->pid == 0)
-            self->run (self->argument);
-        self->reason = errno;
-        sem_post (&self->done);
-    }
-}
-
-/*  Starts the thread that forks tasks. It blocks all signals, so that other threads handle them. */
-static int start_thread (sandbox_t *self)
-{
-    sigset_t all, before;
-    sigfillset (&all);
-    pthread_sigmask (SIG_SETMASK, &all, &before);
-    int rc = pthread_create (&self->thread, NULL, launch, self);
-    pthread_sigmask (SIG_SETMASK, &before, NULL);
-    self->runs = !rc;
-    if (!rc)
-        wait_for (&self->done);
-    return rc;
-}
-
-static void stop_thread (sandbox_t *self)
-{
-    if (!self->runs)
-        return;
-    self->runs = false;
-    self->run = NULL;
-    sem_post (&self->go);
-    pthread_join (self->thread, NULL);
-}
-
-pid_t sandbox_fork (sandbox_t *self, void (*run) (const void *argument), const void *argument)
-{
-    if (!self) {
-        pid_t pid = fork ();
-        if (pid == 0)
-            run (argument);
-        return pid;
-    }
-    self->run = run;
-    self->argument = argument;
-    sem_post (&self->go);
-    wait_for (&self->done);
-    errno = self->reason;
-    return self->pid;
-}
-
-/*  ---- the user -------------------------------------------------------------------------- */
-
-int sandbox_give (const sandbox_t *self, int fd)
-{
-    return sandbox_user (self) ? fchownat (fd, "", self->uid, self->gid, AT_EMPTY_PATH) : 0;
-}
-
-static int find_user (sandbox_t *self, nexus_error_t *error)
-{
-    const char *name = self->args.config->user;
-    if (!name || !*name)
-        return 0;
-    struct passwd entry, *found = NULL;
-    size_t room = 65536;
-    char *text = arena_alloc (&self->arena, room);
-    if (!text || getpwnam_r (name, &entry, text, room, &found) || !found)
-        return nexus_error_set (error, NEXUS_INVALID, "tasks.user: this machine has no user \"%s\"",
-                                name);
-    if (entry.pw_uid == geteuid ())
-        return 0;
-    if (geteuid ())
-        return nexus_error_set (error, NEXUS_DENIED,
-                                "tasks.user: only a worker that root has started can run tasks as "
-                                "\"%s\": start it as root, or remove tasks.user",
-                                name);
-    self->group_count = GROUPS_MAX;
-    if (getgrouplist (name, entry.pw_gid, self->groups, &self->group_count) < 0)
-        self->group_count = GROUPS_MAX;
-    self->user = entry.pw_name;
-    self->home = entry.pw_dir;
-    self->uid = entry.pw_uid;
-    self->gid = entry.pw_gid;
-    return 0;
-}
-
 /*  ---- trying it out --------------------------------------------------------------------- */
 
 typedef struct {
     const sandbox_t *self;
-    const char *dir;
-    int report;
+    confinement_t task;
+    int pipe[2];
 } probe_t;
 
 static void run_probe (const void *argument)
 {
     const probe_t *probe = argument;
-    int reason = sandbox_enter (probe->self, &(task_view_t){.dir = probe->dir});
-    if (!reason && access (probe->dir, F_OK))
+    int reason = sandbox_enter (probe->self, &probe->task);
+    if (!reason && access (probe->task.dir, F_OK))
         reason = errno;
-    _exit (write (probe->report, &reason, sizeof (reason)) < 0);
+    _exit (write (probe->pipe[1], &reason, sizeof (reason)) < 0);
 }
 
 /*  Forks a task that does nothing. Returns 0, or an errno. */
-static int probe (sandbox_t *self)
+static int probe (sandbox_t *self, bool isolates, const char *image)
 {
-    int pipes[2], reason = EIO;
-    if (pipe2 (pipes, O_CLOEXEC))
+    probe_t probe = {.self = self,
+                     .task = {.dir = arena_printf (&self->arena, "%s/tasks", self->args.dir),
+                              .image = image,
+                              .gpus = &(record_strings_t){0},
+                              .ruleset = -1}};
+    if (pipe2 (probe.pipe, O_CLOEXEC))
         return errno;
-    const char *tasks = arena_printf (&self->arena, "%s/tasks", self->args.dir);
-    probe_t what = {.self = self, .dir = tasks, .report = pipes[1]};
-    pid_t pid = sandbox_fork (self, run_probe, &what);
-    int failure = errno;
-    close (pipes[1]);
-    if (pid < 0)
-        reason = failure;
-    else if (read (pipes[0], &reason, sizeof (reason)) != sizeof (reason))
-        reason = EIO;
-    close (pipes[0]);
+    probe.task.enclosure = enclosure_new ("probe");
+    int reason = fill (self, probe.task.enclosure, isolates, NULL);
+    reason = reason ? reason : sandbox_plan (self, &probe.task);
+    const pid_t pid = reason ? 0 : sandbox_fork (self, &probe.task, run_probe, &probe);
+    reason = pid < 0 ? errno : reason;
+    close (probe.pipe[1]);
     if (pid > 0) {
+        if (TEMP_FAILURE_RETRY (read (probe.pipe[0], &reason, sizeof (reason))) <= 0)
+            reason = EIO;
         kill (pid, SIGKILL); /* under valgrind, a normal exit would take minutes */
-        waitpid (pid, NULL, 0);
+        (void)TEMP_FAILURE_RETRY (waitpid (pid, NULL, 0));
     }
+    close (probe.pipe[0]);
+    sandbox_end_plan (&probe.task);
+    enclosure_destroy (&probe.task.enclosure);
     return reason;
 }
 
-static int fail_thread (int reason, nexus_error_t *error)
+/*  Root may have mount namespaces where user namespaces are forbidden. */
+static int probe_namespaces (sandbox_t *self, bool isolates, const char *image)
 {
-    return nexus_error_set (error, NEXUS_EXHAUSTED, "cannot start the thread that starts tasks: %s",
-                            strerror (reason));
+    self->has_user_namespaces = true;
+    const int reason = probe (self, isolates, image);
+    if (!reason || geteuid ())
+        return reason;
+    self->has_user_namespaces = false;
+    return probe (self, isolates, image);
 }
 
-/*  Allows the user of tasks to pass through the worker's directories. The files in them stay
-    private. */
-static int open_path (const sandbox_t *self, nexus_error_t *error)
+static bool close_if_open (int fd)
 {
-    const char *tasks = self->files.shown[0];
-    if (!chmod (self->files.real_dir, 0711) && !chmod (tasks, 0711) &&
-        !chmod (self->files.shown[1], 0711))
-        return 0;
-    return nexus_error_set (error, NEXUS_IO, "cannot let tasks into %s: %s", tasks,
-                            strerror (errno));
+    return fd >= 0 && !close (fd);
 }
 
-/*  Tries a mount namespace, then Landlock, and otherwise continues without a sandbox. Starts the
-    thread that forks tasks. */
-static int choose_means (sandbox_t *self, log_t *log, nexus_error_t *error)
+/*  Returns why there are no namespaces, or 0. */
+static int choose_kind (sandbox_t *self)
 {
-    int rc = 0, reason = 0;
-    self->mounts = self->args.config->sandbox;
-    if (self->mounts && geteuid ())
-        hidden_files_make_user_namespace (&self->files);
-    if ((rc = start_thread (self)))
-        return fail_thread (rc, error);
-    reason = self->mounts ? probe (self) : 0;
-    if (!reason && self->mounts) {
-        log_info (log, "tasks cannot see the files of nodes", LOG_TEXT ("by", "mount namespaces"));
-        return 0;
+    const tasks_config_t *config = self->args.config;
+    protection_t *protection = &self->protection;
+    self->hides = true;
+    protection->sandbox = SANDBOX_NAMESPACES;
+    const int reason = config->sandbox ? probe_namespaces (self, config->isolate, NULL) : EPERM;
+    if (reason) {
+        const bool has_landlock =
+            config->sandbox && close_if_open (landlock_make_rules (&(view_t){0}));
+        protection->sandbox = has_landlock ? SANDBOX_LANDLOCK : SANDBOX_NONE;
+        self->hides =
+            has_landlock && (config->isolate || hidden_files_suit_landlock (&self->files));
     }
-    self->mounts = false;
-    if (self->user)
-        return open_path (self, error);
-    if (!self->args.config->sandbox)
-        return 0;
-    hidden_files_drop_missing (&self->files);
-    if (hidden_files_suit_landlock (&self->files)) {
-        stop_thread (self);
-        self->landlock_hides = true;
-        if ((rc = start_thread (self)))
-            return fail_thread (rc, error);
-        if (!self->landlock) {
-            log_info (log, "tasks cannot see the files of nodes", LOG_TEXT ("by", "Landlock"));
-            return 0;
-        }
-    }
-    log_warning (log,
-                 self->landlock_hides
-                     ? "tasks can read the files of this worker, its key included: this system "
-                       "allows neither mount namespaces nor Landlock. Set tasks.user, and start the "
-                       "worker as root"
-                     : "tasks can read the files of this worker, its key included: this system "
-                       "allows no mount namespaces, and Landlock cannot hide files below a directory "
-                       "in which tasks may write. Set tasks.user, and start the worker as root",
-                 LOG_TEXT ("reason", strerror (reason)));
-    return 0;
+    protection->isolated = config->isolate && self->hides;
+    protection->one_user = config->allow_unprotected && uses (self, SANDBOX_NONE);
+    protection->users = config->users;
+    return reason;
+}
+
+static const char *explain_no_images (sandbox_t *self)
+{
+    if (self->args.is_embedded)
+        return "another program embeds the worker";
+    if (!uses (self, SANDBOX_NAMESPACES))
+        return self->args.config->sandbox ? "its system forbids user namespaces"
+                                          : "it has tasks.sandbox: false";
+    if (!shown_files_add_program (&self->view, "skopeo") ||
+        !shown_files_add_program (&self->view, "umoci"))
+        return "install skopeo and umoci there, and restart the worker";
+    const bool had_user_namespaces = self->has_user_namespaces;
+    const int reason = probe_namespaces (self, true, self->scratch); /* as an empty image */
+    if (!reason)
+        return "";
+    self->has_user_namespaces = had_user_namespaces;
+    return arena_printf (&self->arena, "it cannot mount an overlay (%s); that needs Linux 5.11",
+                         strerror (reason));
+}
+
+/*  Returns the largest one. */
+static const char *explain_gap (const sandbox_t *self)
+{
+    const bool isolated = self->protection.isolated, is_root = !geteuid () && !self->user.name;
+    const bool has_scopes = close_if_open (landlock_make_scope (false));
+    /* clang-format off */
+    const struct { bool holds; const char *text; } gaps[] = {
+        {!self->args.config->sandbox, "jobs reach each other, and all files of their user: remove tasks.sandbox: false"},
+        {uses (self, SANDBOX_NONE), "jobs reach each other, and all files of their user: the system has neither user namespaces nor Landlock"},
+        {!self->hides, "jobs reach all files of their user, also those of other jobs: start the worker with --isolate"},
+        {!isolated && !has_scopes, "jobs reach the home, /tmp and GPUs of the machine, and can signal its processes: start the worker with --isolate"},
+        {!isolated, "jobs reach the home, /tmp and GPUs of the machine: start the worker with --isolate"},
+        {uses (self, SANDBOX_LANDLOCK) && !has_scopes, "jobs share /dev/shm, reach the Unix sockets of their user, and can signal its processes: permit user namespaces"},
+        {uses (self, SANDBOX_LANDLOCK), "jobs share /dev/shm, and reach the Unix sockets of their user: permit user namespaces"},
+        {is_root, "jobs run as root, and read all of /etc: set tasks.user"},
+        {true, ""}};
+    /* clang-format on */
+    size_t i = 0;
+    while (!gaps[i].holds)
+        i++;
+    return gaps[i].text;
+}
+
+static void log_protection (const sandbox_t *self, log_t *log, int reason)
+{
+    if (self->hides)
+        log_info (
+            log,
+            self->protection.isolated
+                ? "tasks cannot see the files of nodes, of other jobs, or of this machine's users"
+                : "tasks cannot see the files of nodes",
+            LOG_TEXT ("by", reason ? "Landlock" : "mount namespaces"),
+            LOG_TEXT ("gap", self->protection.gaps));
+    else if (self->args.config->sandbox && !self->user.name)
+        log_warning (log, "tasks can read the files of this worker, its key included",
+                     LOG_TEXT ("gap", self->protection.gaps),
+                     LOG_TEXT ("namespaces", strerror (reason)));
+    if (!geteuid () && !self->user.name && self->args.config->sandbox)
+        log_warning (
+            log, "tasks run as root, which can reach the files of nodes although they are hidden: "
+                 "set tasks.user");
+}
+
+/*  Allows the user of tasks to pass through the worker's directories. The files in them stay private. */
+static int open_path (sandbox_t *self, nexus_error_t *error)
+{
+    static const char *const folders[] = {"", "/tasks", "/" CACHE_FOLDER};
+    const char *dir = self->files.real_dir;
+    for (size_t i = 0; i < sizeof (folders) / sizeof (*folders); i++)
+        if (chmod (arena_printf (&self->arena, "%s%s", dir, folders[i]), 0711))
+            return nexus_error_set (error, NEXUS_IO, "cannot let tasks into %s%s: %s", dir,
+                                    folders[i], strerror (errno));
+    const int reason = probe (self, false, NULL);
+    return reason ? nexus_error_set (error, NEXUS_DENIED,
+                                     "tasks.user: \"%s\" can't reach %s (%s): let other users pass "
+                                     "through the directories above it (chmod o+x), or choose "
+                                     "another dir",
+                                     self->user.name, dir, strerror (reason))
+                  : 0;
 }
 
 /*  ---- the whole ------------------------------------------------------------------------- */
@@ -319,21 +424,37 @@ int sandbox_make_dirs (const char *dir, nexus_error_t *error)
 static int prepare (sandbox_t *self, log_t *log, nexus_error_t *error)
 {
     const sandbox_args_t *args = &self->args;
-    if (sandbox_make_dirs (args->dir, error) ||
-        hidden_files_init (&self->files, args->dir, args->token, &args->config->hide, error) ||
-        find_user (self, error) || choose_means (self, log, error))
+    const tasks_config_t *config = args->config;
+    if (config->isolate && !config->sandbox)
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "tasks.isolate needs the sandbox: remove tasks.sandbox: false");
+    if (sandbox_make_dirs (args->dir, error) || make_dir (args->dir, ENCLOSURE_FOLDER, error) ||
+        hidden_files_init (&self->files, args->dir, args->token, &config->hide, error) ||
+        task_user_find (&self->user, config->user, &self->arena, error) ||
+        add_machine (self, &self->view, error))
         return -1;
-    int reason = self->user ? probe (self) : 0;
-    if (reason)
+    self->scratch = arena_printf (&self->arena, "%s/" ENCLOSURE_FOLDER, self->files.real_dir);
+    self->stage = arena_printf (&self->arena, "%s/stage", self->scratch);
+    if (config->isolate)
+        self->python = shown_files_add_python (&self->view);
+    const int reason = choose_kind (self);
+    if (config->isolate && !self->protection.isolated && !config->allow_unprotected)
         return nexus_error_set (
             error, NEXUS_DENIED,
-            "tasks.user: \"%s\" can't reach %s (%s): let other users pass through "
-            "the directories above it (chmod o+x), or choose another dir",
-            self->user, self->files.real_dir, strerror (reason));
-    if (!geteuid () && !self->user && self->args.config->sandbox)
-        log_warning (
-            log, "tasks run as root, which can reach the files of nodes although they are hidden: "
-                 "set tasks.user");
+            "cannot isolate jobs: this system has neither user namespaces (%s) "
+            "nor Landlock. If jobs may read and change all files of this user, "
+            "add --allow-unprotected (tasks.allow_unprotected). The worker then "
+            "runs the jobs of one user at a time",
+            strerror (reason));
+    if (reason && self->user.name && open_path (self, error))
+        return -1;
+    const char *home = getenv ("HOME");
+    if (!reason && !self->user.name &&
+        (!config->isolate || (home && view_shows (&self->view, home))))
+        hidden_files_make_missing (&self->files);
+    self->protection.no_images = explain_no_images (self);
+    self->protection.gaps = explain_gap (self);
+    log_protection (self, log, reason);
     return 0;
 }
 
@@ -341,14 +462,10 @@ sandbox_t *sandbox_new (const sandbox_args_t *args, log_t *log, nexus_error_t *e
 {
     sandbox_t *self = memory_new (sizeof (*self));
     self->args = *args;
-    self->files.user_namespace = -1;
-    arena_init (&self->arena, 0, NULL, 0);
-    sem_init (&self->go, 0, 0);
-    sem_init (&self->done, 0, 0);
-    if (!prepare (self, log, error))
-        return self;
-    sandbox_destroy (&self);
-    return NULL;
+    self->view.arena = &self->arena;
+    if (prepare (self, log, error))
+        sandbox_destroy (&self);
+    return self;
 }
 
 void sandbox_destroy (sandbox_t **self_p)
@@ -357,20 +474,24 @@ void sandbox_destroy (sandbox_t **self_p)
     if (!self)
         return;
     *self_p = NULL;
-    stop_thread (self);
     hidden_files_clear (&self->files);
-    sem_destroy (&self->go);
-    sem_destroy (&self->done);
+    array_free (&self->view.entries);
     arena_reset (&self->arena);
     free (self);
 }
 
-const char *sandbox_user (const sandbox_t *self)
+const protection_t *sandbox_protection (const sandbox_t *self)
 {
-    return self ? self->user : NULL;
+    return &self->protection;
 }
 
-const char *sandbox_home (const sandbox_t *self)
+const task_user_t *sandbox_user (const sandbox_t *self)
 {
-    return self ? self->home : NULL;
+    static const task_user_t own = {.name = NULL};
+    return self ? &self->user : &own;
+}
+
+const view_t *sandbox_view (const sandbox_t *self)
+{
+    return self ? &self->view : NULL;
 }

@@ -1,26 +1,27 @@
-/*  sandbox - keeps tasks away from the files and processes of nodes
+/*  sandbox - keeps tasks away from nodes, from other users' jobs, and from the files of the machine's owner
 
-    A job's program must not get its worker's key, nor, if other nodes run on the same machine, a
-    master's key or an administrator's token. So each task runs
+    Each task runs as the user that the configuration names, or else as the worker's; with no_new_privs; and,
+    as root, without the capabilities that could undo the rest. It has an enclosure and a view:
 
-    - as the user that the configuration names for tasks, or else as the worker's;
-    - in a mount namespace of its own, in which the files of nodes are hidden (hidden_files.h). A
-      worker without root's rights makes a user namespace for that, one for all its tasks: they can
-      trace each other, but no process outside;
-    - without the capabilities that could undo this, if it runs as root;
-    - with no_new_privs, and in a Landlock domain (landlock.h).
+                       enclosure           view
+    isolated           that of its job     only what it needs, and what is shared
+    else               that of its user    all but the files of nodes
 
-    If the system allows no mount namespace, Landlock alone hides the files, unless tasks would lose
-    access to files that they need.
+    A task is isolated with tasks.isolate, and in an image. docs/operate/isolation.md says what that protects.
 
-    Landlock restricts a thread. So a thread of its own forks the tasks, and the worker stays
-    unrestricted.
+    enclosure.h       the namespaces, home and /tmp that tasks share
+    forker.h          forks into them
+    view.h            a list of files, from hidden_files.h and shown_files.h
+    mounts.h          enforces a view; else landlock.h does
+    task_user.h       the user of tasks
+    unshared.h        says why a task has missed a folder
 */
 #pragma once
 
-#include "actors/executor/sandbox/hidden_files.h"
-
-#include <sys/types.h>
+#include "actors/executor/sandbox/enclosure.h"
+#include "actors/executor/sandbox/shown_files.h"
+#include "actors/executor/sandbox/task_user.h"
+#include "runtime/log.h"
 
 typedef struct sandbox sandbox_t;
 
@@ -29,31 +30,54 @@ typedef struct {
     const tasks_config_t *config;
     const char *dir;   /* the worker's; tasks/ is created in it */
     const char *token; /* file of the join token; or NULL */
+    installation_t nexus;
+    bool is_embedded; /* in another program */
 } sandbox_args_t;
 
 /*  Creates DIR/tasks and DIR/environments if they do not exist. */
 int sandbox_make_dirs (const char *dir, nexus_error_t *error);
 
-/*  Tests which kinds of sandbox this system allows. If tasks can read the files of nodes, logs a
-    warning that says what to do. Returns NULL with an error if the system cannot do what the
-    configuration requires. */
+/*  Tests which kinds of sandbox this system allows, and logs the result. Returns NULL with an error if the
+    system cannot do what the configuration requires. A sandbox does not change, so all threads may use it. */
 sandbox_t *sandbox_new (const sandbox_args_t *args, log_t *log, nexus_error_t *error);
-/*  Frees the sandbox; accepts NULL. Its thread ends. Tasks run on while their shims' sockets are open. */
+/*  Accepts NULL. */
 void sandbox_destroy (sandbox_t **self_p);
+const protection_t *sandbox_protection (const sandbox_t *self);
 
-/*  Forks from the restricted thread. The child calls run, which must not return and may only use
-    system calls. Only one thread may call this at a time. With self NULL, forks without a
-    sandbox. */
-pid_t sandbox_fork (sandbox_t *self, void (*run) (const void *argument), const void *argument);
-/*  Call it in a child of that fork, or in a child of that child. Hides the files, except for
-    those of the view, and changes the user. Returns 0, or an errno; then the task must not
-    run. */
-int sandbox_enter (const sandbox_t *self, const task_view_t *view);
-/*  Makes the user of tasks the owner of an open file or directory. Takes a descriptor, because
-    tasks could replace a path by a link to another file. Returns 0, or -1 with errno. */
-int sandbox_give (const sandbox_t *self, int fd);
+/*  The functions below accept self NULL: no sandbox. */
 
-/*  These return the user that tasks run as, and its home directory. They return NULL if tasks
-    run as the worker's user. */
-const char *sandbox_user (const sandbox_t *self);
-const char *sandbox_home (const sandbox_t *self);
+const task_user_t *sandbox_user (const sandbox_t *self);
+/*  Returns what isolated tasks see of the machine, for unshared.h. */
+const view_t *sandbox_view (const sandbox_t *self);
+
+typedef ARRAY (enclosure_t *) enclosures_t;
+/*  Finds the enclosure of a task in the list, or adds it; NULL without a sandbox. Returns -1 with an error if it
+    cannot, or if the worker's owner does not permit the task. */
+int sandbox_enclose (const sandbox_t *self, enclosures_t *enclosures, const task_order_t *order,
+                     enclosure_t **ret_enclosure, nexus_error_t *error);
+
+/*  The sandbox of one task. Its paths begin with the worker's directory. All pointers are borrowed. */
+typedef struct {
+    enclosure_t *enclosure;
+    const char *dir;   /* its own */
+    const char *cache; /* the environments of its job's owner; or NULL */
+    bool writes_cache;
+    const char *image;            /* the entry of the cache in which it runs; or NULL */
+    const record_strings_t *gpus; /* as for shown_files_add_devices */
+
+    /*  sandbox_plan sets the rest. */
+    bool is_isolated;
+    python_places_t python;
+    arena_t arena;
+    view_t view;
+    int ruleset;
+} confinement_t;
+
+/*  Returns 0 or an errno. Call sandbox_end_plan in both cases. */
+int sandbox_plan (const sandbox_t *self, confinement_t *task);
+void sandbox_end_plan (confinement_t *task);
+/*  Forks. The child calls run, which must not return and may only use system calls. */
+pid_t sandbox_fork (const sandbox_t *self, const confinement_t *task,
+                    void (*run) (const void *argument), const void *argument);
+/*  Call it in that child, or in its child. Returns 0, or an errno; then the task must not run. */
+int sandbox_enter (const sandbox_t *self, const confinement_t *task);

@@ -28,6 +28,11 @@ const char *cache_owner_folder (const char *dir, const char *owner, arena_t *are
     return arena_printf (arena, "%s/" CACHE_FOLDER "/%s", dir, hex);
 }
 
+const char *cache_image_folder (const char *owner, const char *digest, arena_t *arena)
+{
+    return arena_printf (arena, "%s/image-%s", owner, digest + strcspn (digest, ":") + 1);
+}
+
 int cache_use (const char *path, bool create)
 {
     for (;;) {
@@ -106,8 +111,8 @@ static bool ends_with (const char *text, const char *ending)
 static bool is_worth_keeping (const char *path, int fd)
 {
     return !ends_with (path, TRASH) &&
-           (ends_with (path, "/" CACHE_DOWNLOADS) || has_file (fd, fresh_name ().text) ||
-            has_file (fd, MANIFEST));
+           (ends_with (path, "/" CACHE_DOWNLOADS) || ends_with (path, "/" CACHE_OF_HOMES) ||
+            has_file (fd, fresh_name ().text) || has_file (fd, MANIFEST));
 }
 
 /*  Deletes a folder unless it is in use. Without force, only one that is not worth keeping. Returns

@@ -4,9 +4,13 @@
             lock                           byte KEY is locked while that set-up is looked up or runs
             KEY.log                        its output, for ranks that wait (console.h)
             downloads/                     the caches of uv and pip
+            home-RANDOM/                   the home of an isolated job; it goes when it is not in use
+            user-cache/                    the ~/.cache of all these
+            image-DIGEST/                  an entry with rootfs/; its manifest has the image's variables
             KEY-RANDOM/                    an entry
                 venv/                      the virtual environment
                 work/                      the folder of the setup command, with what it has written
+                home/                      its home, if it is isolated
                 active                     link to the environment that this command has made
                 ranks/                     which working directories have got the results
                 manifest                   the files that were read (manifest.h)
@@ -15,7 +19,7 @@
     of this boot, so it does not count after a power failure. A minute later, when the kernel has
     written most of it, the worker flushes the disk and renames the manifest.
 
-    A process holds a shared flock on each entry or downloads/ that it uses. The kernel releases it
+    A process holds a shared flock on each of these folders that it uses. The kernel releases it
     however a process ends. The folder's time of change is that of its last use.
 */
 #pragma once
@@ -27,9 +31,13 @@
 
 #define CACHE_FOLDER    "environments"
 #define CACHE_DOWNLOADS "downloads"
+#define CACHE_HOME      "home-"
+#define CACHE_OF_HOMES  "user-cache"
 
 /*  Returns the folder of an owner. dir: the worker's. */
 const char *cache_owner_folder (const char *dir, const char *owner, arena_t *arena);
+/*  Returns the entry of an image in that folder. digest: "sha256:..." */
+const char *cache_image_folder (const char *owner, const char *digest, arena_t *arena);
 
 /*  Opens a folder and marks it as in use until the descriptor is closed. Returns -1 with errno. */
 int cache_use (const char *path, bool create);

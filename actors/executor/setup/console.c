@@ -7,6 +7,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <poll.h>
 #include <spawn.h>
 #include <stdarg.h>
@@ -21,6 +22,7 @@ enum {
     PIECE = 65536,
     LOOK_MS = 100, /* for the end of a command whose children keep its output open */
     SILENT_S = 15,
+    TICK_S = 3,
     SHARED_BYTES_MAX = 256 << 20,
     LINES_MAX = 3
 };
@@ -148,8 +150,10 @@ static ssize_t take_output (console_t *self, int fd, bool quiet)
     return size;
 }
 
-static int await_end (console_t *self, pid_t pid, int output, bool quiet)
+static int await_end (console_t *self, pid_t pid, int output, const console_command_t *command)
 {
+    const bool quiet = command->quiet;
+    int64_t tick_s = now_s () + TICK_S;
     int status = 0;
     bool open = true;
     for (int wait_ms = 1; !waitpid (pid, &status, WNOHANG);) {
@@ -161,6 +165,10 @@ static int await_end (console_t *self, pid_t pid, int output, bool quiet)
             open = take_output (self, output, quiet) != 0;
         if (fds[1].revents)
             inputs_take_events (self->inputs);
+        if (command->tick && now_s () >= tick_s) {
+            command->tick (command->argument);
+            tick_s = now_s () + TICK_S;
+        }
         note_silence (self);
     }
     /*  A process that the command has left may write for ever. */
@@ -182,7 +190,7 @@ int console_run (console_t *self, const console_command_t *command)
     int reason = spawn (command, ends[1], &pid);
     close (ends[1]);
     if (!reason)
-        code = await_end (self, pid, ends[0], command->quiet);
+        code = await_end (self, pid, ends[0], command);
     close (ends[0]);
     if (code && command->quiet)
         show (self, self->tail, self->tail_size);
@@ -253,7 +261,8 @@ void console_unshare (console_t *self, const char *path, const console_header_t 
     self->shared = -1;
 }
 
-console_header_t console_follow (console_t *self, const char *path)
+/*  Shows what another process has added to the shared file. Returns its header, or zeros. */
+static console_header_t follow (console_t *self, const char *path)
 {
     console_header_t header = {0};
     struct stat status;
@@ -273,4 +282,35 @@ console_header_t console_follow (console_t *self, const char *path)
     close (self->shared);
     self->shared = -1;
     return header;
+}
+
+int console_await_turn (console_t *self, const char *cache, uint64_t key, const char *path,
+                        const char *job, console_header_t *ret_failure)
+{
+    char name[PATH_MAX + 8];
+    struct flock range = {.l_type = F_WRLCK, .l_start = (off_t)key, .l_len = 1};
+    snprintf (name, sizeof (name), "%s/lock", cache);
+    const int lock = open (name, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    if (lock < 0)
+        return -1;
+    for (bool told = false;; usleep (LOOK_MS * 1000)) {
+        const bool locked = !fcntl (lock, F_OFD_SETLK, &range);
+        if (!locked && errno != EAGAIN && errno != EACCES)
+            break;
+        if (locked && self->shared < 0)
+            return lock;
+        if (!told && !access (path, F_OK)) {
+            console_set_phase (self, "waits for the same set-up of another rank");
+            told = true;
+        }
+        const console_header_t other = told ? follow (self, path) : (console_header_t){0};
+        if (other.status && !strcmp (other.job, job)) {
+            *ret_failure = other;
+            break;
+        }
+        if (locked)
+            return lock;
+    }
+    close (lock);
+    return -1;
 }

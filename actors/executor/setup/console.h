@@ -41,6 +41,8 @@ typedef struct {
     const char *dir;    /* NULL: the current directory */
     const char *input;  /* its standard input; or NULL */
     bool quiet;         /* its output is shown only if it fails */
+    void (*tick) (void *argument); /* is called every few seconds while it runs; or NULL */
+    void *argument;
 } console_command_t;
 
 /*  Runs a command. Returns its exit code, 128 + n for signal n, or -1 with errno. */
@@ -52,5 +54,8 @@ const char *console_last_lines (console_t *self, char *out, size_t size);
 void console_share (console_t *self, const char *path);
 /*  Deletes it. The ranks that follow it get the header. */
 void console_unshare (console_t *self, const char *path, const console_header_t *header);
-/*  Shows what another process has added to the shared file. Returns its header, or zeros. */
-console_header_t console_follow (console_t *self, const char *path);
+/*  Waits until no other rank works on this key of an owner's cache, and shows what that one adds to the shared
+    file. Returns the descriptor that holds the lock, or -1 with errno. Also returns -1 if the other rank fails
+    for the same job: then *ret_failure is its header. */
+int console_await_turn (console_t *self, const char *cache, uint64_t key, const char *path,
+                        const char *job, console_header_t *ret_failure);

@@ -25,20 +25,16 @@ void preparation_close (int *fd)
 
 preparation_t *preparation_new (const task_order_t *order, int *ret_output, nexus_error_t *error)
 {
-    int output[2] = {-1, -1}, reports[2];
-    if (pipe2 (output, O_CLOEXEC) ||
-        socketpair (AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, reports)) {
+    int output[2];
+    if (pipe2 (output, O_CLOEXEC)) {
         launch_fail_pipes (error);
-        preparation_close (&output[0]);
-        preparation_close (&output[1]);
         return NULL;
     }
     preparation_t *self = memory_new (sizeof (*self));
     snprintf (self->job_id, sizeof (self->job_id), "%s", order->job_id);
     self->rank = order->rank;
-    self->launch = (launch_setup_t){.output = output[1], .reports = reports[1]};
-    self->reports = reports[0];
-    self->lock = -1;
+    self->launch = (launch_setup_t){.output = output[1], .reports = -1};
+    self->reports = self->lock = self->image = -1;
     arena_init (&self->arena, 0, NULL, 0);
     if (order->secrets.size)
         self->secrets =
@@ -46,6 +42,23 @@ preparation_t *preparation_new (const task_order_t *order, int *ret_output, nexu
                              order->secrets.size};
     *ret_output = output[0];
     return self;
+}
+
+int preparation_begin_step (preparation_t *self, const task_order_t *order, nexus_error_t *error)
+{
+    int reports[2];
+    if (socketpair (AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, reports))
+        return launch_fail_pipes (error);
+    self->reports = reports[0];
+    self->launch.reports = reports[1];
+    self->launch.pulls =
+        job_has_image (&order->spec) &&
+        (self->image < 0 || strcmp (self->launch.image_digest, order->image_digest) != 0);
+    if (self->launch.pulls) {
+        preparation_close (&self->image);
+        *self->launch.image_digest = 0;
+    }
+    return 0;
 }
 
 void preparation_destroy (preparation_t **self_p)
@@ -56,6 +69,9 @@ void preparation_destroy (preparation_t **self_p)
     *self_p = NULL;
     if (self->lock >= 0)
         futimens (self->lock, NULL); /* the time of the last use */
+    if (self->image >= 0)
+        futimens (self->image, NULL);
+    preparation_close (&self->image);
     preparation_close (&self->launch.output);
     preparation_close (&self->launch.reports);
     preparation_close (&self->reports);
@@ -79,7 +95,11 @@ void preparation_leave (const preparation_t *self, adoption_t *adoption, uint64_
                                         .builds = self->builds,
                                         .python = self->launch.python,
                                         .variables = {variables.data, variables.size},
-                                        .failure = self->failure};
+                                        .failure = self->failure,
+                                        .enclosure = self->enclosure ? self->enclosure->name : "",
+                                        .image_digest = self->launch.image_digest,
+                                        .image = adoption_put_fd (adoption, self->image),
+                                        .pulls = self->launch.pulls};
     adoption_put_data (adoption, &adopted_preparation_record, &item, owner, NULL, 0);
     buffer_free (&variables);
 }
@@ -92,7 +112,10 @@ preparation_t *preparation_adopt (const adoption_t *adoption, const adopted_prep
     self->rank = former->rank;
     self->launch = (launch_setup_t){.output = adoption_take_fd (adoption, former->output),
                                     .reports = -1,
-                                    .python = (unsigned)former->python};
+                                    .python = (unsigned)former->python,
+                                    .pulls = former->pulls};
+    snprintf (self->launch.image_digest, IMAGE_DIGEST_SIZE, "%s", former->image_digest);
+    self->image = *former->image_digest ? adoption_take_fd (adoption, former->image) : -1;
     self->reports = adoption_take_fd (adoption, former->reports);
     self->lock = adoption_take_fd (adoption, former->lock);
     self->builds = former->builds;
@@ -138,7 +161,11 @@ static void take_report (preparation_t *self, report_t *report)
         launch->variables[launch->variable_count++] = arena_strdup (&self->arena, report->text);
     if (report->kind == REPORT_LOCK && self->lock < 0)
         self->lock = report->fd;
-    else
+    else if (report->kind == REPORT_IMAGE && launch->pulls && self->image < 0 &&
+             job_image_is_digest (report->text)) {
+        memcpy (launch->image_digest, report->text, IMAGE_DIGEST_SIZE);
+        self->image = report->fd;
+    } else
         preparation_close (&report->fd);
 }
 

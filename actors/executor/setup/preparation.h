@@ -17,6 +17,8 @@ typedef struct {
     launch_setup_t launch;
     int reports; /* the worker's end of the socket; -1 after the preparer's end */
     int lock;    /* -1: the environment is not ready */
+    int image;   /* as lock, for launch.image_digest */
+    enclosure_t *enclosure; /* borrowed */
     bool builds; /* the preparer has written to the cache */
     char phase[PREPARATION_TEXT_MAX], failure[PREPARATION_TEXT_MAX];
     arena_t arena;
@@ -24,6 +26,8 @@ typedef struct {
 
 /*  *ret_output gets the read end of the pipe, which the caller closes. */
 preparation_t *preparation_new (const task_order_t *order, int *ret_output, nexus_error_t *error);
+/*  Opens the socket for the next puller or preparer, and sets which of them that is. */
+int preparation_begin_step (preparation_t *self, const task_order_t *order, nexus_error_t *error);
 /*  Accepts NULL. */
 void preparation_destroy (preparation_t **self_p);
 

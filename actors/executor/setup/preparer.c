@@ -9,6 +9,7 @@
 #include "actors/executor/setup/report.h"
 #include "actors/executor/shorten.h"
 #include "actors/protocol/job_array.h"
+#include "actors/protocol/job_image.h"
 #include "actors/protocol/preparation.h"
 #include "storage/chunk_name.h"
 #include "storage/file_error.h"
@@ -20,6 +21,7 @@
 #include <sodium.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <sys/file.h>
 #include <sysexits.h>
 #include <unistd.h>
 
@@ -33,14 +35,14 @@ enum {
     ARG_JOB,          /* with the time of submission, because IDs may be used again */
     ARG_KEPT_AFTER,   /* files that are newer were written by the rank; seconds since 1970 */
     ARG_PROGRAM,      /* the first word of the job's command */
+    ARG_HOME,         /* of the job, if it is isolated; or empty */
+    ARG_IMAGE,        /* its digest; or empty */
     ARG_WORKDIR,      /* or empty */
     ARG_REQUIREMENTS, /* or empty */
     ARG_VARIABLES,    /* a digest of the job's env */
     ARG_SECRETS,      /* their names, with spaces between */
     ARG_SETUP
 };
-
-enum { WAIT_MS = 100 };
 
 #define NO_REQUIREMENTS "/dev/null"
 
@@ -68,7 +70,8 @@ static uint64_t digest (const void *data, size_t size)
     return number;
 }
 
-char **preparer_make_arguments (const task_order_t *order, const char *cache, arena_t *arena)
+char **preparer_make_arguments (const task_order_t *order, const char *cache, const char *home,
+                                arena_t *arena)
 {
     const job_spec_t *spec = &order->spec;
     const char *secrets = "";
@@ -90,6 +93,8 @@ char **preparer_make_arguments (const task_order_t *order, const char *cache, ar
         [ARG_KEPT_AFTER] = arena_printf (arena, "%" PRId64,
                                          order->attempt ? order->submitted_ms / 1000 : INT64_MAX),
         [ARG_PROGRAM] = spec->command.items[0],
+        [ARG_HOME] = home,
+        [ARG_IMAGE] = job_has_image (spec) ? order->image_digest : "",
         [ARG_WORKDIR] = spec->workdir ? spec->workdir : "",
         [ARG_REQUIREMENTS] = spec->requirements ? spec->requirements : "",
         [ARG_VARIABLES] = arena_printf (arena, "%016" PRIx64, variables),
@@ -167,7 +172,8 @@ static int call_python (preparer_t *self, const char *python, const char *dir,
     char *words[3 + 4 + 1] = {NULL};
     for (size_t i = 0; i < 3 + 4; i++)
         words[i] = arena_strdup (&self->arena, i < 3 ? start[i] : arguments[i - 3]);
-    console_command_t command = {words, dir, virtual_env_py, strcmp (arguments[0], "build") != 0};
+    console_command_t command = {words, dir, virtual_env_py,
+                                 .quiet = strcmp (arguments[0], "build") != 0};
     return console_run (&self->console, &command);
 }
 
@@ -176,6 +182,10 @@ static int run_python (preparer_t *self, const char *python, const char *dir,
                        const char *const arguments[4])
 {
     int code = call_python (self, python, dir, arguments);
+    if (code < 0 && *self->argv[ARG_IMAGE])
+        return fail (self, JOB_IMAGE_EXIT_REFUSED,
+                     "the job's requirements need %s on the PATH of its image: %s", python,
+                     strerror (errno));
     if (code < 0)
         return fail (self, PREPARER_WORKER_LACKS,
                      "the job's requirements need %s on this worker's PATH: %s; install it there",
@@ -250,6 +260,8 @@ static int compute_key (preparer_t *self)
     size_t end = self->setup.count ? ARG_SETUP + self->setup.count : ARG_REQUIREMENTS + 1;
     for (size_t i = ARG_WORKDIR; i < end; i++)
         buffer_append (&facts, self->argv[i], strlen (self->argv[i]) + 1);
+    if (*self->argv[ARG_HOME])
+        buffer_printf (&facts, "isolated %s", self->argv[ARG_IMAGE]);
     buffer_append (&facts, virtual_env_py, sizeof (virtual_env_py));
     if (!*self->argv[ARG_WORKDIR])
         inputs_describe_named (&self->inputs, &facts);
@@ -264,31 +276,6 @@ static int compute_key (preparer_t *self)
 static const char *shared_log (preparer_t *self)
 {
     return arena_printf (&self->arena, "%s/%016" PRIx64 ".log", self->cache, self->key);
-}
-
-/*  Waits until no other rank works on this key. Fails if that rank fails for the same job. */
-static int lock_key (preparer_t *self, int lock)
-{
-    struct flock range = {.l_type = F_WRLCK, .l_start = (off_t)self->key, .l_len = 1};
-    const char *log = shared_log (self);
-    for (bool told = false;;) {
-        bool locked = !fcntl (lock, F_OFD_SETLK, &range);
-        if (!locked && errno != EAGAIN && errno != EACCES)
-            return fail_disk (self, self->cache);
-        if (locked && self->console.shared < 0)
-            return 0;
-        if (!told && !access (log, F_OK)) {
-            console_set_phase (&self->console, "waits for the same set-up of another rank");
-            told = true;
-        }
-        console_header_t other =
-            told ? console_follow (&self->console, log) : (console_header_t){0};
-        if (other.status && !strcmp (other.job, self->argv[ARG_JOB]))
-            return fail (self, other.status, "%s", other.failure);
-        if (locked)
-            return 0;
-        usleep (WAIT_MS * 1000);
-    }
 }
 
 /*  ---- entries -------------------------------------------------------------------------------- */
@@ -404,6 +391,23 @@ static int complete (preparer_t *self, const char *work)
     return rc;
 }
 
+/*  What an isolated set-up puts into its home is a result, too. Its /tmp is in memory, and too small for
+    installers. */
+static int make_home (preparer_t *self)
+{
+    if (!*self->argv[ARG_HOME])
+        return 0;
+    setenv ("HOME", in_entry (self, "home"), 1);
+    setenv ("CONDA_PKGS_DIRS",
+            arena_printf (&self->arena, "%s/" CACHE_DOWNLOADS "/conda", self->cache), 0);
+    setenv ("TMPDIR", in_entry (self, "tmp"), 0);
+    return mkdir (in_entry (self, "home"), 0700) || mkdir (in_entry (self, "tmp"), 0700) ||
+                   symlink (arena_printf (&self->arena, "%s/" CACHE_OF_HOMES, self->cache),
+                            in_entry (self, "home/.cache"))
+               ? fail_disk (self, self->entry)
+               : 0;
+}
+
 static int fill_entry (preparer_t *self)
 {
     nexus_error_t error;
@@ -416,7 +420,7 @@ static int fill_entry (preparer_t *self)
     if (inputs_begin (&self->inputs, work, &error))
         return fail_with (self, &error);
     self->console.inputs = &self->inputs;
-    if (run_steps (self, work) || complete (self, work))
+    if (make_home (self) || run_steps (self, work) || complete (self, work))
         return -1;
     console_say (&self->console, SETUP_SAYS_COMPLETE);
     return 0;
@@ -446,14 +450,14 @@ static int obtain_entry (preparer_t *self)
 {
     if (compute_key (self))
         return -1;
-    const char *path = arena_printf (&self->arena, "%s/lock", self->cache);
-    int lock = open (path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    const int lock = console_await_turn (&self->console, self->cache, self->key, shared_log (self),
+                                         self->argv[ARG_JOB], &self->result);
     if (lock < 0)
-        return fail_disk (self, path);
-    int rc = lock_key (self, lock);
-    if (!rc && !find_entry (self, false))
+        return self->result.status ? -1 : fail_disk (self, self->cache);
+    int rc = 0;
+    if (!find_entry (self, false))
         rc = build_entry (self);
-    else if (!rc && !self->console.follows)
+    else if (!self->console.follows)
         console_say (&self->console, "reusing the environment that this worker has set up before");
     close (lock);
     return rc;
@@ -478,6 +482,26 @@ static int deliver (preparer_t *self)
                : 0;
 }
 
+/*  The ranks of a job on this worker share their home, and some may run already. */
+static int deliver_home (preparer_t *self)
+{
+    nexus_error_t error;
+    const char *home = self->argv[ARG_HOME];
+    if (!*home)
+        return 0;
+    const int mark =
+        open (arena_printf (&self->arena, "%s/.set-up", home), O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    int rc = mark < 0 || flock (mark, LOCK_EX) ? fail_disk (self, home) : 0;
+    if (!rc && !lseek (mark, 0, SEEK_END))
+        rc = copy_results (in_entry (self, "home"), home, INT64_MAX, &error)
+                 ? fail_with (self, &error)
+             : ftruncate (mark, 1) ? fail_disk (self, home)
+                                   : 0;
+    if (mark >= 0)
+        close (mark);
+    return rc;
+}
+
 static void prepare (preparer_t *self)
 {
     char made[PATH_MAX];
@@ -485,7 +509,7 @@ static void prepare (preparer_t *self)
         fail_disk (self, self->argv[ARG_CACHE]);
         return;
     }
-    if ((!find_entry (self, true) && obtain_entry (self)) || deliver (self))
+    if ((!find_entry (self, true) && obtain_entry (self)) || deliver (self) || deliver_home (self))
         return;
     export(self, true, "NEXUS_PROJECT_DIR", self->dir);
     bool has_venv = !faccessat (self->entry_fd, "venv", F_OK, 0);

@@ -8,6 +8,7 @@
     matches. If there is none, it builds one. Then it copies the results into the working directory.
     A rank that restarts in the same directory keeps its entry.
 
+    puller.h         runs before it, if the job has an image
     preparation.h    the worker's side
     report.h         what the preparer tells the worker
     cache.h          the entries on disk, and their size limit
@@ -32,8 +33,10 @@ static inline bool preparer_is_needed (const job_spec_t *spec)
     return spec->setup.count || (spec->requirements && *spec->requirements);
 }
 
-/*  Returns the preparer's command line, which ends with NULL. cache: the folder of the job's owner. */
-char **preparer_make_arguments (const task_order_t *order, const char *cache, arena_t *arena);
+/*  Returns the preparer's command line, which ends with NULL. cache: the folder of the job's owner. home:
+    that of its enclosure. */
+char **preparer_make_arguments (const task_order_t *order, const char *cache, const char *home,
+                                arena_t *arena);
 
 /*  Is the preparer, and returns its exit status. The arguments are those of main. */
 int preparer_main (int argc, char **argv);

@@ -16,6 +16,7 @@ typedef enum {
     REPORT_SCRIPT = 's',   /* the job's program is a script for the environment's Python */
     REPORT_PYTHON = 'y',   /* it is a Python, and that of the environment replaces it */
     REPORT_FAILURE = 'f',  /* why the set-up has failed */
+    REPORT_IMAGE = 'i',    /* its digest, with a descriptor that keeps it in the cache */
     REPORT_LOCK = 'l'      /* with a descriptor that keeps the environment in the cache */
 } report_kind_t;
 

@@ -180,6 +180,9 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
 )
 
 
+_OF_WORKER = Path("/.nexus/host")
+
+
 def _candidates() -> list[str]:
     """Returns where the library may be: as the user says, in the wheel, in the build tree or in an
     installation beside this package, and where the system finds it."""
@@ -208,14 +211,31 @@ def _advise(path: Path) -> str:
     return "run pip install at the root of the repository of Nexus, or set NEXUS_LIBRARY to the path of the library"
 
 
+def _open(path: str) -> c.CDLL:
+    """Loads a library. What an image lacks for it comes from the worker (actors/executor/sandbox/shown_files.h)."""
+    tried = set()
+    while True:
+        try:
+            return c.CDLL(path)
+        except OSError as error:
+            name = str(error).partition(": cannot open shared object file")[0]
+            if "/" in name or name in tried or not os.path.exists(_OF_WORKER / name):
+                raise
+            tried.add(name)
+            _open(str(_OF_WORKER / name))
+
+
 def _load() -> c.CDLL:
     candidates = _candidates()
     reasons = []
     for path in candidates:
         try:
-            return c.CDLL(path)
+            return _open(path)
         except OSError as error:
             reasons.append(error)
+    if _OF_WORKER.exists():
+        raise Error("this image is too old for the worker's Nexus. The portable build needs only glibc 2.28: "
+                    f"install that on the worker ({reasons[0]})")
     raise Error(f"can't load libnexus ({reasons[0]}): {_advise(Path(candidates[0]))}")
 
 

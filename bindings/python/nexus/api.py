@@ -1552,7 +1552,7 @@ class Worker(Record):
     """What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels
     between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic.
     512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192:
-    processes."""
+    processes. 32768: images."""
     credential: str = ""
     """The public key with which it authenticates; zero: its first one."""
     next_credential: str = ""
@@ -1576,6 +1576,11 @@ class Worker(Record):
     (ms)"""
     protection: Protection = field(default_factory=Protection)
     """How it protects jobs and its machine, and whose jobs it accepts."""
+    first_job: int = 0
+    """Number of the first job that was submitted after it joined. Earlier jobs do not trust it
+    by its name."""
+    took_name: bool = False
+    """It has the name of a worker that no operator has removed. No job trusts it by that name."""
 
     _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json,
                        drain_wait=DrainWait.from_json, mark=WorkerMark.from_json,
@@ -1702,6 +1707,10 @@ class Demand(Record):
     """Since when that job waits. (ms since 1970)"""
     waited_ms: int = 0
     """How long that is. (ms)"""
+    images: bool = False
+    """A worker must be able to run images."""
+    user: str = ""
+    """The owner of the jobs. Empty if all workers accept all users at any time."""
 
     _converters = dict(resources=Resources.from_json)
 

@@ -66,12 +66,12 @@ static uint64_t count_blocks (void (*task) (void), int processes)
     for (int i = 0; i < processes; i++)
         assert_int_equal (read (ready[0], &byte, 1), 1);
     process_list_update (&list);
-    uint64_t bytes = memory_usage_measure (&list, shim);
+    uint64_t bytes = memory_usage_measure (&list, shim, 0);
     assert_true (memory_usage_bound (&list, shim, &is_exact) >= bytes);
     assert_true (processes == 1 || !is_exact);
     close (end[1]);
     waitpid (shim, NULL, 0);
-    assert_int_equal (memory_usage_measure (&list, shim), 0);
+    assert_int_equal (memory_usage_measure (&list, shim, 5), 5);
     close (end[0]);
     close (ready[0]);
     close (ready[1]);

@@ -1,0 +1,47 @@
+/*  view - a list of the files that a task sees
+
+    mounts.h makes a root directory of it, and landlock.h a set of rules. The deepest entry above a path
+    decides about it. What has no entry is not shown.
+*/
+#pragma once
+
+#include "runtime/arena.h"
+#include "runtime/array.h"
+
+typedef enum {
+    VIEW_HIDDEN,
+    VIEW_READ,
+    VIEW_WRITE,
+    VIEW_UNLISTED, /* as VIEW_WRITE, but Landlock does not let the task list it */
+    VIEW_FOLDER,   /* an empty one; this and the next kind decide nothing */
+    VIEW_LINK
+} view_kind_t;
+
+typedef struct {
+    view_kind_t kind;
+    const char *source; /* on the machine, without symbolic links; of a link: its text */
+    const char *path;   /* for the task */
+    bool is_shared;     /* by the machine's owner */
+} view_entry_t;
+
+/*  Set arena and is_image, and all else to zero. */
+typedef struct {
+    arena_t *arena; /* for the texts; it has no limit */
+    bool is_image;  /* the root has folders of its own, where the machine may have links */
+    ARRAY (view_entry_t) entries; /* a folder comes before its content */
+} view_t;
+
+/*  Adds an entry as it is. The texts are borrowed. */
+void view_put (view_t *self, view_kind_t kind, const char *source, const char *path);
+/*  Adds a file or folder of the machine with the links that lead to it, if it exists. */
+void view_add (view_t *self, view_kind_t kind, const char *path);
+/*  Adds each path that matches a pattern of glob(3). With folder, they appear there under their names. */
+void view_add_matches (view_t *self, view_kind_t kind, const char *pattern, const char *folder);
+
+/*  Returns the entry that decides about an absolute path of the machine, or NULL. It need not exist. */
+const view_entry_t *view_find (const view_t *self, const char *path);
+bool view_shows (const view_t *self, const char *path);
+
+/*  These take absolute paths that do not end with a slash. The second one also accepts equal ones. */
+bool path_is_beneath (const char *path, const char *directory);
+bool path_is_within (const char *path, const char *directory);
