@@ -372,17 +372,6 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     if (!self->states)
         return -1;
     choose_memory_limits (self, log);
-    /*  Tasks can run the programs that are installed in the same directory as this one. */
-    const char *program_dir = program_dir_find (&self->arena);
-    const sandbox_args_t sandbox = {
-        .config = &config->tasks,
-        .dir = config->dir,
-        .token = config->token,
-        .nexus = {program_dir, program_dir_find_python (program_dir, &self->arena)},
-        .is_embedded = !self->process.alone};
-    self->sandbox = sandbox_new (&sandbox, log, error);
-    if (!self->sandbox)
-        return -1;
     self->agent = (agent_args_t){.resources = config->resources,
                                  .addresses = addresses_find (&self->addresses, &self->arena),
                                  .host = self->host,
@@ -410,6 +399,8 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         self->agent.resources.cpu = capacity.cores;
     if (!self->agent.resources.memory)
         self->agent.resources.memory = capacity.memory;
+    /*  Tasks can run the programs that are installed in the same directory as this one. */
+    const char *program_dir = program_dir_find (&self->arena);
     self->gpus = (gpus_args_t){.configured = config->resources.gpus,
                                .program = find_nexus (self, program_dir),
                                .names = gpu_names_new (),
@@ -435,7 +426,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     self->process.launch =
         (launch_config_t){.dir = config->dir,
                           .path = program_dir_for_path (program_dir, &self->arena),
-                          .python = sandbox.nexus.python,
+                          .python = program_dir_find_python (program_dir, &self->arena),
                           .interface = found ? arena_strdup (&self->arena, interface) : NULL,
                           .endpoint = self->agent_endpoint,
                           .key = self->local_key.public_key,
@@ -608,6 +599,20 @@ static int make_dir_absolute (worker_node_t *self, nexus_error_t *error)
     return 0;
 }
 
+/*  It comes first, so that a worker that cannot protect its machine does not join. */
+static int make_sandbox (worker_node_t *self, log_t *log, nexus_error_t *error)
+{
+    const char *program_dir = program_dir_find (&self->arena);
+    const sandbox_args_t args = {
+        .config = &self->config->tasks,
+        .dir = self->config->dir,
+        .token = self->config->token,
+        .nexus = {program_dir, program_dir_find_python (program_dir, &self->arena)},
+        .is_embedded = !self->process.alone};
+    self->sandbox = sandbox_new (&args, log, error);
+    return self->sandbox ? 0 : -1;
+}
+
 static int start (worker_node_t *self, log_t *log, nexus_error_t *error)
 {
     const worker_config_t *config = self->config;
@@ -619,6 +624,7 @@ static int start (worker_node_t *self, log_t *log, nexus_error_t *error)
         self->lock = node_lock_dir (config->dir, error);
     self->key_path = path_in (self, "node.key");
     if (self->lock < 0 || key_file_open (self->key_path, &self->key, &self->id, error) ||
+        make_sandbox (self, log, error) ||
         node_join (config, &self->id, path_in (self, "membership"), log, error))
         return -1;
     former_checkpoints_move (config->dir, log);

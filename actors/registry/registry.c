@@ -356,6 +356,9 @@ static void take_report (const registry_t *self, context_t *ctx, const message_t
     worker_monitor_take_report (self->monitor, ctx, message);
     acknowledge_report (self, ctx, message);
     context_forward (ctx, message, &scheduler);
+    /*  Its link connects before its agent runs, so the list for the new connection may be lost. */
+    if (self->masters.index && !((const worker_report_t *)message->body)->stamp)
+        send_masters (self, ctx, &message->from);
 }
 
 static void take_peer_event (registry_t *self, context_t *ctx, const peer_event_t *event)

@@ -985,6 +985,12 @@ static void test_the_newest_list_of_masters_counts (void **state)
                      &(peer_event_t){.node = third, .role = ROLE_MASTER, .up = true});
     assert_non_null (harness_find (harness, master_list));
 
+    /*  So does an agent that has started after its link. */
+    add_worker (1);
+    beat (1, 7, 1);
+    assert_non_null (harness_find (harness, master_list));
+    assert_string_equal (harness_message (harness)->to.actor, "agent");
+
     /*  Another master has a newer list than this ledger. An older list is ignored. */
     master_t fourth[] = {records[0], {.key = key_of (204), .name = "m4", .endpoint = "tcp://m4:1"}};
     master_list_t said = {.index = fixture.index + 5, .masters = {fourth, 2}};
