@@ -353,12 +353,28 @@ const char *nexus_plugin_name (const nexus_plugin_t *plugin)
     return plugin->file.name;
 }
 
+/*  After an orderly stop, the end of a connection must not overtake the last answers. */
+static void await_delivery (nexus_plugin_t *self)
+{
+    enum { DELIVERY_MS = 3000 };
+    const address_t to = address_local ("plugin", 0);
+    nexus_error_t error;
+    pthread_mutex_lock (&self->lock);
+    const bool waits = self->host && self->has_left && !self->ended;
+    pthread_mutex_unlock (&self->lock);
+    message_t *reply = waits ? runtime_call (self->runtime, &to, &plugin_stop_record,
+                                             &(plugin_stop_t){.now = true}, DELIVERY_MS, &error)
+                             : NULL;
+    message_release (&reply);
+}
+
 void nexus_plugin_destroy (nexus_plugin_t **plugin_p)
 {
     nexus_plugin_t *self = *plugin_p;
     if (!self)
         return;
     *plugin_p = NULL;
+    await_delivery (self);
     zactor_destroy (&self->host);
     runtime_destroy (&self->runtime);
     for (waiting_t *request; (request = pop (self));)

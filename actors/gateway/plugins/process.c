@@ -43,6 +43,7 @@ typedef struct {
     ARRAY (open_call_t) calls; /* that the program works on */
     bool stops;
     bool has_left; /* no master sends calls any more */
+    message_t *request; /* a plugin_stop that waits for its reply; or NULL */
 } plugin_node_t;
 
 /*  ---- registration ---------------------------------------------------------------------- */
@@ -68,19 +69,24 @@ static void take_question (plugin_node_t *self, context_t *ctx, const record_key
     register_at (self, ctx, &self->served.items[i]);
 }
 
-static void leave_if_confirmed (plugin_node_t *self)
+static void leave_if_confirmed (plugin_node_t *self, context_t *ctx)
 {
     for (size_t i = 0; i < self->served.count; i++)
         if (self->served.items[i].correlation)
             return;
     self->has_left = true;
     self->args->left (self->args->owner);
+    if (self->request)
+        context_reply (ctx, self->request, &done_record, &(done_t){0});
+    message_release (&self->request);
 }
 
-/*  A master's reply comes behind all calls that it has sent. */
-static void leave (plugin_node_t *self, context_t *ctx)
+/*  A master's reply comes behind all calls that it has sent, and it has all answers before the request. */
+static void leave (plugin_node_t *self, context_t *ctx, const message_t *message)
 {
-    if (self->stops)
+    if (message->correlation && !self->request)
+        self->request = message_retain ((message_t *)message);
+    if (self->stops && !self->has_left)
         return;
     self->stops = true;
     for (size_t i = 0; i < self->served.count; i++) {
@@ -88,7 +94,7 @@ static void leave (plugin_node_t *self, context_t *ctx)
         self->served.items[i].correlation = context_request (
             ctx, &to, &plugin_register_record, &(plugin_register_t){{NULL, 0}}, LEAVE_MS);
     }
-    leave_if_confirmed (self);
+    leave_if_confirmed (self, ctx);
 }
 
 static void refused (const plugin_node_t *self, const char *master, const failure_t *failure)
@@ -113,7 +119,7 @@ static void take_registered (plugin_node_t *self, context_t *ctx, const message_
     served->correlation = 0;
     served->accepted = !failure;
     if (self->stops)
-        leave_if_confirmed (self);
+        leave_if_confirmed (self, ctx);
     else if (!failure)
         log_info (context_log (ctx), "a master serves the plugin", LOG_TEXT ("master", name));
     else if (failure->code == NEXUS_UNAVAILABLE)
@@ -164,7 +170,7 @@ static void process_receive (void *state, context_t *ctx, const message_t *messa
     else if (message->role == ROLE_LOCAL && message_body (message, plugin_reply))
         take_reply (self, ctx, message->body);
     else if (message->role == ROLE_LOCAL && message_body (message, plugin_stop))
-        leave (self, ctx);
+        leave (self, ctx, message);
     else if (message->role != ROLE_MASTER)
         return;
     else if (message_body (message, plugin_ask) && !self->stops)
@@ -200,6 +206,7 @@ static void process_stop (void *state, context_t *ctx)
     (void)ctx;
     for (size_t i = 0; i < self->calls.count; i++)
         message_release (&self->calls.items[i].message);
+    message_release (&self->request);
     array_free (&self->calls);
     array_free (&self->served);
     known_masters_clear (&self->masters);

@@ -36,6 +36,7 @@ extern const behaviour_t plugin_process_behaviour; /* "plugin" */
 RECORD_DECLARE (plugin_reply, PLUGIN_REPLY)
 
 /*  Asks the masters to send no more calls, and takes those that are on their way. The program
-    continues with the calls that it has. */
+    continues with the calls that it has. As a request after that, it gets a done when the masters have all
+    answers. */
 #define PLUGIN_STOP(F) F (BOOL, now, _, .def = "true", .doc = "Not used.")
 RECORD_DECLARE (plugin_stop, PLUGIN_STOP)
