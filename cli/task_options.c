@@ -25,7 +25,7 @@ static int read_share (const char *text, arena_t *arena, const char **ret_share,
     const bool writes = !cut_ending (path, ":ro") && cut_ending (path, ":rw");
     if (!realpath (path, real))
         return nexus_error_set (error, errno == ENOENT ? NEXUS_NOT_FOUND : NEXUS_IO,
-                                "--share: cannot use %.300s: %s. Name a folder of this machine, as "
+                                "--share: cannot use %.300s: %s. Name a folder or file of this machine, as "
                                 "PATH or PATH:rw",
                                 path, strerror (errno));
     (void)cut_ending (path, "/");

@@ -574,6 +574,7 @@ static void send_orders (agent_t *self, context_t *ctx)
     for (size_t i = 0; i < count; i++) {
         task_order_t *order = &tasks.tasks.items[i];
         *order = assignment->tasks.items[i];
+        order->hold |= self->is_paused; /* the masters may not know that yet */
         if (self->halts && !order->stop && !order->finishing)
             order->stop = order->restarts = true;
     }
@@ -586,6 +587,23 @@ static void send_orders (agent_t *self, context_t *ctx)
         update_client (self, ctx, &self->clients.items[i]);
 }
 
+static void follow_pause (agent_t *self, context_t *ctx, int64_t patience_ms)
+{
+    const bool is_paused = self->args->is_paused && self->args->is_paused (self->args->pause_file);
+    const bool has_halted = self->halts, was_paused = self->is_paused;
+    if (is_paused != self->is_paused) {
+        self->halt_ns = context_now (ctx) + MS_TO_NS (patience_ms);
+        log_info (context_log (ctx),
+                  is_paused ? "this worker is paused: it runs no ranks until nexus worker resume"
+                            : "this worker is no longer paused");
+    }
+    self->is_paused = is_paused;
+    self->halts = is_paused && context_now (ctx) >= self->halt_ns;
+    if (((self->halts && !has_halted) || (was_paused && !is_paused)) && self->assignment &&
+        !self->removed_ns)
+        send_orders (self, ctx);
+}
+
 static void take_assignment (agent_t *self, context_t *ctx, const message_t *message)
 {
     const assignment_t *assignment = message->body;
@@ -593,6 +611,7 @@ static void take_assignment (agent_t *self, context_t *ctx, const message_t *mes
     if (self->removed_ns ||
         (get_assignment (self) && assignment->version <= get_assignment (self)->version))
         return;
+    follow_pause (self, ctx, DRAIN_MS);
     retain (&self->assignment, message);
     tell_paths (self, ctx, &assignment_record,
                 &(assignment_t){.groups = {assignment->groups.items, assignment->groups.count}});
@@ -606,22 +625,6 @@ static void take_assignment (agent_t *self, context_t *ctx, const message_t *mes
             &(assignment_t){.groups = {assignment->groups.items, assignment->groups.count}});
     }
     send_orders (self, ctx);
-}
-
-static void follow_pause (agent_t *self, context_t *ctx, int64_t patience_ms)
-{
-    const bool is_paused = self->args->is_paused && self->args->is_paused (self->args->pause_file);
-    const bool has_halted = self->halts;
-    if (is_paused != self->is_paused) {
-        self->halt_ns = context_now (ctx) + MS_TO_NS (patience_ms);
-        log_info (context_log (ctx),
-                  is_paused ? "this worker is paused: it runs no ranks until nexus worker resume"
-                            : "this worker is no longer paused");
-    }
-    self->is_paused = is_paused;
-    self->halts = is_paused && context_now (ctx) >= self->halt_ns;
-    if (self->halts && !has_halted && self->assignment && !self->removed_ns)
-        send_orders (self, ctx);
 }
 
 /*  ---- the masters ----------------------------------------------------------------------- */

@@ -16,6 +16,7 @@ status_field() {
     field "$1" <"$work/status"
 }
 save_status() { admin status --json >"$work/status" && [ -n "$(field leader <"$work/status")" ]; }
+worker_command=${worker_command/ --isolate/} # the test knows the ranks by the IDs of their processes
 add_worker w1
 add_worker w2
 await_workers w1 w2

@@ -23,7 +23,11 @@ EOF
 expect 65 'there is no worker "lent"' "$nexus" job submit "$work/job.yaml"
 start
 until_true 60 "the worker" expect 0 "lent .* active" "$nexus" worker list
+as_owner pause
 job=$("$nexus" job submit "$work/job.yaml" --json | field id)
+await_job "lent is paused by its owner"
+[ ! -e "$work/runs" ] || fail "a rank has started before the masters knew of the pause"
+as_owner resume
 await_runs '\+'
 
 echo "== a pause stops the rank, and outlasts an operator and a restart"

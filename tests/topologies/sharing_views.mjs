@@ -53,10 +53,10 @@ async function seeProtection(page) {
     };
   }, TEXT);
   await hasRow(page, "Workers", { Protection: "landlock isolated, gaps, paused", Why: TEXT });
-  const { id } = ask("job", "submit", "hold.yaml", "--after", "hold-1", "--image", "localhost/a:1", "--workers", "w1,w2");
+  const { id } = ask("job", "submit", "hold.yaml", "--after", "hold-1", "--image", "localhost/a:1", "--workers", "w1");
   assert.match(String(execFileSync(nexus, ["job", "show", id])), /^Image +localhost\/a:1$/m);
   await page.run((job) => (location.hash = `#/jobs/${job}`), id);
-  for (const text of ["localhost/a:1", "sha256:abc", "w1, w2"]) await page.shows(text, ".facts dd");
+  for (const text of ["localhost/a:1", "sha256:abc", "w1"]) await page.shows(text, ".facts dd");
   ask("job", "stop", id);
   await page.click("Workers", "nav a");
 }

@@ -324,6 +324,11 @@ static int choose_kind (sandbox_t *self)
     return reason;
 }
 
+static const char *explain_no_namespaces (int reason)
+{
+    return reason == ENOSPC ? "see sysctl user.max_user_namespaces" : strerror (reason);
+}
+
 static const char *explain_no_images (sandbox_t *self)
 {
     if (self->args.is_embedded)
@@ -379,7 +384,7 @@ static void log_protection (const sandbox_t *self, log_t *log, int reason)
     else if (self->args.config->sandbox && !self->user.name)
         log_warning (log, "tasks can read the files of this worker, its key included",
                      LOG_TEXT ("gap", self->protection.gaps),
-                     LOG_TEXT ("namespaces", strerror (reason)));
+                     LOG_TEXT ("namespaces", explain_no_namespaces (reason)));
     if (!geteuid () && !self->user.name && self->args.config->sandbox)
         log_warning (
             log, "tasks run as root, which can reach the files of nodes although they are hidden: "
@@ -445,7 +450,7 @@ static int prepare (sandbox_t *self, log_t *log, nexus_error_t *error)
             "nor Landlock. If jobs may read and change all files of this user, "
             "add --allow-unprotected (tasks.allow_unprotected). The worker then "
             "runs the jobs of one user at a time",
-            strerror (reason));
+            explain_no_namespaces (reason));
     if (reason && self->user.name && open_path (self, error))
         return -1;
     const char *home = getenv ("HOME");

@@ -22,7 +22,7 @@
 #include <unistd.h>
 
 enum { ARG_CACHE = 2, ARG_JOB, ARG_IMAGE, ARG_DIGEST, ARG_COUNT };
-enum { WORDS_MAX = 16 };
+enum { WORDS_MAX = 16, RETRY_S = 10, RETRIES_MAX = 30 };
 
 typedef struct {
     char **argv;
@@ -32,6 +32,7 @@ typedef struct {
     const char *step,
         *grows; /* for the progress: what it does, and the folder that grows by that */
     uint64_t bytes;
+    unsigned retries;
     console_header_t result;
     arena_t arena;
     console_t console;
@@ -67,6 +68,12 @@ static int fail_disk (puller_t *self)
                  arena_printf (&self->arena, "%s in the worker's directory", strerror (errno)));
 }
 
+static bool is_unreachable (const char *output)
+{
+    return strstr (output, "dial tcp") || strstr (output, "status: 50") ||
+           strstr (output, "toomanyrequests");
+}
+
 /*  The tools put what they were doing before the cause, so the end of their error says most. */
 static int fail_command (puller_t *self)
 {
@@ -82,18 +89,23 @@ static int fail_command (puller_t *self)
         is_denied |= strstr (line, denials[i]) && !strstr (line, "permission denied");
     for (size_t i = 0; i < sizeof (unknowns) / sizeof (*unknowns); i++)
         is_unknown |= strstr (line, unknowns[i]) != NULL;
-    const char *advice = is_denied    ? "; check its name, and the secret " PULLER_SECRET
-                         : is_unknown ? "; check its name and tag"
-                                      : "";
-    char *cause = line, *quote = strrchr (line, '"');
-    if (quote && !quote[1])
-        *quote = 0;
+    const char *advice = is_denied               ? "; check its name, and the secret " PULLER_SECRET
+                         : is_unknown            ? "; check its name and tag"
+                         : is_unreachable (line) ? "; check that the worker reaches the registry"
+                                                 : "";
+    char *end = line;
+    for (const char *at = line; *at; at++)
+        if (!strchr ("\\\"", *at))
+            *end++ = *at;
+    *end = 0;
+    const char *cause = strstr (line, "msg=") ? strstr (line, "msg=") + 4 : line;
     while (strlen (cause) + strlen (advice) > 170 && strstr (cause, ": "))
         cause = strstr (cause, ": ") + 2;
     /*  If another worker has pulled it, the job may be running: an expired login must not end it. */
-    return fail (
-        self, *advice && !*self->argv[ARG_DIGEST] ? JOB_IMAGE_EXIT_REFUSED : PREPARER_WORKER_LACKS,
-        arena_printf (&self->arena, "%s%s", cause, advice));
+    return fail (self,
+                 (is_denied || is_unknown) && !*self->argv[ARG_DIGEST] ? JOB_IMAGE_EXIT_REFUSED
+                                                                       : PREPARER_WORKER_LACKS,
+                 arena_printf (&self->arena, "%s%s", cause, advice));
 }
 
 /*  ---- the tools ------------------------------------------------------------------------------ */
@@ -115,7 +127,15 @@ static int run (puller_t *self, const char *const words[WORDS_MAX])
     const console_command_t command = {
         arena_copy (&self->arena, words, WORDS_MAX * sizeof (*words)), .quiet = true,
         .tick = self->grows ? show_progress : NULL, .argument = self};
-    const int code = console_run (&self->console, &command);
+    int code = console_run (&self->console, &command);
+    /*  With a digest in the order, the name is right, and a training may depend on this rank. */
+    while (code > 0 && *self->argv[ARG_DIGEST] && is_unreachable (self->console.tail) &&
+           self->retries++ < RETRIES_MAX) {
+        console_set_phase (&self->console,
+                           "waits for the registry of its image, which does not answer");
+        sleep (RETRY_S);
+        code = console_run (&self->console, &command);
+    }
     if (code < 0 || (code && !self->console.tail_size))
         return fail (self, PREPARER_WORKER_LACKS,
                      arena_printf (&self->arena, "%s: %s", words[0],

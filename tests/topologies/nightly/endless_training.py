@@ -24,7 +24,7 @@ for inputs, targets in loader:
     torch.nn.functional.mse_loss(model(inputs), targets).backward()
     optimizer.step()
     with open(f"{folder}/steps/{place}", "a") as steps:
-        print(os.getpid(), file=steps)
+        print(os.environ["NEXUS_TASK_FILE"], file=steps)
     if os.path.exists(f"{folder}/end"):
         break
     time.sleep(0.05)
