@@ -127,6 +127,21 @@ class Page {
       place,
     );
   }
+  // Waits until a row of the table has texts that match these patterns, in the columns with these titles.
+  hasRow(label, cells) {
+    return this.until(
+      `${JSON.stringify(cells)} in ${label}`,
+      (name, wanted) => {
+        const table = document.querySelector(`table[aria-label="${name}"]`);
+        const titles = [...(table?.tHead.rows[0].cells ?? [])].map((cell) => cell.textContent);
+        return [...(table?.tBodies[0].rows ?? [])].some((row) =>
+          Object.entries(wanted).every(([title, text]) => RegExp(`^${text}$`).test(row.cells[titles.indexOf(title)]?.textContent.trim())),
+        );
+      },
+      label,
+      cells,
+    );
+  }
   // Finds and clicks in one step, because the page may change between two.
   async click(text, place = "a, button") {
     await this.until(

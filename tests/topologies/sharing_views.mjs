@@ -12,20 +12,6 @@ process.on("exit", () => tunnel.kill());
 let link;
 for await (const line of createInterface(tunnel.stdout)) if ((link = /http:\S+/.exec(line)?.[0])) break;
 
-// Waits until a row of the table has texts that match these patterns, in the columns with these titles.
-const hasRow = (page, label, cells) =>
-  page.until(
-    `${JSON.stringify(cells)} in ${label}`,
-    (name, wanted) => {
-      const table = document.querySelector(`table[aria-label="${name}"]`);
-      const titles = [...(table?.tHead.rows[0].cells ?? [])].map((cell) => cell.textContent);
-      return [...(table?.tBodies[0].rows ?? [])].some((row) =>
-        Object.entries(wanted).every(([title, text]) => RegExp(`^${text}$`).test(row.cells[titles.indexOf(title)].textContent.trim())),
-      );
-    },
-    label,
-    cells,
-  );
 const fill = (page, name, text) => page.run((n, t) => (document.querySelector(`dialog [name=${n}]`).value = t), name, text);
 
 async function drain(page, deadline) {
@@ -52,7 +38,7 @@ async function seeProtection(page) {
       return new Response(JSON.stringify(answer), { headers: response.headers });
     };
   }, TEXT);
-  await hasRow(page, "Workers", { Protection: "landlock isolated, gaps, paused", Why: TEXT });
+  await page.hasRow("Workers", { Protection: "landlock isolated, gaps, paused", Why: TEXT });
   const { id } = ask("job", "submit", "hold.yaml", "--after", "hold-1", "--image", "localhost/a:1", "--workers", "w1");
   assert.match(String(execFileSync(nexus, ["job", "show", id])), /^Image +localhost\/a:1$/m);
   await page.run((job) => (location.hash = `#/jobs/${job}`), id);
@@ -65,31 +51,31 @@ const browser = await Browser.start(chromium);
 try {
   const page = await browser.open(link);
   await page.click("Jobs", "nav a");
-  await hasRow(page, "Jobs", { Job: "hold-1", Phase: "running", Owner: "ann" });
-  await hasRow(page, "Jobs", { Job: "hold-2", Phase: "queued", Owner: "admin" });
+  await page.hasRow("Jobs", { Job: "hold-1", Phase: "running", Owner: "ann" });
+  await page.hasRow("Jobs", { Job: "hold-2-array", Phase: "queued", Owner: "admin" });
   const demand = { Jobs: 3, Ranks: 12, Together: 4, "Each rank": "8 cores, 2.0 GiB, 1 GPU", Needs: "label disk=ssd, GPU model A100 or H100" };
   await page.click("Queued", ".tabs a");
-  await hasRow(page, "Waiting for workers", demand);
+  await page.hasRow("Waiting for workers", demand);
   await page.click("Workers", "nav a");
-  await hasRow(page, "Workers", { Worker: "w1", Free: "1.5 cores, [0-9.]+ [MGT]iB" });
-  await hasRow(page, "Waiting for workers", demand);
+  await page.hasRow("Workers", { Worker: "w1", Free: "1.5 cores, [0-9.]+ [MGT]iB" });
+  await page.hasRow("Waiting for workers", demand);
   ask("job", "stop", "hold-2-array");
   await page.until("no demand", () => !document.body.innerText.includes("Waiting for workers"));
 
   await seeProtection(page);
 
   await drain(page, "");
-  await hasRow(page, "Workers", { State: "draining", Ranks: 1, Free: "–", Why: "new disk; jobs may finish" });
+  await page.hasRow("Workers", { State: "draining", Ranks: 1, Free: "–", Why: "new disk; jobs may finish" });
   await page.click("Undrain", "main td button");
   await page.click("Return it", "dialog button");
-  await hasRow(page, "Workers", { State: "active" });
+  await page.hasRow("Workers", { State: "active" });
   assert.deepEqual(page.faults, []);
 
   await drain(page, "soon");
   await page.shows("deadline", "dialog .fault");
   await fill(page, "deadline", "2h");
   await page.click("Drain the worker", "dialog button");
-  await hasRow(page, "Workers", { State: "draining", Ranks: 1, Why: "new disk; jobs may finish until .+" });
+  await page.hasRow("Workers", { State: "draining", Ranks: 1, Why: "new disk; jobs may finish until .+" });
   const hours = (ask("worker", "show", "w1").worker.drain_wait.deadline_ms - Date.now()) / 3600000;
   assert.equal(Math.round(hours), 2);
   const { job, tasks } = ask("job", "show", "hold-1");

@@ -2,33 +2,41 @@
 import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { followEvents, isConnected, onEvents } from "./api.js";
+import { JobArray } from "./array.js";
 import { Audit } from "./audit.js";
 import { may, useCaller } from "./caller.js";
+import { Compare } from "./compare.js";
+import { Downloads } from "./download.js";
 import { Events } from "./events.js";
 import { Explorer } from "./explorer.js";
 import { Job } from "./job.js";
-import { Jobs } from "./jobs.js";
+import { Jobs, JobsOfUser } from "./jobs.js";
 import { useResource } from "./live.js";
 import { Masters } from "./masters.js";
 import { Overview } from "./overview.js";
 import { getToken, onSession, signIn, signOut, takeToken, tokenLink } from "./session.js";
 import { Sites } from "./sites.js";
 import { Fault, html } from "./ui.js";
+import { Users } from "./users.js";
+import { Worker } from "./worker.js";
 import { Workers } from "./workers.js";
+
+function showJobs([id, part], choice) {
+  if (!id) return html`<${Jobs} group=${choice} />`;
+  if (id.includes(",")) return html`<${Compare} key=${id} list=${id} />`;
+  if (id.endsWith("-array")) return html`<${JobArray} key=${id} id=${id} group=${choice} />`;
+  return html`<${Job} key=${id} id=${id} part=${part} />`;
+}
 
 // The address is #/NAME/ARGUMENT/PART?CHOICE.
 const VIEWS = [
   { name: "", title: "Overview", show: () => html`<${Overview} />` },
-  {
-    name: "jobs",
-    title: "Jobs",
-    show: ([id, part], choice) =>
-      id ? html`<${Job} key=${id} id=${id} part=${part} />` : html`<${Jobs} group=${choice} />`,
-  },
-  { name: "workers", title: "Workers", show: () => html`<${Workers} />` },
+  { name: "jobs", title: "Jobs", show: showJobs },
+  { name: "workers", title: "Workers", show: ([name]) => (name ? html`<${Worker} key=${name} name=${name} />` : html`<${Workers} />`) },
   { name: "masters", title: "Masters", show: () => html`<${Masters} />` },
   { name: "sites", title: "Sites", show: ([site]) => html`<${Sites} chosen=${site} />` },
   { name: "events", title: "Events", show: (_, choice) => html`<${Events} topic=${choice} />` },
+  { name: "users", title: "Users", show: ([name], choice) => (name ? html`<${JobsOfUser} owner=${name} group=${choice} />` : html`<${Users} />`) },
   { name: "audit", title: "Audit", needs: "readAudit", show: (_, choice) => html`<${Audit} result=${choice} />` },
   { name: "api", title: "API", show: ([operation]) => html`<${Explorer} chosen=${operation} />` },
 ];
@@ -165,6 +173,7 @@ function Frame() {
       ${!isConnected() && html`<${Lost} masters=${status?.masters ?? []} />`}
       ${view.show(rest, choice)}
     </main>
+    <${Downloads} />
     ${help && html`<${Help} close=${() => setHelp(false)} />`}`;
 }
 

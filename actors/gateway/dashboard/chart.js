@@ -1,15 +1,14 @@
 // Curves: a large one that shows the value under the pointer, and a small one for lists.
 import uPlot from "uplot";
-import { useEffect, useRef, useState } from "preact/hooks";
-import { number } from "./format.js";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { number, words } from "./format.js";
 import { html } from "./ui.js";
 
-const HEIGHT = 150;
 const scheme = matchMedia("(prefers-color-scheme: dark)");
 const colour = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
 const short = (value) => (Math.abs(value) >= 10000 ? `${number(value / 1000)}k` : number(value));
 
-function options(width, onCursor) {
+function options(width, height, curves, logarithmic, onCursor) {
   const axis = {
     stroke: () => colour("--quiet"),
     font: "11px system-ui",
@@ -19,11 +18,11 @@ function options(width, onCursor) {
   };
   return {
     width,
-    height: HEIGHT,
+    height,
     legend: { show: false },
     padding: [8, 10, 0, 0],
     cursor: { y: false, drag: { setScale: false }, points: { size: 6 } },
-    scales: { x: { time: false } },
+    scales: { x: { time: false }, y: { distr: logarithmic ? 3 : 1 } },
     axes: [
       {
         ...axis,
@@ -32,29 +31,50 @@ function options(width, onCursor) {
         space: 60,
         values: (_, all) => all.map((v) => (Number.isInteger(v) ? short(v) : "")),
       },
-      { ...axis, size: 46, space: 34, values: (_, all) => all.map(short) },
+      { ...axis, size: logarithmic ? 54 : 46, space: 34, values: (_, all) => all.map((v) => (v == null ? "" : short(v))) },
     ],
     series: [
       {},
-      {
-        stroke: () => colour("--accent"),
+      ...curves.map((_, i) => ({
+        stroke: () => colour(`--run${i}`),
         width: 1.75,
-        points: { show: (plot) => plot.data[0].length < 40, size: 4, fill: () => colour("--accent") },
-      },
+        spanGaps: true,
+        points: { show: (plot) => plot.data[0].length < 40, size: 4, fill: () => colour(`--run${i}`) },
+      })),
     ],
     hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx)] },
   };
 }
 
-export function Chart({ title, steps, values, unit = "" }) {
+// Returns an exponential moving average, without a bias towards zero at its start.
+function smooth(values, weight) {
+  let sum = 0,
+    total = 0;
+  return values.map((value) => {
+    if (!Number.isFinite(value)) return value;
+    sum = sum * weight + value;
+    total = total * weight + 1;
+    return sum / total;
+  });
+}
+
+export const Swatch = ({ index }) => html`<i class="swatch" style=${{ background: `var(--run${index})` }}></i>`;
+
+// curves has one entry for each run: { steps, values }, or undefined if the run lacks this metric.
+function Chart({ title, curves, weight, logarithmic }) {
   const box = useRef(),
     plot = useRef();
   const [at, setAt] = useState();
+  const several = curves.length > 1;
+  const height = several ? 260 : 150;
+  const [lines, data] = useMemo(() => {
+    const smoothed = curves.map(({ steps = [], values = [] } = {}) => [steps, smooth(values, weight)]);
+    const drawn = (value) => (Number.isFinite(value) && (!logarithmic || value > 0) ? value : null);
+    return [smoothed, uPlot.join(smoothed.map(([steps, values]) => [steps, values.map(drawn)]))];
+  }, [...curves, weight]);
   useEffect(() => {
-    plot.current = new uPlot(options(box.current.clientWidth, setAt), [steps, values], box.current);
-    const sizes = new ResizeObserver(([entry]) =>
-      plot.current.setSize({ width: entry.contentRect.width, height: HEIGHT }),
-    );
+    plot.current = new uPlot(options(box.current.clientWidth, height, curves, logarithmic, setAt), data, box.current);
+    const sizes = new ResizeObserver(([entry]) => plot.current.setSize({ width: entry.contentRect.width, height }));
     const redraw = () => plot.current.redraw();
     sizes.observe(box.current);
     scheme.addEventListener("change", redraw);
@@ -64,17 +84,35 @@ export function Chart({ title, steps, values, unit = "" }) {
       plot.current.destroy();
     };
   }, []);
-  useEffect(() => plot.current.setData([steps, values]), [steps, values]);
-  const i = at ?? values.length - 1;
+  useEffect(() => plot.current.setData(data), [data]);
+  const step = data[0][at] ?? Infinity;
+  const shown = lines.map(([steps, values]) => values[steps.findLastIndex((each) => each <= step)]);
   return html`
     <figure class="chart" data-metric=${title}>
       <figcaption>
         <span>${title}</span>
-        <b>${number(values[i])}${unit}</b>
-        <small>${at == null ? "" : `step ${steps[i]}`}</small>
+        ${shown.map((value, i) => html`<b>${several && html`<${Swatch} index=${i} />`}${value === undefined ? "–" : number(value)}</b>`)}
+        <small>${at == null ? "" : `step ${step}`}</small>
       </figcaption>
       <div ref=${box}></div>
     </figure>`;
+}
+
+// Draws a chart for each metric. runs has the curves of each job.
+export function Charts({ runs }) {
+  const [weight, setWeight] = useState(0);
+  const [logarithmic, setLogarithmic] = useState(false);
+  const names = [...new Set(runs.flat().map((curve) => curve.name))];
+  return html`
+    <div class="controls">
+      <label>Smoothing <input type="range" max="0.99" step="0.01" value=${weight} onInput=${(event) => setWeight(Number(event.target.value))} /> ${weight.toFixed(2)}</label>
+      <label><input type="checkbox" onChange=${(event) => setLogarithmic(event.target.checked)} /> Logarithmic</label>
+    </div>
+    <div class="charts">
+      ${names.map((name) => html`
+        <${Chart} key=${name + logarithmic} title=${words(name)} weight=${weight} logarithmic=${logarithmic}
+          curves=${runs.map((curves) => curves.find((curve) => curve.name === name))} />`)}
+    </div>`;
 }
 
 export function Sparkline({ values, label }) {

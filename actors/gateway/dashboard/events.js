@@ -15,7 +15,7 @@ const TOPICS = [
   ["anomaly", "Anomalies"],
   ["scaling", "Scaling"],
 ];
-const LINKS = { worker: "#/workers", master: "#/masters", site: "#/sites", anomaly: "#/events?anomaly", scaling: "#/workers" };
+const LINKS = { master: "#/masters", site: "#/sites", anomaly: "#/events?anomaly", scaling: "#/workers" };
 
 const columns = [
   {
@@ -27,7 +27,7 @@ const columns = [
     title: "What",
     class: "name",
     show: (event) => html`
-      <a href=${LINKS[event.topic] ?? `#/jobs/${encodeURIComponent(event.name)}`}>${event.name}</a>
+      <a href=${LINKS[event.topic] ?? `#/${event.topic === "worker" ? "workers" : "jobs"}/${encodeURIComponent(event.name)}`}>${event.name}</a>
       ${event.rank >= 0 && html` <small>rank ${event.rank}</small>`}`,
   },
   { title: "State", class: "slim", show: (event) => html`<${State} is=${event.state} />` },

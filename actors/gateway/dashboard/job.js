@@ -1,23 +1,25 @@
 // A job: what it does, why it waits, its curves, ranks and output.
 import { post } from "./api.js";
 import { mayStop, useCaller } from "./caller.js";
-import { Chart } from "./chart.js";
-import { bytes, clock, date, duration, plural, price, words } from "./format.js";
+import { Charts } from "./chart.js";
+import { bytes, clock, date, duration, plural, price } from "./format.js";
 import { useResource } from "./live.js";
 import { Log } from "./log.js";
 import { hasRun, ranksOf, Shares } from "./membership.js";
 import { useCurves } from "./metrics.js";
+import { isZero, Outputs, storedRuns } from "./outputs.js";
 import { Paths } from "./paths.js";
 import { Profile } from "./profile.js";
 import { Ago, AskButton, Cut, Duration, Empty, Facts, Fault, html, Section, State, Table, Tabs } from "./ui.js";
 
-/** Returns a fact for each list of jobs that the job waits for. An array has no page. */
+export const JobLinks = ({ ids }) => ids.map((id, i) => html`${i ? ", " : ""}<a href=${`#/jobs/${encodeURIComponent(id)}`}>${id}</a>`);
+
+/** Returns a fact for each list of jobs that the job waits for. */
 function describeAfter(spec) {
   const lists = { "After success of": spec.after, "After end of": spec.after_any, "After failure of": spec.after_failure };
-  const link = (id) => (id.endsWith("-array") ? id : html`<a href=${`#/jobs/${id}`}>${id}</a>`);
   return Object.entries(lists)
     .filter(([, ids]) => ids?.length)
-    .map(([title, ids]) => [title, html`${ids.map((id, i) => html`${i ? ", " : ""}${link(id)}`)}`]);
+    .map(([title, ids]) => [title, html`<${JobLinks} ids=${ids} />`]);
 }
 
 function describeConstraints({ constraints }) {
@@ -32,7 +34,6 @@ const phaseOf = (task) => (task.lost ? "lost" : isVacant(task) ? "vacant" : task
 // The message of a job that runs or has succeeded says nothing new, unless it waits.
 export const whyOf = (job) =>
   job.reason === "Preparing" ? `Preparing ${job.message}` : ["running", "succeeded"].includes(job.phase) && job.reason !== "NoProgress" ? "" : job.message;
-const isZero = (key) => !key || /^0+$/.test(key);
 
 function StopButton({ job }) {
   const { stop, gang } = job.spec;
@@ -72,10 +73,9 @@ function Ranks({ detail }) {
     <//>`;
 }
 
-// Names the outputs that do not fit on the masters. A later run on the same worker replaces those of an earlier one.
+// Names the outputs that do not fit on the masters.
 function Kept({ task }) {
-  const stored = task.runs.filter((run) => !isZero(run.outputs) || run.kept.files);
-  return [...new Map(stored.map((run) => [run.worker, run])).values()]
+  return storedRuns(task)
     .filter((run) => run.kept.files)
     .map(
       ({ kept, worker_name }) => html`
@@ -121,6 +121,7 @@ const PARTS = [
   ["time", "Where the time goes"],
   ["paths", "Paths"],
   ["events", "Events"],
+  ["outputs", "Outputs"],
   ["specification", "Specification"],
 ];
 
@@ -150,7 +151,7 @@ export function Job({ id, part }) {
       ["Submitted", html`<${Ago} at=${job.submitted_ms} />${job.owner && ` by ${job.owner}`}`],
       [over ? "Took" : "Runs for", html`<${Duration} from=${job.started_ms} to=${job.ended_ms} />`],
       ["Ranks", describeSize(data)],
-      !!job.array_id && ["Array", `${job.array_id}, index ${job.array_index}`],
+      !!job.array_id && ["Array", html`<${JobLinks} ids=${[job.array_id]} />, index ${job.array_index}`],
       ...describeAfter(job.spec),
       !!describeConstraints(job.spec) && ["Requires", describeConstraints(job.spec)],
       job.spec.constraints?.workers?.length > 0 && ["Trusts", job.spec.constraints.workers.join(", ")],
@@ -166,9 +167,7 @@ export function Job({ id, part }) {
       data.cost.priced && [over ? "Cost" : "Cost so far", describeCost(data.cost, over)],
       job.restarts > 0 && ["Restarts", job.restarts],
     ]} />
-    <div class="charts">
-      ${curves.map((curve) => html`<${Chart} key=${curve.name} title=${words(curve.name)} ...${curve} />`)}
-    </div>
+    ${curves.length > 0 && html`<${Charts} runs=${[curves]} />`}
     <div class="halves">
       <${Ranks} detail=${data} />
       <${Log} job=${id} ranks=${tasks.filter(hasRun).map((task) => task.rank)} />
@@ -179,6 +178,7 @@ export function Job({ id, part }) {
       ${chosen === "time" && html`<${Profile} job=${id} runs=${phase === "running"} />`}
       ${chosen === "paths" && html`<${Paths} job=${id} />`}
       ${chosen === "events" && html`<${Events} job=${id} />`}
+      ${chosen === "outputs" && html`<${Outputs} job=${job} tasks=${tasks} />`}
       ${chosen === "specification" && html`<${Specification} job=${job} />`}
     </section>`;
 }

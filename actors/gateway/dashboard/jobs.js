@@ -1,12 +1,13 @@
 // The list of jobs, a page at a time.
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
+import { COMPARED_MAX } from "./compare.js";
 import { Demand } from "./demand.js";
 import { ended, whyOf } from "./job.js";
+import { describeMembers, PAGE, readRows } from "./job_rows.js";
 import { useResource } from "./live.js";
 import { range } from "./membership.js";
 import { Ago, Cut, Duration, Fault, html, State, Table, Tabs } from "./ui.js";
 
-const PAGE = 100;
 const GROUPS = [
   ["all", "All", []],
   ["running", "Running", ["running", "restarting", "recovering", "stopping"]],
@@ -21,7 +22,7 @@ const columns = [
   {
     title: "Why",
     class: "grows wide",
-    show: (job) => html`<${Cut}>${whyOf(job)}<//>`,
+    show: (job) => html`<${Cut}>${job.detail ? describeMembers(job.detail) : whyOf(job)}<//>`,
   },
   { title: "Owner", class: "slim wide", show: (job) => job.owner || "–" },
   { title: "Ranks", class: "slim right wide", show: (job) => range(job.spec.gang) },
@@ -34,33 +35,55 @@ const columns = [
 ];
 export const jobLink = (job) => `#/jobs/${encodeURIComponent(job.id)}`;
 
-export function Jobs({ group = "all" }) {
-  const [cursors, setCursors] = useState([]); // of this page and those before it
-  const [text, setText] = useState("");
-  const box = useRef();
-  useEffect(() => setCursors([]), [group]);
-  const phases = GROUPS.find(([name]) => name === group)?.[2] ?? [];
-  const query = new URLSearchParams({ limit: PAGE, reverse: true, phase: phases.join(), cursor: cursors.at(-1) ?? "" });
-  if (text) query.set("search", text);
-  const { data, error } = useResource(`/api/v1/jobs?${query}`, { matches: (event) => event.topic === "job" });
-  const { data: status } = useResource("/api/v1/cluster/status", { matches: (event) => event.topic === "job" });
-  const amount = (list) =>
-    status ? (list.length ? list.reduce((sum, phase) => sum + status.jobs[phase], 0) : status.jobs.total) : 0;
+const indexColumn = { title: "Index", class: "slim right", show: (job) => job.array_index };
+const onJob = { matches: (event) => event.topic === "job" };
+
+function compareColumn(chosen, setChosen) {
+  const box = ({ id }) => html`
+    <label><input type="checkbox" aria-label=${`Compare ${id}`} checked=${chosen.includes(id)}
+      disabled=${chosen.length === COMPARED_MAX && !chosen.includes(id)}
+      onChange=${({ target: { checked } }) => setChosen((old) => (checked ? [...old, id] : old.filter((other) => other !== id)))} /></label>`;
+  const title = chosen.length > 1 ? html`<a href=${`#/jobs/${chosen.join()}`}>Compare ${chosen.length}</a>` : "Compare";
+  return { title, class: "slim right", show: (job) => !job.detail && box(job) };
+}
+
+export function Jobs({ group }) {
+  const [search, setSearch] = useState("");
+  const [owner, setOwner] = useState("");
   return html`
     <div class="title">
       <h1>Jobs</h1>
-      <input type="search" class="search" placeholder="Find a job  /" aria-label="Find a job" ref=${box}
-        value=${text} onInput=${(event) => {
-          setText(event.target.value);
-          setCursors([]);
-        }} />
+      <input type="search" class="search" placeholder="Find a job  /" aria-label="Find a job" onInput=${(event) => setSearch(event.target.value.trim())} />
+      <input type="search" class="owner" placeholder="Owner" aria-label="Owner" onInput=${(event) => setOwner(event.target.value.trim())} />
     </div>
+    <${JobList} filter=${{ ...(search && { search }), ...(owner && { owner }) }} group=${group} />`;
+}
+
+export const JobsOfUser = ({ owner, group }) => html`
+  <div class="title"><h1><a href="#/users">Users</a> <span>/</span> ${owner}</h1></div>
+  <${JobList} filter=${{ owner }} group=${group} />`;
+
+// filter has parameters of listJobs.
+export function JobList({ filter, group = "all" }) {
+  const phases = GROUPS.find(([name]) => name === group)?.[2] ?? [];
+  const query = String(new URLSearchParams({ ...filter, limit: PAGE, reverse: true, phase: phases.join() }));
+  const [paging, setPaging] = useState({});
+  const cursors = paging[query] ?? []; // of this page and those before it
+  const setCursors = (list) => setPaging({ [query]: list });
+  const [chosen, setChosen] = useState([]);
+  const filtered = Object.keys(filter).length > 0;
+  const { data, error } = useResource(`/api/v1/jobs?${query}&cursor=${cursors.at(-1) ?? ""}`, filter.array ? onJob : { ...onJob, read: readRows });
+  const { data: status } = useResource(!filtered && "/api/v1/cluster/status", onJob);
+  const amount = (list) => status && (list.length ? list.reduce((sum, phase) => sum + status.jobs[phase], 0) : status.jobs.total);
+  const shown = [...(filter.array ? columns.toSpliced(1, 0, indexColumn) : columns), compareColumn(chosen, setChosen)];
+  return html`
     <${Tabs} items=${GROUPS.map(([name, title, list]) => [name, title, amount(list)])} chosen=${group}
-      address=${(name) => `#/jobs?${name}`} label="Phase" />
+      address=${(name) => `${location.hash.split("?")[0]}?${name}`} label="Phase" />
     <${Fault} error=${error} />
-    ${group === "queued" && html`<${Demand} />`}
-    <${Table} tall label="Jobs" columns=${columns} rows=${data?.jobs} id=${(job) => job.id} link=${jobLink}
-      empty=${text || group !== "all" ? "No job matches" : html`No job yet. Submit one: <code>nexus job submit train.py --ranks 4</code>`} />
+    ${group === "queued" && !filtered && html`<${Demand} />`}
+    <${Table} tall label="Jobs" columns=${shown} rows=${data?.jobs} id=${(job) => job.id}
+      link=${(job) => jobLink(job) + (job.detail ? `?${group}` : "")}
+      empty=${filtered || group !== "all" ? "No job matches" : html`No job yet. Submit one: <code>nexus job submit train.py --ranks 4</code>`} />
     ${
       (cursors.length > 0 || data?.next) &&
       html`

@@ -6,7 +6,7 @@ import { onSession } from "./session.js";
 const PAUSE_MS = 100; // between two requests for the same thing, however many events there are
 const SHARE = 4; // and at least so many times as long as the master took for the answer
 const KEPT_MAX = 50; // answers, so that a view that was open before appears at once
-const sources = new Map(); // by path: { users, state: { data, error }, running, again, timer }
+const sources = new Map(); // by path: { users, read, state: { data, error }, running, again, timer }
 
 function find(path) {
   const source = sources.get(path) ?? { path, users: new Set(), state: {} };
@@ -27,7 +27,7 @@ async function load(source) {
   await visible();
   const start = performance.now();
   try {
-    source.state = { data: await get(source.path) };
+    source.state = { data: await source.read(source.path) };
   } catch (error) {
     source.state = { data: source.state.data, error };
   }
@@ -49,11 +49,11 @@ onEvents((events) => {
 
 // Reads a path of the API: after each event that matches, and at least every so many ms. Returns
 // { data, error }. The data stays there while it is read again.
-export function useResource(path, { matches = () => true, every = 5000 } = {}) {
+export function useResource(path, { matches = () => true, every = 5000, read = get } = {}) {
   const [[shownPath, state], setState] = useState([]);
   useEffect(() => {
     if (!path) return undefined;
-    const source = find(path);
+    const source = Object.assign(find(path), { read });
     const user = { matches, every, show: (next) => setState([path, next]) };
     source.users.add(user);
     user.show(source.state);

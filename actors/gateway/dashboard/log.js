@@ -1,15 +1,23 @@
-// The output of a job's ranks, which follows.
+// The output of a job's ranks, which follows; its search and its download.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { call, sleep, visible } from "./api.js";
-import { clock } from "./format.js";
+import { download, readPiece } from "./download.js";
+import { clock, count, plural } from "./format.js";
 import { html } from "./ui.js";
 
 const LINES_MAX = 5000; // in the page; older ones go
 const WAIT_MS = 20000;
 
+const linesPath = (job, rank) => `/api/v1/jobs/${encodeURIComponent(job)}/lines?rank=${rank}`;
+
 // A line is "RANK.ATTEMPT TIME TEXT".
-function element(line) {
+function parse(line) {
   const [, rank, attempt, time, text] = /^(\d+)\.(\d+) (\S+) ?(.*)$/s.exec(line) ?? [, "", "0", "", line];
+  return { rank, attempt, time, text: text.replace(/\x1b\[[0-9;?]*[A-Za-z]/g, "").replace(/^.*\r(?=.)/s, "") };
+}
+const parseAll = (text) => (text ? text.replace(/\n$/, "").split("\n").map(parse) : []);
+
+function element({ rank, attempt, time, text }) {
   const row = document.createElement("div");
   const from = document.createElement("b");
   const when = document.createElement("time");
@@ -18,7 +26,7 @@ function element(line) {
   from.style.setProperty("--hue", (220 + Number(rank) * 137) % 360);
   when.textContent = time === "-" ? "" : clock(Date.parse(time));
   when.title = time;
-  row.append(from, when, text.replace(/\x1b\[[0-9;?]*[A-Za-z]/g, "").replace(/^.*\r(?=.)/s, ""));
+  row.append(from, when, text);
   return row;
 }
 
@@ -29,10 +37,10 @@ async function follow(job, rank, signal, add, say) {
   while (!signal.aborted) {
     await visible();
     try {
-      const path = `/api/v1/jobs/${encodeURIComponent(job)}/lines?rank=${rank}&wait=${WAIT_MS}&${query}`;
+      const path = `${linesPath(job, rank)}&wait=${WAIT_MS}&${query}`;
       const response = await call(path, { signal, wait: WAIT_MS });
       const text = await response.text();
-      if (text) add(text.replace(/\n$/, "").split("\n"));
+      if (text) add(parseAll(text));
       say(response.headers.get("X-Nexus-Missing") ?? "");
       next = response.headers.get("X-Nexus-Next");
       if (!next) return say("");
@@ -48,9 +56,48 @@ async function follow(job, rank, signal, add, say) {
   }
 }
 
+// Yields the output from its start until now, in whole lines. Calls missing (why) if a part cannot be read.
+async function* readAll(job, rank, signal, missing) {
+  let next = "";
+  do {
+    const { headers, data } = await readPiece(`${linesPath(job, rank)}&max=1048576&next=${encodeURIComponent(next)}`, signal);
+    signal.throwIfAborted();
+    if (headers.get("X-Nexus-Missing")) missing(headers.get("X-Nexus-Missing"));
+    yield data;
+    next = headers.get("X-Nexus-More") === "true" && headers.get("X-Nexus-Next");
+  } while (next);
+}
+
+async function search(job, rank, signal, add, say, wanted) {
+  let found = 0,
+    gap = "";
+  say("Searching…");
+  await sleep(200); // the user may still be typing
+  try {
+    for await (const piece of readAll(job, rank, signal, (why) => (gap = why))) {
+      const lines = parseAll(new TextDecoder().decode(piece)).filter(({ text }) => text.toLowerCase().includes(wanted));
+      found += lines.length;
+      add(lines);
+    }
+  } catch (error) {
+    gap = error.message;
+  }
+  if (signal.aborted) return;
+  say(`Found ${plural(found, "line")}${found > LINES_MAX ? `; these are the last ${count(LINES_MAX)}` : ""}.${gap && ` The search is incomplete: ${gap}`}`);
+}
+
+function save(job, rank) {
+  const fail = (why) => {
+    throw new Error(why);
+  };
+  const name = rank < 0 ? `${job}.log` : `${job}.${rank}.log`;
+  download({ name, read: (signal) => readAll(job, rank, signal, fail), command: `nexus job logs ${job}` });
+}
+
 export function Log({ job, ranks }) {
   const box = useRef();
   const [rank, setRank] = useState(-1);
+  const [wanted, setWanted] = useState("");
   const [note, setNote] = useState("");
   const [follows, setFollows] = useState(true);
   const sticks = useRef(true);
@@ -60,7 +107,8 @@ export function Log({ job, ranks }) {
   useEffect(() => {
     const stop = new AbortController();
     box.current.replaceChildren();
-    follow(
+    setNote("");
+    (wanted ? search : follow)(
       job,
       rank,
       stop.signal,
@@ -71,9 +119,10 @@ export function Log({ job, ranks }) {
         if (sticks.current) stick();
       },
       setNote,
+      wanted,
     );
     return () => stop.abort();
-  }, [job, rank]);
+  }, [job, rank, wanted]);
   function scrolled(event) {
     const { scrollTop, clientHeight, scrollHeight } = event.target;
     sticks.current = scrollTop + clientHeight > scrollHeight - 20;
@@ -83,6 +132,7 @@ export function Log({ job, ranks }) {
     <section class="panel output">
       <header>
         <h2>Output</h2>
+        <input type="search" placeholder="Search" aria-label="Search the output" onInput=${(event) => setWanted(event.target.value.toLowerCase())} />
         ${
           ranks.length > 1 &&
           html`
@@ -94,6 +144,7 @@ export function Log({ job, ranks }) {
           </label>`
         }
         ${!follows && html`<button onClick=${stick}>Follow</button>`}
+        <button onClick=${() => save(job, rank)}>Download</button>
       </header>
       <div class="log" ref=${box} onScroll=${scrolled} tabindex="0" role="log" aria-label="Output"></div>
       ${note && html`<footer class="note">${note}</footer>`}

@@ -120,7 +120,7 @@ export function Table({ label, columns, rows, id, link, empty = "None", tall }) 
 }
 
 function open(event, address) {
-  if (event.target.closest("a, button") || String(getSelection())) return;
+  if (event.target.closest("a, button, label") || String(getSelection())) return;
   location.hash = address;
 }
 

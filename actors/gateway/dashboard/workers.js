@@ -35,7 +35,7 @@ const drainRequest = (form) => ({
   ...(form.get("deadline")?.trim() && { deadline: form.get("deadline").trim() }),
 });
 
-function Drain({ status }) {
+export function Drain({ status }) {
   const { worker } = status;
   if (worker.drain)
     return html`
@@ -50,7 +50,7 @@ function Drain({ status }) {
     <//>`;
 }
 
-const state = ({ worker, alive, suspended }) =>
+export const stateOf = ({ worker, alive, suspended }) =>
   suspended ? "suspended" : worker.state !== "active" ? worker.state : !alive ? "unreachable" : worker.mark?.reason ? "marked" : "active";
 
 function describeWait({ drain_wait: wait, reason, state }) {
@@ -59,6 +59,9 @@ function describeWait({ drain_wait: wait, reason, state }) {
   return `${reason}; jobs may finish${wait.deadline_ms ? ` until ${date(wait.deadline_ms)}` : ""}`;
 }
 
+export const whyOf = ({ worker, suspended }) =>
+  suspended || describeWait(worker) || worker.reason || worker.mark?.reason || worker.gpus.find((gpu) => gpu.fault)?.fault || worker.rotation_waits;
+
 function Protection({ sandbox = "unknown", isolated, gaps, no_images, users, one_user, paused }) {
   const notes = [isolated && "isolated", gaps && "gaps", paused && "paused"];
   const details = [gaps, no_images && `No images: ${no_images}`, users?.length && `Only for ${users.join(", ")}`, one_user && "One user at a time"];
@@ -66,8 +69,8 @@ function Protection({ sandbox = "unknown", isolated, gaps, no_images, users, one
 }
 
 const columns = (caller) => [
-  { title: "Worker", class: "name", show: ({ worker }) => worker.name },
-  { title: "State", class: "slim", show: (status) => html`<${State} is=${state(status)} />` },
+  { title: "Worker", class: "name", show: ({ worker }) => html`<a href=${`#/workers/${encodeURIComponent(worker.name)}`}>${worker.name}</a>` },
+  { title: "State", class: "slim", show: (status) => html`<${State} is=${stateOf(status)} />` },
   { title: "Site", class: "slim wide", show: ({ worker }) => worker.site },
   { title: "Ranks", class: "slim right", show: ({ tasks }) => tasks },
   { title: "Aggregators", class: "slim right wide", show: ({ shards }) => shards },
@@ -93,8 +96,7 @@ const columns = (caller) => [
   {
     title: "Why",
     class: "grows wide",
-    show: ({ worker, suspended }) =>
-      html`<${Cut}>${suspended || describeWait(worker) || worker.reason || worker.mark?.reason || worker.gpus.find((gpu) => gpu.fault)?.fault || worker.rotation_waits || worker.protection?.gaps}<//>`,
+    show: (status) => html`<${Cut}>${whyOf(status) || status.worker.protection?.gaps}<//>`,
   },
   { title: "", class: "slim right", show: (status) => mayManage(caller, status.worker) && html`<${Drain} status=${status} />` },
 ];
