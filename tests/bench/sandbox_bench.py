@@ -4,6 +4,8 @@ A program prints the time at which it runs. Each row has the time from the start
 The peer is bubblewrap, with similar namespaces. Then a worker pulls an image with so many GB of random bytes.
 """
 
+# ruff: noqa: S602
+# The commands are those that a user would type, and have no foreign text.
 from __future__ import annotations
 
 import os

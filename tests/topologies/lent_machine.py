@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 
 DEVICES = """
-mount -t tmpfs dev /mnt && cd /mnt && mkdir shm pts && ln -s /proc/self/fd fd && ln -s fd/2 stderr
+mount -t tmpfs -o mode=755 dev /mnt && cd /mnt && mkdir shm pts && ln -s /proc/self/fd fd && ln -s fd/2 stderr
 touch nvidiactl nvidia0 nvidia1 nvidia3 video0 null zero urandom
 for name in null zero urandom; do mount --bind /dev/$name $name; done
 mount --no-mtab --move /mnt /dev

@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154
+# shellcheck shell=bash disable=SC2154,SC2034
 # A cluster whose worker runs on a machine that somebody has lent. Source it after setup_lib.sh. Test doubles stand for its GPUs.
 unshare --user --map-root-user --mount mount -t tmpfs none /mnt 2>/dev/null || { echo "skipped: needs user namespaces"; exit 77; }
 start_cluster --masters 1 --workers 0 --sites 1

@@ -394,11 +394,11 @@ static void log_protection (const sandbox_t *self, log_t *log, int reason)
 /*  Allows the user of tasks to pass through the worker's directories. The files in them stay private. */
 static int open_path (sandbox_t *self, nexus_error_t *error)
 {
-    static const char *const folders[] = {"", "/tasks", "/" CACHE_FOLDER};
+    static const char *const folders[] = {"", "tasks", CACHE_FOLDER};
     const char *dir = self->files.real_dir;
     for (size_t i = 0; i < sizeof (folders) / sizeof (*folders); i++)
-        if (chmod (arena_printf (&self->arena, "%s%s", dir, folders[i]), 0711))
-            return nexus_error_set (error, NEXUS_IO, "cannot let tasks into %s%s: %s", dir,
+        if (chmod (arena_printf (&self->arena, "%s/%s", dir, folders[i]), 0711))
+            return nexus_error_set (error, NEXUS_IO, "cannot let tasks into %s/%s: %s", dir,
                                     folders[i], strerror (errno));
     const int reason = probe (self, false, NULL);
     return reason ? nexus_error_set (error, NEXUS_DENIED,

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # A training with DiLoCo in an image of Debian 11 with PyTorch, on a portable worker without root. It has the same bits
 # if a rank is killed and the worker restarts. tests/run prepares what it needs.
-# shellcheck disable=SC1091,SC2154
+# shellcheck disable=SC1091,SC2154,SC2119
 . "$(dirname "$0")/../setup_lib.sh"
 if [ "$(id -u)" != 0 ] || ! compgen -G "$root/build/portable/nexus-*.tar.gz" >/dev/null; then
     echo "skipped: needs root, and cmake/portable/build"
