@@ -12,6 +12,7 @@ import yaml
 from conftest import until
 
 transformers = pytest.importorskip("transformers")
+pytestmark = pytest.mark.nightly
 
 EXAMPLE = Path(__file__).parents[2] / "docs/examples/trainer"
 
