@@ -17,6 +17,7 @@
 #include <pthread.h>
 #include <setjmp.h>
 #include <stdarg.h>
+#include <sys/epoll.h>
 #include <sys/stat.h>
 
 #include <cmocka.h>
@@ -427,26 +428,31 @@ static void tls_get (tls_t *self, const char *token, const char *key)
 static size_t count_earlier (const fixture_t *fixture, size_t count)
 {
     tls_t viewers[8], last;
-    struct pollfd fds[8];
+    struct epoll_event events[9];
+    const int order = epoll_create1 (0); /* lists sockets in the order in which they got data */
     /*  In TLS 1.2 the server sends nothing before its response. */
     const char *priorities = "NORMAL:-VERS-ALL:+VERS-TLS1.2";
     for (size_t i = 0; i < count; i++) {
         assert_true (tls_open (&viewers[i], fixture, priorities));
         tls_get (&viewers[i], viewer, "long");
-        fds[i] = (struct pollfd){.fd = viewers[i].fd, .events = POLLIN};
+        epoll_ctl (order, EPOLL_CTL_ADD, viewers[i].fd, &(struct epoll_event){EPOLLIN, {.fd = -1}});
     }
     assert_true (tls_open (&last, fixture, priorities));
     usleep (100000); /* the gateway has the others now */
+    epoll_ctl (order, EPOLL_CTL_ADD, last.fd, &(struct epoll_event){EPOLLIN, {.fd = last.fd}});
     tls_get (&last, admin, "last");
     assert_int_equal (poll (&(struct pollfd){.fd = last.fd, .events = POLLIN}, 1, 20000), 1);
-    int begun = poll (fds, count, 0);
+    int begun = 0;
+    for (int ready = epoll_wait (order, events, 9, 0); begun < ready && events[begun].data.fd < 0;)
+        begun++;
+    close (order);
     for (size_t i = 0; i < count; i++)
         tls_close (&viewers[i]);
     tls_close (&last);
     return (size_t)begun;
 }
 
-/*  Long answers of a viewer do not delay an admin. This client may be slow to notice its answer, so
+/*  Long answers of a viewer do not delay an admin. The gateway may be slow to send that answer, so
     it tries again. */
 static void test_admin_first (void **state)
 {
