@@ -261,13 +261,14 @@ static int fail_exec (const plan_t *plan, int reason, nexus_error_t *error)
             error, NEXUS_IO,
             "cannot set up the sandbox of the task: %s; see `tasks:` in the worker's configuration",
             strerror (-reason));
+    if (plan->confined.image && plan->workdir != plan->confined.dir)
+        return nexus_error_set (error, NEXUS_IO,
+                                "cannot run %s in the workdir %s: %s: the image must have both",
+                                plan->program, plan->workdir, strerror (reason));
     if (plan->confined.image)
-        return nexus_error_set (
-            error, NEXUS_IO, "cannot run %s in its image: %s%s", plan->program, strerror (reason),
-            reason == ENOEXEC                     ? ": the image may be for another processor"
-            : reason != ENOENT                    ? ""
-            : plan->workdir == plan->confined.dir ? ": the image lacks it, or its interpreter"
-                                                  : ": the image lacks it, or the job's workdir");
+        return nexus_error_set (error, NEXUS_IO, "cannot run %s in its image: %s%s", plan->program,
+                                strerror (reason),
+                                reason == ENOENT ? ": the image lacks it, or its interpreter" : "");
     const char *hint = reason != ENOENT && reason != ENOTDIR ? ""
                        : dir < 0 ? ": the job's workdir does not exist on this worker"
                        : exists ? ": the interpreter in its first line (#!) does not exist, or the "
@@ -480,7 +481,8 @@ static int confine (const launch_config_t *config, const task_order_t *order,
     if (knows_devices || !request->job_gpus.count)
         confined->gpus = arena_copy (arena, &devices, sizeof (devices));
     if (setup)
-        confined->cache = cache_owner_folder (config->dir, order->owner, arena);
+        confined->cache =
+            cache_owner_folder (config->dir, order->owner, sandbox_user (config->sandbox), arena);
     if (setup && *setup->image_digest)
         confined->image = cache_image_folder (confined->cache, setup->image_digest, arena);
     const char *const folders[] = {confined->dir, confined->cache, NULL};

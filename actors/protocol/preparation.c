@@ -31,7 +31,8 @@ const char *preparation_describe (const task_t *tasks, size_t count, arena_t *ar
     size_t runs = first->runs.count;
     const char *text =
         arena_printf (arena, "rank %" PRIu64 " on worker %s: %s", first->rank,
-                      runs ? first->runs.items[runs - 1].worker_name : "", first->reason);
+                      runs ? first->runs.items[runs - 1].worker_name : "",
+                      first->reason && *first->reason ? first->reason : "makes its directory");
     if (!others || !text)
         return text;
     return arena_printf (arena, "%s; %zu more %s preparing", text, others,

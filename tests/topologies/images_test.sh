@@ -42,6 +42,12 @@ says "1 has one"
 ! grep pulling "$work/said" || fail "the image was in the cache"
 rm requirements.txt
 
+echo "== a missing workdir, and an empty name"
+echo '{name: job, command: [sh], workdir: /no/folder, restart: {attempts: 0}}' >job.yaml
+run 1 job.yaml "${base[@]}"
+says "workdir /no/folder: No such file"
+expect 64 "image: .*empty value" "$nexus" job submit job.yaml --image ""
+
 echo "== the tag moves, and so does a rank"
 begin 'echo "attempt $NEXUS_ATTEMPT has $(cat /version)"; exec sleep 600' "${base[@]}"
 await_log "$id" "attempt 0 has one"
@@ -75,6 +81,12 @@ echo alice:s3cret:x | "$nexus" secret set REGISTRY_LOGIN
 job 0 'cat /version' --image "$private/team/base:v1" --secret REGISTRY_LOGIN
 # Another user does not get it from the cache.
 NEXUS_TOKEN=$("$nexus" token create bob --role submitter 2>/dev/null) fails_at_once "authentication required" --image "$private/team/base@$digest"
+
+echo "== another processor"
+umoci config --image "$image" --architecture s390x
+push team/base:other
+job 1 true --image "$registry/team/base:other"
+says "it is for s390x, and this worker is"
 until_true 60 "the other images to go" has_images 1
 "$nexus" job stop "$old"
 until_true 60 "the last image to go" has_images 0

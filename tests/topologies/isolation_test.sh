@@ -103,11 +103,15 @@ attack 1 "$(id -u)"
 [ "$(id -u)" = 0 ] || exit 0
 
 grep -q "set tasks.user" "$dir/w1/node.log" || fail "no warning that tasks run as root"
+# The cache of environments that root leaves must not hinder the next user.
+set_up() { expect 0 succeeded "$nexus" job submit - --wait <<<"{name: setup, setup: 'id -un >user', command: [grep, $1, user]}"; }
+set_up root
 "$nexus" down >/dev/null
 sed -i 's/^tasks:$/&\n  user: nobody/' "$dir/w1/worker.yaml"
 : >"$dir/w1/node.log"
 start_cluster --masters 1 --workers 1 --sites 1
-attack 2 "$(id -u nobody)"
+attack 3 "$(id -u nobody)"
+set_up nobody
 ! grep -q "tasks.user" "$dir/w1/node.log" || fail "a warning without a reason"
 
 # A worker without privileges. The program's directory may not be readable for every user.

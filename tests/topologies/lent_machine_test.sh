@@ -101,7 +101,11 @@ fi
 
 echo "== neither"
 name=refused expect 77 "add --allow-unprotected" worker_with none --isolate
-lend none --isolate --allow-unprotected
+! grep "python3 on the PATH" "$dir/$name/node.log" || fail "a warning without a reason"
+mkdir "$work/broken"
+ln -s /bin/false "$work/broken/python3"
+PATH=$work/broken:$PATH lend none --isolate --allow-unprotected
+expect 0 "python3 on the PATH gives no answer.*$work/broken" cat "$dir/$name/node.log"
 NEXUS_TOKEN=$bob begin 'echo runs; exec sleep 600'
 neighbour=$id
 await_log "$neighbour" runs

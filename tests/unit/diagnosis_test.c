@@ -157,7 +157,10 @@ static void test_the_job_does_not_run (void **state)
     tasks[2].runs.items = &(task_run_t){.worker_name = "w2"};
     tasks[2].runs.count = 1;
     expect ("The job is preparing rank 2 on worker w2: runs its setup; 1 more rank is preparing.");
-    tasks[2].preparing = tasks[3].preparing = false;
+    tasks[3].preparing = false;
+    tasks[2].reason = "";
+    expect ("The job is preparing rank 2 on worker w2: makes its directory.");
+    tasks[2].preparing = false;
     tasks[2].phase = TASK_WAITING;
     expect ("Rank 2 is not running: the others wait.");
     for (size_t i = 0; i < 4; i++)

@@ -58,7 +58,7 @@ static int fill (const sandbox_t *self, enclosure_t *enclosure, bool isolates, c
     if (!isolates || !owner)
         return 0;
     arena_t arena = {.limit = 0};
-    const char *folder = cache_owner_folder (self->files.real_dir, owner, &arena);
+    const char *folder = cache_owner_folder (self->files.real_dir, owner, &self->user, &arena);
     const bool fails = (mkdir (folder, 0700) && errno != EEXIST) || give_folder (self, folder) ||
                        enclosure_make_home (enclosure, folder) ||
                        task_user_give (&self->user, enclosure->fds[ENCLOSURE_HOME]) ||
@@ -441,7 +441,7 @@ static int prepare (sandbox_t *self, log_t *log, nexus_error_t *error)
     self->scratch = arena_printf (&self->arena, "%s/" ENCLOSURE_FOLDER, self->files.real_dir);
     self->stage = arena_printf (&self->arena, "%s/stage", self->scratch);
     if (config->isolate)
-        self->python = shown_files_add_python (&self->view);
+        self->python = shown_files_add_python (&self->view, log);
     const int reason = choose_kind (self);
     if (config->isolate && !self->protection.isolated && !config->allow_unprotected)
         return nexus_error_set (

@@ -158,7 +158,7 @@ void shown_files_add_system (view_t *view, const installation_t *nexus)
 
 /*  ---- programs --------------------------------------------------------------------------- */
 
-python_places_t shown_files_add_python (view_t *view)
+python_places_t shown_files_add_python (view_t *view, log_t *log)
 {
     char line[PATH_MAX];
     const char *first[2] = {NULL}, *found = find_folder_of (view, "python3");
@@ -172,6 +172,11 @@ python_places_t shown_files_add_python (view_t *view)
     }
     if (answer)
         pclose (answer);
+    if (found && !first[0])
+        log_warning (log,
+                     "python3 on the PATH gives no answer, so isolated jobs may get another Python "
+                     "or none: make `cd / && python3 -E -c pass` work, and restart the worker",
+                     LOG_TEXT ("folder", found));
     return (python_places_t){found && !view_shows (view, found) ? first[0] : NULL, first[1]};
 }
 

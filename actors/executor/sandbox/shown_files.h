@@ -6,6 +6,7 @@
 #pragma once
 
 #include "actors/executor/sandbox/view.h"
+#include "runtime/log.h"
 #include "runtime/record/record.h"
 
 /*  Where a task in an image finds the files of its worker. */
@@ -28,8 +29,8 @@ typedef struct {
 int shown_files_add_shares (view_t *view, const record_strings_t *shares, nexus_error_t *error);
 /*  Adds the system's folders and Nexus, or what an image lacks of them. */
 void shown_files_add_system (view_t *view, const installation_t *nexus);
-/*  Runs the python3 of the PATH to find its files. The texts are in the view's arena. */
-python_places_t shown_files_add_python (view_t *view);
+/*  Runs the python3 of the PATH to find its files, and warns if it fails. The texts are in the view's arena. */
+python_places_t shown_files_add_python (view_t *view, log_t *log);
 /*  Adds a program of the PATH. Returns false if it is missing. */
 bool shown_files_add_program (view_t *view, const char *name);
 /*  gpus: the device files of the job's GPUs; NULL: they are not known, so it gets all. */

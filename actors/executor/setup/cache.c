@@ -20,12 +20,20 @@
 
 enum { FOLDER_FLAGS = O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC };
 
-const char *cache_owner_folder (const char *dir, const char *owner, arena_t *arena)
+const char *cache_owner_folder (const char *dir, const char *owner, const task_user_t *user,
+                                arena_t *arena)
 {
+    struct stat root, found;
     char hex[2 * 12 + 1];
     record_key_t digest = chunk_name (owner ? owner : "", owner ? strlen (owner) : 0);
     sodium_bin2hex (hex, sizeof (hex), digest.bytes, sizeof (hex) / 2);
-    return arena_printf (arena, "%s/" CACHE_FOLDER "/%s", dir, hex);
+    const char *all = arena_printf (arena, "%s/" CACHE_FOLDER, dir);
+    const char *folder = arena_printf (arena, "%s/" CACHE_FOLDER "/%s", dir, hex);
+    if (!all || !folder || stat (all, &root) || lstat (folder, &found))
+        return folder;
+    /*  Ranks of the former user may still run in its entries. cache_trim deletes them in time. */
+    const uid_t uid = user->name ? user->uid : root.st_uid;
+    return found.st_uid == uid ? folder : arena_printf (arena, "%s-%u", folder, uid);
 }
 
 const char *cache_image_folder (const char *owner, const char *digest, arena_t *arena)

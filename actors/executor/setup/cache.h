@@ -14,6 +14,7 @@
                 active                     link to the environment that this command has made
                 ranks/                     which working directories have got the results
                 manifest                   the files that were read (manifest.h)
+        DIR/environments/OWNER-UID/        the same, if OWNER was made for another tasks.user
 
     An entry is complete if it has a manifest, which is written last. Its first name ends with the ID
     of this boot, so it does not count after a power failure. A minute later, when the kernel has
@@ -24,6 +25,7 @@
 */
 #pragma once
 
+#include "actors/executor/sandbox/task_user.h"
 #include "runtime/arena.h"
 #include "runtime/error.h"
 
@@ -35,7 +37,8 @@
 #define CACHE_OF_HOMES  "user-cache"
 
 /*  Returns the folder of an owner. dir: the worker's. */
-const char *cache_owner_folder (const char *dir, const char *owner, arena_t *arena);
+const char *cache_owner_folder (const char *dir, const char *owner, const task_user_t *user,
+                                arena_t *arena);
 /*  Returns the entry of an image in that folder. digest: "sha256:..." */
 const char *cache_image_folder (const char *owner, const char *digest, arena_t *arena);
 

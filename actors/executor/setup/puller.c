@@ -24,6 +24,15 @@
 enum { ARG_CACHE = 2, ARG_JOB, ARG_IMAGE, ARG_DIGEST, ARG_COUNT };
 enum { WORDS_MAX = 16, RETRY_S = 10, RETRIES_MAX = 30 };
 
+/*  The name of this processor in images. Empty: it is not known, and any image is tried. */
+#if defined __x86_64__
+#define ARCHITECTURE "amd64"
+#elif defined __aarch64__
+#define ARCHITECTURE "arm64"
+#else
+#define ARCHITECTURE ""
+#endif
+
 typedef struct {
     char **argv;
     image_name_t name;
@@ -163,21 +172,29 @@ static int log_in (puller_t *self)
     return rc ? fail_disk (self) : 0;
 }
 
+/*  Returns a file with the answer of skopeo, or -1. sign: ':' before a tag, '@' before a digest. */
+static int inspect (puller_t *self, const char *option, char sign, const char *version)
+{
+    const int answer = memfd_create ("answer", 0);
+    console_set_phase (&self->console, "asks the registry for its image");
+    if (run (self, (const char *[WORDS_MAX]){
+                       "sh", "-c", "exec \"$@\" >\"$0\"",
+                       arena_printf (&self->arena, "/proc/self/fd/%d", answer), "skopeo", "inspect",
+                       option, self->name.is_local ? "--tls-verify=false" : "--retry-times=2",
+                       arena_printf (&self->arena, "docker://%s%c%s", self->name.repository, sign,
+                                     version)}))
+        return -1;
+    return answer;
+}
+
 /*  A digest is the hash of the manifest. That of a list of platforms serves all workers. */
 static int resolve_tag (puller_t *self)
 {
     uint8_t piece[4096], hash[crypto_hash_sha256_BYTES];
     char hex[2 * sizeof (hash) + 1];
     crypto_hash_sha256_state state;
-    const int manifest = memfd_create ("manifest", 0);
-    console_set_phase (&self->console, "asks the registry for its image");
-    if (run (self,
-             (const char *[WORDS_MAX]){
-                 "sh", "-c", "exec \"$@\" >\"$0\"",
-                 arena_printf (&self->arena, "/proc/self/fd/%d", manifest), "skopeo", "inspect",
-                 "--raw", self->name.is_local ? "--tls-verify=false" : "--retry-times=2",
-                 arena_printf (&self->arena, "docker://%s:%s", self->name.repository,
-                               self->name.tag)}))
+    const int manifest = inspect (self, "--raw", ':', self->name.tag);
+    if (manifest < 0)
         return -1;
     crypto_hash_sha256_init (&state);
     for (ssize_t size; (size = read (manifest, piece, sizeof (piece))) > 0;)
@@ -220,33 +237,41 @@ static int download (puller_t *self)
 
 /*  ---- the entry, which is the current directory ---------------------------------------------- */
 
-/*  Loads the blob that a descriptor names. */
-static json_t *load_blob (puller_t *self, const json_t *descriptor)
+/*  Another worker may have the right processor, so the job does not fail at once. */
+static int check_architecture (puller_t *self, const json_t *config)
 {
-    const char *digest = json_string_value (json_object_get (descriptor, "digest"));
-    return digest && job_image_is_digest (digest)
-               ? json_load_file (arena_printf (&self->arena, "layers/blobs/sha256/%s",
-                                               digest + strlen (IMAGE_DIGEST_PREFIX)),
-                                 0, NULL)
-               : NULL;
+    const char *name = json_string_value (json_object_get (config, "architecture"));
+    if (!name || !*name || !*ARCHITECTURE || !strcmp (name, ARCHITECTURE))
+        return 0;
+    return fail (self, PREPARER_WORKER_LACKS,
+                 arena_printf (&self->arena,
+                               "it is for %.20s, and this worker is " ARCHITECTURE
+                               "; build it with --platform linux/" ARCHITECTURE,
+                               name));
 }
 
-static int write_variables (puller_t *self, const char *path)
+static int write_variables (puller_t *self, const json_t *config, const char *path)
 {
-    json_t *index = json_load_file ("layers/index.json", 0, NULL);
-    json_t *manifest = load_blob (self, json_array_get (json_object_get (index, "manifests"), 0));
-    json_t *config = load_blob (self, json_object_get (manifest, "config"));
     const json_t *variables = json_object_get (json_object_get (config, "config"), "Env");
-    FILE *file = config ? fopen (path, "we") : NULL;
+    FILE *file = fopen (path, "we");
     for (size_t i = 0; file && i < json_array_size (variables); i++)
         if (json_is_string (json_array_get (variables, i)))
             fprintf (file, "%s%c", json_string_value (json_array_get (variables, i)), 0);
-    const int rc = !config ? fail (self, JOB_IMAGE_EXIT_REFUSED, "it has no configuration")
-                   : !file || fclose (file) ? fail_disk (self)
-                                            : 0;
+    return !file || fclose (file) ? fail_disk (self) : 0;
+}
+
+/*  Checks the image before its layers are downloaded, and writes its variables to path. */
+static int fetch_config (puller_t *self, const char *path)
+{
+    const int answer = inspect (self, "--config", '@', self->name.digest);
+    if (answer < 0)
+        return -1;
+    json_t *config = json_loadfd (answer, 0, NULL);
+    close (answer);
+    if (!config)
+        return fail (self, JOB_IMAGE_EXIT_REFUSED, "it has no configuration");
+    const int rc = check_architecture (self, config) ? -1 : write_variables (self, config, path);
     json_decref (config);
-    json_decref (manifest);
-    json_decref (index);
     return rc;
 }
 
@@ -273,7 +298,7 @@ static int fill_entry (puller_t *self)
     if (fchdir (self->entry_fd) ||
         tree_remove (arena_printf (&self->arena, "%s/rootfs", self->entry), NULL))
         return fail_disk (self);
-    if (download (self) || write_variables (self, "unfinished") ||
+    if (fetch_config (self, "unfinished") || download (self) ||
         run_step (self, "unpacks", "rootfs", unpack))
         return -1;
     add_user ();

@@ -18,7 +18,8 @@ static arena_t arena;
 
 static const char *path_of (const char *owner, const char *name)
 {
-    return arena_printf (&arena, "%s/%s", cache_owner_folder (dir, owner, &arena), name);
+    static const task_user_t own = {.name = NULL};
+    return arena_printf (&arena, "%s/%s", cache_owner_folder (dir, owner, &own, &arena), name);
 }
 
 static int setup (void **state)
