@@ -12,6 +12,7 @@
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/profile.h"
 #include "actors/protocol/restart.h"
+#include "actors/protocol/usage_sample.h"
 #include "runtime/array.h"
 #include "transport/pace/pacer.h"
 
@@ -81,6 +82,7 @@ typedef struct {
     const message_t *gpus;       /* the newest gpu_states, retained; or NULL */
     const message_t *shards;     /* the aggregator's newest shard_states, retained; or NULL */
     const message_t *addresses;  /* the newest lane_addresses, retained; or NULL */
+    const message_t *usage;      /* the newest usage_sample, retained; or NULL */
     ARRAY (client_t) clients;
     ARRAY (message_t *) early_joins; /* of tasks that the executor has not reported yet; retained */
     waits_t waits;
@@ -885,6 +887,8 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
             if (self->is_adopting)
                 resume (ctx, "executor");
             self->is_adopting = false;
+        } else if (message_body (message, usage_sample)) {
+            retain (&self->usage, message);
         } else if (message_body (message, restart_pause)) {
             announce_restart (self, ctx, message);
         } else if (message_body (message, leave_cluster)) {
@@ -985,7 +989,7 @@ static void agent_stop (void *state, context_t *ctx)
         leave_state (self);
     message_release (&self->pause);
     const message_t **retained[] = {&self->assignment, &self->tasks, &self->shards, &self->gpus,
-                                    &self->addresses};
+                                    &self->addresses, &self->usage};
     for (size_t i = 0; i < sizeof (retained) / sizeof (retained[0]); i++)
         if (*retained[i])
             message_release ((message_t **)retained[i]);

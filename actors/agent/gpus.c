@@ -138,6 +138,26 @@ static void log_faults (context_t *ctx, const gpu_states_t *states)
                          LOG_TEXT ("reason", states->gpus.items[i].fault));
 }
 
+/*  The table also has GPUs that no longer answer, so the figures come from the last list. */
+static void send_samples (const gpus_t *self, context_t *ctx, const gpu_states_t *offered)
+{
+    ARRAY (gpu_sample_t) samples = {0};
+    for (size_t i = 0, next = 0; i < self->table.count && next < offered->gpus.count; i++) {
+        const gpu_entry_t *entry = &self->table.items[i];
+        if (entry->number != offered->gpus.items[next].index)
+            continue;
+        next++;
+        for (size_t k = 0; entry->device.uuid[0] && k < self->devices.count; k++)
+            if (!strcmp (self->devices.items[k].uuid, entry->device.uuid))
+                *array_add (&samples) = (gpu_sample_t){entry->number, self->devices.items[k].used};
+    }
+    const address_t to = address_local ("memory_watch", 0);
+    if (self->has_driver)
+        context_send (ctx, &to, &gpu_samples_record,
+                      &(gpu_samples_t){{samples.items, samples.count}});
+    array_free (&samples);
+}
+
 /*  Tells the agent, if something has changed. */
 static void publish (gpus_t *self, context_t *ctx)
 {
@@ -150,6 +170,7 @@ static void publish (gpus_t *self, context_t *ctx)
         list_found (self, &arena, &states);
     else
         list_configured (self, &arena, &states);
+    send_samples (self, ctx, &states);
     record_encode (&gpu_states_record, &states, &bytes);
     if (bytes.size != self->sent.size || memcmp (bytes.data, self->sent.data, bytes.size) != 0) {
         address_t agent = address_local ("agent", 0);

@@ -8,7 +8,7 @@
     At the start, and when the GPUs change, it also tries CUDA (cuda_probe.h). That shows whether ranks
     can exchange tensors on each GPU, and by which names they find it (gpu_names.h).
 
-    Sends: gpu_states to "agent", after each change.
+    Sends: gpu_states to "agent", after each change; gpu_samples to "memory_watch", after each check.
 */
 #pragma once
 

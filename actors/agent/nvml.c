@@ -11,8 +11,15 @@
 typedef struct {
     unsigned long long total, free, used;
 } memory_info_t;
+typedef struct {
+    unsigned version;
+    unsigned long long total, reserved, free, used;
+} memory_info_v2_t;
+typedef struct {
+    unsigned gpu, memory;
+} utilization_t;
 enum { ERROR_NOT_SUPPORTED = 3, ERROR_NO_PERMISSION = 4 };
-enum { UNCORRECTED_ERRORS = 1, SINCE_DRIVER_START = 0, MIG_ENABLED = 1 };
+enum { UNCORRECTED_ERRORS = 1, SINCE_DRIVER_START = 0, MIG_ENABLED = 1, SENSOR_OF_DIE = 0 };
 
 typedef struct {
     const char *(*error_text) (int code);
@@ -24,7 +31,10 @@ typedef struct {
     int (*get_uuid) (void *device, char *text, unsigned size);
     int (*get_memory) (void *device, memory_info_t *info);
     int (*get_ecc_errors) (void *device, int type, int period, unsigned long long *count);
-    int (*get_minor) (void *device, unsigned *minor); /* or NULL */
+    int (*get_minor) (void *device, unsigned *minor); /* or NULL, like the next three */
+    int (*get_memory_v2) (void *device, memory_info_v2_t *info);
+    int (*get_utilization) (void *device, utilization_t *percent);
+    int (*get_temperature) (void *device, int sensor, unsigned *celsius);
     bool has_mig; /* drivers before version 450 do not have these: */
     int (*get_mig_mode) (void *device, unsigned *current, unsigned *pending);
     int (*get_instances_max) (void *device, unsigned *count);
@@ -41,6 +51,9 @@ static bool find (void *library, const char *name, void *function)
 static bool find_functions (nvml_t *self, void *library)
 {
     (void)find (library, "nvmlDeviceGetMinorNumber", &self->get_minor);
+    (void)find (library, "nvmlDeviceGetMemoryInfo_v2", &self->get_memory_v2);
+    (void)find (library, "nvmlDeviceGetUtilizationRates", &self->get_utilization);
+    (void)find (library, "nvmlDeviceGetTemperature", &self->get_temperature);
     self->has_mig = find (library, "nvmlDeviceGetMigMode", &self->get_mig_mode) &&
                     find (library, "nvmlDeviceGetMaxMigDeviceCount", &self->get_instances_max) &&
                     find (library, "nvmlDeviceGetMigDeviceHandleByIndex", &self->get_instance);
@@ -61,6 +74,23 @@ static int ignore_missing (int code)
     return code == ERROR_NOT_SUPPORTED || code == ERROR_NO_PERMISSION ? 0 : code;
 }
 
+/*  What the driver does not tell stays unknown: with MIG, for example, how busy the GPU is. */
+static void measure (const nvml_t *self, void *handle, usage_figures_t *used)
+{
+    /*  The first version also counts what the driver reserves. */
+    memory_info_v2_t memory = {.version = sizeof (memory) | 2U << 24U};
+    utilization_t percent = {0};
+    unsigned celsius = 0;
+    if (self->get_memory_v2 && !self->get_memory_v2 (handle, &memory) &&
+        memory.used <= memory.total)
+        used->memory = (int64_t)memory.used;
+    if (self->get_utilization && !self->get_utilization (handle, &percent) && percent.gpu <= 100)
+        used->busy_percent = percent.gpu;
+    if (self->get_temperature && !self->get_temperature (handle, SENSOR_OF_DIE, &celsius) &&
+        celsius <= 1000)
+        used->celsius = celsius;
+}
+
 static int describe (const nvml_t *self, void *handle, nvml_device_t *device)
 {
     memory_info_t memory = {0};
@@ -68,6 +98,11 @@ static int describe (const nvml_t *self, void *handle, nvml_device_t *device)
     code = code ? code : self->get_name (handle, device->name, sizeof (device->name));
     code = code ? code : ignore_missing (self->get_memory (handle, &memory));
     device->memory = memory.total;
+    device->used.memory =
+        memory.total && memory.used <= memory.total ? (int64_t)memory.used : USAGE_UNKNOWN;
+    device->used.busy_percent = USAGE_UNKNOWN;
+    if (!code)
+        measure (self, handle, &device->used);
     return code;
 }
 
@@ -102,7 +137,7 @@ static bool add_gpu (const nvml_t *self, unsigned index, unsigned ordinal, nvml_
     void *handle = NULL;
     unsigned minor = 0;
     unsigned long long errors = 0;
-    nvml_device_t gpu = {.index = index, .ordinal = ordinal};
+    nvml_device_t gpu = {.index = index, .ordinal = ordinal, .used = usage_unknown};
     int code = self->get_device (index, &handle);
     gpu.is_forbidden = code == ERROR_NO_PERMISSION;
     code = code ? code : describe (self, handle, &gpu);

@@ -8,6 +8,7 @@
 #pragma once
 
 #include "actors/protocol/gpu_names.h"
+#include "actors/protocol/usage_sample.h"
 #include "runtime/array.h"
 #include "runtime/error.h"
 
@@ -23,6 +24,7 @@ typedef struct {
     uint64_t memory; /* bytes; 0: not known */
     char fault[200]; /* why ranks cannot use it; empty: they can */
     char file[GPU_DEVICE_SIZE]; /* "/dev/nvidia3", of the whole GPU; empty: not known */
+    usage_figures_t used;       /* an instance has the temperature of its GPU */
 } nvml_device_t;
 typedef ARRAY (nvml_device_t) nvml_devices_t;
 

@@ -16,7 +16,8 @@ enum { WAIT_MS = 200 };
     F (STRING, name, _, .max = 95, .doc = "Its model.") \
     F (UINT, memory, _, .unit = "bytes", .doc = "0: not known.") \
     F (STRING, fault, _, .max = 199, .doc = "Why ranks cannot use it; empty: they can.") \
-    F (STRING, file, _, .since = 3, .max = 23, .doc = "The device file of the whole GPU; empty: not known.")
+    F (STRING, file, _, .since = 3, .max = 23, .doc = "The device file of the whole GPU; empty: not known.") \
+    F (RECORD, used, usage_figures, .since = 3, .doc = "Now.")
 RECORD_DECLARE (listed_gpu, LISTED_GPU)
 #define RECORD_SELF listed_gpu_t
 RECORD_DEFINE (listed_gpu, 0, 0, "A GPU or a MIG instance as NVML sees it.", LISTED_GPU)
@@ -49,7 +50,8 @@ int nvml_probe_main (void)
                                               .name = gpu->name,
                                               .memory = gpu->memory,
                                               .fault = gpu->fault,
-                                              .file = gpu->file};
+                                              .file = gpu->file,
+                                              .used = gpu->used};
     }
     int status = self_query_answer (&nvml_probe_record,
                                     &(nvml_probe_t){error.text, {listed.items, listed.count}});
@@ -74,7 +76,8 @@ static int take_devices (const nvml_probe_t *probe, nvml_devices_t *devices, nex
                              .ordinal = (unsigned)listed->ordinal,
                              .is_forbidden = listed->is_forbidden,
                              .is_instance = listed->is_instance,
-                             .memory = listed->memory};
+                             .memory = listed->memory,
+                             .used = listed->used};
         snprintf (gpu.uuid, sizeof (gpu.uuid), "%s", listed->uuid);
         snprintf (gpu.gpu_uuid, sizeof (gpu.gpu_uuid), "%s", listed->gpu_uuid);
         snprintf (gpu.name, sizeof (gpu.name), "%s", listed->name);

@@ -160,6 +160,15 @@ uint64_t memory_usage_measure (const process_list_t *list, pid_t shim, uint64_t 
     return bytes > largest ? bytes : largest; /* they may have the same pages */
 }
 
+int64_t memory_usage_of_machine (uint64_t *ret_total)
+{
+    char text[KERNEL_FILE_MAX];
+    kernel_file_read (AT_FDCWD, "/proc/meminfo", text);
+    const uint64_t available = KIB * kernel_file_number (text, "MemAvailable:");
+    *ret_total = KIB * kernel_file_number (text, "MemTotal:");
+    return *ret_total > available ? (int64_t)(*ret_total - available) : -1;
+}
+
 static bool has_library (pid_t pid, const char *name)
 {
     char line[KERNEL_FILE_MAX];

@@ -1,8 +1,10 @@
 /*  memory_watch - the I/O actor that measures the memory of tasks */
 #include "actors/executor/memory_watch.h"
 
-#include "actors/executor/memory_usage.h"
+#include "actors/executor/cpu_usage.h"
+#include "actors/protocol/usage_sample.h"
 
+#include <stdio.h>
 #include <sys/stat.h>
 #include <sys/statfs.h>
 #include <time.h>
@@ -24,6 +26,8 @@ enum {
     URGENT_REST_FACTOR = 4
 };
 
+enum { TIMER_LOOK, TIMER_SAMPLE };
+
 typedef struct {
     pid_t shim;
     uint64_t limit, peak;
@@ -35,6 +39,10 @@ typedef struct {
     int scratch;      /* as in its memory_watch */
     dev_t device;     /* of that */
     uint64_t sharers; /* the most tasks that have had it at a time */
+    char job_id[64];
+    uint64_t rank, attempt;
+    cpu_meter_t cpu;
+    bool is_sampled; /* since the last exact measurement; the next sample needs another one */
 } watched_t;
 
 typedef struct {
@@ -43,6 +51,9 @@ typedef struct {
     process_list_t processes;
     int64_t list_due_ns;
     uint64_t timer;
+    cpu_meter_t cpu; /* of the machine */
+    message_t *gpus; /* the last gpu_samples, retained; or NULL */
+    int64_t gpus_ns; /* when that came */
 } watcher_t;
 
 static int64_t processor_ns (void)
@@ -99,7 +110,7 @@ static uint64_t update_bytes (watcher_t *self, const context_t *ctx, watched_t *
     const uint64_t files = measure_files (self, task);
     uint64_t bound = files + memory_usage_bound (&self->processes, task->shim, &is_exact);
     uint64_t estimate = task->bytes + (bound > task->bound ? bound - task->bound : 0);
-    if (!is_exact && bound <= task->peak)
+    if (!is_exact && bound <= task->peak && !task->is_sampled)
         return bound;
     /*  The bound does not show pages that are copied on write, so time alone is a reason, too. */
     int64_t factor = URGENT_REST_FACTOR;
@@ -109,6 +120,7 @@ static uint64_t update_bytes (watcher_t *self, const context_t *ctx, watched_t *
         return estimate;
     task->bytes = is_exact ? bound : measure (self, task, files);
     task->bound = bound;
+    task->is_sampled = false;
     task->measured_ns = context_now (ctx);
     return task->bytes;
 }
@@ -144,6 +156,8 @@ static void look_at (watcher_t *self, context_t *ctx, watched_t *task)
                                        .wants_gpu = task->wants_gpu});
     }
     int64_t now_ns = context_now (ctx);
+    if (!task->cpu.read_ns)
+        cpu_meter_advance (&task->cpu, cpu_usage_of_task (&self->processes, task->shim), now_ns);
     task->due_ns = now_ns + MS_TO_NS (choose_pause_ms (task, estimate, now_ns));
 }
 
@@ -153,15 +167,49 @@ static void schedule (watcher_t *self, context_t *ctx)
     for (size_t i = 0; i < self->tasks.count; i++)
         due_ns = self->tasks.items[i].due_ns < due_ns ? self->tasks.items[i].due_ns : due_ns;
     context_cancel (ctx, self->timer);
-    self->timer =
-        self->tasks.count ? context_after (ctx, due_ns > now_ns ? due_ns - now_ns : 0, 0) : 0;
+    self->timer = self->tasks.count
+                      ? context_after (ctx, due_ns > now_ns ? due_ns - now_ns : 0, TIMER_LOOK)
+                      : 0;
+}
+
+static void send_sample (watcher_t *self, context_t *ctx)
+{
+    const int64_t now_ns = context_now (ctx);
+    usage_sample_t sample = {.machine = usage_unknown};
+    sample.machine.cores = cpu_meter_advance (&self->cpu, cpu_usage_of_machine (), now_ns);
+    sample.machine.memory = memory_usage_of_machine (&sample.memory_total);
+    if (self->gpus && now_ns - self->gpus_ns < MS_TO_NS (USAGE_STALE_MS)) {
+        const gpu_samples_t *gpus = self->gpus->body;
+        sample.gpus.items = gpus->gpus.items;
+        sample.gpus.count = gpus->gpus.count;
+    }
+    if (self->tasks.count)
+        process_list_update (&self->processes);
+    sample.ranks.items = memory_new ((self->tasks.count + 1) * sizeof (rank_sample_t));
+    for (size_t i = 0; i < self->tasks.count; i++) {
+        watched_t *task = &self->tasks.items[i];
+        usage_figures_t used = usage_unknown;
+        used.cores = cpu_meter_advance (&task->cpu,
+                                        cpu_usage_of_task (&self->processes, task->shim), now_ns);
+        used.memory = task->bytes ? (int64_t)task->bytes : USAGE_UNKNOWN;
+        task->is_sampled = true;
+        sample.ranks.items[sample.ranks.count++] =
+            (rank_sample_t){task->job_id, task->rank, task->attempt, used};
+    }
+    const address_t agent = address_local ("agent", 0);
+    context_send (ctx, &agent, &usage_sample_record, &sample);
+    free (sample.ranks.items);
+    context_after (ctx, MS_TO_NS (USAGE_PERIOD_MS), TIMER_SAMPLE);
 }
 
 static void memory_watch_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
 {
     watcher_t *self = state;
     (void)timer;
-    (void)data;
+    if (data == TIMER_SAMPLE) {
+        send_sample (self, ctx);
+        return;
+    }
     if (context_now (ctx) >= self->list_due_ns) {
         int64_t before_ns = processor_ns ();
         process_list_update (&self->processes);
@@ -180,6 +228,11 @@ static void memory_watch_receive (void *state, context_t *ctx, const message_t *
 {
     watcher_t *self = state;
     const memory_watch_t *watch = message_body (message, memory_watch);
+    if (message->role == ROLE_LOCAL && message_body (message, gpu_samples)) {
+        message_release (&self->gpus);
+        self->gpus = message_retain ((message_t *)message);
+        self->gpus_ns = context_now (ctx);
+    }
     if (message->role != ROLE_LOCAL || !watch)
         return;
     for (size_t i = self->tasks.count; i-- > 0;)
@@ -188,24 +241,30 @@ static void memory_watch_receive (void *state, context_t *ctx, const message_t *
     struct stat scratch = {0};
     if (watch->scratch > 0)
         fstat ((int)watch->scratch, &scratch);
-    if (watch->on)
-        *array_add (&self->tasks) =
+    if (watch->on) {
+        watched_t *task = array_add (&self->tasks);
+        *task =
             (watched_t){.shim = (pid_t)watch->id,
                         .limit = watch->limit,
                         .scratch = (int)watch->scratch,
                         .device = scratch.st_dev,
                         .sharers = 1,
+                        .rank = watch->rank,
+                        .attempt = watch->attempt,
                         .started_ns = context_now (ctx),
                         .due_ns = context_now (ctx) + MS_TO_NS (PAUSE_MIN_MS)};
+        snprintf (task->job_id, sizeof (task->job_id), "%s", watch->job_id);
+    }
     schedule (self, ctx);
 }
 
 static int memory_watch_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
 {
     watcher_t *self = state;
-    (void)ctx;
     (void)error;
     self->args = args;
+    cpu_meter_advance (&self->cpu, cpu_usage_of_machine (), context_now (ctx));
+    context_after (ctx, MS_TO_NS (USAGE_PERIOD_MS), TIMER_SAMPLE);
     return 0;
 }
 
@@ -217,6 +276,7 @@ static void memory_watch_stop (void *state, context_t *ctx)
         forget (self, 0);
     array_free (&self->tasks);
     process_list_free (&self->processes);
+    message_release (&self->gpus);
 }
 
 const behaviour_t memory_watch_behaviour = {

@@ -11,7 +11,10 @@
 
     On a machine with GPUs, it also looks whether a task that has grown has loaded PyTorch.
 
-    Sends: memory_peak to "executor". Takes: memory_watch from "process".
+    It knows the processes of each task, so it also makes the worker's samples (usage_sample.h).
+
+    Sends: memory_peak to "executor"; usage_sample to "agent".
+    Takes: memory_watch from "process"; gpu_samples from "gpus".
 */
 #pragma once
 
@@ -25,7 +28,10 @@
     F (INT, id, _, .doc = "Number of the task.") \
     F (BOOL, on, _, .doc = "False: the task has ended.") \
     F (UINT, limit, _, .unit = "bytes", .doc = "What its job has asked for; 0: no limit.") \
-    F (INT, scratch, _, .since = 3, .doc = "Descriptor of the tmpfs of its job, which the receiver closes; 0: none.")
+    F (INT, scratch, _, .since = 3, .doc = "Descriptor of the tmpfs of its job, which the receiver closes; 0: none.") \
+    F (STRING, job_id, _, .since = 3, .max = 63, .doc = "Job.") \
+    F (UINT, rank, _, .since = 3, .doc = "Rank.") \
+    F (UINT, attempt, _, .since = 3, .doc = "Which run.")
 RECORD_DECLARE (memory_watch, MEMORY_WATCH)
 #define MEMORY_PEAK(F) \
     F (INT, id, _, .doc = "Number of the task.") \

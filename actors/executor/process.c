@@ -183,6 +183,9 @@ static void tell_memory_watch (const process_t *self, context_t *ctx, const task
         .id = task->shim,
         .on = on,
         .limit = task->memory_limit,
+        .job_id = task->job_id,
+        .rank = task->rank,
+        .attempt = task->attempt,
         .scratch =
             has_scratch ? fcntl (task->enclosure->fds[ENCLOSURE_SCRATCH], F_DUPFD_CLOEXEC, 3) : 0};
     context_send (ctx, &watch, &memory_watch_record, &body);

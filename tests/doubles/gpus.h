@@ -4,6 +4,7 @@
     variable there is one GPU that works.
 
         ok          it works
+        busy        it works, and computes
         ecc         its memory is damaged
         lost        it does not answer
         gone        it is lost, and the driver does not count it any more
@@ -11,7 +12,7 @@
         skipped     it works for NVML, and CUDA does not count it
         mig         it is divided into two MIG instances
         mig-empty   it is in MIG mode, without instances
-        old         it has compute capability 7.0
+        old         it has compute capability 7.0, no sensors, and the first version of the figures of memory
         virtual     it has no stream-ordered allocator
         hung        NVML never ends its start
         crashing    NVML kills its process at the start

@@ -9,11 +9,16 @@
 
 #define EXPORT __attribute__ ((visibility ("default")))
 enum { NOT_SUPPORTED = 3, NO_PERMISSION = 4, NOT_FOUND = 6, LOST = 15 };
-enum { INSTANCES_MAX = 7 };
+enum { INSTANCES_MAX = 7, RESERVED = 16 << 20 };
 
 typedef struct {
     unsigned long long total, free, used;
 } memory_info_t;
+
+typedef struct {
+    unsigned version;
+    unsigned long long total, reserved, free, used;
+} memory_info_v2_t;
 
 typedef struct {
     int gpu;      /* its index */
@@ -36,6 +41,9 @@ EXPORT int nvmlDeviceGetName (const device_t *device, char *text, unsigned size)
 EXPORT int nvmlDeviceGetUUID (const device_t *device, char *text, unsigned size);
 EXPORT int nvmlDeviceGetMinorNumber (const device_t *device, unsigned *minor);
 EXPORT int nvmlDeviceGetMemoryInfo (const device_t *device, memory_info_t *info);
+EXPORT int nvmlDeviceGetMemoryInfo_v2 (const device_t *device, memory_info_v2_t *info);
+EXPORT int nvmlDeviceGetUtilizationRates (const device_t *device, unsigned percent[2]);
+EXPORT int nvmlDeviceGetTemperature (const device_t *device, int sensor, unsigned *celsius);
 EXPORT int nvmlDeviceGetTotalEccErrors (const device_t *device, int type, int period,
                                         unsigned long long *count);
 EXPORT int nvmlDeviceGetMigMode (const device_t *device, unsigned *current, unsigned *pending);
@@ -121,6 +129,37 @@ int nvmlDeviceGetMemoryInfo (const device_t *device, memory_info_t *info)
     if (is_divided (device) && !device->instance)
         return NO_PERMISSION;
     info->total = device->instance ? 1ULL << 29 : 1ULL << 30;
+    info->used = RESERVED + (double_gpu_is (&gpus, device->gpu, "busy") ? info->total / 2 : 0);
+    info->free = info->total - info->used;
+    return 0;
+}
+
+int nvmlDeviceGetMemoryInfo_v2 (const device_t *device, memory_info_v2_t *info)
+{
+    memory_info_t first;
+    if (info->version != 0x02000028 || double_gpu_is (&gpus, device->gpu, "old"))
+        return NOT_SUPPORTED;
+    const int code = nvmlDeviceGetMemoryInfo (device, &first);
+    if (!code)
+        *info = (memory_info_v2_t){info->version, first.total, RESERVED, first.free,
+                                   first.used - RESERVED};
+    return code;
+}
+
+int nvmlDeviceGetUtilizationRates (const device_t *device, unsigned percent[2])
+{
+    if (is_divided (device) || double_gpu_is (&gpus, device->gpu, "old"))
+        return NOT_SUPPORTED;
+    percent[0] = double_gpu_is (&gpus, device->gpu, "busy") ? 90 : 0;
+    percent[1] = percent[0] / 2;
+    return 0;
+}
+
+int nvmlDeviceGetTemperature (const device_t *device, int sensor, unsigned *celsius)
+{
+    if (sensor || device->instance || double_gpu_is (&gpus, device->gpu, "old"))
+        return NOT_SUPPORTED;
+    *celsius = double_gpu_is (&gpus, device->gpu, "busy") ? 70 : 30;
     return 0;
 }
 

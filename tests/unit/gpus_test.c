@@ -72,6 +72,25 @@ static void test_broken_gpus_are_named (void **state)
     harness_destroy (&harness);
 }
 
+static void test_unsupported_figures_are_unknown (void **state)
+{
+    (void)state;
+    write_states ("busy ok old mig");
+    const gpus_args_t direct = {.program = NULL};
+    harness_t *harness = harness_new (&gpus_behaviour, &direct, NULL, NULL);
+    gpu_sample_t expected[] = {{0, {-1, 1 << 29, 90, 70}}, {1, {-1, 0, 0, 30}},
+                               {2, {-1, 16 << 20, -1, -1}}, {4, {-1, 0, -1, 30}},
+                               {5, {-1, 0, -1, 30}}};
+    for (size_t lost = 0; lost < 2; lost++) {
+        harness_advance (harness, lost ? 10001 : 1);
+        const gpu_samples_t *samples = harness_find (harness, gpu_samples);
+        const gpu_samples_t rest = {{expected + lost, 5 - lost}};
+        assert_true (samples && record_equal (&gpu_samples_record, samples, &rest));
+        write_states ("lost ok old mig");
+    }
+    harness_destroy (&harness);
+}
+
 static void test_the_workers_own_variable_limits_them (void **state)
 {
     (void)state;
@@ -304,6 +323,7 @@ int main (void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_configured_gpus_without_a_driver),
         cmocka_unit_test (test_broken_gpus_are_named),
+        cmocka_unit_test (test_unsupported_figures_are_unknown),
         cmocka_unit_test (test_the_workers_own_variable_limits_them),
         cmocka_unit_test_setup_teardown (test_gpus_keep_their_numbers, set_up, tear_down),
         cmocka_unit_test_setup_teardown (test_gpu_that_is_lost_at_the_start, set_up, tear_down),
