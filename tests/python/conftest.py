@@ -23,7 +23,7 @@ QUICK_START = "import atexit, gc; gc.set_threshold(100_000); atexit.register(gc.
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "nightly: takes minutes, and runs only with ctest -C nightly")
+    config.addinivalue_line("markers", "nightly: takes minutes or is a further variant, and runs only with ctest -C nightly")
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -32,11 +32,16 @@ def user_cache(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["XDG_CACHE_HOME"] = str(tmp_path_factory.mktemp("user-cache"))
 
 
+def pause(began: float, longest: float = 0.3) -> None:
+    """Sleeps longer as a wait goes on, because each call of nexus takes 30 ms of processor time from the ranks."""
+    time.sleep(min(0.05 + (time.monotonic() - began) / 5, longest))
+
+
 def until(condition: Callable[[], object]) -> None:
-    end = time.monotonic() + 120
+    began = time.monotonic()
     while not condition():
-        assert time.monotonic() < end, f"waited in vain for line {condition.__code__.co_firstlineno}"
-        time.sleep(0.05)
+        assert time.monotonic() < began + 120, f"waited in vain for line {condition.__code__.co_firstlineno}"
+        pause(began)
 
 
 def make_holds(folder: Path, *holds: tuple[int, int, int]) -> list[Path]:
@@ -91,10 +96,10 @@ class Cluster(PosixPath):
 
     def wait(self, job: str, timeout: float = 200) -> str:
         """Waits until a job has ended, and returns its phase."""
-        end = time.monotonic() + timeout
+        began = time.monotonic()
         while (phase := self.phase(job)) not in ENDED:
-            assert time.monotonic() < end, f"{job} is still {phase}:\n{self.logs(job, 0)}"
-            time.sleep(0.1)
+            assert time.monotonic() < began + timeout, f"{job} is still {phase}:\n{self.logs(job, 0)}"
+            pause(began, 0.7)
         return phase
 
     def logs(self, job: str, rank: int, *options: str) -> str:
@@ -102,10 +107,10 @@ class Cluster(PosixPath):
 
     def wait_for(self, job: str, rank: int, text: str) -> None:
         """Waits until a rank has printed a text."""
-        end = time.monotonic() + 180
+        began = time.monotonic()
         while text not in self.logs(job, rank):
-            assert time.monotonic() < end, f"{text!r} is not in: {self.logs(job, rank)}"
-            time.sleep(0.05)
+            assert time.monotonic() < began + 180, f"{text!r} is not in: {self.logs(job, rank)}"
+            pause(began)
 
     def kill(self, job: str, rank: int) -> None:
         """Kills the main process of a rank with SIGKILL, not the workers of its loader."""

@@ -49,14 +49,15 @@ expect() {
 # until_true SECONDS WHAT COMMAND...: repeats the command until it succeeds. It runs in a subshell: a
 # failed expect must not end the test. The last try shows its output.
 until_true() {
-    local end=$((SECONDS + $1)) what=$2
+    local end=$((SECONDS + $1)) what=$2 quick_tries=5
     shift 2
     until ("$@") >/dev/null 2>&1; do
         if [ $SECONDS -ge $end ]; then
             ("$@") >&2 || fail "waited in vain for: $what"
             return 0
         fi
-        sleep 0.1
+        # Twelve tests wait at once, and each call of nexus takes 30 ms of processor time.
+        if ((quick_tries-- > 0)); then sleep 0.1; else sleep 0.4; fi
     done
 }
 
