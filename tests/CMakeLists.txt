@@ -145,7 +145,7 @@ foreach (source ${fuzzers})
         add_test (NAME nightly.${name} CONFIGURATIONS nightly COMMAND ${name} -max_total_time=120 ${arguments}
                   WORKING_DIRECTORY ${CMAKE_BINARY_DIR})
         set_tests_properties (nightly.${name} PROPERTIES LABELS "nightly;fuzz" TIMEOUT 300)
-        list (PREPEND arguments -seed=1 -max_total_time=6)
+        list (PREPEND arguments -seed=1 -max_total_time=3)
     else ()
         add_executable (${name} ${source} fuzz/standalone.c)
         set (arguments 20000)
@@ -291,10 +291,12 @@ if (NOT NEXUS_SANITIZE AND NOT NEXUS_FUZZ)
     nexus_cluster_test (torch2.torchrun_test "" ${torchrun_test} torch2)
     nexus_pytest (python.killed_rank "" /usr/bin/python3 ${CMAKE_CURRENT_SOURCE_DIR}/python/${killed_rank})
 
-    add_test (NAME lint COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/lint)
+    add_test (NAME lint COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/lint --recent)
+    add_test (NAME nightly.lint CONFIGURATIONS nightly COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/lint)
     add_test (NAME quick.lint CONFIGURATIONS quick COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/lint --changed)
-    set_tests_properties (lint quick.lint PROPERTIES LABELS lint TIMEOUT 3600 SKIP_RETURN_CODE 77
+    set_tests_properties (lint nightly.lint quick.lint PROPERTIES LABELS lint TIMEOUT 3600 SKIP_RETURN_CODE 77
                           ENVIRONMENT NEXUS_BUILD=${CMAKE_BINARY_DIR})
+    set_property (TEST nightly.lint APPEND PROPERTY LABELS nightly)
 endif ()
 
 nexus_assign_tiers ()

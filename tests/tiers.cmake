@@ -9,7 +9,7 @@ set (killed_rank "test_diloco_failures.py::test_killed_ranks_return_with_the_sam
 
 # These need the processor for long. They start first, in this order, so that no core is idle at the end.
 set (slow "nightly\\.(seeds|install_pip|install_debian|old_libraries|net_portable|portable_image|dependencies|three_sites|total_loss|preemption|gigabytes)_test"
-     "nightly\\.(torch2|python)\\..*" lint "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_trainer.*"
+     "nightly\\.(torch2|python)\\..*" "(nightly\\.)?lint" "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_trainer.*"
      "(torch2|python)\\.test_(diloco.*|ddp.*|elastic|torch_distributed|checkpoints|compile)"
      "topology\\.(training|images|embed|same_bits|relays|nccl|net_site_views|all_keys|snapshot|stored_releases|released_programs|upgrade)_test"
      "simulation\\.(election|masters|control|admission|breaks)_test" "unit\\.(raft_log_faults|cuda_codec)_test"
@@ -26,16 +26,22 @@ set (alone "topology\\.(codec_auto|uplink)_test")
 
 # Python files that also run on PyTorch 1.13 in the full tier. They use the parts of PyTorch that differ: process groups,
 # the hooks of optimizers and of autograd, the insides of loaders, and the loading of states.
-set (depend_on_torch_version test_data_order test_ddp test_fragments test_gpu test_group_checkpoint test_package
-     test_process_group test_torch_distributed)
+set (depend_on_torch_version test_data_order test_fragments test_group_checkpoint test_package test_torch_distributed)
 
 # ThreadSanitizer runs the unit tests, and the topologies that reach the threads of the command and of ranks. It leaves
 # out those that are slow there and run no threads of Nexus.
 set (threads "unit\\..*" "topology\\.(api|embed|files|grpc|net_threads|threads)_test")
 set (single_threaded apply audit choose_workers cuda_codec fault_kinds help install kernel layers linearizability
-     lmdb_check man nccl queue raft raft_election raft_membership record recorder reference requests scheduler shard
-     subscribers tools)
+     lmdb_check man merkle nccl pace plan queue raft raft_election raft_membership record recorder reference requests
+     scheduler shard subscribers tools)
 list (TRANSFORM single_threaded REPLACE ".+" "unit.\\0_test")
+
+# Under sanitizers these run only in the nightly tier. The full tier has them without, and the preset fuzz has ASan, too.
+set (long_under_sanitizers "fuzz\\..*" topology.torchrun_test "simulation\\.(breaks|election)_test"
+     "unit\\.(cuda_codec|help|install|layers|man|reference|tools)_test")
+if (NEXUS_SANITIZE STREQUAL thread)
+    set (long_under_sanitizers unit.shard_memory_test unit.queue_index_test unit.planner_test)
+endif ()
 
 function (nexus_find_tests result entry)
     get_directory_property (tests TESTS)
@@ -64,6 +70,7 @@ endfunction ()
 function (nexus_assign_tiers)
     nexus_label_tests (quick "${quick}" "${slow}")
     nexus_label_tests (threads "${threads}" "${single_threaded}")
+    nexus_label_tests (long_under_sanitizers "${long_under_sanitizers}" "")
     nexus_set_for_tests ("${alone}" RUN_SERIAL ON)
     if (NEXUS_SANITIZE STREQUAL thread)
         nexus_set_for_tests ("unit\\..*" ENVIRONMENT TSAN_OPTIONS=suppressions=${CMAKE_CURRENT_SOURCE_DIR}/tsan.supp)
@@ -78,7 +85,7 @@ function (nexus_assign_tiers)
         math (EXPR cost "${cost} - 1")
     endforeach ()
     nexus_set_for_tests (${long} COST 1000000)
-    nexus_set_for_tests ("lint|(nightly\\.)?torch2\\..*|.*\\.torchrun_test" PROCESSORS 5)
+    nexus_set_for_tests ("(nightly\\.)?(lint|torch2\\..*)|.*\\.torchrun_test" PROCESSORS 5)
     if (NEXUS_FUZZ) # a target searches for a fixed time
         nexus_set_for_tests (".*_fuzz" PROCESSORS 6)
     elseif (NEXUS_SANITIZE)

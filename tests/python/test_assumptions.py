@@ -128,7 +128,7 @@ def accumulate(kill, method, stream):
     show(model, *scheduler.get_last_lr())
 
 
-@pytest.mark.parametrize("method, stream", [("diloco", False), ("ddp", True)])
+@pytest.mark.parametrize("method, stream", [("diloco", False), pytest.param("ddp", True, marks=pytest.mark.nightly)])
 def test_a_restart_changes_no_bit(cluster, method, stream):
     check_restart(cluster, accumulate, method, stream)
 
@@ -218,6 +218,7 @@ def follow_averages(kill):
     show(model)
 
 
+@pytest.mark.nightly
 def test_a_restarted_script_sees_the_state_of_each_pass_and_is_told_what_it_has_lost(cluster):
     printed = check_restart(cluster, follow_averages)
     assert "has not restored: lost. " in printed and re.search("variables of the script are restored: .*total, twin", printed)
@@ -293,7 +294,10 @@ def count_steps(method, slow_disk=False):
             step(net, optimizer, batch)
 
 
-@pytest.mark.parametrize(("method", "slow_disk"), [("diloco", False), ("diloco", True), ("ddp", False)])
+@pytest.mark.parametrize(("method", "slow_disk"), [
+    ("diloco", False),
+    pytest.param("diloco", True, marks=pytest.mark.nightly),
+    pytest.param("ddp", False, marks=pytest.mark.nightly)])
 def test_a_rate_that_a_restart_has_changed_fails_the_job(cluster, method, slow_disk):
     printed = failure(cluster, count_steps, method, slow_disk, restart={"attempts": 1, "delay": "100ms"})
     assert "learning rate" in printed and "state={" in printed
@@ -326,6 +330,7 @@ def test_weights_that_a_script_loads_stay(cluster):
     assert len(finals(cluster.run(load_later, (0, 1)))) == 1
 
 
+@pytest.mark.nightly
 def test_weights_that_one_rank_loads_fail_the_job(cluster):
     assert "have loaded or set different weights" in failure(cluster, load_later, (0,))
 
@@ -339,7 +344,7 @@ def change_at_the_end(method):
         model[3].bias.data += 0.1
 
 
-@pytest.mark.parametrize("method", ["diloco", "ddp"])
+@pytest.mark.parametrize("method", [pytest.param("diloco", marks=pytest.mark.nightly), "ddp"])
 def test_different_models_fail_the_job(cluster, method):
     printed = failure(cluster, change_at_the_end, method, restart={"attempts": 1, "delay": "100ms"})
     assert "the ranks end with different models" in printed and "3.bias" in printed
@@ -361,7 +366,7 @@ def keep_the_best(method):
     print("final")
 
 
-@pytest.mark.parametrize("method", ["diloco", "ddp"])
+@pytest.mark.parametrize("method", ["diloco", pytest.param("ddp", marks=pytest.mark.nightly)])
 def test_a_rank_may_load_its_best_model(cluster, method):
     assert finals(cluster.run(keep_the_best, method)) == {"final"}
 
@@ -379,9 +384,10 @@ def make_mistake(kind):
 
 
 @pytest.mark.parametrize("kind, text", [
-    ("cycle", "steps without batches of the loader"), ("short", "each rank has trained alone"),
+    pytest.param("cycle", "steps without batches of the loader", marks=pytest.mark.nightly),
+    pytest.param("short", "each rank has trained alone", marks=pytest.mark.nightly),
     ("ends early", "the script of rank 0 has ended at step 16, but rank 1 trains on"),
-    ("ddp ends early", "the script of rank 0 has ended, but other ranks train on")])
+    pytest.param("ddp ends early", "the script of rank 0 has ended, but other ranks train on", marks=pytest.mark.nightly)])
 def test_loops_that_cannot_end_with_one_model(cluster, kind, text):
     assert text in failure(cluster, make_mistake, kind)
 
@@ -402,6 +408,7 @@ def exit_once(kill):
     show(model)
 
 
+@pytest.mark.nightly
 def test_a_rank_that_exits_with_an_error_returns(cluster):
     check_restart(cluster, exit_once)
 

@@ -86,6 +86,7 @@ def trainer():
     end()
 
 
+@pytest.mark.nightly
 def test_trainer_after_a_killed_rank(cluster):
     pytest.importorskip("transformers")
     job = cluster.submit(trainer, **TORCHRUN)

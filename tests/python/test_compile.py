@@ -74,6 +74,6 @@ def train(method: str) -> None:
     print("done")
 
 
-@pytest.mark.parametrize("method", ["ddp", "diloco"])
+@pytest.mark.parametrize("method", [pytest.param("ddp", marks=pytest.mark.nightly), "diloco"])
 def test_compiled_training_has_the_same_bits(cluster: Cluster, method: str) -> None:
     assert all("done" in text for text in cluster.run(train, method))

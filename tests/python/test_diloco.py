@@ -173,7 +173,10 @@ def reference(ranks: int, steps: int, every: int, overlap: int, rate: float, mom
     return [value.tolist() for value in agreed]
 
 
-@pytest.mark.parametrize("arguments", [(12, 1, 0, 1.0, 0.0), (60, 5, 0, 0.7, 0.9), (60, 6, 2, 0.7, 0.5)])
+@pytest.mark.parametrize("arguments", [
+    pytest.param((12, 1, 0, 1.0, 0.0), marks=pytest.mark.nightly),
+    pytest.param((60, 5, 0, 0.7, 0.9), marks=pytest.mark.nightly),
+    (60, 6, 2, 0.7, 0.5)])
 def test_exchanges_follow_the_paper(cluster: Cluster, arguments: tuple[int, int, int, float, float]) -> None:
     expected = reference(2, *arguments)
     for printed in cluster.run(local_steps, *arguments):
@@ -220,8 +223,9 @@ def fail(how: str) -> None:
 
 
 @pytest.mark.parametrize("how, text", [
-    ("width", "tensor 1 is 0.weight (float32, 5 x 6) on rank 0 and 0.weight (float32, 3 x 6) on rank 1"), ("float64", "0.weight is torch.float64.*convert the model with .float"),
-    ("nan", "0.weight contains NaN")])
+    ("width", "tensor 1 is 0.weight (float32, 5 x 6) on rank 0 and 0.weight (float32, 3 x 6) on rank 1"),
+    pytest.param("float64", "0.weight is torch.float64.*convert the model with .float", marks=pytest.mark.nightly),
+    pytest.param("nan", "0.weight contains NaN", marks=pytest.mark.nightly)])
 def test_errors_name_the_tensor(cluster: Cluster, how: str, text: str) -> None:
     for printed in cluster.run(fail, how):
         line = find(printed, "error")

@@ -30,7 +30,7 @@ def finals(cluster: Cluster, job: str, ranks: int = 2) -> set[str]:
 RESTART = {"attempts": 30, "delay": "100ms"}
 
 
-@pytest.mark.parametrize("overlap", [0, 3])
+@pytest.mark.parametrize("overlap", [0, pytest.param(3, marks=pytest.mark.nightly)])
 def test_killed_ranks_return_with_the_same_bits(cluster: Cluster, tmp_path: Path, overlap: int) -> None:
     undisturbed = cluster.submit(train, 16, 0, 7, overlap)
     make_holds(tmp_path, (1, 0, 3), (0, 0, 8), (1, 1, 14))
@@ -43,6 +43,7 @@ def test_killed_ranks_return_with_the_same_bits(cluster: Cluster, tmp_path: Path
     assert "rank 1 continues at step" in cluster.logs(job, 1)
 
 
+@pytest.mark.nightly
 def test_a_rank_without_its_state_gets_that_of_another(cluster: Cluster, tmp_path: Path) -> None:
     make_holds(tmp_path, (1, 0, 14))
     job = cluster.submit(train, 16, 0, 7, None, str(tmp_path), restart=RESTART)

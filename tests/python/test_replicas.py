@@ -106,16 +106,16 @@ def joined(cluster):
     return read_model(cluster.run(train, None, "class", 8)[0])
 
 
-@pytest.mark.parametrize("inside, form", [("ddp", "class"), pytest.param("fsdp", "lines", marks=needs_fsdp)])
+@pytest.mark.parametrize("inside, form", [("ddp", "class"), pytest.param("fsdp", "lines", marks=[needs_fsdp, pytest.mark.nightly])])
 def test_two_processes_match_one_with_the_joined_batch(cluster, joined, inside, form):
     first, second = map(read_model, cluster.run(train, inside, form, processes=2))
     assert first == second and first["outputs"] == pytest.approx(joined["outputs"], abs=2e-5)
     assert first["loss"] < LOSS_MAX
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("inside, form", [pytest.param("fsdp", "class", marks=needs_fsdp),
-                                          pytest.param("fsdp", "lines", marks=[needs_fsdp, pytest.mark.nightly]),
-                                          pytest.param("ddp", "lines", marks=pytest.mark.nightly)])
+                                          pytest.param("fsdp", "lines", marks=needs_fsdp), ("ddp", "lines")])
 def test_a_killed_follower_changes_no_bit(cluster, inside, form):
     calm, killed = (cluster.run(train, inside, form, 4, at, 0.2, processes=2, restart=RESTART) for at in (-1, 20))
     assert "rank 1 continues at step" in killed[1]
@@ -192,7 +192,7 @@ def misuse(kind):
 
 
 @pytest.mark.parametrize("kind, fields, text", [
-    ("no wrapper", {"processes": 2}, "processes 0 and 1 of a rank have different values in 1.weight"),
+    pytest.param("no wrapper", {"processes": 2}, "processes 0 and 1 of a rank have different values in 1.weight", marks=pytest.mark.nightly),
     ("no wrapper", {"processes": 2, "ranks": 1}, "wrap the model in PyTorch's DistributedDataParallel"),
     pytest.param("merges alone", {"processes": 2}, "have taken different ways", marks=pytest.mark.nightly),
     pytest.param("tensor parallel", {"processes": 2}, "no tensor parallelism", marks=[needs_fsdp, pytest.mark.nightly]),

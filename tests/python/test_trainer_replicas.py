@@ -109,7 +109,7 @@ def cases():
     for program in (hugging_face, lightning, accelerate):
         for inside in ("ddp", "fsdp"):
             for kind in ("fixed", "elastic"):
-                is_nightly = (program, inside, kind) != (lightning, "fsdp", "elastic")
+                is_nightly = (program, inside, kind) != (lightning, "fsdp", "fixed")
                 yield pytest.param(program, inside, kind, marks=[pytest.mark.nightly] * is_nightly)
 
 

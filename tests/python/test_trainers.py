@@ -116,6 +116,7 @@ def accelerate(how):
     show(model, *scheduler.get_last_lr())
 
 
+@pytest.mark.nightly
 @needs("accelerate")
 def test_accelerate(cluster):
     job = check(cluster, accelerate, 18)
@@ -157,6 +158,7 @@ def lightning(how, stream=False, moment=22):
     show(module, trainer.global_step, trainer.optimizers[0].param_groups[0]["lr"])
 
 
+@pytest.mark.nightly
 @needs("lightning")
 def test_lightning(cluster):
     job = check(cluster, lightning, 48)

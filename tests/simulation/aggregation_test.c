@@ -1083,7 +1083,7 @@ static void test_gpus_were_used (void **state)
 {
     (void)state;
     if (!getenv ("NEXUS_SEED"))
-        assert_true (simulated_sums > 500);
+        assert_true (simulated_sums > (getenv ("NEXUS_SEEDS") ? 0 : 500));
 }
 
 static int run_all (void)

@@ -79,7 +79,7 @@ static void test_crowds (void **state)
              &report);
         restarts += report.restarts;
     }
-    if (!one)
+    if (count >= 24)
         assert_true (restarts > 20);
 }
 

@@ -10,10 +10,10 @@ $python -c 'import torch' 2>/dev/null || { echo "SKIPPED: $python has no torch (
 [ -e /usr/share/datasets/fashion-mnist ] || { echo "SKIPPED: no dataset-fashion-mnist"; exit 77; }
 start_cluster --masters 1 --workers 2 --sites 1 --cpu 4
 
-# job NAME COMMAND...: submits a job of four ranks.
+# job NAME COMMAND [RANKS]: submits a job, by default of four ranks.
 job() {
-    printf 'name: %s\ncommand: [%s]\nlaunch: torchrun\ngang: {min: 4}\nrestart: {attempts: 1, delay: 100ms}\n' \
-        "$1" "$2" >"$work/$1.yaml"
+    printf 'name: %s\ncommand: [%s]\nlaunch: torchrun\ngang: {min: %s}\nrestart: {attempts: 1, delay: 100ms}\n' \
+        "$1" "$2" "${3:-4}" >"$work/$1.yaml"
     "$nexus" job submit "$work/$1.yaml"
 }
 ended() { [[ $(phase "$1") =~ ^(succeeded|failed)$ ]]; }
@@ -57,7 +57,7 @@ for id in "$killed" "$other"; do
 done
 
 # torchrun itself as the command: each rank is an agent, which starts processes of its own.
-agents=$(job agents "torchrun, --nproc_per_node=1, $script, '1'")
+agents=$(job agents "torchrun, --nproc_per_node=1, $script, '1'" 2)
 until_true 120 "$agents ends" ended "$agents"
 expect 0 "epoch 0: test accuracy [78]" "$nexus" job logs "$agents"
 
@@ -69,6 +69,6 @@ def main():
     raise ValueError("no data in /data")
 main()
 PYTHON
-raised=$(job raised "$python, $work/raise.py")
+raised=$(job raised "$python, $work/raise.py" 2)
 until_true 120 "$raised fails" ended "$raised"
 expect 0 "exited with code 1: ValueError: no data in /data" "$nexus" job show "$raised"
