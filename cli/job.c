@@ -12,6 +12,7 @@
 #include "cli/pages.h"
 #include "cli/site.h"
 #include "cli/table.h"
+#include "cli/usage.h"
 #include "cli/waiting_ranks.h"
 #include "cli/watch.h"
 #include "runtime/clock.h"
@@ -343,9 +344,8 @@ static void print_missed_gpus (const job_detail_t *detail)
             }
 }
 
-static void print_job (const void *value)
+static void print_job (const job_detail_t *detail, const usage_report_t *usage)
 {
-    const job_detail_t *detail = value;
     const job_t *job = &detail->job;
     printf ("%-11s%s\n%-11s%s", "Job", job->id, "Phase",
             record_choice_name (&job_phase_choices, job->phase));
@@ -392,6 +392,7 @@ static void print_job (const void *value)
     printf ("%-11s%s pushed, ", "Traffic", figure_bytes (detail->bytes_pushed).text);
     printf ("%s pulled\n", figure_bytes (detail->bytes_pulled).text);
     job_memory_print (detail);
+    usage_print_gpus (usage);
     site_print_cost (&detail->cost, job_phase_ended ((job_phase_t)job->phase));
     if (!job_phase_ended ((job_phase_t)job->phase))
         print_checkpoints (detail);
@@ -427,8 +428,11 @@ static int show_job (client_t *client, const char *path)
     arena_t arena;
     arena_init (&arena, 0, NULL, 0);
     int rc = client_fetch (client, path, NULL, &job_detail_record, &arena, &detail, &error);
+    usage_report_t usage = {0};
+    if (rc == 0 && (detail.job.spec.resources.gpus || detail.job.spec.max_gpus))
+        usage = usage_fetch (client, "jobs", detail.job.id, &arena);
     if (rc == 0)
-        print_job (&detail);
+        print_job (&detail, &usage);
     if (rc == 0 && detail.job.spec.gang.elastic) {
         event_list_t changes = membership_fetch_changes (client, detail.job.id, &arena);
         membership_print_changes (&changes, detail.job.id, CHANGES_SHOWN);
@@ -452,7 +456,7 @@ static int run_show (options_t *options)
         return command_fail (&error);
     const char *path = client_path (client, "/api/v1/jobs/{}", options_argument (options, 0));
     int rc = options_flag (options, "json")
-                 ? client_print (client, options, path, NULL, &job_detail_record, print_job)
+                 ? client_print (client, options, path, NULL, &job_detail_record, NULL)
                  : show_job (client, path);
     client_destroy (&client);
     return rc;

@@ -4,6 +4,7 @@
 #include "cli/command.h"
 #include "cli/membership.h"
 #include "cli/table.h"
+#include "cli/usage.h"
 #include "cli/waiting_ranks.h"
 
 #include <inttypes.h>
@@ -14,6 +15,8 @@
 enum {
     INTERVAL_MS = 2000,
     OTHER_LINES = 20, /* on the screen, apart from ranks, workers and paths */
+    TALL_LINES = 48,  /* a lower screen has no room for the tables of rounds and those of use */
+    USAGE_TABLES = 3,
     RANKS_MIN = 5,
     CHANGES_SHOWN = 5
 };
@@ -181,21 +184,35 @@ static void print_some (const job_profile_t *profile, const event_list_t *change
 
 /*  ---- reading ------------------------------------------------------------------------- */
 
-/*  Returns how many rows of each long table fit on the terminal. */
-static size_t count_rows (const job_profile_t *profile)
+/*  Prints as many rows of each long table as fit on the terminal. */
+static void print_screen (const job_profile_t *profile, const event_list_t *changes,
+                          const usage_report_t *usage)
 {
     struct winsize size;
-    bool known = !ioctl (STDOUT_FILENO, TIOCGWINSZ, &size) && size.ws_row;
-    int rows = ((known ? size.ws_row : 24) - OTHER_LINES) / (profile->membership.min ? 5 : 3);
-    return rows > RANKS_MIN ? (size_t)rows : RANKS_MIN;
+    const int lines = !ioctl (STDOUT_FILENO, TIOCGWINSZ, &size) && size.ws_row ? size.ws_row : 24;
+    const int tables = profile->membership.min ? 5 : 3;
+    const bool is_brief = profile->round_ms > 0 && lines < TALL_LINES;
+    const int rows = is_brief ? (lines - OTHER_LINES) / tables
+                              : (lines - OTHER_LINES - 4 * USAGE_TABLES) / (tables + USAGE_TABLES);
+    const size_t most = rows > RANKS_MIN ? (size_t)rows : RANKS_MIN;
+    fputs ("\033[H\033[2J", stdout);
+    print_some (profile, changes, most);
+    if (is_brief)
+        usage_print_sum (usage);
+    else
+        usage_print_tables (usage, most);
 }
 
-static void print_all (const void *profile)
+static void print_json (const job_profile_t *profile, const usage_report_t *usage)
 {
-    print_some (profile, &(event_list_t){.next = 0}, SIZE_MAX);
+    json_t *all = record_to_json (&job_profile_record, profile, 0);
+    json_object_set_new (all, "usage", record_to_json (&usage_report_record, usage, 0));
+    json_dumpf (all, stdout, JSON_COMPACT | JSON_REAL_PRECISION (15));
+    putchar ('\n');
+    json_decref (all);
 }
 
-static int show (client_t *client, const char *path, bool live)
+static int show (client_t *client, const char *path, bool live, bool as_json)
 {
     int rc = 0;
     bool ended = false;
@@ -207,11 +224,20 @@ static int show (client_t *client, const char *path, bool live)
         arena_init (&arena, 64 << 20, NULL, 0);
         if (client_fetch (client, path, NULL, &job_profile_record, &arena, &profile, &error)) {
             rc = command_fail (&error);
+        } else if (as_json) {
+            const usage_report_t usage = usage_fetch (client, "jobs", profile.job_id, &arena);
+            print_json (&profile, &usage);
+            ended = true;
         } else {
+            const usage_report_t usage = usage_fetch (client, "jobs", profile.job_id, &arena);
             if (profile.membership.min)
                 changes = membership_fetch_changes (client, profile.job_id, &arena);
-            fputs (live ? "\033[H\033[2J" : "", stdout);
-            print_some (&profile, &changes, live ? count_rows (&profile) : SIZE_MAX);
+            if (live) {
+                print_screen (&profile, &changes, &usage);
+            } else {
+                print_some (&profile, &changes, SIZE_MAX);
+                usage_print_tables (&usage, SIZE_MAX);
+            }
             fflush (stdout);
             ended = !live || job_phase_ended ((job_phase_t)profile.phase);
         }
@@ -232,9 +258,7 @@ static int run_top (options_t *options)
     bool live = !options_flag (options, "once") && isatty (STDOUT_FILENO);
     snprintf (path, sizeof (path), "%s",
               client_path (client, "/api/v1/jobs/{}/profile", options_argument (options, 0)));
-    int rc = options_flag (options, "json")
-                 ? client_print (client, options, path, NULL, &job_profile_record, print_all)
-                 : show (client, path, live);
+    int rc = show (client, path, live, options_flag (options, "json"));
     client_destroy (&client);
     return rc;
 }
@@ -250,6 +274,7 @@ const command_t command_job_top = {
         "Communicators, which the backend of torch.distributed uses, have no rounds: for them\n"
         "it shows rates, and which rank waits for whom in which call.\n"
         "For an elastic job it also shows the share of each rank, and who joined and left.\n"
+        "For any program it shows the cores, the memory and the GPUs in use, and their means.\n"
         "On a terminal the figures change every 2 seconds, until the job ends or Ctrl-C.",
     .example = "nexus job top mnist-1\n"
                "nexus job top mnist-1 --once --json",

@@ -1,14 +1,23 @@
 /*  user - nexus user list and set, and free resources in other lists */
 #include "cli/user.h"
 
+#include "actors/protocol/accounting.h"
 #include "actors/protocol/user.h"
 #include "cli/client_options.h"
+#include "cli/job_lines.h"
+#include "runtime/clock.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
-static const option_t list_options[] = {LIST_OPTIONS, CLUSTER_OPTIONS, {0}};
+static const option_t list_options[] = {
+    {"since", 0, "TIME", .doc = "Show hours and cost from this time on: 30d (ago), 2026-05-01."},
+    {"until", 0, "TIME", .doc = "Show them up to this time. A date means the start of that day."},
+    LIST_OPTIONS,
+    CLUSTER_OPTIONS,
+    {0},
+};
 static const option_t set_options[] = {
     {"share", 0, "WEIGHT", .doc = "Set the user's weight: 2 gets twice as much as 1."},
     {"cpu", 0, "CORES", .doc = "Limit the CPU cores of all its jobs; or unlimited."},
@@ -88,8 +97,56 @@ static void print_list (const void *value)
     print_rows (list->users.items, list->users.count);
 }
 
+static void print_accounting (const void *value)
+{
+    const accounting_t *period = value;
+    uint64_t estimated = 0;
+    printf ("From %s to %s\n", period->since_ms ? figure_date (period->since_ms).text : "the start",
+            figure_date (period->until_ms).text);
+    if (!period->users.count) {
+        puts ("No job has run in this period.");
+        return;
+    }
+    table_t *table = table_new ("");
+    table_headers (table, "user,>jobs,>core hours,>gpu hours,>cost");
+    for (size_t i = 0; i < period->users.count; i++) {
+        const user_account_t *user = &period->users.items[i];
+        table_cell (table, "%s", user->name);
+        table_cell (table, "%" PRIu64, user->jobs);
+        table_cell (table, "%.2f", user->totals.core_hours);
+        table_cell (table, "%.2f", user->totals.gpu_hours);
+        table_cell (table, "%s", user->totals.cost > 0 ? figure_price (user->totals.cost).text : "");
+        estimated += user->estimated_jobs;
+    }
+    table_show (&table, 0);
+    if (estimated)
+        printf ("%" PRIu64 " of these jobs ran before all masters had version 0.3.0. For that time,\n"
+                "their hours are estimated from their start, their end and their smallest size.\n",
+                estimated);
+}
+
+static int run_accounting (options_t *options)
+{
+    static const char *const names[] = {"since", "until"};
+    char times[2][24];
+    for (size_t i = 0; i < 2; i++) {
+        const char *text = options_text (options, names[i]);
+        nexus_error_t error;
+        int64_t ms = 0;
+        if (text && job_lines_parse_since (text, clock_wall_ms (), &ms, &error)) {
+            nexus_error_prefix (&error, "--%s: ", names[i]);
+            return command_fail (&error);
+        }
+        snprintf (times[i], sizeof (times[i]), "%" PRIi64, text && ms < 1 ? 1 : ms);
+    }
+    return client_run (options, NULL, &accounting_record, print_accounting,
+                       "/api/v1/accounting?since={}&until={}", times[0], times[1]);
+}
+
 static int run_list (options_t *options)
 {
+    if (options_text (options, "since") || options_text (options, "until"))
+        return run_accounting (options);
     return client_run (options, NULL, &user_list_record, print_list, "/api/v1/users");
 }
 
@@ -186,8 +243,9 @@ const command_t command_user_list = {
     .summary = "Show the use, share and quota of each user",
     .details =
         "\"3 of 8\" is the use and the quota. OF CLUSTER is the largest of the user's shares\n"
-        "of the cores, the memory and the GPUs. Users without settings have those of default.",
-    .example = "nexus user list",
+        "of the cores, the memory and the GPUs. Users without settings have those of default.\n"
+        "With --since or --until it shows the hours that jobs have claimed, and their cost.",
+    .example = "nexus user list\nnexus user list --since 2026-05-01 --until 2026-06-01",
     .options = list_options,
     .run = run_list,
 };

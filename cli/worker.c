@@ -6,6 +6,7 @@
 #include "cli/drain_wait.h"
 #include "cli/protection_text.h"
 #include "cli/table.h"
+#include "cli/usage.h"
 #include "cli/user.h"
 #include "runtime/clock.h"
 #include "transport/identity.h"
@@ -202,8 +203,22 @@ static void print_worker (const void *value)
 
 static int run_show (options_t *options)
 {
-    return client_run (options, NULL, &worker_status_record, print_worker, "/api/v1/workers/{}",
-                       options_argument (options, 0));
+    nexus_error_t error;
+    const char *name = options_argument (options, 0);
+    client_t *client = client_new (options, &error);
+    if (!client)
+        return command_fail (&error);
+    int rc = client_print (client, options, client_path (client, "/api/v1/workers/{}", name), NULL,
+                           &worker_status_record, print_worker);
+    if (!rc && !options_flag (options, "json")) {
+        arena_t arena;
+        arena_init (&arena, 0, NULL, 0);
+        const usage_report_t usage = usage_fetch (client, "workers", name, &arena);
+        usage_print_tables (&usage, SIZE_MAX);
+        arena_reset (&arena);
+    }
+    client_destroy (&client);
+    return rc;
 }
 
 static void print_state (const void *value)

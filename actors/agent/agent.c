@@ -258,6 +258,16 @@ static bool send_report (agent_t *self, context_t *ctx)
     return has_news;
 }
 
+/*  Masters that know pauses also know samples. */
+static void take_usage (agent_t *self, context_t *ctx, const message_t *message)
+{
+    retain (&self->usage, message);
+    for (size_t i = 0; self->masters_know_pause && !self->removed_ns && i < self->masters.count; i++) {
+        address_t to = address_remote (&self->masters.items[i].key, "usage", 0);
+        context_send (ctx, &to, &usage_sample_record, message->body);
+    }
+}
+
 /*  ---- to the tasks ---------------------------------------------------------------------- */
 
 static const group_view_t *find_group (const agent_t *self, const char *job_id)
@@ -888,7 +898,7 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
                 resume (ctx, "executor");
             self->is_adopting = false;
         } else if (message_body (message, usage_sample)) {
-            retain (&self->usage, message);
+            take_usage (self, ctx, message);
         } else if (message_body (message, restart_pause)) {
             announce_restart (self, ctx, message);
         } else if (message_body (message, leave_cluster)) {

@@ -1,10 +1,13 @@
 /*  apply_sites - commands that change prices and measurements of sites, and the costs of jobs
 
-    A job's row in "costs" changes only when its price for an hour does. Readers add the time since
+    A job's row in "costs" changes only when its claim or its price does. Readers add the time since
     then. So the time of ranks needs no command of its own, and a change of leader loses none of it. */
 #include "actors/ledger/apply_sites.h"
 
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/gpu_range.h"
+
+enum { TRAFFIC_READING_MS = 600000 }; /* so that traffic is charged to the right period */
 
 static site_t get_site (application_t *self, const char *name)
 {
@@ -65,18 +68,44 @@ static void price_ranks (application_t *self, const job_state_t *state, job_cost
     }
 }
 
+static void count_claims (const job_state_t *state, job_account_t *account)
+{
+    size_t ranks = 0;
+    account->gpus = 0;
+    for (size_t i = 0; i < state->task_count; i++)
+        if (task_is_placed (&state->tasks[i]) && !state->tasks[i].lost) {
+            account->gpus += task_resources (&state->job.spec, &state->tasks[i]).gpus;
+            ranks++;
+        }
+    account->cores = (double)ranks * state->job.spec.resources.cpu;
+}
+
 void application_price_job (application_t *self, const job_state_t *state)
 {
-    if (!application_number (self, ledger_key_text (LEDGER_PRICES)))
+    const bool has_prices = application_number (self, ledger_key_text (LEDGER_PRICES));
+    const bool has_accounts = application_has_version (self, CLUSTER_VERSION_0_3);
+    if (!has_prices && !has_accounts)
         return;
     const job_cost_t before = get_cost (self, state->job.id);
     job_cost_t cost = before;
-    price_ranks (self, state, &cost);
+    if (has_prices)
+        price_ranks (self, state, &cost);
+    if (has_accounts)
+        count_claims (state, &cost.account);
     if (record_equal (&job_cost_record, &cost, &before))
         return;
     int64_t clock_ms = find_clock (self);
     cost.ranks = job_cost_of_ranks (&before, clock_ms);
     cost.clock_ms = clock_ms > before.clock_ms ? clock_ms : before.clock_ms;
+    account_reading_t room[ACCOUNT_READINGS_MAX + 1];
+    if (has_accounts) {
+        int64_t time_ms = application_time (self);
+        if (!time_ms && !before.account.readings.count) /* a command may carry none */
+            time_ms = state->job.started_ms + (clock_ms - state->job.started_clock_ms);
+        cost.account = before.account; /* until now, the former claims count */
+        account_add_reading (&cost.account, time_ms, clock_ms, cost.ranks + cost.traffic, room);
+        count_claims (state, &cost.account);
+    }
     application_put (self, LEDGER_COSTS, ledger_key_text (state->job.id), &job_cost_record, &cost);
 }
 
@@ -185,6 +214,12 @@ int apply_charge_traffic (application_t *self, const void *body)
         cost.traffic += price;
         cost.bytes += charge->bytes;
         cost.priced |= site.priced;
+        account_reading_t room[ACCOUNT_READINGS_MAX + 1];
+        const int64_t clock_ms = find_clock (self);
+        if (price > 0 && cost.account.cores > 0 &&
+            clock_ms - cost.account.clock_ms >= TRAFFIC_READING_MS)
+            account_add_reading (&cost.account, 0, clock_ms,
+                                 job_cost_of_ranks (&cost, clock_ms) + cost.traffic, room);
         application_put (self, LEDGER_COSTS, key, &job_cost_record, &cost);
     }
     return 0;

@@ -27,6 +27,7 @@
 #include "actors/scheduler/scheduler.h"
 #include "actors/snapshots/snapshot_files.h"
 #include "actors/survey/survey.h"
+#include "actors/usage/collector.h"
 #include "runtime/claim.h"
 #include "runtime/memory.h"
 #include "runtime/supervisor.h"
@@ -91,6 +92,7 @@ struct master_node {
     prober_args_t prober;
     rotator_args_t rotator;
     survey_args_t survey;
+    usage_collector_args_t usage;
     anomalies_args_t anomalies;
     broker_args_t broker;
     drills_args_t drills;
@@ -409,6 +411,7 @@ static void compose (master_node_t *self, size_t me)
     self->prober = (prober_args_t){.tables = self->tables};
     self->anomalies = (anomalies_args_t){.tables = self->tables, .name = config->name};
     self->survey = (survey_args_t){.tables = self->tables};
+    self->usage = (usage_collector_args_t){self->tables, path_in (self, "usage")};
     self->rotator =
         (rotator_args_t){.tables = self->tables, .lifetime_ms = (int64_t)config->worker_key_ms};
     self->gateway = (gateway_args_t){.tables = self->tables,
@@ -454,6 +457,7 @@ static void compose (master_node_t *self, size_t me)
         {.behaviour = &prober_behaviour, .name = "prober", .args = &self->prober},
         {.behaviour = &rotator_behaviour, .name = "rotator", .args = &self->rotator},
         {.behaviour = &survey_behaviour, .name = "survey", .args = &self->survey},
+        {.behaviour = &usage_collector_behaviour, .name = "usage", .args = &self->usage},
         {.behaviour = &anomalies_behaviour, .name = "anomalies", .args = &self->anomalies},
         {.behaviour = &drill_participant_behaviour, .name = "drill", .args = &self->drill},
         {.behaviour = &drills_behaviour, .name = "drills", .args = &self->drills},

@@ -30,6 +30,7 @@
 #include "actors/protocol/sizing.h"
 #include "actors/protocol/snapshot.h"
 #include "actors/protocol/traffic.h"
+#include "actors/protocol/usage.h"
 #include "actors/protocol/user.h"
 #include "transport/pace/pacer.h"
 #include "transport/paths/path.h"
@@ -169,6 +170,9 @@ static const catalog_entry_t entries[] = {
     {&restart_result_record, WORKER},
     {&scaling_get_record, MASTER},
     {&scaling_record, MASTER},
+    {&usage_sample_record, WORKER},
+    {&usage_get_record, MASTER},
+    {&usage_report_record, MASTER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};

@@ -6,6 +6,7 @@
 */
 #pragma once
 
+#include "actors/protocol/accounting.h"
 #include "actors/protocol/ledger.h"
 #include "transport/paths/path.h"
 
@@ -47,14 +48,15 @@ RECORD_DECLARE (site, SITE)
     F (STRING, via, _, .max = 63, .doc = "The host of such a tunnel, or the master of an estimate.")
 RECORD_DECLARE (site_path, SITE_PATH)
 
-/*  A row of LEDGER_COSTS. A job that has cost nothing and has sent nothing has none. */
+/*  A row of LEDGER_COSTS. A job that has claimed nothing has none. */
 #define JOB_COST(F) \
     F (REAL, ranks, _, .doc = "The cost of the time of its ranks, until clock_ms.") \
     F (REAL, per_hour, _, .doc = "What its ranks cost since then.") \
     F (INT, clock_ms, _, .unit = "ms of the cluster clock", .doc = "When per_hour last changed.") \
     F (REAL, traffic, _, .doc = "The cost of its bytes between sites.") \
     F (UINT, bytes, _, .unit = "bytes", .doc = "What it has sent between sites.") \
-    F (BOOL, priced, _, .doc = "It has used a site with a price.")
+    F (BOOL, priced, _, .doc = "It has used a site with a price.") \
+    F (RECORD, account, job_account, .since = 3, .doc = "Its hours and its cost over time.")
 RECORD_DECLARE (job_cost, JOB_COST)
 
 /*  ---- commands of the ledger ------------------------------------------------------------ */

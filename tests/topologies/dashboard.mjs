@@ -66,6 +66,26 @@ async function watchJob(page) {
   await page.until("more output", (count) => document.querySelectorAll(".log div").length > count, lines);
 }
 
+async function seeUse(page) {
+  const chartShows = (title, pattern) =>
+    page.until(
+      `${pattern} in the chart ${title}`,
+      (name, wanted) => {
+        const chart = document.querySelector(`.usage [data-metric="${name}"]`);
+        return chart?.querySelector("canvas") && new RegExp(wanted).test(chart.textContent);
+      },
+      title,
+      pattern,
+    );
+  await chartShows("Memory", "MiB.*MiB");
+  await page.shows("rank 1", ".usage .controls");
+  await page.run(() => (location.hash = "#/workers/w1"));
+  await chartShows("GPU busy", "90%");
+  await chartShows("GPU temperature", "70 °C");
+  await page.run((id) => (location.hash = `#/jobs/${id}`), job);
+  await page.shows(job, "h1");
+}
+
 // The workers of this test reach each other, so the page gets a missing path in a changed answer.
 async function seePaths(page) {
   const TEXT = "<img src=x onerror=alert(2)>";
@@ -212,6 +232,7 @@ try {
   await openJobByKeyboard(page);
   await watchJob(page);
   await seePaths(page);
+  await seeUse(page);
   await stopJob(page);
   await measureDelay(page);
   await drainWorker(page);

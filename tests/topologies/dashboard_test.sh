@@ -7,7 +7,10 @@ skip() { echo "skipped: $*"; exit 77; }
 [ -n "$chromium" ] || skip "chromium is missing: cmake/packages test"
 grep -q NEXUS_DASHBOARD "$build/build.ninja" || skip "this build has no dashboard, because npm was missing"
 
-start_cluster --masters 3 --workers 2 --sites 1 >/dev/null
+# Test doubles stand for the driver of the GPUs.
+echo busy ok busy ok >"$work/gpus"
+unset CUDA_VISIBLE_DEVICES
+LD_LIBRARY_PATH=$build/tests/doubles NEXUS_TEST_GPUS=$work/gpus start_cluster --masters 3 --workers 2 --sites 1 >/dev/null
 cat >"$work/job.yaml" <<YAML
 name: steps
 command: [sh, -c, "echo '<img src=x onerror=alert(1)>'; (while sleep 0.3; do echo works; done) & exec $build/tests/stepper 5000 1000000 20"]

@@ -2,7 +2,7 @@
 # Debian's Prometheus finds all nodes with the files in docs/operations, and their queries find metrics.
 . "$(dirname "$0")/lib.sh"
 command -v prometheus >/dev/null || { echo "skipped: prometheus is not installed"; exit 77; }
-start_cluster --masters 3 --workers 2
+LD_LIBRARY_PATH=$build/tests/doubles start_cluster --masters 3 --workers 2 # with the double of a GPU
 cp "$root"/docs/examples/monitoring/* "$dir/authority.pem" "$work"
 cd "$work"
 "$nexus" token create prometheus --role viewer --expires 1d >nexus-token

@@ -18,3 +18,4 @@ until_true 60 "the limit" expect 0 '^The tunnel.bandwidth of master m1 \(400 KiB
 until_true 60 "the figures of a path" \
     expect 0 "^w[12] +w[12] +via_master +m1 +[0-9.]+ m?s +[0-9.]+ (Ki)?B/s +[1-9]" admin worker paths
 until_true 60 "the failed way" expect 0 "w[12] to w[12]: .*192\.168\.[12]\.10" admin worker paths w1
+until_true 60 "the use of a rank behind NAT" expect 0 '^ +[01] +w2 +[0-9.]+ +[0-9.]+ +[0-9.]+ .iB' admin job top "$job"

@@ -167,8 +167,8 @@ static void test_the_job_does_not_run (void **state)
         tasks[i].phase = TASK_ASSIGNED;
     expect ("The ranks have not started yet.");
     job.spec.aggregation.shards = 0;
-    expect ("This job has no aggregators, and has not used a communicator, so there is nothing to "
-            "measure.");
+    expect ("This job has no aggregators, and has not used a communicator, so it has no rounds "
+            "or calls to measure.");
     job.phase = JOB_QUEUED;
     expect ("The job waits for free resources.");
     job.phase = JOB_FAILED;

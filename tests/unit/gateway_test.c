@@ -1161,11 +1161,20 @@ static void test_remove (void **state)
         answer (fixture, ask (fixture, "POST", "/api/v1/workers/eve/remove", NULL))->status, 404);
 }
 
+/*  The actor "usage" has failed, which must not hide the other metrics. */
+static const http_response_t *get_metrics (fixture_t *fixture)
+{
+    const uint64_t asked = ask (fixture, "GET", "/metrics", NULL);
+    assert_non_null (harness_find (fixture->harness, metrics_request));
+    harness_reply_failure (fixture->harness, harness_message (fixture->harness), NEXUS_DEADLINE, "late");
+    return answer (fixture, asked);
+}
+
 static void test_metrics_page (void **state)
 {
     fixture_t *fixture = *state;
     put_job (fixture, "mnist-1", 1, JOB_RUNNING);
-    const http_response_t *response = answer (fixture, ask (fixture, "GET", "/metrics", NULL));
+    const http_response_t *response = get_metrics (fixture);
     assert_int_equal (response->status, 200);
     char *page = strndup ((const char *)response->body.data, response->body.size);
     assert_non_null (strstr (page, "nexus_jobs{phase=\"running\"} 1"));
@@ -1317,7 +1326,7 @@ static void test_read_barrier (void **state)
     assert_non_null (harness_expect (fixture->harness, propose));
     (void)stop;
     /*  Information about this master itself needs no barrier. */
-    assert_int_equal (answer (fixture, ask (fixture, "GET", "/metrics", NULL))->status, 200);
+    assert_int_equal (get_metrics (fixture)->status, 200);
     /*  An invalid boolean is rejected. */
     assert_int_equal (answer (fixture, get_job (fixture, "yes"))->status, 400);
     record_pair_t query[] = {{"stale", "true"}};

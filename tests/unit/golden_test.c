@@ -98,6 +98,8 @@ static void fill_field (const record_field_t *field, void *member)
         break;
     case RECORD_TYPE_REAL:
         *(double *)member = field->max == 1 ? 0.625 : (double)(++counter) + 0.25;
+        if (field->max > 0 && *(double *)member > field->max)
+            *(double *)member = field->max - 0.75;
         break;
     case RECORD_TYPE_STRING:
         *(const char **)member = draw_text (field);

@@ -166,8 +166,9 @@ static void set_gauges (metrics_t *metrics, const char *name, const char *help, 
     }
 }
 
-int api_read_metrics (call_t *call)
+static int show_metrics (call_t *call)
 {
+    const metrics_text_t *usage = call->answered.count ? call_reply (call, metrics_text) : NULL;
     const metrics_request_t *request = call->input;
     metrics_t *metrics = context_metrics (call->ctx);
     job_counts_t jobs = {0};
@@ -179,6 +180,8 @@ int api_read_metrics (call_t *call)
                 &job_counts_record, &jobs);
     set_gauges (metrics, "nexus_workers", "Workers in the ledger by state.", "state",
                 &worker_state_choices, &worker_counts_record, &workers);
+    if (usage && usage->text.size)
+        buffer_append (&text, usage->text.data, usage->text.size);
     metrics_render (metrics, request->openmetrics, &text);
     uint8_t *copy = text.failed ? NULL : arena_copy (&call->arena, text.data, text.size);
     if (copy)
@@ -187,4 +190,14 @@ int api_read_metrics (call_t *call)
     return copy ? 0
                 : nexus_error_set (&call->error, NEXUS_EXHAUSTED,
                                    "the metrics do not fit into memory");
+}
+
+/*  A master in trouble still shows its own metrics. */
+int api_read_metrics (call_t *call)
+{
+    enum { USAGE_MS = 2000 };
+    const address_t to = address_local ("usage", 0);
+    return call->may_wait
+               ? call_ask (call, &to, &metrics_request_record, call->input, USAGE_MS, show_metrics)
+               : show_metrics (call);
 }

@@ -111,8 +111,8 @@ static bool explain_phase (const job_t *job, const task_t *tasks, size_t count,
     else if (job_is_elastic (job))
         return explain_too_few (job, tasks, count, text);
     else if (!job->spec.aggregation.shards && !profile->ranks.count)
-        say (text, "This job has no aggregators, and has not used a communicator, so there is "
-                   "nothing to measure.");
+        say (text, "This job has no aggregators, and has not used a communicator, so it has "
+                   "no rounds or calls to measure.");
     else if (absent.count && absent.count == count)
         say (text, "The ranks have not started yet.");
     else if (absent.count)

@@ -1,6 +1,7 @@
 /*  operations - the table of operations that a program or a user can call */
 #include "actors/gateway/api/operations.h"
 
+#include "actors/gateway/api/accounting.h"
 #include "actors/gateway/api/drills.h"
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/job_arrays.h"
@@ -8,6 +9,7 @@
 #include "actors/gateway/api/scaling.h"
 #include "actors/gateway/api/sites.h"
 #include "actors/gateway/api/storage.h"
+#include "actors/gateway/api/usage.h"
 #include "actors/gateway/api/users.h"
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/api_paths.h"
@@ -84,6 +86,8 @@ const operation_t operations[] = {
       &lines_query_record, &job_lines_record, READS, "Read the output of all ranks as lines, in the order of time. Each line is: RANK.ATTEMPT TIME TEXT" },
     { "readJobMetrics", "GET /api/v1/jobs/{job_id}/metrics", "jobs", API_VIEWER, api_read_job_metrics,
       &metric_query_record, &metric_list_record, READS, "Read the values that a job has reported" },
+    { "getJobUsage", "GET /api/v1/jobs/{job_id}/usage", "jobs", API_VIEWER, api_get_job_usage,
+      &job_usage_query_record, &usage_report_record, READS, "Show the cores, the memory and the GPUs that the ranks of a job use, now and over time" },
     { "profileJob", "GET /api/v1/jobs/{job_id}/profile", "jobs", API_VIEWER, api_profile_job,
       &job_name_record, &job_profile_record, READS, "Measure where the time of a training goes: what each rank does in a round, and which one is the slowest" },
 
@@ -95,6 +99,8 @@ const operation_t operations[] = {
       &path_query_record, &worker_paths_record, READS, "List how the workers of running jobs reach each other, and why better ways have failed" },
     { "getScaling", "GET /api/v1/scaling", "workers", API_VIEWER, api_get_scaling,
       &scaling_query_record, &scaling_record, READS, "List what waits for which resources, and which workers are idle; with wait: as soon as that has changed" },
+    { "getWorkerUsage", "GET /api/v1/workers/{worker_id}/usage", "workers", API_VIEWER, api_get_worker_usage,
+      &worker_usage_query_record, &usage_report_record, READS, "Show the use of the cores, the memory and the GPUs of a worker, now and over time" },
     { "drainWorker", "POST /api/v1/workers/{worker_id}/drain", "workers", API_OPERATOR, api_drain_worker,
       &drain_request_record, &worker_record, CONTINUES | AT_SITES, "Take a worker out of service: its work moves to other workers; with wait: its jobs may finish first" },
     { "undrainWorker", "POST /api/v1/workers/{worker_id}/undrain", "workers", API_OPERATOR, api_undrain_worker,
@@ -115,6 +121,8 @@ const operation_t operations[] = {
 
     { "listUsers", "GET /api/v1/users", "users", API_VIEWER, api_list_users,
       NULL, &user_list_record, READS, "List the users with their shares, their quotas and what they use" },
+    { "getAccounting", "GET /api/v1/accounting", "users", API_VIEWER, api_get_accounting,
+      &accounting_query_record, &accounting_record, READS, "Sum the core hours, the GPU hours and the cost of a period for each user" },
     { "setUser", "POST /api/v1/users/{name}", "users", API_ADMIN, api_set_user,
       &user_request_record, &user_info_record, 0, "Change the share, the quota or the highest priority of a user" },
 

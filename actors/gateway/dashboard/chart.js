@@ -1,14 +1,19 @@
 // Curves: a large one that shows the value under the pointer, and a small one for lists.
 import uPlot from "uplot";
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { number, words } from "./format.js";
+import { date, number, words } from "./format.js";
 import { html } from "./ui.js";
 
 const scheme = matchMedia("(prefers-color-scheme: dark)");
 const colour = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
 const short = (value) => (Math.abs(value) >= 10000 ? `${number(value / 1000)}k` : number(value));
 
-function options(width, height, curves, logarithmic, onCursor) {
+function timeLabels(plot, all, axis, space, step) {
+  const parts = step >= 86400 ? { day: "numeric", month: "short" } : { timeStyle: step < 60 ? "medium" : "short" };
+  return all.map((seconds) => new Date(seconds * 1000).toLocaleString("en-GB", parts));
+}
+
+function options(width, height, curves, logarithmic, unit, onCursor) {
   const axis = {
     stroke: () => colour("--quiet"),
     font: "11px system-ui",
@@ -22,23 +27,32 @@ function options(width, height, curves, logarithmic, onCursor) {
     legend: { show: false },
     padding: [8, 10, 0, 0],
     cursor: { y: false, drag: { setScale: false }, points: { size: 6 } },
-    scales: { x: { time: false }, y: { distr: logarithmic ? 3 : 1 } },
+    scales: {
+      x: { time: !!unit },
+      y: unit ? { range: (_, min, max) => [0, Math.max(unit.top, max * 1.05)] } : { distr: logarithmic ? 3 : 1 },
+    },
     axes: [
       {
         ...axis,
         size: 22,
         grid: { show: false },
-        space: 60,
-        values: (_, all) => all.map((v) => (Number.isInteger(v) ? short(v) : "")),
+        space: unit ? 70 : 60,
+        values: unit ? timeLabels : (_, all) => all.map((v) => (Number.isInteger(v) ? short(v) : "")),
       },
-      { ...axis, size: logarithmic ? 54 : 46, space: 34, values: (_, all) => all.map((v) => (v == null ? "" : short(v))) },
+      {
+        ...axis,
+        ...(unit?.ticks && { incrs: unit.ticks }),
+        size: logarithmic || unit ? 56 : 46,
+        space: unit ? 24 : 34,
+        values: (_, all) => all.map((v) => (v == null ? "" : (unit?.write ?? short)(v))),
+      },
     ],
     series: [
       {},
       ...curves.map((_, i) => ({
         stroke: () => colour(`--run${i}`),
         width: 1.75,
-        spanGaps: true,
+        spanGaps: !unit,
         points: { show: (plot) => plot.data[0].length < 40, size: 4, fill: () => colour(`--run${i}`) },
       })),
     ],
@@ -61,19 +75,20 @@ function smooth(values, weight) {
 export const Swatch = ({ index }) => html`<i class="swatch" style=${{ background: `var(--run${index})` }}></i>`;
 
 // curves has one entry for each run: { steps, values }, or undefined if the run lacks this metric.
-function Chart({ title, curves, weight, logarithmic }) {
+// With a unit, { write, top, ticks }, the steps are seconds since 1970, and the value null is a gap.
+export function Chart({ title, curves, weight = 0, logarithmic, unit }) {
   const box = useRef(),
     plot = useRef();
   const [at, setAt] = useState();
   const several = curves.length > 1;
-  const height = several ? 260 : 150;
+  const height = several && !unit ? 260 : 150;
   const [lines, data] = useMemo(() => {
     const smoothed = curves.map(({ steps = [], values = [] } = {}) => [steps, smooth(values, weight)]);
     const drawn = (value) => (Number.isFinite(value) && (!logarithmic || value > 0) ? value : null);
     return [smoothed, uPlot.join(smoothed.map(([steps, values]) => [steps, values.map(drawn)]))];
   }, [...curves, weight]);
   useEffect(() => {
-    plot.current = new uPlot(options(box.current.clientWidth, height, curves, logarithmic, setAt), data, box.current);
+    plot.current = new uPlot(options(box.current.clientWidth, height, curves, logarithmic, unit, setAt), data, box.current);
     const sizes = new ResizeObserver(([entry]) => plot.current.setSize({ width: entry.contentRect.width, height }));
     const redraw = () => plot.current.redraw();
     sizes.observe(box.current);
@@ -91,8 +106,8 @@ function Chart({ title, curves, weight, logarithmic }) {
     <figure class="chart" data-metric=${title}>
       <figcaption>
         <span>${title}</span>
-        ${shown.map((value, i) => html`<b>${several && html`<${Swatch} index=${i} />`}${value === undefined ? "–" : number(value)}</b>`)}
-        <small>${at == null ? "" : `step ${step}`}</small>
+        ${shown.map((value, i) => html`<b>${several && html`<${Swatch} index=${i} />`}${value == null ? "–" : (unit?.write ?? number)(value)}</b>`)}
+        <small>${at == null ? "" : unit ? date(step * 1000) : `step ${step}`}</small>
       </figcaption>
       <div ref=${box}></div>
     </figure>`;

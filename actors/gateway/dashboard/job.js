@@ -11,6 +11,7 @@ import { isZero, Outputs, storedRuns } from "./outputs.js";
 import { Paths } from "./paths.js";
 import { Profile } from "./profile.js";
 import { Ago, AskButton, Cut, Duration, Empty, Facts, Fault, html, Section, State, Table, Tabs } from "./ui.js";
+import { Usage } from "./usage.js";
 
 export const JobLinks = ({ ids }) => ids.map((id, i) => html`${i ? ", " : ""}<a href=${`#/jobs/${encodeURIComponent(id)}`}>${id}</a>`);
 
@@ -172,6 +173,7 @@ export function Job({ id, part }) {
       <${Ranks} detail=${data} />
       <${Log} job=${id} ranks=${tasks.filter(hasRun).map((task) => task.rank)} />
     </div>
+    <${Usage} path=${path} />
     <section class="panel">
       <${Tabs} items=${gang.elastic ? [["shares", "Shares"], ...PARTS] : PARTS} chosen=${chosen} address=${address} label="Details" />
       ${chosen === "shares" && html`<${Shares} membership=${membership} />`}

@@ -5,6 +5,7 @@ import { bytes, resources } from "./format.js";
 import { JobLinks } from "./job.js";
 import { useResource } from "./live.js";
 import { Ago, Cut, Empty, Facts, Fault, html, Section, State, Table } from "./ui.js";
+import { Usage } from "./usage.js";
 import { Drain, stateOf, whyOf } from "./workers.js";
 
 const JOBS_MAX = 16; // that the API names
@@ -60,6 +61,7 @@ export function Worker({ name }) {
       ]} />
     <//>
     ${worker.gpus.length > 0 && html`<${Section} title="GPUs"><${Table} label="GPUs" columns=${gpuColumns} rows=${worker.gpus} id=${(gpu) => gpu.index} /><//>`}
+    <${Usage} path=${`/api/v1/workers/${id}`} />
     <${Section} title="Protection"><${Facts} items=${describeProtection(worker.protection)} /><//>
     <${Section} title="Events"><${EventTable} events=${history?.events.toReversed()} /><//>`;
 }

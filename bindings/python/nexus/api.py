@@ -1327,6 +1327,82 @@ class MetricList(Record):
 
 
 @dataclass
+class UsageFigures(Record):
+    """What is in use of a machine or a GPU."""
+
+    cores: float = 0.0
+    """Busy CPU cores; -1: unknown, or a GPU."""
+    memory: int = 0
+    """Bytes of memory in use; -1: unknown."""
+    busy_percent: float = 0.0
+    """The part of the time in which a GPU has run a kernel; -1: unknown, or no GPU."""
+    celsius: float = 0.0
+    """The temperature of a GPU; -1: unknown, or no GPU."""
+
+
+@dataclass
+class UsagePoint(Record):
+    """The mean of some samples."""
+
+    first_ms: int = 0
+    """The time of its first sample. (ms since 1970)"""
+    last_ms: int = 0
+    """The time of its last sample. (ms since 1970)"""
+    samples: int = 0
+    """How many there were. A worker sends one every 5 seconds."""
+    mean: UsageFigures = field(default_factory=UsageFigures)
+    """Of these samples."""
+
+    _converters = dict(mean=UsageFigures.from_json)
+
+
+@dataclass
+class UsageSeries(Record):
+    """The use of a machine or a GPU over time, as a whole or by a rank."""
+
+    job_id: str = ""
+    """The job; empty: the series is about a worker's machine."""
+    rank: int = 0
+    """With job_id: the rank."""
+    gpu: int = 0
+    """Which of the rank's GPUs, from 0; or the number of a worker's GPU. -1: cores and main
+    memory."""
+    worker: str = ""
+    """The worker that has sent the last sample."""
+    gpu_index: int = 0
+    """The number of the GPU on that worker; -1: no GPU."""
+    memory_total: int = 0
+    """Of the GPU or the machine; 0: unknown, or a rank. (bytes)"""
+    now: UsageFigures = field(default_factory=UsageFigures)
+    """The last sample; unknown if it is older than 30 seconds."""
+    mean: UsageFigures = field(default_factory=UsageFigures)
+    """Over all runs of the rank, or over a worker's last week."""
+    samples: int = 0
+    """How many that mean has."""
+    idle_ms: int = 0
+    """For how long the GPU has been less than 5 % busy, until its last sample. (ms)"""
+    points: list[UsagePoint] = field(default_factory=list)
+    """With history: oldest first. Older points have more samples."""
+
+    _converters = dict(now=UsageFigures.from_json, mean=UsageFigures.from_json,
+                       points=UsagePoint.from_json)
+
+
+@dataclass
+class UsageReport(Record):
+    """What a job or a worker has used."""
+
+    series: list[UsageSeries] = field(default_factory=list)
+    """By rank and GPU. None: no sample has come, or they have expired."""
+    workers: list[UsageSeries] = field(default_factory=list)
+    """Of a job: the machines on which it runs now, without points."""
+    idle_gpus: str = ""
+    """Says that the job leaves GPUs idle; else empty."""
+
+    _converters = dict(series=UsageSeries.from_json, workers=UsageSeries.from_json)
+
+
+@dataclass
 class RankProfile(Record):
     """What a rank does in a round."""
 
@@ -1943,6 +2019,49 @@ class UserList(Record):
     """By name: default, and each user with settings or with jobs that have not ended."""
 
     _converters = dict(users=UserInfo.from_json)
+
+
+@dataclass
+class AccountTotals(Record):
+    """Hours and cost."""
+
+    core_hours: float = 0.0
+    """The cores that ranks have claimed, times the hours in which they had a worker."""
+    gpu_hours: float = 0.0
+    """The same for GPUs."""
+    cost: float = 0.0
+    """Of ranks and traffic, at sites with a price."""
+
+
+@dataclass
+class UserAccount(Record):
+    """The hours and the cost of a user."""
+
+    name: str = ""
+    """Name of its token; "-": jobs without an owner."""
+    jobs: int = 0
+    """Its jobs that have run in the period."""
+    totals: AccountTotals = field(default_factory=AccountTotals)
+    """The part of them that lies in the period."""
+    estimated_jobs: int = 0
+    """How many of these ran before all masters had version 0.3.0. For that time, their smallest
+    size counts, and their cost is spread evenly."""
+
+    _converters = dict(totals=AccountTotals.from_json)
+
+
+@dataclass
+class Accounting(Record):
+    """The hours and the cost of a period."""
+
+    since_ms: int = 0
+    """The start of the period. (ms since 1970)"""
+    until_ms: int = 0
+    """Its end; not after now. (ms since 1970)"""
+    users: list[UserAccount] = field(default_factory=list)
+    """By name: each user with a job in it."""
+
+    _converters = dict(users=UserAccount.from_json)
 
 
 @dataclass

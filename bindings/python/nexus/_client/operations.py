@@ -9,16 +9,17 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from nexus._client.records import Response, quote, read_bytes, read_json, read_text
-from nexus.api import (AnomalyList, ApiTokenList, AuditCheckpoints, AuditList, AuditProof, Backup,
-                       CallerInfo, CallerInfoRole, ClusterStatus, Drill, DrillList, Enrolment,
-                       Entry, EventList, InviteResult, JobArrayDetail, JobDetail, JobInfo, JobLines,
-                       JobList, JobLogs, JobPlan, JobProfile, JobSpecLaunch, JobSpecPlacement,
-                       JobSpecPrefer, JoinTokenEntry, KvList, KvWritten, Master, MasterInfoList,
-                       MasterJoinResult, MetricList, MissingChunks, NewApiToken, PluginAdmission,
-                       PluginKey, PluginList, PurgeResult, RaftOverview, RestartResult, RootStatus,
-                       RotationList, Scaling, SecretInfo, SecretList, SiteInfo, SiteList,
-                       StorageReport, TransferResult, UserInfo, UserList, Worker, WorkerList,
-                       WorkerPaths, WorkerStatus)
+from nexus.api import (Accounting, AnomalyList, ApiTokenList, AuditCheckpoints, AuditList,
+                       AuditProof, Backup, CallerInfo, CallerInfoRole, ClusterStatus, Drill,
+                       DrillList, Enrolment, Entry, EventList, InviteResult, JobArrayDetail,
+                       JobDetail, JobInfo, JobLines, JobList, JobLogs, JobPlan, JobProfile,
+                       JobSpecLaunch, JobSpecPlacement, JobSpecPrefer, JoinTokenEntry, KvList,
+                       KvWritten, Master, MasterInfoList, MasterJoinResult, MetricList,
+                       MissingChunks, NewApiToken, PluginAdmission, PluginKey, PluginList,
+                       PurgeResult, RaftOverview, RestartResult, RootStatus, RotationList, Scaling,
+                       SecretInfo, SecretList, SiteInfo, SiteList, StorageReport, TransferResult,
+                       UsageReport, UserInfo, UserList, Worker, WorkerList, WorkerPaths,
+                       WorkerStatus)
 
 T = TypeVar("T")
 
@@ -454,6 +455,17 @@ class Operations:
         return self._call(MetricList.read, "GET", f"/api/v1/jobs/{quote(job_id)}/metrics",
                           stale=stale, name=name, from_step=from_step, limit=limit)
 
+    def get_job_usage(self, job_id: str, *, stale: bool | None = None, history: bool | None = None,
+                      from_rank: int | None = None) -> UsageReport:
+        """Show the cores, the memory and the GPUs that the ranks of a job use, now and over time.
+
+        stale: Answer with what this master has, even if other masters know more.
+        history: Also return the points, of at most 72 series.
+        from_rank: With history: the first rank that gets points.
+        """
+        return self._call(UsageReport.read, "GET", f"/api/v1/jobs/{quote(job_id)}/usage",
+                          stale=stale, history=history, from_rank=from_rank)
+
     def profile_job(self, job_id: str, *, stale: bool | None = None) -> JobProfile:
         """Measure where the time of a training goes: what each rank does in a round, and which one
         is the slowest.
@@ -506,6 +518,16 @@ class Operations:
         """
         return self._call(Scaling.read, "GET", "/api/v1/scaling", stale=stale, index=index,
                           wait=wait)
+
+    def get_worker_usage(self, worker_id: str, *, stale: bool | None = None,
+                         history: bool | None = None) -> UsageReport:
+        """Show the use of the cores, the memory and the GPUs of a worker, now and over time.
+
+        stale: Answer with what this master has, even if other masters know more.
+        history: Also return the points.
+        """
+        return self._call(UsageReport.read, "GET", f"/api/v1/workers/{quote(worker_id)}/usage",
+                          stale=stale, history=history)
 
     def drain_worker(self, worker_id: str, *, reason: str | None = None, force: bool | None = None,
                      wait: bool | None = None, deadline: int | str | None = None) -> Worker:
@@ -578,6 +600,17 @@ class Operations:
         stale: Answer with what this master has, even if other masters know more.
         """
         return self._call(UserList.read, "GET", "/api/v1/users", stale=stale)
+
+    def get_accounting(self, *, stale: bool | None = None, since: int | None = None,
+                       until: int | None = None) -> Accounting:
+        """Sum the core hours, the GPU hours and the cost of a period for each user.
+
+        stale: Answer with what this master has, even if other masters know more.
+        since: The start of the period; 0: that of the cluster. (ms since 1970)
+        until: Its end; 0: now. (ms since 1970)
+        """
+        return self._call(Accounting.read, "GET", "/api/v1/accounting", stale=stale, since=since,
+                          until=until)
 
     def set_user(self, name: str, *, share: float | None = None, cpu: float | None = None,
                  memory: int | None = None, gpus: int | None = None,
@@ -1382,6 +1415,18 @@ class AsyncOperations:
         return await self._call(MetricList.read, "GET", f"/api/v1/jobs/{quote(job_id)}/metrics",
                                 stale=stale, name=name, from_step=from_step, limit=limit)
 
+    async def get_job_usage(self, job_id: str, *, stale: bool | None = None,
+                            history: bool | None = None,
+                            from_rank: int | None = None) -> UsageReport:
+        """Show the cores, the memory and the GPUs that the ranks of a job use, now and over time.
+
+        stale: Answer with what this master has, even if other masters know more.
+        history: Also return the points, of at most 72 series.
+        from_rank: With history: the first rank that gets points.
+        """
+        return await self._call(UsageReport.read, "GET", f"/api/v1/jobs/{quote(job_id)}/usage",
+                                stale=stale, history=history, from_rank=from_rank)
+
     async def profile_job(self, job_id: str, *, stale: bool | None = None) -> JobProfile:
         """Measure where the time of a training goes: what each rank does in a round, and which one
         is the slowest.
@@ -1434,6 +1479,17 @@ class AsyncOperations:
         """
         return await self._call(Scaling.read, "GET", "/api/v1/scaling", stale=stale, index=index,
                                 wait=wait)
+
+    async def get_worker_usage(self, worker_id: str, *, stale: bool | None = None,
+                               history: bool | None = None) -> UsageReport:
+        """Show the use of the cores, the memory and the GPUs of a worker, now and over time.
+
+        stale: Answer with what this master has, even if other masters know more.
+        history: Also return the points.
+        """
+        return await self._call(UsageReport.read, "GET",
+                                f"/api/v1/workers/{quote(worker_id)}/usage", stale=stale,
+                                history=history)
 
     async def drain_worker(self, worker_id: str, *, reason: str | None = None,
                            force: bool | None = None, wait: bool | None = None,
@@ -1508,6 +1564,17 @@ class AsyncOperations:
         stale: Answer with what this master has, even if other masters know more.
         """
         return await self._call(UserList.read, "GET", "/api/v1/users", stale=stale)
+
+    async def get_accounting(self, *, stale: bool | None = None, since: int | None = None,
+                             until: int | None = None) -> Accounting:
+        """Sum the core hours, the GPU hours and the cost of a period for each user.
+
+        stale: Answer with what this master has, even if other masters know more.
+        since: The start of the period; 0: that of the cluster. (ms since 1970)
+        until: Its end; 0: now. (ms since 1970)
+        """
+        return await self._call(Accounting.read, "GET", "/api/v1/accounting", stale=stale,
+                                since=since, until=until)
 
     async def set_user(self, name: str, *, share: float | None = None, cpu: float | None = None,
                        memory: int | None = None, gpus: int | None = None,
