@@ -110,6 +110,23 @@ async function seePaths(page) {
   await page.shows(job, "h1");
 }
 
+// No rank of this test hangs, so the page gets a hang in a changed answer.
+async function seeHang(page) {
+  const TEXT = "<img src=x onerror=alert(3)> (train.py:7)";
+  await page.run((id, stack) => {
+    const real = window.fetch;
+    window.fetch = async (address, options) => {
+      const response = await real(address, options);
+      if (!String(address).endsWith(`/jobs/${id}`) || !response.ok) return response;
+      const answer = await response.json();
+      answer.tasks[1].hang = { found: true, stack };
+      return new Response(JSON.stringify(answer), { headers: response.headers });
+    };
+  }, job, TEXT);
+  await page.shows("Rank 1 hangs");
+  await page.shows(TEXT, "pre.stack");
+}
+
 // An event may show the result before the dialog has its answer. Until then, the page ignores keys.
 async function confirm(page, action) {
   await page.click(action, "dialog[open] button");
@@ -233,6 +250,7 @@ try {
   await watchJob(page);
   await seePaths(page);
   await seeUse(page);
+  await seeHang(page);
   await stopJob(page);
   await measureDelay(page);
   await drainWorker(page);

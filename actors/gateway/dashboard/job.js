@@ -32,9 +32,10 @@ function describeConstraints({ constraints }) {
 export const ended = (phase) => ["succeeded", "failed", "cancelled", "timed_out"].includes(phase);
 const isVacant = (task) => task.vacant && task.phase !== "failed";
 const phaseOf = (task) => (task.lost ? "lost" : isVacant(task) ? "vacant" : task.preparing ? "preparing" : task.phase);
+const STANDSTILLS = ["NoProgress", "Hang", "BusyRank"];
 // The message of a job that runs or has succeeded says nothing new, unless it waits.
 export const whyOf = (job) =>
-  job.reason === "Preparing" ? `Preparing ${job.message}` : ["running", "succeeded"].includes(job.phase) && job.reason !== "NoProgress" ? "" : job.message;
+  job.reason === "Preparing" ? `Preparing ${job.message}` : ["running", "succeeded"].includes(job.phase) && !STANDSTILLS.includes(job.reason) ? "" : job.message;
 
 function StopButton({ job }) {
   const { stop, gang } = job.spec;
@@ -82,6 +83,16 @@ function Kept({ task }) {
       ({ kept, worker_name }) => html`
         <p class="why">Rank ${task.rank}: ${kept.names} (${bytes(kept.bytes)}) ${kept.files === 1 ? "stays" : "stay"} on worker ${worker_name} until ${date(kept.until_ms)}: ${kept.why}</p>`,
     );
+}
+
+const HANGS_SHOWN = 4;
+
+// Only the job's owner and admins get the stack.
+function Hang({ task: { rank, hang } }) {
+  return html`
+    <${Section} title=${hang.killed ? `Rank ${rank} hung in attempt ${hang.attempt}, and was killed` : `Rank ${rank} hangs`}>
+      <pre class="stack" tabindex="0">${hang.stack || hang.place || "No stack is available."}</pre>
+    <//>`;
 }
 
 function summary(tasks) {
@@ -168,6 +179,7 @@ export function Job({ id, part }) {
       data.cost.priced && [over ? "Cost" : "Cost so far", describeCost(data.cost, over)],
       job.restarts > 0 && ["Restarts", job.restarts],
     ]} />
+    ${tasks.filter((task) => task.hang?.found).slice(0, HANGS_SHOWN).map((task) => html`<${Hang} key=${task.rank} task=${task} />`)}
     ${curves.length > 0 && html`<${Charts} runs=${[curves]} />`}
     <div class="halves">
       <${Ranks} detail=${data} />
