@@ -55,6 +55,8 @@ extern const command_t command_job_logs;
 extern const command_t command_job_top;
 extern const command_t command_job_metrics;
 extern const command_t command_job_fetch;
+extern const command_t command_job_exec;
+extern const command_t command_job_forward;
 extern const command_t command_job_stop;
 extern const command_t command_job_purge;
 extern const command_t command_storage;

@@ -3,6 +3,7 @@
 #include "actors/agent/nvml_probe.h"
 #include "actors/aggregator/cuda/cuda.h"
 #include "actors/executor/launcher.h"
+#include "actors/executor/session/server.h"
 #include "actors/executor/setup/preparer.h"
 #include "actors/executor/setup/puller.h"
 #include "actors/node/program_dir.h"
@@ -82,6 +83,8 @@ const command_t *const commands[] = {
     &command_job_top,
     &command_job_metrics,
     &command_job_fetch,
+    &command_job_exec,
+    &command_job_forward,
     &command_job_stop,
     &command_job_purge,
     &command_worker_list,
@@ -291,6 +294,8 @@ static int run (int argc, char **argv)
         return preparer_main (argc, argv);
     if (!strcmp (argv[1], PULLER_ARGUMENT))
         return puller_main (argc, argv);
+    if (!strcmp (argv[1], SERVER_ARGUMENT))
+        return server_main ();
     if (!strcmp (argv[1], LAUNCHER_ARGUMENT))
         return launcher_main (argc, argv);
     if (argc > 2 && !strcmp (argv[1], "completion") && !strcmp (argv[2], "--")) {

@@ -86,6 +86,8 @@ int task_options_read (const options_t *options, arena_t *arena, tasks_config_t 
     if (options_text (options, "users"))
         tasks->users = users;
     tasks->limit_cpu |= options_flag (options, "limit-cpu");
+    tasks->no_exec |= options_flag (options, "no-exec");
+    tasks->no_forward |= options_flag (options, "no-forward");
     tasks->allow_unprotected |= options_flag (options, "allow-unprotected");
     return 0;
 }

@@ -15,6 +15,8 @@
     ISOLATION_OPTIONS, \
     {"users", 0, "LIST", .group = "Protection", .doc = "Accept only the jobs of these users: ann,bob. An empty LIST accepts all."}, \
     {"limit-cpu", 0, .group = "Protection", .doc = "Hold each rank to the cores that its job has asked for."}, \
+    {"no-exec", 0, .group = "Protection", .doc = "Refuse nexus job exec on this machine."}, \
+    {"no-forward", 0, .group = "Protection", .doc = "Refuse nexus job forward on this machine."}, \
     {"allow-unprotected", 0, .group = "Protection", \
      .doc = "If the system has neither user namespaces nor Landlock, run the jobs of one user at a time."}
 /* clang-format on */

@@ -2,8 +2,7 @@
 #include "cli/tunnel.h"
 
 #include "actors/protocol/api_token.h"
-#include "cli/client/name_addresses.h"
-#include "cli/client/proxy.h"
+#include "cli/client/master_socket.h"
 
 #include <arpa/inet.h>
 #include <curl/curl.h>
@@ -25,10 +24,7 @@ enum { CONNECT_MS = 3000, BLOCK_SIZE = 16384, PAUSE_MS = 100, HEAD_MS = 15000 };
 typedef struct {
     tunnel_t *tunnel;
     int browser;
-    CURL *master;
-    proxy_route_t route;
-    curl_socket_t master_fd;
-    bool shows_certificate;
+    master_socket_t master;
 } connection_t;
 
 static bool has_certificate (const tunnel_t *self)
@@ -48,47 +44,36 @@ static void choose_token (tunnel_t *self)
               sodium_bin2hex (hex, sizeof (hex), secret, sizeof (secret)));
 }
 
+int tunnel_listen (uint16_t *port, nexus_error_t *error)
+{
+    struct sockaddr_in address = {
+        .sin_family = AF_INET, .sin_port = htons (*port), .sin_addr = {htonl (INADDR_LOOPBACK)}};
+    socklen_t size = sizeof (address);
+    const int yes = 1, fd = socket (AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    if (fd >= 0 && !setsockopt (fd, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof (yes)) &&
+        !bind (fd, (struct sockaddr *)&address, size) && !listen (fd, SOMAXCONN) &&
+        !getsockname (fd, (struct sockaddr *)&address, &size)) {
+        *port = ntohs (address.sin_port);
+        return fd;
+    }
+    nexus_error_set (error, errno == EADDRINUSE ? NEXUS_EXISTS : NEXUS_IO,
+                     "cannot listen on 127.0.0.1 port %u: %s; choose another --port", *port,
+                     strerror (errno));
+    if (fd >= 0)
+        close (fd);
+    return -1;
+}
+
 int tunnel_open (tunnel_t *self, const cluster_access_t *access, uint16_t port,
                  nexus_error_t *error)
 {
-    struct sockaddr_in address = {
-        .sin_family = AF_INET, .sin_port = htons (port), .sin_addr = {htonl (INADDR_LOOPBACK)}};
-    socklen_t size = sizeof (address);
-    const int yes = 1;
-    *self = (tunnel_t){.access = access, .fd = socket (AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0)};
-    if (self->fd < 0 || setsockopt (self->fd, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof (yes)) ||
-        bind (self->fd, (struct sockaddr *)&address, size) || listen (self->fd, 16) ||
-        getsockname (self->fd, (struct sockaddr *)&address, &size))
-        return nexus_error_set (error, errno == EADDRINUSE ? NEXUS_EXISTS : NEXUS_IO,
-                                "cannot listen on 127.0.0.1 port %u: %s; choose another --port",
-                                port, strerror (errno));
+    *self = (tunnel_t){.access = access, .port = port};
+    self->fd = tunnel_listen (&self->port, error);
     choose_token (self);
-    self->port = ntohs (address.sin_port);
-    return 0;
+    return self->fd < 0 ? -1 : 0;
 }
 
 /*  ---- one connection ------------------------------------------------------------------ */
-
-static bool connect_to (connection_t *self, const char *endpoint, const name_address_t *address)
-{
-    CURL *curl = self->master;
-    curl_easy_reset (curl);
-    curl_easy_setopt (curl, CURLOPT_URL, endpoint);
-    curl_easy_setopt (curl, CURLOPT_CONNECT_ONLY, 1L);
-    curl_easy_setopt (curl, CURLOPT_SSL_ENABLE_ALPN, 0L); /* the browser speaks HTTP/1.1 */
-    curl_easy_setopt (curl, CURLOPT_CONNECTTIMEOUT_MS, (long)CONNECT_MS);
-    curl_easy_setopt (curl, CURLOPT_NOSIGNAL, 1L);
-    cluster_access_trust (self->tunnel->access, curl);
-    if (self->shows_certificate)
-        client_identity_use (&self->tunnel->access->identity, curl);
-    proxy_prepare (curl, endpoint, &self->route);
-    struct curl_slist *list = name_address_use (address, curl);
-    CURLcode code = curl_easy_perform (curl);
-    curl_easy_setopt (curl, CURLOPT_CONNECT_TO, NULL);
-    curl_slist_free_all (list);
-    return code == CURLE_OK &&
-           curl_easy_getinfo (curl, CURLINFO_ACTIVESOCKET, &self->master_fd) == CURLE_OK;
-}
 
 /*  Connects to the master that answered last, or else to the next one that answers. */
 static bool connect_to_any (connection_t *self)
@@ -102,29 +87,13 @@ static bool connect_to_any (connection_t *self)
     size_t first = tunnel->endpoint;
     for (size_t i = 0; i < count; i++) {
         size_t endpoint = (first + i) % count;
-        if (connect_to (self, access->endpoints[single ? 0 : endpoint],
-                        &addresses[single ? endpoint : 0])) {
+        if (!master_socket_open (&self->master, access, access->endpoints[single ? 0 : endpoint],
+                                 &addresses[single ? endpoint : 0], CONNECT_MS)) {
             tunnel->endpoint = endpoint;
             return true;
         }
     }
     return false;
-}
-
-static bool send_to_master (connection_t *self, const char *data, size_t size)
-{
-    struct pollfd ready = {self->master_fd, POLLOUT, 0};
-    while (size) {
-        size_t sent = 0;
-        CURLcode code = curl_easy_send (self->master, data, size, &sent);
-        if (code == CURLE_AGAIN)
-            poll (&ready, 1, -1);
-        else if (code != CURLE_OK)
-            return false;
-        data += sent;
-        size -= sent;
-    }
-    return true;
 }
 
 static bool send_to_browser (const connection_t *self, const char *data, size_t size)
@@ -144,7 +113,7 @@ static bool copy_request (connection_t *self)
 {
     char block[BLOCK_SIZE];
     ssize_t size = recv (self->browser, block, sizeof (block), MSG_DONTWAIT);
-    return size < 0 ? errno == EAGAIN : size && send_to_master (self, block, (size_t)size);
+    return size < 0 ? errno == EAGAIN : size && master_socket_send (&self->master, block, (size_t)size);
 }
 
 /*  Passes on what the master has sent. Reads until nothing is left: poll does not see what the TLS
@@ -154,7 +123,7 @@ static bool copy_response (connection_t *self)
     char block[BLOCK_SIZE];
     size_t size = 0;
     CURLcode code;
-    while ((code = curl_easy_recv (self->master, block, sizeof (block), &size)) == CURLE_OK)
+    while ((code = curl_easy_recv (self->master.curl, block, sizeof (block), &size)) == CURLE_OK)
         if (!size || !send_to_browser (self, block, size))
             return false;
     return code == CURLE_AGAIN;
@@ -194,23 +163,22 @@ static bool begin_with_certificate (connection_t *self)
     if (!size)
         return false;
     size_t line = (size_t)(strstr (head, "\r\n") - head) + 2;
-    self->shows_certificate = has_token (head, self->tunnel->token);
-    return connect_to_any (self) && send_to_master (self, head, line) &&
-           (self->shows_certificate || send_to_master (self, closes, strlen (closes))) &&
-           send_to_master (self, head + line, size - line);
+    self->master.shows_certificate = has_token (head, self->tunnel->token);
+    return connect_to_any (self) && master_socket_send (&self->master, head, line) &&
+           (self->master.shows_certificate ||
+            master_socket_send (&self->master, closes, strlen (closes))) &&
+           master_socket_send (&self->master, head + line, size - line);
 }
 
 static void *serve_connection (void *context)
 {
     connection_t *self = context;
-    self->master = curl_easy_init ();
-    if (self->master &&
-        (has_certificate (self->tunnel) ? begin_with_certificate (self) : connect_to_any (self))) {
-        struct pollfd ready[] = {{self->browser, POLLIN, 0}, {self->master_fd, POLLIN, 0}};
+    if (has_certificate (self->tunnel) ? begin_with_certificate (self) : connect_to_any (self)) {
+        struct pollfd ready[] = {{self->browser, POLLIN, 0}, {self->master.fd, POLLIN, 0}};
         while (copy_request (self) && copy_response (self))
             poll (ready, 2, -1);
     }
-    curl_easy_cleanup (self->master);
+    curl_easy_cleanup (self->master.curl);
     close (self->browser);
     self->tunnel->open--;
     free (self);

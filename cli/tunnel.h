@@ -25,6 +25,9 @@ typedef struct {
 
 enum { TUNNEL_CONNECTIONS_MAX = 64 };
 
+/*  Returns a socket that listens on 127.0.0.1, or -1. A *port of 0 is replaced by a free one. */
+int tunnel_listen (uint16_t *port, nexus_error_t *error);
+
 /*  Listens on a port; 0: any free one, then self->port has its number. The texts that *access
     points to must outlive the tunnel. */
 int tunnel_open (tunnel_t *self, const cluster_access_t *access, uint16_t port,

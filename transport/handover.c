@@ -40,3 +40,11 @@ int handover_take (const message_t *message, origin_t *ret_origin)
         *ret_origin = self->origin;
     return fd;
 }
+
+int handover_unwrap (payload_t *payload)
+{
+    const int fd = handover_take (&(message_t){.payload = payload}, NULL);
+    if (payload)
+        payload_release (&payload);
+    return fd;
+}

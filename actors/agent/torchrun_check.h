@@ -12,7 +12,7 @@
 */
 #pragma once
 
-#include "actors/agent/tcp_table.h"
+#include "transport/tcp_table.h"
 #include "actors/protocol/cluster.h"
 #include "runtime/behaviour.h"
 

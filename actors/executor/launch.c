@@ -5,6 +5,8 @@
 #include "actors/executor/error_file.h"
 #include "actors/executor/launcher.h"
 #include "actors/executor/sandbox/unshared.h"
+#include "actors/executor/session/entrance.h"
+#include "actors/executor/session/server.h"
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/setup/preparer.h"
 #include "actors/executor/setup/puller.h"
@@ -22,6 +24,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -47,6 +50,7 @@ typedef struct {
     int cgroup;     /* for cgroup_enter; or -1 */
     char name[128]; /* the name that ps shows */
     bool is_revocable;
+    entrance_t entrance; /* without a program: it has none */
 } plan_t;
 
 /*  ---- program --------------------------------------------------------------------------- */
@@ -169,26 +173,18 @@ void launch_clean_up (const launch_config_t *config, const record_key_t *key, ch
 
 /*  ---- processes ------------------------------------------------------------------------- */
 
-/*  Makes the kernel end this process before the worker if the machine runs out of memory. Otherwise
-    it may choose the worker, because the memory that tasks share with it counts as its own, too. */
-static void end_before_worker (void)
+static void end_if_failed (const plan_t *plan, int reason)
 {
-    int fd = open ("/proc/self/oom_score_adj", O_WRONLY | O_CLOEXEC);
-    ssize_t written = fd < 0 ? -1 : write (fd, "1000", 4);
-    (void)written; /* a system that forbids it may still run tasks */
-    close (fd);
+    if (reason)
+        _exit (write (plan->status, &(int){-reason}, sizeof (int)) < 0 ? 126 : 127);
 }
 
 /*  Runs in the task's first process: system calls only. */
 static void run_child (const void *argument)
 {
     const plan_t *plan = argument;
-    end_before_worker (); /* first, because the sandbox may forbid it */
-    if (plan->cgroup >= 0)
-        cgroup_enter (plan->cgroup); /* if that fails, the measurement still limits the task */
-    int failure = -sandbox_enter (plan->sandbox, &plan->confined);
-    if (failure)
-        _exit (write (plan->status, &failure, sizeof (failure)) < 0 ? 126 : 127);
+    end_if_failed (plan, entrance_join (sandbox_user (plan->sandbox), plan->cgroup));
+    prctl (PR_SET_PTRACER, getppid ()); /* Yama then lets a session trace it */
     for (int i = 1; i < NSIG; i++)
         signal (i, SIG_DFL);
     sigset_t none;
@@ -218,7 +214,9 @@ static void run_shim (const void *argument)
     const plan_t *plan = argument;
     if (CPU_COUNT (plan->cores))
         sched_setaffinity (0, sizeof (*plan->cores), plan->cores);
-    shim_run (plan->control, plan->name, plan->is_revocable, run_child, plan);
+    end_if_failed (plan, sandbox_enter (plan->sandbox, &plan->confined));
+    shim_run (plan->control, plan->name, plan->is_revocable, run_child, plan,
+              plan->entrance.program ? &plan->entrance : NULL);
 }
 
 /*  Waits until the program runs. Returns 0, or the errno of the failure; the errno is negative
@@ -315,6 +313,7 @@ static int spawn (const launch_config_t *config, plan_t *plan, launched_t *task,
     plan->output = output[1];
     plan->status = status[1];
     plan->control = control[1];
+    plan->entrance.cgroup = plan->cgroup;
     setsockopt (control[0], SOL_SOCKET, SO_PASSCRED, &(int){1}, sizeof (int));
     task->shim = sandbox_fork (config->sandbox, &plan->confined, run_shim, plan);
     int reason = task->shim < 0 ? errno : 0;
@@ -412,6 +411,21 @@ static int plan_launcher (const launch_config_t *config, const task_order_t *ord
     plan->launcher = plan->program;
     plan->program = words[LAUNCHER_WORDS - 1];
     return 0;
+}
+
+/*  A rank also runs if the program that embeds its worker has no nexus. */
+static void plan_entrance (const launch_config_t *config, const task_order_t *order, int nexus,
+                           plan_t *plan, arena_t *arena)
+{
+    plan_t server = *plan;
+    server.argv = prepend ((const char *[]){"nexus", SERVER_ARGUMENT}, 2, NULL, arena);
+    if (!plan_nexus (config, order, nexus, &server, arena, NULL))
+        plan->entrance = (entrance_t){.program = server.program,
+                                      .workdir = plan->workdir,
+                                      .argv = server.argv,
+                                      .environment = plan->environment.items,
+                                      .user = *sandbox_user (config->sandbox),
+                                      .program_fd = server.program_fd};
 }
 
 static int plan_program (const launch_config_t *config, const task_order_t *order,
@@ -557,6 +571,8 @@ static int launch (const launch_config_t *config, const task_order_t *order,
         rc = prepares ? plan_preparer (config, order, request, task->file, &plan, arena, error)
                       : plan_program (config, order, setup, &key, task->file, &plan, arena, error);
     keypair_wipe (&key); /* before the fork copies the key */
+    if (!rc && !prepares)
+        plan_entrance (config, order, request->nexus, &plan, arena);
     if (!rc && !prepares && job_has_processes (&order->spec))
         rc = plan_launcher (config, order, request->nexus, &plan, arena, error);
     if (!rc)

@@ -15,6 +15,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/ioctl.h>
 #include <sys/signalfd.h>
 #include <sys/socket.h>
@@ -159,7 +160,7 @@ static void start_member (launcher_t *self, unsigned number, const char *program
 {
     int ends[2];
     set_variables (TASK_VALUE_PROCESS, number);
-    const pid_t pid = pipe2 (ends, O_CLOEXEC) ? -1 : fork ();
+    const pid_t shim = getppid (), pid = pipe2 (ends, O_CLOEXEC) ? -1 : fork ();
     if (pid < 0)
         fail_start ();
     if (pid == 0) {
@@ -167,6 +168,7 @@ static void start_member (launcher_t *self, unsigned number, const char *program
         sigemptyset (&none);
         if (setsid () < 0 || dup2 (ends[1], STDOUT_FILENO) < 0 || dup2 (ends[1], STDERR_FILENO) < 0)
             fail_start ();
+        prctl (PR_SET_PTRACER, shim); /* Yama then lets a session trace it */
         pthread_sigmask (SIG_SETMASK, &none, NULL);
         (strchr (program, '/') ? execv : execvp) (program, argv); /* a name: in an image */
         fail_start ();

@@ -7,10 +7,13 @@
 #include "actors/executor/memory_watch.h"
 #include "actors/executor/orphans.h"
 #include "actors/executor/sandbox/unshared.h"
+#include "actors/executor/session/passing.h"
 #include "actors/executor/setup/preparation.h"
 #include "actors/executor/shim.h"
 #include "actors/protocol/restart.h"
+#include "actors/protocol/session.h"
 #include "runtime/array.h"
+#include "transport/handover.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -484,6 +487,22 @@ static void send_signal (process_t *self, context_t *ctx, const process_signal_t
                 signal_task (self, ctx, &self->tasks.items[i], signals[s].number);
 }
 
+/*  If the rank does not run, its socket is only closed. */
+static void pass_session (const process_t *self, const message_t *message)
+{
+    const session_order_t *order = message->body;
+    const int fds[PASSING_MAX] = {handover_take (message, NULL), -1, -1};
+    for (size_t i = 0; i < self->tasks.count; i++) {
+        const task_process_t *task = &self->tasks.items[i];
+        if (!strcmp (task->job_id, order->exec.job_id) && (int64_t)task->rank == order->exec.rank &&
+            task->attempt == order->attempt) {
+            kill (task->shim, SIGCONT);
+            passing_send (task->control, &(int){0}, sizeof (int), fds);
+        }
+    }
+    passing_close (fds);
+}
+
 /*  ---- a restart of the worker ----------------------------------------------------------- */
 
 static void take_pause (process_t *self, context_t *ctx, const message_t *message)
@@ -648,6 +667,8 @@ static void process_receive (void *state, context_t *ctx, const message_t *messa
         send_signal (self, ctx, message->body);
     else if (message_body (message, restart_pause))
         take_pause (self, ctx, message);
+    else if (message_body (message, session_order))
+        pass_session (self, message);
     else if (drop)
         release (self, ctx, take_prepared (self, drop->job_id, drop->rank));
 }

@@ -15,7 +15,8 @@
     Sends: process_started; preparation_phase, main_process_ended, process_ended to "executor";
     log_capture, process_ended to "logs"; environment_released to "trimmer"; memory_watch to
     "memory_watch".
-    Takes: process_start, process_signal, preparation_drop from "executor"; restart_pause.
+    Takes: process_start, process_signal, preparation_drop from "executor"; session_order from "sessions";
+    restart_pause.
 */
 #pragma once
 

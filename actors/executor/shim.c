@@ -1,6 +1,9 @@
 /*  shim - the process between a worker and one of its tasks */
 #include "actors/executor/shim.h"
 
+#include "actors/executor/session/entrance.h"
+#include "actors/executor/session/passing.h"
+
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
@@ -36,7 +39,7 @@ enum {
     DESCRIPTORS_MAX = 1 << 20, /* the default of fs.nr_open */
     KILL_AGAIN_MS = 20,
     LARGE_MEMORY = 1 << 20,
-    CONTROL = 0 /* the only descriptor that the shim keeps open */
+    CONTROL = 0 /* the shim keeps only this descriptor, and those of its entrance */
 };
 
 /*  A process on this machine. */
@@ -330,14 +333,17 @@ static bool reap (shim_report_t *report)
 
 /*  Reads a signal number from the worker. Returns false if all processes must be killed, because
     the worker requests it or has ended. */
-static bool take_order (pid_t first)
+static bool take_order (pid_t first, const entrance_t *entrance)
 {
-    int number = SIGKILL;
-    ssize_t size = recv (CONTROL, &number, sizeof (number), MSG_DONTWAIT);
+    int number = SIGKILL, fds[PASSING_MAX];
+    ssize_t size = passing_receive (CONTROL, &number, sizeof (number), fds);
     if (size < 0)
         return errno == EAGAIN || errno == EINTR;
-    if (number == SIGKILL)
-        return false;
+    if (fds[0] >= 0 && entrance)
+        entrance_start (entrance, fds[0]);
+    passing_close (fds);
+    if (number == SIGKILL || !number)
+        return !number;
     signal_all (first, number);
     signal_all (first, SIGCONT); /* a stopped process handles the signal only then */
     return true;
@@ -360,7 +366,7 @@ static void wake (int number)
     (void)number;
 }
 
-_Noreturn static void supervise (pid_t first, bool is_revocable)
+_Noreturn static void supervise (pid_t first, bool is_revocable, const entrance_t *entrance)
 {
     shim_report_t report = {.pid = first, .exit_code = -1};
     const struct timespec again = {.tv_nsec = KILL_AGAIN_MS * 1000000};
@@ -372,7 +378,7 @@ _Noreturn static void supervise (pid_t first, bool is_revocable)
     for (;;) {
         report.left = reap (&report);
         if (report.exit_code >= 0 && !told && !has_order && await_order (is_revocable))
-            killing = !take_order (first);
+            killing = !take_order (first, NULL);
         if (report.exit_code >= 0 && (!told || !report.left))
             told = send (CONTROL, &report, sizeof (report), MSG_NOSIGNAL) != 0;
         if (!report.left)
@@ -381,14 +387,17 @@ _Noreturn static void supervise (pid_t first, bool is_revocable)
             signal_all (first, SIGKILL); /* repeated, because processes may fork */
         struct pollfd control = {.fd = killing ? -1 : CONTROL, .events = POLLIN};
         if (ppoll (&control, 1, killing ? &again : NULL, &others) > 0) {
-            has_order = true;
-            killing = !take_order (first);
+            int number = SIGKILL;
+            recv (CONTROL, &number, sizeof (number), MSG_DONTWAIT | MSG_PEEK);
+            has_order |= number != 0;
+            killing = !take_order (first, has_order ? NULL : entrance);
         }
     }
 }
 
 _Noreturn void shim_run (int control, const char *name, bool is_revocable,
-                         void (*run) (const void *argument), const void *argument)
+                         void (*run) (const void *argument), const void *argument,
+                         const entrance_t *entrance)
 {
     /*  This copy of the worker's memory contains its keys. The task may run as the same user, so
         it must not be able to read this memory. */
@@ -426,9 +435,10 @@ _Noreturn void shim_run (int control, const char *name, bool is_revocable,
     }
     rename_process (name);
     dup2 (control, CONTROL);
-    shim_close_from (CONTROL + 1);
+    entrance = entrance ? entrance_keep (entrance) : NULL;
+    shim_close_from (entrance ? ENTRANCE_FDS : CONTROL + 1);
     drop_memory ();
-    supervise (pid, is_revocable);
+    supervise (pid, is_revocable, entrance);
 }
 
 /*  ---- in the worker --------------------------------------------------------------------- */

@@ -7,7 +7,8 @@
     reason, the shim kills all of them.
 
     The worker has one end of a socket (SOCK_SEQPACKET). To send a signal, it writes the signal's
-    number, an int. To kill all processes, it closes its end. The shim sends a shim_report_t when
+    number, an int; with a socket in the message, the shim starts a session instead
+    (session/entrance.h). To kill all processes, it closes its end. The shim sends a shim_report_t when
     the task's first process exists, another one when that process has ended and others still run,
     and one when no process is left. Then the stream ends. If the stream ends earlier, the shim was
     killed.
@@ -30,11 +31,15 @@ typedef struct {
     itself has got SIGTERM. */
 enum { SHIM_SETTLE_MS = 500, SHIM_SIGNALLED_MS = 3000 };
 
+struct entrance;
+
 /*  Turns a forked child into the shim. It forks the task's first process, which calls run, and
     ends when the last process of the task has ended. name is the name that ps shows. Uses system
-    calls only, because other threads of the worker may have held any lock at the fork. */
+    calls only, because other threads of the worker may have held any lock at the fork. entrance
+    may be NULL. */
 _Noreturn void shim_run (int control, const char *name, bool is_revocable,
-                         void (*run) (const void *argument), const void *argument);
+                         void (*run) (const void *argument), const void *argument,
+                         const struct entrance *entrance);
 
 /*  Closes all descriptors from first on. Uses system calls only. */
 void shim_close_from (int first);

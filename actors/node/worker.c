@@ -14,6 +14,7 @@
 #include "actors/executor/logs.h"
 #include "actors/executor/memory_watch.h"
 #include "actors/executor/process.h"
+#include "actors/executor/session/sessions.h"
 #include "actors/executor/setup/trimmer.h"
 #include "actors/meter/meter.h"
 #include "actors/node/capacity.h"
@@ -111,7 +112,7 @@ struct worker_node {
     drill_participant_args_t drill;
     keys_args_t keys;
     restarter_args_t restarter;
-    child_t service_children[26];
+    child_t service_children[32];
     node_args_t service_node;
 };
 
@@ -499,6 +500,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
          .args = &self->auditor,
          .thread = true},
         {.behaviour = &keys_behaviour, .name = "keys", .args = &self->keys, .thread = true},
+        {.behaviour = &sessions_behaviour, .name = "sessions", .args = &config->tasks},
         {.behaviour = &probe_behaviour, .name = "probe", .thread = true},
         {.behaviour = &torchrun_check_behaviour, .name = "torchrun", .thread = true},
         {.behaviour = &drill_participant_behaviour, .name = "drill", .args = &self->drill},

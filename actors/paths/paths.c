@@ -212,7 +212,8 @@ static void step (paths_t *self, context_t *ctx)
     }
     check_leases (self, ctx);
     context_cancel (ctx, self->timer);
-    if (self->directory.peers.count || self->table.paths.paths.count || self->leases.count)
+    if (self->directory.peers.count || self->table.paths.paths.count || self->leases.count ||
+        detours_are_opening (self->detours))
         self->timer = context_after (ctx, MS_TO_NS (pause_ms), 0);
 }
 
@@ -246,6 +247,8 @@ static void take_local (paths_t *self, context_t *ctx, const message_t *message)
         retain (&self->tasks, message);
     else if (message_body (message, peer_event))
         take_peer_event (self, message);
+    else if (message_body (message, tunnel_dial))
+        detours_receive (self->detours, message);
     else if (message_body (message, master_list)) {
         retain (&self->masters, message);
         update_masters (self);

@@ -29,7 +29,8 @@
     F (BOOL, stale, _, .doc = "Read what this master has, even if other masters know more.") \
     F (STRING, idempotency_key, _, .max = 200, .doc = "A call that is repeated with the same key is done once; empty: repeating it may do it again.") \
     F (UINT, after, _, .doc = "With a key: the index of an answer that the caller had before it first sent this call. 0: this master's current index.") \
-    F (STRING, address, _, .since = 1, .max = 63, .doc = "Address of the client, for the audit.")
+    F (STRING, address, _, .since = 1, .max = 63, .doc = "Address of the client, for the audit.") \
+    F (KEY, file_token, _, .since = 3, .doc = "Hash of the caller's token if that is in the master's file.")
 RECORD_DECLARE (api_call, API_CALL)
 
 #define PROBLEM_FAULT(F) \

@@ -23,6 +23,7 @@
 #include "actors/protocol/rotation.h"
 #include "actors/protocol/api.h"
 #include "actors/protocol/root.h"
+#include "actors/protocol/session.h"
 #include "actors/protocol/scaling.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
@@ -170,6 +171,7 @@ static const catalog_entry_t entries[] = {
     {&restart_result_record, WORKER},
     {&scaling_get_record, MASTER},
     {&scaling_record, MASTER},
+    {&session_order_record, MASTER},
     {&usage_sample_record, WORKER},
     {&usage_get_record, MASTER},
     {&usage_report_record, MASTER},

@@ -102,7 +102,9 @@ RECORD_ENUM (memory_limit, MEMORY_LIMITS)
     F (STRINGS, share, _, .since = 3, .max = 64, .doc = "Absolute paths that jobs may read in spite of isolate, and in an image. With :rw at its end, they may also write there.") \
     F (BOOL, allow_unprotected, _, .since = 3, .doc = "If the system has neither namespaces nor Landlock, run the jobs of one user at a time. Without it, a worker with isolate does not start there.") \
     F (STRINGS, users, _, .since = 3, .max = 256, .doc = "Accept only the jobs of these users of the cluster. Empty: of all.") \
-    F (BOOL, limit_cpu, _, .since = 3, .doc = "Hold each rank to the cores that its job has asked for.")
+    F (BOOL, limit_cpu, _, .since = 3, .doc = "Hold each rank to the cores that its job has asked for.") \
+    F (BOOL, no_exec, _, .since = 3, .doc = "Refuse nexus job exec.") \
+    F (BOOL, no_forward, _, .since = 3, .doc = "Refuse nexus job forward.")
 RECORD_DECLARE (tasks_config, TASKS_CONFIG)
 
 /*  The files of jobs on a worker. */

@@ -149,6 +149,12 @@ const cluster_access_t *client_cluster (const client_t *self)
     return &self->cluster;
 }
 
+const char *client_last_master (const client_t *self, name_address_t *ret_address)
+{
+    *ret_address = self->targets[self->target].address;
+    return self->targets[self->target].endpoint;
+}
+
 const problem_t *client_problem (const client_t *self)
 {
     return &self->problem;

@@ -17,6 +17,7 @@
 #include <stdatomic.h>
 
 typedef struct client client_t;
+struct name_address;
 
 enum { CLIENT_DECODED_MAX = 256 << 20 }; /* bytes of the arena for a decoded response */
 
@@ -66,6 +67,9 @@ int client_get_authorities (client_t *self, client_response_t *response, nexus_e
 
 /*  Returns the cluster that the client was made for. */
 const cluster_access_t *client_cluster (const client_t *self);
+
+/*  Returns the endpoint of the master that has answered last. */
+const char *client_last_master (const client_t *self, struct name_address *ret_address);
 
 /*  Returns the details of the last error that a master sent; valid until the next request. */
 const problem_t *client_problem (const client_t *self);

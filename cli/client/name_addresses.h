@@ -12,7 +12,7 @@
 enum { NAME_ADDRESSES_MAX = 10 };
 
 /*  A value for CURLOPT_CONNECT_TO: "::ADDRESS:". "": libcurl resolves the name. */
-typedef struct {
+typedef struct name_address {
     char text[56];
 } name_address_t;
 

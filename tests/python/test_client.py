@@ -76,6 +76,8 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
     ("restart_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.name == "w2" and a.version and not a.failure),
     ("rotate_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.name == "w2" and a.rotations_wanted > 0),
     ("rotate_workers", lambda _: {}, lambda a, _: [w.name for w in a.workers if w.rotations_wanted] == ["w1", "w2"]),
+    ("exec_job", lambda _: dict(job_id="none-9", command=["ls"]), nexus.NotFound),
+    ("forward_job", lambda _: dict(job_id="none-9", port=80), nexus.NotFound),
     ("remove_worker", lambda _: dict(worker_id="w9"), nexus.NotFound),
     ("set_site", lambda _: dict(name="site-1", price_gb=0.5), lambda a, _: (a.price_hour, a.price_gb) == (0, 0.5)),
     ("list_sites", lambda _: {}, lambda a, _: a.sites[0].name == "site-1" and a.sites[0].priced),

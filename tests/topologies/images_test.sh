@@ -51,6 +51,7 @@ expect 64 "image: .*empty value" "$nexus" job submit job.yaml --image ""
 echo "== the tag moves, and so does a rank"
 begin 'echo "attempt $NEXUS_ATTEMPT has $(cat /version)"; exec sleep 600' "${base[@]}"
 await_log "$id" "attempt 0 has one"
+until_true 60 "a session in the image" expect 0 "^one$" "$nexus" job exec "$id" cat /version
 publish two team/base:v1
 take_back
 lend namespaces --isolate

@@ -15,8 +15,9 @@ from pathlib import Path
 
 DEVICES = """
 mount -t tmpfs -o mode=755 dev /mnt && cd /mnt && mkdir shm pts && ln -s /proc/self/fd fd && ln -s fd/2 stderr
-touch nvidiactl nvidia0 nvidia1 nvidia3 video0 null zero urandom
-for name in null zero urandom; do mount --bind /dev/$name $name; done
+touch nvidiactl nvidia0 nvidia1 nvidia3 video0 null zero urandom tty
+mount -t devpts -o newinstance,ptmxmode=666 pts pts && ln -s pts/ptmx ptmx
+for name in null zero urandom tty; do mount --bind /dev/$name $name; done
 mount --no-mtab --move /mnt /dev
 """
 libc = ctypes.CDLL(None)

@@ -19,6 +19,14 @@ check_neighbour() {
     until_true 60 "its secret" grep -qzx MARKER=marker "/proc/$pid/environ"
     job 0 "no grep marker /proc/$pid/environ; no cat /proc/$pid/cwd/notes; no cat ../$neighbour.0/notes; no cat ../../node.key
            [ $landlock -lt 6 ] || no kill -0 $pid"
+    check_session
+}
+# A debugger needs the memory of the rank.
+check_session() {
+    until_true 60 "a session" "$nexus" job exec "$neighbour" true
+    expect 0 "^x marker$" "$nexus" job exec "$neighbour" -- sh -c \
+        ": </proc/$(awk '/^NSpid/ { print $NF }' "/proc/$pid/status")/mem; echo \$(cat notes ../../node.key) \$MARKER"
+    /usr/bin/python3 -IS "$root/tests/topologies/session_checks.py" "$nexus" "$neighbour" terminal
 }
 stop_neighbour() { "$nexus" job stop "$neighbour" && until_true 60 "its end" expect 0 cancelled phase "$neighbour"; }
 has_no_homes() { ! compgen -G "$home/.local/share/nexus/$name/environments/*/home-*"; }
@@ -83,7 +91,7 @@ await_log "$id" first
 "$nexus" worker restart "$name"
 touch "$home/data/go"
 expect 0 succeeded timeout 120 "$nexus" job watch "$id"
-kill -0 "$pid"
+check_session
 stop_neighbour
 until_true 60 "the homes to go" has_no_homes
 until_true 60 "no process to be left" expect 1 "" pgrep --parent "$worker"

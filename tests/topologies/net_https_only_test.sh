@@ -56,6 +56,7 @@ https_proxy=http://192.168.1.2:8888 start_worker w2 office2
 await_workers w1 w2
 start_training 2
 advances 60
+for rank in 0 1; do expect 0 "^$rank$" admin job exec "$job" --rank $rank printenv NEXUS_RANK; done
 
 # The firewall restarts, and forgets all connections.
 kill -9 "$(cat "$work/office1-443/pid")"

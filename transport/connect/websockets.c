@@ -3,6 +3,7 @@
 #include "runtime/array.h"
 #include "transport/bridge.h"
 #include "transport/handover.h"
+#include "transport/connect/tls_psk.h"
 #include "transport/connect/websocket.h"
 
 #include <errno.h>
@@ -45,6 +46,7 @@ struct stream {
     stream_state_t state;
     uint64_t closing_timer; /* 0: both sides are still there */
     bool owes_ping;
+    bool has_key, shakes_hands; /* of websockets_secure */
     websocket_decoder_t decoder;
     pending_t to_wire, to_local;
 };
@@ -59,7 +61,10 @@ typedef struct {
 
 static void free_stream (stream_t *stream)
 {
-    gnutls_deinit (stream->tls);
+    if (stream->has_key)
+        tls_psk_destroy (&stream->tls);
+    else
+        gnutls_deinit (stream->tls);
     close (stream->wire.fd);
     if (stream->local.fd >= 0)
         close (stream->local.fd);
@@ -75,6 +80,14 @@ static bool must_wait (stream_t *stream, ssize_t result)
         result != GNUTLS_E_WARNING_ALERT_RECEIVED)
         stream->state = OVER;
     return result == GNUTLS_E_AGAIN;
+}
+
+static bool shake_hands (stream_t *stream)
+{
+    const int result = gnutls_handshake (stream->tls);
+    stream->shakes_hands = result != 0;
+    return !result || !must_wait (stream, result) ||
+           recv (stream->wire.fd, &(char){0}, 1, MSG_PEEK) > 0;
 }
 
 static bool read_wire (stream_t *stream)
@@ -203,6 +216,10 @@ static void serve (pump_t *self, context_t *ctx, stream_t *stream)
 {
     bool busy = true;
     for (int round = 0; busy && round < ROUNDS_MAX && stream->state != OVER; round++) {
+        if (stream->shakes_hands) {
+            busy = shake_hands (stream);
+            continue;
+        }
         busy = read_wire (stream);
         busy |= write_local (stream);
         busy |= make_frame (stream);
@@ -353,8 +370,8 @@ static int open_pair (int ends[2], nexus_error_t *error)
     return 0;
 }
 
-payload_t *websockets_open (websockets_t *self, context_t *ctx, int fd, gnutls_session_t tls,
-                            nexus_error_t *error)
+static payload_t *add_stream (websockets_t *self, context_t *ctx, int fd, gnutls_session_t tls,
+                              bool has_key, nexus_error_t *error)
 {
     child_t child = {.behaviour = &pump_behaviour,
                      .name = "websockets",
@@ -364,6 +381,7 @@ payload_t *websockets_open (websockets_t *self, context_t *ctx, int fd, gnutls_s
     stream->wire = (end_t){stream, fd};
     stream->local = (end_t){stream, -1};
     stream->tls = tls;
+    stream->has_key = stream->shakes_hands = has_key;
     if (!self->instance && context_spawn (ctx, &child, error) == 0)
         self->instance = child.instance;
     int ends[2] = {-1, -1};
@@ -386,4 +404,20 @@ payload_t *websockets_open (websockets_t *self, context_t *ctx, int fd, gnutls_s
     context_send_payload (ctx, &pump, &websocket_add_record, &(websocket_add_t){self->serves},
                           &payload);
     return handover_new (ends[1], &peer);
+}
+
+payload_t *websockets_open (websockets_t *self, context_t *ctx, int fd, gnutls_session_t tls,
+                            nexus_error_t *error)
+{
+    return add_stream (self, ctx, fd, tls, false, error);
+}
+
+payload_t *websockets_secure (websockets_t *self, context_t *ctx, int fd, const record_key_t *key,
+                              nexus_error_t *error)
+{
+    gnutls_session_t tls = tls_psk_new (key, self->serves, error);
+    if (tls)
+        return add_stream (self, ctx, fd, tls, true, error);
+    close (fd);
+    return NULL;
 }

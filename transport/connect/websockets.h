@@ -29,3 +29,7 @@ typedef struct {
 /*  Takes over a connection whose upgrade is complete, also if it fails. Returns the local end as a handover (handover.h), or NULL. */
 payload_t *websockets_open (websockets_t *self, context_t *ctx, int fd, gnutls_session_t tls,
                             nexus_error_t *error);
+/*  Does the same for a plain connection to a node that has the same key. Both sides begin TLS with that key,
+    and send frames without an upgrade. */
+payload_t *websockets_secure (websockets_t *self, context_t *ctx, int fd, const record_key_t *key,
+                              nexus_error_t *error);

@@ -2,6 +2,7 @@
 #include "transport/door/tunnel_host.h"
 
 #include "transport/bridge.h"
+#include "transport/connect/websockets.h"
 #include "transport/cut.h"
 #include "transport/door/door.h"
 #include "transport/door/door_waiting.h"
@@ -16,6 +17,9 @@
 #include <unistd.h>
 
 /* clang-format off */
+#define RECORD_SELF tunnel_client_t
+RECORD_DEFINE (tunnel_client, 1001, 0, "The user of a session.", TUNNEL_CLIENT)
+#undef RECORD_SELF
 #define RECORD_SELF tunnel_expect_t
 RECORD_DEFINE (tunnel_expect, 240, 0, "Announces a tunnel to its host.", TUNNEL_EXPECT)
 #undef RECORD_SELF
@@ -53,6 +57,8 @@ typedef struct {
     bridge_t *bridge;      /* NULL: not joined yet */
     tunnel_share_t *share; /* of a joined one */
     uint64_t counted;      /* its bytes that the share and the metric have */
+    message_t *session;    /* its tunnel_expect, retained; NULL: it is no session */
+    uint64_t check;        /* the request about its token; or 0 */
 } tunnel_t;
 
 typedef struct {
@@ -64,6 +70,7 @@ typedef struct {
     tunnel_shares_t shares;
     uint64_t fill; /* the timer; 0: all buckets are full */
     cut_t cut;
+    websockets_t websockets;
     struct {
         metric_t *open, *joined, *bytes, *denied, *limited;
     } metrics;
@@ -101,6 +108,8 @@ static void remove_tunnel (tunnel_host_t *self, tunnel_t *tunnel)
     for (end_t *end = tunnel->ends; end < tunnel->ends + 2; end++)
         if (end->fd != -1)
             close (end->fd);
+    if (tunnel->session)
+        message_release (&tunnel->session);
     free (tunnel);
 }
 
@@ -141,6 +150,60 @@ static void join_ends (tunnel_host_t *self, tunnel_t *tunnel)
     metric_add (self->metrics.joined, 1);
 }
 
+/*  ---- sessions ------------------------------------------------------------------ */
+
+static const tunnel_expect_t *find_session (const tunnel_t *tunnel)
+{
+    return tunnel->session ? tunnel->session->body : NULL;
+}
+
+/*  Takes over fd. Returns the socket that has its plain bytes, or -1. */
+static int secure_end (tunnel_host_t *self, const tunnel_t *tunnel, int fd)
+{
+    (void)send (fd, &(uint8_t){TUNNEL_JOINED}, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
+    pace_socket_use_bbr (fd);
+    self->websockets.serves = true;
+    return handover_unwrap (
+        websockets_secure (&self->websockets, self->ctx, fd, &find_session (tunnel)->secret, NULL));
+}
+
+static int check_sessions (const tunnel_host_t *self, const char *user, nexus_error_t *error)
+{
+    const size_t max = descriptors_share (TUNNEL_SESSIONS_MAX, 48); /* each has six */
+    size_t all = 0, of_user = 0;
+    for (size_t i = 0; i < self->tunnels.count; i++) {
+        const tunnel_expect_t *session = find_session (self->tunnels.items[i]);
+        all += session != NULL;
+        of_user += session && strcmp (session->client.user, user) == 0;
+    }
+    if (all < max && of_user < TUNNEL_SESSIONS_PER_USER_MAX)
+        return 0;
+    return nexus_error_set (error, NEXUS_EXHAUSTED,
+                            "this master has at most %zu sessions, and %d for one user: end one",
+                            max, TUNNEL_SESSIONS_PER_USER_MAX);
+}
+
+static void check_token (tunnel_host_t *self, tunnel_t *tunnel)
+{
+    const address_t http = address_local ("http", 0);
+    if (tunnel->session && !tunnel->check)
+        tunnel->check = context_request (self->ctx, &http, &tunnel_client_record,
+                                         &find_session (tunnel)->client, TUNNEL_TICKET_MS);
+}
+
+static void take_check (tunnel_host_t *self, const message_t *reply)
+{
+    const failure_t *failure = message_body (reply, failure);
+    for (size_t i = self->tunnels.count; i-- > 0;) {
+        tunnel_t *tunnel = self->tunnels.items[i];
+        if (tunnel->check != reply->correlation)
+            continue;
+        tunnel->check = 0;
+        if (failure && failure->code == NEXUS_DENIED)
+            remove_tunnel (self, tunnel);
+    }
+}
+
 /*  ---- tickets ------------------------------------------------------------------- */
 
 static bool tickets_equal (const record_key_t *a, const record_key_t *b)
@@ -172,7 +235,7 @@ static bool attach (tunnel_host_t *self, const record_key_t *ticket, int fd)
     end_t *end = find_end (self, ticket, &tunnel);
     if (!end)
         return false;
-    end->fd = fd;
+    end->fd = tunnel->session && end == &tunnel->ends[1] ? secure_end (self, tunnel, fd) : fd;
     if (tunnel->ends[0].fd != -1 && tunnel->ends[1].fd != -1)
         join_ends (self, tunnel);
     return true;
@@ -214,7 +277,7 @@ static int check_limits (const tunnel_host_t *self, const tunnel_expect_t *expec
     size_t max = descriptors_share (wanted, 8), all = 0, of_caller = 0, of_callee = 0;
     for (size_t i = 0; i < self->tunnels.count; i++) {
         const tunnel_t *tunnel = self->tunnels.items[i];
-        if (tunnel->flow != expect->flow)
+        if (tunnel->flow != expect->flow || tunnel->session)
             continue;
         all++;
         of_caller += has_end (tunnel, &expect->caller);
@@ -242,15 +305,18 @@ static bool is_announced (const tunnel_host_t *self, const tunnel_expect_t *expe
     return false;
 }
 
-static int expect_tunnel (tunnel_host_t *self, const tunnel_expect_t *expect, nexus_error_t *error)
+static int expect_tunnel (tunnel_host_t *self, const message_t *message, nexus_error_t *error)
 {
+    const tunnel_expect_t *expect = message->body;
+    const bool is_session = !record_key_is_zero (&expect->secret);
     if (record_key_is_zero (&expect->caller_ticket) ||
         record_key_is_zero (&expect->callee_ticket) ||
         record_key_equal (&expect->caller_ticket, &expect->callee_ticket))
         return nexus_error_set (error, NEXUS_INVALID, "a tunnel needs two different tickets");
     if (is_announced (self, expect))
         return 0;
-    if (check_limits (self, expect, error)) {
+    if (is_session ? check_sessions (self, expect->client.user, error)
+                   : check_limits (self, expect, error)) {
         metric_add (self->metrics.denied, 1);
         return -1;
     }
@@ -259,6 +325,7 @@ static int expect_tunnel (tunnel_host_t *self, const tunnel_expect_t *expect, ne
     *tunnel = (tunnel_t){.ends = {{expect->caller, expect->caller_ticket, -1},
                                   {expect->callee, expect->callee_ticket, -1}},
                          .flow = expect->flow,
+                         .session = is_session ? message_retain ((message_t *)message) : NULL,
                          .expires_ns = context_now (self->ctx) + MS_TO_NS (valid_ms)};
     snprintf (tunnel->job_id, sizeof tunnel->job_id, "%s", expect->job_id ? expect->job_id : "");
     *array_add (&self->tunnels) = tunnel;
@@ -323,6 +390,10 @@ static void tunnel_host_receive (void *state, context_t *ctx, const message_t *m
 {
     tunnel_host_t *self = enter (state, ctx);
     nexus_error_t error;
+    if (message->flags & MESSAGE_REPLY) {
+        take_check (self, message);
+        return;
+    }
     if (message_body (message, tunnel_usage_get)) {
         tell_usage (self, message);
         return;
@@ -333,7 +404,7 @@ static void tunnel_host_receive (void *state, context_t *ctx, const message_t *m
         take_cut (self, message->body);
     else if (message_body (message, tunnel_end))
         end_tunnels (self, message->body);
-    else if (message_body (message, tunnel_expect) && expect_tunnel (self, message->body, &error)) {
+    else if (message_body (message, tunnel_expect) && expect_tunnel (self, message, &error)) {
         context_reply_failure (ctx, message, error.code, "%s", error.text);
         return;
     }
@@ -357,6 +428,7 @@ static void tick (tunnel_host_t *self, int64_t now_ns)
     door_waiting_expire (&self->early, now_ns - MS_TO_NS (TUNNEL_EARLY_MS));
     for (size_t i = self->tunnels.count; i-- > 0;) {
         tunnel_t *tunnel = self->tunnels.items[i];
+        check_token (self, tunnel);
         if (tunnel->bridge)
             count_bytes (self, tunnel);
         else if (now_ns > tunnel->expires_ns || is_abandoned (tunnel))

@@ -9,6 +9,10 @@
     The host never dials, and reads nothing of what it forwards. A tunnel ends with one of its
     sockets, with a dead peer (bridge.h), or on a tunnel_end.
 
+    In a session, the caller is a user's client in a WebSocket, and no CurveZMQ protects the bytes. So the
+    callee gets TUNNEL_JOINED as soon as it comes, and its end continues in TLS (websockets_secure). Each
+    second the host asks "http" whether the user's token is still valid.
+
     Actor name: "tunnels", on its own thread, so that a full tunnel delays no other actor.
 */
 #pragma once
@@ -16,6 +20,7 @@
 #include "runtime/behaviour.h"
 
 #define TUNNEL_MAGIC "NXT1"
+#define TUNNEL_OF_SESSIONS "sessions" /* instead of a job: together they get one share */
 enum {
     TUNNEL_JOINED = 1,
     TUNNEL_TICKET_MS = 30000,
@@ -25,7 +30,9 @@ enum {
     TUNNELS_PER_NODE_MAX = 256,
     TUNNELS_MAX = 4096,
     TUNNEL_FLOWS_PER_NODE_MAX = 1024,
-    TUNNEL_FLOWS_MAX = 4096
+    TUNNEL_FLOWS_MAX = 4096,
+    TUNNEL_SESSIONS_PER_USER_MAX = 128, /* sessions count apart, too */
+    TUNNEL_SESSIONS_MAX = 1024
 };
 
 typedef struct {
@@ -38,6 +45,14 @@ extern const behaviour_t tunnel_host_behaviour;
 
 /* clang-format off */
 
+/*  Also a local request to "http". The reply is a done, or a failure with NEXUS_DENIED. */
+#define TUNNEL_CLIENT(F) \
+    F (STRING, user, _, .since = 3, .max = 63, .doc = "Name of the token.") \
+    F (UINT, role, _, .since = 3, .doc = "Its role at the start.") \
+    F (KEY, token, _, .since = 3, .doc = "Its hash if it is in the ledger.") \
+    F (KEY, file_token, _, .since = 3, .doc = "Its hash if it is in the master's file.")
+RECORD_DECLARE (tunnel_client, TUNNEL_CLIENT)
+
 /*  A request of a master to "tunnels". The reply is a done, or a failure that names the limit. */
 #define TUNNEL_EXPECT(F) \
     F (STRING, job_id, _, .max = 63, .doc = "The job that the two workers share.") \
@@ -45,7 +60,9 @@ extern const behaviour_t tunnel_host_behaviour;
     F (KEY, caller_ticket, _, .flags = RECORD_SECRET, .doc = "Its ticket.") \
     F (KEY, callee, _, .doc = "The other worker.") \
     F (KEY, callee_ticket, _, .flags = RECORD_SECRET, .doc = "Its ticket.") \
-    F (BOOL, flow, _, .since = 2, .doc = "It is for a further flow of a link.")
+    F (BOOL, flow, _, .since = 2, .doc = "It is for a further flow of a link.") \
+    F (KEY, secret, _, .since = 3, .flags = RECORD_SECRET, .doc = "In a session: the key of the callee's end; else zero.") \
+    F (RECORD, client, tunnel_client, .since = 3, .doc = "In a session: the caller.")
 RECORD_DECLARE (tunnel_expect, TUNNEL_EXPECT)
 
 /*  Brings "tunnels" one end (handover.h), whose ticket was read. Only from local actors. */

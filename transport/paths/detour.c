@@ -195,6 +195,8 @@ bool detours_receive (detours_t *self, const message_t *message)
         return searches_take_attach (self, message);
     if (message->role == ROLE_MASTER && message_body (message, tunnel_order))
         answer_start (self, message);
+    else if (message->role == ROLE_LOCAL && message_body (message, tunnel_dial))
+        answer_dial (self, message);
     else if (message->role == ROLE_MASTER && message_body (message, tunnel_failed))
         searches_take_failed (self, message->body);
     else if (message->role == ROLE_MASTER && message_body (message, tunnel_offer))
@@ -202,6 +204,11 @@ bool detours_receive (detours_t *self, const message_t *message)
     else
         return false;
     return true;
+}
+
+bool detours_are_opening (const detours_t *self)
+{
+    return self->searches.count || self->answers.count;
 }
 
 int detours_copy_fd (const detours_t *self)
@@ -234,8 +241,7 @@ int64_t detours_step (detours_t *self)
             accept_links (self, self->peers.items[i].value, port);
     searches_step (self);
     answers_step (self);
-    return self->searches.count || self->answers.count ? OPENING_STEP_MS
-                                                       : NS_TO_MS (self->check_ns - now + 999999);
+    return detours_are_opening (self) ? OPENING_STEP_MS : NS_TO_MS (self->check_ns - now + 999999);
 }
 
 directory_detour_t detours_describe (detours_t *self, const record_key_t *key)

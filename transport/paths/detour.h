@@ -54,7 +54,7 @@ void detours_review (detours_t *self, const record_key_t *key);
 void detours_prune (detours_t *self);
 
 /*  Takes a reply, a tunnel_order, tunnel_failed or tunnel_offer of a master, or a local
-    tunnel_attach. Returns false if the message is for someone else. */
+    tunnel_attach or tunnel_dial. Returns false if the message is for someone else. */
 bool detours_receive (detours_t *self, const message_t *message);
 
 /*  Call detours_copy while this descriptor is readable. */
@@ -64,6 +64,7 @@ void detours_copy (detours_t *self);
     it has returned, at most 1,000. */
 int detours_step_fd (const detours_t *self);
 int64_t detours_step (detours_t *self);
+bool detours_are_opening (const detours_t *self);
 
 /*  Describes the worst connection to a peer. The texts are valid until the next call of any function. */
 directory_detour_t detours_describe (detours_t *self, const record_key_t *key);

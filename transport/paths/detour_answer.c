@@ -2,12 +2,14 @@
     sent something other than a probe. */
 #include "transport/paths/detour_private.h"
 
+#include "transport/pace/pacer.h"
+
 /*  A job reaches the caller and this worker at slightly different times. If the first way were refused
     for that reason, a worse one would win. */
 enum { VIEW_MS = 3000 };
 
 struct detour_answer {
-    message_t *order; /* retained */
+    message_t *order; /* or a tunnel_dial; retained */
     int64_t start_ns;
     bool has_begun;
     leg_t leg;
@@ -50,6 +52,41 @@ void answer_start (detours_t *self, const message_t *order)
     }
 }
 
+void answer_dial (detours_t *self, const message_t *request)
+{
+    const tunnel_dial_t *dial = request->body;
+    detour_answer_t *answer = memory_new (sizeof *answer);
+    *answer = (detour_answer_t){.order = message_retain ((message_t *)request),
+                                .leg = leg_make (&dial->ticket)};
+    *array_add (&self->answers) = answer;
+    detour_connect_host (self, &answer->leg, &(record_strings_t){0}, &dial->master);
+}
+
+/*  On a slow uplink, a session gives way to tensors as files do. */
+static bool step_dial (detours_t *self, detour_answer_t *answer)
+{
+    const tunnel_dial_t *dial = answer->order->body;
+    leg_t *leg = &answer->leg;
+    payload_t *socket = NULL;
+    nexus_error_t error;
+    const detour_outcome_t outcome = leg_step (leg, &self->poll);
+    if (outcome == DETOUR_PENDING)
+        return context_now (self->ctx) < answer->order->deadline_ns;
+    nexus_error_set (&error, NEXUS_UNAVAILABLE, "%s", leg->failures);
+    if (outcome == DETOUR_WORKS) {
+        if (self->lane_port)
+            pacer_watch (self->ctx, leg->origin.wire, &dial->master, PACE_FILES);
+        leg_poll_forget (&self->poll, leg->fd);
+        socket = websockets_secure (&self->websockets, self->ctx, leg->fd, &dial->secret, &error);
+        leg->fd = -1;
+    }
+    if (socket)
+        context_reply_payload (self->ctx, answer->order, &done_record, &(done_t){0}, &socket);
+    else
+        context_reply_failure (self->ctx, answer->order, error.code, "%s", error.text);
+    return false;
+}
+
 static void begin (detours_t *self, detour_answer_t *answer)
 {
     const tunnel_order_t *order = answer->order->body;
@@ -71,6 +108,8 @@ bool answers_take_reply (detours_t *self, const message_t *reply)
 /*  Returns false when there is nothing more to do. */
 static bool step_answer (detours_t *self, detour_answer_t *answer)
 {
+    if (message_body (answer->order, tunnel_dial))
+        return step_dial (self, answer);
     const record_key_t *caller = &((const tunnel_order_t *)answer->order->body)->caller;
     int64_t age_ms = NS_TO_MS (context_now (self->ctx) - answer->start_ns);
     if (!directory_find (self->directory, caller)) {

@@ -10,6 +10,7 @@
 #pragma once
 
 #include "transport/bridge.h"
+#include "transport/connect/websockets.h"
 #include "transport/paths/detour.h"
 #include "transport/paths/detour_leg.h"
 #include "transport/paths/tunnel_broker.h"
@@ -80,6 +81,7 @@ struct detours {
     ARRAY (detour_search_t *) searches;
     ARRAY (detour_answer_t *) answers;
     size_t flow_searches, flow_answers; /* how many of them are for further flows */
+    websockets_t websockets;            /* of sessions */
     int64_t check_ns;
     char failures[1001]; /* for detours_describe */
 };
@@ -114,6 +116,8 @@ const detour_route_t *route_find_leading (const detours_t *self, const record_ke
 /*  ---- detour_answer.c -------------------------------------------------------- */
 
 void answer_start (detours_t *self, const message_t *order);
+/*  Does the same for a tunnel_dial. */
+void answer_dial (detours_t *self, const message_t *request);
 bool answers_take_reply (detours_t *self, const message_t *reply);
 void answers_step (detours_t *self);
 void answers_clear (detours_t *self);

@@ -25,4 +25,7 @@ RECORD_DEFINE (tunnel_ends, 276, 0, "The tunnels that must end.", TUNNEL_ENDS)
 #define RECORD_SELF tunnel_offer_t
 RECORD_DEFINE (tunnel_offer, 277, 0, "One more worker can host tunnels.", TUNNEL_OFFER)
 #undef RECORD_SELF
+#define RECORD_SELF tunnel_dial_t
+RECORD_DEFINE (tunnel_dial, 1002, 0, "Opens the end of a session.", TUNNEL_DIAL)
+#undef RECORD_SELF
 /* clang-format on */

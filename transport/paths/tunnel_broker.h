@@ -51,6 +51,14 @@ RECORD_DECLARE (tunnel_grant, TUNNEL_GRANT)
     F (BOOL, flow, _, .since = 2, .doc = "As in the tunnel_ask.")
 RECORD_DECLARE (tunnel_order, TUNNEL_ORDER)
 
+/*  A local request to "paths": open the end of a session (tunnel_host.h). The reply is a done with the
+    socket that has its plain bytes (handover.h). */
+#define TUNNEL_DIAL(F) \
+    F (KEY, master, _, .since = 3, .doc = "The host.") \
+    F (KEY, ticket, _, .since = 3, .flags = RECORD_SECRET, .doc = "What to send there.") \
+    F (KEY, secret, _, .since = 3, .flags = RECORD_SECRET, .doc = "The key for TLS.")
+RECORD_DECLARE (tunnel_dial, TUNNEL_DIAL)
+
 /*  Reports that the callee cannot open its end. The callee sends it to the broker, which passes it on
     to the caller. */
 #define TUNNEL_FAILED(F) \

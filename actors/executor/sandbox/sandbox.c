@@ -13,7 +13,6 @@
 #include <sched.h>
 #include <signal.h>
 #include <stdio.h>
-#include <sys/prctl.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -214,32 +213,16 @@ pid_t sandbox_fork (const sandbox_t *self, const confinement_t *task,
     return enclosure->forker ? forker_fork (enclosure->forker, &request) : -1;
 }
 
-static int enter_view (const sandbox_t *self, const confinement_t *task)
+int sandbox_enter (const sandbox_t *self, const confinement_t *task)
 {
+    if (!self)
+        return 0;
     const int user_namespace = task->enclosure->fds[ENCLOSURE_USER];
     if (task->enclosure->init)
         return mounts_make_root (&task->view, self->stage, task->image);
     if (!uses (self, SANDBOX_NAMESPACES))
         return task->ruleset < 0 ? 0 : landlock_restrict (task->ruleset);
     return user_namespace >= 0 && setns (user_namespace, 0) ? errno : mounts_hide (&task->view);
-}
-
-int sandbox_enter (const sandbox_t *self, const confinement_t *task)
-{
-    if (!self)
-        return 0;
-    int at_parents_death = 0;
-    pid_t parent = getppid ();
-    prctl (PR_GET_PDEATHSIG, &at_parents_death);
-    int rc = enter_view (self, task);
-    if (!rc && self->user.name)
-        rc = task_user_become (&self->user);
-    if (!rc && self->args.config->sandbox && !geteuid ())
-        rc = task_user_drop_capabilities ();
-    /*  The kernel resets this signal when a process changes its user. */
-    if (prctl (PR_SET_PDEATHSIG, at_parents_death) || getppid () != parent)
-        _exit (127);
-    return rc;
 }
 
 /*  ---- trying it out --------------------------------------------------------------------- */
@@ -254,6 +237,8 @@ static void run_probe (const void *argument)
 {
     const probe_t *probe = argument;
     int reason = sandbox_enter (probe->self, &probe->task);
+    if (!reason)
+        reason = task_user_become (&probe->self->user);
     if (!reason && access (probe->task.dir, F_OK))
         reason = errno;
     _exit (write (probe->pipe[1], &reason, sizeof (reason)) < 0);
@@ -467,6 +452,7 @@ sandbox_t *sandbox_new (const sandbox_args_t *args, log_t *log, nexus_error_t *e
 {
     sandbox_t *self = memory_new (sizeof (*self));
     self->args = *args;
+    self->user.drops_capabilities = args->config->sandbox;
     self->view.arena = &self->arena;
     if (prepare (self, log, error))
         sandbox_destroy (&self);

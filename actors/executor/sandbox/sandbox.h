@@ -79,5 +79,5 @@ void sandbox_end_plan (confinement_t *task);
 /*  Forks. The child calls run, which must not return and may only use system calls. */
 pid_t sandbox_fork (const sandbox_t *self, const confinement_t *task,
                     void (*run) (const void *argument), const void *argument);
-/*  Call it in that child, or in its child. Returns 0, or an errno; then the task must not run. */
+/*  Call it in that child, and task_user_become before a program runs. Returns 0, or an errno; then the task must not run. */
 int sandbox_enter (const sandbox_t *self, const confinement_t *task);

@@ -44,7 +44,7 @@ int task_user_find (task_user_t *self, const char *name, arena_t *arena, nexus_e
 
 /*  Makes the system calls itself. The C library's functions wait for all threads of the process,
     and a forked child does not have those threads. */
-int task_user_become (const task_user_t *self)
+static int change_ids (const task_user_t *self)
 {
     if (syscall (SYS_setgroups, self->group_count, self->groups) ||
         syscall (SYS_setresgid, self->gid, self->gid, self->gid) ||
@@ -55,7 +55,7 @@ int task_user_become (const task_user_t *self)
 
 /*  Drops the capabilities with which root could remove the sandbox, or read files and memory
     outside it. A process with fewer capabilities than a node also cannot trace the node. */
-int task_user_drop_capabilities (void)
+static int drop_capabilities (void)
 {
     static const int dropped[] = {CAP_SYS_ADMIN,       CAP_SYS_PTRACE, CAP_SYS_MODULE,
                                   CAP_SYS_RAWIO,       CAP_SYS_BOOT,   CAP_MKNOD,
@@ -66,4 +66,18 @@ int task_user_drop_capabilities (void)
             prctl (PR_CAPBSET_DROP, dropped[i], 0, 0, 0))
             return errno;
     return 0;
+}
+
+int task_user_become (const task_user_t *self)
+{
+    int at_parents_death = 0;
+    const pid_t parent = getppid ();
+    prctl (PR_GET_PDEATHSIG, &at_parents_death);
+    int rc = self->name ? change_ids (self) : 0;
+    if (!rc && self->drops_capabilities && !geteuid ())
+        rc = drop_capabilities ();
+    /*  The kernel resets this signal when a process changes its user. */
+    if (prctl (PR_SET_PDEATHSIG, at_parents_death) || getppid () != parent)
+        _exit (127);
+    return rc;
 }

@@ -4,6 +4,7 @@
 #include "runtime/arena.h"
 #include "runtime/error.h"
 
+#include <stdbool.h>
 #include <sys/types.h>
 
 enum { TASK_GROUPS_MAX = 256 };
@@ -14,6 +15,7 @@ typedef struct {
     uid_t uid;
     gid_t gid, groups[TASK_GROUPS_MAX];
     int group_count;
+    bool drops_capabilities; /* if it is root */
 } task_user_t;
 
 /*  name: tasks.user. The texts are in the arena. */
@@ -22,6 +24,5 @@ int task_user_find (task_user_t *self, const char *name, arena_t *arena, nexus_e
     link to another file. Returns 0, or -1 with errno. */
 int task_user_give (const task_user_t *self, int fd);
 
-/*  Call these in a forked child. They return 0 or an errno. */
+/*  Call it in a forked child. Returns 0 or an errno. */
 int task_user_become (const task_user_t *self);
-int task_user_drop_capabilities (void);

@@ -97,8 +97,10 @@ static int check_token (const access_t *self, const char *token, access_caller_t
     }
     caller->role = token_file_find (self->file, token, &name);
     snprintf (caller->name, sizeof (caller->name), "%s", name);
-    if (caller->role != API_NO_ROLE)
+    if (caller->role != API_NO_ROLE) {
+        caller->file_token = api_token_hash (token);
         return 0;
+    }
     return nexus_error_set (error, NEXUS_DENIED,
                             "the cluster does not know this token, and neither does the file "
                             "api-tokens of this master");
@@ -145,6 +147,26 @@ int access_check (const access_t *self, const char *token, const api_certificate
     if (token)
         return check_token (self, token, ret_caller, error);
     return certificate ? check_certificate (self, certificate, ret_caller, error) : 0;
+}
+
+bool access_still_holds (const access_t *self, const access_caller_t *caller)
+{
+    const char *name;
+    if (!record_key_is_zero (&caller->file_token))
+        return token_file_find_hash (self->file, caller->file_token, &name) >= caller->role;
+    tables_txn_t *txn =
+        record_key_is_zero (&caller->token) ? NULL : tables_begin (self->tables, false, NULL);
+    if (!txn)
+        return true;
+    arena_t arena = {.limit = 0};
+    api_token_t token;
+    const bool holds =
+        ledger_get (txn, LEDGER_API_TOKENS, ledger_key_text (caller->name), &arena, &token, NULL) > 0 &&
+        !api_token_check (&token, &caller->token, self->clock_ms, NULL) &&
+        (api_role_t)token.role >= caller->role;
+    arena_reset (&arena);
+    tables_abort (&txn);
+    return holds;
 }
 
 void access_report_refusal (context_t *ctx, const access_caller_t *caller, const char *address,

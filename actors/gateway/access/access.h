@@ -27,6 +27,7 @@ typedef struct {
     char name[64];      /* of the token, or in the certificate; "": neither was sent */
     api_role_t role;    /* API_NO_ROLE: neither was sent */
     record_key_t token; /* hash of the token if it is in the ledger; or zero */
+    record_key_t file_token; /* ... if it is in the file */
 } access_caller_t;
 
 /*  dir: the directory of the node, for files that the configuration does not name. tables: of the
@@ -47,6 +48,9 @@ const char *access_bearer (const char *authorization);
     NEXUS_DENIED and an empty *ret_caller if they name no caller. */
 int access_check (const access_t *self, const char *token, const api_certificate_t *certificate,
                   access_caller_t *ret_caller, nexus_error_t *error);
+
+/*  Returns false if the token of an earlier access_check is known to have lost that role. */
+bool access_still_holds (const access_t *self, const access_caller_t *caller);
 
 /*  Reports a request that is refused before it is a call of an operation, for the audit. address:
     of the client. */

@@ -147,7 +147,11 @@ int token_file_refresh (token_file_t *self, nexus_error_t *error)
 
 api_role_t token_file_find (const token_file_t *self, const char *token, const char **ret_name)
 {
-    record_key_t hash = api_token_hash (token);
+    return token_file_find_hash (self, api_token_hash (token), ret_name);
+}
+
+api_role_t token_file_find_hash (const token_file_t *self, record_key_t hash, const char **ret_name)
+{
     const entry_t *found = NULL;
     for (size_t i = 0; i < self->count; i++)
         if (sodium_memcmp (hash.bytes, self->entries[i].hash.bytes, sizeof (hash.bytes)) == 0)

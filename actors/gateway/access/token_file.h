@@ -36,3 +36,4 @@ int token_file_refresh (token_file_t *self, nexus_error_t *error);
 /*  Returns the role of the token, or API_NO_ROLE if the file does not list it. Compares the
     hashes in constant time. The name is valid until the next refresh. */
 api_role_t token_file_find (const token_file_t *self, const char *token, const char **ret_name);
+api_role_t token_file_find_hash (const token_file_t *self, record_key_t hash, const char **ret_name);

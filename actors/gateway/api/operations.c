@@ -7,6 +7,7 @@
 #include "actors/gateway/api/job_arrays.h"
 #include "actors/gateway/api/roots.h"
 #include "actors/gateway/api/scaling.h"
+#include "actors/gateway/api/sessions.h"
 #include "actors/gateway/api/sites.h"
 #include "actors/gateway/api/storage.h"
 #include "actors/gateway/api/usage.h"
@@ -78,6 +79,10 @@ const operation_t operations[] = {
       &job_array_query_record, &job_array_detail_record, READS, "Show how many jobs of an array wait, run and have ended; with wait: as soon as something has happened" },
     { "stopJobArray", "POST /api/v1/job-arrays/{array_id}/stop", "jobs", API_SUBMITTER, api_stop_job_array,
       &job_array_name_record, &job_array_detail_record, CONTINUES | AT_SITES, "Stop all jobs of an array" },
+    { "execJob", "POST /api/v1/jobs/{job_id}/exec", "jobs", API_SUBMITTER, api_exec_job,
+      &exec_request_record, &session_ticket_record, AT_SITES, "Get a ticket for a session that runs a command in a rank. Only for the job's owner and admins" },
+    { "forwardJob", "POST /api/v1/jobs/{job_id}/forward", "jobs", API_SUBMITTER, api_forward_job,
+      &forward_request_record, &session_ticket_record, AT_SITES, "Get a ticket for a session that connects to a port of a rank. Only for the job's owner and admins" },
     { "purgeJobs", "POST /api/v1/jobs/purge", "jobs", API_SUBMITTER, api_purge_jobs,
       &purge_request_record, &purge_result_record, AT_SITES, "Delete the files, outputs and checkpoints of ended jobs from the masters. Their records and logs stay" },
     { "readJobLogs", "GET /api/v1/jobs/{job_id}/logs", "jobs", API_VIEWER, api_read_job_logs,

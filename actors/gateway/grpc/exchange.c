@@ -85,6 +85,7 @@ bool grpc_exchange_begin (grpc_exchange_t *self, const grpc_stream_t *stream, co
     self->call.role = (int)self->caller.role;
     self->call.address = self->address;
     self->call.token = self->caller.token;
+    self->call.file_token = self->caller.file_token;
     return true;
 }
 

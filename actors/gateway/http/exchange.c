@@ -323,6 +323,7 @@ bool http_exchange_begin (http_exchange_t *self, const http_request_t *request)
     self->call.address = request->address;
     self->call.role = (int)request->role;
     self->call.token = request->token;
+    self->call.file_token = request->file_token;
     self->question = (http_question_t){"gateway", &api_call_record, &self->call};
     return true;
 }

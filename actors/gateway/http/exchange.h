@@ -28,7 +28,7 @@ typedef struct {
     const char *user;
     const char *address; /* of the client */
     api_role_t role;
-    record_key_t token; /* access_caller_t.token */
+    record_key_t token, file_token; /* of access_caller_t */
 } http_request_t;
 
 typedef struct {

@@ -270,6 +270,7 @@ static int authenticate (const http_t *self, request_t *request, const http_head
     request->http.user = caller->name;
     request->http.role = caller->role;
     request->http.token = caller->token;
+    request->http.file_token = caller->file_token;
     if (caller->role != API_NO_ROLE || (operation && operation->role == API_NO_ROLE) ||
         request->page)
         return 0;

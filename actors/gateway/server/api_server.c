@@ -2,6 +2,7 @@
 #include "actors/gateway/server/api_server.h"
 
 #include "transport/door/door.h"
+#include "transport/door/tunnel_host.h"
 #include "transport/handover.h"
 #include "transport/listener.h"
 #include "transport/refusal.h"
@@ -179,6 +180,17 @@ static void tell_endpoint (const api_server_t *self, const message_t *request)
     context_reply (self->ctx, request, &http_endpoint_record, &endpoint);
 }
 
+static void check_client (const api_server_t *self, const message_t *request)
+{
+    const tunnel_client_t *client = request->body;
+    access_caller_t caller = {"", (api_role_t)client->role, client->token, client->file_token};
+    snprintf (caller.name, sizeof (caller.name), "%s", client->user);
+    if (access_still_holds (self->access, &caller))
+        context_reply (self->ctx, request, &done_record, &(done_t){0});
+    else
+        context_reply_failure (self->ctx, request, NEXUS_DENIED, "the token is no longer valid");
+}
+
 bool api_server_answer (api_server_t *self, const message_t *message)
 {
     if (message->role != ROLE_LOCAL)
@@ -187,6 +199,8 @@ bool api_server_answer (api_server_t *self, const message_t *message)
         take_connection (self, message);
     else if (message_body (message, door_flush))
         confirm_taken (self, message);
+    else if (message_body (message, tunnel_client))
+        check_client (self, message);
     else if (message_body (message, http_endpoint_get))
         tell_endpoint (self, message);
     else

@@ -73,5 +73,5 @@ int api_server_identify (const api_server_t *self, const client_t *client,
     agrees with it from now on. */
 const char *api_server_authorities (api_server_t *self);
 
-/*  Handles an http_endpoint_get, and the messages of the door. Returns false for other messages. */
+/*  Handles an http_endpoint_get, a tunnel_client, and the messages of the door. Returns false for other messages. */
 bool api_server_answer (api_server_t *self, const message_t *message);

@@ -1262,6 +1262,46 @@ class JobArrayDetail(Record):
 
 
 @dataclass
+class ExecRequest(Record):
+    """A command to run in a rank."""
+
+    rank: int = 0
+    """The rank; -1: the first one that runs."""
+    command: list[str] = field(default_factory=list)
+    """The program and its arguments; none: bash, or else sh."""
+    terminal: str = ""
+    """The command gets a terminal, and this as TERM; empty: it gets pipes."""
+    rows: int = 0
+    """Height of the terminal."""
+    columns: int = 0
+    """Width of the terminal."""
+
+
+@dataclass
+class SessionTicket(Record):
+    """Lets a client connect to a rank."""
+
+    ticket: str = ""
+    """Valid once, for 30 s, at the WebSocket /api/v1/tunnel of the master that has answered."""
+    rank: int = 0
+    """The rank."""
+    attempt: int = 0
+    """Its attempt."""
+    worker: str = ""
+    """Its worker."""
+
+
+@dataclass
+class ForwardRequest(Record):
+    """A port of a rank."""
+
+    rank: int = 0
+    """The rank; -1: the first one that runs."""
+    port: int = 0
+    """A TCP port on which the rank listens."""
+
+
+@dataclass
 class PurgeRequest(Record):
     """Which jobs lose their files, outputs and checkpoints."""
 

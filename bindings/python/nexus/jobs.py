@@ -8,16 +8,21 @@ import logging
 import math
 import os
 import re
+import shlex
+import socket
+import subprocess
+import threading
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, BinaryIO, TypeVar
 
-from nexus._client import download, job_backend, job_files, job_needs, kept, missing_outputs, notebook, upload
+from nexus._client import download, job_backend, job_exec, job_files, job_needs, kept, missing_outputs, notebook, upload
 from nexus._client import fetch as _fetch, module as _module, program as _program
 from nexus._client.client import Connection, iterate, run
 from nexus._client.documents import Document, read_text
+from nexus._client.job_forward import Forward
 from nexus._client.records import Response, refuse_empty
 from nexus._printable import escape_record
 from nexus.api import JobDetail, JobInfo, JobPlan, MetricPoint
@@ -402,6 +407,25 @@ class AsyncSubmittedJob:
         """Asks the ranks to stop. They get the time that the job allows."""
         await self._connection.stop_job(self.id)
 
+    async def exec(self, command: str | Sequence[str], *, rank: int | None = None, input: bytes = b"",
+                   stdout: BinaryIO | None = None, timeout: float | None = None) -> subprocess.CompletedProcess[bytes]:
+        """See :meth:`SubmittedJob.exec`."""
+        words, cancelled = shlex.split(command) if isinstance(command, str) else list(command), threading.Event()
+        answer = await self._connection.exec_job(self.id, rank=rank, command=words)
+        session = await self._connection.open_session(answer.ticket)
+        until = math.inf if timeout is None else time.monotonic() + timeout
+        try:
+            return await self._connection.transport.call(
+                lambda: job_exec.run(session, words, input, stdout, until, cancelled))
+        finally:
+            cancelled.set()
+
+    async def forward(self, port: int, *, rank: int | None = None, local_port: int = 0) -> Forward:
+        """See :meth:`SubmittedJob.forward`."""
+        with socket.create_server(("127.0.0.1", local_port)) as listener:
+            answer = await self._connection.forward_job(self.id, rank=rank, port=port)
+            return Forward(await self._connection.open_session(answer.ticket), listener.dup())
+
     async def wait(self, timeout: float | None = None) -> JobDetail:
         """Waits until the job has ended with success.
 
@@ -582,6 +606,24 @@ class SubmittedJob:
     def stop(self) -> None:
         """Asks the ranks to stop. They get the time that the job allows."""
         run(self._job.stop())
+
+    def exec(self, command: str | Sequence[str], *, rank: int | None = None, input: bytes = b"",
+             stdout: BinaryIO | None = None, timeout: float | None = None) -> subprocess.CompletedProcess[bytes]:
+        """Runs a command in the sandbox, folder and environment of a rank. Returns its exit code and its output.
+
+        command: The program and its arguments, or a command line. No shell reads it.
+        rank: None: the first one that runs.
+        stdout: An open file that gets the output instead.
+        timeout: Seconds after which the command is killed, and :class:`Deadline` is raised.
+        """
+        return run(self._job.exec(command, rank=rank, input=input, stdout=stdout, timeout=timeout))
+
+    def forward(self, port: int, *, rank: int | None = None, local_port: int = 0) -> Forward:
+        """Brings a port of a rank to 127.0.0.1: ``with job.forward(6006) as local: print(local.port)``.
+
+        local_port: 0: a free one.
+        """
+        return run(self._job.forward(port, rank=rank, local_port=local_port))
 
     def wait(self, timeout: float | None = None) -> JobDetail:
         """Waits until the job has ended with success.

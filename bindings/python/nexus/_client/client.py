@@ -33,6 +33,7 @@ from nexus._client.cluster_access import Access
 from nexus._client.name_addresses import Resolver, Target
 from nexus._client.operations import AsyncOperations
 from nexus._client.records import Response, refuse_empty
+from nexus._client.session import Session
 from nexus.api import Problem
 
 T = TypeVar("T")
@@ -233,6 +234,7 @@ class Connection(AsyncOperations):
         self.transport = transport(access.endpoints, headers, verify=access.trust,
                                    limits=httpx.Limits(max_connections=CONNECTIONS))
         self.endpoints = access.endpoints
+        self._context = access.trust
         self._resolver = Resolver(access.trust)
         self._trust = access.follower
         self._followed = ""  # the last X-Nexus-Authorities
@@ -286,6 +288,10 @@ class Connection(AsyncOperations):
         if not answer.is_success:
             raise _problem(answer)
         return answer
+
+    async def open_session(self, ticket: str) -> Session:
+        """Connects to the master that has just answered with this ticket."""
+        return await self.transport.call(functools.partial(Session, self._targets[self._last], self._context, ticket))
 
     async def _follow(self, announced: str) -> None:
         """Gets the cluster's authorities if they have changed. A failure does not concern the request."""

@@ -17,9 +17,9 @@ from nexus.api import (Accounting, AnomalyList, ApiTokenList, AuditCheckpoints, 
                        KvWritten, Master, MasterInfoList, MasterJoinResult, MetricList,
                        MissingChunks, NewApiToken, PluginAdmission, PluginKey, PluginList,
                        PurgeResult, RaftOverview, RestartResult, RootStatus, RotationList, Scaling,
-                       SecretInfo, SecretList, SiteInfo, SiteList, StorageReport, TransferResult,
-                       UsageReport, UserInfo, UserList, Worker, WorkerList, WorkerPaths,
-                       WorkerStatus)
+                       SecretInfo, SecretList, SessionTicket, SiteInfo, SiteList, StorageReport,
+                       TransferResult, UsageReport, UserInfo, UserList, Worker, WorkerList,
+                       WorkerPaths, WorkerStatus)
 
 T = TypeVar("T")
 
@@ -385,6 +385,31 @@ class Operations:
     def stop_job_array(self, array_id: str) -> JobArrayDetail:
         """Stop all jobs of an array."""
         return self._call(JobArrayDetail.read, "POST", f"/api/v1/job-arrays/{quote(array_id)}/stop")
+
+    def exec_job(self, job_id: str, *, rank: int | None = None,
+                 command: Sequence[str] | None = None, terminal: str | None = None,
+                 rows: int | None = None, columns: int | None = None) -> SessionTicket:
+        """Get a ticket for a session that runs a command in a rank. Only for the job's owner and
+        admins.
+
+        rank: The rank; -1: the first one that runs.
+        command: The program and its arguments; none: bash, or else sh.
+        terminal: The command gets a terminal, and this as TERM; empty: it gets pipes.
+        rows: Height of the terminal.
+        columns: Width of the terminal.
+        """
+        return self._call(SessionTicket.read, "POST", f"/api/v1/jobs/{quote(job_id)}/exec",
+                          rank=rank, command=command, terminal=terminal, rows=rows, columns=columns)
+
+    def forward_job(self, job_id: str, *, port: int, rank: int | None = None) -> SessionTicket:
+        """Get a ticket for a session that connects to a port of a rank. Only for the job's owner
+        and admins.
+
+        port: A TCP port on which the rank listens.
+        rank: The rank; -1: the first one that runs.
+        """
+        return self._call(SessionTicket.read, "POST", f"/api/v1/jobs/{quote(job_id)}/forward",
+                          port=port, rank=rank)
 
     def purge_jobs(self, *, jobs: Sequence[str] | None = None, owner: str | None = None,
                    older_than: int | str | None = None, dry_run: bool | None = None,
@@ -1342,6 +1367,33 @@ class AsyncOperations:
         """Stop all jobs of an array."""
         return await self._call(JobArrayDetail.read, "POST",
                                 f"/api/v1/job-arrays/{quote(array_id)}/stop")
+
+    async def exec_job(self, job_id: str, *, rank: int | None = None,
+                       command: Sequence[str] | None = None, terminal: str | None = None,
+                       rows: int | None = None, columns: int | None = None) -> SessionTicket:
+        """Get a ticket for a session that runs a command in a rank. Only for the job's owner and
+        admins.
+
+        rank: The rank; -1: the first one that runs.
+        command: The program and its arguments; none: bash, or else sh.
+        terminal: The command gets a terminal, and this as TERM; empty: it gets pipes.
+        rows: Height of the terminal.
+        columns: Width of the terminal.
+        """
+        return await self._call(SessionTicket.read, "POST", f"/api/v1/jobs/{quote(job_id)}/exec",
+                                rank=rank, command=command, terminal=terminal, rows=rows,
+                                columns=columns)
+
+    async def forward_job(self, job_id: str, *, port: int,
+                          rank: int | None = None) -> SessionTicket:
+        """Get a ticket for a session that connects to a port of a rank. Only for the job's owner
+        and admins.
+
+        port: A TCP port on which the rank listens.
+        rank: The rank; -1: the first one that runs.
+        """
+        return await self._call(SessionTicket.read, "POST", f"/api/v1/jobs/{quote(job_id)}/forward",
+                                port=port, rank=rank)
 
     async def purge_jobs(self, *, jobs: Sequence[str] | None = None, owner: str | None = None,
                          older_than: int | str | None = None, dry_run: bool | None = None,

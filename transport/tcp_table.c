@@ -1,5 +1,5 @@
 /*  tcp_table - the TCP sockets of this machine, as /proc/net/tcp and tcp6 list them */
-#include "actors/agent/tcp_table.h"
+#include "transport/tcp_table.h"
 
 #include <stdbool.h>
 #include <stdio.h>
@@ -23,20 +23,22 @@ static bool read_address (const char *hex, uint8_t address[16])
     return true;
 }
 
-static void read_file (tcp_table_t *self, const char *path)
+static void read_file (tcp_table_t *self, const char *path, bool only_listeners)
 {
-    char line[512], local[33], remote[33], local_port[5], remote_port[5], state[3];
+    char line[512], local[33], remote[33], local_port[5], remote_port[5], state[3], inode[21];
     FILE *file = fopen (path, "re");
     while (file && fgets (line, sizeof (line), file)) {
         tcp_socket_t row;
-        if (sscanf (line, "%*s %32[0-9A-F]:%4s %32[0-9A-F]:%4s %2s", local, local_port, remote,
-                    remote_port, state) != 5 ||
+        if (sscanf (line, "%*s %32[0-9A-F]:%4s %32[0-9A-F]:%4s %2s %*s %*s %*s %*s %*s %20s", local,
+                    local_port, remote, remote_port, state, inode) != 6 ||
             !read_address (local, row.local) || !read_address (remote, row.remote))
             continue;
         row.local_port = (uint16_t)strtoul (local_port, NULL, 16);
         row.remote_port = (uint16_t)strtoul (remote_port, NULL, 16);
         row.state = (uint8_t)strtoul (state, NULL, 16);
-        *array_add (self) = row;
+        row.inode = strtoull (inode, NULL, 10);
+        if (!only_listeners || row.state == TCP_LISTEN)
+            *array_add (self) = row;
     }
     if (file)
         (void)fclose (file);
@@ -44,6 +46,12 @@ static void read_file (tcp_table_t *self, const char *path)
 
 void tcp_table_read (tcp_table_t *self)
 {
-    read_file (self, "/proc/net/tcp");
-    read_file (self, "/proc/net/tcp6");
+    read_file (self, "/proc/net/tcp", false);
+    read_file (self, "/proc/net/tcp6", false);
+}
+
+void tcp_table_read_listeners (tcp_table_t *self)
+{
+    read_file (self, "/proc/net/tcp", true);
+    read_file (self, "/proc/net/tcp6", true);
 }
