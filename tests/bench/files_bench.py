@@ -17,7 +17,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -106,21 +106,21 @@ class Step:
 
 
 @contextmanager
-def start_sshd(folder: Path) -> Iterator[tuple[Server, str]]:
-    """Runs an sshd on loopback that knows one new key. Yields it and the command that connects to it."""
+def start_sshd(folder: Path, host: str = "127.0.0.1", enter: Sequence[str] = ()) -> Iterator[tuple[Server, str]]:
+    """Runs an sshd that knows one new key. Yields it and the command that connects to it."""
     folder.mkdir()
     for key in ("host", "user"):
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / key], check=True)
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
-    (folder / "known").write_text(f"[127.0.0.1]:{port} {(folder / 'host.pub').read_text()}")
+    (folder / "known").write_text(f"[{host}]:{port} {(folder / 'host.pub').read_text()}")
     (folder / "config").write_text(
-        f"ListenAddress 127.0.0.1:{port}\nHostKey {folder}/host\nAuthorizedKeysFile {folder}/user.pub\n"
-        f"AllowUsers {pwd.getpwuid(os.getuid()).pw_name}\nAuthenticationMethods publickey\nDisableForwarding yes\n"
+        f"ListenAddress {host}:{port}\nHostKey {folder}/host\nAuthorizedKeysFile {folder}/user.pub\n"
+        f"AllowUsers {pwd.getpwuid(os.getuid()).pw_name}\nAuthenticationMethods publickey\nPermitOpen 127.0.0.1:*\n"
         f"StrictModes no\nPidFile none\nSetEnv HOME={folder}\n")  # the user's .bashrc would take time
     if os.getuid() == 0:
         os.makedirs("/run/sshd", 0o755, exist_ok=True)  # sshd needs this empty folder
-    with subprocess.Popen([SSHD, "-D", "-f", folder / "config", "-E", folder / "log"]) as sshd:
+    with subprocess.Popen([*enter, SSHD, "-D", "-f", folder / "config", "-E", folder / "log"]) as sshd:
         try:
             while not (folder / "log").exists() or "listening" not in (folder / "log").read_text():
                 if sshd.poll() is not None:
