@@ -53,6 +53,7 @@ extern const command_t command_job_show;
 extern const command_t command_job_watch;
 extern const command_t command_job_logs;
 extern const command_t command_job_top;
+extern const command_t command_job_stack;
 extern const command_t command_job_metrics;
 extern const command_t command_job_fetch;
 extern const command_t command_job_exec;

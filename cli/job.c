@@ -8,6 +8,7 @@
 #include "cli/command.h"
 #include "cli/job_array.h"
 #include "cli/job_memory.h"
+#include "cli/job_stack.h"
 #include "cli/membership.h"
 #include "cli/pages.h"
 #include "cli/site.h"
@@ -405,6 +406,7 @@ static void print_job (const job_detail_t *detail, const usage_report_t *usage)
     membership_print_shares (&detail->membership, SIZE_MAX);
     if (!job->spec.gang.elastic) /* its changes follow */
         print_runs (detail);
+    job_stack_print_hangs (detail);
     print_where_reason_is (detail);
 }
 

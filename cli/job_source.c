@@ -62,6 +62,7 @@ static const struct {
     {"requirements", NULL, "requirements"},
     {"setup", NULL, "setup"},
     {"setup-timeout", NULL, "setup_timeout"},
+    {"hang-timeout", NULL, "hang_timeout"},
     {"secret", NULL, "secrets", .adds = true},
     {"outputs", NULL, "outputs", .adds = true},
     {"checkpoints", "checkpoint", "copy", .adds = true},

@@ -81,6 +81,7 @@ const command_t *const commands[] = {
     &command_job_watch,
     &command_job_logs,
     &command_job_top,
+    &command_job_stack,
     &command_job_metrics,
     &command_job_fetch,
     &command_job_exec,

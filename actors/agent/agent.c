@@ -3,6 +3,7 @@
 
 #include "actors/agent/leaving.h"
 #include "actors/agent/rank_progress.h"
+#include "actors/agent/standstills.h"
 #include "actors/agent/waits.h"
 #include "actors/protocol/logs_unsent.h"
 #include "actors/protocol/adopted.h"
@@ -86,6 +87,7 @@ typedef struct {
     ARRAY (client_t) clients;
     ARRAY (message_t *) early_joins; /* of tasks that the executor has not reported yet; retained */
     waits_t waits;
+    standstills_t standstills;
     ARRAY (shard_profile_t) profiles;
     pace_traffic_t traffic;
     uint64_t unsent_logs;
@@ -134,6 +136,15 @@ static const assignment_t *get_assignment (const agent_t *self)
     return self->assignment ? self->assignment->body : NULL;
 }
 
+static const group_view_t *find_group (const agent_t *self, const char *job_id)
+{
+    const assignment_t *assignment = get_assignment (self);
+    for (size_t i = 0; assignment && i < assignment->groups.count; i++)
+        if (!strcmp (assignment->groups.items[i].job_id, job_id))
+            return &assignment->groups.items[i];
+    return NULL;
+}
+
 static bool is_run (const client_t *client, const char *job_id, uint64_t rank, uint64_t attempt)
 {
     return client->rank == rank && client->attempt == attempt && !strcmp (client->job_id, job_id);
@@ -149,7 +160,7 @@ static answer_t *find_answer (agent_t *self, const record_key_t *master)
     return NULL;
 }
 
-static void list_tasks (const agent_t *self, int64_t now_ns, worker_report_t *out)
+static void list_tasks (agent_t *self, int64_t now_ns, worker_report_t *out)
 {
     const task_states_t *tasks = self->tasks ? self->tasks->body : NULL;
     size_t count = tasks ? tasks->tasks.count : 0;
@@ -157,6 +168,10 @@ static void list_tasks (const agent_t *self, int64_t now_ns, worker_report_t *ou
     for (size_t i = 0; i < count; i++) {
         task_state_t *task = &out->tasks.items[out->tasks.count++];
         *task = tasks->tasks.items[i];
+        standstill_facts_t facts = {.assignment = get_assignment (self),
+                                    .view = find_group (self, task->job_id),
+                                    .usage = self->usage ? self->usage->body : NULL,
+                                    .waits = &self->waits};
         for (size_t c = 0; c < self->clients.count; c++) {
             const client_t *client = &self->clients.items[c];
             if (!is_run (client, task->job_id, task->rank, task->attempt))
@@ -165,7 +180,9 @@ static void list_tasks (const agent_t *self, int64_t now_ns, worker_report_t *ou
             task->bytes_pulled = client->pulled;
             task->model = client->model;
             rank_progress_report (&client->progress, now_ns, task);
+            facts.progress = &client->progress;
         }
+        standstills_report (&self->standstills, &facts, now_ns, task);
     }
 }
 
@@ -222,7 +239,7 @@ static bool send_report (agent_t *self, context_t *ctx)
                     WORKER_FEATURE_MERGE | WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS |
                     WORKER_FEATURE_PROCESSES | WORKER_FEATURE_SIZING | WORKER_FEATURE_COLLECTIONS |
                     WORKER_FEATURE_METER | WORKER_FEATURE_RESTART | WORKER_FEATURE_SETUP_TIMEOUT |
-                    (args->runs_images ? WORKER_FEATURE_IMAGES : 0U),
+                    WORKER_FEATURE_STACKS | (args->runs_images ? WORKER_FEATURE_IMAGES : 0U),
         .protection = args->protection,
         .unsent_logs = self->unsent_logs,
         .leaving = (int)(args->is_ephemeral ? leaving_stage (&leaving) : LEAVING_NOT),
@@ -233,6 +250,7 @@ static bool send_report (agent_t *self, context_t *ctx)
     out.gpus.items = gpus ? gpus->gpus.items : NULL;
     out.gpus.count = gpus ? gpus->gpus.count : 0;
     list_tasks (self, now_ns, &out);
+    standstills_send (&self->standstills, ctx);
     arena_t arena;
     arena_init (&arena, 0, NULL, 0);
     list_addresses (self, &arena, &out);
@@ -270,15 +288,6 @@ static void take_usage (agent_t *self, context_t *ctx, const message_t *message)
 
 /*  ---- to the tasks ---------------------------------------------------------------------- */
 
-static const group_view_t *find_group (const agent_t *self, const char *job_id)
-{
-    const assignment_t *assignment = get_assignment (self);
-    for (size_t i = 0; assignment && i < assignment->groups.count; i++)
-        if (!strcmp (assignment->groups.items[i].job_id, job_id))
-            return &assignment->groups.items[i];
-    return NULL;
-}
-
 static const task_order_t *find_order (const agent_t *self, const client_t *client)
 {
     const assignment_t *assignment = get_assignment (self);
@@ -299,6 +308,7 @@ static void update_client (agent_t *self, context_t *ctx, client_t *client)
         char text[WAITS_TEXT_MAX];
         group_view_t own = rank_view_make (view, &self->args->host, client->follows_keys);
         own.waits_for = waits_explain (&self->waits, view, text);
+        own.waits_for = *own.waits_for ? own.waits_for : view->awaited;
         context_send (ctx, &client->address, &group_view_record, &own);
         rank_view_free (&own);
     }
@@ -913,6 +923,8 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
             const uint64_t count = ((const logs_unsent_t *)message->body)->count;
             self->changed |= count && !self->unsent_logs; /* a drain must learn it at once */
             self->unsent_logs = count;
+        } else if (message_body (message, awaited_ranks)) {
+            retain (&self->standstills.results, message);
         } else if (message_body (message, pace_traffic)) {
             self->traffic = *(const pace_traffic_t *)message->body;
         } else if (message_body (message, exchange_profile)) {
@@ -1016,6 +1028,7 @@ static void agent_stop (void *state, context_t *ctx)
     array_free (&self->clients);
     array_free (&self->points);
     waits_free (&self->waits);
+    standstills_free (&self->standstills);
 }
 
 const behaviour_t agent_behaviour = {

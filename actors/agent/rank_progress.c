@@ -38,6 +38,7 @@ void rank_progress_take_profile (rank_progress_t *self, const exchange_profile_t
     if (!profile->stalled_ms || !self->is_blocked)
         end_pause (self, now_ns);
     self->is_blocked = profile->stalled_ms != 0;
+    self->heard_ns = now_ns;
     self->trains = true;
 }
 

@@ -214,8 +214,12 @@ static void put_settings (const task_order_t *order, arena_t *arena, environment
 /*  Lets `import nexus` work in every task. A package that the job brings goes first. */
 static void put_python (const launch_config_t *config, arena_t *arena, environment_t *self)
 {
-    append_folder (self, arena, "PYTHONPATH",
-                   has_image (self) ? IMAGE_NEXUS "/python" : config->python);
+    const char *folder = has_image (self) ? IMAGE_NEXUS "/python" : config->python;
+    append_folder (self, arena, "PYTHONPATH", folder);
+    if (folder) /* for stacks/faulthandler.h */
+        put (self, arena, "PYTHONPATH",
+             arena_printf (arena, "%s/nexus/_startup:%s", folder,
+                           environment_get (self, "PYTHONPATH")));
 }
 
 static const char *number (arena_t *arena, uint64_t value)

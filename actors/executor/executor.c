@@ -431,6 +431,10 @@ static bool pursue (executor_t *self, context_t *ctx, size_t i)
         if ((run->left || is_unwanted (self, run) || is_overdue (ctx, run)) && !run->stopping &&
             run->id)
             stop_run (self, ctx, run);
+        if (order && order->hangs && !run->stopping && run->id) {
+            run->stopping = true;
+            kill_left (ctx, run);
+        }
     } else if (!order) {
         remove_run (self, i);
         return false;
@@ -1089,9 +1093,13 @@ static task_states_t list_states (const executor_t *self)
     task_states_t states = {
         .tasks = {memory_new ((self->runs.count + 1) * sizeof (task_state_t)), 0},
         .closing = self->closing};
-    for (size_t i = 0; i < self->runs.count; i++)
-        if (self->runs.items[i]->followed)
-            states.tasks.items[states.tasks.count++] = self->runs.items[i]->state;
+    for (size_t i = 0; i < self->runs.count; i++) {
+        const run_t *run = self->runs.items[i];
+        if (!run->followed)
+            continue;
+        states.tasks.items[states.tasks.count] = run->state;
+        states.tasks.items[states.tasks.count++].sends_files = run->state.reason == run->progress;
+    }
     return states;
 }
 

@@ -10,6 +10,7 @@
 #include "actors/executor/session/passing.h"
 #include "actors/executor/setup/preparation.h"
 #include "actors/executor/shim.h"
+#include "actors/executor/stacks/inspector.h"
 #include "actors/protocol/restart.h"
 #include "actors/protocol/session.h"
 #include "runtime/array.h"
@@ -179,7 +180,18 @@ static void tell_memory_watch (const process_t *self, context_t *ctx, const task
                                bool on)
 {
     address_t watch = address_local (MEMORY_WATCH_ACTOR, 0);
-    if (!self->args->measures || task->prepares || self->stopping)
+    address_t inspector = address_local (INSPECTOR_ACTOR, 0);
+    if (!self->args->measures || self->stopping)
+        return;
+    context_send (ctx, &inspector, &inspected_task_record,
+                  &(inspected_task_t){.id = task->shim,
+                                      .on = on,
+                                      .key = task->key,
+                                      .job_id = task->job_id,
+                                      .rank = task->rank,
+                                      .is_isolated = is_isolated (task),
+                                      .secrets = {task->secrets.data, task->secrets.size}});
+    if (task->prepares)
         return;
     const bool has_scratch = on && task->enclosure && task->enclosure->init;
     const memory_watch_t body = {

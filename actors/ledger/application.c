@@ -239,6 +239,7 @@ void application_end_run (application_t *self, const job_state_t *state, task_t 
     task->yields_to = "";
     task->idle_since_ms = 0;
     task->blocked = false;
+    task->standstill = (standstill_t){.place = "", .stack = ""};
     task->vacant = is_elastic && (phase == TASK_WAITING || phase == TASK_FAILED);
     if (phase == TASK_WAITING)
         task->worker = (record_key_t){{0}};
@@ -392,7 +393,8 @@ void application_update_phase (application_t *self, job_state_t *state, int64_t 
     if (job_phase_ended (phase) && self->phase_before < (int)JOB_SUCCEEDED)
         chains_note_end (self, job);
     note_preparation (self, state);
-    const bool is_idle = application_explain_no_progress (self, state);
+    const bool is_idle =
+        application_explain_hangs (self, state) || application_explain_no_progress (self, state);
     sharing_update (self, state);
     application_put_job (self, job);
     application_price_job (self, state);

@@ -143,6 +143,8 @@ void application_explain_gang (application_t *self, job_state_t *state, job_phas
 
 /*  Sets the reason of a running job that has made no progress for a long time. Returns true if so. */
 bool application_explain_no_progress (application_t *self, job_state_t *state);
+/*  The same for a job whose ranks hang. Notes that in these ranks. */
+bool application_explain_hangs (application_t *self, job_state_t *state);
 /*  Returns "rank 0 on worker w1". */
 const char *application_name_rank (application_t *self, const task_t *task);
 

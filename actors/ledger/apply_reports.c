@@ -6,6 +6,7 @@
 #include "actors/protocol/failures.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/gpu_range.h"
+#include "actors/protocol/hang.h"
 #include "actors/protocol/job_image.h"
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/preparation.h"
@@ -120,6 +121,7 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     const char *reason = not_started             ? "StartFailed"
                          : report->setup_failed  ? REASON_SETUP_FAILED
                          : report->out_of_memory ? REASON_OUT_OF_MEMORY
+                         : hang_ends_run (task)  ? REASON_HANG
                                                  : "TaskFailed";
     record_key_t key = task->worker;
     uint64_t failures = count_failures (state, task);
@@ -294,6 +296,7 @@ static void note_progress (const update_tasks_t *command, task_t *task, const ta
     else if (!task->idle_since_ms)
         task->idle_since_ms = (int64_t)((uint64_t)command->time_ms - report->idle_ms);
     task->blocked = report->blocked;
+    task->standstill = report->standstill;
 }
 
 /*  Applies a worker's report about a task. Returns true if it changes the job. */
@@ -315,6 +318,8 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
         return fixes_image;
     bool was_preparing = task->preparing || task->prepared;
     task->reason = report->reason;
+    if (report->phase == TASK_FAILED && hang_ends_run (task))
+        task->reason = arena_printf (&self->arena, "killed because it hung: %s", task->hang.place);
     task->preparing = report->phase == TASK_ASSIGNED && report->preparing;
     task->prepared = report->phase == TASK_ASSIGNED && report->prepared;
     if (report->phase == TASK_ASSIGNED) {

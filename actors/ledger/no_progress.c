@@ -1,7 +1,7 @@
 /*  no_progress - says for whom a running job waits whose training stands still
 
-    The workers tell which ranks are idle (actors/agent/rank_progress.h). A rank that evaluates or saves
-    looks like one that hangs, so nothing is restarted. */
+    The workers tell which ranks are idle (actors/agent/rank_progress.h). Such a rank may evaluate or save.
+    hangs.c handles those that do nothing. */
 #include "actors/ledger/application.h"
 #include "actors/protocol/failures.h"
 #include "actors/protocol/gang.h"
@@ -42,7 +42,7 @@ static const char *advise (application_t *self, const job_t *job, const task_t *
     const bool may_fail =
         !job_restarts_together (job) && task->failures < job->spec.restart.attempts;
     return arena_printf (&self->arena,
-                         "To see what it does: nexus job logs %s --rank %" PRIu64
+                         "To see what it does: nexus job stack %s --rank %" PRIu64
                          ". If it hangs, %s: the rank then starts again",
                          job->id, task->rank,
                          may_fail ? "kill its process" : "drain and undrain its worker");

@@ -16,6 +16,7 @@
 #include "actors/executor/process.h"
 #include "actors/executor/session/sessions.h"
 #include "actors/executor/setup/trimmer.h"
+#include "actors/executor/stacks/inspector.h"
 #include "actors/meter/meter.h"
 #include "actors/node/capacity.h"
 #include "actors/node/former_checkpoints.h"
@@ -465,6 +466,11 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         {.behaviour = &memory_watch_behaviour,
          .name = MEMORY_WATCH_ACTOR,
          .args = &self->memory_watch,
+         .thread = true},
+        {.behaviour = &inspector_behaviour,
+         .name = INSPECTOR_ACTOR,
+         .args = sandbox_user (self->sandbox),
+         .shutdown_ms = INSPECTOR_STOP_MS,
          .thread = true},
         {.behaviour = &process_behaviour,
          .name = "process",

@@ -30,6 +30,7 @@
 #include "actors/protocol/departure.h"
 #include "actors/protocol/sizing.h"
 #include "actors/protocol/snapshot.h"
+#include "actors/protocol/stack.h"
 #include "actors/protocol/traffic.h"
 #include "actors/protocol/usage.h"
 #include "actors/protocol/user.h"
@@ -172,6 +173,8 @@ static const catalog_entry_t entries[] = {
     {&scaling_get_record, MASTER},
     {&scaling_record, MASTER},
     {&session_order_record, MASTER},
+    {&stacks_read_record, MASTER},
+    {&worker_stacks_record, WORKER},
     {&usage_sample_record, WORKER},
     {&usage_get_record, MASTER},
     {&usage_report_record, MASTER},

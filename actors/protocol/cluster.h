@@ -44,6 +44,7 @@ enum {
     WORKER_FEATURE_PROCESSES = 8192,
     WORKER_FEATURE_COLLECTIONS = 16384, /* of the contributions of a site, in an elastic job */
     WORKER_FEATURE_IMAGES = 32768,      /* this also depends on its machine: see protection.no_images */
+    WORKER_FEATURE_STACKS = 262144,     /* it answers stacks_read, and finds hangs */
 };
 
 /*  The first part of a drain, in which the worker gets no new work and keeps what it has. */
@@ -97,7 +98,7 @@ RECORD_DECLARE (protection, PROTECTION)
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
-    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic. 512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192: processes. 32768: images.") \
+    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic. 512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192: processes. 32768: images. 262144: stacks and hangs.") \
     F (KEY, credential, _, .since = 2, .doc = "The public key with which it authenticates; zero: its first one.") \
     F (KEY, next_credential, _, .since = 2, .doc = "During a rotation: the key that replaces that one, and is accepted too; else zero.") \
     F (INT, rotated_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When its key was last replaced; 0: never.") \
@@ -366,7 +367,9 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (BOOL, blocked, _, .since = 3, .doc = "With idle_ms: it waits in a call, for other ranks or for aggregators.") \
     F (BOOL, missed_gpus, _, .since = 3, .doc = "As of a task_run.") \
     F (RECORD, model, model_size, .since = 3, .doc = "With running: what it has announced.") \
-    F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "Of the image that its worker has pulled; else empty.")
+    F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "Of the image that its worker has pulled; else empty.") \
+    F (BOOL, sends_files, _, .since = 3, .doc = "With running: its checkpoint or its outputs are on their way to the masters.") \
+    F (RECORD, standstill, standstill, .since = 3, .doc = "With running: whether it waits, or does nothing.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
@@ -471,7 +474,8 @@ RECORD_DECLARE (group_host, GROUP_HOST)
     F (RECORDS, hosts, group_host, .max = 8192, .since = 1, .doc = "Each worker that has a rank or a shard of the job.") \
     F (STRING, waits_for, _, .since = 2, .max = 600, .doc = "REASON: MESSAGE while the ranks wait for a worker, a path or a master; else empty. The worker adds what only it knows.") \
     F (UINT, min_ranks, _, .since = 2, .max = 4096, .doc = "Of an elastic job: gang.min. Then members has gang.max entries, and complete needs only the shards. 0: the job is not elastic.") \
-    F (BOOL, awaits_model, _, .since = 3, .doc = "A rank that has announced its model waits while this is true.")
+    F (BOOL, awaits_model, _, .since = 3, .doc = "A rank that has announced its model waits while this is true.") \
+    F (STRING, awaited, _, .since = 3, .max = 200, .doc = "REASON: MESSAGE while the job waits for a rank that is in no call; else empty. Workers then look for hangs.")
 RECORD_DECLARE (group_view, GROUP_VIEW)
 
 /*  Where a rank is among the ranks of its job. Groups, address and port are only set with launch:
@@ -505,7 +509,8 @@ RECORD_DECLARE (rank_place, RANK_PLACE)
     F (BYTES, secrets, _, .since = 2, .max = 1048576, .flags = RECORD_SECRET, .doc = "The job's secrets: NAME=value and a zero byte for each.") \
     F (BOOL, hold, _, .since = 2, .doc = "Prepare it, but do not start its program: other ranks are not prepared yet.") \
     F (BOOL, finishing, _, .since = 2, .doc = "Its program has succeeded on this worker. A worker that was restarted only sends the outputs.") \
-    F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "As of the job. No program starts in an image with another one.")
+    F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "As of the job. No program starts in an image with another one.") \
+    F (BOOL, hangs, _, .since = 3, .doc = "Kill it, and report that as a failure.")
 RECORD_DECLARE (task_order, TASK_ORDER)
 #define SHARD_ORDER(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

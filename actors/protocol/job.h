@@ -130,7 +130,8 @@ RECORD_DECLARE (constraints, CONSTRAINTS)
     F (UINT, setup_timeout_ms, _, .name = "setup_timeout", .def = "24h", .since = 3, .max = 31536000000, .unit = "ms", .doc = "The set-up of a rank fails if its requirements and its setup command take longer than this; 0: never.") \
     F (STRING, processes, _, .flags = RECORD_NUMERAL, .since = 3, .max = 16, .doc = "A number, or gpu for one for each GPU of the rank: the worker starts the command so many times in each rank, as torchrun --standalone does. Empty: once, without the variables of torchrun.") \
     F (UINT, max_gpus, _, .since = 3, .max = 1024, .doc = "In an elastic job: each rank takes the free GPUs of its worker, from resources.gpus up to this number. 0: it takes resources.gpus.") \
-    F (STRING, image, _, .since = 3, .max = 400, .doc = "An OCI image in which the ranks run: pytorch/pytorch:latest. The secret REGISTRY_LOGIN has USER:PASSWORD for its registry.")
+    F (STRING, image, _, .since = 3, .max = 400, .doc = "An OCI image in which the ranks run: pytorch/pytorch:latest. The secret REGISTRY_LOGIN has USER:PASSWORD for its registry.") \
+    F (UINT, hang_timeout_ms, _, .name = "hang_timeout", .def = "5m", .since = 3, .max = 31536000000, .unit = "ms", .doc = "A rank is restarted if it does nothing for so long while the others wait for it; 0: never.")
 RECORD_DECLARE (job_spec, JOB_SPEC)
 
 static inline bool job_has_image (const job_spec_t *spec)
@@ -274,6 +275,24 @@ RECORD_DECLARE (task_run, TASK_RUN)
     F (STRING, left_out, _, .since = 2, .max = 200, .doc = "What is not copied, and why.")
 RECORD_DECLARE (checkpoint_copy, CHECKPOINT_COPY)
 
+/*  How a rank stands still, as its worker sees it (hang.h). All false: it works. */
+#define STANDSTILL(F) \
+    F (BOOL, waits, _, .since = 3, .doc = "It has waited in a call for some time.") \
+    F (BOOL, inactive, _, .since = 3, .doc = "It is in no call, and has done nothing for some time while other ranks wait.") \
+    F (BOOL, overdue, _, .since = 3, .doc = "With inactive: for hang_timeout.") \
+    F (STRING, place, _, .since = 3, .max = 140, .doc = "With inactive: its innermost frames, on one line.") \
+    F (STRING, stack, _, .since = 3, .max = 1500, .doc = "With inactive: the main threads of its processes. Only the job's owner and admins see it.")
+RECORD_DECLARE (standstill, STANDSTILL)
+enum { STANDSTILL_PLACE_MAX = 140, STANDSTILL_STACK_MAX = 1500 };
+
+#define HANG(F) \
+    F (BOOL, found, _, .since = 3, .doc = "The rank hangs, or was killed for that.") \
+    F (BOOL, killed, _, .since = 3, .doc = "It has reached hang_timeout.") \
+    F (UINT, attempt, _, .since = 3, .doc = "In which run.") \
+    F (STRING, place, _, .since = 3, .max = 140, .doc = "As of a standstill.") \
+    F (STRING, stack, _, .since = 3, .max = 1500, .doc = "As of a standstill.")
+RECORD_DECLARE (hang, HANG)
+
 /*  One rank of a job. */
 #define TASK(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Its job.") \
@@ -306,7 +325,9 @@ RECORD_DECLARE (checkpoint_copy, CHECKPOINT_COPY)
     F (UINT, strikes, _, .since = 3, .doc = "Failures in a row that its present worker may have caused.") \
     F (KEY, suspect, _, .since = 3, .doc = "The worker that it has left after such failures, until it fails again or runs well; else zero.") \
     F (INT, idle_since_ms, _, .since = 3, .unit = "ms since 1970", .doc = "Since when its training has made no progress, if that is unusually long; else 0.") \
-    F (BOOL, blocked, _, .since = 3, .doc = "With idle_since_ms: it waits in a call, for other ranks or for aggregators.")
+    F (BOOL, blocked, _, .since = 3, .doc = "With idle_since_ms: it waits in a call, for other ranks or for aggregators.") \
+    F (RECORD, standstill, standstill, .since = 3, .doc = "Whether it waits, or does nothing.") \
+    F (RECORD, hang, hang, .since = 3, .doc = "Its last hang.")
 RECORD_DECLARE (task, TASK)
 
 /*  Returns true if the rank uses resources of a worker: it is assigned or running. */

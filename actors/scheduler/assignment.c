@@ -2,6 +2,7 @@
 #include "actors/scheduler/assignment.h"
 
 #include "actors/protocol/gpu_range.h"
+#include "actors/protocol/hang.h"
 #include "actors/protocol/preparation.h"
 #include "actors/protocol/sizing.h"
 #include "actors/scheduler/stalls.h"
@@ -20,6 +21,21 @@ static const char *describe_wait (const cluster_job_t *job, arena_t *arena)
                          task->runs.items[task->runs.count - 1].worker_name, (unsigned)task->rank);
 }
 
+/*  An older worker finds no hang, so only the deadlines of calls can end one. */
+static const char *describe_awaited (const cluster_job_t *job, arena_t *arena)
+{
+    const hang_verdict_t verdict = hang_judge (&job->job, job->tasks, job->task_count);
+    if (!verdict.awaited)
+        return "";
+    for (size_t i = 0; i < job->host_count; i++)
+        if (!(job->hosts[i]->worker.features & WORKER_FEATURE_STACKS))
+            return "";
+    const char *cause = REASON_BUSY_RANK ": a rank has not reached its call";
+    if (verdict.stage >= HANG_FOUND)
+        cause = REASON_HANG ": a rank does nothing";
+    return arena_printf (arena, "%s; to see it: nexus job stack %s", cause, job->job.id);
+}
+
 static void add_group (const cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
                        group_view_t *view)
 {
@@ -33,6 +49,7 @@ static void add_group (const cluster_state_t *cluster, const cluster_job_t *job,
     view->complete = true;
     view->awaits_model = sizing_awaits_model (&job->job, job->tasks, job->task_count);
     view->waits_for = describe_wait (job, arena);
+    view->awaited = describe_awaited (job, arena);
     view->members.items = arena_alloc (arena, (job->task_count + 1) * sizeof (group_member_t));
     view->shards.items = arena_alloc (arena, (job->shard_count + 1) * sizeof (group_shard_t));
     view->hosts.items = arena_alloc (arena, (job->host_count + 1) * sizeof (group_host_t));
@@ -189,6 +206,7 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
         order->hold =
             task->phase == TASK_ASSIGNED && awaited > (size_t)preparation_is_awaited (task);
         order->finishing = task->finishing;
+        order->hangs = hang_ends_run (task);
         order->submitted_ms = job->job.submitted_ms;
         order->owner = job->job.owner;
         order->image_digest = job->job.image_digest;

@@ -3,6 +3,7 @@
 
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/failures.h"
+#include "actors/protocol/hang.h"
 #include "actors/protocol/job_image.h"
 #include "actors/protocol/task_memory.h"
 #include "actors/scheduler/assignment.h"
@@ -16,7 +17,7 @@ enum {
     UNCONFIRMED_MAX = 256,
     RECENT_MS = 10000, /* only workers that have reported in this time count for that */
     BUSY_MS = 2000,    /* see is_busy */
-    NEWS_MAX = 1024,   /* task states in a command; the rest follows */
+    NEWS_MAX = 400,    /* task states in a command; the rest follows */
     MEMORY_MAX = 1 << 30,
     /*  Each worker's share of the Raft log: one metric value in 0.1 ms, and one change of its tasks
         in 50 ms. What it did not use is saved up to these times. */
@@ -162,6 +163,7 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
         return task->phase != TASK_RUNNING || explained || task->finishing != state->finishing ||
                !record_key_equal (&task->key, &state->key) ||
                !task->idle_since_ms != !state->idle_ms || task->blocked != state->blocked ||
+               !standstill_equal (&task->standstill, &state->standstill) ||
                (!record_key_is_zero (&task->suspect) && task_has_run_long (task, clock_ms)) ||
                state->model.parameters > job->job.model.parameters ||
                (task->runs.count &&
@@ -249,10 +251,16 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
             state.idle_ms = 0;
             state.blocked = state.missed_gpus = false;
             state.model = (model_size_t){0};
+            state.standstill = (standstill_t){.place = "", .stack = ""};
         }
         const cluster_job_t *job = find_job_of (worker, state.job_id);
         if (!is_new_task_state (job, peer, &state, clock_ms))
             continue;
+        if (state.phase == TASK_FAILED &&
+            hang_precedes_failure (&job->job, job->tasks, job->task_count, state.rank)) {
+            peer->retry = true;
+            continue;
+        }
         state.can_move =
             state.phase == TASK_FAILED && choose_has_other_worker (cluster, job, worker);
         tasks[news.tasks.count++] = state;

@@ -53,6 +53,8 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
     ("read_job_metrics", lambda seen: dict(job_id=seen["submit_job"].id), lambda a, _: a.points == []),
     ("get_job_usage", lambda seen: dict(job_id=seen["submit_job"].id), lambda a, _: a.idle_gpus == ""),
     ("profile_job", lambda seen: dict(job_id=seen["submit_job"].id), lambda a, _: a.summary and a.ranks == []),
+    ("read_job_stacks", lambda seen: dict(job_id=seen["talk"], rank=1),
+     lambda a, _: [(gap.rank, gap.reason) for gap in a.missing] == [(1, "not running (succeeded)")]),
     ("read_job_lines", lambda seen: dict(job_id=seen["talk"], tail=1), lambda a, _: a.data.count(b"\n") == 2),
     ("read_job_logs", lambda seen: dict(job_id=seen["talk"], max=4), lambda a, _: a.data == b"rank" and not a.end),
     ("read_job_lines", lambda seen: dict(job_id=seen["talk"], rank=1), lambda a, _: b" rank 1\n" in a.data),

@@ -30,7 +30,7 @@ enum { WORLD_WORKERS_MAX = 8, WORLD_JOBS_MAX = 64, WORLD_STEP_MS = 500 };
 typedef struct {
     size_t job;
     uint64_t number, attempt; /* rank and attempt, or index and generation */
-    bool is_shard, is_ordered, is_held, is_stopping, not_started;
+    bool is_shard, is_ordered, is_held, is_stopping, not_started, hangs;
     task_phase_t phase; /* a shard is ready when it is running */
     int64_t due_ms;     /* of its start, then of its end */
 } process_t;
@@ -56,6 +56,7 @@ typedef struct {
     int64_t copy_ms;     /* that a new aggregator needs beyond a second */
     int64_t stop_ms;     /* from the order to stop to the end */
     uint64_t assignment; /* version */
+    standstill_t standstill; /* of its ranks in their first attempt */
     bool is_ephemeral;
     uint64_t idle_timeout_ms;
     leaving_t leaving;
@@ -282,9 +283,10 @@ static inline void world_follow (world_t *self, machine_t *machine, const messag
             self, machine,
             (process_t){world_find_job (self, order->job_id), order->rank, order->attempt});
         process->is_held = order->hold;
-        if (order->stop && !process->is_stopping)
+        process->hangs = order->hangs;
+        if ((order->stop || order->hangs) && !process->is_stopping)
             process->due_ms = self->now_ms + machine->stop_ms;
-        process->is_stopping |= order->stop;
+        process->is_stopping |= order->stop || order->hangs;
     }
     for (size_t i = 0; i < assignment->shards.count; i++) {
         const shard_order_t *order = &assignment->shards.items[i];
@@ -322,7 +324,7 @@ static inline void world_advance (world_t *self, const machine_t *machine, proce
     if (process->phase > TASK_RUNNING || (process->is_stopping && self->now_ms < process->due_ms))
         return;
     if (process->is_stopping)
-        process->phase = TASK_STOPPED;
+        process->phase = process->hangs ? TASK_FAILED : TASK_STOPPED;
     else if (process->phase == TASK_ASSIGNED) {
         if (self->now_ms < process->due_ms || process->is_held ||
             (process->is_shard && world_cannot_copy (self, machine, process)))
@@ -378,6 +380,7 @@ static inline void world_report (world_t *self, const machine_t *machine)
                 .unrunnable = process->phase == TASK_FAILED && machine->is_unrunnable,
                 .idle_ms = process->phase == TASK_RUNNING ? machine->idle_ms : 0,
                 .blocked = process->phase == TASK_RUNNING && machine->is_blocked,
+                .standstill = process->attempt ? (standstill_t){0} : machine->standstill,
                 .preparing = is_assigned && self->now_ms < process->due_ms,
                 .prepared = is_assigned && self->now_ms >= process->due_ms};
     }

@@ -49,9 +49,10 @@ says "workdir /no/folder: No such file"
 expect 64 "image: .*empty value" "$nexus" job submit job.yaml --image ""
 
 echo "== the tag moves, and so does a rank"
-begin 'echo "attempt $NEXUS_ATTEMPT has $(cat /version)"; exec sleep 600' "${base[@]}"
+begin 'echo "attempt $NEXUS_ATTEMPT has $(cat /version)"; exec python3 -c "import time; time.sleep(600)"' "${base[@]}"
 await_log "$id" "attempt 0 has one"
 until_true 60 "a session in the image" expect 0 "^one$" "$nexus" job exec "$id" cat /version
+until_true 60 "its stack" expect 0 "<module>" "$nexus" job stack "$id"
 publish two team/base:v1
 take_back
 lend namespaces --isolate

@@ -598,6 +598,8 @@ static void test_explicit_deadline_begins_anew_after_preparation (void **state)
     harness_advance (f.h, 4000);
     give_cause (&f, "Preparing: worker w2 prepares the start of rank 1");
     harness_advance (f.h, 60000);
+    give_cause (&f, "Hang: a rank does nothing");
+    harness_advance (f.h, 60000);
     give_cause (&f, "");
     harness_advance (f.h, 4500);
     assert_int_equal (f.ended, 0);

@@ -461,12 +461,13 @@ static void test_the_package_of_the_worker_is_importable (void **state)
     record_pair_t env[] = {{"PYTHONPATH", "/opt/own"}};
     fixture.args.launch.python = "/usr/lib/nexus/python";
     run ("echo $PYTHONPATH", text, sizeof (text), 0);
-    assert_string_equal (text, "/usr/lib/nexus/python\n");
+    assert_string_equal (text, "/usr/lib/nexus/python/nexus/_startup:/usr/lib/nexus/python\n");
     task_init (&task, "echo $PYTHONPATH");
     task.order.spec.env = (record_map_t){env, 1};
     assert_true (task_start (&task));
     expect_output (text, sizeof (text));
-    assert_string_equal (text, "/opt/own:/usr/lib/nexus/python\n");
+    assert_string_equal (text,
+                         "/usr/lib/nexus/python/nexus/_startup:/opt/own:/usr/lib/nexus/python\n");
     expect_end (&task, 0);
     fixture.args.launch.python = NULL;
 }

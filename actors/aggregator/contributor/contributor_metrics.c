@@ -184,7 +184,9 @@ void rank_metrics_send_profile (rank_metrics_t *self, context_t *ctx)
     exchange_profile_t profile = self->exchange->profiler.result;
     self->profile_at = context_now (ctx);
     int64_t stall_ms = find_stall (self, ctx);
-    if (!stall_ms && !self->stall_told &&
+    /*  The agent must not take a slow call for a hang. */
+    const bool is_in_call = self->exchange->open.count || self->communicator.waits_for[0];
+    if (!is_in_call && !self->stall_told &&
         self->profile_told == self->exchange->profiler.measurement)
         return;
     profile.rank = self->exchange->args->rank;

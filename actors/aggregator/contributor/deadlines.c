@@ -1,6 +1,7 @@
 /*  deadlines - how long a rank waits, and what it says meanwhile */
 #include "actors/aggregator/contributor/deadlines.h"
 
+#include "actors/protocol/hang.h"
 #include "actors/protocol/preparation.h"
 
 #include <stdio.h>
@@ -20,12 +21,18 @@ static bool is_like (const char *a, const char *b)
     return !strncmp (a, b, strcspn (b, ":") + 1);
 }
 
+/*  These waits have limits of their own. */
+static bool stops_all_limits (const char *cause)
+{
+    return preparation_is_cause (cause) || is_like (cause, REASON_HANG ":");
+}
+
 void deadlines_set_cause (deadlines_t *self, int64_t now_ns, const char *cause)
 {
     cause = cause ? cause : "";
     if (self->cause[0])
         self->caused_ns = now_ns;
-    if (preparation_is_cause (self->cause))
+    if (stops_all_limits (self->cause))
         self->prepared_ns = now_ns;
     if (!is_like (self->cause, cause))
         self->changed_ns = now_ns;
@@ -34,7 +41,7 @@ void deadlines_set_cause (deadlines_t *self, int64_t now_ns, const char *cause)
 
 bool deadlines_is_over (const deadlines_t *self, int64_t now_ns, int64_t since_ns, int64_t limit_ms)
 {
-    if (preparation_is_cause (self->cause))
+    if (stops_all_limits (self->cause))
         return false;
     if (since_ns < self->prepared_ns)
         since_ns = self->prepared_ns;

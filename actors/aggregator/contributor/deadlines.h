@@ -2,7 +2,7 @@
 
     The view says if the rank has to wait for a lost worker, a path or a master. Default time limits
     begin anew when that is over. A limit that the user has set does that only for a rank that is
-    preparing.
+    preparing or hangs.
 */
 #pragma once
 
@@ -14,7 +14,7 @@ enum { DEADLINES_TEXT_MAX = 700 };
 typedef struct {
     char cause[601];     /* as the view says; "": there is none now */
     int64_t caused_ns;   /* when there was one last */
-    int64_t prepared_ns; /* when another rank was preparing last */
+    int64_t prepared_ns; /* when another rank was preparing or hung last */
     int64_t changed_ns;  /* when it became one of another kind */
     char said[64]; /* the beginning of the cause in the last line; "": the rank has continued */
     int64_t said_ns, since_ns;

@@ -4,6 +4,7 @@
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/membership.h"
 #include "actors/gateway/api/sites.h"
+#include "actors/gateway/api/stacks.h"
 #include "actors/gateway/api/storage.h"
 #include "actors/gateway/api/users.h"
 #include "actors/gateway/api/wait_causes.h"
@@ -13,6 +14,7 @@
 #include "actors/protocol/consent.h"
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/dependencies.h"
+#include "actors/protocol/hang.h"
 #include "actors/protocol/job_array.h"
 #include "actors/protocol/job_input.h"
 #include "actors/protocol/job_waits.h"
@@ -148,6 +150,9 @@ int api_accept_job (call_t *call)
     if (job_has_own_setup_timeout (spec) &&
         cluster_version_require (call, CLUSTER_VERSION_0_3, "jobs with setup_timeout"))
         return -1;
+    if (spec->hang_timeout_ms != HANG_TIMEOUT_MS &&
+        cluster_version_require (call, CLUSTER_VERSION_0_3, "jobs with hang_timeout"))
+        return -1;
     if ((constraints_are_set (&spec->constraints) || dependencies_are_set (spec) ||
          job_array_is_wanted (spec)) &&
         cluster_version_require (call, CLUSTER_VERSION_0_2,
@@ -263,6 +268,7 @@ static int show_job (call_t *call)
         api_read_cost (call, detail->job.id, &detail->cost))
         return -1;
     api_hide_files (call, &detail->job);
+    api_hide_stacks (call, detail);
     detail->index = ledger_number (call->txn, LEDGER_APPLIED);
     const size_t count = view ? view->traffic.count : 0;
     detail->traffic.items = arena_alloc (&call->arena, (count + 1) * sizeof (task_traffic_t));

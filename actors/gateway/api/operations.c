@@ -9,6 +9,7 @@
 #include "actors/gateway/api/scaling.h"
 #include "actors/gateway/api/sessions.h"
 #include "actors/gateway/api/sites.h"
+#include "actors/gateway/api/stacks.h"
 #include "actors/gateway/api/storage.h"
 #include "actors/gateway/api/usage.h"
 #include "actors/gateway/api/users.h"
@@ -95,6 +96,8 @@ const operation_t operations[] = {
       &job_usage_query_record, &usage_report_record, READS, "Show the cores, the memory and the GPUs that the ranks of a job use, now and over time" },
     { "profileJob", "GET /api/v1/jobs/{job_id}/profile", "jobs", API_VIEWER, api_profile_job,
       &job_name_record, &job_profile_record, READS, "Measure where the time of a training goes: what each rank does in a round, and which one is the slowest" },
+    { "readJobStacks", "GET /api/v1/jobs/{job_id}/stacks", "jobs", API_SUBMITTER, api_read_job_stacks,
+      &stack_query_record, &job_stacks_record, READS | RECORDED, "Read the stacks of all processes of a job, with equal ones grouped; for its owner and admins" },
 
     { "listWorkers", "GET /api/v1/workers", "workers", API_VIEWER, api_list_workers,
       &worker_list_query_record, &worker_list_record, READS, "List all workers; with wait: as soon as something has happened" },

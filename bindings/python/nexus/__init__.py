@@ -9,6 +9,7 @@ Each part is imported when it is first used, so that ``import nexus`` is fast.
 from __future__ import annotations
 
 import importlib
+import os
 from typing import TYPE_CHECKING, Any
 
 from nexus.errors import (Cancelled, Conflict, Corrupt, Deadline, Denied, Duplicate, Error, Exhausted,
@@ -23,6 +24,9 @@ if TYPE_CHECKING:
     from nexus.loomos import LoomOSClient
 
 __version__ = "0.3.0"
+
+if "NEXUS_TASK_FILE" in os.environ:  # a script may have replaced PYTHONPATH
+    importlib.import_module("nexus._startup.sitecustomize")
 
 #: Where each public name is defined, except the errors.
 _HOMES = {

@@ -705,6 +705,9 @@ class JobSpec(Record):
     image: str = ""
     """An OCI image in which the ranks run: pytorch/pytorch:latest. The secret REGISTRY_LOGIN has
     USER:PASSWORD for its registry."""
+    hang_timeout: int = 0
+    """A rank is restarted if it does nothing for so long while the others wait for it; 0: never.
+    (ms)"""
 
     _converters = dict(resources=Resources.from_json, gang=Gang.from_json,
                        restart=RestartPolicy.from_json, stop=StopPolicy.from_json,
@@ -973,6 +976,38 @@ class CheckpointCopy(Record):
 
 
 @dataclass
+class Standstill(Record):
+    """How a rank stands still."""
+
+    waits: bool = False
+    """It has waited in a call for some time."""
+    inactive: bool = False
+    """It is in no call, and has done nothing for some time while other ranks wait."""
+    overdue: bool = False
+    """With inactive: for hang_timeout."""
+    place: str = ""
+    """With inactive: its innermost frames, on one line."""
+    stack: str = ""
+    """With inactive: the main threads of its processes. Only the job's owner and admins see it."""
+
+
+@dataclass
+class Hang(Record):
+    """A rank that has kept the others waiting, and has done nothing."""
+
+    found: bool = False
+    """The rank hangs, or was killed for that."""
+    killed: bool = False
+    """It has reached hang_timeout."""
+    attempt: int = 0
+    """In which run."""
+    place: str = ""
+    """As of a standstill."""
+    stack: str = ""
+    """As of a standstill."""
+
+
+@dataclass
 class Task(Record):
     """A rank of a job."""
 
@@ -1048,8 +1083,13 @@ class Task(Record):
     1970)"""
     blocked: bool = False
     """With idle_since_ms: it waits in a call, for other ranks or for aggregators."""
+    standstill: Standstill = field(default_factory=Standstill)
+    """Whether it waits, or does nothing."""
+    hang: Hang = field(default_factory=Hang)
+    """Its last hang."""
 
-    _converters = dict(runs=TaskRun.from_json, checkpoint=CheckpointCopy.from_json)
+    _converters = dict(runs=TaskRun.from_json, checkpoint=CheckpointCopy.from_json,
+                       standstill=Standstill.from_json, hang=Hang.from_json)
 
 
 @dataclass
@@ -1563,6 +1603,59 @@ class JobProfile(Record):
 
 
 @dataclass
+class StackProcess(Record):
+    """A process of a rank."""
+
+    rank: int = 0
+    """Its rank."""
+    worker: str = ""
+    """Name of its worker."""
+    pid: int = 0
+    """Its ID on that machine."""
+    command: str = ""
+    """Its command line."""
+    state: str = ""
+    """State and wait channel of its main thread: sleeping in futex_wait."""
+    source: str = ""
+    """What has read its stack: py-spy or faulthandler; empty: nothing could."""
+
+
+@dataclass
+class StackGroup(Record):
+    """Processes with the same stack."""
+
+    stack: str = ""
+    """Its Python threads, the main one first, each with its innermost frame first. Empty: the
+    processes have the same command and state."""
+    processes: list[StackProcess] = field(default_factory=list)
+    """The processes with this stack, by rank."""
+
+    _converters = dict(processes=StackProcess.from_json)
+
+
+@dataclass
+class StackGap(Record):
+    """A rank whose stacks are missing."""
+
+    rank: int = 0
+    """Rank."""
+    reason: str = ""
+    """Why its processes, or some of them, are missing."""
+
+
+@dataclass
+class JobStacks(Record):
+    """The stacks of a job."""
+
+    groups: list[StackGroup] = field(default_factory=list)
+    """Those with a stack first, and of these the smallest first."""
+    missing: list[StackGap] = field(default_factory=list)
+    """The ranks that are not shown whole."""
+
+    _converters = dict(groups=StackGroup.from_json, missing=StackGap.from_json)
+
+
+@dataclass
 class Gpu(Record):
     """A GPU of a worker."""
 
@@ -1668,7 +1761,7 @@ class Worker(Record):
     """What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels
     between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic.
     512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192:
-    processes. 32768: images."""
+    processes. 32768: images. 262144: stacks and hangs."""
     credential: str = ""
     """The public key with which it authenticates; zero: its first one."""
     next_credential: str = ""

@@ -51,13 +51,15 @@ SETUP_STEPS = ("[nexus: running the setup command]\n", "[nexus: the set-up is co
 
 # ---- submitting ---------------------------------------------------------------------------------
 
+_LIMITS = ("max_runtime", "setup_timeout", "hang_timeout")
+
 
 def _check_times(fields: Mapping[str, Any]) -> None:
     """Refuses times without a unit: the API takes milliseconds, and Python programs use seconds."""
     for name, value in fields.items():
         if isinstance(value, Mapping):
             _check_times(value)
-        elif name in ("max_runtime", "setup_timeout", "delay", "grace") and isinstance(value, (int, float)) and value:
+        elif name in (*_LIMITS, "delay", "grace") and isinstance(value, (int, float)) and value:
             raise Invalid(f"{name}: write the time with its unit, for example \"{value}s\"")
 
 
@@ -147,7 +149,7 @@ class Job:
                  workers: Sequence[str] | None = None, **fields: Any):
         if isinstance(workers, str):
             workers = [worker.strip() for worker in workers.split(",")]
-        _check_times({name: fields.get(name, 0) for name in ("max_runtime", "setup_timeout", "restart", "stop")})
+        _check_times({name: fields.get(name, 0) for name in (*_LIMITS, "restart", "stop")})
         refuse_empty({"files": files, "outputs": outputs, "requirements": requirements, "secrets": secrets,
                       "image": image, "workers": workers,
                       "setup": setup if isinstance(setup, str) else None,  # its arguments may be empty

@@ -13,8 +13,8 @@ from nexus.api import (Accounting, AnomalyList, ApiTokenList, AuditCheckpoints, 
                        AuditProof, Backup, CallerInfo, CallerInfoRole, ClusterStatus, Drill,
                        DrillList, Enrolment, Entry, EventList, InviteResult, JobArrayDetail,
                        JobDetail, JobInfo, JobLines, JobList, JobLogs, JobPlan, JobProfile,
-                       JobSpecLaunch, JobSpecPlacement, JobSpecPrefer, JoinTokenEntry, KvList,
-                       KvWritten, Master, MasterInfoList, MasterJoinResult, MetricList,
+                       JobSpecLaunch, JobSpecPlacement, JobSpecPrefer, JobStacks, JoinTokenEntry,
+                       KvList, KvWritten, Master, MasterInfoList, MasterJoinResult, MetricList,
                        MissingChunks, NewApiToken, PluginAdmission, PluginKey, PluginList,
                        PurgeResult, RaftOverview, RestartResult, RootStatus, RotationList, Scaling,
                        SecretInfo, SecretList, SessionTicket, SiteInfo, SiteList, StorageReport,
@@ -169,7 +169,7 @@ class Operations:
                    after_failure: Sequence[str] | None = None, array: str | None = None,
                    preemptible: bool | None = None, setup_timeout: int | str | None = None,
                    processes: str | None = None, max_gpus: int | None = None,
-                   image: str | None = None) -> JobInfo:
+                   image: str | None = None, hang_timeout: int | str | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -227,6 +227,8 @@ class Operations:
             resources.gpus up to this number. 0: it takes resources.gpus.
         image: An OCI image in which the ranks run: pytorch/pytorch:latest. The secret
             REGISTRY_LOGIN has USER:PASSWORD for its registry.
+        hang_timeout: A rank is restarted if it does nothing for so long while the others wait for
+            it; 0: never. (ms)
         """
         return self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command, env=env,
                           workdir=workdir, resources=resources, gang=gang, priority=priority,
@@ -237,7 +239,8 @@ class Operations:
                           near=near, across_sites=across_sites, constraints=constraints,
                           after=after, after_any=after_any, after_failure=after_failure,
                           array=array, preemptible=preemptible, setup_timeout=setup_timeout,
-                          processes=processes, max_gpus=max_gpus, image=image)
+                          processes=processes, max_gpus=max_gpus, image=image,
+                          hang_timeout=hang_timeout)
 
     def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                   cursor: str | None = None, phase: str | None = None, reverse: bool | None = None,
@@ -280,7 +283,7 @@ class Operations:
                  after_failure: Sequence[str] | None = None, array: str | None = None,
                  preemptible: bool | None = None, setup_timeout: int | str | None = None,
                  processes: str | None = None, max_gpus: int | None = None,
-                 image: str | None = None) -> JobPlan:
+                 image: str | None = None, hang_timeout: int | str | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -340,6 +343,8 @@ class Operations:
             resources.gpus up to this number. 0: it takes resources.gpus.
         image: An OCI image in which the ranks run: pytorch/pytorch:latest. The secret
             REGISTRY_LOGIN has USER:PASSWORD for its registry.
+        hang_timeout: A rank is restarted if it does nothing for so long while the others wait for
+            it; 0: never. (ms)
         """
         return self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                           command=command, env=env, workdir=workdir, resources=resources, gang=gang,
@@ -351,7 +356,7 @@ class Operations:
                           constraints=constraints, after=after, after_any=after_any,
                           after_failure=after_failure, array=array, preemptible=preemptible,
                           setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus,
-                          image=image)
+                          image=image, hang_timeout=hang_timeout)
 
     def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                 wait: int | str | None = None) -> JobDetail:
@@ -499,6 +504,17 @@ class Operations:
         """
         return self._call(JobProfile.read, "GET", f"/api/v1/jobs/{quote(job_id)}/profile",
                           stale=stale)
+
+    def read_job_stacks(self, job_id: str, *, stale: bool | None = None,
+                        rank: int | None = None) -> JobStacks:
+        """Read the stacks of all processes of a job, with equal ones grouped; for its owner and
+        admins.
+
+        stale: Answer with what this master has, even if other masters know more.
+        rank: Only this rank; -1: all.
+        """
+        return self._call(JobStacks.read, "GET", f"/api/v1/jobs/{quote(job_id)}/stacks",
+                          stale=stale, rank=rank)
 
     def list_workers(self, *, stale: bool | None = None, index: int | None = None,
                      wait: int | str | None = None) -> WorkerList:
@@ -1143,7 +1159,8 @@ class AsyncOperations:
                          after_failure: Sequence[str] | None = None, array: str | None = None,
                          preemptible: bool | None = None, setup_timeout: int | str | None = None,
                          processes: str | None = None, max_gpus: int | None = None,
-                         image: str | None = None) -> JobInfo:
+                         image: str | None = None,
+                         hang_timeout: int | str | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -1201,6 +1218,8 @@ class AsyncOperations:
             resources.gpus up to this number. 0: it takes resources.gpus.
         image: An OCI image in which the ranks run: pytorch/pytorch:latest. The secret
             REGISTRY_LOGIN has USER:PASSWORD for its registry.
+        hang_timeout: A rank is restarted if it does nothing for so long while the others wait for
+            it; 0: never. (ms)
         """
         return await self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command,
                                 env=env, workdir=workdir, resources=resources, gang=gang,
@@ -1213,7 +1232,7 @@ class AsyncOperations:
                                 constraints=constraints, after=after, after_any=after_any,
                                 after_failure=after_failure, array=array, preemptible=preemptible,
                                 setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus,
-                                image=image)
+                                image=image, hang_timeout=hang_timeout)
 
     async def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                         cursor: str | None = None, phase: str | None = None,
@@ -1259,7 +1278,7 @@ class AsyncOperations:
                        after_failure: Sequence[str] | None = None, array: str | None = None,
                        preemptible: bool | None = None, setup_timeout: int | str | None = None,
                        processes: str | None = None, max_gpus: int | None = None,
-                       image: str | None = None) -> JobPlan:
+                       image: str | None = None, hang_timeout: int | str | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -1319,6 +1338,8 @@ class AsyncOperations:
             resources.gpus up to this number. 0: it takes resources.gpus.
         image: An OCI image in which the ranks run: pytorch/pytorch:latest. The secret
             REGISTRY_LOGIN has USER:PASSWORD for its registry.
+        hang_timeout: A rank is restarted if it does nothing for so long while the others wait for
+            it; 0: never. (ms)
         """
         return await self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                                 command=command, env=env, workdir=workdir, resources=resources,
@@ -1331,7 +1352,7 @@ class AsyncOperations:
                                 constraints=constraints, after=after, after_any=after_any,
                                 after_failure=after_failure, array=array, preemptible=preemptible,
                                 setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus,
-                                image=image)
+                                image=image, hang_timeout=hang_timeout)
 
     async def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                       wait: int | str | None = None) -> JobDetail:
@@ -1487,6 +1508,17 @@ class AsyncOperations:
         """
         return await self._call(JobProfile.read, "GET", f"/api/v1/jobs/{quote(job_id)}/profile",
                                 stale=stale)
+
+    async def read_job_stacks(self, job_id: str, *, stale: bool | None = None,
+                              rank: int | None = None) -> JobStacks:
+        """Read the stacks of all processes of a job, with equal ones grouped; for its owner and
+        admins.
+
+        stale: Answer with what this master has, even if other masters know more.
+        rank: Only this rank; -1: all.
+        """
+        return await self._call(JobStacks.read, "GET", f"/api/v1/jobs/{quote(job_id)}/stacks",
+                                stale=stale, rank=rank)
 
     async def list_workers(self, *, stale: bool | None = None, index: int | None = None,
                            wait: int | str | None = None) -> WorkerList:

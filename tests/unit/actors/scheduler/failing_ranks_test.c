@@ -1,5 +1,6 @@
 /*  failing_ranks_test - stories of ranks that fail or stand still, with the scheduler and the ledger */
 #include "actors/protocol/failures.h"
+#include "actors/protocol/hang.h"
 #include "tests/simulation/gang_world.h"
 
 static world_t world;
@@ -386,7 +387,7 @@ static void test_a_finishing_job_names_its_idle_rank_0 (void **state)
     world_run (&world, 30);
     assert_string_equal (job->state.job.reason, REASON_NO_PROGRESS);
     EXPECT_MESSAGE (job, "the training is over, and the job waits for rank 0 on worker w1, ");
-    EXPECT_MESSAGE (job, "nexus job logs elastic-1 --rank 0. If it hangs, kill its process");
+    EXPECT_MESSAGE (job, "nexus job stack elastic-1 --rank 0. If it hangs, kill its process");
     assert_int_equal (count_events ("running: NoProgress: the training is over"), 1);
     w[0].idle_ms = 0;
     world_run (&world, 2);
@@ -421,6 +422,99 @@ static void test_a_fixed_job_says_for_whom_its_ranks_wait (void **state)
     assert_string_equal (job->state.job.reason, "Placed");
 }
 
+/*  ---- hangs ------------------------------------------------------------------------------- */
+
+static const standstill_t waiting = {.waits = true};
+static const standstill_t overdue = {.inactive = true, .overdue = true, .place = "f (a.py:1)"};
+
+static const char *awaited (const world_job_t *job)
+{
+    return ((const assignment_t *)job->assignment->body)->groups.items[0].awaited;
+}
+
+static void test_a_rank_hangs_only_if_no_other_one_works (void **state)
+{
+    (void)state;
+    for (size_t i = 0; i < 3; i++)
+        world_add_machine (&world, (machine_t){.cpu = 1, .features = WORKER_FEATURE_STACKS});
+    const world_job_t *job = start (0, world_spec (3, 0));
+    w[0].standstill = waiting;
+    w[2].standstill = overdue;
+    world_run (&world, 5);
+    assert_non_null (strstr (awaited (job), "BusyRank: "));
+    assert_false (job->state.tasks[2].hang.found);
+    w[2].standstill.overdue = false;
+    world_run (&world, 2);
+    w[1].standstill = waiting;
+    world_run (&world, 5);
+    assert_non_null (strstr (awaited (job), "Hang: "));
+    EXPECT_MESSAGE (job, "rank 2 on worker w3, which does nothing: f (a.py:1)");
+    w[2].standstill = (standstill_t){0};
+    world_run (&world, 5);
+    assert_false (job->state.tasks[2].hang.found);
+    assert_string_equal (job->state.job.reason, "Placed");
+    w[2].standstill = overdue;
+    world_run (&world, 10);
+    assert_int_equal (count_events ("hangs: "), 2);
+    assert_string_equal (runs (job, 0), "0");
+    assert_string_equal (runs (job, 2), "22");
+}
+
+static void test_the_odd_rank_is_the_cause_of_a_common_failure (void **state)
+{
+    (void)state;
+    job_spec_t spec = torchrun_spec (4);
+    spec.restart.attempts = 0;
+    const world_job_t *job = start (4, spec);
+    w[0].standstill = waiting;
+    w[1].standstill = w[2].standstill = w[3].standstill = overdue;
+    w[2].standstill.place = "odd (a.py:2)";
+    w[2].stop_ms = 10000;
+    world_run (&world, 3);
+    w[0].breaks_ranks = true;
+    world_run (&world, 30);
+    assert_int_equal (job->state.job.phase, JOB_FAILED);
+    assert_string_equal (job->state.job.reason, REASON_HANG);
+    EXPECT_MESSAGE (job, "rank 2: killed because it hung: odd (a.py:2)");
+}
+
+static void test_rank_0_may_hang_after_an_elastic_training (void **state)
+{
+    (void)state;
+    world_job_t *job = start (2, world_spec (1, 2));
+    w[0].save_ms = NEVER;
+    w[0].standstill = overdue;
+    world_run (&world, 5);
+    assert_int_equal (job->state.tasks[0].failures, 0);
+    job->work_s = 0;
+    world_run (&world, 30);
+    assert_int_equal (job->state.tasks[0].failures, 1);
+}
+
+static void test_a_job_sets_its_limit_for_hangs (void **state)
+{
+    (void)state;
+    job_spec_t spec = world_spec (2, 0);
+    spec.env = (record_map_t){(record_pair_t[]){{"NEXUS_TIMEOUT", "900"}}, 1};
+    assert_int_equal (hang_limit_ms (&spec), 900000);
+    spec.hang_timeout_ms = 0;
+    const world_job_t *job = start (2, spec);
+    w[0].standstill = waiting;
+    w[1].standstill = overdue;
+    world_run (&world, 10);
+    assert_string_equal (runs (job, 1), "1");
+}
+
+static void test_deadlines_run_on_older_workers (void **state)
+{
+    (void)state;
+    const world_job_t *job = start (2, world_spec (2, 0));
+    w[0].standstill = waiting;
+    world_run (&world, 5);
+    assert_true (job->state.tasks[0].standstill.waits);
+    assert_string_equal (awaited (job), "");
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown (name, setup, teardown)
 
 int main (void)
@@ -445,6 +539,11 @@ int main (void)
         TEST (test_the_rules_wait_for_the_last_master),
         TEST (test_a_finishing_job_names_its_idle_rank_0),
         TEST (test_a_fixed_job_says_for_whom_its_ranks_wait),
+        TEST (test_a_rank_hangs_only_if_no_other_one_works),
+        TEST (test_the_odd_rank_is_the_cause_of_a_common_failure),
+        TEST (test_rank_0_may_hang_after_an_elastic_training),
+        TEST (test_a_job_sets_its_limit_for_hangs),
+        TEST (test_deadlines_run_on_older_workers),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
