@@ -6,7 +6,7 @@
 #pragma once
 
 #include "runtime/array.h"
-#include "transport/link_socket.h"
+#include "transport/link/link_socket.h"
 
 enum { RACE_WAYS_MAX = 64, RACE_STEP_MS = 250, RACE_DETOUR_MS = 500 };
 

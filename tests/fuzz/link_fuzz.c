@@ -1,6 +1,6 @@
 /*  Frames from other nodes: every byte is the peer's. Whatever parses must hold what
     link_frame.h promises, and must be written again as the same message. */
-#include "transport/link_frame.h"
+#include "transport/link/link_frame.h"
 
 #include <stdlib.h>
 #include <string.h>

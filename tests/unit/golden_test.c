@@ -11,7 +11,7 @@
 #include "transport/identity.h"
 #include "transport/join_token.h"
 #include "transport/link.h"
-#include "transport/link_frame.h"
+#include "transport/link/link_frame.h"
 
 #include <setjmp.h>
 #include <sodium.h>

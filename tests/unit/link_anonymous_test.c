@@ -1,5 +1,5 @@
 /*  link_anonymous_test - which connection is closed if there are too many anonymous ones */
-#include "transport/link_anonymous.h"
+#include "transport/link/link_anonymous.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

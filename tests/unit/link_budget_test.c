@@ -4,8 +4,8 @@
     when its last part exists. These peers never send the last part. One node listens. */
 #include "tests/unit/link_node.h"
 
-#include "transport/link_budget.h"
-#include "transport/link_frame.h"
+#include "transport/link/link_budget.h"
+#include "transport/link/link_frame.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -4,7 +4,7 @@
     cannot arrive. */
 #include "tests/unit/link_node.h"
 
-#include "transport/link_frame.h"
+#include "transport/link/link_frame.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

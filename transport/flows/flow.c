@@ -1,6 +1,6 @@
 #include "transport/flows/flow.h"
 
-#include "transport/link_frame.h"
+#include "transport/link/link_frame.h"
 
 #define RECORD_SELF flow_open_t
 RECORD_DEFINE (flow_open, 430, 0, "Adds a flow to a connection of a data lane.", FLOW_OPEN)

@@ -7,7 +7,7 @@
 #pragma once
 
 #include "tests/bench/scheduler/curve_client.h"
-#include "transport/link_frame.h"
+#include "transport/link/link_frame.h"
 
 typedef void (master_message_fn) (void *owner, const link_envelope_t *envelope);
 

@@ -1,5 +1,5 @@
 /*  link_socket_test - sockets whose owner does not read for some time, and their I/O threads */
-#include "transport/link_socket.h"
+#include "transport/link/link_socket.h"
 
 #include <glob.h>
 #include <setjmp.h>

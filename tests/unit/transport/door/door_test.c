@@ -4,7 +4,7 @@
 #include "transport/door/door_protocol.h"
 #include "transport/door/door_waiting.h"
 #include "transport/handover.h"
-#include "transport/link_anonymous.h"
+#include "transport/link/link_anonymous.h"
 
 #include <linux/filter.h>
 #include <linux/seccomp.h>

@@ -1,4 +1,4 @@
-#include "transport/link_flows.h"
+#include "transport/link/link_flows.h"
 
 #include <assert.h>
 #include <errno.h>

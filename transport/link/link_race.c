@@ -1,6 +1,6 @@
 /*  A round asks the directory, lists the ways, and starts them as race.h says. An attempt may last
     longer than its round, so one that hangs does not keep the others from being tried again. */
-#include "transport/link_dial.h"
+#include "transport/link/link_dial.h"
 #include "transport/connect/proxy.h"
 
 enum {

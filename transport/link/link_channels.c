@@ -2,7 +2,7 @@
     them, and the pacer can slow them down. A channel is a peer_t with the key of its master: it has
     its own queue, and is dialled in the same ways. It opens with its first message, and closes when it
     is idle. Replies come on the control connection. */
-#include "transport/link_private.h"
+#include "transport/link/link_private.h"
 
 #include "transport/origin.h"
 #include "transport/pace/pacer.h"

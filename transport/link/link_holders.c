@@ -1,5 +1,5 @@
 /*  Several actors may need the connection to one peer: see link_dial.held. */
-#include "transport/link_dial.h"
+#include "transport/link/link_dial.h"
 
 static bool remove_holder (dial_t *dial, const address_t *actor)
 {

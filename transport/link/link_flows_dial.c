@@ -1,7 +1,7 @@
 /*  A flow that cannot open, or that ends, says nothing about the path: only the connection does. */
 #include "transport/descriptors.h"
-#include "transport/link_dial.h"
-#include "transport/link_flows.h"
+#include "transport/link/link_dial.h"
+#include "transport/link/link_flows.h"
 #include "transport/origin.h"
 #include "transport/tcp_state.h"
 

@@ -1,6 +1,6 @@
 /*  The last failure of each way is kept for the log and for the directory, which shows it to
     users. */
-#include "transport/link_dial.h"
+#include "transport/link/link_dial.h"
 
 #include <ctype.h>
 #include <stdio.h>

@@ -3,8 +3,8 @@
 
     Peers learn a new key from the masters. A lane also announces it on its connections before it
     switches, so that a peer which is cut off from the masters can connect again. */
-#include "transport/link_dial.h"
-#include "transport/link_flows.h"
+#include "transport/link/link_dial.h"
+#include "transport/link/link_flows.h"
 
 enum { ANNOUNCE_MS = 3000 }; /* so long, a lane waits for peers to confirm its new key */
 

@@ -1,6 +1,6 @@
 /*  Each frame is checked in this order: its key, its connection, its format, the permission of the
     sender. No memory is allocated for a message before that. */
-#include "transport/link_flows.h"
+#include "transport/link/link_flows.h"
 #include "transport/origin.h"
 #include "transport/zap.h"
 

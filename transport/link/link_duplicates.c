@@ -4,7 +4,7 @@
     runtime/claim.h decides which one stays, and the other one gets a refusal with both addresses. A
     master also rejects an earlier process of a master whose later process was active, even if that
     one has ended. */
-#include "transport/link_private.h"
+#include "transport/link/link_private.h"
 
 #define ANSWER_NS MS_TO_NS (30000) /* for so long, an answer proves that a process is alive */
 

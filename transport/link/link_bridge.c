@@ -1,4 +1,4 @@
-#include "transport/link_bridge.h"
+#include "transport/link/link_bridge.h"
 
 #include "runtime/array.h"
 #include "transport/bridge.h"

@@ -1,4 +1,4 @@
-#include "transport/link_queue.h"
+#include "transport/link/link_queue.h"
 
 #include "runtime/memory.h"
 

@@ -1,4 +1,4 @@
-#include "transport/link_frame.h"
+#include "transport/link/link_frame.h"
 
 #include "runtime/record/msgpack_packer.h"
 

@@ -1,8 +1,8 @@
 /*  A socket is used for one attempt only, so no message and no address of an earlier connection is
     left in it. An attempt sends no hello: the peer would take it for the newest connection. */
 #include "transport/connect/connector.h"
-#include "transport/link_bridge.h"
-#include "transport/link_dial.h"
+#include "transport/link/link_bridge.h"
+#include "transport/link/link_dial.h"
 #include "transport/origin.h"
 
 #include <errno.h>

@@ -1,8 +1,8 @@
 /*  A connection is replaced only when another one has passed its handshake. Only then is a hello
     sent, because the newest connection counts on the other side. */
-#include "transport/link_dial.h"
+#include "transport/link/link_dial.h"
 
-#include "transport/link_flows.h"
+#include "transport/link/link_flows.h"
 
 #include <stdio.h>
 

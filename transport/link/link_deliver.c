@@ -1,5 +1,5 @@
 /*  Makes messages for actors of the frames that link_receive.c has checked. */
-#include "transport/link_flows.h"
+#include "transport/link/link_flows.h"
 
 #include <stdlib.h>
 

@@ -11,7 +11,7 @@
 
 #include "runtime/clock.h"
 #include "transport/flows/flows.h"
-#include "transport/link_private.h"
+#include "transport/link/link_private.h"
 
 typedef struct {
     bool open;       /* both ends have sent flow_open */

@@ -1,4 +1,4 @@
-#include "transport/link_budget.h"
+#include "transport/link/link_budget.h"
 
 #include "runtime/array.h"
 

@@ -12,7 +12,7 @@
 */
 #pragma once
 
-#include "transport/link_private.h"
+#include "transport/link/link_private.h"
 
 enum {
     CONNECT_MS = 10000,  /* ZMQ_CONNECT_TIMEOUT */

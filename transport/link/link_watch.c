@@ -1,8 +1,8 @@
 /*  Each second, the kernel's counters of each connection are judged by stall.h. A connection that
     this node has opened is replaced when it stalls. A silent control connection is also ended, on
     both sides: its peer may be dead, and another process may wait to use its key. */
-#include "transport/link_dial.h"
-#include "transport/link_flows.h"
+#include "transport/link/link_dial.h"
+#include "transport/link/link_flows.h"
 #include "transport/origin.h"
 #include "transport/tcp_state.h"
 

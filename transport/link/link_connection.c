@@ -1,4 +1,4 @@
-#include "transport/link_private.h"
+#include "transport/link/link_private.h"
 
 #include "transport/origin.h"
 

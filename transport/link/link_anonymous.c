@@ -1,4 +1,4 @@
-#include "transport/link_anonymous.h"
+#include "transport/link/link_anonymous.h"
 
 #include "runtime/array.h"
 #include "transport/origin.h"

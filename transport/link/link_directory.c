@@ -1,7 +1,7 @@
 /*  The link's side of path.h. */
 #include "transport/paths/directory.h"
-#include "transport/link_dial.h"
-#include "transport/link_flows.h"
+#include "transport/link/link_dial.h"
+#include "transport/link/link_flows.h"
 #include "transport/origin.h"
 
 #include <stdio.h>

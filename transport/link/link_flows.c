@@ -1,7 +1,7 @@
-#include "transport/link_flows.h"
+#include "transport/link/link_flows.h"
 
 #include "transport/descriptors.h"
-#include "transport/link_dial.h"
+#include "transport/link/link_dial.h"
 #include "transport/pace/pace_socket.h"
 
 #include <sys/socket.h>

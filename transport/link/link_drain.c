@@ -1,8 +1,8 @@
 /*  To close a connection loses what is on its way: the peer's next acknowledgement makes the kernel
     reset it, and the peer may read its end before its last frames. So a data lane first waits until the
     peer has confirmed all frames. A node of an earlier release cannot be asked for that. */
-#include "transport/link_dial.h"
-#include "transport/link_flows.h"
+#include "transport/link/link_dial.h"
+#include "transport/link/link_flows.h"
 
 enum { STOP_US = 3000000 }; /* below the time that an actor has to stop */
 

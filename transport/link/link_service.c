@@ -1,5 +1,5 @@
 /*  This process sends messages only when the masters have accepted it: see runtime/claim.h. */
-#include "transport/link_private.h"
+#include "transport/link/link_private.h"
 
 void service_announce (link_t *self, peer_t *peer, connection_t *connection)
 {

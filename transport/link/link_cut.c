@@ -1,7 +1,7 @@
 /*  During a drill, the connections to the other side are muted, none is dialled (link_attempt.c), and
     the hello of a new one is dropped. Both ends of a connection do that. A rank knows nothing of the
     drill, but each of its connections ends at a worker that does. */
-#include "transport/link_flows.h"
+#include "transport/link/link_flows.h"
 
 bool link_cut_blocks (const link_t *self, const peer_t *peer)
 {

@@ -1,4 +1,4 @@
-#include "transport/link_socket.h"
+#include "transport/link/link_socket.h"
 
 #include "runtime/memory.h"
 
