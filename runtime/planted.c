@@ -19,6 +19,7 @@ static const planted_bug_t bugs[PLANTED_COUNT + 1] = {
     PLANTED_SHARING_BUGS (PLANTED_BUG)
     PLANTED_CHAINS_BUGS (PLANTED_BUG)
     PLANTED_SIZING_BUGS (PLANTED_BUG)
+    PLANTED_DIAL_BUGS (PLANTED_BUG)
 };
 /* clang-format on */
 

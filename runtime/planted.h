@@ -16,6 +16,7 @@
 #include "runtime/planted/aggregation.h"
 #include "runtime/planted/communicator.h"
 #include "runtime/planted/coordinator.h"
+#include "runtime/planted/dial.h"
 #include "runtime/planted/flows.h"
 #include "runtime/planted/gang.h"
 #include "runtime/planted/merge.h"
@@ -83,6 +84,7 @@ typedef enum {
     PLANTED_SHARING,      PLANTED_SHARING_BUGS (PLANTED_ID)
     PLANTED_CHAINS,       PLANTED_CHAINS_BUGS (PLANTED_ID)
     PLANTED_SIZING,       PLANTED_SIZING_BUGS (PLANTED_ID)
+    PLANTED_DIAL,         PLANTED_DIAL_BUGS (PLANTED_ID)
     PLANTED_COUNT
 } planted_t;
 /* clang-format on */

@@ -1,5 +1,7 @@
 #include "transport/link/link_flows.h"
 
+#include "transport/connect/proxy.h"
+
 #include <assert.h>
 #include <errno.h>
 #include <netdb.h>
@@ -8,42 +10,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
-
-#define RECORD_SELF link_hello_t
-RECORD_DEFINE (link_hello, 16, 0, "The first frame of a connection.", LINK_HELLO)
-#undef RECORD_SELF
-#define RECORD_SELF link_credit_t
-RECORD_DEFINE (link_credit, 17, 0, "Reports what was received, so that more can be sent.",
-               LINK_CREDIT)
-#undef RECORD_SELF
-#define RECORD_SELF link_dial_t
-RECORD_DEFINE (link_dial, 18, 0, "Keeps a connection to a node open.", LINK_DIAL)
-#undef RECORD_SELF
-#define RECORD_SELF link_hangup_t
-RECORD_DEFINE (link_hangup, 19, 0, "Closes the connection to a node.", LINK_HANGUP)
-#undef RECORD_SELF
-#define RECORD_SELF link_subscribe_t
-RECORD_DEFINE (link_subscribe, 20, 0, "Subscribes to changes of the peers.", LINK_SUBSCRIBE)
-#undef RECORD_SELF
-#define RECORD_SELF peer_event_t
-RECORD_DEFINE (peer_event, 21, 0, "A peer was connected or disconnected.", PEER_EVENT)
-#undef RECORD_SELF
-#define RECORD_SELF link_load_t
-RECORD_DEFINE (link_load, 24, 0, "How busy slow connections are.", LINK_LOAD)
-#undef RECORD_SELF
-#define RECORD_SELF link_refusal_t
-RECORD_DEFINE (link_refusal, 23, 0, "Rejects a process because another one has the same key.",
-               LINK_REFUSAL)
-#undef RECORD_SELF
-#define RECORD_SELF link_piece_t
-RECORD_DEFINE (link_piece, 305, 0, "A part of a frame on a channel.", LINK_PIECE)
-#undef RECORD_SELF
-#define RECORD_SELF link_status_t
-RECORD_DEFINE (link_status, 22, 0, "The status of a link.", LINK_STATUS)
-#undef RECORD_SELF
-#define RECORD_SELF link_rekey_t
-RECORD_DEFINE (link_rekey, 0, 0, "Replaces the key pair of a link.", LINK_REKEY)
-#undef RECORD_SELF
 
 /*  A hangup overtakes the data in the mailbox. So a data lane sends itself this, which does not. */
 RECORD_DECLARE (late_hangup, LINK_HANGUP)
@@ -111,7 +77,7 @@ static void on_dial (link_t *self, const message_t *message, const link_dial_t *
         context_reply_failure (self->ctx, message, NEXUS_EXHAUSTED, "link: too many peers");
         return;
     }
-    dial_start (self, peer, &dial->endpoints);
+    DIAL_STEP (self, peer, DIAL_START, .endpoints = &dial->endpoints);
     channels_follow_dial (self, peer);
     holders_add (self, peer, dial->held ? &message->from : NULL);
     reply_done (self->ctx, message);
@@ -413,6 +379,15 @@ static int link_start (void *state, context_t *ctx, const void *args, nexus_erro
     assert (config->witness_count <= LINK_WITNESSES_MAX);
     self->ctx = ctx;
     self->config = config;
+    self->handlers.server = receive_server;
+    self->handlers.server_events = receive_server_events;
+    self->handlers.client = receive_client;
+    self->handlers.client_events = receive_client_events;
+    self->handlers.attempt_events = receive_attempt_events;
+    self->handlers.flow = receive_flow;
+    self->dialers = (dialers_t){.shared_endpoints = &config->shared_endpoints,
+                                .has_directory = *config->directory.actor != 0,
+                                .proxy_applies = proxy_applies};
     self->claim =
         (claim_t){.incarnation = claim_incarnation (context_wall_ms (ctx), context_random (ctx)),
                   .progress = config->progress};

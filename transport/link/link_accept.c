@@ -124,8 +124,8 @@ static int open_server (link_t *self, nexus_error_t *error)
     void *zmq = runtime_zmq (context_runtime (self->ctx));
     if (link_socket_server (&self->server, zmq, &self->profile, error) == -1)
         return nexus_error_prefix (error, "link: ");
-    context_poll (self->ctx, self->server.socket, -1, POLLIN | POLL_DRAINS, receive_server);
-    context_poll (self->ctx, self->server.monitor, -1, POLLIN | POLL_DRAINS, receive_server_events);
+    context_poll (self->ctx, self->server.socket, -1, POLLIN | POLL_DRAINS, self->handlers.server);
+    context_poll (self->ctx, self->server.monitor, -1, POLLIN | POLL_DRAINS, self->handlers.server_events);
     return 0;
 }
 

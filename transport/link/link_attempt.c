@@ -3,7 +3,6 @@
 #include "transport/connect/connector.h"
 #include "transport/link/link_bridge.h"
 #include "transport/link/link_dial.h"
-#include "transport/origin.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -12,38 +11,9 @@ enum { LOOKUP_MS = 10000 };
 
 static const attempt_t runs = {ATTEMPT_RUNS, NULL};
 
-/*  ---- endpoints and ways ----------------------------------------------------- */
-
-void endpoints_set (endpoints_t *self, const record_strings_t *endpoints)
-{
-    char host[256], port[16];
-    self->count = 0;
-    for (size_t i = 0; i < endpoints->count && self->count < ENDPOINTS_MAX; i++)
-        if (resolve_split_dialled (endpoints->items[i], host, port) >= 0)
-            snprintf (self->items[self->count++], sizeof self->items[0], "%s", endpoints->items[i]);
-}
-
-bool endpoints_have (const endpoints_t *self, const char *endpoint)
-{
-    for (size_t i = 0; i < self->count; i++)
-        if (strcmp (self->items[i], endpoint) == 0)
-            return true;
-    return false;
-}
-
 way_t way_make (way_kind_t kind, const char *endpoint, const char *address)
 {
-    way_t way = {.name.kind = kind, .socket.fd = -1};
-    char host[256], port[16];
-    origin_t origin;
-    snprintf (way.name.endpoint, sizeof way.name.endpoint, "%s", endpoint);
-    if (kind == WAY_PROXY || kind == WAY_WEBSOCKET ||
-        resolve_split_dialled (address ? address : endpoint, host, port) != 0)
-        return way;
-    snprintf (way.name.address, sizeof way.name.address,
-              strchr (host, ':') ? "tcp://[%.46s]:%s" : "tcp://%.46s:%s", host, port);
-    way.is_private = origin_of_host (host, &origin) && origin_is_private (&origin);
-    return way;
+    return (way_t){.name = race_way_make (kind, endpoint, address).name, .socket.fd = -1};
 }
 
 /*  ---- the link's children ------------------------------------------------------ */
@@ -90,7 +60,8 @@ static attempt_t open_socket (link_t *self, const dial_t *dial, way_t *way, cons
         link_socket_close (&way->socket);
         return (attempt_t){ATTEMPT_FAILED, reason};
     }
-    context_poll (self->ctx, way->socket.monitor, -1, POLLIN | POLL_DRAINS, dial_attempt_events);
+    context_poll (self->ctx, way->socket.monitor, -1, POLLIN | POLL_DRAINS,
+                  self->handlers.attempt_events);
     return runs;
 }
 
@@ -103,11 +74,6 @@ static attempt_t ask (link_t *self, way_t *way, const address_t *child, const re
     return runs;
 }
 
-static bool needs_lookup (const way_t *way)
-{
-    return way->name.kind == WAY_DIRECT && !*way->name.address;
-}
-
 attempt_t attempt_start (link_t *self, dial_t *dial, way_t *way)
 {
     const way_name_t *name = &way->name;
@@ -117,30 +83,18 @@ attempt_t attempt_start (link_t *self, dial_t *dial, way_t *way)
     if (link_cut_blocks (self, dial->peer))
         return (attempt_t){ATTEMPT_FAILED, CUT_REASON};
     resolve_split_dialled (*name->address ? name->address : name->endpoint, host, port);
-    if (needs_lookup (way))
+    if (way_needs_lookup (&way->name))
         return ask (self, way, attempt_resolver (self), &resolve_record,
                     &(resolve_t){.host = host, .port = port}, LOOKUP_MS);
-    if (name->kind == WAY_DETOUR || (name->kind == WAY_DIRECT && !dial->small_segments))
+    if (name->kind == WAY_DETOUR || (name->kind == WAY_DIRECT && !dial->dialer.small_segments))
         return open_socket (self, dial, way, name->address);
     connect_open_t open = {.host = host,
                            .port = strtoul (port, NULL, 10),
                            .way = name->kind == WAY_WEBSOCKET ? CONNECT_WEBSOCKET : CONNECT_TCP,
-                           .small_segments = dial->small_segments,
+                           .small_segments = dial->dialer.small_segments,
                            .direct = name->kind == WAY_DIRECT};
     return ask (self, way, start_child (self, &self->bridge, &link_bridge_behaviour, "bridge"),
                 &connect_open_record, &open, name->kind == WAY_DIRECT ? CONNECT_MS : HANDSHAKE_MS);
-}
-
-static void replace_name (ways_t *ways, const way_t *way, const record_strings_t *addresses)
-{
-    way_name_t name = way->name;
-    size_t index = (size_t)(way - ways->items);
-    array_remove (ways, index);
-    for (size_t i = 0; i < addresses->count; i++) {
-        way_t found = way_make (WAY_DIRECT, name.endpoint, addresses->items[i]);
-        if (*found.name.address)
-            index += race_insert (ways, index, &found);
-    }
 }
 
 attempt_t attempt_take_reply (link_t *self, dial_t *dial, way_t *way, const message_t *reply)
@@ -149,14 +103,12 @@ attempt_t attempt_take_reply (link_t *self, dial_t *dial, way_t *way, const mess
     const failure_t *failure = message_body (reply, failure);
     way->query = 0;
     if (failure && failure->code == NEXUS_DEADLINE)
-        return (attempt_t){ATTEMPT_FAILED, needs_lookup (way) ? "the name server does not answer"
-                                                              : "connection timed out"};
+        return (attempt_t){ATTEMPT_FAILED, way_needs_lookup (&way->name)
+                                               ? "the name server does not answer"
+                                               : "connection timed out"};
     if (!found || !found->endpoints.count)
         return (attempt_t){ATTEMPT_FAILED, failure ? failure->text : "the name has no address"};
-    if (!needs_lookup (way))
-        return open_socket (self, dial, way, found->endpoints.items[0]);
-    replace_name (&dial->race.ways, way, &found->endpoints);
-    return runs;
+    return open_socket (self, dial, way, found->endpoints.items[0]);
 }
 
 static attempt_t judge_end (const link_t *self, const way_t *way)

@@ -4,25 +4,11 @@
     is idle. Replies come on the control connection. */
 #include "transport/link/link_private.h"
 
-#include "transport/origin.h"
-#include "transport/pace/pacer.h"
-
 enum {
     SMALL_BYTES = 8 << 10, /* such a message takes the control connection while its channel opens */
     OPEN_MS = 5000,        /* after this time, all messages do */
     IDLE_MS = 600000
 };
-
-void channel_watch (link_t *self, const peer_t *peer, int fd)
-{
-    static const pace_kind_t kinds[CHANNELS] = {
-        [CHANNEL_CONTROL] = PACE_CONTROL, [CHANNEL_FILES] = PACE_FILES, [CHANNEL_LOGS] = PACE_LOGS};
-    origin_t origin;
-    bool paced = self->config->data || (self->config->channels && peer->entry.role == ROLE_MASTER);
-    if (paced && origin_of (fd, &origin))
-        pacer_watch (self->ctx, origin.bridged && origin.wire != -1 ? origin.wire : fd,
-                     &peer->key, self->config->data ? PACE_TENSORS : kinds[peer->channel]);
-}
 
 /*  ---- on a worker ---------------------------------------------------------------- */
 
@@ -43,8 +29,7 @@ peer_t *channel_choose (link_t *self, peer_t *peer, const message_t *message)
     channel->used_ns = context_now (self->ctx);
     if (!channel->dial) {
         channel->open_ns = channel->used_ns;
-        /* NOLINTNEXTLINE(readability-suspicious-call-argument): a channel is a peer, too */
-        dial_start_beside (self, channel, peer);
+        DIAL_STEP (self, channel, DIAL_START_BESIDE, .other = &peer->dial->dialer);
     }
     bool waits = message->size > SMALL_BYTES && !is_overdue (self, channel);
     return channel->route || waits ? channel : peer;
@@ -54,7 +39,7 @@ void channels_follow_dial (link_t *self, peer_t *peer)
 {
     for (size_t i = 0; i < CHANNELS; i++)
         if (peer->channels[i] && peer->channels[i]->dial)
-            dial_start_beside (self, peer->channels[i], peer);
+            DIAL_STEP (self, peer->channels[i], DIAL_START_BESIDE, .other = &peer->dial->dialer);
 }
 
 void channel_tick (link_t *self, peer_t *channel)

@@ -152,3 +152,14 @@ void connection_send_credit (link_t *self, peer_t *peer, connection_t *connectio
     else if (errno != EAGAIN)
         peer_close_connection (self, peer, connection);
 }
+
+void channel_watch (link_t *self, const peer_t *peer, int fd)
+{
+    static const pace_kind_t kinds[CHANNELS] = {
+        [CHANNEL_CONTROL] = PACE_CONTROL, [CHANNEL_FILES] = PACE_FILES, [CHANNEL_LOGS] = PACE_LOGS};
+    origin_t origin;
+    bool paced = self->config->data || (self->config->channels && peer->entry.role == ROLE_MASTER);
+    if (paced && origin_of (fd, &origin))
+        pacer_watch (self->ctx, origin.bridged && origin.wire != -1 ? origin.wire : fd,
+                     &peer->key, self->config->data ? PACE_TENSORS : kinds[peer->channel]);
+}

@@ -3,11 +3,6 @@
     drill, but each of its connections ends at a worker that does. */
 #include "transport/link/link_flows.h"
 
-bool link_cut_blocks (const link_t *self, const peer_t *peer)
-{
-    return cut_blocks (&self->cut, &peer->key, context_now (self->ctx));
-}
-
 static void mute_connection (link_t *self, const connection_t *connection)
 {
     const bundle_t *bundle = connection->bundle;

@@ -1,284 +1,89 @@
-/*  A connection is replaced only when another one has passed its handshake. Only then is a hello
-    sent, because the newest connection counts on the other side. */
 #include "transport/link/link_dial.h"
 
 #include "transport/link/link_flows.h"
 
 #include <stdio.h>
 
-enum {
-    AGAIN_MS = 200,
-    AGAIN_MAX = 50, /* calls of dial_again with that pause */
-    AGAIN_LATER_MS = 5000,
-    REPORT_MS = 2000,
-    ENDED_STALL_MS = 7000, /* the peer may end a connection before it counts as stalled here */
-    SMALL_MS = 1800000     /* after a connection of this age, large segments get another chance */
-};
+/*  ---- actions ----------------------------------------------------------------- */
 
-/*  ---- the connection -------------------------------------------------------- */
+static void tell_dialer (link_t *self, dial_t *dial, const dial_event_t *event)
+{
+    bool permitted = peer_is_permitted (self, dial->peer);
+    dial_facts_t facts = {.now_ms = link_now_ms (self),
+                          .random = context_random (self->ctx),
+                          .credentials = dial->credentials.count,
+                          .is_master = dial->peer->entry.role == ROLE_MASTER,
+                          .permitted = permitted,
+                          .open = dial->connection->open};
+    dialer_step (&dial->dialer, &facts, event);
+}
 
-static void close_socket (link_t *self, dial_t *dial)
+static dial_event_t event_of (const way_t *way, attempt_t attempt)
+{
+    return (dial_event_t){.kind = DIAL_ATTEMPT,
+                          .way = &way->name,
+                          .connected = way->state == WAY_HANDSHAKE,
+                          .end = attempt.end,
+                          .text = attempt.reason};
+}
+
+static void try_way (link_t *self, dial_t *dial, const dial_action_t *action)
+{
+    way_t *way = array_add (&dial->attempts);
+    *way = (way_t){.name = action->way, .candidate = action->credential, .socket.fd = -1};
+    dial_event_t event = event_of (way, attempt_start (self, dial, way));
+    if (event.end != ATTEMPT_RUNS)
+        tell_dialer (self, dial, &event);
+}
+
+static void cancel (link_t *self, dial_t *dial, const way_name_t *name)
+{
+    size_t i = 0;
+    while (!way_name_equal (&dial->attempts.items[i].name, name))
+        i++;
+    attempt_close (self, &dial->attempts.items[i]);
+    array_remove (&dial->attempts, i);
+}
+
+static void explain (link_t *self, dial_t *dial, const way_name_t *name)
+{
+    const address_t *resolver = attempt_resolver (self);
+    if (!resolver)
+        return;
+    uint64_t query =
+        context_request (self->ctx, resolver, &reach_record, &(reach_t){name->address}, CONNECT_MS);
+    *array_add (&dial->unexplained) = (way_t){.name = *name, .query = query};
+}
+
+static void close_socket (link_t *self, dial_t *dial, bool drop)
 {
     if (dial->socket.socket) {
+        if (drop)
+            zmq_setsockopt (dial->socket.socket, ZMQ_LINGER, &(int){0}, sizeof (int));
         link_budget_forget_socket (self->budget, dial->socket.fd, &dial->socket.rounds);
         context_poll (self->ctx, dial->socket.socket, -1, 0, NULL);
         context_poll (self->ctx, dial->socket.monitor, -1, 0, NULL);
         link_socket_close (&dial->socket);
     }
-    dial->stalled = false;
-    dial->retry_ms = 0;
     peer_close_connection (self, dial->peer, dial->connection);
 }
 
-static void use_winner (link_t *self, dial_t *dial, const way_t *winner)
+static void carry_out (link_t *self, dial_t *dial, const dial_action_t *action)
 {
-    connection_t *connection = dial->connection;
-    link_socket_t *socket = &dial->socket;
-    if (socket->socket)
-        receive_client (self, self->ctx, socket->socket, -1, POLLIN);
-    if (dial->stalled && socket->socket) /* what waits in it would only disturb */
-        zmq_setsockopt (socket->socket, ZMQ_LINGER, &(int){0}, sizeof (int));
-    race_stop (self, dial); /* a message of the old connection may have started another race */
-    close_socket (self, dial);
-    *socket = winner->socket;
-    dial->way = winner->name;
-    dial->won_ns = context_now (self->ctx);
-    connection->fd = socket->fd;
-    connection->credential = dial->credentials.items[winner->candidate];
-    connection->watch = (connection_watch_t){.small_segments = dial->small_segments};
-    snprintf (connection->address, sizeof connection->address, "%s",
-              *dial->way.address ? dial->way.address : dial->way.endpoint);
-    link_budget_watch (self->budget, socket->fd, &socket->rounds, connection_bytes_max (self));
-    context_poll (self->ctx, socket->socket, -1, POLLIN | POLL_DRAINS, receive_client);
-    context_poll (self->ctx, socket->monitor, -1, POLLIN | POLL_DRAINS, receive_client_events);
-    flows_dial_offer (self, dial);
-    connection_send_hello (self, dial->peer, connection, HELLO_FIRST);
-}
-
-void dial_attempt_events (void *state, context_t *ctx, void *socket, int fd, short events)
-{
-    (void)ctx, (void)fd, (void)events;
-    link_t *self = state;
-    way_t winner;
-    for (peer_t *peer = self->dialled; peer; peer = peer->dial->next)
-        for (size_t i = 0; i < peer->dial->race.ways.count; i++) {
-            way_t *way = &peer->dial->race.ways.items[i];
-            if (way->socket.monitor != socket)
-                continue;
-            if (race_read_events (self, peer->dial, way, &winner))
-                use_winner (self, peer->dial, &winner);
-            return;
-        }
-}
-
-static void plan_retry (link_t *self, dial_t *dial)
-{
-    /*  A door copies each byte, so it is worse than the port of the link. */
-    bool is_best = dial->way.kind == WAY_DIRECT && !resolve_is_door (dial->way.endpoint);
-    dial->retry_ms = is_best ? 0 : link_now_ms (self) + race_retry_ms (dial->retries);
-}
-
-/*  The MTU is mostly small near one of the ends. So if it is on the way to one master, it is likely
-    to be on the way to all. */
-static bool shares_path (const peer_t *a, const peer_t *b)
-{
-    return record_key_equal (&a->key, &b->key) ||
-           (a->entry.role == ROLE_MASTER && b->entry.role == ROLE_MASTER);
-}
-
-/*  Other connections need not stall first, one after another. */
-static void share_small_segments (link_t *self, const dial_t *dial)
-{
-    for (peer_t *peer = self->dialled; peer; peer = peer->dial->next)
-        if (shares_path (peer, dial->peer) && !peer->dial->small_segments) {
-            peer->dial->small_segments = true;
-            race_start (self, peer->dial, 0);
-        }
-}
-
-void dial_hello_received (link_t *self, peer_t *peer)
-{
-    dial_t *dial = peer->dial;
-    dial->hello_us = (context_now (self->ctx) - dial->won_ns) / 1000;
-    dial->agains = dial->retries = 0;
-    dial->race.rounds = dial->race.misses = 0;
-    plan_retry (self, dial);
-    failures_end (dial);
-    if (dial->small_segments)
-        share_small_segments (self, dial);
-    directory_report (self, dial, true);
-}
-
-/*  ---- connections that stall or end ----------------------------------------------- */
-
-/*  Decides whether the next connection needs small segments. */
-static void learn_from_stall (link_t *self, dial_t *dial)
-{
-    const stall_t *stall = &dial->connection->watch.stall;
-    bool is_mtu = stall_suggests_mtu (stall, dial->stalls);
-    dial->stalls = stall_count_before (stall, dial->stalls) + 1;
-    if (dial->small_segments || !is_mtu)
-        return;
-    dial->small_segments = true;
-    log_warning (context_log (self->ctx),
-                 "large packets seem to be lost on the way to a peer; using small ones. Check the "
-                 "MTU, and let ICMP pass the firewalls",
-                 LOG_PEER (dial->peer), LOG_TEXT ("address", dial->connection->address));
-}
-
-void dial_stalled (link_t *self, dial_t *dial, const char *reason)
-{
-    if (dial->stalled)
-        return;
-    dial->stalled = true;
-    log_info (context_log (self->ctx), "a connection has stalled; opening another one",
-              LOG_PEER (dial->peer), LOG_TEXT ("address", dial->connection->address),
-              LOG_TEXT ("reason", reason));
-    if (stall_is_stalled (&dial->connection->watch.stall, ENDED_STALL_MS))
-        learn_from_stall (self, dial);
-    failures_note (self, dial, &dial->way, reason, false);
-    directory_report (self, dial, true);
-    race_start (self, dial, 0);
-}
-
-void dial_recovered (link_t *self, dial_t *dial)
-{
-    if (!dial->stalled)
-        return;
-    dial->stalled = false;
-    dial->stalls = 0;
-    dial->small_segments = dial->connection->watch.small_segments;
-    race_stop (self, dial);
-    failures_end (dial);
-    directory_report (self, dial, true);
-}
-
-void dial_again (link_t *self, peer_t *peer)
-{
-    dial_t *dial = peer->dial;
-    race_stop (self, dial);
-    close_socket (self, dial);
-    race_start (self, dial, dial->agains++ < AGAIN_MAX ? AGAIN_MS : AGAIN_LATER_MS);
-}
-
-void dial_renew (link_t *self, dial_t *dial)
-{
-    if (dial->socket.socket) /* nothing more may leave on it */
-        zmq_setsockopt (dial->socket.socket, ZMQ_LINGER, &(int){0}, sizeof (int));
-    race_stop (self, dial);
-    close_socket (self, dial);
-    dial->race.rounds = 0;
-    race_start (self, dial, 0);
-}
-
-void dial_follow_credentials (link_t *self, dial_t *dial)
-{
-    const keyring_entry_t *entry = &dial->peer->entry;
-    credentials_t credentials = keyring_entry_credentials (entry);
-    if (credentials.count == dial->credentials.count &&
-        !memcmp (credentials.items, dial->credentials.items, sizeof credentials.items))
-        return;
-    race_stop (self, dial); /* its attempts use the former list */
-    dial->credentials = credentials;
-    if (!dial->socket.socket || !keyring_entry_accepts (entry, &dial->connection->credential))
-        dial_renew (self, dial);
-    else if (dial->stalled)
-        race_start (self, dial, 0);
-}
-
-bool dial_read_events (link_t *self, peer_t *peer, link_event_t *ret_end)
-{
-    (void)self;
-    int value;
-    while (link_socket_event (&peer->dial->socket, ret_end, &value))
-        if (*ret_end != LINK_EVENT_OTHER)
-            return true;
-    return false;
-}
-
-static void end_connection (link_t *self, dial_t *dial, const char *reason)
-{
-    bool was_open = dial->connection->open;
-    if (!dial->stalled && stall_is_stalled (&dial->connection->watch.stall, ENDED_STALL_MS))
-        learn_from_stall (self, dial);
-    else if (!dial->stalled)
-        dial->stalls = 0;
-    if (dial->connection->watch.small_segments && dial->connection->watch.stall.age_ms >= SMALL_MS)
-        dial->small_segments = false;
-    close_socket (self, dial);
-    if (!was_open) {
-        failures_note (self, dial, &dial->way, reason, false);
-        failures_log (self, dial);
+    /* clang-format off */
+    switch (action->kind) {
+    case DIAL_FIND:        directory_ask (self, dial); break;
+    case DIAL_TRY:         try_way (self, dial, action); break;
+    case DIAL_CANCEL:      cancel (self, dial, &action->way); break;
+    case DIAL_EXPLAIN:     explain (self, dial, &action->way); break;
+    case DIAL_CLOSE:       close_socket (self, dial, false); break;
+    case DIAL_ABORT:       close_socket (self, dial, true); break;
+    case DIAL_REPORT:      directory_report (self, dial, true); break;
+    case DIAL_UNREACHABLE: service_note_witness (self, dial->peer, WITNESS_UNREACHABLE); break;
+    default:               dial_log (self, dial, action);
     }
-    service_note_witness (self, dial->peer, WITNESS_UNREACHABLE);
-    directory_report (self, dial, true);
-    if (!dial->race.on || dial->race.once)
-        race_start (self, dial,
-                    race_pause_ms (dial->race.rounds, false, context_random (self->ctx)));
+    /* clang-format on */
 }
-
-void dial_ended (link_t *self, peer_t *peer, link_event_t end)
-{
-    (void)end;
-    if (peer->dial->socket.socket) /* else its last message has ended it */
-        end_connection (self, peer->dial, "the connection was closed after the handshake");
-}
-
-/*  ---- timers and replies ------------------------------------------------------- */
-
-void dial_tick (link_t *self, dial_t *dial)
-{
-    int64_t now_ms = link_now_ms (self);
-    race_expire (self, dial);
-    if (dial->socket.socket && !dial->connection->open &&
-        now_ms - NS_TO_MS (dial->won_ns) >= HANDSHAKE_MS)
-        end_connection (self, dial, "the peer did not answer in time");
-    if (dial->retry_ms && now_ms >= dial->retry_ms) {
-        dial->retries++;
-        plan_retry (self, dial);
-        race_start_once (self, dial, dial->way.kind > WAY_PROXY ? WAY_PROXY : WAY_DIRECT);
-    }
-    if (now_ms - dial->directory.reported_ms >= REPORT_MS - STALL_STEP_MS / 2)
-        directory_report (self, dial, true);
-}
-
-void dial_timer (link_t *self, peer_t *peer, uint64_t timer)
-{
-    if (!peer->dial || peer->dial->race.timer != timer)
-        return;
-    peer->dial->race.timer = 0;
-    race_step (self, peer->dial);
-}
-
-void dial_reply (link_t *self, const message_t *reply)
-{
-    for (peer_t *peer = self->dialled; peer; peer = peer->dial->next)
-        if (flows_dial_take_reply (self, peer->dial, reply) ||
-            race_take_reply (self, peer->dial, reply))
-            return;
-}
-
-static void take_change (link_t *self, dial_t *dial, const record_strings_t *endpoints)
-{
-    endpoints_set (&dial->directory.endpoints, endpoints);
-    dial->race.rounds = 0;
-    dial->small_segments &= !endpoints->count; /* the peer may be in another network now */
-    if (!dial->socket.socket || dial->stalled)
-        race_start (self, dial, 0);
-    else if (dial->way.kind != WAY_DIRECT)
-        race_start_once (self, dial, WAY_DIRECT);
-    else if (!endpoints_have (&dial->directory.endpoints, dial->way.endpoint))
-        race_start_once (self, dial, WAY_DETOUR);
-}
-
-void dial_path_changed (link_t *self, const path_changed_t *changed)
-{
-    for (peer_t *peer = self->dialled; peer; peer = peer->dial->next)
-        if (record_key_equal (&peer->key, &changed->node))
-            take_change (self, peer->dial, &changed->endpoints);
-}
-
-/*  ---- start and stop ------------------------------------------------------------ */
 
 static dial_t *upsert_dial (link_t *self, peer_t *peer)
 {
@@ -290,34 +95,22 @@ static dial_t *upsert_dial (link_t *self, peer_t *peer)
         peer->dial->credentials = keyring_entry_credentials (&peer->entry);
         peer->dial->next = self->dialled;
         self->dialled = peer;
+        dialer_init (&peer->dial->dialer, &self->dialers, &peer->key);
     }
     return peer->dial;
 }
 
-/*  An open connection stays: the next one uses the new endpoints. */
-static void connect_now (link_t *self, dial_t *dial)
-{
-    dial->race.rounds = 0;
-    if (!dial->socket.socket)
-        race_start (self, dial, 0);
-}
-
-void dial_start (link_t *self, peer_t *peer, const record_strings_t *endpoints)
+void dial_step (link_t *self, peer_t *peer, const dial_event_t *event)
 {
     dial_t *dial = upsert_dial (self, peer);
-    endpoints_set (&dial->given, endpoints);
-    failures_keep (dial, directory_endpoints (dial));
-    connect_now (self, dial);
-}
-
-void dial_start_beside (link_t *self, peer_t *peer, const peer_t *first)
-{
-    dial_t *dial = upsert_dial (self, peer);
-    dial->given = first->dial->given;
-    dial->small_segments |= first->dial->small_segments;
-    if (!dial->socket.socket)
-        dial->way = first->dial->way;
-    connect_now (self, dial);
+    dial_action_t action;
+    tell_dialer (self, dial, event);
+    while (dialer_next (&dial->dialer, &action))
+        carry_out (self, dial, &action);
+    if (dial->timer)
+        context_cancel (self->ctx, dial->timer);
+    int64_t wait_ns = MS_TO_NS (dial->dialer.due_ms - dial->dialer.facts.now_ms);
+    dial->timer = dial->dialer.due_ms ? context_after (self->ctx, wait_ns, (uintptr_t)peer) : 0;
 }
 
 void dial_stop (link_t *self, peer_t *peer)
@@ -325,15 +118,146 @@ void dial_stop (link_t *self, peer_t *peer)
     dial_t *dial = peer->dial;
     if (!dial)
         return;
-    race_stop (self, dial);
-    close_socket (self, dial);
+    DIAL_STEP (self, peer, DIAL_STOP);
     directory_report (self, dial, false);
     peer_t **at = &self->dialled;
     while (*at != peer)
         at = &(*at)->dial->next;
     *at = dial->next;
-    array_free (&dial->failures);
+    dialer_free (&dial->dialer);
+    array_free (&dial->attempts);
+    array_free (&dial->unexplained);
     array_free (&dial->holders);
     free (dial);
     peer->dial = NULL;
+}
+
+/*  ---- events ------------------------------------------------------------------ */
+
+peer_t *dial_read_attempt (link_t *self, const void *monitor, way_t *ret_winner)
+{
+    for (peer_t *peer = self->dialled; peer; peer = peer->dial->next)
+        for (size_t i = 0; i < peer->dial->attempts.count; i++) {
+            way_t *way = &peer->dial->attempts.items[i];
+            if (way->socket.monitor != monitor)
+                continue;
+            dial_event_t event = event_of (way, attempt_read_events (self, way));
+            if (event.end != ATTEMPT_WON) {
+                dial_step (self, peer, &event);
+                return NULL;
+            }
+            *ret_winner = *way;
+            way->socket = (link_socket_t){.fd = -1};
+            return peer;
+        }
+    return NULL;
+}
+
+void dial_use_winner (link_t *self, dial_t *dial, const way_t *winner)
+{
+    connection_t *connection = dial->connection;
+    link_socket_t *socket = &dial->socket;
+    DIAL_STEP (self, dial->peer, DIAL_WON, .way = &winner->name);
+    *socket = winner->socket;
+    dial->won_ns = context_now (self->ctx);
+    connection->fd = socket->fd;
+    connection->credential = dial->credentials.items[winner->candidate];
+    connection->watch = (connection_watch_t){0};
+    snprintf (connection->address, sizeof connection->address, "%s",
+              *winner->name.address ? winner->name.address : winner->name.endpoint);
+    link_budget_watch (self->budget, socket->fd, &socket->rounds, connection_bytes_max (self));
+    context_poll (self->ctx, socket->socket, -1, POLLIN | POLL_DRAINS, self->handlers.client);
+    context_poll (self->ctx, socket->monitor, -1, POLLIN | POLL_DRAINS,
+                  self->handlers.client_events);
+    flows_dial_offer (self, dial);
+    connection_send_hello (self, dial->peer, connection, HELLO_FIRST);
+}
+
+void dial_hello_received (link_t *self, peer_t *peer)
+{
+    const dialer_t *dialer = &peer->dial->dialer;
+    peer->dial->hello_us = (context_now (self->ctx) - peer->dial->won_ns) / 1000;
+    DIAL_STEP (self, peer, DIAL_HELLO);
+    for (peer_t *each = self->dialled; each && dialer->small_segments; each = each->dial->next)
+        DIAL_STEP (self, each, DIAL_SMALL_SEGMENTS, .other = dialer);
+}
+
+bool dial_has_ended (dial_t *dial)
+{
+    link_event_t event;
+    int value;
+    while (link_socket_event (&dial->socket, &event, &value))
+        if (event != LINK_EVENT_OTHER)
+            return true;
+    return false;
+}
+
+void dial_follow_credentials (link_t *self, dial_t *dial)
+{
+    const keyring_entry_t *entry = &dial->peer->entry;
+    credentials_t credentials = keyring_entry_credentials (entry);
+    if (credentials.count == dial->credentials.count &&
+        !memcmp (credentials.items, dial->credentials.items, sizeof credentials.items))
+        return;
+    dial->credentials = credentials;
+    bool retired = !keyring_entry_accepts (entry, &dial->connection->credential);
+    DIAL_STEP (self, dial->peer, retired ? DIAL_RENEW : DIAL_CREDENTIALS);
+}
+
+void dial_timer (link_t *self, peer_t *peer, uint64_t timer)
+{
+    if (!peer->dial || peer->dial->timer != timer)
+        return;
+    peer->dial->timer = 0;
+    DIAL_STEP (self, peer, DIAL_TIMER);
+}
+
+/*  These return false if the reply is not for them. */
+static bool take_explanation (link_t *self, dial_t *dial, const message_t *reply)
+{
+    const failure_t *failure = message_body (reply, failure);
+    for (size_t i = 0; i < dial->unexplained.count; i++) {
+        const way_t *way = &dial->unexplained.items[i];
+        if (way->query != reply->correlation)
+            continue;
+        if (failure && failure->code == NEXUS_UNAVAILABLE)
+            DIAL_STEP (self, dial->peer, DIAL_EXPLAINED, .way = &way->name, .text = failure->text);
+        array_remove (&dial->unexplained, i);
+        return true;
+    }
+    return false;
+}
+
+static bool take_reply (link_t *self, dial_t *dial, const message_t *reply)
+{
+    const resolved_t *found = message_body (reply, resolved);
+    way_t *way = NULL;
+    dial_event_t event;
+    for (size_t i = 0; i < dial->attempts.count; i++)
+        if (dial->attempts.items[i].query == reply->correlation)
+            way = &dial->attempts.items[i];
+    if (dial->directory.query == reply->correlation)
+        event = directory_take_reply (dial, reply);
+    else if (!way)
+        return take_explanation (self, dial, reply);
+    else if (way_needs_lookup (&way->name) && found && found->endpoints.count)
+        event = (dial_event_t){DIAL_RESOLVED, .way = &way->name, .endpoints = &found->endpoints};
+    else
+        event = event_of (way, attempt_take_reply (self, dial, way, reply));
+    dial_step (self, dial->peer, &event);
+    return true;
+}
+
+void dial_reply (link_t *self, const message_t *reply)
+{
+    for (peer_t *peer = self->dialled; peer; peer = peer->dial->next)
+        if (flows_dial_take_reply (self, peer->dial, reply) || take_reply (self, peer->dial, reply))
+            return;
+}
+
+void dial_path_changed (link_t *self, const path_changed_t *changed)
+{
+    for (peer_t *peer = self->dialled; peer; peer = peer->dial->next)
+        if (record_key_equal (&peer->key, &changed->node))
+            DIAL_STEP (self, peer, DIAL_MOVED, .endpoints = &changed->endpoints);
 }

@@ -8,44 +8,32 @@
 
 enum { FIND_MS = 10000, FAILURES_MAX = 500 };
 
-bool directory_ask (link_t *self, dial_t *dial)
+void directory_ask (link_t *self, dial_t *dial)
 {
-    if (!*self->config->directory.actor)
-        return false;
-    path_find_t find = {.node = dial->peer->key, .small_segments = dial->small_segments};
+    path_find_t find = {.node = dial->peer->key, .small_segments = dial->dialer.small_segments};
     dial->directory.query =
         context_request (self->ctx, &self->config->directory, &path_find_record, &find, FIND_MS);
-    return true;
 }
 
-static void take_detour (char detour[64], const char *found)
+static const char *detour_of (const char *found)
 {
     char host[256], port[16];
-    snprintf (detour, 64, "%s", found && resolve_split (found, host, port) == 0 ? found : "");
+    return found && resolve_split (found, host, port) == 0 ? found : "";
 }
 
-bool directory_take_reply (dial_t *dial, const message_t *reply)
+dial_event_t directory_take_reply (dial_t *dial, const message_t *reply)
 {
     const path_found_t *found = message_body (reply, path_found);
-    if (dial->directory.query != reply->correlation)
-        return false;
     dial->directory.query = 0;
     if (!found)
-        return true;
-    dial->directory.knows = true;
-    endpoints_set (&dial->directory.endpoints, &found->endpoints);
-    failures_keep (dial, &dial->directory.endpoints);
-    take_detour (dial->directory.detour, found->detour);
-    take_detour (dial->directory.flow_detour, found->flow_detour);
+        return (dial_event_t){.kind = DIAL_FOUND};
+    snprintf (dial->directory.flow_detour, sizeof dial->directory.flow_detour, "%s",
+              detour_of (found->flow_detour));
     dial->directory.flows_max = (size_t)found->flows_max;
     if (!dial->peer->flows_learned)
         dial->peer->flows_learned = (size_t)found->flows;
-    return true;
-}
-
-const endpoints_t *directory_endpoints (const dial_t *dial)
-{
-    return dial->directory.knows ? &dial->directory.endpoints : &dial->given;
+    return (dial_event_t){
+        .kind = DIAL_FOUND, .endpoints = &found->endpoints, .text = detour_of (found->detour)};
 }
 
 /*  Returns the rate since the last report. Two lanes that dial each other may send on either
@@ -76,19 +64,20 @@ void directory_report (link_t *self, dial_t *dial, bool wanted)
 {
     char failures[FAILURES_MAX + 1], address[ORIGIN_TEXT_MAX];
     origin_t origin;
-    if (!dial->directory.knows)
+    if (!dial->dialer.has_found)
         return;
     path_report_t report = {.node = dial->peer->key,
                             .wanted = wanted,
                             .endpoint = "",
-                            .failures = failures_text (dial, failures, sizeof failures)};
+                            .failures =
+                                failures_text (&dial->dialer.failures, failures, sizeof failures)};
     uint64_t rate = measure_rate (self, dial);
-    bool unproven = stall_is_unproven (&dial->connection->watch.stall, dial->stalls);
-    if (unproven && dial->stalls > 1)
+    bool unproven = stall_is_unproven (&dial->connection->watch.stall, dial->dialer.stalls);
+    if (unproven && dial->dialer.stalls > 1)
         directory_add_failure (failures, sizeof failures, "connections open, but carry no data");
-    if (dial->connection->open && !dial->stalled && !unproven) {
+    if (dial->connection->open && !dial->dialer.stalled && !unproven) {
         int64_t measured_us = dial->connection->watch.stall.last.round_trip_us;
-        report.endpoint = dial->way.endpoint;
+        report.endpoint = dial->dialer.way.endpoint;
         report.round_trip_us = (uint64_t)(measured_us ? measured_us : dial->hello_us);
         report.bytes_per_s = rate;
         report.flows = bundle_count (dial->connection);

@@ -35,8 +35,7 @@ static bool are_all_done (link_t *self)
 static void read_dialled (link_t *self, peer_t *peer)
 {
     const bundle_t *bundle = peer->out.bundle;
-    link_event_t end;
-    if (dial_read_events (self, peer, &end)) {
+    if (dial_has_ended (peer->dial)) {
         dial_stop (self, peer);
         return;
     }

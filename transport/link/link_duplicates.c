@@ -108,7 +108,7 @@ static void refuse_holder (link_t *self, peer_t *peer, const connection_t *newco
     }
     if (peer->out.open) {
         refuse (self, peer, &peer->out, &refusal);
-        dial_again (self, peer);
+        DIAL_STEP (self, peer, DIAL_REFUSED);
     }
 }
 
@@ -199,7 +199,7 @@ bool duplicate_check (link_t *self, peer_t *peer, connection_t *connection,
 static void end_connection (link_t *self, peer_t *peer, connection_t *connection)
 {
     if (connection == &peer->out)
-        dial_again (self, peer);
+        DIAL_STEP (self, peer, DIAL_REFUSED);
     else
         peer_close_connection (self, peer, connection);
 }

@@ -20,7 +20,7 @@ static bool is_far (const dial_t *dial)
     origin_t origin;
     tcp_state_t wire;
     /*  The kernel sees only the way to a proxy or a tunnel. */
-    return dial->way.kind != WAY_DIRECT ||
+    return dial->dialer.way.kind != WAY_DIRECT ||
            (origin_of (fd, &origin) && tcp_state_read (origin.bridged ? origin.wire : fd, &wire) &&
             wire.base_us >= PACE_FAR_US);
 }
@@ -70,7 +70,7 @@ static size_t count_wanted (link_t *self, dial_t *dial)
     size_t count = !connection->flows.far ? count_near (self, dial)
                    : connection->bundle   ? flows_wanted (connection->bundle->flows)
                                           : 1;
-    if (dial->way.kind == WAY_DETOUR && !*dial->directory.flow_detour)
+    if (dial->dialer.way.kind == WAY_DETOUR && !*dial->directory.flow_detour)
         return 1;
     return max && max < count ? max : count;
 }
@@ -95,7 +95,7 @@ static void use_socket (link_t *self, bundle_t *bundle, size_t slot)
     link_socket_t *socket = &bundle->slots[slot].way->socket;
     link_budget_watch (self->budget, socket->fd, &socket->rounds, connection_bytes_max (self));
     link_budget_share (self->budget, socket->fd, bundle->connection->fd);
-    context_poll (self->ctx, socket->socket, -1, POLLIN | POLL_DRAINS, receive_flow);
+    context_poll (self->ctx, socket->socket, -1, POLLIN | POLL_DRAINS, self->handlers.flow);
     if (bundle_greet (bundle, slot) == -1)
         fail (bundle, slot);
 }
@@ -129,8 +129,8 @@ static void follow_attempt (link_t *self, bundle_t *bundle, size_t slot, attempt
 static void dial_flow (link_t *self, dial_t *dial, bundle_t *bundle, size_t slot)
 {
     way_t *way = memory_new (sizeof *way);
-    *way = dial->way.kind == WAY_DETOUR ? way_make (WAY_DETOUR, dial->directory.flow_detour, NULL)
-                                        : (way_t){.name = dial->way, .socket.fd = -1};
+    *way = dial->dialer.way.kind == WAY_DETOUR ? way_make (WAY_DETOUR, dial->directory.flow_detour, NULL)
+                                        : (way_t){.name = dial->dialer.way, .socket.fd = -1};
     way->flow = (unsigned)slot;
     bundle->slots[slot] = (link_flow_t){.number = bundle->dials++ * FLOWS_MAX + slot, .way = way};
     bundle->used++;
@@ -142,7 +142,7 @@ static void dial_flow (link_t *self, dial_t *dial, bundle_t *bundle, size_t slot
 /*  Near flows open one after another: only then the peer gives each to another thread. */
 static bool may_dial (link_t *self, const dial_t *dial, const bundle_t *bundle)
 {
-    return link_now_ms (self) >= bundle->retry_ms && !dial->stalled &&
+    return link_now_ms (self) >= bundle->retry_ms && !dial->dialer.stalled &&
            (dial->connection->flows.far || bundle_count (dial->connection) > bundle->used) &&
            descriptors_have_spare ();
 }

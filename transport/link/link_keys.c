@@ -64,7 +64,7 @@ static void switch_key (link_t *self)
     keypair_wipe (&self->rekey.key);
     if (accept_renew (self, &error) == 0) {
         for (peer_t *peer = self->dialled; peer; peer = peer->dial->next)
-            dial_renew (self, peer->dial);
+            DIAL_STEP (self, peer, DIAL_RENEW);
         context_reply (self->ctx, self->rekey.request, &done_record, &(done_t){0});
     } else
         context_fail (self->ctx, &error); /* it starts again with the new key */

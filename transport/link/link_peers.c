@@ -81,6 +81,11 @@ peer_t *peer_upsert_channel (link_t *self, peer_t *first, channel_t channel)
     return first->channels[channel];
 }
 
+bool link_cut_blocks (const link_t *self, const peer_t *peer)
+{
+    return cut_blocks (&self->cut, &peer->key, context_now (self->ctx));
+}
+
 bool peer_is_unused (const peer_t *peer)
 {
     for (size_t i = 0; i < CHANNELS; i++)
@@ -113,7 +118,7 @@ void peer_forget (link_t *self, peer_t *peer)
 peer_event_t peer_event_of (const peer_t *peer)
 {
     const connection_t *route = peer->route ? peer->route : &peer->in;
-    const way_name_t *way = route == &peer->out ? &peer->dial->way : &(way_name_t){0};
+    const way_name_t *way = route == &peer->out ? &peer->dial->dialer.way : &(way_name_t){0};
     return (peer_event_t){
         .node = peer->key,
         .role = (int)peer->entry.role,

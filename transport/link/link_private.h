@@ -1,21 +1,24 @@
 /*  link_private - what the files of the link share
 
-    A file calls only files that come before it in this list. (Callbacks for sockets are the
-    exception: link_accept.c and the files of link_dial.h use those of link_receive.c. And
-    link_send.c and link_dial.c tell link_flows.h about frames and connections.)
+    A file calls only files that come before it in this list. It may pass one of link_t.handlers to
+    context_poll, but never calls one.
 
+    - link_records.c: the records of link.h
     - link_peers.c: the table of peers, and which of them are connected
     - link_connection.c: frames and the link's own records on one connection
     - link_service.c: when this process may send: its service number
+    - link_attempt.c: tries one way to a peer
+    - link_flows.c, link_flows_dial.c: further flows of a connection
     - link_send.c: messages that wait for a peer, and how they become frames
-    - the files of link_dial.h: connections that this node opens
+    - the other files of link_dial.h: connections that this node opens
     - link_channels.c: the connections for files and logs
-    - the files of link_flows.h: further flows of a connection
     - link_accept.c: connections that peers open
     - link_keys.c: follows the keyring, and replaces this node's key
     - link_duplicates.c: rejects the second process with one key
     - link_deliver.c: how frames become messages
     - link_receive.c: reads the sockets, and handles the link's own records
+    - link_watch.c: finds connections that make no progress
+    - link_drain.c: waits for what is on its way before a connection closes
     - link_cut.c: drops the traffic with other sites during a drill
     - link.c: the actor
 
@@ -29,6 +32,7 @@
 #include "runtime/memory.h"
 #include "runtime/subscribers.h"
 #include "transport/cut.h"
+#include "transport/dial/dialer.h"
 #include "transport/link.h"
 #include "transport/link/link_anonymous.h"
 #include "transport/link/link_budget.h"
@@ -37,16 +41,13 @@
 #include "transport/link/link_socket.h"
 #include "transport/pace/pacer.h"
 #include "transport/paths/path.h"
-#include "transport/race.h"
 #include "transport/resolve.h"
-#include "transport/stall.h"
 
 #include <zmq.h>
 
 #define LINK_VERSION    2
 #define ROUTE_SIZE      5 /* of the routing ids that a ROUTER makes */
 #define BUCKETS         4096
-#define ENDPOINTS_MAX   16
 #define COALESCE_SIZE   (64 << 10)
 #define PIECE_SIZE      (16 << 10)
 #define ANONYMOUS_BYTES (8 << 10) /* in flight on a connection without a hello, or of a joiner */
@@ -85,7 +86,6 @@ typedef struct {
     uint64_t received;    /* bytes, by the kernel here */
     uint64_t arrived;     /* the same at the peer; 0: it does not tell */
     int extra_timeout_ms; /* added to ZMQ_TCP_MAXRT */
-    bool small_segments;
 } connection_watch_t;
 
 /*  What the hellos have said about further flows. */
@@ -113,18 +113,16 @@ typedef struct {
     bundle_t *bundle; /* link_flows.h; NULL: it has needed none */
 } connection_t;
 
+/*  A way that link_attempt.c tries. */
 typedef struct {
-    char items[ENDPOINTS_MAX][256];
-    size_t count;
-} endpoints_t;
-
-typedef struct {
-    way_name_t way;
-    char reason[200];
-    bool recent;    /* it has failed since the last connection */
-    bool explained; /* the resolver was asked why it cannot connect */
-    uint64_t query; /* that request; 0: none */
-} way_failure_t;
+    way_name_t name;
+    way_state_t state;
+    int64_t started_ms, connected_ms;
+    uint64_t query; /* a request to the resolver or the connector; 0: none */
+    link_socket_t socket;
+    size_t candidate; /* which credential of the peer it tries */
+    unsigned flow;    /* the slot of a further flow; else 0 */
+} way_t;
 
 /*  For link_flows_dial.c: how much a near connection has carried at the last sample. */
 typedef struct {
@@ -139,52 +137,30 @@ typedef struct {
     peer_t *peer;
     connection_t *connection;
     link_socket_t socket; /* of the connection; the winner of the last race */
-    endpoints_t given;
 
     /* link_dial.c */
+    dialer_t dialer;
     credentials_t credentials; /* of the peer; each way tries them in this order */
-    way_name_t way;   /* of the connection, or the last one that led to the peer */
-    int64_t hello_us; /* from our hello to that of the peer */
-    int64_t won_ns;   /* when its handshake ended */
-    unsigned agains;  /* calls of dial_again since the last hello */
-    unsigned retries; /* of better ways */
-    int64_t retry_ms; /* when they are tried next; 0: never */
-    bool stalled;     /* the connection is open, but makes no progress */
-    unsigned stalls;  /* of the last connections, in a row */
-    bool small_segments;
+    ARRAY (way_t) attempts;
+    ARRAY (way_t) unexplained; /* the resolver looks why they do not connect */
+    uint64_t timer;
+    int64_t won_ns;   /* when the handshake of the connection ended */
+    int64_t hello_us; /* from then to the hello of the peer */
 
     /* link_holders.c */
     ARRAY (address_t) holders;
     bool permanent; /* it was dialled without a holder */
 
-    /* link_race.c */
-    struct {
-        bool on;
-        bool once;        /* it has one round only, beside a connection that works */
-        way_kind_t worst; /* that may be tried */
-        ways_t ways;
-        unsigned rounds;
-        unsigned misses; /* other masters that have answered at a shared endpoint */
-        bool begun, rejected;
-        int64_t round_ms;  /* when the next round may begin */
-        int64_t asking_ms; /* until when the round waits for the directory; 0: it does not */
-        int64_t shared_ms, websocket_ms; /* these ways rest until then */
-        uint64_t timer;
-    } race;
-
     /* link_directory.c */
     struct {
-        bool knows; /* it has answered */
-        endpoints_t endpoints;
-        char detour[64], flow_detour[64];
+        char flow_detour[64];
         size_t flows_max; /* 0: not said */
         uint64_t query;
         uint64_t bytes; /* of the connection, at the last report */
         int64_t reported_ms;
     } directory;
 
-    /* link_failures.c */
-    ARRAY (way_failure_t) failures;
+    /* link_dial_log.c */
     int64_t failing_ns;  /* since when the peer can't be reached; 0: it can */
     int64_t rejected_ns; /* since when it rejects this node; 0: it does not */
     log_repeat_t unreachable, rejected;
@@ -272,6 +248,9 @@ struct link_state {
         metric_t *peers, *connections, *refused, *failed, *exceeded, *dropped[DROPS];
         metric_t *flows, *repeated;
     } metrics;
+    struct {
+        poll_fn *server, *server_events, *client, *client_events, *attempt_events, *flow;
+    } handlers; /* of sockets: those of link_receive.c */
 
     /* link_peers.c */
     peer_t *buckets[BUCKETS];
@@ -306,6 +285,7 @@ struct link_state {
 
     /* link_dial.c */
     peer_t *dialled;
+    dialers_t dialers;
     address_t resolver, bridge; /* children; without a name while they do not run */
 
     /* link_flows.c */
@@ -342,6 +322,8 @@ peer_t *peer_upsert_channel (link_t *self, peer_t *first, channel_t channel);
 bool peer_is_unused (const peer_t *peer);
 /*  Returns whether the keyring permits the peer's key at this moment. */
 bool peer_is_permitted (link_t *self, peer_t *peer);
+/*  Returns whether a drill has cut the way to this peer. */
+bool link_cut_blocks (const link_t *self, const peer_t *peer);
 /*  Frees a peer that is not connected, not dialled, and has no queue. */
 void peer_forget (link_t *self, peer_t *peer);
 /*  Chooses the connection to send on, and tells subscribers if the peer is connected or
@@ -367,6 +349,8 @@ const char *connection_address (int fd, const char *otherwise, char text[256]);
 void connection_shut (int fd, const char *address);
 /*  Ends a connection whose peer sent more than it may. peer may be NULL: unknown. */
 void connection_end_excess (link_t *self, peer_t *peer, int fd, uint64_t bytes);
+/*  Tells the pacer about a connection that has opened, if it needs to know. */
+void channel_watch (link_t *self, const peer_t *peer, int fd);
 
 /*  The second part of a ZeroMQ message. */
 typedef struct {
@@ -426,18 +410,20 @@ void send_note_joiner (link_t *self, const peer_t *peer, link_frame_t frame,
 
 /*  ---- link_dial.c ---------------------------------------------------------- */
 
-/*  Connects to the peer, at one of these endpoints, until dial_stop. */
-void dial_start (link_t *self, peer_t *peer, const record_strings_t *endpoints);
-/*  Connects to what first->dial connects to, and tries its way first. */
-void dial_start_beside (link_t *self, peer_t *peer, const peer_t *first);
+/*  Passes an event to the dialer of a peer, and carries out its actions. The first event makes
+    peer->dial. */
+void dial_step (link_t *self, peer_t *peer, const dial_event_t *event);
+#define DIAL_STEP(self, peer, ...) dial_step (self, peer, &(dial_event_t){.kind = __VA_ARGS__})
 void dial_stop (link_t *self, peer_t *peer);
-/*  Closes the connection and opens another one soon. */
-void dial_again (link_t *self, peer_t *peer);
+/*  Reads what happened to the attempt with this monitor. If it has won, returns its peer, and the
+    caller passes the winner on to dial_use_winner. Else returns NULL. */
+peer_t *dial_read_attempt (link_t *self, const void *monitor, way_t *ret_winner);
+void dial_use_winner (link_t *self, dial_t *dial, const way_t *winner);
 void dial_hello_received (link_t *self, peer_t *peer);
-/*  Reads what happened to the connection. Returns true if it has ended, and why. */
-bool dial_read_events (link_t *self, peer_t *peer, link_event_t *ret_end);
-/*  Logs the end of the connection, and opens another one after a pause. */
-void dial_ended (link_t *self, peer_t *peer, link_event_t end);
+/*  Reads what happened to the connection. Returns true if it has ended. */
+bool dial_has_ended (dial_t *dial);
+/*  Follows a change of the peer's entry in the keyring. */
+void dial_follow_credentials (link_t *self, dial_t *dial);
 void dial_timer (link_t *self, peer_t *peer, uint64_t timer);
 /*  Handles a reply of the directory or of a child. */
 void dial_reply (link_t *self, const message_t *reply);
@@ -460,8 +446,6 @@ void watch_peer (link_t *self, peer_t *peer);
 
 /*  ---- link_channels.c ------------------------------------------------------ */
 
-/*  Tells the pacer about a connection that has opened, if it needs to know. */
-void channel_watch (link_t *self, const peer_t *peer, int fd);
 /*  Returns in whose queue a message waits: in that of a channel, or in the peer's. */
 peer_t *channel_choose (link_t *self, peer_t *peer, const message_t *message);
 /*  Gives the channels of a peer its new endpoints. */
@@ -533,15 +517,12 @@ void deliver_plain (link_t *self, peer_t *peer, connection_t *connection, zmq_ms
 
 /*  ---- link_receive.c ------------------------------------------------------- */
 
-poll_fn receive_server, receive_server_events; /* for link_accept.c */
-poll_fn receive_client, receive_client_events; /* for link_dial.c */
-poll_fn receive_flow;                          /* for link_flows_dial.c */
+poll_fn receive_server, receive_server_events, receive_client, receive_client_events;
+poll_fn receive_attempt_events, receive_flow;
 /*  Ends connections with too many bytes in flight. */
 void receive_check_budgets (link_t *self);
 
 /*  ---- link_cut.c ----------------------------------------------------------- */
 
-/*  Returns whether a drill has cut the way to this peer. */
-bool link_cut_blocks (const link_t *self, const peer_t *peer);
 /*  Mutes and mends connections. Call it in each tick, after accept_read_events. */
 void link_cut_tick (link_t *self);

@@ -136,7 +136,7 @@ static void read_refusal (link_t *self, peer_t *peer, connection_t *connection,
         link_drop (self, peer, DROP_MALFORMED, "invalid refusal");
     else if (service_continues (self, peer, &refusal) && connection == &peer->out) {
         service_note_witness (self, peer, WITNESS_DOUBTS);
-        dial_again (self, peer);
+        DIAL_STEP (self, peer, DIAL_REFUSED);
     }
 }
 
@@ -505,7 +505,7 @@ static void client_hello (link_t *self, peer_t *peer, const link_hello_t *hello)
         connection_send_credit (self, peer, &peer->out); /* this confirms the peer's hello */
         service_note_witness (self, peer, WITNESS_ACCEPTS);
     } else
-        dial_again (self, peer);
+        DIAL_STEP (self, peer, DIAL_REFUSED);
 }
 
 static void client_internal (link_t *self, peer_t *peer, const link_envelope_t *envelope)
@@ -576,12 +576,23 @@ void receive_client (void *state, context_t *ctx, void *socket, int fd, short ev
 
 static void read_client_events (link_t *self, peer_t *peer)
 {
-    link_event_t end;
-    if (!dial_read_events (self, peer, &end))
+    if (!dial_has_ended (peer->dial))
         return;
     read_client (self, peer, INT32_MAX, SIZE_MAX); /* messages that came before the end */
     if (peer->dial)
-        dial_ended (self, peer, end);
+        DIAL_STEP (self, peer, DIAL_ENDED);
+}
+
+void receive_attempt_events (void *state, context_t *ctx, void *socket, int fd, short events)
+{
+    (void)ctx, (void)fd, (void)events;
+    way_t winner;
+    peer_t *peer = dial_read_attempt (state, socket, &winner);
+    if (!peer)
+        return;
+    if (peer->dial->socket.socket) /* the last messages of the old connection */
+        read_client (state, peer, BATCH_FRAMES, BATCH_BYTES);
+    dial_use_winner (state, peer->dial, &winner);
 }
 
 void receive_client_events (void *state, context_t *ctx, void *socket, int fd, short events)

@@ -10,8 +10,8 @@
 #include <sys/socket.h>
 
 enum {
-    SUSPECT_PATIENCE_MS = 7000, /* after a stall; more than the time between two credits */
-    USER_TIMEOUT_MS = 15000,    /* ZMQ_TCP_MAXRT */
+    REPORT_MS = 2000,
+    USER_TIMEOUT_MS = 15000, /* ZMQ_TCP_MAXRT */
     USER_TIMEOUT_ROUND_TRIPS = 16
 };
 
@@ -45,7 +45,7 @@ static int take_sample (connection_t *connection, const dial_t *dial)
         wire_fd = connection->fd;
     }
     /*  A proxy or the host of a tunnel acknowledges bytes that may never arrive. */
-    bool direct = !dial || dial->way.kind == WAY_DIRECT;
+    bool direct = !dial || dial->dialer.way.kind == WAY_DIRECT;
     stall_sample_t sample = {
         .received = own.received,
         .delivered = connection->acknowledged + (direct ? wire.acknowledged : watch->arrived),
@@ -57,7 +57,8 @@ static int take_sample (connection_t *connection, const dial_t *dial)
             direct || wire.round_trip_us > dial->hello_us ? wire.round_trip_us : dial->hello_us};
     stall_step (&watch->stall, &sample);
     watch->received = own.received;
-    watch->bytes = own.received + own.acknowledged + (connection->bundle ? connection->bundle->bytes : 0);
+    watch->bytes =
+        own.received + own.acknowledged + (connection->bundle ? connection->bundle->bytes : 0);
     adjust_user_timeout (connection, origin.bridged || origin_is_local (&origin),
                          wire.round_trip_us);
     return wire_fd;
@@ -78,13 +79,8 @@ static void watch_dialled (link_t *self, dial_t *dial)
     int wire = dial->connection->open ? take_sample (dial->connection, dial) : -1;
     if (wire == -1)
         return;
-    bool suspect = stall_count_before (stall, dial->stalls) > 0;
-    if (stall_is_stalled (stall, suspect ? SUSPECT_PATIENCE_MS : STALL_PATIENCE_MS))
-        dial_stalled (self, dial, "the connection makes no progress");
-    else if (stall->silent_ms && tcp_state_has_lost_address (wire))
-        dial_stalled (self, dial, "this machine has lost its address");
-    else if (!stall->silent_ms)
-        dial_recovered (self, dial);
+    DIAL_STEP (self, dial->peer, DIAL_SAMPLE, .stall = stall,
+               .lost_address = stall->silent_ms && tcp_state_has_lost_address (wire));
     end_if_silent (self, dial->connection);
 }
 
@@ -92,8 +88,11 @@ void watch_peer (link_t *self, peer_t *peer)
 {
     if (peer->in.open && take_sample (&peer->in, NULL) != -1)
         end_if_silent (self, &peer->in);
-    if (peer->dial && peer->dial->connection->open)
+    if (!peer->dial)
+        return;
+    if (peer->out.open)
         watch_dialled (self, peer->dial);
-    if (peer->dial)
-        dial_tick (self, peer->dial);
+    DIAL_STEP (self, peer, DIAL_TICK);
+    if (link_now_ms (self) - peer->dial->directory.reported_ms >= REPORT_MS - STALL_STEP_MS / 2)
+        directory_report (self, peer->dial, true);
 }

@@ -1,6 +1,6 @@
 #include "transport/paths/detour_private.h"
 
-#include "transport/race.h"
+#include "transport/dial/race.h"
 
 #include <errno.h>
 #include <stdio.h>

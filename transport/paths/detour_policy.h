@@ -6,10 +6,7 @@
 
 #include "transport/paths/path.h"
 
-enum {
-    DETOUR_STAGE_MS = 500, /* until the next kind of detour is tried */
-    DETOUR_GRACE_MS = 250  /* a host that works waits so long for others of its kind */
-};
+enum { DETOUR_GRACE_MS = 250 }; /* a host that works waits so long for others of its kind */
 
 typedef enum { DETOUR_PENDING, DETOUR_WORKS, DETOUR_FAILED } detour_outcome_t;
 

@@ -10,6 +10,7 @@
 
 #include "transport/handover.h"
 #include "transport/connect/proxy.h"
+#include "transport/dial/race.h"
 
 #include <sodium.h>
 #include <stdio.h>
@@ -432,7 +433,7 @@ static bool step_search (detours_t *self, detour_search_t *search)
     while (search->next < search->end && now < search->deadline_ns &&
            (now >= search->next_ns || !has_outcome (search, DETOUR_PENDING))) {
         start_kind (self, search, search->next++, NULL);
-        search->next_ns = now + MS_TO_NS (DETOUR_STAGE_MS);
+        search->next_ns = now + MS_TO_NS (RACE_DETOUR_MS);
     }
     return has_outcome (search, DETOUR_PENDING);
 }

@@ -1,4 +1,5 @@
-/*  link_dial_test - how a link finds its way to a peer, with real sockets on loopback */
+/*  link_dial_test - how a link carries out the actions of its dialers, with real sockets on loopback.
+    The rules about time are in tests/simulation/dial_test.c. */
 #include "tests/unit/link_node.h"
 #include "transport/bridge.h"
 #include "transport/paths/path.h"
@@ -206,7 +207,6 @@ static void wrong_and_silent_addresses_are_passed_over (void **state)
     int listener = listen_at (silent);
     snprintf (door, sizeof door, "https://localhost%s/", strrchr (peer.bound, ':'));
     dial ((const char *[]){stranger.bound, silent, door}, 3);
-    assert_true (WAIT_FOR (caller.seen.ups == 1, 25000)); /* before the silent one times out */
     expect_connection (1);
     close (listener);
 }
@@ -233,22 +233,10 @@ static void a_firewall_that_ends_other_protocols_gets_tls (void **state)
 static void a_load_balancer_is_asked_until_the_key_fits (void **state)
 {
     (void)state;
-    forwarder.misses = 6;
+    forwarder.misses = 1;
     dial ((const char *[]){stranger.bound}, 1);
     expect_connection (1);
-    assert_int_equal (forwarder.accepted, 7);
-}
-
-static void callers_of_a_dead_master_spare_the_shared_endpoint (void **state)
-{
-    (void)state;
-    forwarder.misses = 1000;
-    dial ((const char *[]){peer.bound}, 1);
-    expect_connection (1);
-    int before = forwarder.accepted;
-    node_stop (&peer);
-    assert_false (WAIT_FOR (forwarder.accepted > before + 2, 2000));
-    assert_true (WAIT_FOR (forwarder.accepted > before, WAIT_MS));
+    assert_int_equal (forwarder.accepted, 2);
 }
 
 static void the_directory_replaces_the_given_endpoint (void **state)
@@ -260,15 +248,6 @@ static void the_directory_replaces_the_given_endpoint (void **state)
     assert_true (WAIT_FOR (has_reported (true, peer.bound, ""), WAIT_MS));
     tell_link ("app", &link_hangup_record, &(link_hangup_t){.node = peer.pair.public_key});
     assert_true (WAIT_FOR (has_reported (false, "", ""), WAIT_MS));
-}
-
-static void without_an_answer_the_given_endpoint_is_used (void **state)
-{
-    (void)state;
-    set_directory (NULL, NULL);
-    dial ((const char *[]){peer.bound}, 1);
-    expect_connection (1);
-    assert_false (has_reported (true, peer.bound, ""));
 }
 
 static void the_directory_learns_why_there_is_no_path (void **state)
@@ -341,9 +320,7 @@ int main (void)
         TEST (wrong_and_silent_addresses_are_passed_over, start),
         TEST (a_firewall_that_ends_other_protocols_gets_tls, start),
         TEST (a_load_balancer_is_asked_until_the_key_fits, start_with_shared_endpoint),
-        TEST (callers_of_a_dead_master_spare_the_shared_endpoint, start_with_shared_endpoint),
         TEST (the_directory_replaces_the_given_endpoint, start_with_directory),
-        TEST (without_an_answer_the_given_endpoint_is_used, start_with_directory),
         TEST (the_directory_learns_why_there_is_no_path, start_with_directory),
         TEST (a_detour_gives_way_to_a_direct_path_and_both_sides_learn_it, start_with_directory),
         TEST (a_stalled_detour_is_replaced_and_both_sides_learn_it, start_with_directory),

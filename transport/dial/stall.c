@@ -1,4 +1,4 @@
-#include "transport/stall.h"
+#include "transport/dial/stall.h"
 
 enum {
     ROUND_TRIPS = 8,

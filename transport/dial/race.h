@@ -6,9 +6,14 @@
 #pragma once
 
 #include "runtime/array.h"
-#include "transport/link/link_socket.h"
+#include "runtime/record/record.h"
 
-enum { RACE_WAYS_MAX = 64, RACE_STEP_MS = 250, RACE_DETOUR_MS = 500 };
+enum { ENDPOINTS_MAX = 16, RACE_WAYS_MAX = 64, RACE_STEP_MS = 250, RACE_DETOUR_MS = 500 };
+
+typedef struct {
+    char items[ENDPOINTS_MAX][256];
+    size_t count;
+} endpoints_t;
 
 /*  From the best to the worst. */
 typedef enum { WAY_DIRECT, WAY_PROXY, WAY_DETOUR, WAY_WEBSOCKET } way_kind_t;
@@ -27,26 +32,28 @@ typedef struct {
     bool is_private;
     way_state_t state;
     int64_t started_ms, connected_ms;
-    /*  For link_attempt.c. */
-    uint64_t query; /* a request to the resolver or the connector; 0: none */
-    link_socket_t socket;
-    size_t candidate; /* which credential of the peer it tries */
-    unsigned flow; /* the slot of a further flow; else 0 */
-} way_t;
+    size_t credential; /* which one of the peer it tries */
+} race_way_t;
 
-typedef ARRAY (way_t) ways_t;
+typedef ARRAY (race_way_t) ways_t;
 
 typedef struct {
-    way_t *way;      /* the next one to start; NULL: none is waiting */
+    race_way_t *way; /* the next one to start; NULL: none is waiting */
     int64_t wait_ms; /* until then; 0: start it now */
 } race_next_t;
 
+void endpoints_set (endpoints_t *self, const record_strings_t *endpoints);
+bool endpoints_have (const endpoints_t *self, const char *endpoint);
+/*  Makes a way that waits. address is NULL, or what the name of the endpoint stands for. */
+race_way_t race_way_make (way_kind_t kind, const char *endpoint, const char *address);
 /*  Returns whether both lead to the same place in the same manner. */
 bool way_name_equal (const way_name_t *a, const way_name_t *b);
-bool way_is_running (const way_t *way);
+bool way_is_running (const race_way_t *way);
+bool way_needs_lookup (const way_name_t *name);
 
+race_way_t *race_find (const ways_t *ways, const way_name_t *name);
 /*  Inserts a way at this index. Returns false if the table has it already, or is full. */
-bool race_insert (ways_t *ways, size_t index, const way_t *way);
+bool race_insert (ways_t *ways, size_t index, const race_way_t *way);
 /*  Removes all ways that are not running. */
 void race_sweep (ways_t *ways);
 size_t race_count (const ways_t *ways, way_state_t state);

@@ -1,5 +1,5 @@
 /*  race_test - the order and the times in which ways are tried */
-#include "transport/race.h"
+#include "transport/dial/race.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -17,13 +17,13 @@ static int clear (void **state)
 
 static bool add (way_kind_t kind, const char *endpoint)
 {
-    way_t way = {.name.kind = kind, .is_private = strncmp (endpoint, "10.", 3) == 0};
+    race_way_t way = {.name.kind = kind, .is_private = strncmp (endpoint, "10.", 3) == 0};
     snprintf (way.name.endpoint, sizeof way.name.endpoint, "%s", endpoint);
     return race_insert (&ways, ways.count, &way);
 }
 
 /*  Starts the next way, which must be this one and due exactly then. */
-static way_t *expect_start (int64_t now_ms, const char *endpoint, int64_t due_ms)
+static race_way_t *expect_start (int64_t now_ms, const char *endpoint, int64_t due_ms)
 {
     race_next_t next = race_next (&ways, now_ms);
     assert_non_null (next.way);
@@ -71,7 +71,7 @@ static void a_handshake_holds_later_ways_back_for_a_while (void **state)
     } cases[] = {{1, 1001}, {400, 2800}, {5000, 15000}};
     add (WAY_DIRECT, "a");
     add (WAY_DETOUR, "detour");
-    way_t *first = expect_start (0, "a", 0);
+    race_way_t *first = expect_start (0, "a", 0);
     first->state = WAY_HANDSHAKE;
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         first->connected_ms = cases[i].connected_ms;

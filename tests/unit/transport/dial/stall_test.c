@@ -1,5 +1,5 @@
 /*  stall_test - which connections count as stalled, and what that says about the MTU */
-#include "transport/stall.h"
+#include "transport/dial/stall.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
