@@ -66,6 +66,14 @@
 #include "transport/last_processes.h"
 
 /*  The arguments of link_behaviour. Everything that it points to must live longer than the link. */
+/*  Lets a TLS flow decrypt a payload into the memory in which its receiver needs it. The message is not
+    checked yet. It runs in the link's thread, and may return NULL. */
+typedef struct {
+    payload_t *(*allocate) (void *owner, uint16_t kind, record_bytes_t body, size_t size,
+                            uint8_t **ret_data);
+    void *owner;
+} link_targets_t;
+
 typedef struct {
     const char *name; /* of this node, at most 63 bytes; peers show it in their logs */
     const keypair_t *key; /* at the start */
@@ -92,6 +100,7 @@ typedef struct {
     address_t directory;               /* knows the ways to peers (path.h); without a name: none */
     record_strings_t shared_endpoints; /* tried for each master, after its own endpoints */
     bool channels; /* it sends files and logs on channels: the control link of a worker */
+    link_targets_t targets; /* or zero */
 } link_config_t;
 
 enum { LINK_WITNESSES_MAX = 96 };

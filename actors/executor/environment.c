@@ -195,7 +195,7 @@ static void put_settings (const task_order_t *order, arena_t *arena, environment
     static const char *const settings[] = {
         "NCCL_*", "TORCH_NCCL_*", "OFI_NCCL_*", "RCCL_*", "GLOO_*", "FI_*", "UCX_*", "CUDA_*", "CUDNN_*", "HSA_*",
         "ROCM_*", "TORCH_CUDA_ARCH_LIST", "TORCH_HOME", "TRITON_*", "HF_HOME", "HF_*_CACHE", "HF_*_OFFLINE",
-        "HF_ENDPOINT", NULL};
+        "HF_ENDPOINT", "NEXUS_TLS_FLOWS", NULL};
     static const char *const withheld[] = {
         "CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "NCCL_COMM_ID", /* these belong to a job */
         "*TOKEN*", "*SECRET*", "*PASSWORD*", "*_KEY*", NULL};

@@ -199,6 +199,7 @@ static void compose_links (worker_node_t *self)
         .keyring = self->keyring,
         .catalog = &protocol_catalog,
         .data = true,
+        .targets = {forwarder_allocate, self->memory},
         .directory = address_local ("paths", 0)};
     self->forwarder = (forwarder_args_t){.memory = self->memory, .adoption = self->adoption};
     const child_t children[] = {

@@ -6,7 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define PRIORITIES "NORMAL:-VERS-ALL:+VERS-TLS1.3:-GROUP-ALL:+GROUP-X25519:+ECDHE-PSK"
+#define PRIORITIES \
+    "NORMAL:-VERS-ALL:+VERS-TLS1.3:-CIPHER-ALL:+AES-128-GCM:-GROUP-ALL:+GROUP-X25519:+ECDHE-PSK"
 
 typedef struct {
     record_key_t key;

@@ -35,11 +35,11 @@ static bool fits_frame (const piece_t *piece)
            piece->head.size == (head_end > header->offset ? head_end - header->offset : 0);
 }
 
-int piece_read (const uint8_t *data, size_t size, payload_t *second, piece_t *ret_piece)
+int piece_read_first (const uint8_t *data, size_t size, piece_t *ret_piece)
 {
     link_frame_t frame = {data, data + size};
     link_envelope_t envelope;
-    piece_t piece = {.owner = second};
+    piece_t piece = {.owner = NULL};
     char memory[64];
     arena_t arena;
     if (link_frame_next (&frame, &envelope) != 1 || envelope.kind != flow_piece_record.id)
@@ -49,9 +49,20 @@ int piece_read (const uint8_t *data, size_t size, payload_t *second, piece_t *re
                             &piece.header, NULL);
     arena_reset (&arena);
     piece.head = (record_bytes_t){frame.at, (size_t)(frame.end - frame.at)};
+    if (rc == 0)
+        *ret_piece = piece;
+    return rc;
+}
+
+int piece_read (const uint8_t *data, size_t size, payload_t *second, piece_t *ret_piece)
+{
+    piece_t piece;
+    if (piece_read_first (data, size, &piece) == -1)
+        return -1;
+    piece.owner = second;
     if (second)
         piece.payload = (record_bytes_t){second->data, second->size};
-    if (rc == -1 || !fits_frame (&piece))
+    if (!fits_frame (&piece))
         return -1;
     *ret_piece = piece;
     return 0;

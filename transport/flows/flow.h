@@ -18,7 +18,8 @@ enum {
 /*  The first frame of a further flow, in both directions. */
 #define FLOW_OPEN(F) \
     F (UINT, connection, _, .doc = "The number flows in the hellos of the first connection.") \
-    F (UINT, flow, _, .doc = "Its number. It replaces a flow with a lower number and the same remainder modulo 64.")
+    F (UINT, flow, _, .doc = "Its number. It replaces a flow with a lower number and the same remainder modulo 64.") \
+    F (KEY, tls_key, _, .since = 3, .flags = RECORD_SECRET, .doc = "The flow continues in TLS with this key, if the answer repeats it; zero: it does not.")
 RECORD_DECLARE (flow_open, FLOW_OPEN)
 
 /*  The bytes of a frame are its head (the messages), and then its payload. Those of the head follow
@@ -29,7 +30,9 @@ RECORD_DECLARE (flow_open, FLOW_OPEN)
     F (BOOL, has_payload, _, .doc = "The frame has a payload, which may be empty.") \
     F (UINT, payload_size, _, .max = 1073741824, .unit = "bytes", .doc = "Of that payload.") \
     F (UINT, offset, _, .max = 1073741824, .unit = "bytes", .doc = "Of the piece in the frame: a multiple of 16,384.") \
-    F (UINT, received, _, .doc = "How many pieces the sender has received on this flow.")
+    F (UINT, received, _, .doc = "How many pieces the sender has received on this flow.") \
+    F (UINT, tls_flow, _, .since = 3, .doc = "The piece belongs to this TLS flow, which has its bytes of the payload; 0: to this flow.") \
+    F (UINT, tls_size, _, .since = 3, .max = 16777216, .unit = "bytes", .doc = "How many these are.")
 RECORD_DECLARE (flow_piece, FLOW_PIECE)
 
 #define FLOW_PROGRESS(F) \
@@ -65,3 +68,5 @@ void piece_write (buffer_t *out, const piece_t *piece);
 /*  Reads a piece from received bytes: the two parts of a ZeroMQ message. second may be NULL. Returns
     -1 if they are no piece, or do not fit into the frame that they name. */
 int piece_read (const uint8_t *data, size_t size, payload_t *second, piece_t *ret_piece);
+/*  Reads only header and head, and does not check whether they fit. */
+int piece_read_first (const uint8_t *data, size_t size, piece_t *ret_piece);

@@ -20,6 +20,7 @@ typedef struct {
 /*  All zero: closed. */
 typedef struct {
     bool open;
+    bool preferred; /* while it works, the first flow gets no pieces */
     bool blocked; /* its socket has refused a piece; until the next step */
     bool late;    /* nothing has arrived for so long that other flows must send its pieces */
     ARRAY (flight_t) flights; /* in the order of sending */

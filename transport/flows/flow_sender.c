@@ -147,12 +147,14 @@ static size_t choose_flow (const flow_sender_t *self)
 {
     size_t best = NO_SLOT, working = 0;
     double best_fill = 0;
+    bool spares_first = false;
     for (size_t slot = FLOWS_MAX; slot-- > 0 && self->in_flight < self->window;) {
         const flow_load_t *flow = &self->flows[slot];
-        if (!flow->open || flow->late || (slot == 0 && self->far && working >= ENOUGH_FLOWS))
+        if (!flow->open || flow->late || (slot == 0 && spares_first))
             continue;
         /*  A flow that has ended unnoticed takes nothing, so it never becomes late. */
         working += !flow->blocked || flow->flights.count;
+        spares_first |= flow->preferred || (self->far && working >= ENOUGH_FLOWS);
         uint64_t window = window_of (self, flow);
         double fill = (double)(flow->bytes + FLOW_UNIT) / (double)window;
         if (!flow->blocked && flow->bytes < window && flow->flights.count < FLIGHTS_MAX &&

@@ -96,6 +96,12 @@ void flows_open (flows_t *self, uint64_t flow, int64_t now_us)
     flow_sender_open (&self->sender, flow_slot (flow), now_us);
 }
 
+void flows_prefer (flows_t *self, size_t slot)
+{
+    assert (slot && self->sender.flows[slot].open);
+    self->sender.flows[slot].preferred = true;
+}
+
 void flows_close (flows_t *self, size_t slot)
 {
     assert (slot);

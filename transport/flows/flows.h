@@ -61,6 +61,8 @@ void flows_destroy (flows_t **self_p);
 bool flows_may_open (const flows_t *self, uint64_t flow);
 /*  Adds such a flow. Its slot must be free. */
 void flows_open (flows_t *self, uint64_t flow, int64_t now_us);
+/*  Says that an open flow is much cheaper than the first one. The owner must notice its end. */
+void flows_prefer (flows_t *self, size_t slot);
 /*  Removes a further flow. Others send again what it held. */
 void flows_close (flows_t *self, size_t slot);
 /*  Returns whether the owner should close a flow, because it carries nothing. */

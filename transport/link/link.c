@@ -332,6 +332,8 @@ static void start_metrics (link_t *self)
     self->metrics.refused = counter (self, failures, failures_help, "reason", "refused");
     self->metrics.failed = counter (self, failures, failures_help, "reason", "handshake");
     self->metrics.exceeded = counter (self, exceeded, exceeded_help, NULL, NULL);
+    self->metrics.tls_bytes = counter (self, "nexus_link_tls_bytes_total",
+                                       "Bytes of tensors that have come on TLS flows.", NULL, NULL);
     self->metrics.repeated =
         counter (self, "nexus_link_repeated_bytes_total",
                  "Bytes that were sent again, because their flow was slow or lost.", NULL, NULL);
@@ -413,6 +415,10 @@ static int link_start (void *state, context_t *ctx, const void *args, nexus_erro
         keys_stop (self);
         return -1;
     }
+    if (config->data && tls_flows_are_enabled ())
+        self->tls = tls_pool_new (link_socket_threads (&self->profile));
+    if (self->tls)
+        context_poll (ctx, NULL, tls_pool_fd (self->tls), POLLIN, pieces_receive_tls);
     context_after (ctx, MS_TO_NS (TICK_MS), TIMER_TICK);
     context_after (ctx, MS_TO_NS (STEP_MS), TIMER_STEP);
     return 0;
@@ -434,6 +440,9 @@ static void link_stop (void *state, context_t *ctx)
         peer_forget (self, peer);
     }
     bundles_end_turn (self);
+    if (self->tls)
+        context_poll (ctx, NULL, tls_pool_fd (self->tls), 0, NULL);
+    tls_pool_destroy (&self->tls);
     array_free (&self->bundles);
     array_free (&self->due_bundles);
     array_free (&self->subscribers);

@@ -41,7 +41,7 @@ static void read_dialled (link_t *self, peer_t *peer)
     }
     receive_client (self, self->ctx, peer->dial->socket.socket, -1, POLLIN);
     for (size_t slot = 1; bundle && slot < FLOWS_MAX; slot++)
-        if (bundle->slots[slot].open)
+        if (bundle->slots[slot].open && bundle->slots[slot].way)
             receive_flow (self, self->ctx, bundle->slots[slot].way->socket.socket, -1, POLLIN);
 }
 
@@ -49,6 +49,8 @@ static void read_all (link_t *self)
 {
     if (self->server.socket)
         receive_server (self, self->ctx, self->server.socket, -1, POLLIN);
+    if (self->tls)
+        pieces_receive_tls (self, self->ctx, NULL, tls_pool_fd (self->tls), POLLIN);
     accept_read_events (self);
     for (peer_t *peer = self->peers; peer; peer = peer->next)
         if (peer->out.open)

@@ -2,11 +2,13 @@
 
 #include "transport/descriptors.h"
 #include "transport/link/link_dial.h"
+#include "transport/origin.h"
 #include "transport/pace/pace_socket.h"
 
 #include <sys/socket.h>
 
 enum { GUESSED_ROUND_TRIP_US = 100000 }; /* until the first probe returns */
+enum { TLS_RETRY_MS = 2000, TLS_RETRY_DOUBLINGS = 8 };
 
 /*  ---- sending ---------------------------------------------------------------- */
 
@@ -22,6 +24,16 @@ static int send_frame (bundle_t *bundle, size_t slot, const second_part_t *secon
                                   slot ? flow->route : bundle->connection->route, second);
 }
 
+static void send_in_tls (tls_flow_t *flow, const second_part_t *part)
+{
+    tls_transfer_t transfer = {(uint8_t *)part->bytes.data, part->bytes.size, NULL, NULL};
+    transfer.owner =
+        part->owner ? payload_retain (part->owner) : payload_alloc (transfer.size, &transfer.data);
+    if (!part->owner)
+        memcpy (transfer.data, part->bytes.data, transfer.size);
+    tls_flow_send (flow, transfer);
+}
+
 /*  Over a distance the bytes are copied. Else a stalled flow would hold the payload, and with it its
     sender, long after another flow has delivered the piece. */
 static bool send_piece (void *owner, size_t slot, piece_t *piece)
@@ -29,10 +41,16 @@ static bool send_piece (void *owner, size_t slot, piece_t *piece)
     bundle_t *bundle = owner;
     buffer_t *frame = &bundle->link->frame;
     second_part_t second = {piece->payload, bundle->connection->flows.far ? NULL : piece->owner};
+    tls_flow_t *tls = bundle->slots[slot].tls;
+    piece->header.tls_flow = tls ? bundle->slots[slot].number : 0;
+    piece->header.tls_size = tls ? piece->payload.size : 0;
     buffer_clear (frame);
     piece_write (frame, piece);
-    if (frame->failed || send_frame (bundle, slot, piece->payload.size ? &second : NULL) == -1)
+    if (frame->failed ||
+        send_frame (bundle, tls ? 0 : slot, piece->payload.size && !tls ? &second : NULL) == -1)
         return false;
+    if (piece->header.tls_size)
+        send_in_tls (tls, &second);
     bundle->bytes += slot ? frame->size + piece->payload.size : 0;
     return true;
 }
@@ -47,7 +65,8 @@ static bool send_ack (void *owner, const flow_ack_t *ack)
 int bundle_greet (bundle_t *bundle, size_t slot)
 {
     flow_open_t open = {.connection = bundle->connection->flows.id,
-                        .flow = bundle->slots[slot].number};
+                        .flow = bundle->slots[slot].number,
+                        .tls_key = bundle->slots[slot].tls_key};
     connection_pack_record (bundle->link, &flow_open_record, &open);
     return send_frame (bundle, slot, NULL);
 }
@@ -104,6 +123,8 @@ void bundle_open_flow (bundle_t *bundle, size_t slot, int fd)
     link_t *self = bundle->link;
     bundle->slots[slot].open = true;
     flows_open (bundle->flows, bundle->slots[slot].number, link_now_us ());
+    if (bundle->slots[slot].tls)
+        flows_prefer (bundle->flows, slot);
     channel_watch (self, bundle->peer, fd);
     metric_add (self->metrics.flows, 1);
     bundle_touch (bundle);
@@ -111,6 +132,10 @@ void bundle_open_flow (bundle_t *bundle, size_t slot, int fd)
 
 static void close_socket (link_t *self, link_flow_t *flow)
 {
+    if (flow->tls) {
+        tls_flow_destroy (&flow->tls);
+        return;
+    }
     if (!flow->way) {
         if (pace_socket_id (flow->fd) == flow->cookie)
             shutdown (flow->fd, SHUT_RDWR);
@@ -126,6 +151,18 @@ static void close_socket (link_t *self, link_flow_t *flow)
     free (flow->way);
 }
 
+/*  Meanwhile CurveZMQ flows do the work. Flows that end together count as one failure. */
+static void rest_tls (bundle_t *bundle)
+{
+    const int64_t now_ms = NS_TO_MS (context_now (bundle->link->ctx));
+    if (now_ms < bundle->tls_retry_ms)
+        return;
+    if (now_ms - bundle->tls_retry_ms > TLS_RETRY_MS << TLS_RETRY_DOUBLINGS)
+        bundle->tls_failures = 0;
+    bundle->tls_retry_ms = now_ms + (TLS_RETRY_MS << bundle->tls_failures);
+    bundle->tls_failures += bundle->tls_failures < TLS_RETRY_DOUBLINGS;
+}
+
 void bundle_close_flow (bundle_t *bundle, size_t slot)
 {
     link_flow_t *flow = &bundle->slots[slot];
@@ -136,9 +173,42 @@ void bundle_close_flow (bundle_t *bundle, size_t slot)
         metric_add (bundle->link->metrics.flows, -1);
         bundle_touch (bundle);
     }
+    if (!record_key_is_zero (&flow->tls_key))
+        rest_tls (bundle);
     close_socket (bundle->link, flow);
     *flow = (link_flow_t){0};
     bundle->used--;
+}
+
+/*  If the flow has just ended, libzmq's descriptor may belong to another socket. */
+static tls_flow_t *new_tls (const bundle_t *bundle, int fd, const record_key_t *key, bool is_caller)
+{
+    origin_t own, first;
+    return bundle->link->tls && !record_key_is_zero (key) && origin_of (fd, &own) &&
+                   origin_of (bundle->connection->fd, &first) &&
+                   memcmp (own.address, first.address, sizeof own.address) == 0
+               ? tls_flow_new (bundle->link->tls, fd, key, is_caller)
+               : NULL;
+}
+
+void bundle_take_answer (bundle_t *bundle, size_t slot, const flow_open_t *open)
+{
+    link_flow_t *flow = &bundle->slots[slot];
+    if (record_key_is_zero (&open->tls_key)) {
+        if (!record_key_is_zero (&flow->tls_key))
+            bundle->tls_retry_ms = INT64_MAX;
+        bundle_open_flow (bundle, slot, flow->way->socket.fd);
+        return;
+    }
+    tls_flow_t *tls = new_tls (bundle, flow->way->socket.fd, &flow->tls_key, true);
+    if (!tls) {
+        bundle_close_flow (bundle, slot);
+        return;
+    }
+    close_socket (bundle->link, flow);
+    flow->way = NULL;
+    flow->tls = tls;
+    flow->fd = tls_flow_fd (tls);
 }
 
 void bundle_accept (link_t *self, peer_t *peer, const connection_t *from, const flow_open_t *open)
@@ -157,19 +227,26 @@ void bundle_accept (link_t *self, peer_t *peer, const connection_t *from, const 
         (link_flow_t){.number = open->flow, .fd = from->fd, .cookie = pace_socket_id (from->fd)};
     memcpy (flow->route, from->route, ROUTE_SIZE);
     bundle->used++;
+    flow->tls = new_tls (bundle, from->fd, &open->tls_key, false);
+    if (flow->tls) {
+        flow->tls_key = open->tls_key;
+        flow->fd = tls_flow_fd (flow->tls);
+    }
     if (bundle_greet (bundle, slot) == -1) {
         bundle_close_flow (bundle, slot);
         return;
     }
     link_budget_share (self->budget, from->fd, peer->in.fd);
     link_anonymous_remove (self->anonymous, from->fd);
-    bundle_open_flow (bundle, slot, from->fd);
+    if (!flow->tls)
+        bundle_open_flow (bundle, slot, from->fd);
 }
 
 size_t bundle_find_route (const bundle_t *bundle, const uint8_t route[ROUTE_SIZE])
 {
     for (size_t slot = 1; bundle && slot < FLOWS_MAX; slot++)
-        if (bundle->slots[slot].open && memcmp (bundle->slots[slot].route, route, ROUTE_SIZE) == 0)
+        if (bundle->slots[slot].open && !bundle->slots[slot].tls &&
+            memcmp (bundle->slots[slot].route, route, ROUTE_SIZE) == 0)
             return slot;
     return 0;
 }
@@ -186,7 +263,7 @@ void bundles_note_end (link_t *self, int fd)
     for (size_t i = 0; i < self->bundles.count; i++) {
         bundle_t *bundle = self->bundles.items[i];
         for (size_t slot = 1; bundle->used && slot < FLOWS_MAX; slot++)
-            if (bundle->slots[slot].open && !bundle->slots[slot].way &&
+            if (bundle->slots[slot].open && !bundle->slots[slot].way && !bundle->slots[slot].tls &&
                 bundle->slots[slot].fd == fd)
                 bundle_close_flow (bundle, slot);
     }

@@ -5,12 +5,14 @@
 
     link_flows.c       the bundle: sends on its flows, accepts and closes them
     link_flows_dial.c  opens as many as are wanted, by the way of the connection
+    link_pieces.c      receives on them
     link_drain.c       waits for what is on its way before the connection closes
 */
 #pragma once
 
 #include "runtime/clock.h"
 #include "transport/flows/flows.h"
+#include "transport/flows/tls_flow.h"
 #include "transport/link/link_private.h"
 
 typedef struct {
@@ -21,6 +23,9 @@ typedef struct {
     uint8_t route[ROUTE_SIZE];
     int fd;
     uint64_t cookie; /* of the socket: libzmq may have closed the descriptor */
+    record_key_t tls_key; /* of its flow_open */
+    tls_flow_t *tls;      /* or NULL; it replaces way and route, and has fd */
+    uint64_t expected;    /* memory for its pieces that are on their way */
 } link_flow_t;
 
 struct link_bundle {
@@ -33,9 +38,14 @@ struct link_bundle {
     bool due;                     /* it is in the link's list of bundles to flush */
     uint64_t bytes;               /* of pieces on further flows, in both directions */
     uint64_t repeated;            /* bytes, as far as the metric has them */
+    int64_t tls_retry_ms;         /* no TLS flow is dialled before that */
+    unsigned tls_failures;        /* lately */
 
     /* link_flows_dial.c */
     uint64_t dials;
+    uint64_t sampled_bytes;
+    int64_t sampled_ms;
+    bool is_fast; /* although it is far */
     unsigned failures; /* lately */
     int64_t retry_ms;  /* no flow is dialled before that */
 };
@@ -78,6 +88,8 @@ void bundle_finish (connection_t *connection);
 /*  Uses a flow for which both ends have sent flow_open. */
 void bundle_open_flow (bundle_t *bundle, size_t slot, int fd);
 void bundle_close_flow (bundle_t *bundle, size_t slot);
+/*  Takes the answer to the flow_open of a dialled flow. */
+void bundle_take_answer (bundle_t *bundle, size_t slot, const flow_open_t *open);
 /*  Sends flow_open. Returns -1 on failure. */
 int bundle_greet (bundle_t *bundle, size_t slot);
 /*  Adds a flow that the peer has dialled, or ends it. */
@@ -104,6 +116,15 @@ void flows_dial_step (link_t *self, dial_t *dial);
 bool flows_dial_take_reply (link_t *self, dial_t *dial, const message_t *reply);
 /*  Returns the bundle with this socket or monitor of a dialled flow, or NULL. */
 bundle_t *flows_dial_find (link_t *self, const void *socket, size_t *ret_slot);
+
+/*  ---- link_pieces.c -------------------------------------------------------- */
+
+/*  Takes a flow_piece that has come on the flow in this slot. bulk may be NULL. */
+void pieces_receive (link_t *self, peer_t *peer, connection_t *connection, size_t slot,
+                     zmq_msg_t *head, zmq_msg_t *bulk);
+poll_fn pieces_receive_tls; /* for tls_pool_fd */
+/*  Pieces that are missing would hold up all later frames, so a wrong one ends the connection. */
+void pieces_end_connection (link_t *self, peer_t *peer, connection_t *connection);
 
 /*  ---- link_drain.c --------------------------------------------------------- */
 

@@ -5,10 +5,14 @@
 #include "transport/origin.h"
 #include "transport/tcp_state.h"
 
+#include <sodium.h>
+
 enum {
     NEAR_FLOWS_MAX = 16,
     NEAR_STEP_BYTES = 512 << 10, /* with less in a step, one thread can encrypt it all */
     NEAR_IDLE_MS = 600000,
+    FAST_BYTES_PER_MS = 100000, /* over a distance, the cipher begins to count */
+    SAMPLE_MS = 1000,
     RETRY_MS = 1000,
     RETRY_DOUBLINGS = 6,
     FORGIVEN_MS = 30000 /* without a failure */
@@ -53,12 +57,31 @@ static bool is_loaded (link_t *self, dial_t *dial)
     return now_ms < load->until_ms;
 }
 
+static bool wants_tls (link_t *self, const connection_t *connection)
+{
+    const bundle_t *bundle = connection->bundle;
+    return self->tls && (!bundle || link_now_ms (self) >= bundle->tls_retry_ms) &&
+           (!connection->flows.far || (bundle && bundle->is_fast));
+}
+
+static void measure_rate (bundle_t *bundle, int64_t now_ms)
+{
+    const uint64_t elapsed_ms = (uint64_t)(now_ms - bundle->sampled_ms);
+    if (elapsed_ms < SAMPLE_MS)
+        return;
+    bundle->is_fast |= (bundle->bytes - bundle->sampled_bytes) / elapsed_ms >= FAST_BYTES_PER_MS;
+    bundle->sampled_bytes = bundle->bytes;
+    bundle->sampled_ms = now_ms;
+}
+
 /*  The accepting side cannot choose the thread of a flow, so twice as many spread better there. */
 static size_t count_near (link_t *self, dial_t *dial)
 {
     size_t own = link_socket_threads (&self->profile), peer = dial->connection->flows.threads;
     size_t threads = own < peer ? own : peer, count = threads > 2 ? 2 * threads : threads;
-    if (threads < 2 || !is_loaded (self, dial))
+    if (wants_tls (self, dial->connection)) /* the first flow then has no tensors */
+        count = 1 + threads;
+    if (count < 2 || !is_loaded (self, dial))
         return 1;
     return count < NEAR_FLOWS_MAX ? count : NEAR_FLOWS_MAX;
 }
@@ -129,11 +152,14 @@ static void follow_attempt (link_t *self, bundle_t *bundle, size_t slot, attempt
 static void dial_flow (link_t *self, dial_t *dial, bundle_t *bundle, size_t slot)
 {
     way_t *way = memory_new (sizeof *way);
-    *way = dial->dialer.way.kind == WAY_DETOUR ? way_make (WAY_DETOUR, dial->directory.flow_detour, NULL)
-                                        : (way_t){.name = dial->dialer.way, .socket.fd = -1};
+    *way = dial->dialer.way.kind == WAY_DETOUR
+               ? way_make (WAY_DETOUR, dial->directory.flow_detour, NULL)
+               : (way_t){.name = dial->dialer.way, .socket.fd = -1};
     way->flow = (unsigned)slot;
     bundle->slots[slot] = (link_flow_t){.number = bundle->dials++ * FLOWS_MAX + slot, .way = way};
     bundle->used++;
+    if (wants_tls (self, bundle->connection))
+        randombytes_buf (&bundle->slots[slot].tls_key, sizeof (record_key_t));
     follow_attempt (self, bundle, slot, attempt_start (self, dial, way));
 }
 
@@ -143,7 +169,8 @@ static void dial_flow (link_t *self, dial_t *dial, bundle_t *bundle, size_t slot
 static bool may_dial (link_t *self, const dial_t *dial, const bundle_t *bundle)
 {
     return link_now_ms (self) >= bundle->retry_ms && !dial->dialer.stalled &&
-           (dial->connection->flows.far || bundle_count (dial->connection) > bundle->used) &&
+           (dial->connection->flows.far || wants_tls (self, dial->connection) ||
+            bundle_count (dial->connection) > bundle->used) &&
            descriptors_have_spare ();
 }
 
@@ -156,9 +183,14 @@ void flows_dial_step (link_t *self, dial_t *dial)
     if (wanted <= 1 && !(connection->bundle && connection->bundle->used))
         return;
     bundle_t *bundle = bundle_upsert (self, dial->peer, connection);
+    if (dial->dialer.way.kind == WAY_DIRECT)
+        measure_rate (bundle, link_now_ms (self));
     for (size_t slot = 1; slot < FLOWS_MAX; slot++) {
         const link_flow_t *flow = &bundle->slots[slot];
-        if (slot >= wanted)
+        /*  TLS replaces one flow after the other. */
+        const bool is_outdated = flow->open && !flow->tls && wants_tls (self, connection) &&
+                                 bundle_count (connection) >= wanted;
+        if (slot >= wanted || is_outdated)
             bundle_close_flow (bundle, slot);
         else if (!flow->number && may_dial (self, dial, bundle))
             dial_flow (self, dial, bundle, slot);

@@ -246,7 +246,7 @@ struct link_state {
     struct {
         metric_t *messages_in, *messages_out, *bytes_in, *bytes_out, *frames_in, *frames_out;
         metric_t *peers, *connections, *refused, *failed, *exceeded, *dropped[DROPS];
-        metric_t *flows, *repeated;
+        metric_t *flows, *repeated, *tls_bytes;
     } metrics;
     struct {
         poll_fn *server, *server_events, *client, *client_events, *attempt_events, *flow;
@@ -290,6 +290,7 @@ struct link_state {
 
     /* link_flows.c */
     ARRAY (bundle_t *) bundles, due_bundles;
+    struct tls_pool *tls; /* NULL: it has no TLS flows */
 
     cut_t cut; /* link_cut.c */
 

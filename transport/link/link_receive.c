@@ -184,31 +184,6 @@ static void read_piece (link_t *self, peer_t *peer, const link_envelope_t *envel
 
 /*  ---- flows -------------------------------------------------------------------------- */
 
-/*  Pieces that are missing would hold up all later frames, so the connection cannot go on. */
-static void end_broken_flows (link_t *self, peer_t *peer, connection_t *connection)
-{
-    link_drop (self, peer, DROP_MALFORMED, "invalid piece or acknowledgement of a flow");
-    shutdown (connection->fd, SHUT_RDWR); /* libzmq then reports the end of the connection */
-    peer_close_connection (self, peer, connection);
-}
-
-static void read_flow_piece (link_t *self, peer_t *peer, connection_t *connection, size_t slot,
-                             zmq_msg_t *head, zmq_msg_t *bulk)
-{
-    bundle_t *bundle = bundle_upsert (self, peer, connection);
-    payload_t *payload = bulk ? deliver_take_payload (bulk) : NULL;
-    piece_t piece;
-    if (!bundle || piece_read (zmq_msg_data (head), zmq_msg_size (head), payload, &piece) == -1 ||
-        flows_receive (bundle->flows, slot, &piece, connection->received, link_now_us ()) == -1)
-        end_broken_flows (self, peer, connection);
-    else {
-        bundle->bytes += slot ? zmq_msg_size (head) + piece.payload.size : 0;
-        bundle_touch (bundle);
-        deliver_joined (self, peer, connection);
-    }
-    payload_release (&payload);
-}
-
 static void read_flow_ack (link_t *self, peer_t *peer, connection_t *connection,
                            const link_envelope_t *envelope)
 {
@@ -219,7 +194,7 @@ static void read_flow_ack (link_t *self, peer_t *peer, connection_t *connection,
     arena_init (&arena, sizeof memory, memory, sizeof memory);
     if (!bundle || decode_internal (&flow_ack_record, envelope, &arena, &ack) == -1 ||
         flows_receive_ack (bundle->flows, &ack, link_now_us ()) == -1)
-        end_broken_flows (self, peer, connection);
+        pieces_end_connection (self, peer, connection);
     else
         bundle_touch (bundle);
     arena_reset (&arena);
@@ -417,7 +392,7 @@ static void server_frame (link_t *self, peer_t *peer, parts_t *parts)
     else if (kind == FRAME_PIECE) {
         size_t slot = current ? 0 : bundle_find_route (peer->in.bundle, route);
         if (current || slot) /* else its flow has ended, and the peer sends the piece again */
-            read_flow_piece (self, peer, &peer->in, slot, head, bulk);
+            pieces_receive (self, peer, &peer->in, slot, head, bulk);
     } else if (peer->entry.role == ROLE_JOINER) {
         send_note_joiner (self, peer, frame_of (head), route);
         deliver_plain (self, peer, &peer->in, head, bulk);
@@ -539,7 +514,7 @@ static void client_message (link_t *self, peer_t *peer, parts_t *parts)
     else if (!peer->out.open)
         link_drop (self, peer, DROP_NO_HELLO, "no hello yet");
     else if (kind == FRAME_PIECE)
-        read_flow_piece (self, peer, &peer->out, 0, head, bulk);
+        pieces_receive (self, peer, &peer->out, 0, head, bulk);
     else
         deliver_plain (self, peer, &peer->out, head, bulk);
 }
@@ -614,11 +589,11 @@ static void flow_message (link_t *self, bundle_t *bundle, size_t slot, parts_t *
     if (!is_dialled_key_permitted (self, bundle->peer))
         link_drop (self, bundle->peer, DROP_REVOKED, "");
     else if (flow->open && !parts->excess)
-        read_flow_piece (self, bundle->peer, bundle->connection, slot, head, bulk);
+        pieces_receive (self, bundle->peer, bundle->connection, slot, head, bulk);
     else if (!flow->open && read_flow_open (head, &open) && open.flow == flow->number)
-        bundle_open_flow (bundle, slot, flow->way->socket.fd);
+        bundle_take_answer (bundle, slot, &open);
     else
-        end_broken_flows (self, bundle->peer, bundle->connection);
+        pieces_end_connection (self, bundle->peer, bundle->connection);
 }
 
 void receive_flow (void *state, context_t *ctx, void *socket, int fd, short events)
@@ -629,8 +604,8 @@ void receive_flow (void *state, context_t *ctx, void *socket, int fd, short even
     bundle_t *bundle = flows_dial_find (self, socket, &slot);
     for (int i = 0; i < BATCH_FRAMES && bytes < BATCH_BYTES; i++) {
         parts_t parts;
-        /*  A message may end the connection. */
-        if (!bundle || !bundle->connection ||
+        /*  A message may end the connection, or the socket. */
+        if (!bundle || !bundle->connection || !bundle->slots[slot].way ||
             !read_parts (&parts, &bundle->slots[slot].way->socket, false))
             return;
         bytes += bytes_of (&parts);

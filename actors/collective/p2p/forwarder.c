@@ -162,12 +162,28 @@ static bool has_room (receiver_t *receiver)
                                 memory_ring_has_room (receiver->ring)));
 }
 
+payload_t *forwarder_allocate (void *memory, uint16_t kind, record_bytes_t body, size_t size,
+                               uint8_t **ret_data)
+{
+    if (kind != parcel_record.id || size <= MEMORY_RING_SHORT_MAX || size > PARCEL_DATA_MAX)
+        return NULL;
+    message_t *message = message_decode (&parcel_record, body.data, body.size, NULL);
+    const parcel_t *parcel = message ? message->body : NULL;
+    payload_t *data = parcel ? shared_memory_alloc (memory, parcel->job_id, size, ret_data) : NULL;
+    message_release (&message);
+    return data;
+}
+
 static void copy_long_data (const forwarder_t *self, const receiver_t *receiver, item_t *item)
 {
     const payload_t *data = item->message->payload;
     uint8_t *bytes;
     if (item->copy || !receiver->ring || !data || data->size <= MEMORY_RING_SHORT_MAX)
         return;
+    if (find_place (self, receiver, data)) {
+        item->copy = payload_retain (item->message->payload);
+        return;
+    }
     item->copy = shared_memory_alloc (self->args->memory, receiver->job_id, data->size, &bytes);
     if (item->copy)
         memcpy (bytes, data->data, data->size);

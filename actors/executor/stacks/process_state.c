@@ -29,7 +29,8 @@ static const char *read_proc (pid_t pid, pid_t thread, const char *file, char te
 
 process_stat_t process_stat_parse (const char *text)
 {
-    static const char *const libnexus[] = {"(ZMQbg/", "(link)", "(data)", "(contributor)"};
+    static const char *const libnexus[] = {"(ZMQbg/", "(nexus/tls)", "(link)", "(data)",
+                                           "(contributor)"};
     const char *name = strchr (text, '('), *at = strrchr (text, ')');
     uint64_t fields[23] = {0}; /* numbered as in proc(5) */
     if (!name || !at || strnlen (at, 3) < 3)

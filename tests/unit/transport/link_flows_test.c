@@ -5,6 +5,7 @@
 */
 #include "tests/unit/link_node.h"
 #include "transport/bridge.h"
+#include "transport/flows/tls_flow.h"
 #include "transport/paths/path.h"
 
 #include <arpa/inet.h>
@@ -161,6 +162,9 @@ static zactor_t *start_sink (node_t *node)
     return host;
 }
 
+static bool peer_lacks_tls;
+static char setting[] = "NEXUS_TLS_FLOWS=1";
+
 static void connect_nodes (bool far, int io_threads)
 {
     memset (&to_peer, 0, sizeof to_peer);
@@ -173,7 +177,10 @@ static void connect_nodes (bool far, int io_threads)
     if (far)
         caller.link_config.directory = address_local ("paths", 0);
     node_trust (&peer, &caller, ROLE_TASK);
+    setting[sizeof setting - 2] = peer_lacks_tls ? '0' : '1';
     node_start (&peer);
+    setting[sizeof setting - 2] = '1';
+    peer_lacks_tls = false;
     node_start (&caller);
     start_relay ();
     hosts[0] = node_host (&caller, &directory_behaviour, "paths", NULL);
@@ -240,6 +247,29 @@ static double repeated_by (node_t *node)
 {
     return metric_value (metrics_counter (runtime_metrics (node->runtime),
                                           "nexus_link_repeated_bytes_total", "", "link=\"lane\""));
+}
+
+static double tls_bytes_of (node_t *node)
+{
+    return metric_value (metrics_counter (runtime_metrics (node->runtime),
+                                          "nexus_link_tls_bytes_total", "", "link=\"lane\""));
+}
+
+/*  Waits for an exchange whose tensors take TLS flows in both directions. */
+static void exchange_until_tls (void)
+{
+    if (!tls_flows_are_enabled ())
+        skip ();
+    for (int64_t until_ms = test_now_ms () + WAIT_MS;;) {
+        const double before = tls_bytes_of (&caller) + tls_bytes_of (&peer);
+        double large = 0;
+        for (uint64_t i = to_peer.sent; i < to_peer.sent + BURST; i++)
+            large += i % 3 == 2 ? 0 : (double)size_of_chunk (i);
+        exchange ();
+        if (tls_bytes_of (&caller) + tls_bytes_of (&peer) - before >= 2 * large)
+            return;
+        assert_true (test_now_ms () < until_ms);
+    }
 }
 
 static void expect_flows (int count)
@@ -309,6 +339,7 @@ static void flows_end_with_their_connection_and_return_with_the_next (void **sta
 static void a_near_peer_gets_a_flow_for_each_thread_under_load (void **state)
 {
     (void)state;
+    peer_lacks_tls = true;
     connect_nodes (false, 3);
     int64_t until_ms = test_now_ms () + WAIT_MS;
     while (flows_of (&caller) == 1 && test_now_ms () < until_ms)
@@ -319,6 +350,36 @@ static void a_near_peer_gets_a_flow_for_each_thread_under_load (void **state)
     relay.states[1] = RELAYED_ENDS;
     expect_all_arrived ();
     expect_undisturbed ();
+    assert_true (tls_bytes_of (&caller) + tls_bytes_of (&peer) < 1);
+}
+
+static void tls_flows_that_stall_or_end_lose_nothing_and_return (void **state)
+{
+    (void)state;
+    connect_nodes (false, 3);
+    exchange_until_tls ();
+    expect_flows (3);
+    for (int i = 1; i < relay.accepted; i++)
+        relay.states[i] = RELAYED_STALLS;
+    exchange ();
+    send_chunks (&to_peer, BURST);
+    send_chunks (&to_caller, BURST);
+    for (int i = 1; i < relay.accepted; i++)
+        relay.states[i] = RELAYED_ENDS;
+    expect_all_arrived ();
+    exchange_until_tls ();
+    expect_undisturbed ();
+}
+
+static void tls_flows_end_with_a_revoked_key (void **state)
+{
+    (void)state;
+    connect_nodes (false, 2);
+    exchange_until_tls ();
+    keyring_forget (peer.keyring, peer.lane_config.domain, &caller.pair.public_key);
+    send_chunks (&to_peer, BURST);
+    expect_flows (1);
+    assert_int_equal (to_peer.arrived, to_peer.sent - BURST);
 }
 
 static void hang_up (void)
@@ -378,6 +439,16 @@ static void a_caller_that_stops_loses_no_pieces (void **state)
     expect_all_arrived ();
 }
 
+static void a_caller_that_stops_loses_nothing_in_tls (void **state)
+{
+    (void)state;
+    connect_nodes (false, 2);
+    exchange_until_tls ();
+    send_chunks (&to_peer, BURST / 2);
+    stop_lane (&caller);
+    expect_all_arrived ();
+}
+
 static void a_called_lane_that_stops_loses_no_plain_frames (void **state)
 {
     (void)state;
@@ -408,6 +479,9 @@ int main (void)
         cmocka_unit_test_teardown (flows_end_with_their_connection_and_return_with_the_next,
                                    stop_nodes),
         cmocka_unit_test_teardown (a_near_peer_gets_a_flow_for_each_thread_under_load, stop_nodes),
+        cmocka_unit_test_teardown (tls_flows_that_stall_or_end_lose_nothing_and_return, stop_nodes),
+        cmocka_unit_test_teardown (tls_flows_end_with_a_revoked_key, stop_nodes),
+        cmocka_unit_test_teardown (a_caller_that_stops_loses_nothing_in_tls, stop_nodes),
         cmocka_unit_test_teardown (a_hangup_loses_nothing_even_beyond_the_window, stop_nodes),
         cmocka_unit_test_teardown (a_dial_during_a_hangup_keeps_the_connection, stop_nodes),
         cmocka_unit_test_teardown (a_caller_that_stops_loses_no_pieces, stop_nodes),
@@ -416,5 +490,6 @@ int main (void)
     };
     for (size_t i = 0; i < sizeof noise; i++)
         noise[i] = (uint8_t)(i * 2654435761U >> 13);
+    putenv (setting);
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
