@@ -2,6 +2,7 @@
 #include "actors/executor/cpu_usage.h"
 
 #include "actors/executor/kernel_file.h"
+#include "actors/executor/stacks/process_state.h"
 
 #include <fcntl.h>
 #include <math.h>
@@ -10,21 +11,13 @@
 
 enum { TRIES = 3, SPAN_MIN_NS = 500000000 /* the kernel counts in steps of 10 ms */ };
 
-/*  Returns the sum of the words first to last, which count from 0 and are clock ticks, in seconds. */
-static double sum_ticks (const char *text, int first, int last)
+static double to_seconds (uint64_t ticks)
 {
-    double ticks = 0;
-    for (int i = 0; i <= last; i++) {
-        ticks += i >= first ? (double)strtoull (text, NULL, 10) : 0;
-        text += strcspn (text, " ");
-        text += strspn (text, " ");
-    }
-    return ticks / (double)sysconf (_SC_CLK_TCK);
+    return (double)ticks / (double)sysconf (_SC_CLK_TCK);
 }
 
 static double sum_processes (const process_list_t *list, pid_t shim)
 {
-    enum { UTIME = 12, CSTIME = 15 }; /* proc_pid_stat(5), counted from the end of the name */
     double seconds = 0;
     for (size_t i = 0; i < list->all.count; i++) {
         char path[32];
@@ -32,10 +25,11 @@ static double sum_processes (const process_list_t *list, pid_t shim)
         if (list->all.items[i].top != shim)
             continue;
         (void)snprintf (path, sizeof (path), "/proc/%d/stat", (int)list->all.items[i].pid);
-        const char *rest = kernel_file_read (AT_FDCWD, path, text) ? strrchr (text, ')') : NULL;
-        if (!rest)
+        kernel_file_read (AT_FDCWD, path, text);
+        const process_stat_t stat = process_stat_parse (text);
+        if (!stat.state)
             return -1;
-        seconds += sum_ticks (rest, UTIME, CSTIME);
+        seconds += to_seconds (stat.ticks + stat.child_ticks);
     }
     return seconds;
 }
@@ -53,11 +47,16 @@ double cpu_usage_of_task (process_list_t *list, pid_t shim)
 
 double cpu_usage_of_machine (void)
 {
-    enum { USER = 1, SYSTEM = 3, IRQ = 6, SOFTIRQ = 7 }; /* proc_stat(5) */
+    enum { IDLE = 3, IOWAIT, IRQ, SOFTIRQ }; /* proc_stat(5) */
     char text[KERNEL_FILE_MAX];
-    return kernel_file_read (AT_FDCWD, "/proc/stat", text)
-               ? sum_ticks (text, USER, SYSTEM) + sum_ticks (text, IRQ, SOFTIRQ)
-               : -1;
+    uint64_t busy = 0;
+    kernel_file_read (AT_FDCWD, "/proc/stat", text);
+    char *at = (char *)kernel_file_find (text, "cpu ");
+    for (int i = 0; at && i <= SOFTIRQ; i++) {
+        const uint64_t ticks = strtoull (at, &at, 10);
+        busy += i == IDLE || i == IOWAIT ? 0 : ticks;
+    }
+    return at ? to_seconds (busy) : -1;
 }
 
 double cpu_meter_advance (cpu_meter_t *self, double seconds, int64_t now_ns)
