@@ -29,6 +29,7 @@ SYSTEMS = {
     "aggregators": System("Nexus, aggregators", "nexus_rank ordinary"),
     "registered": System("Nexus, registered", "nexus_rank registered"),
     "update": System("Nexus, update", "nexus_rank update"),
+    "tls": System("bare TLS", "tls_rank"),
     "zmq": System("bare CurveZMQ", "zmq_rank"),
     "torch-gloo": System("gloo, PyTorch", "torch_rank gloo"),
     "gloo": System("gloo", "gloo_rank"),
@@ -175,11 +176,11 @@ def is_heavy(ranks: int, size: int) -> bool:
 # ---- sections
 
 def measure_workers(bench: Bench) -> None:
-    names = ["torch", "communicator", "aggregators", "zmq", "torch-gloo"]
+    names = ["torch", "communicator", "aggregators", "tls", "zmq", "torch-gloo"]
     cases = bench.choose_cases({2: [4, 100 * MB, GB], 8: [4, 100 * MB]}, 64)
     with cluster(next(bench.folders), workers=2, cpu=32):
         bench.measure(names, cases)
-    bench.print_tables("Two workers", names, cases, "zmq", "torch-gloo")
+    bench.print_tables("Two workers", names, cases, "tls", "torch-gloo")
 
 
 def measure_machine(bench: Bench) -> None:
@@ -205,13 +206,14 @@ def measure_codecs(bench: Bench) -> None:
 
 SECTIONS = {"workers": measure_workers, "machine": measure_machine, "codecs": measure_codecs}
 PROGRAMS = {"links": "links_bench.py", "memory": "ddp_memory_bench.py"}  # sections that are programs of their own
+QUICK_FLAGS = {"links": ["--quick", "--loss", "0", "1", "--only", "nexus", "gloo", "tcp32"], "memory": ["--width", "1024"]}
 
 
 def run_section(section: str, options: argparse.Namespace) -> bool:
     """Returns whether all its systems have worked."""
     if section in PROGRAMS:
         print(flush=True)
-        flags = ["--quick"] if options.quick and section == "links" else []
+        flags = QUICK_FLAGS[section] if options.quick else []
         return subprocess.run([sys.executable, HERE / PROGRAMS[section], *flags], check=False).returncode == 0
     if section == "codecs" and "BENCH_RULES" not in os.environ:
         flags = [word for word in sys.argv[1:] if word not in {*SECTIONS, *PROGRAMS}]
@@ -234,7 +236,7 @@ def parse_options() -> argparse.Namespace:
         with PyTorch; default: /usr/bin/python3.""")
     parser.add_argument("sections", nargs="*", metavar="SECTION", help="""workers: between two workers; machine: on one
         worker; links: over long links with loss; memory: of DDP; codecs: between two sites. Default: all but codecs""")
-    parser.add_argument("--quick", action="store_true", help="one turn, and neither 8 ranks nor 1 GB")
+    parser.add_argument("--quick", action="store_true", help="one turn, neither 8 ranks nor 1 GB, fewer links, a smaller model")
     parser.add_argument("--json", action="store_true", help="a JSON document for each section, except links and memory")
     parser.add_argument("--threads", action="store_true", help="also the processor time of each kind of thread")
     parser.add_argument("--only", metavar="SYSTEMS", type=lambda text: text.split(","), help=", ".join(SYSTEMS))

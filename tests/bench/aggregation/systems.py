@@ -124,7 +124,7 @@ def run_job(cases: list[Case], command: list[str], **fields: object) -> None:
 def commands_of_peer(program: str, command: list[str], how: list[str], case: Case) -> list[list[str]]:
     if program == "mpi_rank":
         return [["mpirun", "--allow-run-as-root", "--oversubscribe", "-n", str(case.ranks), *command]]
-    last = free_ports() if program == "zmq_rank" else how or ["127.0.0.1"]
+    last = free_ports() if program == "zmq_rank" else [] if program == "tls_rank" else how or ["127.0.0.1"]
     commands = []
     for rank in range(case.ranks):
         site = list(SITES)[rank * len(SITES) // case.ranks]

@@ -1,4 +1,4 @@
-/*  zmq_rank - a rank that only moves the bytes, with libzmq and CURVE: the limit between two workers
+/*  zmq_rank - a rank that only moves the bytes, with libzmq and CURVE: the limit without TLS flows
 
         zmq_rank FILE BYTES ROUNDS REPEATS TOLERANCE RANK RANKS PORT PORT
 
