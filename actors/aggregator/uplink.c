@@ -42,11 +42,28 @@ static transfer_t *find_transfer (const uplink_t *self, uint64_t ticket)
     return transfer && transfer->push.ticket == ticket ? transfer : NULL;
 }
 
+static size_t take_slot (uplink_t *self, size_t peer)
+{
+    array_extend (&self->free, peer + 1);
+    uplink_slots_t *slots = &self->free.items[peer];
+    if (slots->count)
+        return slots->items[--slots->count];
+    *array_add (&self->slot_peers) = peer;
+    array_extend (&self->transfers, self->slot_peers.count);
+    return self->slot_peers.count - 1;
+}
+
+/*  Returns the free slots of the peer of a ticket. */
+static uplink_slots_t *find_free_slots (const uplink_t *self, uint64_t ticket)
+{
+    return &self->free.items[self->slot_peers.items[ticket & UINT32_MAX]];
+}
+
 static void remove_transfer (uplink_t *self, transfer_t *transfer)
 {
     size_t slot = (size_t)(transfer->push.ticket & UINT32_MAX);
     self->transfers.items[slot] = NULL;
-    *array_add (&self->free) = slot;
+    uplink_unreserve (self, transfer->push.ticket);
     self->count--;
     self->bytes -= transfer->bytes;
 }
@@ -61,16 +78,18 @@ void uplink_cancel (uplink_t *self, transfer_t *transfer)
 
 void uplink_reserve (uplink_t *self, uint64_t ticket)
 {
-    size_t i = self->free.count;
-    while (i && self->free.items[i - 1] != (ticket & UINT32_MAX))
+    uplink_slots_t *slots = find_free_slots (self, ticket);
+    size_t i = slots->count;
+    while (i && slots->items[i - 1] != (ticket & UINT32_MAX))
         i--;
     assert (i);
-    array_remove (&self->free, i - 1);
+    array_remove (slots, i - 1);
 }
 
 void uplink_unreserve (uplink_t *self, uint64_t ticket)
 {
-    *array_add (&self->free) = (size_t)(ticket & UINT32_MAX);
+    uplink_slots_t *slots = find_free_slots (self, ticket);
+    *array_add (slots) = (size_t)(ticket & UINT32_MAX);
 }
 
 void uplink_free (uplink_t *self)
@@ -79,6 +98,9 @@ void uplink_free (uplink_t *self)
         if (self->transfers.items[i])
             uplink_cancel (self, self->transfers.items[i]);
     array_free (&self->transfers);
+    array_free (&self->slot_peers);
+    for (size_t i = 0; i < self->free.count; i++)
+        array_free (&self->free.items[i]);
     array_free (&self->free);
     array_free (&self->peers);
 }
@@ -159,8 +181,7 @@ static void send_transfer (uplink_t *self, context_t *ctx, transfer_t *transfer)
 
 transfer_t *uplink_start (uplink_t *self, context_t *ctx, const transfer_t *with)
 {
-    size_t slot = self->free.count ? self->free.items[--self->free.count] : self->transfers.count;
-    array_extend (&self->transfers, slot + 1);
+    size_t slot = take_slot (self, with->peer);
     transfer_t *transfer = memory_new (sizeof (*transfer));
     if (!self->tickets) /* late answers to an earlier uplink of this actor must not fit */
         self->tickets = context_random (ctx) & UINT32_MAX;

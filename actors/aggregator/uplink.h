@@ -14,7 +14,8 @@
 
     The lower half of a ticket is the *slot* of its transfer. A shard keeps a result in shared memory
     until a push has the same slot again. So the owner must read such a result in `ended`, before it
-    starts another transfer, or call uplink_reserve.
+    starts another transfer, or call uplink_reserve. A slot stays with its peer: a shard does not see
+    the pushes to other shards, and would keep the old result.
 */
 #pragma once
 
@@ -78,6 +79,8 @@ typedef struct {
     char waiting[300]; /* what it waits for, as it said last */
 } uplink_peer_t;
 
+typedef ARRAY (size_t) uplink_slots_t;
+
 typedef struct {
     const uplink_events_t *events;
     /*  Sends a message of the owner instead of a push in that mode; then load is not used. NULL: the
@@ -90,7 +93,8 @@ typedef struct {
     uint64_t epoch;
     ARRAY (uplink_peer_t) peers;
     ARRAY (transfer_t *) transfers; /* by the lower half of the ticket; NULL: free */
-    ARRAY (size_t) free;
+    ARRAY (size_t) slot_peers;      /* by slot: the only peer that uses it */
+    ARRAY (uplink_slots_t) free;    /* by peer */
     size_t count; /* of the transfers */
     size_t bytes; /* of all of them */
     uint64_t tickets;

@@ -236,6 +236,21 @@ static void test_reserved_slot (void **state)
     tear_down (&f);
 }
 
+/*  Otherwise the first shard would keep its result in shared memory. */
+static void test_slot_stays_with_its_shard (void **state)
+{
+    (void)state;
+    fixture_t f;
+    set_up (&f);
+    const chunk_push_t push = send (&f, PUSH_CONTRIBUTE)->push;
+    expect (&f, PUSH_CONTRIBUTE);
+    answer (&f, CHUNK_DONE);
+    const transfer_t *other = uplink_send (&f.owner->up, harness_context (f.h), 1, &push, NULL, 4);
+    assert_true ((uint32_t)other->push.ticket != (uint32_t)push.ticket);
+    assert_true ((uint32_t)send (&f, PUSH_CONTRIBUTE)->push.ticket == (uint32_t)push.ticket);
+    tear_down (&f);
+}
+
 static void test_shard_is_not_ready (void **state)
 {
     (void)state;
@@ -353,7 +368,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_lost_messages),  cmocka_unit_test (test_new_connection),
-        cmocka_unit_test (test_greeting),
+        cmocka_unit_test (test_greeting),       cmocka_unit_test (test_slot_stays_with_its_shard),
         cmocka_unit_test (test_reserved_slot),       cmocka_unit_test (test_shard_is_not_ready),
         cmocka_unit_test (test_replaced_shard), cmocka_unit_test (test_stale),
         cmocka_unit_test (test_offers),         cmocka_unit_test (test_tickets),
