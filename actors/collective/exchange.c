@@ -286,7 +286,7 @@ static void send_piece (exchange_t *self, context_t *ctx, size_t index, const re
     head.piece = self->tasks[index].next;
     head.count = task->count;
     post_send (self->scope->post, ctx, &self->plan.targets.items[task->first_target],
-               task->target_count, &head, data, piece);
+               task->target_count, &head, data, copy, piece);
 }
 
 static void advance (exchange_t *self, context_t *ctx, size_t index)

@@ -68,23 +68,26 @@ static void count_sent (post_t *self, const size_t *ranks, size_t count, size_t 
 }
 
 void post_send (post_t *self, context_t *ctx, const size_t *ranks, size_t count,
-                const comm_head_t *head, const record_bytes_t *data, void *context)
+                const comm_head_t *head, const record_bytes_t *data, payload_t *payload,
+                void *context)
 {
     buffer_clear (&self->encoded);
     record_encode (&comm_head_record, head, &self->encoded);
     assert (!self->encoded.failed && self->encoded.size <= P2P_HEAD_MAX);
     if (data->size)
         count_sent (self, ranks, count, data->size);
-    p2p_send (self->p2p, ctx, ranks, count,
-              &(record_bytes_t){self->encoded.data, self->encoded.size}, data->data, data->size,
-              context);
+    const record_bytes_t encoded = {self->encoded.data, self->encoded.size};
+    if (payload)
+        p2p_send_payload (self->p2p, ctx, ranks, count, &encoded, payload, context);
+    else
+        p2p_send (self->p2p, ctx, ranks, count, &encoded, data->data, data->size, context);
 }
 
 void post_tell (post_t *self, context_t *ctx, const size_t *ranks, size_t count,
                 const comm_head_t *head)
 {
     if (count)
-        post_send (self, ctx, ranks, count, head, &(record_bytes_t){0}, NULL);
+        post_send (self, ctx, ranks, count, head, &(record_bytes_t){0}, NULL, NULL);
 }
 
 void post_count_received (post_t *self, size_t rank, size_t size)

@@ -40,9 +40,10 @@ void post_set_view (post_t *self, const group_view_t *view);
 /*  Starts the timer POST_TIMER_RESUME, unless it runs. */
 void post_ask_turn (post_t *self, context_t *ctx);
 
-/*  Sends a parcel to other ranks, as p2p_send does. */
+/*  Sends a parcel to other ranks, as p2p_send does; with a payload that has the data, as p2p_send_payload. */
 void post_send (post_t *self, context_t *ctx, const size_t *ranks, size_t count,
-                const comm_head_t *head, const record_bytes_t *data, void *context);
+                const comm_head_t *head, const record_bytes_t *data, payload_t *payload,
+                void *context);
 /*  Sends a head without data. Does nothing if count is 0. */
 void post_tell (post_t *self, context_t *ctx, const size_t *ranks, size_t count,
                 const comm_head_t *head);

@@ -37,6 +37,7 @@ struct outgoing {
     size_t size;
     void *context;
     bool is_sent;      /* the owner's data is no longer read */
+    payload_t *given;  /* has the data, or is NULL; borrowed until is_sent */
     payload_t *copy;   /* for messages */
     payload_t *shared; /* for neighbours */
     uint64_t place;    /* of that */
@@ -95,7 +96,7 @@ static leg_t *pop (legs_t *legs)
 /*  ---- the life of a parcel ------------------------------------------------------------------- */
 
 void outbox_add (outbox_t *self, const size_t *ranks, size_t count, const record_bytes_t *head,
-                 const void *data, size_t size, void *context)
+                 const void *data, size_t size, payload_t *payload, void *context)
 {
     assert (count && size <= P2P_DATA_MAX && head->size <= P2P_HEAD_MAX);
     outgoing_t *parcel = memory_new (sizeof (*parcel) + count * sizeof (leg_t) + head->size);
@@ -106,6 +107,7 @@ void outbox_add (outbox_t *self, const size_t *ranks, size_t count, const record
                            .data = data,
                            .size = size,
                            .context = context,
+                           .given = payload,
                            .waiting = count,
                            .alive = count,
                            .count = count};
@@ -126,8 +128,13 @@ static void make_copy (outbox_t *self, outgoing_t *parcel)
     uint8_t *bytes;
     if (parcel->copy || !parcel->size)
         return;
-    parcel->copy = payload_alloc (parcel->size, &bytes);
-    parcel->data = memcpy (bytes, parcel->data, parcel->size);
+    assert (!parcel->is_sent);
+    if (parcel->given) {
+        parcel->copy = payload_retain (parcel->given);
+    } else {
+        parcel->copy = payload_alloc (parcel->size, &bytes);
+        parcel->data = memcpy (bytes, parcel->data, parcel->size);
+    }
     self->bytes += parcel->size;
 }
 

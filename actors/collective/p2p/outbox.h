@@ -1,8 +1,8 @@
 /*  outbox - the sending half of p2p
 
     Parcels wait in a queue for each receiver. A parcel leaves through the ring to a neighbour, or as a
-    message when the window of the receiver's worker has room. A message has a copy of the data, which
-    the outbox keeps until the receipt comes.
+    message when the window of the receiver's worker has room. A message has the owner's payload or a copy
+    of the data, which the outbox keeps until the receipt comes.
 
     Time alone never repeats a parcel. If no receipt comes, a probe follows the parcels on their way,
     and the receiver says whether one is missing.
@@ -42,9 +42,9 @@ void outbox_set_neighbours (outbox_t *self, neighbours_t *neighbours);
 /*  Keeps a connection to that worker. Returns false if it has no lane. */
 bool outbox_dial (outbox_t *self, context_t *ctx, const record_key_t *node);
 
-/*  As p2p_send and p2p_detach. */
+/*  As p2p_send and p2p_detach. payload: NULL, or the owner of data as in p2p_send_payload. */
 void outbox_add (outbox_t *self, const size_t *ranks, size_t count, const record_bytes_t *head,
-                 const void *data, size_t size, void *context);
+                 const void *data, size_t size, payload_t *payload, void *context);
 void outbox_detach (outbox_t *self, const void *context);
 /*  Sends what can leave. Returns true if something has left. */
 bool outbox_pump (outbox_t *self, context_t *ctx);

@@ -430,7 +430,16 @@ void p2p_send (p2p_t *self, context_t *ctx, const size_t *ranks, size_t count,
 {
     assert (self->outbox);
     p2p_start (self, ctx);
-    outbox_add (self->outbox, ranks, count, head, data, size, context);
+    outbox_add (self->outbox, ranks, count, head, data, size, NULL, context);
+    outbox_pump (self->outbox, ctx);
+}
+
+void p2p_send_payload (p2p_t *self, context_t *ctx, const size_t *ranks, size_t count,
+                       const record_bytes_t *head, payload_t *data, void *context)
+{
+    assert (self->outbox);
+    p2p_start (self, ctx);
+    outbox_add (self->outbox, ranks, count, head, data->data, data->size, data, context);
     outbox_pump (self->outbox, ctx);
 }
 
