@@ -173,6 +173,17 @@ void launch_clean_up (const launch_config_t *config, const record_key_t *key, ch
 
 /*  ---- processes ------------------------------------------------------------------------- */
 
+/*  Makes the kernel end this process before the worker if the machine runs out of memory. Otherwise
+    it may choose the worker, because the memory that tasks share with it counts as its own, too. */
+static void end_before_worker (void)
+{
+    const int fd = open ("/proc/self/oom_score_adj", O_WRONLY | O_CLOEXEC);
+    if (fd < 0) /* a system that forbids it may still run tasks */
+        return;
+    (void)!write (fd, "1000", 4);
+    close (fd);
+}
+
 static void end_if_failed (const plan_t *plan, int reason)
 {
     if (reason)
@@ -212,6 +223,7 @@ static void run_child (const void *argument)
 static void run_shim (const void *argument)
 {
     const plan_t *plan = argument;
+    end_before_worker (); /* later, only root could open the file */
     if (CPU_COUNT (plan->cores))
         sched_setaffinity (0, sizeof (*plan->cores), plan->cores);
     end_if_failed (plan, sandbox_enter (plan->sandbox, &plan->confined));

@@ -27,6 +27,7 @@ echo "of rank $NEXUS_RANK" >"own.$NEXUS_RANK" && grep -q "of rank" "own.$NEXUS_R
 grep -q "rank: $NEXUS_RANK\|job_id" "$NEXUS_TASK_FILE" || echo "LOST its task file"
 touch "$HERE/file" || echo "LOST its directory"
 shared=$(mktemp -p /dev/shm) && rm "$shared" || echo "LOST shared memory"
+grep -qx 1000 /proc/self/oom_score_adj || echo "LOST its place before the worker when memory runs out"
 echo "through its own descriptor" >/dev/stderr || echo "LOST its output"
 # Ranks on the same machine can read each other's memory.
 echo $$ >"pid.$NEXUS_RANK.new" && mv "pid.$NEXUS_RANK.new" "pid.$NEXUS_RANK"

@@ -53,20 +53,8 @@ const entrance_t *entrance_keep (const entrance_t *model)
     return self;
 }
 
-/*  Makes the kernel end this process before the worker if the machine runs out of memory. Otherwise
-    it may choose the worker, because the memory that tasks share with it counts as its own, too. */
-static void end_before_worker (void)
-{
-    const int fd = open ("/proc/self/oom_score_adj", O_WRONLY | O_CLOEXEC);
-    if (fd < 0) /* a system that forbids it may still run tasks */
-        return;
-    (void)!write (fd, "1000", 4);
-    close (fd);
-}
-
 int entrance_join (const task_user_t *user, int cgroup)
 {
-    end_before_worker ();
     if (cgroup >= 0)
         cgroup_enter (cgroup); /* if that fails, the measurement still limits the task */
     return task_user_become (user);
