@@ -15,7 +15,7 @@
     A process proves that it is not an earlier one with the marks in its own directory, so restarts
     are no problem. All this is for one Raft log: a master with a new log starts without a history.
 
-    The links (transport/link_duplicates.c, link_service.c) and the simulator use these rules. They
+    The links (transport/link/link_duplicates.c, link_service.c) and the simulator use these rules. They
     are pure functions.
 */
 #pragma once

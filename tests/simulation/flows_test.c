@@ -199,6 +199,8 @@ static void take_open (end_t *end, wire_t *wire)
     if (end->wires[slot] != wire)
         return;
     flows_open (end->flows, wire->number, world.now_us);
+    if (!world.network.far && wire->number % 3 == 1) /* as a TLS flow */
+        flows_prefer (end->flows, slot);
     end->open[slot] = true;
 }
 
