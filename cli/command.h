@@ -17,6 +17,7 @@ typedef struct {
     const char *details;   /* more help, in lines of at most 80 characters; or NULL */
     const char *example;   /* command lines, at most 78 characters each */
     const option_t *options;
+    size_t options_end;              /* after so many arguments; 0: only at "--" */
     int (*run) (options_t *options); /* prints errors; returns the exit code */
     int (*run_words) (int argc,
                       char **argv); /* instead of run: reads its options and --help itself */

@@ -195,9 +195,10 @@ const command_t command_job_exec = {
     .summary = "Run a command or a shell in a rank",
     .details = "The command has the sandbox, folder and environment of the rank. It gets a\n"
                "terminal if your input and output are one. Its exit code is that of nexus.\n"
-               "Write -- before a command that has options.",
+               "Options of nexus must come before the command.",
     .example = "nexus job exec mnist-1\n"
                "nexus job exec mnist-1 --rank 3 -- tar c runs | tar x",
     .options = exec_options,
+    .options_end = 2,
     .run = run_exec,
 };

@@ -250,7 +250,9 @@ int job_lines_parse_since (const char *text, int64_t now_ms, int64_t *ret_ms, ne
         time.tm_hour = time.tm_min = time.tm_sec = 0;
         time.tm_isdst = -1;
         const char *rest = strptime (text, formats[i], &time);
-        if (rest && parse_zone (rest, &time, ret_ms))
+        struct tm day = {.tm_year = time.tm_year, .tm_mon = time.tm_mon, .tm_mday = time.tm_mday};
+        timegm (&day); /* turns 30 February into a day of March */
+        if (rest && day.tm_mday == time.tm_mday && parse_zone (rest, &time, ret_ms))
             return 0;
     }
     if (text[strspn (text, "0123456789")] && unit_parse ("ms", text, &ago_ms, NULL) == 0 &&

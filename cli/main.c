@@ -226,7 +226,8 @@ static int run_command (const command_t *command, int argc, char **argv)
     nexus_error_t error;
     if (command->run_words)
         return command->run_words (argc, argv);
-    options_t *options = options_parse (command->options, argc, argv, &error);
+    options_t *options =
+        options_parse_until (command->options, command->options_end, argc, argv, &error);
     if (!options) {
         printable_print (stderr, "nexus %s: %s%s\n", command->name, error.text,
                          error.code == NEXUS_NOT_FOUND && command_takes_any_number (command)

@@ -256,6 +256,12 @@ static void set_defaults (options_t *self)
 
 options_t *options_parse (const option_t *table, int argc, char **argv, nexus_error_t *error)
 {
+    return options_parse_until (table, 0, argc, argv, error);
+}
+
+options_t *options_parse_until (const option_t *table, size_t last, int argc, char **argv,
+                                nexus_error_t *error)
+{
     options_t *self = memory_new (sizeof (*self) + ((size_t)argc + 1) * sizeof (char *));
     self->table = table;
     set_defaults (self);
@@ -270,6 +276,7 @@ options_t *options_parse (const option_t *table, int argc, char **argv, nexus_er
             if (more && after_option && self->count && self->given.count)
                 self->given.items[self->given.count - 1].next = argv[i];
             self->arguments[self->count++] = argv[i];
+            more &= self->count != last;
         }
         after_option = more && argv[i][0] == '-' && argv[i][1];
         if (words < 0) {

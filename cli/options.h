@@ -51,6 +51,9 @@ typedef struct options options_t;
     similar one that exists; its code is NEXUS_NOT_FOUND for an unknown option, and NEXUS_INVALID
     for a wrong value. */
 options_t *options_parse (const option_t *table, int argc, char **argv, nexus_error_t *error);
+/*  Does the same, but the options also end after so many arguments; 0: they do not. */
+options_t *options_parse_until (const option_t *table, size_t last, int argc, char **argv,
+                                nexus_error_t *error);
 void options_destroy (options_t **self_p);
 /*  Returns how many words the option at argv[0] uses, with its value; 0 if the table does not have
     it. */

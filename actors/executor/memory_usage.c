@@ -87,6 +87,17 @@ void process_list_update (process_list_t *self)
     *self = next;
 }
 
+pid_t process_list_find_branch (const process_list_t *self, pid_t parent, pid_t pid)
+{
+    const listed_process_t *process = find_process (self, pid);
+    for (size_t depth = 0; process && depth < self->all.count; depth++) {
+        if (process->parent == parent)
+            return process->pid;
+        process = find_process (self, process->parent);
+    }
+    return 0;
+}
+
 void process_list_free (process_list_t *self)
 {
     array_free (&self->all);

@@ -28,6 +28,8 @@ typedef struct {
 
 /*  Lists /proc, and reads only the processes that are new. */
 void process_list_update (process_list_t *self);
+/*  Returns the child of parent that is this process or its ancestor; or 0. */
+pid_t process_list_find_branch (const process_list_t *self, pid_t parent, pid_t pid);
 void process_list_free (process_list_t *self);
 
 /*  Both return bytes, for the descendants of a child of this process.

@@ -21,7 +21,7 @@ enum {
 #define STACK_PROCESS(F) \
     F (UINT, rank, _, .since = 3, .max = 4095, .doc = "Its rank.") \
     F (STRING, worker, _, .since = 3, .max = 63, .doc = "Name of its worker.") \
-    F (UINT, pid, _, .since = 3, .doc = "Its ID on that machine.") \
+    F (UINT, pid, _, .since = 3, .doc = "Its ID, as the job and nexus job exec see it.") \
     F (STRING, command, _, .since = 3, .max = 200, .doc = "Its command line.") \
     F (STRING, state, _, .since = 3, .max = 200, .doc = "State and wait channel of its main thread: sleeping in futex_wait.") \
     F (STRING, source, _, .since = 3, .max = 16, .doc = "What has read its stack: py-spy or faulthandler; empty: nothing could.")

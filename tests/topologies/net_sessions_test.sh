@@ -60,6 +60,7 @@ cut_off train
 echo "== exec"
 expect 7 "^red 0 echo.py$" inside sh -c 'echo $COLOUR $NEXUS_RANK *.py; exit 7'
 expect 0 "^from bash$" inside <<<'echo from $0'
+expect 0 "^-r 7 -h$" user job exec "$job" echo -r 7 -h
 expect 127 'cannot run "nothing" in the rank' inside nothing
 expect 1 "No such file" inside cat "$work/job.yaml"
 [ "$(inside sh -c 'echo out; echo error >&2; sleep 600 &' 2>errors)$(cat errors)" = outerror ] || fail "the outputs are mixed"
@@ -89,7 +90,7 @@ await_printed flood "status 0"
 rm "$dir/flood/node.log"
 
 echo "== refusals"
-for command in "exec $job true" "forward $job 9001"; do
+for command in "exec $job" "forward $job 9001"; do
     read -ra words <<<"$command"
     expect 77 "only its owner and admins" user job "${words[@]}" --token "${tokens[bob]}"
     expect 77 "submitter" user job "${words[@]}" --token "${tokens[eve]}"

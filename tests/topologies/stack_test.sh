@@ -42,6 +42,10 @@ end_check() {
 }
 
 check faulthandler namespaces --isolate
+pid=$(sed -n 's/.* pid \([0-9]*\), .*: sh job.sh$/\1/p;T;q' "$work/stacks")
+"$nexus" job exec "$id" sh -c "grep -c job.sh /proc/$pid/cmdline; exec sleep 599" >"$work/session" &
+until_true 60 "the same process in a session" grep -x 1 "$work/session"
+! "$nexus" job stack "$id" | grep 'sleep 599' || fail "a session counts as work of the rank"
 expect 66 "has no rank 1" "$nexus" job stack "$id" --rank 1
 end_check
 until_true 60 "the end" expect 0 "Rank 0 is missing: not running" "$nexus" job stack "$id"

@@ -10,22 +10,9 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-enum { CONNECT_S = 5, DEPTH_MAX = 256 };
+enum { CONNECT_S = 5 };
 
 typedef ARRAY (uint64_t) inodes_t;
-
-static int compare_pids (const void *pid, const void *process)
-{
-    return *(const pid_t *)pid - ((const listed_process_t *)process)->pid;
-}
-
-static bool is_below (const process_list_t *list, const listed_process_t *process, pid_t shim)
-{
-    for (int depth = 0; process && process->parent != shim && depth < DEPTH_MAX; depth++)
-        process = bsearch (&process->parent, list->all.items, list->all.count, sizeof *process,
-                           compare_pids);
-    return process && process->parent == shim;
-}
 
 static void add_sockets (inodes_t *inodes, pid_t pid)
 {
@@ -50,7 +37,7 @@ static inodes_t list_sockets (pid_t shim)
     inodes_t inodes = {0};
     process_list_update (&list);
     for (size_t i = 0; i < list.all.count; i++)
-        if (is_below (&list, &list.all.items[i], shim))
+        if (process_list_find_branch (&list, shim, list.all.items[i].pid))
             add_sockets (&inodes, list.all.items[i].pid);
     process_list_free (&list);
     return inodes;

@@ -71,7 +71,7 @@ static void add_process (capture_t *self, const inspected_task_t *task, pid_t pi
     free (whole);
     stack_entry_t entry = {
         .process = {.rank = task->rank,
-                    .pid = (uint64_t)pid,
+                    .pid = state.inner_pid,
                     .command = arena_strdup (&self->arena, command),
                     .state = process_state_describe (pid, &state, &self->arena)}};
     entry.process.source =
@@ -87,7 +87,7 @@ bool capture_add_task (capture_t *self, const inspected_task_t *task)
 {
     for (size_t i = 0; i < self->processes->all.count; i++) {
         const listed_process_t *process = &self->processes->all.items[i];
-        if (process->top != task->id || process->pid == task->id)
+        if (!process_is_of_rank (self->processes, process, (pid_t)task->id))
             continue;
         if (self->bytes > BYTES_MAX)
             return false;

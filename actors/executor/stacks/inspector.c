@@ -46,7 +46,7 @@ static activity_sample_t sample_task (inspector_t *self, const inspected_task_t 
     process_list_update (&self->processes);
     for (size_t i = 0; i < self->processes.all.count; i++) {
         const listed_process_t *process = &self->processes.all.items[i];
-        if (process->top == task->id && process->pid != task->id)
+        if (process_is_of_rank (&self->processes, process, (pid_t)task->id))
             process_state_sample (process->pid, &sample);
     }
     return sample;

@@ -2,6 +2,7 @@
 #include "actors/executor/stacks/process_state.h"
 
 #include "actors/executor/kernel_file.h"
+#include "actors/executor/session/server.h"
 #include "runtime/memory.h"
 
 #include <dirent.h>
@@ -63,6 +64,23 @@ static bool has_signal (const char *status, const char *key)
     return mask && strtoull (mask, NULL, 16) >> (STACK_SIGNAL - 1) & 1;
 }
 
+bool process_is_of_rank (const process_list_t *list, const listed_process_t *process, pid_t shim)
+{
+    if (process->top != shim || process->pid == shim)
+        return false;
+    char *command = process_state_command (process_list_find_branch (list, shim, process->pid));
+    const bool is_session = !strncmp (command, "nexus ", 6) && strstr (command, SERVER_ARGUMENT);
+    free (command);
+    return !is_session;
+}
+
+static uint64_t find_inner_pid (const char *status, uint64_t pid)
+{
+    for (const char *at = kernel_file_find (status, "NSpid:"); at && *at && *at != '\n'; at++)
+        pid = *at == '\t' ? strtoull (at, NULL, 10) : pid;
+    return pid;
+}
+
 process_state_t process_state_read (pid_t pid)
 {
     char text[KERNEL_FILE_MAX];
@@ -76,7 +94,8 @@ process_state_t process_state_read (pid_t pid)
         .is_young = now.tv_sec * 1000 + now.tv_nsec / 1000000 - ticks_to_ms (stat.started) < 1000,
         .catches = has_signal (text, "SigCgt:"),
         .holds = has_signal (text, "SigPnd:") || has_signal (text, "SigBlk:"),
-        .uid = (uid_t)kernel_file_number (text, "Uid:")};
+        .uid = (uid_t)kernel_file_number (text, "Uid:"),
+        .inner_pid = find_inner_pid (text, (uint64_t)pid)};
 }
 
 const char *process_state_describe (pid_t pid, const process_state_t *state, arena_t *arena)

@@ -1,6 +1,7 @@
 /*  process_state - what /proc says about a process of a task */
 #pragma once
 
+#include "actors/executor/memory_usage.h"
 #include "actors/executor/stacks/activity.h"
 #include "runtime/arena.h"
 
@@ -23,7 +24,11 @@ typedef struct {
     bool is_young;       /* it may be between fork and exec */
     bool catches, holds; /* STACK_SIGNAL: it has a handler; the signal is pending or blocked */
     uid_t uid;
+    uint64_t inner_pid; /* as its job sees it */
 } process_state_t;
+
+/*  Returns whether a process is below this shim, and not of a user's session. */
+bool process_is_of_rank (const process_list_t *list, const listed_process_t *process, pid_t shim);
 
 process_state_t process_state_read (pid_t pid);
 /*  Returns "sleeping in futex_wait". */

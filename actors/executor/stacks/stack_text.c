@@ -65,6 +65,11 @@ void stack_text_from_faulthandler (const char *dump, const char *folder, char ou
     writer_t writer = {.text = out, .folder = folder};
     char *copy = memory_copy_text (dump);
     *out = 0;
+    if (strstr (dump, "\n\n...\n")) {
+        writer.size = (size_t)snprintf (out, STACK_TEXT_MAX,
+                                        "(with over 100 threads, only py-spy shows the main one)\n");
+        writer.threads = 1;
+    }
     for (size_t i = strlen (copy); i-- > 0;) {
         if (i && (copy[i - 1] != '\n' || copy[i] != '\n'))
             continue;

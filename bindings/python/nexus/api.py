@@ -1611,7 +1611,7 @@ class StackProcess(Record):
     worker: str = ""
     """Name of its worker."""
     pid: int = 0
-    """Its ID on that machine."""
+    """Its ID, as the job and nexus job exec see it."""
     command: str = ""
     """Its command line."""
     state: str = ""

@@ -412,6 +412,8 @@ class AsyncSubmittedJob:
     async def exec(self, command: str | Sequence[str], *, rank: int | None = None, input: bytes = b"",
                    stdout: BinaryIO | None = None, timeout: float | None = None) -> subprocess.CompletedProcess[bytes]:
         """See :meth:`SubmittedJob.exec`."""
+        if isinstance(input, str) or isinstance(stdout, int):
+            raise TypeError("input must be bytes, and stdout a binary file; without it, the result has the output")
         words, cancelled = shlex.split(command) if isinstance(command, str) else list(command), threading.Event()
         answer = await self._connection.exec_job(self.id, rank=rank, command=words)
         session = await self._connection.open_session(answer.ticket)
