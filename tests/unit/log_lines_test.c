@@ -279,7 +279,8 @@ static void test_times_can_be_written_in_many_ways (void **state)
     expect_since ("2026-01-31 13:45:10", now_ms, "2026-01-31 12:45:10");
     expect_since ("2026-05-01T13:45:10Z", now_ms, "2026-05-01 13:45:10");
     expect_since ("2026-05-01T13:45:10.250+05:30", now_ms, "2026-05-01 08:15:10");
-    static const char *const wrong[] = {"", "10", "soon", "25:00", "2026-13-01", "12:00 pm", "-5m"};
+    static const char *const wrong[] = {"", "10", "soon", "25:00", "2026-13-01",
+                                        "2026-02-30", "12:00 pm", "-5m"};
     for (size_t i = 0; i < sizeof (wrong) / sizeof (wrong[0]); i++) {
         int64_t ms;
         nexus_error_t error = {0};

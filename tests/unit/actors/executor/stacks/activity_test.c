@@ -84,6 +84,8 @@ static void test_both_sources_give_the_same_text (void **state)
                             "  \"filename\": \"/w2/tasks/a-1.3/t.py\"}]}]",
                             "/a-1.3/", text);
     assert_string_equal (text, expected);
+    stack_text_from_faulthandler ("Thread 0x1:\n  File \"t.py\", line 1 in f\n\n...\n", "/", text);
+    assert_non_null (strstr (text, "only py-spy shows the main one)\nanother thread:\n  f (t.py:1)"));
 }
 
 int main (void)
