@@ -23,7 +23,7 @@ SITES = r"""
 start_wan desk home
 for way in up down; do set_link home $way $LINK; done
 far=${LINK:+home} && far=${far:-desk}
-start_masters desk
+wan_master_settings="tunnel: {bandwidth: 0}" start_masters desk
 start_worker $far w1 2>/dev/null
 echo "{name: serve, command: [/usr/bin/python3, $BENCH, serve]}" >"$work/job.yaml"
 "$nexus" job submit "$work/job.yaml" >/dev/null 2>&1

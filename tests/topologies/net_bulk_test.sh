@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Outputs and logs cross the uplink of a home once, with three masters and four users who follow them. While tensors
-# wait, a checkpoint and logs get a fifth of it. The test counts bytes, so a slow machine only makes it longer.
+# wait, a checkpoint, logs and a session get a fifth of it. The test counts bytes, so a slow machine only makes it longer.
 # shellcheck disable=SC1091,SC2154
 . "$(dirname "$0")/wan.sh"
 start_wan hq home cloud
@@ -79,6 +79,13 @@ wan_started+=($!)
 touch "$work/disturb"
 is_named() { "$nexus" job top "$job" | grep -E '^ +w1 +[1-9][^/]*/s +[1-9][^/]*/s$'; }
 until_true 60 "job top names the checkpoint and the logs" is_named
+
+for rank in 0 1; do
+    # shellcheck disable=SC2016
+    "$nexus" job exec "$job" --rank $rank sh -c 'case $PWD in */w1/*) exec yes; esac' >>"$work/session" &
+    wan_started+=($!)
+done
+until_true 60 "a full session" test -s "$work/session"
 
 # The share varies while the pacer finds the rate of the link. So the measurement takes 30 s, and up to 60 s if needed.
 # The upload of the checkpoint takes longer.

@@ -143,6 +143,7 @@ static void join_ends (tunnel_host_t *self, tunnel_t *tunnel)
         return;
     }
     tunnel->share = tunnel_shares_join (&self->shares, tunnel->job_id);
+    tunnel->share->gives_way = tunnel->session != NULL;
     if (self->shares.bytes_per_s)
         bridge_limit (tunnel->bridge, &tunnel->share->allowance);
     fill_soon (self);

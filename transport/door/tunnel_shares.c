@@ -39,11 +39,17 @@ static int64_t bucket_size (const tunnel_shares_t *self)
     return (int64_t)self->bytes_per_s / (SECOND_NS / BUCKET_NS) + 1;
 }
 
+static size_t weigh (const tunnel_share_t *share)
+{
+    return share->gives_way ? 1 : 4;
+}
+
 static size_t count_unfilled (const tunnel_shares_t *self)
 {
     size_t count = 0;
     for (size_t i = 0; i < self->jobs.count; i++)
-        count += self->jobs.items[i]->allowance < bucket_size (self);
+        if (self->jobs.items[i]->allowance < bucket_size (self))
+            count += weigh (self->jobs.items[i]);
     return count;
 }
 
@@ -52,7 +58,7 @@ static void give_each (tunnel_shares_t *self, int64_t bytes)
     for (size_t i = 0; i < self->jobs.count; i++) {
         tunnel_share_t *share = self->jobs.items[i];
         int64_t room = bucket_size (self) - share->allowance;
-        int64_t given = room < bytes ? room : bytes;
+        int64_t due = bytes * (int64_t)weigh (share), given = room < due ? room : due;
         share->allowance += given;
         self->credit -= (double)given;
     }

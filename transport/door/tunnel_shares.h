@@ -2,7 +2,7 @@
 
     Each job has a token bucket: the allowance of its bridges (bridge.h). The bandwidth is divided
     equally between the buckets that are not full, so what one job does not use goes to the others.
-    A bucket holds 100 ms of the whole bandwidth.
+    Sessions together count as a quarter of a job. A bucket holds 100 ms of the whole bandwidth.
 
     No I/O. For one thread.
 */
@@ -16,6 +16,7 @@
 typedef struct {
     char job_id[64];
     size_t tunnels;
+    bool gives_way;     /* it is that of sessions; the host sets this */
     int64_t allowance;  /* bytes */
     uint64_t bytes;     /* forwarded since the last tunnel_shares_measure; the host adds to it */
     double bytes_per_s; /* a moving average */
