@@ -3,6 +3,7 @@
 
 #include "actors/collective/combine.h"
 #include "runtime/planted.h"
+#include "transport/loan.h"
 
 #include <stdio.h>
 
@@ -24,7 +25,7 @@ struct exchange_piece {
     exchange_piece_t *next, **link;
     exchange_t *exchange;
     size_t task;
-    payload_t *copy; /* NULL: p2p reads the caller's memory */
+    payload_t *copy; /* or a loan; NULL: p2p reads the caller's memory */
 };
 
 enum {
@@ -119,6 +120,9 @@ void exchange_end (exchange_t **self_p, context_t *ctx)
         next = piece->next;
         free_piece (piece);
     }
+    for (size_t i = 0; i < self->loans.count; i++)
+        loan_end (&self->loans.items[i]);
+    array_free (&self->loans);
     drop_pieces (self);
     plan_free (&self->plan);
     free (self->tasks);
@@ -268,6 +272,19 @@ static void consume_pieces (exchange_t *self, context_t *ctx, size_t index)
     self->tasks_left -= used == state->pieces;
 }
 
+/*  Returns a piece of the caller's memory as a payload. A call in place overwrites a piece only after its targets have
+    received it, and they drop a repetition unread. */
+static payload_t *lend (exchange_t *self, const record_bytes_t *data)
+{
+    while (self->loans.count && !loan_is_in_use (self->loans.items[0])) {
+        loan_end (&self->loans.items[0]);
+        array_remove (&self->loans, 0);
+    }
+    payload_t *loan = loan_new (data->data, data->size);
+    *array_add (&self->loans) = loan;
+    return payload_retain (loan);
+}
+
 /*  Takes over copy, which may be NULL. */
 static void send_piece (exchange_t *self, context_t *ctx, size_t index, const record_bytes_t *data,
                         payload_t *copy)
@@ -305,6 +322,9 @@ static void advance (exchange_t *self, context_t *ctx, size_t index)
         combine_piece (self, index, input, result);
         data.data = result;
     }
+    if (task->target_count && !copy && self->tasks[index].pieces > 1 &&
+        self->scope->layout.host_count > 1)
+        copy = lend (self, &data);
     if (task->target_count)
         send_piece (self, ctx, index, &data, copy);
     else

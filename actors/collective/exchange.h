@@ -5,7 +5,8 @@
     a few bytes. So a receiver keeps little for calls that it has not started.
 
     An exchange is *over* when it is agreed and all tasks are complete, or when it has failed; and in
-    both cases only when p2p no longer reads the caller's memory.
+    both cases only when p2p no longer reads the caller's memory. Pieces of long streams are loans
+    (transport/loan.h), which end with the call.
 */
 #pragma once
 
@@ -74,6 +75,7 @@ struct exchange {
     size_t *lookup;           /* their indexes, sorted by rank and stream */
     size_t tasks_left;
     exchange_piece_t *unsent; /* a list */
+    ARRAY (payload_t *) loans; /* of the caller's memory; p2p or the lane may still have them */
 
     /*  Of a send or a receive. */
     bool changed;   /* it is in changed_messages */

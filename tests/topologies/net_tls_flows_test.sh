@@ -25,6 +25,11 @@ for step in itertools.count(1):
     group.all_reduce(through_aggregators, step=step)
     pair.all_reduce(direct, "sum")
     assert bytes(through_aggregators) == bytes(make(step + 1)) and bytes(direct) == bytes(make(2 * step + 1, 2)), step
+    lent = make(step + group.rank)
+    pair.broadcast(lent, 0)
+    if group.rank == 0:  # its last pieces are still on their way
+        memoryview(lent)[-10**6:] = memoryview(direct)[-10**6:]
+    assert group.rank == 0 or bytes(lent) == bytes(make(step)), step
     with open(f"{sys.argv[1]}/{group.rank}", "a") as out:
         print(step, os.getpid(), file=out)
     time.sleep(0.1)

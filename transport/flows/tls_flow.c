@@ -3,6 +3,7 @@
 #include "runtime/array.h"
 #include "runtime/clock.h"
 #include "transport/connect/tls_psk.h"
+#include "transport/loan.h"
 #include "transport/pace/pace_socket.h"
 
 #include <assert.h>
@@ -152,6 +153,14 @@ static void complete (tls_flow_t *self, direction_t *way, tls_transfer_t *transf
         eventfd_write (self->thread->pool->news, 1);
 }
 
+static ssize_t send_record (const tls_flow_t *self, const tls_transfer_t *transfer, size_t offset)
+{
+    const uint8_t *data = loan_lock (transfer->owner, transfer->data);
+    const ssize_t sent = gnutls_record_send (self->tls, data + offset, transfer->size - offset);
+    loan_unlock (transfer->owner);
+    return sent;
+}
+
 /*  Works on the next transfer. Returns false if there is none. is_blocked says whether it must wait. */
 static bool advance (tls_flow_t *self, direction_t *way)
 {
@@ -165,7 +174,7 @@ static bool advance (tls_flow_t *self, direction_t *way)
         const size_t left = next.size - way->offset;
         self->has_more = way == &self->out && left > RECORD_BYTES;
         const ssize_t done = way == &self->out
-                                 ? gnutls_record_send (self->tls, next.data + way->offset, left)
+                                 ? send_record (self, &next, way->offset)
                                  : gnutls_record_recv (self->tls, next.data + way->offset, left);
         if (done <= 0 && done != GNUTLS_E_AGAIN) /* which also follows a new key */
             set_state (self, TLS_FLOW_ENDED);

@@ -1,5 +1,6 @@
 #include "transport/link/link_private.h"
 
+#include "transport/loan.h"
 #include "transport/origin.h"
 
 #include <errno.h>
@@ -60,7 +61,7 @@ static void release_payload (void *data, void *hint)
 
 static int send_second_part (void *socket, const second_part_t *part)
 {
-    if (!part->owner)
+    if (!part->owner || payload_is_loan (part->owner))
         return zmq_send (socket, part->bytes.data, part->bytes.size, ZMQ_DONTWAIT) == -1 ? -1 : 0;
     zmq_msg_t bulk;
     payload_t *held = payload_retain (part->owner);

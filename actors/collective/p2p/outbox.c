@@ -33,7 +33,7 @@ struct leg {
 
 struct outgoing {
     record_bytes_t head;
-    const void *data;
+    const void *data; /* valid until is_sent */
     size_t size;
     void *context;
     bool is_sent;      /* the owner's data is no longer read */
@@ -133,7 +133,7 @@ static void make_copy (outbox_t *self, outgoing_t *parcel)
         parcel->copy = payload_retain (parcel->given);
     } else {
         parcel->copy = payload_alloc (parcel->size, &bytes);
-        parcel->data = memcpy (bytes, parcel->data, parcel->size);
+        memcpy (bytes, parcel->data, parcel->size);
     }
     self->bytes += parcel->size;
 }
@@ -367,12 +367,12 @@ static bool leave_through_ring (outbox_t *self, context_t *ctx, leg_t *leg, memo
 {
     outgoing_t *parcel = leg->parcel;
     stream_t *stream = &self->streams[leg->rank];
+    const void *data = parcel->copy ? parcel->copy->data : parcel->data;
     bool is_long = parcel->size > MEMORY_RING_SHORT_MAX;
     if (!memory_ring_has_room (ring))
         return false;
     if (is_long && !parcel->shared)
-        parcel->shared =
-            neighbours_copy (self->neighbours, parcel->data, parcel->size, &parcel->place);
+        parcel->shared = neighbours_copy (self->neighbours, data, parcel->size, &parcel->place);
     if (is_long && !parcel->shared)
         return leave_as_message (self, ctx, leg);
     parcel_label_t label = make_label (self, leg->rank, stream->next);
@@ -384,7 +384,7 @@ static bool leave_through_ring (outbox_t *self, context_t *ctx, leg_t *leg, memo
     if (is_long)
         memory_ring_lend (ring, &note, size, parcel->shared, parcel->place);
     else
-        memory_ring_put (ring, &note, size, parcel->data, parcel->size);
+        memory_ring_put (ring, &note, size, data, parcel->size);
     neighbours_wake (self->neighbours);
     end_leg (self, take_waiting (self, stream), 0);
     return true;

@@ -69,8 +69,8 @@ void p2p_tick (p2p_t *self, context_t *ctx);
     run yet waits for it. */
 void p2p_send (p2p_t *self, context_t *ctx, const size_t *ranks, size_t count,
                const record_bytes_t *head, const void *data, size_t size, void *context);
-/*  Does the same without a copy for other workers. The owner keeps its reference until sent (). The bytes must never
-    change: the lane may read and release the payload later, on another thread. */
+/*  Does the same without a copy for other workers. The owner keeps its reference until sent (). The bytes must not
+    change until the ranks have them. The lane may release the payload later, on another thread. It may be a loan. */
 void p2p_send_payload (p2p_t *self, context_t *ctx, const size_t *ranks, size_t count,
                        const record_bytes_t *head, payload_t *data, void *context);
 /*  Copies what has not left of the parcels with this context, so that their sent () comes in the next
