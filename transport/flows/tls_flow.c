@@ -22,6 +22,7 @@ enum {
     RECORD_BYTES = 16384,
     READ_BYTES = 128 << 10, /* GnuTLS would make two system calls for each record */
     TURN_BYTES = 512 << 10, /* in one direction of a flow, before the others are served */
+    NEWS_BYTES = 1 << 20,   /* a busy thread wakes the owner after so many */
     OPENING_S = 30,
     OPENING_POLL_MS = 2
 };
@@ -35,6 +36,7 @@ typedef struct {
 typedef struct {
     tls_pool_t *pool;
     pthread_t id;
+    size_t untold; /* bytes that it has moved since the first received transfer without news */
     int wake;                   /* an eventfd; -1: the thread has not started */
     pthread_mutex_t lock;       /* for the following, and for the directions of its flows */
     ARRAY (tls_flow_t *) flows; /* new ones */
@@ -149,8 +151,8 @@ static void complete (tls_flow_t *self, direction_t *way, tls_transfer_t *transf
     pthread_mutex_unlock (&self->thread->lock);
     if (way == &self->out)
         tls_transfer_release (transfer);
-    else
-        eventfd_write (self->thread->pool->news, 1);
+    if (way == &self->in || self->thread->untold)
+        self->thread->untold += transfer->size;
 }
 
 static ssize_t send_record (const tls_flow_t *self, const tls_transfer_t *transfer, size_t offset)
@@ -243,6 +245,10 @@ static void *run_thread (void *argument)
         for (size_t i = 0; i < flows.count; i++)
             *array_add (&waits) = serve (flows.items[i], &timeout_ms);
         *array_add (&waits) = (struct pollfd){self->wake, POLLIN, 0};
+        if (self->untold >= (timeout_ms ? 1 : NEWS_BYTES)) {
+            self->untold = 0;
+            eventfd_write (self->pool->news, 1);
+        }
         (void)poll (waits.items, waits.count, timeout_ms);
         for (size_t i = 0; i < flows.count; i++)
             if (waits.items[i].revents & (POLLRDHUP | POLLHUP | POLLERR))
