@@ -38,11 +38,11 @@ class Cluster:
         self._supervisor: subprocess.Popen[str] | None = None
         # The processes run in other directories.
         self._for_ranks = {name: os.pathsep.join(map(os.path.abspath, os.environ[name].split(os.pathsep)))
-                           for name in ("PYTHONPATH", "LD_LIBRARY_PATH") if os.environ.get(name)}
+                           for name in ("PYTHONPATH", "LD_LIBRARY_PATH", "HOME") if os.environ.get(name)}
         self._for_ranks["PYTHONDONTWRITEBYTECODE"] = "1"
         self._environment = {**{name: value for name, value in os.environ.items() if not _OF_CLIENTS.fullmatch(name)},
                              **self._for_ranks, "NEXUS_DIR": str(self._dir), "no_proxy": "*", "NO_PROXY": "*",
-                             **dict.fromkeys(("TMPDIR", "XDG_CACHE_HOME", "CUDA_CACHE_PATH"), str(folder))}
+                             **dict.fromkeys(("HOME", "TMPDIR", "XDG_CACHE_HOME", "CUDA_CACHE_PATH"), str(folder))}
 
     def start(self) -> None:
         prctl = ctypes.CDLL(None).prctl
