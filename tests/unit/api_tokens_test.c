@@ -283,6 +283,8 @@ static void test_sites (void **state)
     assert_int_equal (harness_count (harness, &propose_record), 0);
     /*  One that only reads. */
     uint64_t reads = call (harness, "readMetrics", text, &(metrics_request_t){0});
+    assert_non_null (harness_find (harness, metrics_request));
+    harness_reply_failure (harness, harness_message (harness), NEXUS_DEADLINE, "no usage");
     assert_int_equal (code_of (harness, reads), NEXUS_OK);
     spec.sites = (record_strings_t){munich, 1};
     (void)call (harness, "submitJob", text, &spec);

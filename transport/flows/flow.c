@@ -57,7 +57,7 @@ int piece_read_first (const uint8_t *data, size_t size, piece_t *ret_piece)
 int piece_read (const uint8_t *data, size_t size, payload_t *second, piece_t *ret_piece)
 {
     piece_t piece;
-    if (piece_read_first (data, size, &piece) == -1)
+    if (piece_read_first (data, size, &piece) != 0)
         return -1;
     piece.owner = second;
     if (second)

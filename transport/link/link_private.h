@@ -168,7 +168,7 @@ typedef struct {
     dial_load_t load;
 } dial_t;
 
-struct link_peer {
+struct link_peer { /* NOLINT(clang-analyzer-optin.performance.Padding): fields are by file */
     /* link_peers.c */
     peer_t *bucket_next;
     peer_t *next, *previous;

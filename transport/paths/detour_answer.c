@@ -108,7 +108,7 @@ bool answers_take_reply (detours_t *self, const message_t *reply)
 /*  Returns false when there is nothing more to do. */
 static bool step_answer (detours_t *self, detour_answer_t *answer)
 {
-    if (message_body (answer->order, tunnel_dial))
+    if (answer->order->kind == &tunnel_dial_record)
         return step_dial (self, answer);
     const record_key_t *caller = &((const tunnel_order_t *)answer->order->body)->caller;
     int64_t age_ms = NS_TO_MS (context_now (self->ctx) - answer->start_ns);
