@@ -26,3 +26,15 @@ def test_only_copies_that_drift_apart_cause_a_warning(monkeypatch, kind, options
         assert not undoing.after_step()
         models[1].copy_(models[0].lerp_(models[1], 0.5))
     assert ["drift apart" in text for text in warned] == [True] * (how == "keeps a copy")
+
+
+def test_a_converged_model_may_undo_the_rounding_of_an_exchange():
+    target = torch.tensor([1.0, 2.0, 3.0, 4.0])
+    model = target.clone()
+    undoing = weights.Undoing({"weight": model})
+    for step in range(20):
+        if step % 4 == 3:
+            model.copy_(torch.nextafter(model, model + 1))
+        undoing.before_step()
+        model.sub_(0.6 * (model - target))
+        assert not undoing.after_step()

@@ -160,6 +160,7 @@ class Undoing:
 
     _STRIKES, _CHECKS = 3, 16
     _DRIFT_MAX = 30  # moves
+    _ROUNDING = 1e-6  # of the weights; after an exchange that only rounds, a converged model leads back too
 
     def __init__(self, tensors: dict[str, torch.Tensor]):
         self._tensors = tensors
@@ -197,7 +198,7 @@ class Undoing:
             if self._leap and not self._is_warned and length - self._first_leap > self._DRIFT_MAX * self._longest_move:
                 self._is_warned = True
                 log.warning("%s", _DRIFTS)
-            self._leap = length, move < 0.3 * length
+            self._leap = length, move < 0.3 * length and length > self._ROUNDING * float(now.square().sum().sqrt())
         elif self._leap:
             (length, led_back), self._leap = self._leap, None
             self._strikes = self._strikes + 1 if led_back and float(torch.dist(now, last)) < 0.5 * length else 0
