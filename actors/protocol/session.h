@@ -42,7 +42,7 @@ RECORD_DECLARE (session_ticket, SESSION_TICKET)
     F (RECORD, exec, session_command, .since = 3, .doc = "Job and rank; and the command, unless there is a port.") \
     F (UINT, port, _, .since = 3, .max = 65535, .doc = "The port to forward; 0: none.") \
     F (UINT, attempt, _, .since = 3, .doc = "Attempt of the rank.") \
-    F (STRING, user, _, .since = 3, .max = 63, .doc = "Who has asked.") \
+    F (STRING, user, _, .since = 3, .max = 63, .doc = "The user of the request.") \
     F (KEY, ticket, _, .since = 3, .flags = RECORD_SECRET, .doc = "For the worker's end of the tunnel.") \
     F (KEY, secret, _, .since = 3, .flags = RECORD_SECRET, .doc = "The key of that end.")
 RECORD_DECLARE (session_order, SESSION_ORDER)

@@ -1,6 +1,6 @@
 /*  rank_port - connects to a TCP port only if a process of the rank listens on it
 
-    Jobs share the machine's network. So it looks up who has each socket of the port, before each connection.
+    Jobs share the machine's network. So it looks up which process has each socket of the port, before each connection.
 */
 #pragma once
 
