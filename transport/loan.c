@@ -9,7 +9,7 @@
 
 typedef struct {
     pthread_mutex_t lock; /* for the payload's pointer, and the bytes there */
-    uintptr_t origin;
+    const uint8_t *origin;
     void *copy;
 } loan_t;
 
@@ -25,7 +25,7 @@ payload_t *loan_new (const void *data, size_t size)
 {
     assert (size);
     loan_t *loan = memory_new (sizeof (*loan));
-    *loan = (loan_t){.lock = PTHREAD_MUTEX_INITIALIZER, .origin = (uintptr_t)data};
+    *loan = (loan_t){.lock = PTHREAD_MUTEX_INITIALIZER, .origin = data};
     return payload_new (data, size, free_loan, loan);
 }
 
@@ -53,14 +53,20 @@ void loan_end (payload_t **self_p)
     payload_release (self_p);
 }
 
+const uint8_t *loan_origin (const payload_t *payload)
+{
+    return payload_is_loan (payload) ? ((loan_t *)payload->context)->origin : payload->data;
+}
+
 const uint8_t *loan_lock (const payload_t *payload, const uint8_t *at)
 {
     if (!payload_is_loan (payload))
         return at;
     loan_t *loan = payload->context;
-    const size_t offset = (uintptr_t)at - loan->origin;
+    const size_t offset = (uintptr_t)at - (uintptr_t)loan->origin;
+    assert (offset < payload->size);
     pthread_mutex_lock (&loan->lock);
-    return offset < payload->size ? payload->data + offset : at; /* else it is in the copy */
+    return payload->data + offset;
 }
 
 void loan_unlock (const payload_t *payload)

@@ -3,8 +3,8 @@
     A link may hold a payload for as long as a peer stalls, but a call must give the program its tensor back when it
     ends. So a loan that ends early moves its bytes to a copy.
 
-    The lender and the link must run on one thread. There, payload->data is valid until the end of the turn. Other
-    threads read between loan_lock and loan_unlock. libzmq cannot do that, so it gets a copy.
+    Only the lender's thread may use payload->data, until the end of its turn. Other threads, and so links, read between
+    loan_lock and loan_unlock. libzmq cannot do that, so it gets a copy.
 */
 #pragma once
 
@@ -17,6 +17,8 @@ void loan_end (payload_t **self_p);
 bool loan_is_in_use (const payload_t *self);
 bool payload_is_loan (const payload_t *payload);
 
-/*  Returns where a byte is now that was once at `at`. Do not block before loan_unlock. Both accept any payload. */
+/*  These three accept any payload. The first returns where its bytes were at first. */
+const uint8_t *loan_origin (const payload_t *payload);
+/*  Returns where the byte is now that was at `at` at first. Do not block before loan_unlock. */
 const uint8_t *loan_lock (const payload_t *payload, const uint8_t *at);
 void loan_unlock (const payload_t *payload);

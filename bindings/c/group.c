@@ -257,7 +257,6 @@ static zactor_t *start_actor (nexus_group_t *self, const behaviour_t *behaviour,
     return host_new (self->runtime, &child, error);
 }
 
-/*  They share a thread, which the loans of communicators need. */
 static zactor_t *start_data_actors (nexus_group_t *self, nexus_error_t *error)
 {
     child_t child = {.restart = RESTART_TEMPORARY, .mailbox_bytes_max = MAILBOX_BYTES_MAX};

@@ -1,5 +1,7 @@
 #include "transport/flows/backlog.h"
 
+#include "transport/loan.h"
+
 #include <assert.h>
 
 struct kept_frame {
@@ -78,8 +80,8 @@ static piece_t slice (const kept_frame_t *frame, size_t offset, size_t size)
     if (head)
         piece.head = (record_bytes_t){frame->head + offset, head < size ? head : size};
     if (frame->payload && size > head)
-        piece.payload = (record_bytes_t){frame->payload->data + (offset + head - frame->head_size),
-                                         size - head};
+        piece.payload = (record_bytes_t){
+            loan_origin (frame->payload) + (offset + head - frame->head_size), size - head};
     return piece;
 }
 

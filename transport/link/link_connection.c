@@ -61,8 +61,12 @@ static void release_payload (void *data, void *hint)
 
 static int send_second_part (void *socket, const second_part_t *part)
 {
-    if (!part->owner || payload_is_loan (part->owner))
-        return zmq_send (socket, part->bytes.data, part->bytes.size, ZMQ_DONTWAIT) == -1 ? -1 : 0;
+    if (part->is_copied || payload_is_loan (part->owner)) {
+        const int rc = zmq_send (socket, loan_lock (part->owner, part->bytes.data),
+                                 part->bytes.size, ZMQ_DONTWAIT);
+        loan_unlock (part->owner);
+        return rc == -1 ? -1 : 0;
+    }
     zmq_msg_t bulk;
     payload_t *held = payload_retain (part->owner);
     if (zmq_msg_init_data (&bulk, (void *)(uintptr_t)part->bytes.data, part->bytes.size,
@@ -94,7 +98,7 @@ int connection_send_frame (link_t *self, peer_t *peer, connection_t *connection,
     second_part_t part = {.owner = payload};
     bool dialled = connection == &peer->out;
     if (payload)
-        part.bytes = (record_bytes_t){payload->data, payload->size};
+        part.bytes = (record_bytes_t){loan_origin (payload), payload->size};
     return connection_send_parts (self, dialled ? peer->dial->socket.socket : self->server.socket,
                                   dialled ? NULL : connection->route, payload ? &part : NULL);
 }

@@ -1,5 +1,7 @@
 #include "transport/link/link_flows.h"
 
+#include "transport/loan.h"
+
 #include "transport/descriptors.h"
 #include "transport/link/link_dial.h"
 #include "transport/origin.h"
@@ -27,9 +29,10 @@ static int send_frame (bundle_t *bundle, size_t slot, const second_part_t *secon
 static void send_in_tls (tls_flow_t *flow, const second_part_t *part)
 {
     tls_transfer_t transfer = {(uint8_t *)part->bytes.data, part->bytes.size, NULL, NULL};
+    const bool copies = part->is_copied && !payload_is_loan (part->owner); /* it holds no sender */
     transfer.owner =
-        part->owner ? payload_retain (part->owner) : payload_alloc (transfer.size, &transfer.data);
-    if (!part->owner)
+        copies ? payload_alloc (transfer.size, &transfer.data) : payload_retain (part->owner);
+    if (copies)
         memcpy (transfer.data, part->bytes.data, transfer.size);
     tls_flow_send (flow, transfer);
 }
@@ -40,7 +43,7 @@ static bool send_piece (void *owner, size_t slot, piece_t *piece)
 {
     bundle_t *bundle = owner;
     buffer_t *frame = &bundle->link->frame;
-    second_part_t second = {piece->payload, bundle->connection->flows.far ? NULL : piece->owner};
+    second_part_t second = {piece->payload, piece->owner, bundle->connection->flows.far};
     tls_flow_t *tls = bundle->slots[slot].tls;
     piece->header.tls_flow = tls ? bundle->slots[slot].number : 0;
     piece->header.tls_size = tls ? piece->payload.size : 0;

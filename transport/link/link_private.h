@@ -356,7 +356,8 @@ void channel_watch (link_t *self, const peer_t *peer, int fd);
 /*  The second part of a ZeroMQ message. */
 typedef struct {
     record_bytes_t bytes;
-    payload_t *owner; /* libzmq retains it; NULL: the bytes are copied */
+    payload_t *owner;
+    bool is_copied; /* else the owner is retained */
 } second_part_t;
 /*  Sends self->frame and the second part, which may be NULL. route is NULL, except for the server's
     socket. Returns -1 with errno on failure. */

@@ -592,6 +592,7 @@ static void ended (void *owner, context_t *ctx, transfer_t *transfer, const chun
     flight_t *flight = transfer->context;
     open_t *open = flight->open;
     bool is_done = true;
+    exchange_end_loan (flight); /* a push that was sent twice must not carry the result */
     if (open && transfer->push.mode != PUSH_HOLD) {
         open->flights--;
         if (!sums_take_answer (self, transfer, result)) {

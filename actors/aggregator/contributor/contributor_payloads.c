@@ -3,6 +3,7 @@
 
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
+#include "transport/loan.h"
 
 #include <sys/mman.h>
 
@@ -193,6 +194,22 @@ static payload_t *load_fetched (exchange_t *self, flight_t *flight, bool remote,
     return push->place ? NULL : payload_retain (payload);
 }
 
+/*  Returns a contribution that is not encoded. The tensor stays as it is until the result of this chunk comes, so
+    it can be lent. Only a call that reads may write it earlier. */
+static payload_t *load_plain (const flight_t *flight, const uint8_t *data, size_t count)
+{
+    const contributor_call_t *call = flight->open->call;
+    const data_type_t type = (data_type_t)call->terms.type;
+    const data_type_t sent = payloads_are_copied (&call->terms) ? type : kernel_accumulator (type);
+    const size_t size = count * kernel_size (sent);
+    if (sent == type && !has_weight (call) && !call->reads && size >= SHARED_BYTES_MIN)
+        return loan_new (data, size);
+    uint8_t *out;
+    payload_t *payload = payloads_new (size, &out);
+    write_plain (flight, data, count, out);
+    return payload;
+}
+
 payload_t *payloads_load (exchange_t *self, flight_t *flight, chunk_push_t *push)
 {
     const contributor_call_t *call = flight->open->call;
@@ -216,13 +233,8 @@ payload_t *payloads_load (exchange_t *self, flight_t *flight, chunk_push_t *push
     if (!flight->payload && codec != CODEC_NONE) {
         encode (self, flight, data, count, codec);
     } else if (!flight->payload) {
-        uint8_t *out;
-        data_type_t type = (data_type_t)call->terms.type;
-        bool copied = payloads_are_copied (&call->terms);
-        size = count * kernel_size (copied ? type : kernel_accumulator (type));
-        flight->payload = payloads_new (size, &out);
+        flight->payload = load_plain (flight, data, count);
         flight->codec = CODEC_NONE;
-        write_plain (flight, data, count, out);
     }
     push->codec = flight->codec;
     return payload_retain (flight->payload);

@@ -2,6 +2,7 @@
 #include "actors/aggregator/contributor/exchange.h"
 
 #include "runtime/clock.h"
+#include "transport/loan.h"
 
 #include <stdio.h>
 
@@ -241,8 +242,15 @@ flight_t *exchange_new_flight (const exchange_t *self, context_t *ctx, open_t *o
     return flight;
 }
 
+void exchange_end_loan (flight_t *flight)
+{
+    if (flight->payload && payload_is_loan (flight->payload))
+        loan_end (&flight->payload);
+}
+
 void exchange_free_flight (exchange_t *self, flight_t *flight)
 {
+    exchange_end_loan (flight);
     self->giving -= flight->given_ns != 0;
     if (flight->staged)
         memory_client_free (self->args->memory, flight->staged);

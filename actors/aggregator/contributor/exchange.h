@@ -146,6 +146,8 @@ size_t exchange_count (const exchange_t *self, const flight_t *flight);
 
 flight_t *exchange_new_flight (const exchange_t *self, context_t *ctx, open_t *open, uint64_t chunk,
                                push_mode_t mode, chunk_push_t *ret_push);
+/*  Afterwards no link reads the flight's part of the program's tensor. */
+void exchange_end_loan (flight_t *flight);
 /*  Frees a flight, with its memory. */
 void exchange_free_flight (exchange_t *self, flight_t *flight);
 /*  Sends a chunk with data. It takes room in the window. */

@@ -22,7 +22,7 @@ static void test_reader_follows_the_copy (void **state)
     memset (tensor, 0, sizeof tensor);
     assert_memory_equal (loan_lock (held, tensor + 2), "cdef", 4);
     loan_unlock (held);
-    assert_memory_equal (loan_lock (held, held->data + 3), "def", 3);
+    assert_memory_equal (loan_lock (held, loan_origin (held) + 3), "def", 3);
     loan_unlock (held);
     payload_release (&held);
 }
