@@ -90,7 +90,7 @@ endfunction ()
 set (NEXUS_OBJECTS "")
 nexus_layer (runtime runtime)
 nexus_layer (transport transport)
-set_source_files_properties (storage/crc32c.c PROPERTIES COMPILE_OPTIONS -O2) # it loops over tensors, too
+set_source_files_properties (storage/crc32c.c runtime/bulk_copy.c PROPERTIES COMPILE_OPTIONS -O2) # they loop over tensors, too
 nexus_layer (storage storage)
 # Loops over tensors: compilers vectorise more of them if no floating-point operation sets errno or an
 # exception flag. The results stay the same. -O2: tests of a debug build check the vectorised loops, too.

@@ -3,6 +3,7 @@
 
 #include "actors/aggregator/kernels/float_bits.h"
 #include "actors/aggregator/kernels/kernel.h"
+#include "runtime/bulk_copy.h"
 #include "runtime/planted.h"
 
 #include <assert.h>
@@ -178,7 +179,7 @@ void combine (const comm_terms_t *terms, const combine_part_t *parts, size_t par
     assert (part_count > 0);
     if (part_count == 1 && parts[0].wide == wide && divisor == 1) {
         if (count && result != parts[0].data)
-            memcpy (result, parts[0].data, count * combine_size (terms->type, wide));
+            bulk_copy (result, parts[0].data, count * combine_size (terms->type, wide));
         return;
     }
     if (is_integer_mean (terms)) {
@@ -198,7 +199,7 @@ void combine (const comm_terms_t *terms, const combine_part_t *parts, size_t par
         char *out = (char *)result + first * (narrows ? sizeof (uint16_t) : size), *sum = sums[0];
         const void *left = load (terms->type, &parts[0], first, elements, sum);
         if (part_count == 1 && left != sum)
-            memcpy (sum, left, elements * size);
+            bulk_copy (sum, left, elements * size);
         for (size_t i = 1; i < part_count; i++, left = sum) {
             sum = is_direct && i + 1 == part_count ? out : sums[i % 2];
             join (type, terms->reduction, left,
@@ -209,6 +210,6 @@ void combine (const comm_terms_t *terms, const combine_part_t *parts, size_t par
         if (narrows)
             kernel_narrow ((data_type_t)terms->type, sum, elements, out);
         else if (sum != out)
-            memcpy (out, sum, elements * size);
+            bulk_copy (out, sum, elements * size);
     }
 }

@@ -1,6 +1,7 @@
 #include "transport/flows/tls_flow.h"
 
 #include "runtime/array.h"
+#include "runtime/bulk_copy.h"
 #include "runtime/clock.h"
 #include "transport/connect/tls_psk.h"
 #include "transport/loan.h"
@@ -108,7 +109,7 @@ static ssize_t pull (void *state, void *data, size_t size)
         self->read_end = (size_t)got;
     }
     size = size < self->read_end - self->read_at ? size : self->read_end - self->read_at;
-    memcpy (data, self->read + self->read_at, size);
+    bulk_copy (data, self->read + self->read_at, size);
     self->read_at += size;
     return (ssize_t)size;
 }

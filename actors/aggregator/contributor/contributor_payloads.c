@@ -3,6 +3,7 @@
 
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
+#include "runtime/bulk_copy.h"
 #include "transport/loan.h"
 
 #include <sys/mman.h>
@@ -87,11 +88,11 @@ static void write_plain (const flight_t *flight, const uint8_t *data, size_t cou
     const contributor_call_t *call = flight->open->call;
     data_type_t type = (data_type_t)call->terms.type, wide = kernel_accumulator (type);
     if (payloads_are_copied (&call->terms)) {
-        memcpy (out, data, count * kernel_size (type));
+        bulk_copy (out, data, count * kernel_size (type));
         return;
     }
     if (wide == type)
-        memcpy (out, data, count * kernel_size (type));
+        bulk_copy (out, data, count * kernel_size (type));
     else
         kernel_widen (type, data, count, out);
     if (has_weight (call))
@@ -173,7 +174,7 @@ static uint64_t share (exchange_t *self, flight_t *flight, const uint8_t *data, 
     if (!place || was_staged)
         return place;
     if (codec != CODEC_NONE)
-        memcpy (flight->staged, data, size);
+        bulk_copy (flight->staged, data, size);
     else
         write_plain (flight, data, count, flight->staged);
     return place;
@@ -271,7 +272,7 @@ int payloads_store (exchange_t *self, const flight_t *flight, const chunk_result
     if (result->place) {
         if (!payload || payload->size != size)
             return -1;
-        memcpy (output, payload->data, size);
+        bulk_copy (output, payload->data, size);
         if (flight->open->has_loan || call->merge.has_base)
             unmap_result (self->args->memory, payload->data, result->place, size);
         atomic_fetch_add (&self->args->shared->pulled, size);
@@ -282,7 +283,7 @@ int payloads_store (exchange_t *self, const flight_t *flight, const chunk_result
     if (result->codec == CODEC_NONE) {
         if (payload->size != size)
             return -1;
-        memcpy (output, payload->data, size);
+        bulk_copy (output, payload->data, size);
         return 0;
     }
     if (call->terms.type != TYPE_FLOAT32)
@@ -331,6 +332,6 @@ kept_chunk_t payloads_keep_result (const exchange_t *self, const chunk_result_t 
     }
     uint8_t *data;
     kept.payload = payload_alloc (leased->size, &data);
-    memcpy (data, leased->data, leased->size);
+    bulk_copy (data, leased->data, leased->size);
     return kept;
 }

@@ -3,6 +3,7 @@
 #include "actors/collective/p2p/p2p.h"
 #include "actors/protocol/adopted.h"
 #include "actors/protocol/parcel.h"
+#include "runtime/bulk_copy.h"
 #include "runtime/key_table.h"
 #include "runtime/planted.h"
 #include "transport/memory_bell.h"
@@ -186,7 +187,7 @@ static void copy_long_data (const forwarder_t *self, const receiver_t *receiver,
     }
     item->copy = shared_memory_alloc (self->args->memory, receiver->job_id, data->size, &bytes);
     if (item->copy)
-        memcpy (bytes, data->data, data->size);
+        bulk_copy (bytes, data->data, data->size);
 }
 
 /*  Returns false if there is no shared memory for the data. */

@@ -1,6 +1,7 @@
 #include "actors/collective/p2p/neighbours.h"
 
 #include "runtime/array.h"
+#include "runtime/bulk_copy.h"
 #include "transport/memory_bell.h"
 #include "transport/memory_heap.h"
 
@@ -287,7 +288,7 @@ payload_t *neighbours_copy (neighbours_t *self, const void *data, size_t size, u
     uint8_t *bytes;
     payload_t *copy = memory_heap_alloc (self->heap, size, &bytes, ret_place);
     if (copy)
-        memcpy (bytes, data, size);
+        bulk_copy (bytes, data, size);
     return copy;
 }
 

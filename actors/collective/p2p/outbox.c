@@ -2,6 +2,7 @@
 
 #include "actors/collective/p2p/forwarder.h"
 #include "actors/collective/p2p/window.h"
+#include "runtime/bulk_copy.h"
 #include "runtime/key_table.h"
 #include "runtime/planted.h"
 #include "transport/link.h"
@@ -133,7 +134,7 @@ static void make_copy (outbox_t *self, outgoing_t *parcel)
         parcel->copy = payload_retain (parcel->given);
     } else {
         parcel->copy = payload_alloc (parcel->size, &bytes);
-        memcpy (bytes, parcel->data, parcel->size);
+        bulk_copy (bytes, parcel->data, parcel->size);
     }
     self->bytes += parcel->size;
 }

@@ -8,6 +8,7 @@
     Each rank sums its part of the tensor, with the loops of Nexus. The ranks meet between the
     steps. Nothing else happens. */
 #include "actors/aggregator/kernels/kernel.h"
+#include "runtime/bulk_copy.h"
 #include "tests/bench/aggregation/rounds.h"
 
 #include <errno.h>
@@ -62,7 +63,7 @@ static void sum_part (const memory_t *self, bool registered)
         kernel_reduce (TYPE_FLOAT32, REDUCTION_SUM, parts, NULL, self->ranks, size,
                        registered ? sum : self->sums + at);
         for (unsigned i = 0; registered && i < self->ranks; i++)
-            memcpy (self->buffers[i] + at, sum, size * sizeof (float));
+            bulk_copy (self->buffers[i] + at, sum, size * sizeof (float));
     }
 }
 
@@ -82,12 +83,12 @@ int main (int argc, char **argv)
         rounds_fail (argv[0], "out of memory");
     while (rounds_begin (rounds, data)) {
         if (!registered)
-            memcpy (shared, data, bytes);
+            bulk_copy (shared, data, bytes);
         rounds_meet (rounds);
         sum_part (&self, registered);
         rounds_meet (rounds);
         if (!registered)
-            memcpy (data, self.sums, bytes);
+            bulk_copy (data, self.sums, bytes);
         rounds_end (rounds, data, 1);
     }
     return 0;
