@@ -2,6 +2,7 @@
 
 Two ranks on two workers train a model with 126 million parameters (480 MiB) with AdamW. The figures are the peak resident
 memory of each rank, with libnexus and with the memory that it shares with its worker. It needs 9 GiB.
+The time of a step is the median of the last four: in the first ones memory is allocated, and Nexus writes a checkpoint.
 TORCH_PYTHON names the Python of the ranks.
 """
 
@@ -11,6 +12,7 @@ import argparse
 import json
 import os
 import resource
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -18,8 +20,9 @@ import time
 from pathlib import Path
 
 BUILD = Path(os.environ["NEXUS_BUILD"]).absolute()
-SYSTEMS = {"gloo": "gloo", "Nexus": "nexus", "Nexus, without optimizer and loader": "plain"}
-LAYERS, STEPS = 30, 3
+SYSTEMS = {"gloo": "gloo", "Nexus": "nexus", "Nexus, without optimizer and loader": "plain",
+           "DDP of PyTorch, backend nexus": "backend"}
+LAYERS, STEPS = 30, 10
 
 
 def train(system: str, width: int, store: str) -> None:
@@ -37,15 +40,19 @@ def train(system: str, width: int, store: str) -> None:
     if system == "gloo":
         torch.distributed.init_process_group("gloo", init_method=f"file://{store}", rank=rank, world_size=2)
         net = torch.nn.parallel.DistributedDataParallel(net)
+    elif system == "backend":
+        torch.distributed.init_process_group("nexus")
+        net = torch.nn.parallel.DistributedDataParallel(net)
     else:
         net = nexus.torch.DistributedDataParallel(net, *((optimizer, loader) if system == "nexus" else ()))
+    took = []
     for x in loader:
         began = time.monotonic()
         optimizer.zero_grad()
         net(x).square().mean().backward()
         optimizer.step()
-        took = time.monotonic() - began
-    Path(f"{store}.{rank}").write_text(json.dumps([resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20, took]))
+        took.append(time.monotonic() - began)
+    Path(f"{store}.{rank}").write_text(json.dumps([resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20, *took]))
 
 
 def run_nexus(folder: str, *arguments: str, text: str = "") -> None:
@@ -56,7 +63,7 @@ def run_nexus(folder: str, *arguments: str, text: str = "") -> None:
 
 
 def measure(folder: str, system: str, width: int) -> list[list[float]]:
-    """Returns the peak in GiB and the seconds of the last step, for each rank."""
+    """Returns the peak in GiB and the seconds of each step, for each rank."""
     job = {
         "name": "memory",
         "command": [os.environ.get("TORCH_PYTHON", sys.executable), str(Path(__file__).absolute()), "--width", str(width),
@@ -84,15 +91,16 @@ def main() -> None:
         train(options.rank_of, options.width, options.store)
         return
     millions = LAYERS * options.width * (options.width + 1) / 1e6
-    print(f"| DDP, {millions:.0f} million parameters | peak of the larger rank, GiB | of the other | step, s |\n| --- | --- | --- | --- |")
+    print(f"| DDP, {millions:.0f} million parameters | peak of the larger rank, GiB | of the other | step, s | slowest, s |")
+    print("| --- " * 5 + "|")
     with tempfile.TemporaryDirectory() as temporary:
         folder = f"{temporary}/nexus"
         run_nexus(folder, "up", "--port", "0", "--masters", "1", "--workers", "2", "--cpu", "1", "--detach", "--dir", folder)
         try:
             for name, system in SYSTEMS.items():
                 if options.only in (None, system):
-                    (first, seconds), (second, _) = sorted(measure(folder, system, options.width), reverse=True)
-                    print(f"| {name} | {first:.2f} | {second:.2f} | {seconds:.1f} |", flush=True)
+                    (first, *steps), (second, *_) = sorted(measure(folder, system, options.width), reverse=True)
+                    print(f"| {name} | {first:.2f} | {second:.2f} | {statistics.median(steps[-4:]):.2f} | {max(steps):.2f} |", flush=True)
         finally:
             run_nexus(folder, "down", "--dir", folder)
 
