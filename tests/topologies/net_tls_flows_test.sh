@@ -9,15 +9,29 @@ start_master server 198.51.100.1
 for n in 1 2; do
     add_public "w$n" "1$n"
     drop_new "w$n" input tcp dport != 7500
-    start_worker "w$n" lab
+    start_worker "w$n" "lab$n"
 done
 await_workers w1 w2
 cat >"$work/rank.py" <<'P'
-import array, itertools, os, sys, time
+import array, contextlib, ctypes, itertools, mmap, os, sys, time
 import nexus
 
 def make(first, factor=1):
     return array.array("f", [first + factor * (i // 64) for i in range(64 * 61)]) * 1000
+
+scratch = mmap.mmap(-1, 16 << 20)
+def protect(access):
+    assert not ctypes.CDLL(None).mprotect(ctypes.byref(ctypes.c_char.from_buffer(scratch)), len(scratch), access)
+
+def abort_call(step):
+    """Afterwards a thread that touches the tensor ends the process."""
+    protect(mmap.PROT_READ | mmap.PROT_WRITE)
+    with contextlib.suppress(nexus.Error), nexus.Communicator(name=str(step)) as doomed:
+        call = doomed.all_reduce(memoryview(scratch).cast("f"), async_op=True)
+        time.sleep(step % 8 * 0.003)
+        doomed.abort()
+        call.wait()
+    protect(0)
 
 group, pair = nexus.join(), nexus.Communicator([0, 1])
 for step in itertools.count(1):
@@ -30,12 +44,13 @@ for step in itertools.count(1):
     if group.rank == 0:  # its last pieces are still on their way
         memoryview(lent)[-10**6:] = memoryview(direct)[-10**6:]
     assert group.rank == 0 or bytes(lent) == bytes(make(step)), step
+    abort_call(step)
     with open(f"{sys.argv[1]}/{group.rank}", "a") as out:
         print(step, os.getpid(), file=out)
     time.sleep(0.1)
 P
 : >"$work/steps/0"
-echo "{name: large, command: [/usr/bin/python3, $work/rank.py, $work/steps], gang: {min: 2}, restart: {attempts: 0},
+echo "{name: large, command: [/usr/bin/python3, $work/rank.py, $work/steps], gang: {min: 2}, restart: {attempts: 0, replace_lost: false},
        aggregation: {shards: 2, codec: none}}" >"$work/job.yaml"
 job=$(admin job submit "$work/job.yaml")
 megabytes() { admin api read-worker-metrics w1 | awk -v name="nexus_link_$1_bytes_total" 'index($1, name) == 1 { sum += $2 } END { print int(sum / 1e6) }'; }
@@ -62,6 +77,12 @@ firewall "add rule inet tls in $is_record counter reject with tcp reset"
 until_true 60 "a reset" expect 0 "packets [1-9]" at w1 nft list table inet tls
 advances 120
 firewall
+await_tls
+
+echo "== a drill stops the steps, and loses nothing"
+expect 0 "still cutting" admin drill cut lab1 --for 8s --detach
+expect 0 "$job +running +([5-9]s|[0-9]{2}s|[0-9]m[0-9]+s) +2 +0" admin drill show --wait
+advances 120
 await_tls
 
 echo "== a new key"

@@ -6,6 +6,7 @@
 #include "tests/unit/link_node.h"
 #include "transport/bridge.h"
 #include "transport/flows/tls_flow.h"
+#include "transport/loan.h"
 #include "transport/paths/path.h"
 
 #include <arpa/inet.h>
@@ -203,6 +204,18 @@ static int stop_nodes (void **state)
     return 0;
 }
 
+/*  Returns a loan, and takes the memory of the one before back, while a lane may be sending it. */
+static payload_t *lend_chunk (uint64_t number)
+{
+    static uint8_t tensor[CHUNK_MAX];
+    static payload_t *loan;
+    if (loan)
+        loan_end (&loan);
+    memcpy (tensor, bytes_of_chunk (number), size_of_chunk (number));
+    loan = loan_new (tensor, size_of_chunk (number));
+    return payload_retain (loan);
+}
+
 static void send_chunks (stream_t *stream, int count)
 {
     node_t *from = stream == &to_peer ? &caller : &peer, *to = stream == &to_peer ? &peer : &caller;
@@ -211,7 +224,8 @@ static void send_chunks (stream_t *stream, int count)
     for (int i = 0; i < count; i++) {
         uint64_t number = stream->sent++;
         payload_t *payload =
-            payload_new (bytes_of_chunk (number), size_of_chunk (number), NULL, NULL);
+            number % 3 ? payload_new (bytes_of_chunk (number), size_of_chunk (number), NULL, NULL)
+                       : lend_chunk (number);
         message_t *message = message_new (&chunk_record, &(chunk_t){number}, &payload, &sink, &app);
         runtime_send (from->runtime, &message);
     }
