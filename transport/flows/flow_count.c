@@ -7,6 +7,7 @@ enum {
     MEASURE_ROUND_TRIPS = 8,
     MEASURE_US_MIN = 400000,
     QUEUE_SLACK_US = 5000,
+    FULLNESS_MAX = 6,
     /*  Bytes of a flow in one round trip. With fewer than a few segments, TCP cannot repair a loss
         without a timeout, and more flows only fill the queue of a slow link. */
     SHARE_TO_DOUBLE = 6 << 10,
@@ -43,6 +44,10 @@ static void judge (flow_count_t *self, double rate, int64_t base_us)
     if (share < SHARE_TO_HALVE && self->wanted > FLOWS_FIRST)
         self->wanted /= 2;
     if (2 * self->queued_us > self->time_us)
+        self->fullness += self->fullness < FULLNESS_MAX;
+    else
+        self->fullness -= self->fullness > 0;
+    if (self->fullness)
         return;
     if (asks_for_more (self, rate) && share >= SHARE_TO_DOUBLE)
         while (self->wanted < FLOWS_MAX && 2 * self->wanted < 3 * self->open)

@@ -1,8 +1,8 @@
 /*  flow_count - how many flows a sender wants over a distance
 
     It begins with 4, and doubles them while that raises the rate by 15 %. It tries again when the
-    rate has fallen: new flows are fast until their first loss. While the path has a
-    long queue, it is full, and gets no more flows. Only time counts in which more flows
+    rate has fallen: new flows are fast until their first loss. While the path mostly has a
+    long queue, it is full, and more flows would only lose more packets. Only time counts in which more flows
     would have had something to carry. Pure.
 */
 #pragma once
@@ -23,6 +23,7 @@ typedef struct {
     size_t last_open;   /* flows during the last measurement */
     double last, best;  /* bytes a second: of the last one; the highest since the last decision */
     unsigned low_rates; /* measurements in a row that were much lower than the best */
+    unsigned fullness;  /* measurements with a long queue, minus later ones without */
 } flow_count_t;
 
 /*  What has happened since the last sample. */
