@@ -18,7 +18,12 @@ await_workers w1 w2
 start_training 2
 advances 60
 
+# The report of w2 cannot pass either. So w1 must notice the fault, and its rank must not just wait for the other one.
+rank=$(sed -n 's/.*"task is running".* pid=//p' "$dir/w1/node.log")
+kill -STOP "$rank"
+sleep 4
 narrow home2 1100
+kill -CONT "$rank"
 narrowed=$SECONDS
 until_true 45 "the reason" expect 0 "recovering \(NoPath" admin job show "$job"
 echo "a reason after $((SECONDS - narrowed)) s"
