@@ -165,7 +165,7 @@ static void add_preparation (block_t *block, const job_detail_t *detail)
 {
     arena_t arena;
     arena_init (&arena, 0, NULL, 0);
-    const char *text = preparation_describe (detail->tasks.items, detail->tasks.count, &arena);
+    const char *text = preparation_describe_work (detail->tasks.items, detail->tasks.count, &arena);
     if (text) {
         new_line (block);
         add (block, "preparing %s", text);

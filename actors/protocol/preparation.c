@@ -20,14 +20,13 @@ const task_t *preparation_find (const task_t *tasks, size_t count)
     return NULL;
 }
 
-const char *preparation_describe (const task_t *tasks, size_t count, arena_t *arena)
+static const char *describe (const task_t *first, const task_t *tasks, size_t count, arena_t *arena)
 {
-    const task_t *first = preparation_find (tasks, count);
     size_t others = 0;
     if (!first)
         return NULL;
-    for (const task_t *task = first + 1; task < tasks + count; task++)
-        others += is_preparing (task);
+    for (const task_t *task = tasks; task < tasks + count; task++)
+        others += task != first && is_preparing (task);
     size_t runs = first->runs.count;
     const char *text =
         arena_printf (arena, "rank %" PRIu64 " on worker %s: %s", first->rank,
@@ -37,6 +36,19 @@ const char *preparation_describe (const task_t *tasks, size_t count, arena_t *ar
         return text;
     return arena_printf (arena, "%s; %zu more %s preparing", text, others,
                          others == 1 ? "rank is" : "ranks are");
+}
+
+const char *preparation_describe (const task_t *tasks, size_t count, arena_t *arena)
+{
+    return describe (preparation_find (tasks, count), tasks, count, arena);
+}
+
+const char *preparation_describe_work (const task_t *tasks, size_t count, arena_t *arena)
+{
+    for (const task_t *task = tasks; task < tasks + count; task++)
+        if (is_preparing (task) && !(task->reason && strstr (task->reason, SETUP_PHASE_FOLLOWS)))
+            return describe (task, tasks, count, arena);
+    return preparation_describe (tasks, count, arena);
 }
 
 bool preparation_delays (const job_t *job, const task_t *tasks, size_t count)

@@ -23,10 +23,15 @@
 #define SETUP_SAYS_COMMAND  "running the setup command"
 #define SETUP_SAYS_COMPLETE "the set-up is complete"
 
+#define SETUP_PHASE_FOLLOWS "waits for the same set-up of another rank"
+
 /*  Returns the first rank that is preparing, or NULL. */
 const task_t *preparation_find (const task_t *tasks, size_t count);
 /*  Returns which rank is preparing, on which worker, and what it does; NULL if none is. */
 const char *preparation_describe (const task_t *tasks, size_t count, arena_t *arena);
+/*  The same, but prefers a rank that does not just wait for another one. The ledger cannot use it: masters of all
+    releases must store the same text. */
+const char *preparation_describe_work (const task_t *tasks, size_t count, arena_t *arena);
 
 /*  Returns true if the job waits for its ranks that are preparing. */
 bool preparation_delays (const job_t *job, const task_t *tasks, size_t count);

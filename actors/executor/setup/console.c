@@ -3,6 +3,7 @@
 
 #include "actors/executor/setup/report.h"
 #include "actors/executor/shorten.h"
+#include "actors/protocol/preparation.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -300,7 +301,7 @@ int console_await_turn (console_t *self, const char *cache, uint64_t key, const 
         if (locked && self->shared < 0)
             return lock;
         if (!told && !access (path, F_OK)) {
-            console_set_phase (self, "waits for the same set-up of another rank");
+            console_set_phase (self, SETUP_PHASE_FOLLOWS);
             told = true;
         }
         const console_header_t other = told ? follow (self, path) : (console_header_t){0};

@@ -70,7 +70,7 @@ static void explain_preparation (const task_t *tasks, size_t count, char text[DI
 {
     arena_t arena;
     arena_init (&arena, 0, NULL, 0);
-    const char *what = preparation_describe (tasks, count, &arena);
+    const char *what = preparation_describe_work (tasks, count, &arena);
     say (text, "The job is preparing %.*s.",
          fit (what, DIAGNOSIS_MAX - sizeof ("The job is preparing .")), what);
     arena_reset (&arena);
