@@ -324,6 +324,20 @@ static void keys_are_no_reason_for_a_detour (void **state)
     assert_int_equal (world.tries[DETOUR], 0);
 }
 
+static void a_restarted_peer_is_soon_reached_directly_again (void **state)
+{
+    (void)state;
+    make_world (TO_LANE, 0);
+    world.answers[LAN] = world.answers[DETOUR] = WORKS;
+    dial ();
+    expect_connection (LAN, SECOND);
+    world.answers[LAN] = REFUSES;
+    STEP (DIAL_ENDED);
+    expect_connection (DETOUR, 2 * SECOND);
+    world.answers[LAN] = WORKS;
+    expect_connection (LAN, 5 * SECOND);
+}
+
 static void a_peer_that_is_not_permitted_is_not_dialled (void **state)
 {
     (void)state;
@@ -440,6 +454,7 @@ static int run_all (void)
         TEST (callers_of_a_dead_master_spare_the_shared_endpoint),
         TEST (without_an_answer_the_given_endpoint_is_used),
         TEST (keys_are_no_reason_for_a_detour),
+        TEST (a_restarted_peer_is_soon_reached_directly_again),
         TEST (a_peer_that_is_not_permitted_is_not_dialled),
         TEST (a_stalled_connection_stays_until_another_one_works),
         cmocka_unit_test (the_best_way_is_found_when_the_faults_end),

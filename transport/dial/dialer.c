@@ -9,6 +9,7 @@ enum {
     AGAIN_MS = 200,
     AGAIN_MAX = 50, /* refusals with that pause */
     AGAIN_LATER_MS = 5000,
+    RETURN_MS = 3000,
     SUSPECT_PATIENCE_MS = 7000, /* after a stall; more than the time between two credits */
     ENDED_STALL_MS = 7000,      /* the peer may end a connection before it counts as stalled here */
     SMALL_MS = 1800000 /* after a connection of this age, large segments get another chance */
@@ -28,6 +29,8 @@ static void on_won (dialer_t *self, const way_name_t *way)
     rounds_take_winner (self, way);
     disconnect (self, self->stalled ? DIAL_ABORT : DIAL_CLOSE);
     self->connected = true;
+    self->has_left_direct =
+        *self->way.endpoint && self->way.kind == WAY_DIRECT && way->kind == WAY_DETOUR;
     self->way = *way;
     self->won_ms = self->facts.now_ms;
     self->stall = (stall_t){0};
@@ -38,8 +41,11 @@ static void plan_retry (dialer_t *self)
 {
     /*  A door copies each byte, so it is worse than the port of the link. */
     bool is_best = self->way.kind == WAY_DIRECT && !resolve_is_door (self->way.endpoint);
-    self->retry_ms =
-        is_best || PLANTED (DETOUR_STAYS) ? 0 : self->facts.now_ms + race_retry_ms (self->retries);
+    /*  A worker that restarts refuses the direct way, and then answers the detour that has waited. */
+    int64_t pause_ms = self->has_left_direct && !self->retries
+                           ? RETURN_MS
+                           : race_retry_ms (self->retries - self->has_left_direct);
+    self->retry_ms = is_best || PLANTED (DETOUR_STAYS) ? 0 : self->facts.now_ms + pause_ms;
 }
 
 static void note_success (dialer_t *self)

@@ -116,6 +116,7 @@ struct dialer {
 
     way_name_t way; /* of the connection, or the last one that led to the peer */
     bool connected, stalled;
+    bool has_left_direct; /* this detour follows a direct connection */
     bool small_segments, has_small_segments; /* the next connection, and this one */
     int64_t won_ms;
     stall_t stall;
