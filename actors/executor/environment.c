@@ -7,6 +7,7 @@
 #include "actors/protocol/job_array.h"
 #include "actors/protocol/job_processes.h"
 #include "actors/protocol/task_variables.h"
+#include "transport/flows/tls_flow.h"
 
 #include <fcntl.h>
 #include <fnmatch.h>
@@ -195,7 +196,7 @@ static void put_settings (const task_order_t *order, arena_t *arena, environment
     static const char *const settings[] = {
         "NCCL_*", "TORCH_NCCL_*", "OFI_NCCL_*", "RCCL_*", "GLOO_*", "FI_*", "UCX_*", "CUDA_*", "CUDNN_*", "HSA_*",
         "ROCM_*", "TORCH_CUDA_ARCH_LIST", "TORCH_HOME", "TRITON_*", "HF_HOME", "HF_*_CACHE", "HF_*_OFFLINE",
-        "HF_ENDPOINT", "NEXUS_TLS_FLOWS", NULL};
+        "HF_ENDPOINT", NULL};
     static const char *const withheld[] = {
         "CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "NCCL_COMM_ID", /* these belong to a job */
         "*TOKEN*", "*SECRET*", "*PASSWORD*", "*_KEY*", NULL};
@@ -322,6 +323,8 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
         if (tells_rank || !job_array_is_variable (&order->spec, order->spec.env.items[i].key))
             put (out, arena, order->spec.env.items[i].key, order->spec.env.items[i].value);
     put_secrets (order, arena, out);
+    if (tls_flows_are_turned_off ())
+        put (out, arena, TLS_FLOWS_VARIABLE, "0");
     put_python (config, arena, out);
     if (has_image (out) && resources->gpus) {
         append_folder (out, arena, "LD_LIBRARY_PATH", IMAGE_DRIVER);

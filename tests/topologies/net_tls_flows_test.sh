@@ -91,3 +91,11 @@ advances 120
 await_tls
 expect_same_processes
 admin job stop "$job"
+
+echo "== a job cannot undo the switch of its worker"
+add_public w3 13
+NEXUS_TLS_FLOWS=Off start_worker w3 lab3
+echo "{name: switch, sites: [lab3], env: {NEXUS_TLS_FLOWS: '1'}, command: [sh, -c, 'env | grep -x NEXUS_TLS_FLOWS=0'],
+       restart: {attempts: 0}}" >"$work/job.yaml"
+await_workers w3
+expect 0 succeeded admin job submit "$work/job.yaml" --wait

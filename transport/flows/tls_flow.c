@@ -14,6 +14,7 @@
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
+#include <strings.h>
 #include <sys/auxv.h>
 #include <sys/eventfd.h>
 #include <sys/socket.h>
@@ -66,10 +67,19 @@ struct tls_flow {
     uint8_t read[READ_BYTES];
 };
 
+bool tls_flows_are_turned_off (void)
+{
+    static const char *const on[] = {"", "1", "on", "true", "yes"};
+    const char *setting = getenv (TLS_FLOWS_VARIABLE);
+    for (size_t i = 0; setting && i < sizeof on / sizeof *on; i++)
+        if (!strcasecmp (setting, on[i]))
+            return false;
+    return setting != NULL;
+}
+
 bool tls_flows_are_enabled (void)
 {
-    const char *setting = getenv ("NEXUS_TLS_FLOWS");
-    if (setting && !strcmp (setting, "0"))
+    if (tls_flows_are_turned_off ())
         return false;
 #if defined __x86_64__
     return __builtin_cpu_supports ("aes") && __builtin_cpu_supports ("pclmul");

@@ -24,7 +24,11 @@ typedef struct {
     payload_t *label; /* for the caller; or NULL */
 } tls_transfer_t;
 
-/*  Returns whether the processor has AES, and NEXUS_TLS_FLOWS is not 0. */
+#define TLS_FLOWS_VARIABLE "NEXUS_TLS_FLOWS"
+
+/*  The variable has no other purpose, so any value but a plain yes means off. */
+bool tls_flows_are_turned_off (void);
+/*  Returns whether they are not turned off, and the processor has AES. */
 bool tls_flows_are_enabled (void);
 
 /*  Its threads start with the flows. Returns NULL if the process has no descriptor. */
