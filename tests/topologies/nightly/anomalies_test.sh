@@ -9,6 +9,8 @@ command -v nft >/dev/null || { echo "nft is missing" >&2; exit 77; }
 start_wan hq a b c d
 set_link a up rate_kbit=8000 delay_ms=10 queue_kib=128
 set_link b up rate_kbit=8000 delay_ms=10 queue_kib=128
+# shellcheck disable=SC2034 # a busy disk must not change the leader, which alone knows the usual paths
+wan_master_settings="election_timeout_min: 8s"
 start_masters hq hq hq
 for site in a b c d; do start_worker $site w$site; done
 until_true 60 "the workers" workers_are_up wa wb wc wd
@@ -33,8 +35,10 @@ submit "c, d" 1000 500
 guess_tokens() {
     local i=0
     while sleep 3; do
-        at c curl -s -o /dev/null --cacert "$dir/authority.pem" -H "Authorization: Bearer wrong-$i" \
-            "https://$(address hq):$((7441 + i++ % 3))/api/v1/jobs" || true
+        # In the background, so that a busy machine does not lower the rate.
+        at c curl -sS -o /dev/null --cacert "$dir/authority.pem" -H "Authorization: Bearer wrong-$i" \
+            "https://$(address hq):$((7441 + i % 3))/api/v1/jobs" &
+        i=$((i + 1))
     done
 }
 guess_tokens &
