@@ -31,7 +31,10 @@ static void print_table (const worker_paths_t *list)
                     path->round_trip_ms > 0 ? figure_measured (path->round_trip_ms).text : "");
         table_cell (table, "%s%s", is_up ? figure_bytes (path->bytes_per_s).text : "",
                     is_up ? "/s" : "");
-        table_cell (table, "%" PRIu64, path->flows);
+        if (path->tls_flows)
+            table_cell (table, "%" PRIu64 " (%" PRIu64 " TLS)", path->flows, path->tls_flows);
+        else
+            table_cell (table, "%" PRIu64, path->flows);
     }
     table_show (&table, 0);
 }

@@ -21,7 +21,8 @@ RECORD_DECLARE (path_query, PATH_QUERY)
     F (UINT, bytes_per_s, _, .unit = "bytes", .doc = "What it has carried lately, each second.") \
     F (UINT, flows, _, .doc = "Open connections.") \
     F (UINT, down_ms, _, .unit = "ms", .doc = "With the kind none: for how long.") \
-    F (STRING, failures, _, .max = 1000, .doc = "Why better ways have failed, separated by semicolons.")
+    F (STRING, failures, _, .max = 1000, .doc = "Why better ways have failed, separated by semicolons.") \
+    F (UINT, tls_flows, _, .since = 3, .doc = "How many of the flows use TLS.")
 RECORD_DECLARE (worker_path, WORKER_PATH)
 
 #define WORKER_PATHS(F) \

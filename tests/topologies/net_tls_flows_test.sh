@@ -57,6 +57,7 @@ megabytes() { admin api read-worker-metrics w1 | awk -v name="nexus_link_$1_byte
 exceeds() { [ "$(megabytes "$1")" -gt "$2" ]; }
 await_tls() { until_true 120 "tensors in TLS" exceeds tls $(($(megabytes tls) + 30)); }
 await_tls
+until_true 30 "TLS in the paths" expect 0 "^w1 +w2 +direct .* \([0-9]+ TLS\)" admin worker paths
 
 at w1 timeout 120 /usr/bin/python3 -IS - <<'P' || fail "the link has plain tensors, or no records of TLS"
 import re, socket

@@ -81,11 +81,13 @@ void directory_report (link_t *self, dial_t *dial, bool wanted)
         report.round_trip_us = (uint64_t)(measured_us ? measured_us : dial->hello_us);
         report.bytes_per_s = rate;
         report.flows = bundle_count (dial->connection);
+        report.tls_flows = bundle_count_tls (dial->connection);
     } else if (wanted && is_called_directly (dial->peer, &origin)) {
         report.endpoint = origin_text (&origin, address);
         report.round_trip_us = (uint64_t)dial->peer->in.watch.stall.last.round_trip_us;
         report.bytes_per_s = rate;
         report.flows = bundle_count (&dial->peer->in);
+        report.tls_flows = bundle_count_tls (&dial->peer->in);
     }
     context_send (self->ctx, &self->config->directory, &path_report_record, &report);
 }

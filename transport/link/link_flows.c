@@ -259,6 +259,14 @@ size_t bundle_count (const connection_t *connection)
     return connection->bundle ? flows_status (connection->bundle->flows).open : 1;
 }
 
+size_t bundle_count_tls (const connection_t *connection)
+{
+    size_t count = 0;
+    for (size_t slot = 1; connection->bundle && slot < FLOWS_MAX; slot++)
+        count += connection->bundle->slots[slot].open && connection->bundle->slots[slot].tls;
+    return count;
+}
+
 /*  ---- all bundles ------------------------------------------------------------ */
 
 void bundles_note_end (link_t *self, int fd)

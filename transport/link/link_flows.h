@@ -98,6 +98,7 @@ void bundle_accept (link_t *self, peer_t *peer, const connection_t *from, const 
 size_t bundle_find_route (const bundle_t *bundle, const uint8_t route[ROUTE_SIZE]);
 /*  Returns the open connections of a connection, with itself. */
 size_t bundle_count (const connection_t *connection);
+size_t bundle_count_tls (const connection_t *connection);
 
 /*  Handles the end of a connection that a peer has opened, if it was a flow. */
 void bundles_note_end (link_t *self, int fd);

@@ -336,7 +336,7 @@ bool directory_describe (const directory_peer_t *peer, const directory_detour_t 
     if (!peer->users.count)
         return false;
     path_t worst = describe_user (&peer->users.items[0], detour, now_ns);
-    uint64_t flows = 0, bytes_per_s = 0;
+    uint64_t flows = 0, tls_flows = 0, bytes_per_s = 0;
     for (size_t i = 0; i < peer->users.count; i++) {
         const directory_user_t *user = &peer->users.items[i];
         path_t path = describe_user (user, detour, now_ns);
@@ -346,6 +346,7 @@ bool directory_describe (const directory_peer_t *peer, const directory_detour_t 
             continue;
         const path_report_t *report = user->report->body;
         flows += report->flows ? report->flows : 1;
+        tls_flows += report->tls_flows;
         bytes_per_s += report->bytes_per_s;
     }
     char failures[FAILURES_SIZE] = "";
@@ -360,6 +361,7 @@ bool directory_describe (const directory_peer_t *peer, const directory_detour_t 
     if (worst.kind == PATH_NONE)
         worst.jobs = list_waiting_jobs (peer, arena);
     worst.flows = flows;
+    worst.tls_flows = tls_flows;
     worst.bytes_per_s = bytes_per_s;
     *ret_path = worst;
     return true;

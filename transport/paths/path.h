@@ -45,7 +45,8 @@ RECORD_DECLARE (path_changed, PATH_CHANGED)
     F (UINT, round_trip_us, _, .unit = "us", .doc = "To the peer and back; 0: unknown.") \
     F (UINT, bytes_per_s, _, .unit = "bytes", .doc = "What the connection has carried lately, each second, in both directions.") \
     F (STRING, failures, _, .max = 500, .doc = "Why the endpoints before it have failed: HOST:PORT: REASON, separated by semicolons.") \
-    F (UINT, flows, _, .since = 2, .max = 65535, .doc = "Its open connections; 0: one, if it has an endpoint.")
+    F (UINT, flows, _, .since = 2, .max = 65535, .doc = "Its open connections; 0: one, if it has an endpoint.") \
+    F (UINT, tls_flows, _, .since = 3, .max = 65535, .doc = "How many of the flows use TLS.")
 RECORD_DECLARE (path_report, PATH_REPORT)
 
 /*  ---- from the directory to its worker and the masters -------------------------- */
@@ -70,7 +71,8 @@ RECORD_ENUM (path_kind, PATH_KINDS)
     F (UINT, flows, _, .doc = "Open connections.") \
     F (UINT, down_ms, _, .unit = "ms", .doc = "With the kind none: for how long.") \
     F (STRING, failures, _, .max = 1000, .doc = "Why better ways have failed, separated by semicolons.") \
-    F (STRINGS, jobs, _, .since = 2, .max = PATH_JOBS_MAX, .doc = "With the kind none: the jobs whose ranks wait for it.")
+    F (STRINGS, jobs, _, .since = 2, .max = PATH_JOBS_MAX, .doc = "With the kind none: the jobs whose ranks wait for it.") \
+    F (UINT, tls_flows, _, .since = 3, .doc = "How many of the flows use TLS.")
 RECORD_DECLARE (path, PATH)
 
 /*  A request to "paths". The reply is a path_list. */

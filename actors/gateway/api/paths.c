@@ -63,6 +63,7 @@ static void add_paths (const call_t *call, const worker_t *worker, const path_li
                             .round_trip_ms = (double)path->round_trip_us / 1000,
                             .bytes_per_s = path->bytes_per_s,
                             .flows = path->flows,
+                            .tls_flows = path->tls_flows,
                             .down_ms = path->down_ms,
                             .failures = path->failures};
     }

@@ -1865,6 +1865,8 @@ class WorkerPath(Record):
     """With the kind none: for how long. (ms)"""
     failures: str = ""
     """Why better ways have failed, separated by semicolons."""
+    tls_flows: int = 0
+    """How many of the flows use TLS."""
 
 
 @dataclass
