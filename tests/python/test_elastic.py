@@ -445,7 +445,7 @@ def loss_of_all(folder, moment):
     if moment == (1, 20):
         run.merge()
         run._timeline.save(run.update())
-        run._timeline.checkpoint.is_due = lambda: False
+        run._timeline._checkpoint.is_due = lambda: False
     run.coordinator.report_lost()
 
 
