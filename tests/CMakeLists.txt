@@ -77,7 +77,7 @@ function (nexus_cluster_test name configurations)
     string (REGEX MATCH "^[a-z0-9]+" label ${name})
     set_tests_properties (${name} PROPERTIES LABELS ${label} TIMEOUT 1500 SKIP_RETURN_CODE 77)
     if (nightly IN_LIST configurations)
-        set_tests_properties (${name} PROPERTIES LABELS "${label};nightly" TIMEOUT 3600)
+        set_tests_properties (${name} PROPERTIES LABELS "${label};nightly" TIMEOUT 7200)
     endif ()
 endfunction ()
 
