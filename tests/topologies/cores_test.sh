@@ -6,7 +6,6 @@ if [ "$(nproc)" -lt 2 ] || awk '$1 != "max" && $1 <= $2 { one = 1 } END { exit !
     echo "skipped: this needs two cores"
     exit 77
 fi
-start_cluster --masters 1 --workers 2 --sites 1 >/dev/null
 
 cat >"$work/job.yaml" <<YAML
 name: adder
@@ -15,7 +14,6 @@ gang: {min: 2}
 resources: {cpu: 2}
 aggregation: {shards: 4, codec: none, learning_rate: 1, momentum: 0}
 YAML
-job=$("$nexus" job submit "$work/job.yaml")
 
 # Prints the name and the milliseconds of each thread of a process.
 threads_of() {
@@ -32,18 +30,30 @@ share() {
 }
 
 control_is_idle() {
-    threads_of "$1" | awk '$1 == "IO/0" { control = $2 } $1 ~ /^IO\/[1-9]/ { data += $2 } END { exit 4 * control >= data }'
+    threads_of "$1" | awk '$1 == "IO/0" { control = $2 } $1 ~ /^(IO\/[1-9]|nexus\/tls)/ { data += $2 } END { exit 4 * control >= data }'
 }
 
 ranks() { pgrep -f "^$build/tests/adder 1000000 $work/end"; }
 has_two_ranks() { [ "$(ranks | wc -l)" = 2 ]; }
-until_true 60 "two ranks" has_two_ranks
-for pid in $(ranks) "$(pid_of w1)" "$(pid_of w2)"; do
-    until_true 100 "two threads of process $pid that encrypt" share "$pid" 'IO/[1-9][0-9]*' 20
-    until_true 100 "an idle control thread in process $pid" control_is_idle "$pid"
-done
-for worker in w1 w2; do
-    until_true 100 "two busy shards on $worker" share "$(pid_of "$worker")" shard 20
-done
-touch "$work/end"
-expect 0 succeeded "$nexus" job watch "$job"
+
+# check NAME: the threads of this name encrypt.
+check() {
+    local job pid worker
+    start_cluster --masters 1 --workers 2 --sites 1 >/dev/null
+    job=$("$nexus" job submit "$work/job.yaml")
+    until_true 60 "two ranks" has_two_ranks
+    for pid in $(ranks) "$(pid_of w1)" "$(pid_of w2)"; do
+        until_true 100 "two threads $1 of process $pid that encrypt" share "$pid" "$1" 20
+        until_true 100 "an idle control thread in process $pid" control_is_idle "$pid"
+    done
+    for worker in w1 w2; do
+        until_true 100 "two busy shards on $worker" share "$(pid_of "$worker")" shard 20
+    done
+    touch "$work/end"
+    expect 0 succeeded "$nexus" job watch "$job"
+    "$nexus" down --dir "$dir" >/dev/null
+    rm "$work/end"
+}
+
+NEXUS_TLS_FLOWS=0 check 'IO/[1-9][0-9]*'
+if grep -qw aes /proc/cpuinfo; then check nexus/tls; fi
