@@ -25,7 +25,7 @@ check_neighbour() {
 check_session() {
     until_true 60 "a session" "$nexus" job exec "$neighbour" true
     expect 0 "^x marker$" "$nexus" job exec "$neighbour" -- sh -c \
-        ": </proc/$(awk '/^NSpid/ { print $NF }' "/proc/$pid/status")/mem; echo \$(cat notes ../../node.key) \$MARKER"
+        ": </proc/$(awk '/^NSpid/ { print $NF }' "/proc/$pid/status")/mem; echo \$(cat notes ../../node.key 2>/dev/null) \$MARKER"
     /usr/bin/python3 -IS "$root/tests/topologies/session_checks.py" "$nexus" "$neighbour" terminal
 }
 stop_neighbour() { "$nexus" job stop "$neighbour" && until_true 60 "its end" expect 0 cancelled phase "$neighbour"; }
