@@ -101,6 +101,7 @@ typedef struct {
     record_strings_t shared_endpoints; /* tried for each master, after its own endpoints */
     bool channels; /* it sends files and logs on channels: the control link of a worker */
     link_targets_t targets; /* or zero */
+    uint64_t fast_bytes_per_ms; /* from this rate on, a far path gets TLS flows; 0: 100,000 */
 } link_config_t;
 
 enum { LINK_WITNESSES_MAX = 96 };

@@ -69,7 +69,9 @@ static void measure_rate (bundle_t *bundle, int64_t now_ms)
     const uint64_t elapsed_ms = (uint64_t)(now_ms - bundle->sampled_ms);
     if (elapsed_ms < SAMPLE_MS)
         return;
-    bundle->is_fast |= (bundle->bytes - bundle->sampled_bytes) / elapsed_ms >= FAST_BYTES_PER_MS;
+    const uint64_t fast = bundle->link->config->fast_bytes_per_ms;
+    bundle->is_fast |=
+        (bundle->bytes - bundle->sampled_bytes) / elapsed_ms >= (fast ? fast : FAST_BYTES_PER_MS);
     bundle->sampled_bytes = bundle->bytes;
     bundle->sampled_ms = now_ms;
 }

@@ -1,7 +1,8 @@
 /*  link_flows_test - two lanes with several flows, over real sockets on loopback
 
     A detour counts as a distance. So the caller's directory names a relay of the test as its detour,
-    and that relay can stall or end single connections.
+    and that relay can stall or end single connections. For a far direct path, a test double makes
+    the kernel report a longer round trip.
 */
 #include "tests/unit/link_node.h"
 #include "transport/bridge.h"
@@ -14,12 +15,25 @@
 #include <setjmp.h>
 #include <stdarg.h>
 #include <sys/socket.h>
+#include <sys/syscall.h>
 #include <cmocka.h>
 
 enum { WAIT_MS = 60000, RELAYED_MAX = 256, CHUNK_MAX = 600 << 10, BURST = 24 };
 
 static node_t caller, peer;
 static uint8_t noise[2 * CHUNK_MAX];
+
+static _Atomic uint32_t distance_us;
+
+/*  NOLINTNEXTLINE(readability-inconsistent-declaration-parameter-name): those of glibc are reserved */
+int getsockopt (int fd, int level, int name, void *value, socklen_t *size)
+{
+    enum { MIN_RTT = 37 }; /* the word of tcpi_min_rtt, which the tcp_info of glibc lacks */
+    const int result = (int)syscall (SYS_getsockopt, fd, level, name, value, size);
+    if (!result && level == IPPROTO_TCP && name == TCP_INFO && *size > MIN_RTT * sizeof (uint32_t))
+        ((uint32_t *)value)[MIN_RTT] += distance_us;
+    return result;
+}
 
 /*  ---- the relay ---------------------------------------------------------------- */
 
@@ -164,6 +178,7 @@ static zactor_t *start_sink (node_t *node)
 }
 
 static bool peer_lacks_tls;
+static uint64_t fast_bytes_per_ms;
 static char setting[] = "NEXUS_TLS_FLOWS=1";
 
 static void connect_nodes (bool far, int io_threads)
@@ -175,6 +190,7 @@ static void connect_nodes (bool far, int io_threads)
     node_init (&peer, "peer", NULL);
     peer.lane_endpoint = "tcp://127.0.0.1:*";
     caller.io_threads = peer.io_threads = io_threads;
+    caller.link_config.fast_bytes_per_ms = fast_bytes_per_ms;
     if (far)
         caller.link_config.directory = address_local ("paths", 0);
     node_trust (&peer, &caller, ROLE_TASK);
@@ -201,6 +217,8 @@ static int stop_nodes (void **state)
     pthread_join (relay.thread, NULL);
     close (relay.listener);
     node_free (&peer);
+    distance_us = 0;
+    fast_bytes_per_ms = 0;
     return 0;
 }
 
@@ -367,12 +385,8 @@ static void a_near_peer_gets_a_flow_for_each_thread_under_load (void **state)
     assert_true (tls_bytes_of (&caller) + tls_bytes_of (&peer) < 1);
 }
 
-static void tls_flows_that_stall_or_end_lose_nothing_and_return (void **state)
+static void break_tls_flows (void)
 {
-    (void)state;
-    connect_nodes (false, 3);
-    exchange_until_tls ();
-    expect_flows (3);
     for (int i = 1; i < relay.accepted; i++)
         relay.states[i] = RELAYED_STALLS;
     exchange ();
@@ -383,6 +397,40 @@ static void tls_flows_that_stall_or_end_lose_nothing_and_return (void **state)
     expect_all_arrived ();
     exchange_until_tls ();
     expect_undisturbed ();
+}
+
+static void tls_flows_that_stall_or_end_lose_nothing_and_return (void **state)
+{
+    (void)state;
+    connect_nodes (false, 3);
+    exchange_until_tls ();
+    expect_flows (3);
+    break_tls_flows ();
+}
+
+static void a_far_path_changes_to_tls_flows_when_it_is_fast (void **state)
+{
+    (void)state;
+    distance_us = 5000;
+    fast_bytes_per_ms = 1;
+    connect_nodes (false, 2);
+    exchange ();
+    assert_true (WAIT_FOR (flows_of (&caller) >= 4, WAIT_MS)); /* a near path has three */
+    exchange_until_tls ();
+    break_tls_flows ();
+}
+
+static void a_slow_far_path_gets_no_tls_flows (void **state)
+{
+    (void)state;
+    distance_us = 5000;
+    fast_bytes_per_ms = UINT64_MAX;
+    connect_nodes (false, 2);
+    for (int64_t until_ms = test_now_ms () + 1500; test_now_ms () < until_ms;) /* a whole sample */
+        exchange ();
+    assert_true (WAIT_FOR (flows_of (&caller) >= 4, WAIT_MS));
+    exchange ();
+    assert_true (tls_bytes_of (&caller) + tls_bytes_of (&peer) < 1);
 }
 
 static void tls_flows_end_with_a_revoked_key (void **state)
@@ -494,6 +542,8 @@ int main (void)
                                    stop_nodes),
         cmocka_unit_test_teardown (a_near_peer_gets_a_flow_for_each_thread_under_load, stop_nodes),
         cmocka_unit_test_teardown (tls_flows_that_stall_or_end_lose_nothing_and_return, stop_nodes),
+        cmocka_unit_test_teardown (a_far_path_changes_to_tls_flows_when_it_is_fast, stop_nodes),
+        cmocka_unit_test_teardown (a_slow_far_path_gets_no_tls_flows, stop_nodes),
         cmocka_unit_test_teardown (tls_flows_end_with_a_revoked_key, stop_nodes),
         cmocka_unit_test_teardown (a_caller_that_stops_loses_nothing_in_tls, stop_nodes),
         cmocka_unit_test_teardown (a_hangup_loses_nothing_even_beyond_the_window, stop_nodes),
