@@ -203,7 +203,7 @@ static void test_limits_of_a_host_and_a_node (void **state)
     /*  An end that gives up frees the place. */
     shutdown (show_ticket (self, 0), SHUT_RDWR);
     bool freed = false;
-    for (int64_t end = test_now_ms () + TUNNEL_TICKET_MS / 2; !freed && test_now_ms () < end;) {
+    for (int64_t end = test_now_ms () + PATIENCE_MS; !freed && test_now_ms () < end;) {
         usleep (50000);
         freed = announce (self, "job", 2, 1, 2 * max) == 0;
     }
@@ -304,13 +304,14 @@ static void test_a_host_keeps_its_limit (void **state)
 int main (void)
 {
     static tunnel_host_args_t brief = {.ticket_ms = 100}, slow = {.bytes_per_s = SMALL_RATE};
+    static tunnel_host_args_t lasting = {.ticket_ms = 3600000};
 #define TEST(name, args) cmocka_unit_test_prestate_setup_teardown (name, start, stop, args)
     const struct CMUnitTest tests[] = {TEST (test_an_end_may_come_early, NULL),
                                        TEST (test_a_ticket_is_valid_once, NULL),
                                        TEST (test_tickets_expire, &brief),
                                        TEST (test_wrong_tickets_have_a_budget, NULL),
                                        TEST (test_tunnels_end_with_a_job_or_a_key, NULL),
-                                       TEST (test_limits_of_a_host_and_a_node, NULL),
+                                       TEST (test_limits_of_a_host_and_a_node, &lasting),
                                        cmocka_unit_test (test_jobs_share_the_bandwidth),
                                        TEST (test_a_host_keeps_its_limit, &slow)};
     return cmocka_run_group_tests (tests, NULL, NULL);
