@@ -74,6 +74,8 @@ function (nexus_assign_tiers)
     nexus_set_for_tests ("${alone}" RUN_SERIAL ON)
     if (NEXUS_SANITIZE STREQUAL thread)
         nexus_set_for_tests ("unit\\..*" ENVIRONMENT TSAN_OPTIONS=suppressions=${CMAKE_CURRENT_SOURCE_DIR}/tsan.supp)
+    else ()
+        nexus_set_for_tests (unit.link_test ENVIRONMENT LSAN_OPTIONS=) # see lsan.supp
     endif ()
 
     # tests/run gives ctest six slots for each core. A topology uses about a sixth of a core, and takes one slot.
