@@ -60,9 +60,12 @@ static bridges_t *join_to_peer (int accepted)
     struct sockaddr_in address = loopback (strtoul (strrchr (peer.lane_bound, ':') + 1, NULL, 10));
     bridges_t *bridges = bridges_new (NULL, NULL, NULL);
     int fd = socket (AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    int rc = connect (fd, (struct sockaddr *)&address, sizeof address);
-    assert (rc == 0);
-    bridge_join (bridges, accepted, fd, NULL);
+    if (connect (fd, (struct sockaddr *)&address, sizeof address) == 0)
+        bridge_join (bridges, accepted, fd, NULL);
+    else { /* the peer has stopped */
+        close (accepted);
+        close (fd);
+    }
     return bridges;
 }
 
