@@ -138,7 +138,7 @@ attempt_t attempt_read_events (link_t *self, way_t *way)
             metric_add (self->metrics.refused, 1);
             return (attempt_t){ATTEMPT_REJECTED, "the peer rejects the key of this node"};
         } else if (event != LINK_EVENT_OTHER) {
-            metric_add (self->metrics.failed, event == LINK_EVENT_HANDSHAKE_FAILED);
+            metric_add (self->metrics.failed, way->state == WAY_HANDSHAKE);
             return judge_end (self, way);
         }
     }

@@ -99,6 +99,9 @@ static bool set_client (void *socket, const record_key_t *server)
            set_int (socket, ZMQ_RECONNECT_IVL, -1) && set_int (socket, ZMQ_CONNECT_TIMEOUT, 10000);
 }
 
+/*  ZMQ_EVENT_HANDSHAKE_FAILED_PROTOCOL is left out. libzmq (up to 4.3.5) also sends it for a damaged
+    frame, and the sending changes errno to EAGAIN. It then takes the error for a full queue, keeps
+    the connection, and never reads it again. */
 static int open_monitor (link_socket_t *self, void *zmq, int type)
 {
     static _Atomic uint64_t counter;
@@ -107,8 +110,7 @@ static int open_monitor (link_socket_t *self, void *zmq, int type)
               (unsigned long long)atomic_fetch_add (&counter, 1));
     int events = ZMQ_EVENT_ACCEPTED | ZMQ_EVENT_CONNECTED | ZMQ_EVENT_CLOSED |
                  ZMQ_EVENT_DISCONNECTED | ZMQ_EVENT_CONNECT_RETRIED |
-                 ZMQ_EVENT_HANDSHAKE_FAILED_NO_DETAIL | ZMQ_EVENT_HANDSHAKE_FAILED_PROTOCOL |
-                 ZMQ_EVENT_HANDSHAKE_FAILED_AUTH |
+                 ZMQ_EVENT_HANDSHAKE_FAILED_NO_DETAIL | ZMQ_EVENT_HANDSHAKE_FAILED_AUTH |
                  (type == ZMQ_DEALER ? ZMQ_EVENT_HANDSHAKE_SUCCEEDED : ZMQ_EVENT_LISTENING);
     if (zmq_socket_monitor (self->socket, endpoint, events) == -1)
         return -1;
@@ -209,7 +211,6 @@ static link_event_t translate (unsigned event)
     case ZMQ_EVENT_HANDSHAKE_FAILED_AUTH:
         return LINK_EVENT_REFUSED;
     case ZMQ_EVENT_HANDSHAKE_FAILED_NO_DETAIL:
-    case ZMQ_EVENT_HANDSHAKE_FAILED_PROTOCOL:
         return LINK_EVENT_HANDSHAKE_FAILED;
     default:
         return LINK_EVENT_OTHER;

@@ -56,7 +56,7 @@ typedef enum {
     LINK_EVENT_DISCONNECTED,    /* value: descriptor */
     LINK_EVENT_HANDSHAKE_DONE,  /* of a client: both keys are accepted */
     LINK_EVENT_REFUSED,         /* by ZAP; value: its status */
-    LINK_EVENT_HANDSHAKE_FAILED /* wrong key, wrong protocol, silence */
+    LINK_EVENT_HANDSHAKE_FAILED /* the peer has closed the connection, or is silent */
 } link_event_t;
 
 /*  The next event; false if none is waiting. The end of a connection never comes before its

@@ -1,4 +1,4 @@
-/*  link_socket_test - sockets whose owner does not read for some time, and their I/O threads */
+/*  link_socket_test - sockets whose owner does not read for some time, damaged frames, and I/O threads */
 #include "transport/link/link_socket.h"
 
 #include <glob.h>
@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 #include <zmq.h>
 #include <cmocka.h>
 
@@ -79,6 +80,18 @@ static int close_pair (void **state)
     return zmq_ctx_term (pair.zmq);
 }
 
+/*  Returns the value of the event. */
+static int await_event (link_socket_t *socket, link_event_t wanted)
+{
+    link_event_t event = LINK_EVENT_OTHER;
+    int value = -1;
+    while (event != wanted) {
+        wait_for (socket->monitor, ZMQ_POLLIN);
+        link_socket_event (socket, &event, &value);
+    }
+    return value;
+}
+
 /*  The sender ends while the receiver reads nothing. If the queue of the receiver could be full,
     libzmq would not report the end, and would abort at the second heartbeat after it. */
 static void send_and_end (link_socket_t *sender, link_socket_t *receiver)
@@ -90,12 +103,7 @@ static void send_and_end (link_socket_t *sender, link_socket_t *receiver)
         assert_int_equal (zmq_send (sender->socket, frame, sizeof frame, 0), sizeof frame);
     }
     link_socket_close (sender);
-
-    link_event_t event = LINK_EVENT_OTHER;
-    for (int value; event != LINK_EVENT_DISCONNECTED;) {
-        wait_for (receiver->monitor, ZMQ_POLLIN);
-        assert_true (link_socket_event (receiver, &event, &value));
-    }
+    await_event (receiver, LINK_EVENT_DISCONNECTED);
 }
 
 static void a_stalled_client_survives_the_end_of_its_server (void **state)
@@ -108,6 +116,27 @@ static void a_stalled_server_survives_the_end_of_a_client (void **state)
 {
     (void)state;
     send_and_end (&pair.client, &pair.server);
+}
+
+/*  A MESSAGE of RFC 26 with a high nonce, and a box that does not open. */
+static void expect_end_after_damage (int sender, link_socket_t *receiver)
+{
+    static const char frame[2 + 40] = "\0\50\7MESSAGE\177";
+    usleep (20000); /* libzmq's fault needs a monitor that has been quiet for a moment */
+    assert_int_equal (write (sender, frame, sizeof frame), sizeof frame);
+    await_event (receiver, LINK_EVENT_DISCONNECTED);
+}
+
+static void a_client_ends_a_connection_with_a_damaged_frame (void **state)
+{
+    (void)state;
+    expect_end_after_damage (await_event (&pair.server, LINK_EVENT_ACCEPTED), &pair.client);
+}
+
+static void a_server_ends_a_connection_with_a_damaged_frame (void **state)
+{
+    (void)state;
+    expect_end_after_damage (await_event (&pair.client, LINK_EVENT_CONNECTED), &pair.server);
 }
 
 /*  ---- I/O threads ---------------------------------------------------------------------------- */
@@ -220,6 +249,10 @@ int main (void)
         cmocka_unit_test_setup_teardown (a_stalled_client_survives_the_end_of_its_server,
                                          connect_pair, close_pair),
         cmocka_unit_test_setup_teardown (a_stalled_server_survives_the_end_of_a_client,
+                                         connect_pair, close_pair),
+        cmocka_unit_test_setup_teardown (a_client_ends_a_connection_with_a_damaged_frame,
+                                         connect_pair, close_pair),
+        cmocka_unit_test_setup_teardown (a_server_ends_a_connection_with_a_damaged_frame,
                                          connect_pair, close_pair),
         cmocka_unit_test (flows_use_all_data_threads_on_both_sides),
     };
