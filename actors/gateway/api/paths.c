@@ -77,7 +77,7 @@ static const char *explain_empty (const call_t *call)
     if (!self->count)
         return *query->job_id ? "The job does not run, so it has no paths."
                               : "No job runs. Workers connect to each other only while they share "
-                                "a job with aggregators.";
+                                "a job.";
     if (out->unanswered.count == self->count)
         return "No worker has said which paths it has.";
     return *query->worker   ? "This worker exchanges no tensors with another one now."
