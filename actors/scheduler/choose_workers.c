@@ -69,7 +69,7 @@ static int find_doubt (const cluster_state_t *cluster, const share_t *share, siz
 {
     if (share->doubts && share->doubts[worker])
         return share->doubts[worker];
-    return cluster->workers[worker].worker.mark.due_clock_ms ? DOUBT_SOME : DOUBT_NONE;
+    return cluster->workers[worker].is_marked ? DOUBT_SOME : DOUBT_NONE;
 }
 
 /*  With lost, aggregators that may move away from a lost worker count as if they had none. */

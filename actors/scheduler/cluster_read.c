@@ -202,8 +202,9 @@ static int read_workers (cluster_state_t *self, tables_txn_t *txn, nexus_error_t
         return fail_memory (error);
     self->worker_count = count;
     for (size_t i = 0; i < count; i++) {
-        self->workers[i] =
-            (cluster_worker_t){.worker = workers[i], .traits = find_traits (&workers[i])};
+        self->workers[i] = (cluster_worker_t){.worker = workers[i],
+                                              .traits = find_traits (&workers[i]),
+                                              .is_marked = workers[i].mark.due_clock_ms != 0};
         user_amount_add (&self->total, &workers[i].resources, workers[i].state == WORKER_ACTIVE);
         note_change (self, i);
         if (devices_prepare (&self->workers[i], arena))

@@ -50,7 +50,11 @@ typedef struct {
 } cluster_tenancy_t;
 
 typedef struct {
-    resources_t free;      /* in this plan */
+    /*  Each placement reads these three of all workers, so they stand together. */
+    resources_t free; /* in this plan */
+    size_t site;      /* index in the sites of the cluster */
+    bool is_marked;   /* from worker.mark */
+
     resources_t unclaimed; /* in the ledger */
     resources_t reserved; /* taken off free for the job that has the reservation (reservation.h) */
     resources_t gap;    /* free without what is lent; used while the reserved resources are lent */
@@ -58,7 +62,6 @@ typedef struct {
     uint64_t rank_memory, known_rank_memory;
     uint64_t shard_memory; /* that its aggregators claim in the ledger */
     worker_gate_t gate; /* whether it gets new ranks */
-    size_t site;        /* index in the sites of the cluster */
     unsigned traits;
     bool is_changed; /* it is among the changes of the last read */
     cluster_devices_t devices;

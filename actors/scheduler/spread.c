@@ -52,7 +52,7 @@ static void list_targets (spread_t *self, int64_t clock_ms, int64_t *next_ms)
         const size_t index = (size_t)(worker - self->cluster->workers);
         self->ranks[index]++;
         self->site_ranks[worker->site]++;
-        if (task->phase == TASK_RUNNING && !task->leaving && !worker->worker.mark.due_clock_ms &&
+        if (task->phase == TASK_RUNNING && !task->leaving && !worker->is_marked &&
             cluster_worker_can_host (worker, job) &&
             host_memory_find_room (worker) >= job->job.shard_memory &&
             is_past (task->running_clock_ms + SPREAD_SETTLE_MS, clock_ms, next_ms))
