@@ -50,7 +50,7 @@ typedef struct {
 } cluster_tenancy_t;
 
 typedef struct {
-    /*  Each placement reads these three of all workers, so they stand together. */
+    /*  Each placement reads these three fields of every worker. Keep them in one cache line. */
     resources_t free; /* in this plan */
     size_t site;      /* index in the sites of the cluster */
     bool is_marked;   /* from worker.mark */

@@ -100,8 +100,8 @@ static bool set_client (void *socket, const record_key_t *server)
 }
 
 /*  ZMQ_EVENT_HANDSHAKE_FAILED_PROTOCOL is left out. libzmq (up to 4.3.5) also sends it for a damaged
-    frame, and the sending changes errno to EAGAIN. It then takes the error for a full queue, keeps
-    the connection, and never reads it again. */
+    frame, and that changes errno to EAGAIN. libzmq then assumes that its queue is full: it keeps the
+    connection, but never reads it again. */
 static int open_monitor (link_socket_t *self, void *zmq, int type)
 {
     static _Atomic uint64_t counter;

@@ -118,7 +118,7 @@ static void a_stalled_server_survives_the_end_of_a_client (void **state)
     send_and_end (&pair.client, &pair.server);
 }
 
-/*  A MESSAGE of RFC 26 with a high nonce, and a box that does not open. */
+/*  Sends a MESSAGE command (RFC 26) with a valid nonce and a wrong authentication tag. */
 static void expect_end_after_damage (int sender, link_socket_t *receiver)
 {
     static const char frame[2 + 40] = "\0\50\7MESSAGE\177";
