@@ -70,6 +70,10 @@ class Case:
         return (lambda ins, out, **how: dist.gather(ins[0], out or None, self.ranks[self.root], **how),
                 [self.data(self.me)], None, self.each(self.data) if self.me == self.root else [])
 
+    def gather_single(self):
+        return (lambda ins, out, **how: dist.gather_single(ins[0], out[0] if out else None, self.ranks[self.root], **how),
+                [self.data(self.me)], None, [torch.cat(self.each(self.data))] if self.me == self.root else [])
+
     def scatter(self):
         return (lambda ins, out, **how: dist.scatter(out[0], ins or None, self.ranks[self.root], **how),
                 self.each(self.data) if self.me == self.root else [], None, [self.data(self.me)])
@@ -102,7 +106,8 @@ class Case:
 
 
 OPERATIONS = ["all_reduce", "reduce", "broadcast", "all_gather", "all_gather_into_tensor", "gather", "scatter",
-              "reduce_scatter", "reduce_scatter_tensor", "all_to_all", "all_to_all_single", "ring"]
+              "reduce_scatter", "reduce_scatter_tensor", "all_to_all", "all_to_all_single", "ring",
+              *["gather_single"] * hasattr(dist, "gather_single")]
 
 
 def start(plan, group, arrange):
@@ -123,7 +128,7 @@ def gloo_has(name, case):
     if case.dtype in (torch.int16, torch.complex64) or not case.rows or name == "ring" and case.size == 1:
         return False
     if torch.__version__ >= "2":
-        return True
+        return name != "gather_single"
     return (case.dtype not in (torch.bfloat16, torch.bool) and case.op != OP.AVG
             and name not in ("all_gather_into_tensor", "reduce_scatter", "reduce_scatter_tensor", "all_to_all"))
 

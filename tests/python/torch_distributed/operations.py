@@ -160,7 +160,7 @@ def check_split_group():
         dist.destroy_process_group()
         dist.init_process_group("nexus", device_id=gpu)
         made = [dist.split_group(split_ranks=[[0, 3], [1]]), dist.new_group([0, 3])]
-    assert (made[0] is None) == (rank == 2)
+    assert isinstance(made[0], dist.ProcessGroup) == (rank != 2)
     for group in made if rank in (0, 3) else ():
         x = full(rank + 1)
         dist.all_reduce(x, group=group)

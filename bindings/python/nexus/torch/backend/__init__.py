@@ -20,7 +20,7 @@ from urllib.parse import parse_qs, urlparse
 
 from nexus import group as groups
 from nexus.errors import Invalid, Unavailable
-from nexus.torch.core import ending
+from nexus.torch.core import ending, versions
 from nexus.torch.backend import compiler, fallback, nccl, profiler, store
 from nexus.torch.backend.base import DEVICES, NAME, BaseGroup, kept
 from nexus.torch.backend.group import ProcessGroup, offer_calls_to_nccl
@@ -38,6 +38,7 @@ def _check_size(size: int, group: groups.Group) -> None:
 
 def _join_fixed() -> groups.Group:
     group = groups.join()
+    versions.warn_if_untested(group.rank)
     if group.min_ranks:
         ending.show_errors()
         raise ending.Refusal("torch.distributed needs all ranks, but the job is elastic (gang.elastic, --ranks MIN:MAX): "
@@ -109,7 +110,7 @@ def _without_port(usual: Handler) -> Handler:
 
 
 def _permit_monitored_barrier() -> None:
-    """torch's function refuses every backend but gloo, by its name."""
+    """Before 2.14, torch's function refuses every backend but gloo, by its name."""
     usual = dist.monitored_barrier
 
     @functools.wraps(usual)
@@ -133,7 +134,8 @@ def register() -> None:
     knows_devices = "devices" in inspect.signature(dist.Backend.register_backend).parameters  # torch 2
     dist.Backend.register_backend(NAME, _new_process_group, extended_api=True,
                                   **{"devices": list(DEVICES)} if knows_devices else {})
-    _permit_monitored_barrier()
+    if versions.TORCH_VERSION < (2, 14):
+        _permit_monitored_barrier()
     hand_works_to_reducers()
     profiler.record_calls(ProcessGroup)
     profiler.record_calls(fallback.ProcessGroup)

@@ -1,22 +1,34 @@
 """What torch expects of a process group, apart from its operations.
 
-Python cannot subclass torch's ``Backend``. So a group is a subclass of ``ProcessGroup``, and answers the questions that
-torch would pass on to a backend.
+Before torch 2.14, Python cannot subclass its ``Backend``. So a group is a subclass of ``ProcessGroup``, and answers the
+questions that torch would pass on to a backend.
 """
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import Any
 
 import torch
 
 from nexus.torch.backend.work import dist
+from nexus.torch.core.versions import TORCH_VERSION
 
 NAME = "nexus"
 DEVICES = ("cpu", "cuda")
 
 #: C++ keeps only its own half of groups and stores.
 kept: set[Any] = set()
+
+
+if TORCH_VERSION >= (2, 14):
+    class _Backend(dist.BackendBase if TORCH_VERSION >= (2, 16) else dist._Backend):  # type: ignore[misc]
+        """C++ code such as the flight recorder does not ask a group, but its backend. This one runs no operation."""
+
+        options: Any = None
+
+        def getBackendName(self) -> str:
+            return NAME
 
 
 class BaseGroup(dist.ProcessGroup):  # type: ignore[misc]
@@ -27,7 +39,18 @@ class BaseGroup(dist.ProcessGroup):  # type: ignore[misc]
         super().__init__(rank, size)
         self._store = store
         self._name = self._description = ""
+        if TORCH_VERSION >= (2, 14):
+            self._backend, kind = _Backend(rank, size), dist.ProcessGroup.BackendType.CUSTOM
+            for device in self._device_types:
+                self._register_backend(device, kind, self._backend)
+            self._set_default_backend(kind)
+            self._show_timeout(dist.default_pg_timeout)
         kept.add(self)
+
+    def _show_timeout(self, timeout: timedelta) -> None:
+        """torch reads it from the options, for the groups that it derives from this one."""
+        if TORCH_VERSION >= (2, 14):
+            self.options = self._backend.options = _Backend.Options(NAME, timeout)
 
     def getBackendName(self) -> str:
         return NAME
@@ -52,8 +75,10 @@ class BaseGroup(dist.ProcessGroup):  # type: ignore[misc]
     def _device_types(self) -> list[torch.device]:
         return [torch.device(name) for name in DEVICES]
 
-    def _get_backend(self, device: torch.device) -> BaseGroup:
+    def get_backend(self, device: torch.device) -> BaseGroup:
         return self
+
+    _get_backend = get_backend
 
     def get_group_store(self) -> Any:
         return self._store

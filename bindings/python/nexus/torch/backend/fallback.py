@@ -68,7 +68,7 @@ class ProcessGroup(BaseGroup):
 
     send = recv = recv_anysource = alltoall = alltoall_base = all_to_all_single = monitored_barrier = _refuse
     allgather_coalesced = allgather_into_tensor_coalesced = all_gather_single_coalesced = _refuse
-    _reduce_scatter_base = reduce_scatter_single = _refuse
+    _reduce_scatter_base = reduce_scatter_single = gather_single = gather_into_tensor = _refuse
     reduce_scatter_tensor_coalesced = reduce_scatter_single_coalesced = _refuse
 
     def _start(self, calls: list[Call[Any]], finish: Callable[[list[Any]], Any]) -> Work:

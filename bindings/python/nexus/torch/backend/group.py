@@ -111,6 +111,7 @@ class ProcessGroup(BaseGroup):
         by_variable = timeout == dist.default_pg_timeout and "NEXUS_TIMEOUT" in os.environ
         self._timeout = None if by_variable else timeout.total_seconds() or math.inf
         self._main.set_timeout(self._timeout)
+        self._show_timeout(timeout)
         if self._nccl:
             self._nccl.set_timeout(self._timeout)
 
@@ -225,6 +226,11 @@ class ProcessGroup(BaseGroup):
         parts = _parts(outputs)
         return self._work(self._communicator.gather(parts, _one(inputs), _root(opts), async_op=True), parts)
 
+    def gather_single(self, output: torch.Tensor, input: torch.Tensor, opts: Any = None) -> Work:
+        is_root = _root(opts) == self.rank()
+        return self._work(self._communicator.gather(output if is_root else [], input, _root(opts), async_op=True),
+                          [output] if is_root else [])
+
     def scatter(self, outputs: Tensors, inputs: list[Tensors], opts: Any = None) -> Work:
         output = _one(outputs)
         return self._work(self._communicator.scatter(output, _parts(inputs), _root(opts), async_op=True), [output])
@@ -253,7 +259,7 @@ class ProcessGroup(BaseGroup):
     # Their names in older versions of torch.
     _allgather_base, allgather_into_tensor_coalesced = all_gather_single, all_gather_single_coalesced
     _reduce_scatter_base, reduce_scatter_tensor_coalesced = reduce_scatter_single, reduce_scatter_single_coalesced
-    alltoall_base = all_to_all_single
+    alltoall_base, gather_into_tensor = all_to_all_single, gather_single
 
     def barrier(self, opts: Any = None) -> Work:
         if self._nccl and not _is_saving_in_background():

@@ -21,7 +21,8 @@ from nexus._staging import copy_back, current_stream, unwrap
 from nexus.communicator import Communicator
 from nexus.errors import Error
 from nexus.torch.backend.base import BaseGroup
-from nexus.torch.backend.work import TORCH_VERSION, as_torch_error, dist
+from nexus.torch.backend.work import as_torch_error, dist
+from nexus.torch.core.versions import TORCH_VERSION
 
 _FLOATS = {torch.float16, torch.bfloat16, torch.float32, torch.float64}
 _NUMBERS = _FLOATS | {torch.int8, torch.uint8, torch.int32, torch.int64}
@@ -172,8 +173,8 @@ class Nccl:
 
 
 def prevent_splits_from_nexus() -> None:
-    """After ``init_process_group`` with a ``device_id``, torch derives each group of NCCL from the default group, which
-    must then be one of NCCL, too."""
+    """After ``init_process_group`` with a ``device_id``, torch derives new groups from the backend of the default group,
+    which must then be one in C++."""
     c10d = dist.distributed_c10d
     if usual := getattr(c10d, "_get_split_source", None):
-        c10d._get_split_source = lambda group: None if isinstance(group, BaseGroup) else usual(group)
+        c10d._get_split_source = lambda group, *more: None if isinstance(group, BaseGroup) else usual(group, *more)

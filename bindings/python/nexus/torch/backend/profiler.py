@@ -25,7 +25,7 @@ _EVENTS: dict[str, tuple[Any, ...]] = {
     "broadcast": (0, "broadcast"),
     "all_gather": (1, "allgather", "allgather_coalesced", "all_gather_single", "all_gather_single_coalesced",
                    "_allgather_base", "allgather_into_tensor_coalesced"),
-    "gather": (1, "gather"),
+    "gather": (1, "gather", "gather_single", "gather_into_tensor"),
     "scatter": (1, "scatter"),
     "reduce_scatter": (1, "reduce_scatter", "reduce_scatter_single", "reduce_scatter_single_coalesced",
                        "_reduce_scatter_base", "reduce_scatter_tensor_coalesced"),

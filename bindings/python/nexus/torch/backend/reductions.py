@@ -14,6 +14,7 @@ from nexus._staging import copy_back, current_stream, unwrap
 from nexus.communicator import Communicator
 from nexus.errors import Invalid
 from nexus.group import Group
+from nexus.torch.core.versions import TORCH_VERSION
 
 #: From this size on, the aggregators save more time than the announcement costs.
 AGGREGATED_BYTES_MIN = 4 << 20
@@ -86,8 +87,9 @@ class Reductions:
     def _start_sparse(self, tensor: torch.Tensor, op: str) -> Call[Any]:
         """Gathers the entries of all ranks, and adds them in the order of ranks."""
         def finish(gathered: list[list[torch.Tensor]]) -> None:
+            checks: Any = {"check_invariants": True} if TORCH_VERSION >= (2, 0) else {}  # torch warns without a choice
             total = torch.sparse_coo_tensor(torch.cat(gathered[0], 1), torch.cat(gathered[1]), tensor.shape,
-                                            device="cpu").coalesce()
+                                            device="cpu", **checks).coalesce()
             with torch.no_grad(), stream():
                 tensor.copy_(total.to(tensor.device))
 

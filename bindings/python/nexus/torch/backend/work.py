@@ -12,9 +12,9 @@ import torch.distributed
 
 from nexus._call import Call
 from nexus.errors import Error
+from nexus.torch.core.versions import TORCH_VERSION
 
 dist: Any = torch.distributed  # its type hints lack much of what it has
-TORCH_VERSION = tuple(int(number) for number in torch.__version__.split(".")[:2])
 
 _thread = threading.local()  # completing: this thread runs the callbacks of a future
 

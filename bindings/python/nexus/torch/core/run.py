@@ -13,7 +13,7 @@ import torch
 from nexus import _durable_file
 from nexus.errors import Invalid
 from nexus.group import CODECS, Group, choose, join
-from nexus.torch.core import ending, same_model, shards
+from nexus.torch.core import ending, same_model, shards, versions
 from nexus.torch.core.messages import log, show_log
 from nexus.torch.core.recipe import INTERVALS, Wishes
 from nexus.torch.core.replica import replica
@@ -90,6 +90,7 @@ def join_once() -> Group:
     if replica.process:
         log.setLevel(logging.ERROR)  # the leader says the same
         _joined.append(cast(Group, member))
+    versions.warn_if_untested(member.rank)
     return _joined[0]
 
 

@@ -20,7 +20,7 @@ from torch.utils.data import DataLoader
 from nexus.errors import Deadline, Invalid
 from nexus.group import CODECS, Group, choose, in_job, join
 from nexus.torch.auto.holders import FoundHolders
-from nexus.torch.core import ending, same_model
+from nexus.torch.core import ending, same_model, versions
 from nexus.torch.core.compiling import uncompiled
 from nexus.torch.core.messages import show_log
 from nexus.torch.core.named import Named
@@ -190,6 +190,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             raise ending.Refusal("DistributedDataParallel needs all ranks in every step, but the job is elastic "
                                  "(gang.elastic, --ranks MIN:MAX): use --ranks N, or nexus.torch.diloco")
         show_log()
+        versions.warn_if_untested(group.rank)
         group.announce_model(sum(parameter.numel() for parameter in trained), merges=False)
         self._loans = loans.Loans(group, 4 * sum(parameter.numel() for parameter in trained) >= loans.BYTES_MIN)
         rounds = _make_rounds(group, module, optimizer, loader, also, state, self._loans)
