@@ -10,6 +10,10 @@ if (NEXUS_SANITIZE OR NEXUS_FUZZ OR NEXUS_PLANTED_BUGS OR NEXUS_COVERAGE)
     nexus_without_cuda ("this preset is for tests, which have a double of it.")
     return ()
 endif ()
+if (NEXUS_NVCC STREQUAL NEXUS_NVCC_WORKS AND NOT EXISTS "${NEXUS_NVCC}") # it was removed since
+    unset (NEXUS_NVCC CACHE)
+    unset (NEXUS_NVCC_WORKS CACHE)
+endif ()
 find_program (NEXUS_NVCC nvcc PATHS /usr/local/cuda/bin DOC "Compiler of the CUDA Toolkit")
 if (NOT NEXUS_NVCC)
     nexus_without_cuda ("nvcc is missing. For GPUs, install the CUDA Toolkit 12 or later, then build or install \

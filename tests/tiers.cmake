@@ -68,7 +68,7 @@ function (nexus_set_for_tests entry)
 endfunction ()
 
 function (nexus_assign_tiers)
-    nexus_label_tests (quick "${quick}" "${slow}")
+    nexus_label_tests (quick "${quick}" "${slow};unit.nccl_test") # that one needs nvcc
     nexus_label_tests (threads "${threads}" "${single_threaded}")
     nexus_label_tests (long_under_sanitizers "${long_under_sanitizers}" "")
     nexus_set_for_tests ("${alone}" RUN_SERIAL ON)
