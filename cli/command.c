@@ -17,16 +17,22 @@ bool command_takes_any_number (const command_t *command)
     return command->arguments && strstr (command->arguments, "...");
 }
 
-static int check_not_empty (const command_t *command, const options_t *options)
+/*  A request with an empty ID or name would go to another route. */
+static int check_values (const command_t *command, const options_t *options)
 {
+    for (size_t i = 0; options_warning (options, i); i++)
+        fprintf (stderr, "nexus %s: warning: %s\n", command->name, options_warning (options, i));
     const char *word = command->arguments;
     for (size_t i = 0; i < options_count (options); i++) {
+        const bool is_optional = *word == '[' && strncmp (word, "[ID...]", 7) != 0;
         word += *word == '[';
         if (!*options_argument (options, i) && !options_may_be_empty (word)) {
             fprintf (stderr,
-                     "nexus %s: expected %.*s, found an empty value; is a variable not set?\n",
-                     command->name, (int)strcspn (word, " .[]"), word);
-            return EX_USAGE;
+                     "nexus %s: %sexpected %.*s, found an empty value; is a variable not set?\n",
+                     command->name, is_optional ? "warning: " : "", (int)strcspn (word, " .[]"),
+                     word);
+            if (!is_optional)
+                return EX_USAGE;
         }
         word = strchr (word, ' ') ? strchr (word, ' ') + 1 : word;
     }
@@ -42,7 +48,7 @@ int command_check_arguments (const command_t *command, const options_t *options)
         if (known >= count && *word != '[')
             break;
     if (!*word && (count <= known || command_takes_any_number (command)))
-        return check_not_empty (command, options);
+        return check_values (command, options);
     fprintf (stderr, "nexus %s: ", command->name);
     if (*word)
         fprintf (stderr, "%.*s is missing", (int)strcspn (word, " "), word);

@@ -118,8 +118,8 @@ void init_if_first (void);
 
 /*  Returns whether the last argument may be repeated. */
 bool command_takes_any_number (const command_t *command);
-/*  Checks the number of arguments, and that none is empty (options.h). After an error, prints it and
-    returns EX_USAGE (64). */
+/*  Checks the number of arguments, and that no required one is empty. Prints the warnings (options.h).
+    After an error, prints it and returns EX_USAGE (64). */
 int command_check_arguments (const command_t *command, const options_t *options);
 
 /*  Prints "nexus: TEXT" on standard error. Returns the error's exit code (sysexits.h). */

@@ -10,7 +10,7 @@
 enum { WAIT_MS = 40000, IDS_SHOWN = 10 };
 
 static const option_t purge_options[] = {
-    {"owner", 0, "USER",
+    {"owner", 0, "USER", .refuses_empty = true,
      .doc = "Purge the ended jobs of this user, instead of those with the IDs."},
     {"older-than", 0, "TIME", .min = 1, .max = 315360000, .is_time = true,
      .doc = "Purge only jobs that ended at least this long ago: 12h, 2d. Without IDs and --owner, "

@@ -17,16 +17,16 @@
     {"ranks", 'r', "N[:MAX]", .doc = "Start N ranks together. With N:MAX the job is elastic: it starts with at least N ranks, grows up to MAX when workers appear, and shrinks when they go. Default: 1."}, \
     {"cpu", 0, "CORES", .doc = "Reserve this many CPU cores for each rank. Default: 1."}, \
     {"gpus", 0, "N[:MAX]", .doc = "Reserve N GPUs for each rank. With N:MAX, each rank of an elastic job takes what its worker has free, from N up to MAX."}, \
-    {"processes", 0, "N", .doc = "Start the program N times in each rank, as torchrun --standalone does. gpu: once for each GPU of the rank."}, \
+    {"processes", 0, "N", .refuses_empty = true, .doc = "Start the program N times in each rank, as torchrun --standalone does. gpu: once for each GPU of the rank."}, \
     {"memory", 0, "SIZE", .doc = "Reserve this much memory for each rank: 4GiB"}, \
     {"gpu-model", 0, "MODEL", .doc = "Use only GPUs with this in their name: A100. With A100,H100 either is accepted."}, \
     {"gpu-memory", 0, "SIZE", .doc = "Use only GPUs that each have at least this much memory: 40GB"}, \
     {"worker-label", 0, "NAME=VALUE", .doc = "Use only workers with this label. Repeat the option for several."}, \
-    {"workers", 0, "NAMES", .doc = "Trust only these workers with the job and its secrets: w1,w2"}, \
+    {"workers", 0, "NAMES", .refuses_empty = true, .doc = "Trust only these workers with the job and its secrets: w1,w2"}, \
     {"after", 0, "ID", .doc = "Start after this job or array has succeeded. Repeat the option for several."}, \
     {"after-any", 0, "ID", .doc = "Start after this job or array has ended in any way."}, \
     {"after-failure", 0, "ID", .doc = "Start after this job or array has failed or timed out."}, \
-    {"array", 0, "INDEXES", .doc = "Submit one job for each index, and print the ID of the array: 0-99, 1,5,7 or 0-90:10. With 0-99%10, at most 10 run at once. Each job has its index in NEXUS_ARRAY_INDEX."}, \
+    {"array", 0, "INDEXES", .refuses_empty = true, .doc = "Submit one job for each index, and print the ID of the array: 0-99, 1,5,7 or 0-90:10. With 0-99%10, at most 10 run at once. Each job has its index in NEXUS_ARRAY_INDEX."}, \
     {"shards", 0, "N", .doc = "Start N aggregators, which exchange gradients between ranks. Default for a program that uses nexus, and for a module that is not in the current folder: one for each core or GPU of its ranks, at most 16. An elastic job counts as many ranks as the square root of N times MAX of --ranks."}, \
     {"launch", 0, "STYLE", .doc = "torchrun: start the ranks as PyTorch's torchrun does. Default for a program that uses init_process_group without nexus, or with the backend nexus. plain: only start them."}, \
     {"site", 0, "SITE", .doc = "Use only workers of this site. Repeat the option for several sites."}, \
@@ -38,7 +38,7 @@
     {"name", 0, "NAME", .doc = "Set the job's name. Default for a program or a module: the last name in FILE."}, \
     {"env", 0, "NAME=VALUE", .doc = "Set an environment variable. Repeat the option for several."}, \
     {"files", 'f', "PATH", .doc = "Send this file or folder with the job. Repeat the option for several."}, \
-    {"image", 0, "NAME", .doc = "Run the ranks in this container image: pytorch/pytorch:latest. For a private registry, add --secret REGISTRY_LOGIN, whose value is USER:PASSWORD."}, \
+    {"image", 0, "NAME", .refuses_empty = true, .doc = "Run the ranks in this container image: pytorch/pytorch:latest. For a private registry, add --secret REGISTRY_LOGIN, whose value is USER:PASSWORD."}, \
     {"requirements", 0, "FILE", .doc = "Install the Python packages of this requirements.txt or pyproject.toml on each worker, in a virtual environment. The file travels with the job."}, \
     {"setup", 0, "COMMAND", .doc = "Run this command line once on each worker before the ranks start, for example a download."}, \
     {"setup-timeout", 0, "TIME", .max = 31536000, .is_time = true, .doc = "Let the job fail if its requirements and its setup command take longer on a worker; 0: never. Default: 24h."}, \

@@ -7,7 +7,8 @@
 #include <string.h>
 
 static const option_t stop_options[] = {
-    {"owner", 0, "USER", .doc = "Stop all jobs of this user, instead of those with the IDs."},
+    {"owner", 0, "USER", .refuses_empty = true,
+     .doc = "Stop all jobs of this user, instead of those with the IDs."},
     JSON_OPTION,
     CLUSTER_OPTIONS,
     {0},

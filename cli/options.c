@@ -6,6 +6,7 @@
 
 #include <assert.h>
 #include <inttypes.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -24,11 +25,16 @@ typedef struct {
     const char *next; /* the argument right after it, unless that is the first one; or NULL */
 } given_t;
 
+typedef struct {
+    char text[200];
+} warning_t;
+
 struct options {
     const option_t *table;
     setting_t *settings; /* as the table */
     ARRAY (given_t) given;  /* in order */
     ARRAY (char *) secrets; /* copies of values */
+    ARRAY (warning_t) warnings;
     bool help;
     size_t count;
     const char *arguments[]; /* has argc items */
@@ -133,6 +139,15 @@ static bool takes_empty (const option_t *option)
            (!strcmp (option->name, "after") && option->def && !*option->def);
 }
 
+__attribute__ ((format (printf, 2, 3))) static void add_warning (options_t *self,
+                                                                 const char *format, ...)
+{
+    va_list arguments;
+    va_start (arguments, format);
+    vsnprintf (array_add (&self->warnings)->text, sizeof (warning_t), format, arguments);
+    va_end (arguments);
+}
+
 /*  Copies a value, and overwrites it in argv. */
 static const char *take_secret (options_t *self, const char *value)
 {
@@ -173,18 +188,22 @@ static int parse_option (options_t *self, int argc, char **argv, nexus_error_t *
                                     option->name, option->name, option->argument);
         value = argv[1];
         words = 2;
-        if (!strncmp (value, "--", 2) &&
-            find_long (self->table, value + 2, strcspn (value + 2, "=")) >= 0)
-            return nexus_error_set (error, NEXUS_INVALID,
-                                    "--%s: expected %s, found the option %.*s; is a variable not "
-                                    "set? If that is the value, write --%s=VALUE",
-                                    option->name, option->argument, (int)strcspn (value, "="),
-                                    value, option->name);
+        const int other = strncmp (value, "--", 2)
+                              ? -1
+                              : find_long (self->table, value + 2, strcspn (value + 2, "="));
+        if (other >= 0)
+            add_warning (self,
+                         "--%s takes the option --%s as its value; is a variable not set? If that "
+                         "is meant, write --%s=VALUE",
+                         option->name, self->table[other].name, option->name);
     }
-    if (value && !*value && !takes_empty (option))
+    if (value && !*value && option->refuses_empty)
         return nexus_error_set (error, NEXUS_INVALID,
                                 "--%s: expected %s, found an empty value; is a variable not set?",
                                 option->name, option->argument);
+    if (value && !*value && !takes_empty (option))
+        add_warning (self, "--%s: expected %s, found an empty value; is a variable not set?",
+                     option->name, option->argument);
     if (option->is_secret)
         value = take_secret (self, value);
     self->settings[at].value = option->argument ? value : "true";
@@ -300,6 +319,7 @@ void options_destroy (options_t **self_p)
         free (self->secrets.items[i]);
     }
     array_free (&self->secrets);
+    array_free (&self->warnings);
     array_free (&self->given);
     free (self->settings);
     free (self);
@@ -351,6 +371,11 @@ uint64_t options_number (const options_t *self, const char *name)
 int64_t options_time_ms (const options_t *self, const char *name)
 {
     return (int64_t)options_number (self, name);
+}
+
+const char *options_warning (const options_t *self, size_t i)
+{
+    return i < self->warnings.count ? self->warnings.items[i].text : NULL;
 }
 
 bool options_help (const options_t *self)

@@ -11,9 +11,10 @@
     Accepted forms: --name VALUE, --name=VALUE, -n VALUE, -nVALUE. Options and arguments may be
     mixed; "--" ends the options. Every table has --help.
 
-    An empty value is refused, because it usually comes from a shell variable that is not set. It
-    passes where it has a meaning: for the placeholders that options_may_be_empty knows, for --share,
-    and for an --after whose default is empty, which is the start of a list.
+    An empty value gets a warning, because it usually comes from a shell variable that is not set. So
+    does the name of another option in place of a value. There is no warning where empty has a meaning:
+    for the placeholders that options_may_be_empty knows, for --share, and for an --after whose default
+    is empty, which is the start of a list.
 */
 #pragma once
 
@@ -35,6 +36,7 @@ typedef struct {
     bool required;      /* on the command line or in the environment */
     const char *former; /* its name in an earlier release, which is still accepted */
     bool is_secret;     /* replaced by stars in argv, which all users of the machine can read */
+    bool refuses_empty; /* for an option with which an empty value would do harm */
 } option_t;
 
 typedef enum {
@@ -74,6 +76,8 @@ option_source_t options_source (const options_t *self, const char *name);
 /*  These return the value of an option that has a maximum, or 0 if it has no value. */
 uint64_t options_number (const options_t *self, const char *name);
 int64_t options_time_ms (const options_t *self, const char *name);
+/*  Returns warning i about the values, or NULL after the last one. */
+const char *options_warning (const options_t *self, size_t i);
 /*  Returns whether --help was given. */
 bool options_help (const options_t *self);
 

@@ -21,11 +21,12 @@
 #define PACKAGE_DIR "/var/lib/nexus-worker"
 
 static const option_t pause_options[] = {
-    {"name", 'n', "NAME", .doc = "Choose only the worker with this name."},
+    {"name", 'n', "NAME", .refuses_empty = true, .doc = "Choose only the worker with this name."},
     {"dir", 'd', "DIR",
      .doc = "Choose the worker in DIR, or those in its folders. Default: ~/.local/share/nexus; if "
             "none runs there, also " PACKAGE_DIR "."},
-    {"config", 'c', "FILE", .doc = "Choose the worker with this configuration file."},
+    {"config", 'c', "FILE", .refuses_empty = true,
+     .doc = "Choose the worker with this configuration file."},
     {0}};
 
 typedef struct {

@@ -55,10 +55,11 @@ int site_name_check (const char *name, const char *what, nexus_error_t *error)
     return 0;
 }
 
+/*  An empty name passes, as in release 0.2.0. No worker has that site. */
 int site_names_check (const record_strings_t *names, const char *what, nexus_error_t *error)
 {
     for (size_t i = 0; i < names->count; i++)
-        if (site_name_check (names->items[i], what, error))
+        if (*names->items[i] && site_name_check (names->items[i], what, error))
             return -1;
     return 0;
 }

@@ -1,6 +1,7 @@
 """What all commands and the Python client have in common: quoted text, empty values and long lists."""
 
 import json
+import re
 import os
 import subprocess
 
@@ -39,28 +40,44 @@ def test_errors_quote_arguments_as_text(cluster):
         assert "\x1b" not in said
 
 
-def test_the_command_refuses_empty_values(cluster):
-    for line in ("job submit a.py --requirements", "job submit a.py --site", "job list --owner", "job show",
-                 "worker token --site", "token create a --site", "job stop a-1", "job fetch a-1", "kv get",
-                 "api get-job"):
+def test_the_command_warns_of_empty_values(cluster, tmp_path):
+    (script := tmp_path / "a.sh").write_text("true")
+    submit = f"job submit {script} --dry-run"
+    for line in (f"{submit} --requirements", f"{submit} --site", f"{submit} --near", f"{submit} --setup",
+                 "job list --owner", "worker token --site", "site list", "worker paths"):
+        done = run(cluster, *line.split(), "")
+        assert (done.returncode, "warning: " in done.stderr, "found an empty value" in done.stderr) == (0, True, True), line
+    for line in (f"{submit} --workers", f"{submit} --array", "job stop --owner", "job purge --older-than 1 --owner",
+                 "job show", "job stop a-1", "kv get", "api get-job"):
         done = run(cluster, *line.split(), "")
         assert (done.returncode, "found an empty value" in done.stderr) == (64, True), line
     for line in ("kv put nothing", "kv list", "kv list --after", "token list --after", "api list-jobs --cursor"):
-        assert run(cluster, *line.split(), "").returncode == 0, line
+        done = run(cluster, *line.split(), "")
+        assert (done.returncode, "warning" in done.stderr) == (0, False), line
 
 
-def test_python_refuses_empty_values(cluster):
-    for fields in ({"requirements": ""}, {"sites": [""]}, {"near": ""}, {"files": ""}, {"setup": ""}, {"array": ""}):
-        with pytest.raises(nexus.Invalid, match=f"{next(iter(fields))}: found an empty"):
-            nexus.Job("a", ["echo", ""], **fields)
+def test_python_warns_of_empty_values(cluster, caplog):
     with nexus.Client(dir=cluster) as client:
-        for call in (lambda: client.list_jobs(owner=""), lambda: client.create_token(name="a", sites=[""]),
-                     lambda: client.read_events(name=""), lambda: client.job("").detail()):
-            with pytest.raises(nexus.Invalid, match="empty"):
-                call()
         assert client.list_jobs(cursor="", owner=None).index
         assert client.list_secrets(user="").secrets == []
         assert client.plan(nexus.Job("a", ["echo", ""], setup=["echo", ""], env={"A": ""}, workdir=""))
+        assert "empty" not in caplog.text
+        for name, value in {"requirements": "", "sites": [""], "near": "", "setup": ""}.items():
+            assert client.plan(nexus.Job("a", ["true"], **{name: value}))
+            assert f"{name}: found an empty" in caplog.text
+        assert client.list_jobs(owner="").jobs == client.list_jobs().jobs
+        assert "owner: found an empty" in caplog.text
+        for call in (lambda: client.purge_jobs(owner="", older_than=1000), lambda: client.job("").detail(),
+                     lambda: nexus.Job("a", ["true"], workers=""), lambda: nexus.Job("a", ["true"], image="")):
+            with pytest.raises(nexus.Invalid, match="empty"):
+                call()
+
+
+def test_python_leaves_out_a_malformed_endpoint(cluster, caplog):
+    endpoint = re.search(r"https://[\w.:]+", (cluster / "client.yaml").read_text())[0]
+    with nexus.Client(f"https://:7000,{endpoint}", dir=cluster) as client:
+        assert client.list_jobs().index
+    assert 'endpoint "https://:7000" is left out' in caplog.text
 
 
 def test_lists_follow_pages(cluster):

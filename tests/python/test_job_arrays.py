@@ -88,7 +88,7 @@ def test_members_with_several_ranks_and_without_files(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize(("options", "error"), [
     (["--after", "none-99"], 'after: there is no job or array "none-99"'),
-    (["--after", ""], "--after: expected ID, found an empty value"),
+    (["--after", ""], "--after: expected the ID of one job or array"),
     (["--array", "9-1"], "--array: 9-1 is empty"),
     (["--array", ""], "--array: expected INDEXES, found an empty value"),
     (["--gpu-model", "A100"], "--gpu-model: the job asks for no GPU"),

@@ -138,30 +138,31 @@ static void test_a_number_outside_its_range_is_refused (void **state)
     options_destroy (&options);
 }
 
-static void test_an_option_is_not_the_value_of_another (void **state)
+static void test_an_option_as_a_value_gets_a_warning (void **state)
 {
     (void)state;
-    nexus_error_t error;
-    assert_null (PARSE (&error, "--token", "--follow"));
-    assert_non_null (strstr (error.text, "--token: expected TEXT, found the option --follow"));
-    assert_null (PARSE (&error, "-e", "--password=secret"));
-    assert_null (strstr (error.text, "secret"));
-    options_t *options = PARSE (NULL, "--token=--follow", "--endpoint", "--other");
+    options_t *options = PARSE (NULL, "--token", "--follow", "-e", "--password=secret");
+    assert_string_equal (options_text (options, "token"), "--follow");
+    assert_false (options_flag (options, "follow"));
+    assert_non_null (strstr (options_warning (options, 0), "--token takes the option --follow"));
+    assert_null (strstr (options_warning (options, 1), "secret"));
+    options_destroy (&options);
+    options = PARSE (NULL, "--token=--follow", "--endpoint", "--other");
     assert_string_equal (options_text (options, "token"), "--follow");
     assert_string_equal (options_text (options, "endpoint"), "--other");
+    assert_null (options_warning (options, 0));
     options_destroy (&options);
 }
 
-static void test_only_free_text_may_be_empty (void **state)
+static void test_an_empty_value_gets_a_warning (void **state)
 {
     (void)state;
-    nexus_error_t error;
-    assert_null (PARSE (&error, "--endpoint", "", "--endpoint", "a"));
-    assert_non_null (strstr (error.text, "--endpoint: expected URL, found an empty value"));
-    assert_null (PARSE (&error, "--endpoint="));
-    assert_null (PARSE (&error, "-r", ""));
-    options_t *options = PARSE (NULL, "--token", "");
+    assert_null (PARSE (NULL, "-r", ""));
+    options_t *options = PARSE (NULL, "--token", "", "--endpoint=");
     assert_string_equal (options_text (options, "token"), "");
+    assert_string_equal (options_text (options, "endpoint"), "");
+    assert_non_null (strstr (options_warning (options, 0), "--endpoint: expected URL, found an empty"));
+    assert_null (options_warning (options, 1));
     options_destroy (&options);
     assert_true (options_may_be_empty ("[ARGUMENT...]"));
     assert_false (options_may_be_empty ("KEY [VALUE]"));
@@ -220,8 +221,8 @@ int main (void)
         cmocka_unit_test (test_a_wrong_option_is_named),
         cmocka_unit_test (test_an_option_may_be_repeated),
         cmocka_unit_test (test_a_number_outside_its_range_is_refused),
-        cmocka_unit_test (test_an_option_is_not_the_value_of_another),
-        cmocka_unit_test (test_only_free_text_may_be_empty),
+        cmocka_unit_test (test_an_option_as_a_value_gets_a_warning),
+        cmocka_unit_test (test_an_empty_value_gets_a_warning),
         cmocka_unit_test (test_a_time_without_unit_is_in_seconds),
         cmocka_unit_test (test_a_required_option_must_be_given),
         cmocka_unit_test (test_distance_counts_changed_letters),

@@ -23,7 +23,7 @@ from nexus._client import fetch as _fetch, module as _module, program as _progra
 from nexus._client.client import Connection, iterate, run
 from nexus._client.documents import Document, read_text
 from nexus._client.job_forward import Forward
-from nexus._client.records import Response, refuse_empty
+from nexus._client.records import Response, check_empty
 from nexus._printable import escape_record
 from nexus.api import JobDetail, JobInfo, JobPlan, MetricPoint
 from nexus.errors import Deadline, Error, Invalid, NotFound, Unavailable
@@ -150,10 +150,11 @@ class Job:
         if isinstance(workers, str):
             workers = [worker.strip() for worker in workers.split(",")]
         _check_times({name: fields.get(name, 0) for name in (*_LIMITS, "restart", "stop")})
-        refuse_empty({"files": files, "outputs": outputs, "requirements": requirements, "secrets": secrets,
-                      "image": image, "workers": workers,
-                      "setup": setup if isinstance(setup, str) else None,  # its arguments may be empty
-                      **{name: value for name, value in fields.items() if name not in ("workdir", "bundle")}})
+        check_empty({"files": files, "outputs": outputs, "requirements": requirements, "secrets": secrets,
+                     "image": image, "workers": workers,
+                     "setup": setup if isinstance(setup, str) else None,  # its arguments may be empty
+                     **{name: value for name, value in fields.items() if name not in ("workdir", "bundle")}},
+                    refused=("image", "workers", "processes"))
 
         def section(name: str, **values: Any) -> dict[str, Any]:
             return {**values, **fields.get(name, {})}

@@ -32,7 +32,7 @@ from nexus._client import proxy
 from nexus._client.cluster_access import Access
 from nexus._client.name_addresses import Resolver, Target
 from nexus._client.operations import AsyncOperations
-from nexus._client.records import Response, refuse_empty
+from nexus._client.records import Response, check_empty
 from nexus._client.session import Session
 from nexus.api import Problem
 
@@ -364,7 +364,8 @@ class Connection(AsyncOperations):
                     raise
         values = {name: value for name, value in values.items() if value is not None}
         if "command" not in values:  # a job may be the copy of a stored one, which has all fields
-            refuse_empty({name: value for name, value in values.items() if not _may_be_empty(path, name)})
+            check_empty({name: value for name, value in values.items() if not _may_be_empty(path, name)},
+                        refused=values if path.endswith("/jobs/purge") else ())
         params, headers, content = {}, {}, data
         if stale is not None:
             params["stale"] = _text(stale)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 import ssl
@@ -124,9 +125,12 @@ def find(endpoint: str | None, token: str | None, authority: str | os.PathLike[s
     if not endpoints:
         raise NotFound("no cluster is configured: ./nexus-cluster/client.yaml does not exist; start "
                        "a cluster with nexus up, or name one with dir= or endpoint=")
-    for text in endpoints:
-        if not _is_endpoint(text):
-            raise Invalid(f'endpoint "{text}": expected https://HOST:PORT')
+    wrong = [text for text in endpoints if not _is_endpoint(text)]
+    endpoints = [text for text in endpoints if text not in wrong]
+    if not endpoints:
+        raise Invalid(f'endpoint "{wrong[0]}": expected https://HOST:PORT')
+    for text in wrong:
+        logging.getLogger("nexus").warning('endpoint "%s" is left out: expected https://HOST:PORT', text)
     authority = named = os.fspath(authority or _variable("NEXUS_AUTHORITY") or "")
     if not authority and folder and saved.texts("authority"):
         authority = str(folder / saved.texts("authority")[0])  # an absolute path replaces the folder

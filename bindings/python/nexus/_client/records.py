@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+import logging
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol, TypeVar
 from urllib.parse import quote as _quote
@@ -33,11 +34,16 @@ def quote(text: str) -> str:
     return _quote(text)
 
 
-def refuse_empty(values: Mapping[str, Any]) -> None:
-    """Refuses an empty text, also in a list. It usually comes from a variable that is not set."""
+def check_empty(values: Mapping[str, Any], refused: Collection[str] = ()) -> None:
+    """Warns of an empty text, also in a list. It usually comes from a variable that is not set.
+
+    refused: the names with which it would do harm."""
     for name, value in values.items():
         if "" in (value if isinstance(value, (list, tuple)) else [value]):
-            raise Invalid(f"{name}: found an empty text; give a value, or leave the argument out")
+            text = f"{name}: found an empty text; give a value, or leave the argument out"
+            if name in refused:
+                raise Invalid(text)
+            logging.getLogger("nexus").warning("%s", text)
 
 
 def read_json(response: Response) -> Any:
