@@ -189,17 +189,17 @@ static bool matches (const char *name, const char *const *patterns)
     return *patterns;
 }
 
-/*  Passes on what says how this machine's GPUs and network are used, and where its models are. */
+/*  Passes on what says how this machine's GPUs and network are used, and where and how it gets models. */
 static void put_settings (const task_order_t *order, arena_t *arena, environment_t *self)
 {
     /* clang-format off */
     static const char *const settings[] = {
         "NCCL_*", "TORCH_NCCL_*", "OFI_NCCL_*", "RCCL_*", "GLOO_*", "FI_*", "UCX_*", "CUDA_*", "CUDNN_*", "HSA_*",
-        "ROCM_*", "TORCH_CUDA_ARCH_LIST", "TORCH_HOME", "TRITON_*", "HF_HOME", "HF_*_CACHE", "HF_*_OFFLINE",
-        "HF_ENDPOINT", NULL};
+        "ROCM_*", "TORCH_CUDA_ARCH_LIST", "TORCH_HOME", "TRITON_*", "HF_*", "DO_NOT_TRACK",
+        "DISABLE_TELEMETRY", NULL};
     static const char *const withheld[] = {
         "CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "NCCL_COMM_ID", /* these belong to a job */
-        "*TOKEN*", "*SECRET*", "*PASSWORD*", "*_KEY*", NULL};
+        "*TOKEN*", "*SECRET*", "*PASSWORD*", "*_KEY*", "HF_*AUTH*", "HF_*CREDENTIAL*", NULL};
     /* clang-format on */
     for (char **item = environ; item && *item && self->count < ENVIRONMENT_MAX / 2; item++) {
         const char *name = arena_strndup (arena, *item, strcspn (*item, "="));

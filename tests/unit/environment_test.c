@@ -111,9 +111,11 @@ static void test_settings_are_inherited_without_secrets (void **state)
 {
     (void)state;
     static const char *const passed[] = {"NCCL_P2P_DISABLE", "NCCL_IB_PKEY", "FI_PROVIDER", "UCX_TLS",
-                                         "CUDA_HOME",        "HF_HOME",      "HF_HUB_CACHE"};
+                                         "CUDA_HOME",        "HF_HOME",      "HF_HUB_CACHE",
+                                         "HF_HUB_DISABLE_XET", "HF_XET_HIGH_PERFORMANCE", "DO_NOT_TRACK"};
     static const char *const kept[] = {"HF_TOKEN",     "HF_TOKEN_PATH", "FI_VERBS_AUTH_KEY",
-                                       "NCCL_COMM_ID", "MY_NCCL_DEBUG", "AWS_SECRET_ACCESS_KEY"};
+                                       "NCCL_COMM_ID", "MY_NCCL_DEBUG", "AWS_SECRET_ACCESS_KEY",
+                                       "HF_BASIC_AUTH"};
     for (size_t i = 0; i < sizeof (passed) / sizeof (*passed); i++) {
         setenv (passed[i], "a=b", 1);
         assert_string_equal (get (passed[i]), "a=b");
