@@ -16,18 +16,19 @@
 
 enum { FILE_MAX = 256 << 10 };
 
-static void make_path (char path[1300], const char *task_file)
+static void make_path (char path[1300], const char *task_file, unsigned process)
 {
-    snprintf (path, 1300, "%s" ERROR_FILE_ENDING, task_file);
+    snprintf (path, 1300, process ? "%s" ERROR_FILE_ENDING ".%u" : "%s" ERROR_FILE_ENDING, task_file,
+              process);
 }
 
-/*  Loads the file. Does not wait for a pipe, and does not follow a link. */
-static json_t *load (const char *task_file)
+/*  Loads the file of a process. Does not wait for a pipe, and does not follow a link. */
+static json_t *load (const char *task_file, unsigned process)
 {
     char path[1300];
     struct stat status;
     json_t *json = NULL;
-    make_path (path, task_file);
+    make_path (path, task_file, process);
     int fd = open (path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0)
         return NULL;
@@ -44,7 +45,7 @@ static json_t *load (const char *task_file)
 
 int error_file_read (const char *task_file, const record_bytes_t *secrets, char *text, size_t size)
 {
-    json_t *root = load (task_file);
+    json_t *root = load (task_file, 0);
     json_t *message = json_object_get (root, "message");
     if (json_is_object (message))
         message = json_object_get (message, "message");
@@ -61,17 +62,20 @@ int error_file_read (const char *task_file, const record_bytes_t *secrets, char 
 void error_file_name_process (const char *task_file, unsigned process)
 {
     char path[1300];
-    make_path (path, task_file);
-    const int fd = open (path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0644);
-    if (fd < 0)
-        return;
-    dprintf (fd, "{\"process\": %u}\n", process);
-    close (fd);
+    json_t *own = load (task_file, process);
+    json_t *root = json_pack ("{s:i, s:O*}", "process", (int)process, "message",
+                              json_object_get (own, "message"));
+    make_path (path, task_file, 0);
+    (void)json_dump_file (root, path, 0);
+    json_decref (root);
+    json_decref (own);
 }
 
 void error_file_remove (const char *task_file)
 {
     char path[1300];
-    make_path (path, task_file);
-    unlink (path);
+    for (unsigned process = 0; process < JOB_PROCESSES_MAX; process++) {
+        make_path (path, task_file, process);
+        unlink (path);
+    }
 }

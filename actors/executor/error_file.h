@@ -8,12 +8,12 @@
 
 #include "runtime/record/record.h"
 
-/*  The name of the file is that of the task file with this ending. */
+/*  The name of the file is that of the task file with this ending. A process other than 0 adds ".NUMBER". */
 #define ERROR_FILE_ENDING ".error"
 
 /*  Reads the exception's message into text, in one line, with the secrets masked, and cut to size. text
     is "" if there is no (valid) file. Returns the process that has failed, or -1. */
 int error_file_read (const char *task_file, const record_bytes_t *secrets, char *text, size_t size);
-/*  Writes the file. If that fails, the reason of the rank only lacks the number. */
+/*  Writes the file, with the message of this process. If that fails, the reason of the rank only lacks these. */
 void error_file_name_process (const char *task_file, unsigned process);
 void error_file_remove (const char *task_file);

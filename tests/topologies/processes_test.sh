@@ -50,8 +50,10 @@ shows "process 1 exited with code 3: ValueError: the cause"
 run 1 cause.yaml 'kill -SEGV $$'
 shows "process 1 killed by signal 11"
 sed -i 's/attempts: 0/attempts: 3/' cause.yaml
-run 1 cause.yaml "exit 78"
-shows "process 1 exited with code 78"
+# Each process has written its error, as nexus.torch does.
+run 1 cause.yaml 'tell() { echo "{\"message\": \"of process $1\"}"; }
+                  tell 1 >$NEXUS_TASK_FILE.error.1; tell 0 >$NEXUS_TASK_FILE.error; exit 78'
+shows "process 1 exited with code 78: of process 1"
 "$nexus" job show "$id" --json | grep '"attempt": *1' && fail "it was restarted"
 
 # A process that the stop signal ends does not shorten the grace period of the others.
