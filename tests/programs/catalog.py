@@ -1,0 +1,79 @@
+"""The programs, the settings, and which of their combinations each tier runs."""
+
+import itertools
+import random
+from dataclasses import dataclass
+
+FAULTS = ("none", "kill", "drain", "stop")
+
+
+@dataclass(frozen=True)
+class Size:
+    samples: int
+    rate: float
+    length: int = 4  # epochs or steps
+
+
+@dataclass(frozen=True)
+class Program:
+    """scripts/NAME.py takes the model, the data, the rate and the length, and saves into the folder out.
+
+    model, data: as assets.py names them. loss: a function of losses.py. length: as in verdict.Terms.
+    watch: the method that gets the batch, if the model does not. torchrun: it needs that also for one process.
+    """
+
+    model: str = ""
+    data: str = ""
+    loss: str = ""
+    tiny: Size | None = None
+    pretrained: Size | None = None
+    length: str = "epochs"
+    watch: str | None = None
+    torchrun: bool = False
+
+
+# Most sizes give a short last batch, and a number of batches that the processes cannot share evenly.
+PROGRAMS = {
+    "sft_lora": Program("language", "texts", "language", Size(128, 3e-2, 96), Size(32, 3e-3, 24), "steps"),
+    "dpo": Program("language", "preferences", "preference", Size(132, 3e-3), Size(52, 1e-4)),
+    "grpo": Program("language", "prompts", "reward", Size(66, 1e-2), Size(18, 1e-4), watch="trl:GRPOTrainer.compute_loss"),
+    "seq2seq": Program("translator", "translations", "translation", Size(268, 1e-2), Size(60, 1e-3)),
+    "embeddings": Program("encoder", "pairs", "ranking", Size(260, 1e-2), Size(132, 3e-4)),
+    "whisper": Program("whisper", "speech", "transcription", Size(128, 1e-2, 96), Size(32, 1e-4, 24), "steps"),
+    "timm_classifier": Program("resnet", "images", "image_classes", Size(260, 3e-3), Size(132, 1e-3)),
+    "diffusion": Program("unet", "images", "denoising", Size(260, 1e-2), Size(52, 1e-4), watch="diffusers:DDPMScheduler.add_noise"),
+    "lightning_classifier": Program("resnet", "images", "image_classes", Size(260, 3e-3), Size(132, 1e-3)),
+    "accelerate_classifier": Program("encoder", "labelled", "text_classes", Size(260, 1e-2), Size(132, 3e-4)),
+    "nanogpt": Program("language", "book", "language", Size(512, 1e-2, 80), Size(512, 3e-4, 20), "draws"),
+    "fsdp2": Program("language", "texts", "language", Size(260, 1e-2), Size(52, 3e-4), torchrun=True),
+}
+
+
+@dataclass(frozen=True)
+class Setting:
+    """A job has two ranks. victim: the one that is killed or drained."""
+
+    elastic: bool = False
+    processes: int = 1
+    fault: str = "none"
+    victim: int = 0
+
+    def __str__(self):
+        return f"{'elastic' if self.elastic else 'fixed'}-{self.processes}-{self.fault}" + f"-{self.victim}" * (self.fault in ("kill", "drain"))
+
+
+def cover(seed):
+    """Returns trials that contain each pair of choices: each program meets each fault once, and each kind of job once."""
+    draw, trials = random.Random(seed), []
+    for number, name in enumerate(draw.sample(list(PROGRAMS), len(PROGRAMS))):
+        kinds = list(itertools.product((False, True), (1, 2)))
+        trials += [(name, Setting(*kinds[(number + at) % 4], fault, draw.randrange(2))) for at, fault in enumerate(FAULTS)]
+    return trials
+
+
+def select(seed, count):
+    """Returns trials of different programs. Eight of them have each fault in both kinds of job."""
+    draw = random.Random(seed)
+    settings = [Setting(elastic, 1 + (at == 2 * elastic + seed % 2), fault, draw.randrange(2))
+                for at, fault in enumerate(FAULTS) for elastic in (False, True)]
+    return list(zip(draw.sample(list(PROGRAMS), count), itertools.cycle(settings)))
