@@ -19,6 +19,7 @@ from nexus.torch.core.messages import log
 from nexus.torch.core.run import Options, Run, as_list, join_once, unwrap
 from nexus.torch.core.share import Share
 from nexus.torch.core.state import REMEDY, Holders
+from nexus.torch.core.streams import Stream
 from nexus.torch.core.weights import sample
 from nexus.torch.core.whole_data import make_whole
 from nexus.torch.elastic import framework as elastic_framework
@@ -29,7 +30,7 @@ from nexus.torch.fixed import framework as fixed_framework
 from nexus.torch.fixed import learner as fixed_learner
 from nexus.torch.fixed import loop as fixed_loop
 
-__all__ = ["Batches", "DiLoCo", "Epoch", "Refusal", "Run", "Share"]
+__all__ = ["Batches", "DiLoCo", "Epoch", "Refusal", "Run", "Share", "Stream"]
 
 #: So many batches may pass without a call of ``step``.
 _BATCHES_WITHOUT_STEP_MAX = 4096
@@ -356,11 +357,12 @@ class DiLoCo(Run):
         return saved
 
     @refusing()
-    def divide(self, loader: Any, *, may_change: bool = False) -> Share | None:
+    def divide(self, loader: Any, *, may_change: bool = False, together: int = 1) -> Share | None:
         """Lets a loader of a fixed job give this rank's batches. Returns its new sampler, or None if it gives all batches.
         Call ``begin(epoch)`` of that before each epoch; its attribute ``skipped`` leaves out the first batches once.
 
         may_change: later epochs may have other data, so a restarted rank need not find that of the first one.
+        together: so many consecutive batches of a process belong together, and go to one rank.
 
         In an elastic job the ranks have no shares, and ``lease`` gives the batches. There this call only undoes a division
         among the processes of a rank, so that the loader has the same length on all ranks.
@@ -368,7 +370,17 @@ class DiLoCo(Run):
         framework = self._require_framework("divide", needs_model=not self.is_elastic)
         if self.is_elastic:
             make_whole(loader)
-        return framework.divide(loader, may_change) if isinstance(framework, fixed_framework.Framework) else None
+        return framework.divide(loader, may_change, together) if isinstance(framework, fixed_framework.Framework) else None
+
+    @refusing()
+    def deal(self, loader: Any, *, together: int = 1, always: bool = False) -> Stream | None:
+        """The same for a loader over a stream, unless the script has divided that. Call ``begin(epoch)`` of the result
+        before each epoch. Returns None for other data, and in an elastic job.
+
+        always: the script does not divide streams, so different ones on the ranks are a fault.
+        """
+        framework = self._require_framework("deal", needs_model=not self.is_elastic)
+        return framework.deal(loader, together, always) if isinstance(framework, fixed_framework.Framework) else None
 
     def lease(self, loader: Any, epoch: int, *, per_step: int = 1, limit: int | None = None) -> Epoch:
         """Enters an epoch of an elastic job. One that the group has finished gives a void step.

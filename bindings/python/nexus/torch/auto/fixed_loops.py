@@ -33,12 +33,13 @@ class LoaderLoop:
         self.merge, self.leave_pass, self.restore_model = learner.merge, learner.leave_pass, learner.restore_model
         learner.seed()
         before = len(loader) if can_divide(loader) else 0
-        share = learner.divide(loader)
+        stream = learner.deal(loader)
+        share = None if stream else learner.divide(loader)
         self._batches = len(loader) if share else 0  # of a pass
         target = Position(*learner.saved["position"]) if learner.returning else None
         self._script = Script(learner.group, holders)
         self._script.expect(learner.saved.get("script", {}))
-        self._passes = ScriptPasses(loader, share, self, target, self._script)
+        self._passes = ScriptPasses(loader, share, self, target, self._script, stream)
         learner.read_loop, learner.on_step = self._read, self._after_step
         learner.is_in_batch = lambda: not self._passes.position.ended
         for optimizer in self._optimizers:

@@ -20,6 +20,7 @@ from nexus.torch.auto.script import Script
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, replace_iteration
 from nexus.torch.core.passes import Passes, Position
 from nexus.torch.core.share import Share
+from nexus.torch.core.streams import Stream
 
 #: So many steps may happen with a single batch.
 STEPS_OF_BATCH_MAX = 1000
@@ -45,9 +46,9 @@ class ScriptPasses(Passes):
     """
 
     def __init__(self, loader: Any, share: Share | None, owner: Owner, target: Position | None,
-                 script: Script | None = None):
+                 script: Script | None = None, stream: Stream | None = None):
         # Without a reference to the loader, it ends its workers as soon as the script drops it.
-        super().__init__(share)
+        super().__init__(share, stream)
         self.owner, self.target, self._script = owner, target, script
         self._open = False  # the loop has a batch
         iterate = type(loader).__iter__
@@ -77,8 +78,8 @@ class ScriptPasses(Passes):
 
     def _give_one(self, start: Callable[[], Iterator[Any]], last: bool) -> Iterator[Any]:
         """A pass that was finished before gives one batch: scripts use the loop's variables after it."""
-        if self.share:
-            self.share.begin(self.position.number)
+        if divider := self.share or self.stream:
+            divider.begin(self.position.number)
         position, script = self.position, self._script
         try:
             for batch in islice(start(), 1):

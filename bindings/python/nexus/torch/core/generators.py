@@ -17,13 +17,13 @@ from nexus.torch.core.replica import replica
 STRIDE = 1 if replica.size == 1 else 1 << 16
 
 
-def get() -> dict[str, Any]:
+def get(gpus: bool = True) -> dict[str, Any]:
     """Returns the state of all generators, in types that ``torch.load`` accepts from untrusted files."""
     version, words, gauss = random.getstate()
     state: dict[str, Any] = {"torch": torch.get_rng_state(),
                              "random": (version, torch.tensor(words, device="cpu"), gauss)}
     cuda: Any = torch.cuda
-    if cuda.is_initialized():
+    if gpus and cuda.is_initialized():
         state["cuda"], state["current gpu"] = cuda.get_rng_state_all(), cuda.current_device()
     numpy = sys.modules.get("numpy")
     if numpy:
@@ -78,13 +78,26 @@ def seed_processor(number: int) -> None:
 @contextmanager
 def seeded(number: int) -> Iterator[None]:
     """Seeds the generators of the processor, and restores them at the end."""
-    before = get()
+    before = get(gpus=False)
     seed_processor(number)
     try:
         yield
     finally:
-        before.pop("cuda", None)
         set(before)
+
+
+class Apart:
+    """Code in its ``with`` blocks has generators of the processor for itself. Each block continues the one before."""
+
+    def __init__(self, number: int):
+        with seeded(number):
+            self._other = get(gpus=False)
+
+    def _swap(self, *_: object) -> None:
+        other, self._other = self._other, get(gpus=False)
+        set(other)
+
+    __enter__ = __exit__ = _swap
 
 
 def _get_with_gpu_seed(number: int) -> dict[str, Any]:

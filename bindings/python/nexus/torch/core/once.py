@@ -8,12 +8,14 @@ import torch
 
 from nexus.group import Group
 
-#: Release 0.2.0 rounds this away.
-_MARK = 0.25
+#: The minor number of a release: 2 stands for 0.2.0 and earlier ones.
+THIS_RELEASE = 4
+#: A rank adds this to its bytes, which tells its release. Release 0.3.0 adds 0.25, and all releases round it away.
+_MARK = 0.375
 
 
-def gather_marked(group: Group, name: str, numbers: Sequence[int]) -> tuple[list[list[int]], bool]:
-    """Returns the numbers of all ranks, modulo 2**32, and whether all run a release after 0.2.0. After a restart it
+def gather_marked(group: Group, name: str, numbers: Sequence[int]) -> tuple[list[list[int]], int]:
+    """Returns the numbers of all ranks, modulo 2**32, and the oldest release that a rank runs. After a restart it
     returns the same.
 
     The result of a collective is lost with its aggregator, and a rank that repeats it would wait for ever. Parameters
@@ -27,7 +29,8 @@ def gather_marked(group: Group, name: str, numbers: Sequence[int]) -> tuple[list
         change[group.rank] = -world * (own + _MARK)
         group.push_pull(change, table, name=name, learning_rate=1.0, codec="none")
     rows = [[int.from_bytes(bytes(number), "little") for number in row] for row in table.round().int().tolist()]
-    return rows, bool((table - table.round() > _MARK / 2).all())
+    mark = float((table - table.round()).min())
+    return rows, THIS_RELEASE if mark > 0.3125 else 3 if mark > 0.125 else 2
 
 
 def gather_once(group: Group, name: str, numbers: Sequence[int]) -> list[list[int]]:

@@ -9,6 +9,7 @@ from typing import Any
 
 from nexus.torch.core import generators
 from nexus.torch.core.share import Share
+from nexus.torch.core.streams import Stream
 
 
 @dataclass
@@ -31,11 +32,11 @@ class Position:
 class Passes:
     """Gives a loop its batches, and counts them.
 
-    share: None if Nexus does not divide the data. steps: since the loop got its last batch.
+    share, stream: one of them if Nexus divides the data. steps: since the loop got its last batch.
     """
 
-    def __init__(self, share: Share | None = None):
-        self.share, self.position, self.steps = share, Position(), 0
+    def __init__(self, share: Share | None = None, stream: Stream | None = None):
+        self.share, self.stream, self.position, self.steps = share, stream, Position(), 0
 
     def begin(self, trains: bool) -> None:
         """Moves to the next pass."""
@@ -49,6 +50,8 @@ class Passes:
         if target:
             generators.set(target.start)  # a loader without a sampler gives the same batches again
             self.position, given = replace(target, ended=False), target.given
+        if self.stream:
+            self.stream.begin(self.position.number - self.position.unused)
         if not self.share:
             batches = start()
             return batches, list(islice(batches, given - 1, given)) if given else []

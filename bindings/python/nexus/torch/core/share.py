@@ -1,14 +1,14 @@
 """Divides a loader's data among the ranks, exactly once.
 
-In each pass all ranks draw the same order from the loader's own sampler, and each rank takes every ``world``-th
-item of it. Some scripts have divided their data already. The ranks find that out by comparing their loaders.
+In each pass all ranks draw the same order from the loader's own sampler, and its batches are dealt out whole: a sampler
+may put samples side by side on purpose. Some scripts have divided their data already. The ranks find that out by comparing their loaders.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from typing import Any
 
 from nexus.errors import Invalid
@@ -20,7 +20,7 @@ from nexus.torch.core.fingerprint import Difference, Fingerprint, Kind, take_fin
 from nexus.torch.core.loaders import (as_loader, base_loader, can_divide, copy_loader, find_items, find_length,
                                       sampler_name, samplers)
 from nexus.torch.core.messages import log
-from nexus.torch.core.once import gather_marked, gather_once
+from nexus.torch.core.once import THIS_RELEASE, gather_marked, gather_once
 from nexus.torch.core.order import Order
 from nexus.torch.core.replica import replica
 
@@ -39,6 +39,23 @@ class Division:
     def __post_init__(self) -> None:
         #: Of the data of each rank, or one for all; none if they are not known. They are saved apart.
         self.fingerprints: Sequence[list[int]] = ()
+        #: A training that has begun with a rank of release 0.3.0 or earlier deals out single samples to its end.
+        self.by_batch = True
+
+    def save(self) -> dict[str, Any]:
+        return {"division": astuple(self), "fingerprints": self.fingerprints, "by batch": self.by_batch}
+
+    @staticmethod
+    def load(saved: dict[str, Any], seed: int) -> Division:
+        """Takes a state with the result of ``save``, also that of an earlier release. seed: if it has none."""
+        division = Division(*saved.get("division") or [seed])
+        division.fingerprints, division.by_batch = saved.get("fingerprints") or (), saved.get("by batch", False)
+        return division
+
+    def for_other_data(self) -> Division:
+        division = Division(self.seed, self.own)
+        division.by_batch = self.by_batch
+        return division
 
 
 class _Seeded:
@@ -60,31 +77,33 @@ def _arrive(batch: Any, seed: int) -> Any:
 class Share:
     """This rank's batches. It takes the place of the loader's batch sampler, and has its attributes.
 
+    The ranks get *blocks* of consecutive batches in turn. The processes of a rank deal out a block among themselves, so
+    their batches of a step are those of one machine under torchrun. Batches from the beginning fill the last round.
+
     number: of the pass, which decides about the order. skipped: batches that the next iterator leaves out.
     seeded: the order follows from that number, and not from the script's generators.
-    processes: of each rank, if they share its batches. Their batches of a step are together what one process would get.
+    processes: of each rank, if they share its batches. together: the batches of a process in a block.
     """
 
-    def __init__(self, loader: Any, rank: int, world: int, division: Division, processes: int = 1):
+    def __init__(self, loader: Any, rank: int, world: int, division: Division, processes: int = 1, together: int = 1):
         self._original = getattr(loader, sampler_name(loader))
         self._chain = list(samplers(loader))
         self._whole, self._by_sample = find_items(loader)
         self._size = self._original.batch_size if self._by_sample else 1
         self._drop_last = self._by_sample and self._original.drop_last
-        self._rank, self._seed = rank + replica.process * world, division.seed
-        self._most = division.batches // processes or math.inf
-        first, stride = (0, 1) if division.own else (rank, world)
-        self._first, self._stride = first + stride * (replica.process % processes), stride * processes
+        self._rank, self._seed, self._limit = rank + replica.process * world, division.seed, division.batches
+        self._turn, self._turns = (0, 1) if division.own else (rank, world)
+        self._processes, self._together = processes, together if self._turns > 1 else 1
         self._seeds_workers = loader.num_workers > 0
         self._alone, self.seeded = world * processes == 1, world * processes > 1
         self._order: Order | None = None
         self.number = self.skipped = 0
-        if len(self._whole) < self._stride:
+        if len(self._whole) < self._turns * processes:
             raise Invalid(f"the loader has {len(self._whole)} {'samples' if self._by_sample else 'batches'} for "
                           f"{world} ranks{f' of {processes} processes' * (processes > 1)}: use fewer ranks")
         if not len(self):
-            raise Refusal(f"the loader gives no batch: with drop_last, {len(self._whole)} samples for {self._stride} ranks are too "
-                          f"few for batches of {self._size}")
+            raise Refusal(f"the loader gives no batch: with drop_last, {len(self._whole)} samples for {self._turns * processes} "
+                          f"ranks are too few for batches of {self._size}")
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):
@@ -95,16 +114,9 @@ class Share:
         batches: int = (items if self._drop_last else items + self._size - 1) // self._size
         return batches
 
-    def _items(self) -> int:
-        """The ranks must have equal numbers of batches. If items that can't be divided would change that, they
-        are left out: in each pass others, fewer than there are ranks."""
-        least = len(self._whole) // self._stride
-        if self._batches(least) != self._batches(least + 1):
-            return least
-        return len(range(self._first, len(self._whole), self._stride))
-
     def __len__(self) -> int:
-        return int(min(self._batches(self._items()), self._most))
+        batches = min(self._batches(len(self._whole)), self._limit or math.inf)
+        return int(-(-batches // (self._turns * self._processes * self._together)) * self._together)
 
     def begin(self, number: int) -> None:
         """Prepares a pass."""
@@ -124,21 +136,54 @@ class Share:
         order.take(start * self._size, stop * self._size)
         return min(self._batches(order.drawn), stop)
 
-    def batch(self, order: Order, index: int, seed: int | None, items: float = math.inf) -> Any:
-        """Returns what the loader loads a batch with. seed: for the worker process that does it. items: of this rank."""
-        start, stop = index * self._size, int(min((index + 1) * self._size, items))
-        taken = order.take(self._first + start * self._stride, stop * self._stride, self._stride)
+    def _take(self, order: Order, place: int) -> list[Any]:
+        """The processes of a rank may gather what they compute, so their batches must have one size."""
+        taken = order.take(place * self._size, (place + 1) * self._size)
+        return taken + order.take(0, self._size - len(taken)) if replica.size > 1 and len(taken) < self._size else taken
+
+    def _pack(self, taken: list[Any], seed: int | None) -> Any:
         batch = taken if self._by_sample else taken[0]
         return _Seeded(batch, seed) if self._seeds_workers and seed is not None else batch
 
+    def batch(self, order: Order, place: int, seed: int | None) -> Any:
+        """Returns what the loader loads a batch of the order with. seed: for the worker process that does it."""
+        return self._pack(self._take(order, place), seed)
+
+    def _take_own(self, order: Order, index: int) -> list[Any]:
+        block = index // self._together * self._turns + self._turn
+        place = (block * self._together + index % self._together) * self._processes + replica.process % self._processes
+        return self._take(order, place % self.count(order, place, place + 1))
+
     def __iter__(self) -> Iterator[Any]:
-        order, items, first, self.skipped = self.draw(), self._items(), self.skipped, 0
+        order, first, self.skipped = self.draw(), self.skipped, 0
         for index in range(first, len(self)):
-            seed = None if self._alone else hash((self._seed, self._rank, self.number, index))
-            yield self.batch(order, index, seed, items)
+            yield self._pack(self._take_own(order, index), None if self._alone else hash((self._seed, self._rank, self.number, index)))
 
 
-def divide(loader: Any, rank: int, world: int, division: Division, processes: int = 1) -> Share | None:
+class _SampleShare(Share):
+    """The way of releases up to 0.3.0: each process takes every n-th sample of the order."""
+
+    def _find_items(self) -> range:
+        """The ranks must have equal numbers of batches. If items that can't be divided would change that, they
+        are left out: in each pass others, fewer than there are ranks."""
+        stride = self._turns * self._processes
+        items = range(self._turn + self._turns * (replica.process % self._processes), len(self._whole), stride)
+        least = len(self._whole) // stride
+        return items[:least] if self._batches(least) != self._batches(least + 1) else items
+
+    def __len__(self) -> int:
+        return int(min(self._batches(len(self._find_items())), self._limit // self._processes or math.inf))
+
+    def _take_own(self, order: Order, index: int) -> list[Any]:
+        items = self._find_items()[index * self._size:(index + 1) * self._size]
+        return order.take(items.start, items.stop, items.step)
+
+
+def _make_share(loader: Any, rank: int, world: int, division: Division, processes: int = 1, together: int = 1) -> Share:
+    return (Share if division.by_batch else _SampleShare)(loader, rank, world, division, processes, together)
+
+
+def divide(loader: Any, rank: int, world: int, division: Division, processes: int = 1, together: int = 1) -> Share | None:
     """Lets a loader give this rank's share. Returns its new sampler, or None if its data can't be divided."""
     base = base_loader(loader)
     present = next(samplers(base), None)
@@ -146,7 +191,8 @@ def divide(loader: Any, rank: int, world: int, division: Division, processes: in
         return present
     if not can_divide(loader):
         return None
-    share = vars(base)[sampler_name(base)] = Share(base, rank, world, division, processes)  # torch forbids an assignment
+    # torch forbids an assignment.
+    share = vars(base)[sampler_name(base)] = _make_share(base, rank, world, division, processes, together)
     return share
 
 
@@ -191,7 +237,7 @@ def find_divider(loader: Any, rank: int, world: int) -> str:
     return ""
 
 
-def _explain_stream(loader: Any, world: int) -> str:
+def explain_stream(loader: Any, world: int) -> str:
     text = f"the script must give each of the {world} ranks its own part, and the same number of batches"
     if base_loader(loader) is not loader and can_divide(base_loader(loader)):
         return (f"Nexus does not divide the data of the {type(loader).__name__} around the loader. Pass the DataLoader in "
@@ -238,20 +284,21 @@ def check_again(loader: Any, rank: int, world: int, division: Division, is_first
         _check_attempt(now.compare(before), rank, _list_stops(division, world) if is_first else [Kind.COPY])
 
 
-def agree(group: Group, loader: Any, seed: int) -> Division:
+def agree(group: Group, loader: Any, seed: int, together: int = 1) -> Division:
     """Compares the loaders of all ranks, and tells the user how the data is divided. Raises :class:`Refusal` if the
     ranks have different copies or splits of the same data."""
     world, first, division = group.world_size, group.rank == 0, Division(seed)
     if not can_divide(loader):
         if first and world > 1:
-            log.warning("%s", _explain_stream(loader, world))
+            log.warning("%s", explain_stream(loader, world))
         return division
     base = base_loader(loader)
     if world == 1:  # a description would use the generator of the sampler
         division.fingerprints = [take_fingerprint(base, world, Description()).encode()]
         return division
     sampler, description = _find_distributed(base, group.rank, world), describe(base, world)
-    rows, all_know_fingerprints = gather_marked(group, "loaders", [len(base), description.number])
+    rows, release = gather_marked(group, "loaders", [len(base), description.number])
+    all_know_fingerprints, division.by_batch = release > 2, release == THIS_RELEASE
     lengths, contents = zip(*rows)
     is_same = len(set(contents)) == 1
     if all_know_fingerprints:
@@ -266,13 +313,15 @@ def agree(group: Group, loader: Any, seed: int) -> Division:
         division.fingerprints = division.fingerprints[:1]
         if first:
             log.info("%d ranks share the data: %d batches in each pass instead of %d", world,
-                     len(Share(base, 0, world, division)), len(base))
+                     len(_make_share(base, 0, world, division, 1, together)), len(base))
         return division
     if first and sampler:
         log.info("the loader's %s divides the data, so Nexus does not divide it again", sampler)
     elif first:
         log.warning("the ranks have different data, so Nexus does not divide it again. If they should have the same "
-                    "data, compare their files, and seed the generators before it is made, shuffled or split")
+                    "data, compare their files, and seed the generators before it is made, shuffled or split%s",
+                    ". After a split without a seed, each rank trains on the test data of the others: write "
+                    "train_test_split(..., seed=0)" * (len(set(lengths)) == 1))
     if first and min(lengths) < max(lengths):
         log.warning("the ranks have %d to %d batches, and each takes %d of them in a pass", min(lengths),
                     max(lengths), min(lengths))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from copy import deepcopy
-from dataclasses import astuple, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -87,8 +87,7 @@ class Progress:
         """Divides the data. state: that of another rank or of a checkpoint, if this rank has restarted."""
         group, self._state = self._group, state
         if state:
-            self._division = Division(*state.get("division", [state["seed"]]))
-            self._division.fingerprints = state.get("fingerprints", ())
+            self._division = Division.load(state, state["seed"])
             check_again(self._loader, group.rank, group.world_size, self._division)
             self.has_old_rank, self._epochs = state.get("old", True), state.get("epochs", {})
             self.script.expect(state.get("script", {}))
@@ -167,8 +166,7 @@ class Progress:
         position = self._position
         model = self._frozen.leave_out({name: one.detach() for name, one in tensors_of(self._model).items()}, self.holders.rest)
         return {**(self._end_of_pass or self._read_holders()), "model": {**model, **self._buffers},
-                "seed": self._division.seed, "division": astuple(self._division), "agreed": self._agreed,
-                "fingerprints": self._division.fingerprints, "frozen": self._frozen.sums,
+                "seed": self._division.seed, **self._division.save(), "agreed": self._agreed, "frozen": self._frozen.sums,
                 "old": self.has_old_rank, "steps": self.steps, "position": (position.number, position.given),
                 "details": {name: getattr(position, name) for name in ("ended", "unused", "pending", "period")},
                 "script": self.script.read(self._variables, for_others=True), "epochs": self._epochs,

@@ -8,14 +8,16 @@ keeps its workers, so the next iterator is cheap.
 from __future__ import annotations
 
 import math
+import time
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
-from itertools import count, islice
+from contextlib import AbstractContextManager, nullcontext
+from itertools import chain, count, islice, repeat
 from typing import Any
 
 from nexus.elastic import Coordinator, Lease
 from nexus.errors import Invalid
-from nexus.torch.core import loaders, share
+from nexus.torch.core import generators, loaders, share
 from nexus.torch.core.description import checksum, describe
 from nexus.torch.core.fingerprint import Difference, Fingerprint, Kind, take_fingerprint
 from nexus.torch.core.order import Order
@@ -23,6 +25,7 @@ from nexus.torch.core.replica import replica
 
 #: A unit of a lease: that lease, the pass whose order it is in, and its number in that order.
 Unit = tuple[Lease | None, int, int]
+_REREAD_S = 20.0  # for which a rank reads a stream again, to reach the batches of a lost rank
 
 
 class _Sampler:
@@ -129,8 +132,8 @@ class Batches:
 
 
 class StreamBatches:
-    """The same for the stream of a trainer. Each rank reads all of it, and skips the units of other ranks. A stream
-    cannot go back, so the next unit stands in for an earlier one.
+    """The same for a stream. Each rank reads all of it, with generators that are equal on all, and skips the units of other
+    ranks. For an earlier unit the stream begins again. If that would take long, the next unit stands in.
 
     batches: of a pass. The stream begins again if it has fewer.
     """
@@ -140,7 +143,9 @@ class StreamBatches:
     def __init__(self, loader: Any, size: int, batches: int):
         self._loader, self._size, self._batches = loader, size, batches
         self._stream: Iterator[Any] | None = None
-        self._next = self._epoch = self.seed = 0
+        self._apart: AbstractContextManager[None] = nullcontext()
+        self._next = self._number = self.seed = 0  # the next unit, and the pass whose order the stream has
+        self._seconds = 0.0  # of reading up to there
         self.identity = len(self)
         self.fingerprint: list[int] = []
 
@@ -151,11 +156,21 @@ class StreamBatches:
         return Difference(Kind.OTHER) if identity != self.identity else None
 
     def order(self, number: int) -> list[Any]:
-        self._epoch = number
-        return []
+        """Returns a checksum of the first batch, if that tells something."""
+        stream = self._open(number)
+        with self._apart:
+            first = next(stream)
+        self._stream = chain([first], stream)
+        return [found] if (found := share.identify(first)) else []
 
-    def _read(self) -> Iterator[Any]:
-        for epoch in count(self._epoch):
+    def _open(self, number: int) -> Iterator[Any]:
+        self._stream, self._number, self._next, self._seconds = self._read(number), number, 0, 0.0
+        if not isinstance(self._loader, repeat):
+            self._apart = generators.Apart(self.seed + number)
+        return self._stream
+
+    def _read(self, first: int) -> Iterator[Any]:
+        for epoch in count(first):
             if hasattr(self._loader, "set_epoch"):
                 self._loader.set_epoch(epoch)
             is_empty = True
@@ -167,14 +182,19 @@ class StreamBatches:
                               "and be able to read it again")
 
     def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
-        self._stream = self._stream or self._read()
         for unit in units:
-            skipped = max(unit[2] - self._next, 0)
-            self._next += skipped + 1
-            yield unit, list(islice(self._stream, skipped * self._size, (skipped + 1) * self._size))
+            _, origin, index = unit
+            stream, is_ahead = self._stream, origin == self._number and index >= self._next
+            if stream is None or not is_ahead and self._seconds < _REREAD_S:
+                stream = self._open(origin)
+            skipped, began = max(index - self._next, 0) if origin == self._number else 0, time.monotonic()
+            with self._apart:
+                batches = list(islice(stream, skipped * self._size, (skipped + 1) * self._size))
+            self._next, self._seconds = self._next + skipped + 1, self._seconds + time.monotonic() - began
+            yield unit, batches
 
     def end_pass(self) -> None:
-        self._stream, self._next = None, 0
+        self._stream = None
 
 
 def divide_units(number: int, count: int) -> Iterator[Unit]:

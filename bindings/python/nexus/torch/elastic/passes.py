@@ -22,6 +22,7 @@ from nexus.torch.elastic.notes import Note
 
 _REMEDY = "give each rank all the data, because Nexus divides it; or remove gang.elastic"
 _VOID_STEPS_MAX = 3
+_NO_ORDER = zlib.crc32(b"[]")  # of a stream whose first batch is not known
 
 
 def check_loader(learner: Learner, loader: Any) -> None:
@@ -115,9 +116,10 @@ class Pass:
         learner.arrive(note if learner.returning else None)
         learner.rates.write(note.rates)
         learner.rates.follow(note.progress)
-        if self._own and self._own.order != note.order and self.number < 2:
-            log.warning("the sampler gives rank %d another order than other ranks, so a pass repeats some samples and "
-                        "misses others: let it draw from the generators of torch, numpy or random", learner.rank)
+        if self._own and self._own.order != note.order != _NO_ORDER and self.number < 2:
+            log.warning("the %s gives rank %d another order than other ranks, so a pass repeats some samples and "
+                        "misses others: let it draw from the generators of torch, numpy or random",
+                        "sampler" if isinstance(self._batches, Batches) else "stream", learner.rank)
 
     def keep(self, given: int, unchanged: bool) -> None:
         """The loop makes a step with the first batches of the order, for which it has no lease. The step counts if

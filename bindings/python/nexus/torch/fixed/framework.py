@@ -8,6 +8,7 @@ from typing import Any
 import torch
 
 from nexus.torch.core.share import Share
+from nexus.torch.core.streams import Stream
 from nexus.torch.fixed.learner import Learner
 
 #: Release 0.2.0 has these keys of its trainers among the others of a snapshot.
@@ -42,11 +43,16 @@ class Framework:
         saved = learner.saved
         return {**saved.get("framework", {}), **{key: saved[key] for key in (*_RELEASED, "ended") if key in saved}}
 
-    def divide(self, loader: Any, may_change: bool) -> Share | None:
-        share = self._learner.divide(loader, is_first=not may_change)
+    def divide(self, loader: Any, may_change: bool, together: int) -> Share | None:
+        share = self._learner.divide(loader, not may_change, together)
         if share:
             share.seeded = True  # also with one rank: the framework draws the order before the generators are restored
         return share
+
+    def deal(self, loader: Any, together: int, always: bool) -> Stream | None:
+        if stream := self._learner.deal(loader, together, always):
+            stream.settle()
+        return stream
 
     def start(self) -> None:
         learner = self._learner

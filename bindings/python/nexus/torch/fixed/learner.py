@@ -6,20 +6,19 @@ A :class:`Learner` does not know the loop around it. ``loop.py``, ``framework.py
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import astuple
 from typing import Any
 
 import torch
 
 from nexus.errors import Invalid
 from nexus.group import Group
-from nexus.torch.core import copies, ending, generators, mapped, same_model
+from nexus.torch.core import copies, ending, generators, mapped, same_model, streams
 from nexus.torch.core.joint_state import JointState, select_own
 from nexus.torch.core.messages import log
-from nexus.torch.core.once import gather_once
+from nexus.torch.core.once import THIS_RELEASE, gather_marked, gather_once
 from nexus.torch.core.replica import replica
 from nexus.torch.core.run import JobRun, Options
-from nexus.torch.core.share import Division, Share, agree, check_again, divide
+from nexus.torch.core.share import Division, Share, agree, check_again, divide, explain_stream, find_divider
 from nexus.torch.core.state import REMEDY, Holders, last_step, list_state, tell_restored
 from nexus.torch.core.task_files import task_path
 from nexus.torch.core.tensors import Tensors, write_gradients
@@ -59,6 +58,8 @@ class Learner(JobRun):
         self.resume: Callable[[], None] = lambda: None
         self._options = options
         self._division: Division | None = None
+        self._release = THIS_RELEASE  # the oldest one with which a rank has begun the training
+        self._deals: bool | None = None  # the batches of streams; None: the ranks have not compared one yet
         self._found_total = 0.0  # from a scheduler
         self._batches = 0  # before the last exchange
         self._since = 0  # batches since it began; without a loader steps
@@ -107,9 +108,11 @@ class Learner(JobRun):
         self._tensors.own_extra(saved.get("own", ()))
         self.holders.rest.watch(self._tensors)
         self._watch, self._undoing = Watch(self._models, self._tensors.trained), Undoing(self._tensors.trained)
+        self._release = saved.get("release", 3) if saved else replica.lead("the release", lambda: self._release)
+        if self._exchange.has_old_ranks:
+            self._release = 1
         if saved or self._exchange.has_old_ranks:
-            self._division = Division(*saved.get("division") or [self._exchange.seed])
-            self._division.fingerprints = saved.get("fingerprints") or ()
+            self._division, self._deals = Division.load(saved, self._exchange.seed), saved.get("deals")
         self.returning = bool(saved) and self.version > 0  # otherwise the script reaches that state itself
         self.saved = saved if self.returning else {}
         if self.attempt and not saved:
@@ -126,7 +129,8 @@ class Learner(JobRun):
             frozen = self.group.all_gather(self._tensors.frozen_checksum()).tolist()
         else:
             numbers = [int(self._tensors.frozen_checksum()), *map(same_model.checksum, self._models)]
-            frozen, *layouts = zip(*gather_once(self.group, "models", numbers))
+            rows, self._release = gather_marked(self.group, "models", numbers)
+            frozen, *layouts = zip(*rows)
             for model, layout in zip(self._models, layouts):
                 if len(set(layout)) > 1:
                     same_model.compare(self.group, model)
@@ -142,7 +146,7 @@ class Learner(JobRun):
             self._watch.loads = Loads(self._models)
         self._tensors.refresh(self._models, optimizers)
 
-    def divide(self, loader: Any, is_first: bool = True) -> Share | None:
+    def divide(self, loader: Any, is_first: bool = True, together: int = 1) -> Share | None:
         """Lets a loader give this rank's share. The ranks compare the first one.
 
         is_first: False if a restarted rank may begin with a later loader.
@@ -150,10 +154,41 @@ class Learner(JobRun):
         is_whole = make_whole(loader)
         if self._division and not self._divided:
             check_again(loader, self.rank, self.world, self._division, is_first)
-        first = self._division or replica.lead("the data", lambda: agree(self.group, loader, self._exchange.seed))
-        division = Division(first.seed, first.own) if self._division and self._divided else first
+        first = self._division or replica.lead("the data", lambda: agree(self.group, loader, self._exchange.seed, together))
+        division = first.for_other_data() if self._division and self._divided else first
         self._division, self._divided = first, True
-        return divide(loader, self.rank, self.world, division, replica.size if is_whole else 1)
+        return divide(loader, self.rank, self.world, division, replica.size if is_whole else 1, together)
+
+    def deal(self, loader: Any, together: int = 1, always: bool = False) -> streams.Stream | None:
+        """Lets a loader over a stream give this rank's batches. always: also if the ranks read different ones."""
+        def decide(identify: Callable[[], int]) -> bool:
+            if self._deals is None:
+                self._deals = not is_new or replica.lead("the stream", lambda: self._compare_streams(loader, identify(), always))
+            return self._deals
+
+        is_new = self._release == THIS_RELEASE
+        if self.world == 1 or not streams.can_deal(loader) or not (is_new or always):
+            return None
+        if is_new and find_divider(loader, self.rank, self.world):
+            return None
+        return streams.deal(loader, self.rank, self.world, self._exchange.seed, together if is_new else None, decide)
+
+    def _compare_streams(self, loader: Any, head: int, always: bool) -> bool:
+        """Returns whether Nexus deals out the batches. head: a checksum of the first samples, or 0."""
+        heads = {row[0] for row in gather_once(self.group, "streams", [head])}
+        deals = always or len(heads) == 1 and head != 0
+        if self.rank:
+            return deals
+        if deals:
+            log.info("%d ranks share the stream of data: each reads all of it, and takes its part of the batches", self.world)
+        if deals and len(heads) > 1:
+            log.warning("the ranks read the stream in different orders, so an epoch repeats some samples and misses others: "
+                        "shuffle it with a seed, or with the generators of torch, numpy or random")
+        elif not deals:
+            log.warning("%s", explain_stream(loader, self.world) if 0 in heads else
+                        "the ranks read different streams, so Nexus does not divide them: the script must give each rank its "
+                        "own part, and the same number of batches. If the stream only shuffles itself, give that a seed")
+        return deals
 
     def seed(self) -> None:
         """Gives the ranks different random numbers, for dropout and augmentation."""
@@ -308,8 +343,8 @@ class Learner(JobRun):
         held["holders"] = [*held.pop("optimizers"), *held.pop("schedulers"), *held.pop("also")]
         return {"position": (), "steps": self.steps, "since": self._since, "pace": self._exchange.pace_state,
                 "batches": self._batches, "total": self._found_total, "rest": self._has_rest,
-                "division": self._division and astuple(self._division), "same rates": self._same_rates,
-                "fingerprints": self._division and self._division.fingerprints,
+                **(self._division.save() if self._division else {"by batch": self._release == THIS_RELEASE}),
+                "same rates": self._same_rates, "release": self._release, "deals": self._deals,
                 "own": {name: tensor.detach() for name, tensor in self.own_tensors().items()},
                 "generators": generators.get(), **held, **self.read_loop()}
 

@@ -10,7 +10,7 @@ from itertools import repeat
 from typing import Any
 
 from nexus.errors import Invalid
-from nexus.torch.core import share
+from nexus.torch.core import share, streams
 from nexus.torch.core.passes import Passes, Position
 from nexus.torch.core.tensors import read_gradients
 from nexus.torch.fixed.learner import Learner
@@ -23,7 +23,7 @@ class Loop:
         self._learner, self._passes = learner, Passes()
         self._passes.position.ended = True
         self._target: Position | None = None  # in the middle of a pass
-        self._shares: dict[int, share.Share | None] = {}  # by the data that ``divide`` has returned
+        self._dividers: dict[int, tuple[share.Share | None, streams.Stream | None]] = {}  # by the result of ``divide``
         self.is_over = False
         learner.defers_saving, learner.read_loop = True, self._read
         learner.seed()
@@ -39,8 +39,10 @@ class Loop:
                 raise Invalid(f"there are {data} batches for {count} ranks or processes: use fewer")
             return repeat(None), data // count
         data = share.as_loader(data)
-        own = share.copy_loader(data) if share.can_divide(data) else data
-        self._shares[id(own)] = self._learner.divide(own, is_first=self.epoch == 0)
+        own = share.copy_loader(data) if share.can_divide(data) or streams.can_deal(data) else data
+        if stream := self._learner.deal(own):
+            stream.settle()
+        self._dividers[id(own)] = None if stream else self._learner.divide(own, is_first=self.epoch == 0), stream
         return own, share.find_length(own)
 
     def _read(self) -> dict[str, Any]:
@@ -79,7 +81,7 @@ class Loop:
         if not self._target:
             passes.begin(trains=True)
         learner.begin_pass()
-        passes.share = self._shares.get(id(data))
+        passes.share, passes.stream = self._dividers.get(id(data), (None, None))
         batches, _ = passes.open(lambda: iter(data), self._target)
         self._arrive()
         position = passes.position

@@ -14,7 +14,7 @@ from typing import Any
 
 from torch.utils.data import IterableDataset
 
-from nexus.torch.explicit import DiLoCo, Refusal, Share
+from nexus.torch.explicit import DiLoCo, Refusal, Share, Stream
 from nexus.torch.trainers.common import SCALER, SCHEDULERS, find_length, find_step, refuse_resuming, wrap
 from nexus.torch.trainers.meter import Meter
 
@@ -48,6 +48,12 @@ class _Hooks:
         self._meter.add(loss, 0)
         return loss
 
+    @property
+    def _repeats(self) -> int:
+        """The trainers of TRL that generate get each batch so many times in a row, and use the first."""
+        args = self._trainer.args
+        return int((getattr(args, "steps_per_generation", 1) or 1) * getattr(args, "num_iterations", 1))
+
     def _start(self, state: Any, objects: dict[str, Any]) -> None:
         run, scheduler = self._run, objects["lr_scheduler"]
         run.attach(self._trainer.model, objects["optimizer"], total=state.max_steps)
@@ -79,7 +85,7 @@ class _Fixed(_Hooks):
 
     def __init__(self, run: DiLoCo, trainer: Any):
         super().__init__(run, trainer)
-        self._share: Share | None = None
+        self._divider: Share | Stream | None = None
         self._saved: dict[str, Any] = {}
 
     def _train(self, train: Any, checkpoint: Any) -> Any:
@@ -98,22 +104,10 @@ class _Fixed(_Hooks):
             return train(folder)
 
     def get_train_dataloader(self, make: Any) -> Any:
-        run, trainer, whole = self._run, self._trainer, self._trainer.train_dataset
-        if not self._called or run.world == 1:
-            return make()
-        if not isinstance(whole, IterableDataset):
-            loader = make()
-            self._share = run.divide(loader)
-            return loader
-        shard = sys.modules["accelerate.data_loader"].IterableDatasetShard  # as in the trainer's own parallel training
-        trainer.train_dataset = shard(whole, trainer.args.train_batch_size, trainer.args.dataloader_drop_last,
-                                      run.world, run.rank)
-        try:
-            if not run.rank:
-                log.info("%d ranks share the stream of data: each reads all of it, and takes its part", run.world)
-            return make()
-        finally:
-            trainer.train_dataset = whole
+        run, loader = self._run, make()
+        if self._called and run.world > 1:
+            self._divider = run.deal(loader, together=self._repeats, always=True) or run.divide(loader, together=self._repeats)
+        return loader
 
     def _stateful(self) -> list[Any]:
         """Returns the callbacks with a state, such as the one for early stopping."""
@@ -134,12 +128,12 @@ class _Fixed(_Hooks):
             state.global_step = self._trainer._globalstep_last_logged = self._run.steps
             self._load_callbacks()
         self._run.steps = state.global_step
-        if self._share:
-            self._number = state.global_step // -(-len(objects["train_dataloader"]) // args.gradient_accumulation_steps)
+        if length := find_length(objects["train_dataloader"]):
+            self._number = state.global_step // -(-length // args.gradient_accumulation_steps)
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        if self._share:
-            self._share.begin(self._number)
+        if self._divider:
+            self._divider.begin(self._number)
         self._number += 1
 
     def on_step_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
@@ -175,9 +169,26 @@ class _Elastic(_Hooks):
 
     def get_train_dataloader(self, make: Any) -> Any:
         """Each process gets all batches, so the trainer counts the same steps on ranks of any size."""
-        accelerator = self._trainer.accelerator
+        args, processes = self._trainer.args, self._run.processes
         if not self._called:
             return make()
+        if self._repeats > 1 and args.gradient_accumulation_steps % self._repeats and not self._run.rank:
+            log.warning("with gang.elastic the ranks share single steps, but one generation serves several. So an epoch repeats "
+                        "some prompts and misses others: set num_iterations=1, and leave steps_per_generation out")
+        generated = getattr(args, "generation_batch_size", None)
+        if not generated:
+            return self._make_whole(make)
+        if generated // processes % args.num_generations:
+            raise Refusal("with gang.elastic each process must generate all answers to its prompts: make "
+                          "per_device_train_batch_size x gradient_accumulation_steps a multiple of num_generations")
+        args.generation_batch_size = generated // processes  # the order of one process does not depend on the rank's size
+        try:
+            return self._make_whole(make)
+        finally:
+            args.generation_batch_size = generated
+
+    def _make_whole(self, make: Any) -> Any:
+        accelerator = self._trainer.accelerator
         if self._run.processes == 1 or not isinstance(self._trainer.train_dataset, IterableDataset):
             self._run.divide(loader := make())
             return loader

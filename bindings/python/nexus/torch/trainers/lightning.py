@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from nexus.torch.explicit import DiLoCo, Epoch, Refusal, Share
+from nexus.torch.explicit import DiLoCo, Epoch, Refusal, Share, Stream
 from nexus.torch.trainers.common import SCHEDULERS, find_length, find_step, refuse_resuming, wrap
 from nexus.torch.trainers.meter import Meter
 
@@ -121,7 +121,7 @@ class _Fixed(_Hooks):
             raise Refusal("with a time in max_time or val_check_interval the ranks would act at different steps: give a "
                           "number of steps")
         super().__init__(run, trainer)
-        self._shares: dict[int, Share | None] = {}  # of the present loaders
+        self._shares: dict[int, Share | Stream | None] = {}  # of the present loaders
         self._loaded_epoch = -1  # in which the trainer has taken these loaders
         self._saved: dict[str, Any] = {}
         if not hasattr(trainer.strategy, "parallel_devices"):  # as in a parallel training: scripts divide streams by these
@@ -136,7 +136,8 @@ class _Fixed(_Hooks):
         self._join()
         if self._loaded_epoch != trainer.current_epoch:
             self._shares, self._loaded_epoch = {}, trainer.current_epoch
-        self._shares[id(loader)] = self._run.divide(loader, may_change=bool(trainer.reload_dataloaders_every_n_epochs))
+        self._shares[id(loader)] = self._run.deal(loader) or self._run.divide(
+            loader, may_change=bool(trainer.reload_dataloaders_every_n_epochs))
         self._begin_shares()
         return loader
 
@@ -174,7 +175,7 @@ class _Fixed(_Hooks):
         loop.setup_data()  # for reload_dataloaders_every_n_epochs
         shares, done = list(self._shares.values()), batches.current.completed
         self._begin_shares()
-        if len(shares) == 1 and shares[0]:
+        if len(shares) == 1 and isinstance(shares[0], Share):
             shares[0].skipped, done = done, 0
         fetcher = iter(loop._data_fetcher)
         for _ in range(done):
@@ -223,10 +224,14 @@ class _Fixed(_Hooks):
 
 
 class _Leased:
-    """Takes the place of the loader, and has its attributes."""
+    """Takes the place of the loader, and has its type and attributes."""
 
     def __init__(self, loader: Any, length: int, iterate: Callable[[Any], Iterator[Any]]):
         self._loader, self._length, self._iterate = loader, length, iterate
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> Any:
+        return type(self._loader)
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):
