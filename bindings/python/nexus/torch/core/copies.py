@@ -121,7 +121,7 @@ def _sample_replicated(tensors: Mapping[str, torch.Tensor]) -> dict[str, torch.T
 def compare_processes(trained: Mapping[str, torch.Tensor]) -> None:
     """Raises :class:`Refusal` if the processes have not trained one model. Only the leader's would count."""
     for process, theirs in enumerate(replica.ask("sample"), 1):
-        for name, own in _sample_replicated(trained).items():
+        for name, own in _sample_replicated({name: one for name, one in trained.items() if name in theirs}).items():
             if differ(own[None].nan_to_num(), theirs[name][None].nan_to_num()).any():
                 raise Refusal("wrap the model in PyTorch's DistributedDataParallel, or call fully_shard: "
                               f"processes 0 and {process} of a rank have different values in {name}")
@@ -130,11 +130,11 @@ def compare_processes(trained: Mapping[str, torch.Tensor]) -> None:
 def follow(tensors: Tensors) -> None:
     """Lets a follower obey the orders of this module."""
     def copy(action: str, spans: list[Span], places: list[Place]) -> None:
-        end = _start(action, {**tensors.extra, **tensors.exchanged}, spans, list(map(replica.find_values, places)), True)
+        end = _start(action, {**tensors.extra, **tensors.frozen, **tensors.exchanged}, spans, list(map(replica.find_values, places)), True)
         background.submit(lambda: replica.report(end()))
 
     if replica.process:
         background = Background("copies")
         replica.serve("copy", copy)
-        replica.serve("sample", lambda: _sample_replicated(tensors.learned))
+        replica.serve("sample", lambda: _sample_replicated(tensors.synchronized))
         replica.serve("frozen", tensors.sum_frozen)

@@ -35,7 +35,7 @@ def _size(tensor: torch.Tensor) -> int:
     return tensor.numel() * (1 + tensor.is_complex())
 
 
-def _count(tensors: Named) -> int:
+def count_elements(tensors: Named) -> int:
     return sum(map(_size, tensors.values()))
 
 
@@ -82,26 +82,32 @@ class Fragments:
 
     base: of all trained parameters. trained: their fragments, at least one. buffers: a fragment with the buffers of the
     model, which get a plain mean; it may be empty. background: waits for copies, and starts merges, in their order.
+    name: of the fragments on the aggregators. beside: other fragments of the model, whose background these share.
     """
 
-    def __init__(self, parameters: Named, buffers: Named):
-        total = _count(parameters)
+    def __init__(self, parameters: Named, buffers: Named, name: str = "fragment", beside: Fragments | None = None):
+        is_small = 4 * count_elements(parameters) < SMALL_BYTES and all(one.device.type == "cpu" for one in parameters.values())
+        self.background: Background = beside.background if beside else Background("fragments", is_small and replica.size == 1)
+        self._name, self._takes = name, 0
+        self.set_buffers(buffers)
+        self.set_parameters(parameters)
+
+    def set_parameters(self, parameters: Named) -> None:
+        """No buffer may be lent."""
+        total = count_elements(parameters)
         count = min(max(-(-total // FRAGMENT_ELEMENTS), 1), FRAGMENTS_MAX)
         bounds = [total * number // count for number in range(count + 1)]
         self.base = replica.new_array(total)
-        self.trained = [Fragment(f"fragment {number}", parameters, start, self.base[start:stop])
+        self.trained = [Fragment(f"{self._name} {number}", parameters, start, self.base[start:stop])
                         for number, (start, stop) in enumerate(zip(bounds, bounds[1:]))]
-        is_small = 4 * total < SMALL_BYTES and all(one.device.type == "cpu" for one in parameters.values())
-        self.background = Background("fragments", is_inline=is_small and replica.size == 1)
-        self._size, self._takes = -(-total // count), 0
+        self._size = -(-total // count)
         self._free: dict[int, list[tuple[torch.Tensor, Future[bool]]]] = {}  # by size; each with its last use
         self._made: dict[int, int] = {}
-        self.set_buffers(buffers)
         for fragment in self.trained:
             self.read(fragment, fragment.base)
 
     def set_buffers(self, buffers: Named) -> None:
-        self.buffers = Fragment("buffers", buffers, 0, replica.new_array(_count(buffers)))
+        self.buffers = Fragment("buffers", buffers, 0, replica.new_array(count_elements(buffers)))
         self.read(self.buffers, self.buffers.base)
 
     def __iter__(self) -> Iterator[Fragment]:

@@ -14,7 +14,7 @@ from typing import TypeVar
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.core.fragments import Fragments
+from nexus.torch.core.fragments import Fragments, count_elements
 from nexus.torch.core.tensors import Named, Tensors
 from nexus.torch.core.weights import differ, sample
 
@@ -31,6 +31,7 @@ class Layout:
 
     entries: the names of those that only the former layout has. Without any, there is only that one.
     checksum: of their values as the script has made them; never 0.
+    level: which frozen parameters have joined a fixed job; see ``Tensors.list_levels``.
     """
 
     def __init__(self, tensors: Tensors):
@@ -44,7 +45,20 @@ class Layout:
         self.checksum = zlib.crc32(self._sample.numpy().tobytes()) | 1
         if entries:
             tensors.averaged[_SAMPLE] = self._sample.clone()
-        self.fragments = Fragments(tensors.trained, tensors.averaged)
+        self.fragments, self.level = Fragments(tensors.trained, tensors.averaged), 0
+        self._first_size = len(self.fragments.base)
+
+    def set_level(self, level: int) -> None:
+        """After a change, the base of the parameters has the model's values."""
+        if level != self.level:
+            self.level = level
+            self._tensors.set_level(level)
+            self.fragments.set_parameters(self._tensors.trained)
+
+    def fit_level(self, stored: torch.Tensor) -> None:
+        """Takes the level of the parameters in a file."""
+        sizes = [self._first_size + count_elements(self._tensors.select_frozen(names)) for names in self._tensors.list_levels()]
+        self.set_level(sizes.index(len(stored)) if len(stored) in sizes else 0)
 
     def choose(self, is_lean: bool) -> None:
         """Changes the layout. Then the base of the buffers has the model's values."""

@@ -21,7 +21,7 @@ class Push:
 
     def __init__(self, fragments: Fragments, fragment: Fragment, check: Callable[[torch.Tensor], Jump | None],
                  sent: torch.Tensor | None = None):
-        self.fragment, self._background = fragment, fragments.background
+        self.fragments, self.fragment, self._background = fragments, fragment, fragments.background
         self.sent = fragments.take(fragment) if sent is None else sent
         self._jump = self._background.submit(lambda: check(self.sent))
         self._call: futures.Future[Call[Any]] | None = None

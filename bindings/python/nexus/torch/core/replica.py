@@ -240,9 +240,7 @@ class _Mirror:
         return result
 
     def __setattr__(self, name: str, value: Any) -> None:
-        self._known[name] = value
-        if not self._replica.process:
-            self._real.__setattr__(name, value)
+        self._lead(f"{self._name}.{name}", lambda: self._real.__setattr__(name, value))  # other attributes may follow from it
 
     def __getattr__(self, name: str) -> Any:
         if self._replica.is_alone:

@@ -45,20 +45,38 @@ def last_step(scheduler: Any) -> int | None:
 class Rest:
     """The state of models that no optimizer trains and no exchange carries: frozen parameters, buffers that
     ``state_dict`` leaves out, entries that it adds, and extra state. Of the tensors, only those are saved that the
-    training has changed."""
+    training has changed.
+
+    others: modules that no optimizer trains, such as a reference model, by name.
+    """
 
     def __init__(self, models: Sequence[torch.nn.Module]):
         self.models = models
+        self.others: dict[str, torch.nn.Module] = {}
         self._first: dict[str, tuple[int, torch.Tensor]] | None = None  # the count of writes, and a sample
         self._changed: set[str] = set()
         self._tensors = Tensors()
         self._entries: dict[str, tuple[int, bytes]] = {}  # as the script has made them
+        self._given: list[str] = []  # names in ``Tensors.frozen``
         self._has_warned = False
 
     def watch(self, tensors: Tensors) -> None:
         """From now on, changes of their extra entries are saved."""
         self._tensors = tensors
         self._entries = {name: self._summarize(tensor) for name, tensor in self._find_entries().items()}
+
+    def keep(self, given: Sequence[str], saved: dict[str, Any]) -> None:
+        """These frozen parameters have the values of rank 0, which the script cannot make. So they are always saved.
+        saved: a result of ``read`` that has them; empty if the model has them."""
+        self._given = list(given)
+        for name in given if saved else ():
+            mapped.copy(self._tensors.frozen[name], saved[f"given {name}"])
+
+    def list_changed(self) -> list[str]:
+        """Returns the frozen parameters that the training has changed."""
+        self.read()
+        changed = {id(tensor) for name, tensor in self._find_tensors().items() if name in self._changed}
+        return [name for name, tensor in self._tensors.frozen.items() if id(tensor) in changed]
 
     def _find_entries(self) -> dict[str, torch.Tensor]:
         return {f"entry {name}": tensor for name, tensor in self._tensors.read_extra(self.models).items()}
@@ -85,13 +103,20 @@ class Rest:
     def _find_tensors(self, every_parameter: bool = False) -> dict[str, torch.Tensor]:
         found: dict[str, torch.Tensor] = {}
         shards.reshard()
+        tensors = self._tensors
+        frozen = {id(one) for name, one in tensors.frozen.items() if name not in tensors.own}  # also if they have just thawed
+        exchanged = {id(tensors.frozen[name]) for name in tensors.joined}
         for index, model in enumerate(self.models):
             prefix = f"{index}:" if index else ""
             found.update({prefix + name: one for name, one in model.named_parameters()
-                          if every_parameter or not one.requires_grad})
+                          if every_parameter or (not one.requires_grad or id(one) in frozen) and id(one) not in exchanged})
             for path, module in model.named_modules():
                 found.update({f"{prefix}{path}.{name}": one for name, one in module.named_buffers(recurse=False)
                               if name in getattr(module, "_non_persistent_buffers_set", ())})
+        known = {id(one) for model in self.models for one in (*model.parameters(), *model.buffers())} if self.others else set()
+        known.update(id(one) for name, one in tensors.learned.items() if name in tensors.outside)
+        found.update({f"{owner}:{name}": one for owner, module in self.others.items()
+                      for name, one in (*module.named_parameters(), *module.named_buffers()) if id(one) not in known})
         return found
 
     def _find_modules(self) -> dict[str, torch.nn.Module]:
@@ -121,6 +146,7 @@ class Rest:
         self._changed.update([name for name in entries.keys() - self._changed
                               if self._summarize(entries[name]) != self._entries.get(name)])
         return {**{name: tensor.detach() for name, tensor in {**tensors, **entries}.items() if name in self._changed},
+                **{f"given {name}": self._tensors.frozen[name].detach() for name in self._given},
                 **{name: plain({"extra": module.get_extra_state()}) for name, module in self._find_modules().items()}}
 
     def write(self, saved: dict[str, Any]) -> None:
@@ -136,6 +162,41 @@ class Rest:
             if isinstance(saved.get(name), dict) and "extra" in saved[name]:
                 module.set_extra_state(mapped.load(saved[name]["extra"]))
         self._write_entries(saved)
+
+    def list_thawed(self) -> list[str]:
+        return [name for name, tensor in self._tensors.frozen.items() if tensor.requires_grad]
+
+    def thaw(self, names: Sequence[str]) -> None:
+        """Takes a result of ``list_thawed``: a restarted script may not pass the line that has thawed them."""
+        for name in names:
+            self._tensors.frozen[name].requires_grad_(True)
+
+    def name_parameters(self) -> dict[str, torch.Tensor]:
+        return {**self._tensors.learned, **self._tensors.frozen}
+
+
+def _find_local(optimizer: Any) -> Any:
+    """Returns the part of a ``ZeroRedundancyOptimizer`` that this process has, or None. Its own state is collective."""
+    inner = getattr(optimizer, "optimizer", optimizer)
+    return inner.optim if any(kind.__name__ == "ZeroRedundancyOptimizer" for kind in type(inner).__mro__) else None
+
+
+def _copy_settings(sources: Any, targets: Any) -> None:
+    for source, target in zip(sources.param_groups, targets.param_groups):
+        target.update({name: value for name, value in source.items() if name not in ("params", "param_names")})
+
+
+def _read_optimizer(optimizer: Any) -> Any:
+    if local := _find_local(optimizer):
+        _copy_settings(optimizer, local)
+    return (local or optimizer).state_dict()
+
+
+def _write_optimizer(optimizer: Any, state: dict[str, Any]) -> None:
+    local = _find_local(optimizer)
+    (local or optimizer).load_state_dict(mapped.load_optimizer(local or optimizer, state))
+    if local:
+        _copy_settings(local, optimizer)
 
 
 class Holders:
@@ -197,11 +258,26 @@ class Holders:
     def read_found(self) -> list[Any]:
         return [plain(thing.state_dict()) for thing in self.found]
 
+    def read_thawed(self) -> dict[str, Any]:
+        """Returns the parameters that have thawed, and the groups of the optimizers, to which a script may add them."""
+        if not (thawed := self.rest.list_thawed()):
+            return {}
+        names = {id(tensor): name for name, tensor in self.rest.name_parameters().items()}
+        return {"names": thawed, "groups": [[[names.get(id(tensor), "") for tensor in group["params"]] for group in one.param_groups]
+                                            for one in self.optimizers]}
+
+    def write_thawed(self, saved: dict[str, Any]) -> None:
+        self.rest.thaw(saved.get("names", ()))
+        tensors = self.rest.name_parameters()
+        for optimizer, groups in zip(self.optimizers, saved.get("groups", ())):
+            for names in groups[len(optimizer.param_groups):]:
+                optimizer.add_param_group({"params": [tensors[name] for name in names if name]})
+
     def read(self) -> dict[str, Any]:
         """Returns plain values and the tensors themselves."""
-        return {"optimizers": [one.state_dict() for one in self.optimizers], "schedulers": self.read_found(),
+        return {"optimizers": list(map(_read_optimizer, self.optimizers)), "schedulers": self.read_found(),
                 "kinds": self.kinds, "also": [one.state_dict() for one in self.also], "named": self.named.read(),
-                "model rest": self.rest.read(), "unsaved": self.find_unsaved(),
+                "model rest": self.rest.read(), "unsaved": self.find_unsaved(), "thawed": self.read_thawed(),
                 "libraries": {name: one.state_dict() for name, one in self.libraries.items()}}
 
     def match_found(self, count: int, kinds: list[str] | None) -> list[Any]:
@@ -215,7 +291,8 @@ class Holders:
                           f"{len(self.also)}")
         found = self.match_found(len(saved["schedulers"]), saved.get("kinds"))
         for optimizer, state in zip(self.optimizers, saved["optimizers"]):
-            optimizer.load_state_dict(mapped.load_optimizer(optimizer, state))
+            if not saved.get("thawed") or len(state["param_groups"]) == len(optimizer.param_groups):  # or it gets them later
+                _write_optimizer(optimizer, state)
         libraries = [(self.libraries[name], state) for name, state in saved.get("libraries", {}).items()]
         for thing, state in [*zip(found, saved["schedulers"]), *zip(self.also, saved["also"]), *libraries]:
             mapped.load_into(thing, state)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -17,6 +18,8 @@ from nexus.torch.core.state_file import cut
 Named = dict[str, torch.Tensor]
 _RECOMPUTED = "_checkpoint_wrapped_module."  # is in the names of parameters, but not in state_dict
 _FLOATS = (torch.float32, torch.float16, torch.bfloat16)
+_TRAINABLE = (*_FLOATS, torch.complex64)
+_SMALL_ELEMENTS = 1 << 16
 
 
 def as_real(tensor: torch.Tensor) -> torch.Tensor:
@@ -66,10 +69,12 @@ class Tensors:
     trained: Named = field(default_factory=dict)  # exchanged
     averaged: Named = field(default_factory=dict)  # buffers, which become the mean of the ranks' buffers
     own: Named = field(default_factory=dict)  # of each rank; all trained ones, if there is one rank
-    frozen: Named = field(default_factory=dict)  # parameters that the script itself makes equal
+    frozen: Named = field(default_factory=dict)  # parameters that were frozen at the start, also if they have joined
     alone: bool = False  # there is one rank
     extra: Named = field(default_factory=dict)  # other entries of state_dict, such as the scales of quantized weights
     former: list[str] = field(default_factory=list)  # the names of those that release 0.2.0 averages, with the buffers
+    joined: set[str] = field(default_factory=set)  # the frozen ones that are exchanged now, because some have thawed
+    outside: set[str] = field(default_factory=set)  # the trained ones that are in no model
 
     @property
     def exchanged(self) -> Named:
@@ -79,6 +84,11 @@ class Tensors:
     def learned(self) -> Named:
         """The trained parameters, also of a single rank, which exchanges none."""
         return {name: one for name, one in self.own.items() if one.requires_grad} if self.alone else self.trained
+
+    @property
+    def synchronized(self) -> Named:
+        """Those of them that PyTorch's DDP keeps equal in the processes of a rank."""
+        return {name: one for name, one in self.learned.items() if name not in self.frozen and name not in self.outside}
 
     @staticmethod
     def find(models: Sequence[torch.nn.Module], world: int, average_buffers: bool,
@@ -105,6 +115,7 @@ class Tensors:
             if id(tensor) not in seen:
                 seen.add(id(tensor))
                 found._place(name, tensor, True, False)
+                found.outside.add(name)
         return found
 
     def _place(self, name: str, tensor: torch.Tensor, parameter: bool, average: bool) -> None:
@@ -112,7 +123,7 @@ class Tensors:
             self.frozen[name] = tensor
         elif self.alone or not (parameter or average and tensor.is_floating_point() and not tensor.is_sparse):
             self.own[name] = tensor
-        elif tensor.dtype not in (*_FLOATS, torch.complex64):
+        elif tensor.dtype not in _TRAINABLE:
             advice = "torch.complex64" if tensor.is_complex() else "torch.float32, or convert the model with .float ()"
             raise Invalid(f"{name} is {tensor.dtype}, and parameters are exchanged in float32: create it with dtype={advice}")
         else:
@@ -142,20 +153,62 @@ class Tensors:
                  if name.rpartition(".")[2] != "_extra_state"}  # set_extra_state restores that
         return {name: tensor for name, tensor in _list_entries(models) if name in names} if names else {}
 
-    def frozen_checksum(self) -> torch.Tensor:
-        """Returns a number that differs if a frozen parameter has other values, but not if only their order differs.
-        Ranks of earlier releases compare it, and elastic checkpoints depend on it, so it must not change."""
-        replica.order("frozen", is_question=True)
-        return torch.tensor(self.sum_frozen() + sum(replica.read_answers("frozen")), dtype=torch.int64, device="cpu")
+    # ---- frozen parameters ----
 
-    def sum_frozen(self) -> int:
-        """Returns the share of this process in that number."""
-        parts = enumerate(map(shards.locate, self.frozen.values()), 1)
-        return sum(number * sum_bytes(shard.values) for number, shard in parts if shard.is_owner)
+    def sum_frozen(self) -> list[tuple[int, int]]:
+        """Returns for each the sum of the bytes that this process owns. Small ones also have that of their squares."""
+        def add(tensor: torch.Tensor) -> tuple[int, int]:
+            shard = shards.locate(tensor)
+            if not shard.is_owner or tensor.numel() > _SMALL_ELEMENTS or not shard.values.numel():
+                return sum_bytes(shard.values) if shard.is_owner else 0, 0
+            values = shard.values.clone(memory_format=torch.contiguous_format).view(-1).view(torch.uint8).long()
+            return int(values.sum()), int(values.square().sum())
+
+        return list(map(add, self.frozen.values()))
+
+    def describe_frozen(self) -> tuple[int, dict[str, int]]:
+        """Returns a checksum of all, and one of 24 bits for each. They do not depend on shards. Ranks of earlier releases
+        compare the first, and elastic checkpoints depend on it, so it must not change."""
+        replica.order("frozen", is_question=True)
+        sums = [tuple(map(sum, zip(*parts))) for parts in zip(self.sum_frozen(), *replica.read_answers("frozen"))]
+        return (sum(number * own[0] for number, own in enumerate(sums, 1)),
+                {name: zlib.crc32(repr(own).encode()) % 2**24 for name, own in zip(self.frozen, sums)})
+
+    def select_frozen(self, names: Iterable[str]) -> Named:
+        """Returns those that must travel. Raises :class:`Invalid` if float32 cannot hold their values."""
+        chosen = {name: self.frozen[name] for name in names}
+        for name, tensor in chosen.items():
+            if tensor.dtype not in (*_TRAINABLE, torch.bool, torch.int8, torch.uint8, torch.int16):
+                raise Invalid(f"{name} was frozen at the start and must be sent to other ranks, but it is {tensor.dtype}: create "
+                              "it with dtype=torch.float32. If it stays frozen, call torch.manual_seed before the model is made")
+        return chosen
+
+    def find_thawed(self) -> list[str]:
+        """Returns those that are trained now, and not exchanged."""
+        return [] if self.alone else [name for name, one in self.frozen.items() if one.requires_grad and name not in self.joined]
+
+    def list_levels(self) -> list[list[str]]:
+        """Returns the sets that may join a fixed job. A note has room only for their number. Scripts thaw a model from its
+        end, so each set is an end of the model, and has at least twice the elements of the one before."""
+        names = [name for name, one in self.frozen.items() if one.dtype in _TRAINABLE]
+        levels, total, last = [list[str]()], 0, 0
+        for index in reversed(range(len(names))):
+            total += self.frozen[names[index]].numel()
+            if total > 2 * last or not index:
+                levels, last = [*levels, names[index:]], total
+        return levels
+
+    def set_level(self, level: int) -> None:
+        """Lets such a set follow the trained parameters."""
+        for name in self.joined:
+            del self.trained[name]
+        names = self.list_levels()[level]
+        self.trained.update({name: self.frozen[name] for name in names})
+        self.joined = set(names)
 
     def refresh(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
         """Follows tensors that the script has replaced, for example with ``model.to(device)``. Raises
-        :class:`Invalid` if it trains parameters that are not exchanged: their changes would stay here."""
+        :class:`Invalid` if it trains new parameters: their changes would stay here."""
         shards.reshard()
         present = {_name(models, index, name.replace(_RECOMPUTED, "")): tensor for index, model in enumerate(models)
                    for name, tensor in (*model.named_parameters(), *model.named_buffers())}
@@ -171,12 +224,10 @@ class Tensors:
         added = {name: tensor for name, tensor in optimized(optimizers).items() if id(tensor) not in known}
         if self.alone:
             self.own.update({**thawed, **added})
-        elif thawed:
-            raise Invalid(f"parameter {next(iter(thawed))} was frozen when diloco was called, and is trained now: "
-                          "freeze it after that call")
+            self.outside.update(added)
         elif added:
-            raise Invalid(f"{next(iter(added))} was not in the model when diloco was called: call diloco when the "
-                          "model is complete")
+            raise Invalid(f"{next(iter(added))} was not in the model when diloco was called: make it before that call, and "
+                          "put it into the model or the optimizer. It may stay frozen until it is needed")
 
 
 def read_gradients(optimizers: Sequence[Any]) -> Named:

@@ -6,7 +6,9 @@ weights that were loaded from a file.
 
 from __future__ import annotations
 
+import math
 import operator
+import random
 import zlib
 from collections.abc import Iterable, Sequence
 from functools import partial
@@ -21,6 +23,7 @@ from nexus.torch.core.tensors import as_real
 
 jit: Any = torch.jit  # its type hints lack much of what it has
 _SAMPLE = 64  # values of each tensor
+_CLOSE = 0.25  # of the norm
 
 
 class Sample:
@@ -59,6 +62,19 @@ def differ(one: torch.Tensor, other: torch.Tensor, tolerance: Any = 1e-4) -> tor
     """Returns for each row of two samples whether it differs by more than rounding explains."""
     close: torch.Tensor = torch.linalg.norm(one - other, dim=1) <= tolerance * torch.linalg.norm(one, dim=1) + 1e-7
     return ~close
+
+
+def sketch(tensors: Iterable[torch.Tensor]) -> tuple[float, ...]:
+    """Returns the norm of a sample, and four random projections of it."""
+    values = sample(tensors).view(-1).nan_to_num().clamp(-1e9, 1e9)
+    source = random.Random(0)
+    signs = torch.tensor([[source.choice((-1.0, 1.0)) for _ in range(len(values))] for _ in range(4)], dtype=torch.float32, device="cpu")
+    return float(values.square().sum().sqrt()), *(signs * values).sum(1).tolist()
+
+
+def are_close(sketches: Sequence[Sequence[float]]) -> bool:
+    """Returns whether the weights differ as little as the moving averages of ranks do. Zeros tell nothing."""
+    return all(math.dist(sketches[0][1:], one[1:]) / 2 < _CLOSE * min(sketches[0][0], one[0]) for one in sketches)
 
 
 def _mark(weights: torch.Tensor) -> int:

@@ -25,6 +25,7 @@ from nexus.errors import Conflict, Error, Invalid, NotFound, Unavailable
 from nexus.group import Group
 from nexus.torch.core import copies, ending, generators, mapped, recipe, same_model, shards
 from nexus.torch.core.ending import Refusal
+from nexus.torch.core.frozen import explain_drift
 from nexus.torch.core.joint_state import JointState
 from nexus.torch.core.layout import Layout
 from nexus.torch.core.messages import log
@@ -34,6 +35,7 @@ from nexus.torch.core.run import JobRun, Options
 from nexus.torch.core.state import Holders, has_only_schedulers, list_state, tell_restored
 from nexus.torch.core.tensors import Tensors, optimized
 from nexus.torch.core.weights import UNDONE, Loads, Undoing, differ, sample
+from nexus.torch.elastic.late import Late, agree_on_checksum
 from nexus.torch.elastic.merger import ATTRIBUTES, Merger
 from nexus.torch.elastic.notes import Note
 from nexus.torch.elastic.rates import Rates
@@ -44,6 +46,10 @@ _AGE_MAX = 2  # cycles
 _NOTED_BYTES_MAX = 16 << 10  # of a named value
 #: Calls of the coordinator that only the leader of a replica makes.
 _STATEMENTS = ("train", "propose", "begin_pass", "end_pass", "trained", "request_cycle", "close")
+
+
+def _hash(facts: list[int]) -> int:
+    return int.from_bytes(hashlib.sha256(repr(facts).encode()).digest()[:8], "little")
 
 
 class Learner(JobRun):
@@ -152,8 +158,9 @@ class Learner(JobRun):
     def _meet(self, state: JointState) -> tuple[Coordinator, Merger, Timeline]:
         layout = Layout(self._tensors)
         self.group.announce_model(len(layout.fragments.base), merges=True)
-        facts = [*map(same_model.checksum, self._models), len(layout.fragments.base), int(self._tensors.frozen_checksum())]
-        model = int.from_bytes(hashlib.sha256(repr(facts).encode()).digest()[:8], "little")
+        facts = [*map(same_model.checksum, self._models), len(layout.fragments.base)]
+        frozen, sums = self._tensors.describe_frozen()
+        model = _hash([*facts, agree_on_checksum(self.group, frozen) if sums else frozen])
         try:
             coordinator = Coordinator(self.group, model=model, seed=self.seed, fragments=len(layout.fragments.trained),
                                       width=replica.size)
@@ -162,8 +169,9 @@ class Learner(JobRun):
                 raise
             raise Invalid(f"{error}. Compare the sizes and types of the tensors on the ranks. If parameters are frozen, "
                           "call torch.manual_seed before the model is made") from None
-        return (coordinator, Merger(self.group, coordinator, layout.fragments, self._options.codec),
-                Timeline(self.group, coordinator, layout, model, state.read))
+        late = Late(self.group, coordinator, self._tensors, sums, layout.fragments)
+        return (coordinator, Merger(self.group, coordinator, layout.fragments, late, self._options.codec),
+                Timeline(self.group, coordinator, layout, late, model, _hash(facts), state.read))
 
     def _seed_generators(self) -> None:
         """Gives each attempt of each rank other random numbers."""
@@ -212,7 +220,7 @@ class Learner(JobRun):
 
     def _read_state(self) -> dict[str, Any]:
         """Schedulers travel apart, because each rank takes them at each pass."""
-        named = self.holders.named
+        named, self._tensors.joined = self.holders.named, self._merger.joined
         return {"named": {name: saved for name, saved in named.read().items() if not has_only_schedulers(named.values[name])},
                 "model rest": self.holders.rest.read()}
 
@@ -222,13 +230,14 @@ class Learner(JobRun):
         small = {name: saved for name, saved in state["named"].items()
                  if count_bytes(saved) <= _NOTED_BYTES_MAX and not any(map(shards.is_distributed, flatten(saved)))}
         return Note(number, progress, self.own_steps, self.rates.read(), named=small, unsaved=self.holders.find_unsaved(),
+                    thawed=self.holders.read_thawed(),
                     has_more=len(small) < len(state["named"]) or bool(state["model rest"]), **fields)
 
     def load(self, note: Note) -> dict[str, Any]:
         """Gives the script the state of the group, and returns it."""
         if self._kept is None:
             # The note of the first pass cannot know yet whether the training changes frozen parameters.
-            may_have_more = self.status.progress and (note.has_more or not note.number and self._tensors.frozen)
+            may_have_more = self.status.progress and (note.has_more or not note.number and (self._tensors.frozen or self.holders.rest.others))
             self._kept = mapped.mark(self._timeline.read_newest().get("state", {})) if may_have_more else {}
         state = {**self._kept, "named": {**self._kept.get("named", {}), **note.named}}
         self.own_steps = note.steps
@@ -241,6 +250,7 @@ class Learner(JobRun):
         self.returning = False
         if not note:
             return
+        self.holders.write_thawed(note.thawed)
         state = self.load(note)
         if self.status.progress:
             kinds = [type(scheduler).__name__ for scheduler in self.rates.schedulers]
@@ -337,6 +347,10 @@ class Learner(JobRun):
         """An optimizer is about to change the weights."""
         if not self.rates.is_void and self._loads and self.timeline:
             self._refuse_weights()
+        self._tensors.joined = self._merger.joined
+        if self.timeline and (thawed := self._tensors.find_thawed()):
+            self._guard(lambda: self._merger.thaw(thawed))
+            log.info("parameters have thawed: rank %d exchanges %d more tensors", self.rank, len(thawed))
         self.holders.rest.begin()
         self._undoing.before_step()
 
@@ -445,6 +459,8 @@ class Learner(JobRun):
         """
         if self._loads and self._unmerged:
             self._refuse_weights()
+        if self._tensors.frozen:
+            self._guard(self._merger.follow_late)
         if request or not self._trains:
             self.train()
             self.coordinator.request_cycle()
@@ -502,6 +518,19 @@ class Learner(JobRun):
         self._end()
         self.coordinator.close()
 
+    def _compare_frozen(self) -> None:
+        """The aggregators keep the checksum of the first rank that ends."""
+        def compare() -> None:
+            own = self._tensors.describe_frozen()[0] % 2**24
+            first = torch.tensor([own], dtype=torch.float32, device="cpu")
+            with suppress(Error):
+                self.group.base(first, name="frozen at the end", timeline=self.timeline)
+            if int(first) != own:
+                log.warning("%s", explain_drift(changed))
+
+        changed = self.holders.rest.list_changed()
+        replica.lead("the frozen parameters", lambda: compare() if changed else None)
+
     def _end(self) -> None:
         if self.is_finished or self.stopping:
             return
@@ -515,6 +544,7 @@ class Learner(JobRun):
                           "stop early while run.replaying is true")
         self._land()
         if self.timeline == status.timeline != 0:
+            self._compare_frozen()
             self._timeline.finish(status)
         log.info("the group has trained %d batches, and rank %d has trained %d since it started. %d batches were trained "
                  "twice, and %d were dropped", status.progress, self.rank, self._trained, status.repeated, status.dropped)

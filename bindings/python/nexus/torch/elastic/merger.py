@@ -17,6 +17,7 @@ from nexus.group import Group
 from nexus.torch.core import outliers
 from nexus.torch.core.fragments import Fragment, Fragments
 from nexus.torch.core.push import Push
+from nexus.torch.elastic.late import Late
 
 BUFFERS = 2  # fragments that travel at the same time
 _AHEAD = 2  # steps that a rank makes before it waits for a result; each step of delay costs some quality
@@ -28,7 +29,7 @@ _FIRST_CYCLES = 8  # in these, a model may still be far from its scale
 
 @dataclass
 class _Flight:
-    """A round on its way. pushes: of its fragment, and perhaps of the buffers. steps: since it began."""
+    """A round on its way. pushes: of its fragment, and perhaps of buffers and thawed parameters. steps: since it began."""
 
     round: Round
     pushes: list[Push]
@@ -36,7 +37,7 @@ class _Flight:
 
 
 #: Those of a merger. All processes of a rank know them, and only the leader has the merger itself.
-ATTRIBUTES = ("timeline", "sends", "is_idle", "must_wait", "exchange_seconds")
+ATTRIBUTES = ("timeline", "sends", "is_idle", "must_wait", "exchange_seconds", "joined")
 
 
 class Merger:
@@ -45,12 +46,25 @@ class Merger:
     timeline: whose parameters the base has; 0: none. sends: how often each fragment was sent.
     """
 
-    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, codec: str):
+    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, late: Late, codec: str):
+        self._late = late
         self._group, self._coordinator, self._fragments, self._codec = group, coordinator, fragments, codec
         self._flights: list[_Flight] = []
         self._seconds: deque[float] = deque(maxlen=5)
         self.timeline = 0
         self.sends = [0] * len(fragments.trained)
+
+    @property
+    def joined(self) -> set[str]:
+        """The frozen parameters that are merged, because some have thawed."""
+        return self._late.joined
+
+    def thaw(self, names: list[str]) -> None:
+        self._late.thaw(names)
+
+    def follow_late(self) -> None:
+        """Other ranks may have thawed parameters."""
+        self._late.follow(waits=True)
 
     @property
     def is_idle(self) -> bool:
@@ -76,10 +90,11 @@ class Merger:
     def start(self) -> None:
         """Sends the fragments of open rounds, as far as buffers are free."""
         while len(self._flights) < BUFFERS and (round := self._coordinator.next_round()):
-            parts = [self._fragments.trained[round.fragment]]
+            parts = [(self._fragments, self._fragments.trained[round.fragment])]
             if round.fragment == len(self.sends) - 1 and len(self._fragments.buffers.base):
-                parts.append(self._fragments.buffers)
-            pushes = [Push(self._fragments, fragment, partial(self._check, fragment)) for fragment in parts]
+                parts.append((self._fragments, self._fragments.buffers))
+            parts += [(lot, fragment) for lot in self._late.thawed for fragment in lot.trained[round.fragment::len(self.sends)]]
+            pushes = [Push(owner, fragment, partial(self._check, fragment)) for owner, fragment in parts]
             weight = self._coordinator.send(round)
             self._flights.append(_Flight(round, pushes))
             self.sends = [count + (number == round.fragment) for number, count in enumerate(self.sends)]
@@ -106,6 +121,7 @@ class Merger:
 
     def collect(self) -> None:
         """Gives the model the results that have arrived."""
+        self._late.follow(waits=False)
         for flight in [one for one in self._flights if all(push.done() for push in one.pushes)]:
             results = [push.wait() for push in flight.pushes]
             for push in flight.pushes:
@@ -115,7 +131,7 @@ class Merger:
             self._seconds.append(ended - began)
             self._flights.remove(flight)
             for push in flight.pushes:
-                self._fragments.apply(push.fragment, push.sent)
+                push.fragments.apply(push.fragment, push.sent)
             self._coordinator.sent(flight.round, not any(one.rejected for one in results), any(one.late for one in results))
 
     def wait(self) -> None:
@@ -128,10 +144,12 @@ class Merger:
         """Waits until nothing writes into the base, and returns that of a tensor. The model stays as it is."""
         for push in (push for flight in self._flights for push in flight.pushes):
             push.wait()
-        return self._fragments.find(tensor)
+        found = (fragments.find(tensor) for fragments in (self._fragments, *self._late.thawed))
+        return next((base for base in found if base is not None), None)
 
     def write_model(self) -> None:
-        self._fragments.write_model()
+        for fragments in (self._fragments, *self._late.thawed):
+            fragments.write_model()
 
     def abandon(self) -> None:
         """Ends the calls of a timeline that is over."""
@@ -139,7 +157,8 @@ class Merger:
         for push in (push for flight in self._flights for push in flight.pushes):
             with suppress(Error):
                 push.wait()
-            self._fragments.release(push.fragment, push.sent)
+            push.fragments.release(push.fragment, push.sent)
         for fragment in self._fragments:
             self._group.release_base(fragment.name)
+        self._late.abandon()
         self._flights, self.timeline = [], 0

@@ -29,6 +29,7 @@ class Note:
     has_more: bool = False  # the checkpoints have more state, which is too large for a note
     unsaved: list[str] = field(default_factory=list)  # what the training changes, and no rank can get
     fingerprint: list[int] = field(default_factory=list)  # of the data; a rank that finds none compares ``data``
+    thawed: dict[str, Any] = field(default_factory=dict)  # see ``Holders.read_thawed``
 
     def encode(self) -> bytes:
         data = zlib.compress(pack(vars(self)))

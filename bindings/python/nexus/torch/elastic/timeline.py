@@ -17,6 +17,7 @@ from nexus.torch.core.fragments import Fragment
 from nexus.torch.core.group_checkpoint import GroupCheckpoint
 from nexus.torch.core.layout import Layout
 from nexus.torch.core.messages import log
+from nexus.torch.elastic.late import Late
 
 _NOTICE_S = 15.0
 #: So many ranks write the final checkpoint, beside the leader: the script of any one may still test the model.
@@ -42,12 +43,12 @@ class Waiting:
 
 
 class Timeline:
-    """model: the hash that the coordinator has got.
+    """model: the hash that the coordinator has got. shapes: the same without the values of frozen parameters.
     read_state: returns what the checkpoints contain beside the model and the position."""
 
-    def __init__(self, group: Group, coordinator: Coordinator, layout: Layout, model: int,
+    def __init__(self, group: Group, coordinator: Coordinator, layout: Layout, late: Late, model: int, shapes: int,
                  read_state: Callable[[], dict[str, Any]]):
-        self._read_state = read_state
+        self._read_state, self._late, self._shapes = read_state, late, shapes
         self._group, self._coordinator, self._fragments, self._model = group, coordinator, layout.fragments, model
         self._layout = layout
         self._saved = 0  # the progress of the last checkpoint
@@ -65,6 +66,7 @@ class Timeline:
                 if status.timeline:
                     self._transfer(status.timeline, create=False)
                     self._check_entries()
+                    self._late.enter(status.timeline)
                     self._saved = status.progress
                     return status.timeline
             except NotFound:
@@ -98,7 +100,7 @@ class Timeline:
             self._group.release_base(fragment.name)
         self._saved, state = self._checkpoint.newest() or (0, {})
         if state:
-            if state.get("model") != self._model:
+            if state.get("model") != self._model and state.get("shapes") != self._shapes:
                 raise Refusal("the checkpoint of this job is of another model: give the job another checkpoint.dir")
             position = state["position"]
             fragments.base.copy_(state["base"])
@@ -112,6 +114,7 @@ class Timeline:
                 log.warning("there is no checkpoint yet, so the training begins anew")
         number = self._coordinator.begin_timeline(position)
         self._transfer(number, create=True)
+        self._late.enter(number, state.get("late", {}))
         self._coordinator.publish_timeline()
         if state:  # the number in the file's name also counts batches that were not merged
             log.warning("the training continues from the checkpoint after batch %d, which is %d s old; the group trains "
@@ -134,8 +137,8 @@ class Timeline:
         position is so old that the base has all its batches."""
         if self._is_unsaved(status) and (position := self._coordinator.state()):
             fragments, self._saved = self._fragments, status.progress
-            self._checkpoint.start(status.progress, self._describe(position), [fragments.base, fragments.buffers.base],
-                                   fragments.background)
+            steady = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.thawed)]
+            self._checkpoint.start(status.progress, self._describe(position), steady, fragments.background)
         if waits:
             self._checkpoint.wait()
 
@@ -149,5 +152,6 @@ class Timeline:
             self._checkpoint.write_final(status.progress + 1, self._describe(position), _FINAL_S if rank else 0)
 
     def _describe(self, position: bytes) -> dict[str, Any]:
-        return {"model": self._model, "position": position, "base": self._fragments.base,
+        return {"model": self._model, "shapes": self._shapes, "position": position, "base": self._fragments.base,
+                "late": self._late.describe(),
                 "buffers": self._fragments.buffers.base, "time": time.time(), "state": self._read_state()}

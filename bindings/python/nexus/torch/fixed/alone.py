@@ -22,7 +22,7 @@ _RESULT = {"seconds": 0.0}
 class Alone:
     """An :class:`Exchange`."""
 
-    waited_seconds = 0.0
+    waited_seconds, level = 0.0, 0
     is_asked = has_old_ranks = False
 
     def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes):

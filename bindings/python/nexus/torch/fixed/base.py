@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import zlib
+from functools import partial
 from typing import Any
 
 import torch
@@ -62,6 +64,7 @@ class Base:
         """Takes a result from the disk. The aggregators do not get it."""
         self.release()
         self.layout.fit(result["buffers"])
+        self.layout.fit_level(result["base"])
         for name, values in self.as_result().items():
             mapped.copy(values, result[name])
 
@@ -77,22 +80,36 @@ class Base:
         return [self._group.base(fragment.base, name=self._name(fragment), create=create, async_op=True)
                 for fragment in self.travelling]
 
-    def _read_versions(self, generation: int) -> dict[Fragment, int]:
+    def _read_versions(self, generation: int, create: bool) -> dict[Fragment, int]:
         """The buffers are last, so no call is open if the aggregators refuse their size."""
         versions = {}
-        for fragment, call in zip(self.travelling, self._start_reading(generation, False)):
+        for fragment, call in zip(self.travelling, self._start_reading(generation, create)):
             try:
                 versions[fragment] = call.wait()
             except (NotFound, Corrupt):
                 versions[fragment] = -1
         return versions
 
+    def set_level(self, level: int) -> None:
+        if level != self.layout.level:
+            self.release()
+            self.layout.set_level(level)
+            self._group.announce_model(len(self.fragments.base), merges=True)
+
+    def name_growth(self, level: int) -> int:
+        """Returns the generation that follows with this level. Its last bit tells the layout of the buffers."""
+        return zlib.crc32(f"{self.generation} {level}".encode()) & ~1 | self.layout.is_lean
+
     def read(self, notes: Notes) -> bool:
         """Reads the parameters, during or after the cycle of these notes. Returns False if the aggregators have lost
         some, or have saved some at another time."""
         before = notes.first.version
         self.version = before + bool(notes.training)
-        versions = self.layout.read(lambda: self._read_versions(notes.first.generation))
+        self.set_level(notes.first.level)
+        read = partial(self._read_versions, notes.first.generation, notes.first.grows)
+        if notes.first.grows:  # the aggregators do not know the size of the buffers yet
+            self.layout.choose(bool(notes.first.generation % 2))
+        versions = read() if notes.first.grows else self.layout.read(read)
         self.merged = {fragment for fragment, version in versions.items() if version == self.version}
         if all(before <= version <= self.version for version in versions.values()):
             return True

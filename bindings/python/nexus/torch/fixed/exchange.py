@@ -18,6 +18,8 @@ class Signs:
     finished: bool  # the script has ended
     rates: int  # a checksum of the learning rates, below 64
     weights: int  # one of weights that the script has set, below 256; 0: it has set none
+    frozen: int = 0  # at the end: one of the frozen parameters, if the training has changed some
+    sketch: tuple[float, ...] = (0.0,) * 5  # at the end: see ``weights.sketch``
 
 
 @dataclass
@@ -30,6 +32,7 @@ class Cycle:
     is_closing: bool  # the rank waits for the result, and the script then needs the common model
     learned: int = 0  # a checksum of the weights; 0: they have not changed, or are not compared this time
     total: float = 0.0  # the batches of the whole training; 0: not known
+    level: int = 0  # of the frozen parameters that must be exchanged
 
 
 #: Gets the signs of the ranks that are not lost, by rank. It may raise an error.
@@ -38,7 +41,7 @@ Check = Callable[[dict[int, Signs]], None]
 
 #: Those of an exchange. All processes of a rank know them, and only the leader has the exchange itself.
 ATTRIBUTES = ("version", "seed", "is_common", "learned_the_same", "pace_state", "has_old_ranks", "every", "waited_seconds",
-              "is_asked", "wants_state")
+              "is_asked", "wants_state", "level")
 
 
 class Exchange(Protocol):
@@ -50,6 +53,10 @@ class Exchange(Protocol):
     learned_the_same: bool  # all ranks had equal weights before it
     pace_state: Any  # belongs into the saved state
     has_old_ranks: bool  # some may run release 0.1.0, which compares models in another way, and loaders not at all
+
+    @property
+    def level(self) -> int:
+        """Which frozen parameters have joined; see ``Tensors.list_levels``."""
 
     @property
     def every(self) -> int:

@@ -31,7 +31,7 @@ from nexus.torch.core.messages import log
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base
 from nexus.torch.fixed.exchange import State
-from nexus.torch.fixed.notes import Board, Kind, Note, Notes
+from nexus.torch.fixed.notes import SEED_BITS, Board, Kind, Note, Notes
 from nexus.torch.fixed.store import Store, Trail
 from nexus.torch.fixed.window import Window
 
@@ -103,6 +103,8 @@ class Joining:
             return False
         if trail.last != notes.first.cycle and (trail.last + 1 != notes.first.cycle or self._rank in notes.lost):
             return False
+        if notes.first.level and len(self._store.read_result(trail.last)["base"]) != len(self._base.fragments.base):
+            return False  # frozen parameters have joined since
         if trail.seconds > patience_s() and not notes.is_end:
             log.warning("rank %d would need %d s to repeat the steps since its snapshot, and the others would not wait "
                         "that long: it asks for the state of another rank. A higher NEXUS_TIMEOUT prevents that",
@@ -121,7 +123,7 @@ class Joining:
         self._base.version = notes.first.version + bool(notes.training)
 
     def _get_state(self, notes: Notes) -> bool:
-        if not self._has_base:
+        if not self._has_base or notes.first.grows:
             self._has_base = self._base.read(notes)
             if not self._has_base:
                 raise Corrupt(f"rank {self._rank} cannot read the parameters with which rank {notes.leader} trains: "
@@ -158,7 +160,8 @@ class Joining:
         if layout.is_lean and old:
             raise Refusal(f"rank {old[0]} runs release 0.2.0, which would exchange {layout.entries[0]}, and this training has "
                           "begun without that: upgrade the worker of that rank")
-        return note._replace(has_state=True, cycle=self._trail.last, checksum=checksum, is_set=layout.is_lean)
+        return note._replace(has_state=True, cycle=self._trail.last, checksum=checksum, is_set=layout.is_lean,
+                             seed=note.seed | layout.level << SEED_BITS)
 
     def _load_own(self) -> int:
         """Gives the base the last result in the files of this rank. Returns its checksum."""
@@ -178,6 +181,7 @@ class Joining:
         best, trail = offers[donor], self._trail
         follows = bool(trail and trail.last == best.cycle and self._load_own() == best.checksum)
         self._base.layout.choose(best.is_lean)
+        self._base.set_level(best.level)
         self._set_parameters(notes.ranks[0].generation, donor,
                              self._store.read_result(best.cycle) if follows and donor == self._rank else None)
         self._has_base = self._base.checksum() == best.checksum  # not if the donor has lost its files since its offer
@@ -192,6 +196,7 @@ class Joining:
     def _begin(self, notes: Notes, compare_models: Callable[[], None]) -> None:
         compare_models()
         self._base.release()
+        self._base.set_level(0)
         # Ranks whose scripts have made different entries need those of rank 0.
         checksums = {note.checksum for note in notes.ranks.values()}
         self._base.layout.choose(len(checksums) == 1 and 0 not in checksums)

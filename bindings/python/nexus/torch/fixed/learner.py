@@ -5,6 +5,7 @@ A :class:`Learner` does not know the loop around it. ``loop.py``, ``framework.py
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -12,7 +13,9 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.group import Group
-from nexus.torch.core import copies, ending, generators, mapped, same_model, streams
+from nexus.torch.core import copies, ending, generators, mapped, same_model, shards, streams
+from nexus.torch.core.fragments import Fragments
+from nexus.torch.core.frozen import SEED, explain_drift, name_some
 from nexus.torch.core.joint_state import JointState, select_own
 from nexus.torch.core.messages import log
 from nexus.torch.core.once import THIS_RELEASE, gather_marked, gather_once
@@ -22,7 +25,7 @@ from nexus.torch.core.share import Division, Share, agree, check_again, divide, 
 from nexus.torch.core.state import REMEDY, Holders, last_step, list_state, tell_restored
 from nexus.torch.core.task_files import task_path
 from nexus.torch.core.tensors import Tensors, write_gradients
-from nexus.torch.core.weights import UNDONE, Loads, Undoing, Watch
+from nexus.torch.core.weights import UNDONE, Loads, Undoing, Watch, are_close, sketch
 from nexus.torch.core.whole_data import make_whole
 from nexus.torch.fixed.choose import choose_exchange
 from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Exchange, Signs, State
@@ -59,6 +62,10 @@ class Learner(JobRun):
         self._options = options
         self._division: Division | None = None
         self._release = THIS_RELEASE  # the oldest one with which a rank has begun the training
+        self._sums: dict[str, int] = {}  # checksums of the frozen parameters, as the script has made them
+        self._given: list[str] = []  # those that had other values than on rank 0
+        self._level = 0  # of those that must be exchanged
+        self._accumulates = False  # the last batch had no step
         self._deals: bool | None = None  # the batches of streams; None: the ranks have not compared one yet
         self._found_total = 0.0  # from a scheduler
         self._batches = 0  # before the last exchange
@@ -103,10 +110,13 @@ class Learner(JobRun):
         self._state = JointState("state", self._read_state)
         self._exchange = replica.mirror("exchange", lambda: choose_exchange(self.group, self._tensors, options.wishes,
                                                                             options.codec), ATTRIBUTES, ("resume", "find"))
+        self._frozen_checksum, self._sums = replica.lead("the frozen parameters", self._tensors.describe_frozen)
         saved, self._joined = select_own(self._exchange.join(self._compare)), True
+        self._tensors.set_level(self._exchange.level)
         self._exchange.write_model()
         self._tensors.own_extra(saved.get("own", ()))
         self.holders.rest.watch(self._tensors)
+        self._keep_frozen(saved)
         self._watch, self._undoing = Watch(self._models, self._tensors.trained), Undoing(self._tensors.trained)
         self._release = saved.get("release", 3) if saved else replica.lead("the release", lambda: self._release)
         if self._exchange.has_old_ranks:
@@ -126,17 +136,43 @@ class Learner(JobRun):
         if self._exchange.has_old_ranks:
             for model in self._models:
                 same_model.compare(self.group, model)
-            frozen = self.group.all_gather(self._tensors.frozen_checksum()).tolist()
+            frozen = self.group.all_gather(torch.tensor(self._frozen_checksum, device="cpu")).tolist()
         else:
-            numbers = [int(self._tensors.frozen_checksum()), *map(same_model.checksum, self._models)]
+            numbers = [self._frozen_checksum, *map(same_model.checksum, self._models)]
             rows, self._release = gather_marked(self.group, "models", numbers)
             frozen, *layouts = zip(*rows)
             for model, layout in zip(self._models, layouts):
                 if len(set(layout)) > 1:
                     same_model.compare(self.group, model)
-        if len(set(frozen)) > 1:
-            raise Invalid("the ranks have different frozen parameters, which are not exchanged: call "
-                          "torch.manual_seed before the model is made")
+        if self._release == THIS_RELEASE and not self._exchange.has_old_ranks:
+            self._equalize_frozen()
+        elif len(set(frozen)) > 1:
+            raise Invalid(f"the ranks have different frozen parameters, which a rank of an earlier release cannot exchange: {SEED}")
+
+    def _equalize_frozen(self) -> None:
+        """Gives all ranks the frozen parameters of rank 0. Only those that differ travel."""
+        if not self._sums:
+            return
+        if len({row[0] for row in gather_once(self.group, "frozen", [zlib.crc32(repr(self._sums).encode())])}) == 1:
+            return
+        rows = gather_once(self.group, "each frozen", list(self._sums.values()))
+        self._given = [name for name, sums in zip(self._sums, zip(*rows)) if len(set(sums)) > 1]
+        fragments = Fragments(self._tensors.select_frozen(self._given), {}, "frozen")
+        for fragment in fragments.trained:
+            self.group.base(fragment.base, name=fragment.name)
+            self.group.release_base(fragment.name)
+        fragments.write_model()
+        if not self.rank:
+            log.info("all ranks have got the frozen %s of rank 0", name_some(self._given))
+
+    def _keep_frozen(self, saved: State) -> None:
+        """A restarted script may have made other frozen parameters than those with which the rank has trained."""
+        self._given = saved.get("given", []) if saved else replica.lead("the given parameters", lambda: self._given)
+        self.holders.rest.keep(self._given, saved.get("model rest", {}))
+        kept = {*self._given, *self._tensors.joined, *saved.get("model rest", ()), *saved.get("own", ())}
+        if other := [name for name, total in saved.get("sums", {}).items() if name not in kept and self._sums.get(name) != total]:
+            log.warning("rank %d was restarted, and its script has made other values for the frozen %s than the training had. If "
+                        "the model uses them, it has changed: %s", self.rank, name_some(other), SEED)
 
     def follow(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
         """Takes the objects that a trainer has made after ``join``."""
@@ -202,9 +238,20 @@ class Learner(JobRun):
         self.raise_postponed()
         if not self._learned and not self.returning:
             self._tensors.refresh(self._models, self.holders.optimizers)
+        self._note_thawed()
         self.holders.rest.begin()
         self._watch.before_step()
         self._undoing.before_step()
+
+    def _note_thawed(self) -> None:
+        """Thawed parameters train on each rank alone, and join with the next exchange."""
+        if self.returning or not (thawed := self._tensors.select_frozen(self._tensors.find_thawed())):
+            return
+        if self._release < THIS_RELEASE:
+            raise ending.Refusal(f"parameter {next(iter(thawed))} has thawed, but this training has begun with a rank of an earlier "
+                                 "release, which cannot add it: upgrade the workers, or freeze it after the call of diloco")
+        level = next(level for level, names in enumerate(self._tensors.list_levels()) if thawed.keys() <= set(names))
+        self._level = max(self._level, level)
 
     def after_step(self) -> None:
         self._stepped = self._learned = True
@@ -234,7 +281,7 @@ class Learner(JobRun):
     def _count_batch(self) -> None:
         self._since += 1
         self.steps += self._stepped
-        self._stepped = False
+        self._accumulates, self._stepped = not self._stepped, False
         if self.returning or self._finished:
             return
         if self._since >= self._exchange.every and not self._travels:
@@ -291,7 +338,15 @@ class Learner(JobRun):
         cycle.total = self.total or self._found_total
         if self.world > 1:
             self._tensors.refresh(self._models, self.holders.optimizers)
+        self._note_thawed()
+        cycle.level, grows = self._level, self._level > self._exchange.level
+        cycle.is_closing = cycle.is_closing or grows
         self._exchange.begin(cycle, self._check_signs)
+        if grows:
+            self._tensors.set_level(self._level)
+            self._watch.begin(False)
+            if not self.rank:
+                log.info("parameters have thawed: from step %d the ranks exchange %d more tensors", self.steps, len(self._tensors.joined))
         self._watch.loads.clear()
         self._since, self._learned = 0, False
         self._travels, self._finished = True, False
@@ -344,7 +399,8 @@ class Learner(JobRun):
         return {"position": (), "steps": self.steps, "since": self._since, "pace": self._exchange.pace_state,
                 "batches": self._batches, "total": self._found_total, "rest": self._has_rest,
                 **(self._division.save() if self._division else {"by batch": self._release == THIS_RELEASE}),
-                "same rates": self._same_rates, "release": self._release, "deals": self._deals,
+                "same rates": self._same_rates, "release": self._release, "deals": self._deals, "sums": self._sums,
+                "given": self._given,
                 "own": {name: tensor.detach() for name, tensor in self.own_tensors().items()},
                 "generators": generators.get(), **held, **self.read_loop()}
 
@@ -371,7 +427,8 @@ class Learner(JobRun):
     def save_state(self, first: bool = False) -> None:
         """Saves the state after an exchange, if that is due. first: or that before the first step."""
         self._unsaved = self._unsaved or first and not self.version and not self.steps and not self._batches
-        self._save(can_continue=True)
+        if not (self._accumulates and shards.is_in_use()):  # FSDP2 may keep accumulated gradients where nobody can read them
+            self._save(can_continue=True)
 
     def restore_model(self) -> None:
         """Gives the model the weights and buffers of the saved state."""
@@ -384,7 +441,7 @@ class Learner(JobRun):
         self._watch.begin(not self._since and not self._has_rest)
 
     def load(self) -> None:
-        """Gives the script all of the saved state."""
+        """Gives the script the saved state. Only ``restore`` thaws parameters, because the script may still do that."""
         state = self.saved
         self.restore_model()
         self.holders.write(self._find_held())
@@ -399,6 +456,7 @@ class Learner(JobRun):
 
     def restore(self) -> None:
         """The restarted script is where it was. Undoes what it did on its way there."""
+        self.holders.write_thawed(self.saved.get("thawed", {}))
         self.load()
         held, self.saved, self.returning = self._find_held(), {}, False
         log.info("rank %d continues at step %d", self.rank, self.steps)
@@ -458,20 +516,26 @@ class Learner(JobRun):
 
     def _meet(self, changes: list[str]) -> None:
         """Waits until the scripts of all ranks have ended, and compares the models."""
-        loaded: set[int] = set()
+        said: list[Signs] = []
 
         def check(signs: dict[int, Signs]) -> None:
             training = [rank for rank, one in signs.items() if not one.finished]
             if training:
                 raise self._explain_early_end(training[0])
-            loaded.update(one.weights for one in signs.values())
+            said[:] = signs.values()
 
-        mark = self._watch.present_mark() if self._watch.loads else 0
-        same = self._exchange.meet(self._signs(True, mark), bool(changes), check, self._state.read)
-        if len(loaded) > 1 and 0 not in loaded and not self.rank:
-            log.warning("the ranks agreed when the training ended, but have different weights now, for example their "
-                        "own best or averaged ones")
-        if not same:
+        own = self._signs(True, self._watch.present_mark() if self._watch.loads else 0)
+        own.sketch, frozen = sketch(self._tensors.trained.values()), self.holders.rest.list_changed() if self.world > 1 else []
+        own.frozen = replica.lead("the frozen parameters", lambda: self._tensors.describe_frozen()[0] % 2**32 if frozen else 0)
+        same = self._exchange.meet(own, bool(changes), check, self._state.read)
+        said = replica.lead("the signs", lambda: said)
+        loaded = {one.weights for one in said}
+        if not same and not are_close([one.sketch for one in said]):
             found = f"rank {self.rank} has changed {changes[0]}" if changes else "a rank has changed parameters"
             raise ending.disagree(self.group, f"the ranks end with different models: {found} after the last exchange. "
                                               "If the script does that on purpose, call run.finish() before")
+        if (not same or len(loaded) > 1 and 0 not in loaded) and not self.rank:
+            log.warning("the ranks agreed when the training ended, but have different weights now, for example their "
+                        "own best or averaged ones")
+        if len({one.frozen for one in said} - {0}) > 1 and not self.rank:
+            log.warning("%s", explain_drift(frozen))

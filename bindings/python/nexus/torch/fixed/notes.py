@@ -23,6 +23,8 @@ NAME = "notes"
 _ROW = struct.Struct("<B???BB6I5f")
 #: A rank that waits for a transfer or a replay of others waits so many times as long as for other calls.
 _PATIENCE = 12
+#: The field "seed" has the seed, the level above it, and this bit in the first cycle with that level.
+SEED_BITS, GROWS = 24, 1 << 31
 
 
 class Kind(IntEnum):
@@ -57,6 +59,25 @@ class Note(NamedTuple):
     def is_lean(self) -> bool:
         """Of a lost rank: it knows the lean layout. Of an offer: its state has that. A note cannot grow."""
         return self.is_set
+
+    @property
+    def level(self) -> int:
+        return self.seed % GROWS >> SEED_BITS
+
+    @property
+    def grows(self) -> bool:
+        """Frozen parameters join in this cycle. Its generation is new, and the ranks create it after these notes."""
+        return self.seed >= GROWS
+
+    def end_with(self, signs: Signs) -> Note:
+        """A rank that has finished needs the last fields for nothing else."""
+        return Note._make((*self[:-6], signs.frozen, *signs.sketch))
+
+    @property
+    def signs(self) -> Signs:
+        if self.kind != Kind.FINISHED:
+            return Signs(False, self.rates, self.weights)
+        return Signs(True, self.rates, self.weights, self.batches, self[-5:])
 
 
 @dataclass
@@ -97,8 +118,7 @@ class Notes:
 
     @property
     def signs(self) -> dict[int, Signs]:
-        return {rank: Signs(note.kind == Kind.FINISHED, note.rates, note.weights)
-                for rank, note in self.ranks.items() if note.kind in (Kind.TRAINING, Kind.FINISHED)}
+        return {rank: note.signs for rank, note in self.ranks.items() if note.kind in (Kind.TRAINING, Kind.FINISHED)}
 
 
 def new_table(world: int) -> torch.Tensor:

@@ -47,9 +47,9 @@ class Clock:
 class Pace:
     """The present choice. It follows from the notes alone, so all ranks make the same."""
 
-    def __init__(self, wishes: Wishes, ranks: int, fragments: int):
-        self._wishes, self._ranks, self._fragments = wishes, ranks, fragments
-        self.choice = choose(wishes, Situation(0, None, ranks, 0.0, 0.0, fragments))
+    def __init__(self, wishes: Wishes, ranks: int):
+        self._wishes, self._ranks = wishes, ranks
+        self.choice = choose(wishes, Situation(0, None, ranks, 0.0, 0.0, 1))
         self.is_fixed = wishes.every is not None
         self.batches = 0  # before the last exchange
         self._times: list[tuple[float, float]] = []  # of a step and of an exchange, in the last cycles
@@ -63,7 +63,7 @@ class Pace:
     def state(self, state: dict[str, Any]) -> None:
         self.choice, self.batches, self._times = Choice(*state["choice"]), state["batches"], state["times"]
 
-    def choose(self, notes: Notes) -> str | None:
+    def choose(self, notes: Notes, fragments: int) -> str | None:
         """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""
         said = notes.training.values()
         exchange = min(note.exchange_seconds for note in said)  # the last rank to arrive does not wait
@@ -71,7 +71,7 @@ class Pace:
             self._times = [*self._times, (max(note.step_seconds for note in said), exchange)][-_SMOOTHED:]
         step, exchange = (statistics.median(times) for times in zip(*self._times or [(0.0, 0.0)]))
         self.batches = notes.first.batches
-        situation = Situation(self.batches, notes.first.total or None, self._ranks, step, exchange, self._fragments)
+        situation = Situation(self.batches, notes.first.total or None, self._ranks, step, exchange, fragments)
         self.choice = choose(self._wishes, situation)
         line = describe(self.choice, self._described, situation)
         if line:

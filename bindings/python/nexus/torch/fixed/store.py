@@ -92,10 +92,11 @@ class Store:
     def find_trail(self) -> Trail | None:
         """Returns how far the intact files lead. Deletes the later ones."""
         for first in reversed(self._list("snapshot")):
-            if self._find(f"snapshot-{first}") is None or self._find(f"result-{first}") is None:
+            if self._find(f"snapshot-{first}") is None or (result := self._find(f"result-{first}")) is None:
                 continue
-            last, seconds = first, 0.0
-            while result := self._find(f"result-{last + 1}"):
+            last, seconds, size = first, 0.0, len(result.get("base", ()))
+            # A replay cannot pass the cycle in which frozen parameters have joined.
+            while (result := self._find(f"result-{last + 1}")) and len(result.get("base", ())) == size:
                 last, seconds = last + 1, seconds + result["seconds"]
             self._delete(last.__lt__)
             self._written = last

@@ -11,7 +11,7 @@ from typing import Any
 
 import torch
 
-from nexus.errors import Deadline
+from nexus.errors import Corrupt, Deadline
 from nexus.group import Group
 from nexus.torch.core import mapped
 from nexus.torch.core.ending import Refusal
@@ -25,13 +25,19 @@ from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base, checksum
 from nexus.torch.fixed.exchange import Check, Cycle, Signs, State
 from nexus.torch.fixed.joining import Joining
-from nexus.torch.fixed.notes import Board, Kind, Note, Notes
+from nexus.torch.fixed.notes import GROWS, SEED_BITS, Board, Kind, Note, Notes
 from nexus.torch.fixed.pace import Clock, Pace
 from nexus.torch.fixed.store import Store
 from nexus.torch.fixed.window import Window
 
 #: The short cycles at the start of a training get no log. They follow measured times, so no bits are promised.
 _LOGGED_STEPS_MIN = 4
+
+
+def _check(notes: Notes, check: Check) -> None:
+    check(notes.signs)
+    if len({(note.level, note.grows) for note in notes.training.values()}) > 1:
+        raise Refusal("the ranks have thawed parameters at different steps: let that depend only on the epoch or the step")
 
 
 class Streaming:
@@ -45,7 +51,7 @@ class Streaming:
         self._fragments = self._base.fragments
         group.announce_model(len(self._fragments.base), merges=True)
         self._checkpoint = GroupCheckpoint(group)
-        self._pace, self._clock = Pace(wishes, group.world_size, len(self._fragments.trained)), Clock()
+        self._pace, self._clock = Pace(wishes, group.world_size), Clock()
         self.version = self.seed = 0
         self.is_common, self.learned_the_same = True, False
         self._logged = 0  # the last cycle that was in the log when this rank joined
@@ -60,6 +66,10 @@ class Streaming:
         self._wants_snapshot = True
         self._ends = self._has_final = False  # this rank writes the final checkpoint; it has done that
         self._counted: dict[int, tuple[int, int]] = {}  # by rank: the batches after and before its last cycle
+
+    @property
+    def level(self) -> int:
+        return self._base.layout.level
 
     @property
     def every(self) -> int:
@@ -85,7 +95,7 @@ class Streaming:
         place = joining.find_place(compare_models)
         trail, notes = place.trail, place.notes
         self._clock = Clock()
-        self.seed = (notes.first if notes.is_cycle else notes.ranks[0]).seed
+        self.seed = (notes.first if notes.is_cycle else notes.ranks[0]).seed % 2**SEED_BITS
         self._has_momentum = bool(notes.training) and not notes.is_set
         if not trail:
             return {}
@@ -112,8 +122,8 @@ class Streaming:
     # ---- exchanges -------------------------------------------------------------------------------------
 
     def _note(self, kind: Kind, signs: Signs, **fields: Any) -> Note:
-        return Note(kind, rates=signs.rates, weights=signs.weights, cycle=self.version + 1, seed=self.seed,
-                    generation=self._base.generation, version=self._base.version, **fields)
+        return Note(kind, rates=signs.rates, weights=signs.weights, cycle=self.version + 1,
+                    seed=self.seed | self.level << SEED_BITS, generation=self._base.generation, version=self._base.version, **fields)
 
     def _find_repeated(self) -> tuple[Notes | None, State | None]:
         """Returns the notes of the next cycle if this rank has taken part in it before, and its result if the log has
@@ -133,17 +143,33 @@ class Streaming:
                 # Momentum 0 replaces that on the aggregators. With this rate it is Nesterov's first step.
                 rule = ((choice.outer_lr, choice.outer_momentum) if self._has_momentum
                         else (choice.outer_lr * (1 + choice.outer_momentum), 0.0))
-                self._board.start(self._note(
+                note = self._note(
                     Kind.TRAINING, cycle.signs, has_state=self._store.has_time_for_snapshot, is_set=cycle.is_set,
                     is_closing=cycle.is_closing, checksum=cycle.learned, batches=self._pace.batches + cycle.batches,
                     total=cycle.total, step_seconds=step_seconds / cycle.batches,
-                    exchange_seconds=self._exchange_seconds, outer_lr=rule[0], outer_momentum=rule[1]))
+                    exchange_seconds=self._exchange_seconds, outer_lr=rule[0], outer_momentum=rule[1])
+                if cycle.level > self.level:
+                    notes = self._grow(note, cycle.level, check)
+                else:
+                    self._board.start(note)
             elif not notes.training:
                 raise Refusal(f"rank {self._group.rank} was restarted, and trains beyond the step at which it had ended")
             self._window = Window(self._base, self._group.rank, 0 if cycle.is_closing else choice.overlap, self._codec,
-                                  notes or self._board, lambda said: check(said.signs),
+                                  notes or self._board, lambda said: _check(said, check),
                                   self._base.merged if notes else (), result)
             self._is_closing = cycle.is_closing
+
+    def _grow(self, note: Note, level: int, check: Check) -> Notes:
+        """Lets frozen parameters join. The new generation begins with the model of rank 0, and gets a plain mean."""
+        notes = self._board.say(note._replace(seed=self.seed | level << SEED_BITS | GROWS, is_set=True, version=0,
+                                              generation=self._base.name_growth(level)))
+        _check(notes, check)
+        self._checkpoint.wait()
+        if not self._base.read(notes):
+            raise Corrupt(f"rank {self._group.rank} cannot give the thawed parameters to the aggregators")
+        self._store.remember("generation", {"number": self._base.generation})
+        self._replayed = None
+        return notes
 
     def advance(self, batches: int, hurry: bool, applies: bool) -> bool:
         window = self._window
@@ -156,7 +182,7 @@ class Streaming:
             checksums = {note.checksum for note in notes.training.values()}
             self.learned_the_same = len(notes.training) > 1 and len(checksums) == 1 and 0 not in checksums
             self._complete(notes, window.result)
-            line = self._pace.choose(notes)
+            line = self._pace.choose(notes, len(self._fragments.trained))
             if line and not self._group.rank and not window.result:
                 log.info("%s", line)
             return True
@@ -172,7 +198,9 @@ class Streaming:
         self._ahead = None
         self._base.version = notes.first.version + bool(notes.training)
         self._has_momentum = bool(notes.training) and not notes.is_set
-        if self._pace.is_fixed or self.every >= _LOGGED_STEPS_MIN:
+        if notes.first.grows:
+            self._wants_snapshot = True  # the log begins again there
+        elif self._pace.is_fixed or self.every >= _LOGGED_STEPS_MIN:
             self._store.append(self.version, self._result(), 4 * sum(len(part.base) for part in self._fragments))
 
     def _result(self) -> State:
@@ -252,7 +280,7 @@ class Streaming:
             if not self._store.reaches(self.version) and not self._replayed and not self._notes.is_end:
                 self._store.write_snapshot(self.version, read, self._result())  # soon no other rank can help this one
             notes, result = self._find_repeated()
-            notes = notes or self._say_finished(self._note(Kind.FINISHED, signs, checksum=own), read)
+            notes = notes or self._say_finished(self._note(Kind.FINISHED, signs, checksum=own).end_with(signs), read)
             check(notes.signs)
             if notes.is_end:
                 self._store.remember("end", {"notes": notes.data})

@@ -30,6 +30,7 @@ class LegacyExchange:
     """An :class:`Exchange`. snapshot: the newest one of this rank. has_begun: the aggregators have its parameters."""
 
     wants_state = has_old_ranks = True
+    level = 0
 
     def __init__(self, group: Group, tensors: Tensors, wishes: Wishes, codec: str, snapshot: Snapshot | None,
                  has_begun: bool):
