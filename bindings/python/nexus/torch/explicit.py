@@ -16,6 +16,7 @@ from nexus.group import in_job
 from nexus.torch.core import share
 from nexus.torch.core.ending import Refusal, refusing
 from nexus.torch.core.messages import log
+from nexus.torch.core.replica import replica
 from nexus.torch.core.run import Options, Run, as_list, join_once, unwrap
 from nexus.torch.core.share import Share
 from nexus.torch.core.state import REMEDY, Holders
@@ -245,7 +246,7 @@ class DiLoCo(Run):
     def finish(self) -> None:
         """Ends the training: gives all ranks the common model. The end of the ``with`` statement calls it."""
         self.start()
-        if not self._has_finished and not self.stopping:
+        if not self._has_finished and not replica.has_to_stop():
             self._close_batches()
             if self._unstepped and not self.steps:
                 raise Refusal(_NO_STEP)
@@ -341,17 +342,20 @@ class DiLoCo(Run):
     @refusing()
     def attach(self, model: torch.nn.Module | Sequence[torch.nn.Module],
                optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None, *, total: float = 0,
-               read_loop: Callable[[], dict[str, Any]] | None = None) -> dict[str, Any]:
+               read_loop: Callable[[], dict[str, Any]] | None = None,
+               others: dict[str, torch.nn.Module] | None = None) -> dict[str, Any]:
         """Does what the constructor does with a model. Call it again with an optimizer that is made later.
 
         total: the steps of the whole training, if they are known. They help to choose ``every``.
         read_loop: returns a dict of plain values and tensors that say where the loop is, at a call of ``begin_step``.
+        others: modules that no optimizer trains, such as a reference model, by name. They are saved if they change.
 
         Returns nothing but to a restarted rank of a fixed job: that dict, and under "ended" whether ``finish`` was called.
         """
         models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
         if not models:
             raise Refusal("run.attach: expected a model, found none")
+        self._holders.rest.others.update(others or {})
         saved = self._require_framework("attach", needs_model=False).attach(models, optimizers, total, read_loop)
         self._has_model = True
         return saved

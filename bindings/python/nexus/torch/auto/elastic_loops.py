@@ -62,8 +62,19 @@ class LoaderLoop:
         if self._pass:
             self._pass.close()  # the script has kept its iterator
         self._learner.stop_signal.install()
-        self._pass = Pass(self._learner, self._batches, self._pass.number + 1 if self._pass else 0, variables)
-        return self._pass, self._pass.open()
+        changed = self._learner.enter()
+        self._pass = Pass(self._learner, self._batches, self._pass.number + 1 if self._pass else self._find_first_pass(), variables)
+        return self._pass, self._pass.open() or changed
+
+    def _find_first_pass(self) -> int:
+        """A restarted script may have loaded a checkpoint of its own, and skip the epochs before it."""
+        learner, status = self._learner, self._learner.update()
+        skipped = learner.replay.variables.count_skipped(learner.note.variables, learner.note.number) if learner.note else 0
+        first = min(skipped, max(status.passes, status.note_pass, 0))
+        if first < skipped:
+            log.warning("the script of rank %d skips %d epochs, but the group has trained only %d, so the model lacks the others: "
+                        "remove the code that resumes", learner.rank, skipped, first)
+        return first
 
     def _iterate(self) -> Iterator[Any]:
         learner, batches, line = self._learner, self._batches, self._find_line()
@@ -85,7 +96,7 @@ class LoaderLoop:
             if line in self._lines and not learner.is_finished:
                 own, _ = self._begin_pass(variables)
             else:
-                number, status = self._pass.number + 1 if self._pass else 0, learner.coordinator.status()
+                number, status = self._pass.number + 1 if self._pass else 0, learner.status
                 batches.seed = status.seed if status.timeline else learner.seed
                 with closing(batches.load(divide_units(number, len(batches)))) as units:
                     for _, (batch,) in units:
@@ -104,7 +115,7 @@ class LoaderLoop:
                         raise Refusal("the script trains with two iterators of the loader at the same time, but with "
                                       "gang.elastic each one is a pass of the group: make a second loader for one of them")
         except GeneratorExit:
-            if own and frames.left_on_purpose() and not learner.stopping:
+            if own and frames.left_on_purpose() and not replica.has_to_stop():
                 learner.postpone(own.close)
             raise
         finally:
@@ -276,7 +287,7 @@ class FreeLoop:
                 if self._is_in_pass and (self._is_over or length and self._given >= length):
                     break
         except GeneratorExit:
-            if frames.left_on_purpose() and not learner.stopping:
+            if frames.left_on_purpose() and not replica.has_to_stop():
                 learner.postpone(self._end_pass)
             raise
         self._end_pass()

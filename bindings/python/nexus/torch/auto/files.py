@@ -4,23 +4,11 @@ from __future__ import annotations
 
 import functools
 import os
-from collections.abc import Iterator
-from contextlib import suppress
-from itertools import islice
 from typing import Any
 
 import torch
 
-_FILES_MAX = 20_000  # in the working directory
-
-
-def _list_files() -> Iterator[tuple[str, int, int]]:
-    for folder, folders, names in os.walk("."):
-        folders[:] = [name for name in folders if not name.startswith((".", "__"))]
-        for name in names:
-            with suppress(OSError):
-                status = os.stat(path := os.path.abspath(os.path.join(folder, name)))
-                yield path, status.st_size, status.st_mtime_ns
+from nexus.torch.core.saved_model import File, list_files
 
 
 class Files:
@@ -29,7 +17,7 @@ class Files:
     def __init__(self) -> None:
         self.has_spared = False
         self._written: set[str] = set()
-        self._before: set[tuple[str, int, int]] | None = None
+        self._before: set[File] | None = None
         self._save: Any = None  # while it is replaced
         self._spare: Any = None
 
@@ -56,13 +44,13 @@ class Files:
     def watch(self) -> None:
         """From the first call on, all files of the working directory count, however the script writes them."""
         if self._before is None:
-            self._before = set(islice(_list_files(), _FILES_MAX))
+            self._before = list_files()
 
     def release(self) -> list[str]:
         """The script may save again. Returns the files that it has written meanwhile."""
         if self._spare is torch.save:
             torch.save = self._save
         if self._before is not None:
-            self._written.update(path for path, _, _ in set(islice(_list_files(), _FILES_MAX)) - self._before)
+            self._written.update(file.path for file in list_files() - self._before)
         written, self._written, self._save, self._before = self._written, set(), None, None
         return sorted(map(os.path.relpath, written))

@@ -29,7 +29,7 @@ class LoaderLoop:
 
     def __init__(self, learner: Learner, holders: FoundHolders, loader: Any):
         self._learner, self._optimizers = learner, learner.holders.optimizers
-        self.begin_pass, self.after_batch = learner.begin_pass, learner.after_batch
+        self.begin_pass, self._has_begun = learner.begin_pass, False
         self.merge, self.leave_pass, self.restore_model = learner.merge, learner.leave_pass, learner.restore_model
         learner.seed()
         before = len(loader) if can_divide(loader) else 0
@@ -39,11 +39,11 @@ class LoaderLoop:
         target = Position(*learner.saved["position"]) if learner.returning else None
         self._script = Script(learner.group, holders)
         self._script.expect(learner.saved.get("script", {}))
-        self._passes = ScriptPasses(loader, share, self, target, self._script, stream)
+        self._passes = ScriptPasses(loader, share, self, target, self._script, stream, learner.leave_saved_state)
         learner.read_loop, learner.on_step = self._read, self._after_step
         learner.is_in_batch = lambda: not self._passes.position.ended
         for optimizer in self._optimizers:
-            call_after_step(optimizer, self._after_step, learner.before_step)
+            call_after_step(optimizer, self._after_step, self._before_step)
         if target:
             log.info("rank %d was restarted. It runs the script again, but skips most batches before step %d: "
                      "ignore the losses that it prints again", learner.rank, learner.saved["steps"])
@@ -53,6 +53,20 @@ class LoaderLoop:
     @property
     def returning(self) -> bool:
         return self._learner.returning
+
+    def _begin(self) -> None:
+        """Saves the first state. All processes take part in that, so it must not follow a look of one at a batch."""
+        if not self._has_begun and not self.returning:
+            self._has_begun = True
+            self._learner.save_state(first=True)
+
+    def _before_step(self) -> None:
+        self._begin()
+        self._learner.before_step()
+
+    def after_batch(self) -> None:
+        self._begin()
+        self._learner.after_batch()
 
     def _after_step(self) -> None:
         self._passes.count_step(max(len(self._optimizers), 1))
@@ -68,7 +82,8 @@ class LoaderLoop:
         """The loop gets its first new batch: undoes what the script did on its way there. At the first start,
         saves the state instead."""
         if not self.returning:
-            self._learner.save_state(first=True)
+            if self._learner.processes == 1:
+                self._begin()
             return
         position = self._passes.position = Position(*self._learner.saved["position"])
         self._learner.saved.setdefault("gradients", None)

@@ -91,6 +91,10 @@ class FoundHolders(Holders):
     def changes(self) -> Changes:
         return Changes(self)
 
+    @property
+    def batch(self) -> int:
+        return self.changes.batch
+
     def forget(self) -> None:
         self._found = None
 

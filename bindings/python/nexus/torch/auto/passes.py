@@ -43,13 +43,14 @@ class ScriptPasses(Passes):
     """Takes over the iteration of a loader, and tells its owner what happens between the batches.
 
     target: the position to which a restarted rank returns. script: None outside a job.
+    on_resumed: is called if the script resumes by itself, in a pass after the target. None: the owner looks for that.
     """
 
     def __init__(self, loader: Any, share: Share | None, owner: Owner, target: Position | None,
-                 script: Script | None = None, stream: Stream | None = None):
+                 script: Script | None = None, stream: Stream | None = None, on_resumed: Callable[[], None] | None = None):
         # Without a reference to the loader, it ends its workers as soon as the script drops it.
         super().__init__(share, stream)
-        self.owner, self.target, self._script = owner, target, script
+        self.owner, self.target, self._script, self._on_resumed = owner, target, script, on_resumed
         self._open = False  # the loop has a batch
         iterate = type(loader).__iter__
         replace_iteration(loader, lambda watched: self._begin(watched, partial(iterate, watched)))
@@ -67,6 +68,12 @@ class ScriptPasses(Passes):
         number, target = self.position.number + 1, self.target if self.owner.returning else None
         if self._script:
             self._script.begin_pass(number, self.position.trains)
+        if self._script and self._on_resumed and target:
+            number = self._script.find_first_pass(number, target.number)
+            self.position.number = number - 1
+            if number > target.number:
+                self._on_resumed()
+                target = None
         self.begin(trains=False)
         if target:
             if hasattr(loader, "iteration"):  # Accelerate counts only passes that reach their end

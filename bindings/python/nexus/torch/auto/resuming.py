@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from nexus.torch.auto.variables import Values
+from typing import Any
+
+Values = dict[str, Any]
 
 
 def find_epochs(variables: Values) -> dict[str, int]:
@@ -14,3 +16,12 @@ def find_epochs(variables: Values) -> dict[str, int]:
 def skips_epochs(first: dict[str, int], now: dict[str, int]) -> bool:
     """first, now: those variables as the first pass of the training began, and as that of the restarted script does."""
     return any(now.get(name, value) != value for name, value in first.items())
+
+
+def find_counters(saved: Values, passes: int) -> dict[str, int]:
+    """Returns the first values of the variables that have grown by one in each of so many passes.
+
+    saved: a result of ``Variables.describe``. Before the second pass, only a name tells such a variable.
+    """
+    counters = {name: first for name, first in saved.get("first", {}).items() if saved["numbers"].get(name, first) == first + passes}
+    return find_epochs(counters) or (counters if passes > 1 else {})

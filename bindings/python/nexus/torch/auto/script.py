@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import count, islice
 from typing import Any
 
 from nexus.group import Group
@@ -42,6 +43,13 @@ class Script:
         if not self._trained:
             self.variables.begin()
             self._rest.begin()
+
+    def find_first_pass(self, number: int, target: int) -> int:
+        """Returns the pass that the restarted script begins with: a later one if it skips epochs. target: that of the state."""
+        if self._trained or not self.has_trained(number):
+            return number
+        skipped = self.variables.count_skipped(self._saved, sum(map(self.has_trained, range(target))))
+        return next(islice(filter(self.has_trained, count(number)), skipped, None))
 
     def end_pass(self, number: int) -> None:
         self.changes.end()  # a restarted script repeats what follows

@@ -12,7 +12,7 @@ from typing import Any
 
 import torch
 
-from nexus.torch.auto import frames, process
+from nexus.torch.auto import frames, process, resuming
 from nexus.torch.core import mapped, shards
 from nexus.torch.core.messages import log
 from nexus.torch.core.weights import sample
@@ -48,7 +48,9 @@ def find_copies(models: Sequence[torch.nn.Module], values: Values) -> Iterator[t
 
 def keep_changed(saved: Values) -> Values:
     """Returns a result of ``describe`` without the numbers that the training has not changed."""
-    return {**saved, "numbers": {name: saved["numbers"][name] for name in saved["changed"]}}
+    first = {name: value for name, value in saved["first"].items() if name in saved["changed"]}
+    return {**saved, "numbers": {name: saved["numbers"][name] for name in saved["changed"]},
+            "first": {**resuming.find_epochs(saved["first"]), **first}}
 
 
 def shorten(keys: Iterable[str]) -> list[str]:
@@ -82,6 +84,14 @@ class Variables:
         self._first_samples = {name: sample(module.parameters()) for name, module in find_copies(self._models, values)}
         self._first_descriptors = process.list_descriptors()
 
+    def count_skipped(self, saved: Values, passes: int) -> int:
+        """Returns how many epochs a restarted script leaves out, because it has loaded a checkpoint of its own. Call it
+        after ``begin``. saved: a result of ``describe`` after so many passes."""
+        counters = {name: first for name, first in resuming.find_counters(saved, passes).items() if type(self._first.get(name)) is int}
+        skipped: int = max([0, *(self._first[name] - first for name, first in counters.items())])
+        self._first.update(counters if skipped else {})
+        return skipped
+
     def describe(self, values: Values | None = None) -> Values:
         """Returns what ``write`` needs. values: a result of ``read``; None: the present ones."""
         values, numbers = self.read() if values is None else values, {}
@@ -94,6 +104,7 @@ class Variables:
         roles = process.find_roles(numbers)
         return {"numbers": numbers, "changed": [name for name in numbers if name not in kept] + written,
                 "in place": written, "roles": roles,
+                "first": {name: first for name in numbers if type(first := self._first.get(name)) is int},
                 "opened": [name for name, found in roles.items() if found[0].startswith("file")
                            and numbers[name] not in self._first_descriptors],
                 "devices": {name: value.device.type for name, value in numbers.items() if isinstance(value, torch.Tensor)},

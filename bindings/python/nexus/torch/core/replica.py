@@ -108,6 +108,9 @@ class Replica:
             return pickle.loads(line.recv_bytes())
         except (EOFError, ConnectionError):
             time.sleep(1)  # so the rank fails with the reason of that process
+            if self.process:  # nothing can go on without the leader, and a traceback would hide its reason
+                print("nexus: process 0 of this rank has ended", flush=True)
+                os._exit(1)
             raise Unavailable(f"process {process} of this rank has ended") from None
 
     def _check(self, name: str, other: str, process: int) -> None:

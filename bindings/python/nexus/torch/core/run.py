@@ -4,20 +4,26 @@ from __future__ import annotations
 
 import logging
 import os
+import signal
+import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, cast
 
 import torch
+import torch.distributed
 
 from nexus import _durable_file
 from nexus.errors import Invalid
-from nexus.group import CODECS, Group, choose, join
+from nexus.group import CODECS, Group, choose, in_job, join
 from nexus.torch.core import ending, same_model, shards, versions
 from nexus.torch.core.messages import log, show_log
 from nexus.torch.core.recipe import INTERVALS, Wishes
 from nexus.torch.core.replica import replica
+from nexus.torch.core.saved_model import SavedModel
+from nexus.torch.core.schedule import ScheduleWatch
 from nexus.torch.core.state import Holders
+from nexus.torch.core.task_files import task_path
 
 _joined: list[Group] = []  # a process has one run
 
@@ -139,7 +145,8 @@ class Run:
 
     @property
     def stopping(self) -> bool:
-        """Whether the job is being stopped: save what you need, and exit."""
+        """Whether the job is being stopped: save what you need, and exit. After a script has read this, the stop signal no
+        longer ends it."""
         return False
 
     @property
@@ -192,7 +199,8 @@ class Run:
         if not self._models:
             raise Invalid("this run belongs to a trainer: let the trainer save the model")
         states = [self._state_dict(model) for model in self._models]
-        if not replica.process:
+        is_under_torchrun = not in_job() and torch.distributed.is_available() and torch.distributed.is_initialized()
+        if not (int(os.environ.get("LOCAL_RANK", "0")) if is_under_torchrun else replica.process):
             torch.save(states[0] if len(states) == 1 else states, f"{path}.new")
             _durable_file.replace(f"{path}.new", path)
 
@@ -208,12 +216,21 @@ class JobRun(Run):
         self.group = group
         self.rank, self.world, self.attempt = group.rank, group.world_size, group.attempt
         self.holders, self.state = holders, holders.named.values
-        self.returning = False
+        self.returning = self._is_watched = False
+        self._saved_model, self._schedule = SavedModel(task_path(group, "began")), ScheduleWatch(holders, not self.rank)
         self._error: BaseException | None = None  # that the script has not got yet
 
     @property
     def stopping(self) -> bool:
+        if not self._is_watched:
+            self._is_watched = True
+            self._outlive_signal()
         return replica.has_to_stop()
+
+    def _outlive_signal(self) -> None:
+        """A script that asks whether it must stop ends by itself, so the signal must not end it first."""
+        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL and threading.current_thread() is threading.main_thread():
+            signal.signal(signal.SIGTERM, lambda *_: None)
 
     @property
     def replaying(self) -> bool:

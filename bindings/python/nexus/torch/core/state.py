@@ -219,6 +219,11 @@ class Holders:
         """Objects that the script has not given to Nexus."""
         return []
 
+    @property
+    def batch(self) -> int:
+        """A checksum of an early batch, as far as the variables of the script show it; 0: not known."""
+        return 0
+
     def forget(self) -> None:
         """The script may have made more of them."""
 

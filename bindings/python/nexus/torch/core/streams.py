@@ -21,6 +21,7 @@ from nexus.torch.core.loaders import base_loader, find_length
 from nexus.torch.core.replica import replica
 
 _COMPARED = 16  # samples
+_find_worker: Callable[[], Any] = get_worker_info
 
 
 @dataclass
@@ -81,7 +82,7 @@ class Stream:
         return Stream, (self.data, self.turns, self.seed, self.number, None, self.is_dealt)
 
     def settle(self) -> bool:
-        if self.is_dealt is None and self.decide and not get_worker_info():
+        if self.is_dealt is None and self.decide and not _find_worker():
             self.is_dealt = self.decide()
         return bool(self.is_dealt)
 
@@ -93,7 +94,7 @@ class Stream:
     def _open(self) -> tuple[Iterator[Any], generators.Apart]:
         if self._opened and (opened := self._opened.pop()) and not self.number:
             return opened
-        worker = get_worker_info()
+        worker = _find_worker()
         apart = generators.Apart(hash((self.seed, int(self.number), worker.id if worker else 0)) % 2**63)
         with apart:
             return iter(self.data), apart
@@ -148,8 +149,8 @@ class _Dealt(IterableDataset[Any]):
 
 class _SizedDealt(_Dealt):
     def __len__(self) -> int:
-        length = len(self._stream.data)
-        return self._stream.turns.count(length) if self._stream.settle() else length
+        stream: Stream = self._stream
+        return stream.turns.count(len(stream.data)) if stream.settle() else len(stream.data)
 
 
 def can_deal(loader: Any) -> bool:

@@ -25,6 +25,7 @@ from nexus.errors import Conflict, Error, Invalid, NotFound, Unavailable
 from nexus.group import Group
 from nexus.torch.core import copies, ending, generators, mapped, recipe, same_model, shards
 from nexus.torch.core.ending import Refusal
+from nexus.torch.core.fragments import count_elements
 from nexus.torch.core.frozen import explain_drift
 from nexus.torch.core.joint_state import JointState
 from nexus.torch.core.layout import Layout
@@ -116,6 +117,9 @@ class Learner(JobRun):
     def report(self, **values: float) -> None:
         if not (self.returning if self.tests_in_batches else self.is_void):
             self.group.report(self.status.progress if self.timeline else 0, **values)
+
+    def _outlive_signal(self) -> None:
+        self.stop_signal.leave_to_script()
 
     def merge(self) -> None:
         self.raise_postponed()
@@ -247,6 +251,8 @@ class Learner(JobRun):
 
     def arrive(self, note: Note | None) -> None:
         """The script is where the group is. note: whose state it gets."""
+        if self.returning:
+            self._saved_model.note_change()
         self.returning = False
         if not note:
             return
@@ -361,6 +367,8 @@ class Learner(JobRun):
             self.report_trained()
             self.status, self._common = self.coordinator.status(), None
             self.own_steps += is_last
+            self._saved_model.note_change()
+            self._schedule.step()
             if is_last and self._undoing.after_step():
                 self.refuse(UNDONE)
 
@@ -401,7 +409,7 @@ class Learner(JobRun):
         """Takes results, and sends the fragments of open rounds. It waits only if a round says so."""
         if self._trains:
             self._guard(self._serve)
-        if self.stopping and not self._drained:
+        if replica.has_to_stop() and not self._drained:
             self._drain()
 
     def _serve(self) -> None:
@@ -501,7 +509,7 @@ class Learner(JobRun):
 
     def _drain_at_exit(self, process: int) -> None:
         """The stop signal also ends the workers of a loader, and that ends the script with an exception."""
-        if process == os.getpid() and self.stopping and not self.is_finished:
+        if process == os.getpid() and replica.has_to_stop() and not self.is_finished:
             with suppress(Error):
                 self._drain()
 
@@ -517,6 +525,8 @@ class Learner(JobRun):
             self.merge()
         self._end()
         self.coordinator.close()
+        if not self.rank and not self.process:
+            self._saved_model.tell(count_elements(self._tensors.trained), self.attempt > 0)
 
     def _compare_frozen(self) -> None:
         """The aggregators keep the checksum of the first rank that ends."""
@@ -532,7 +542,7 @@ class Learner(JobRun):
         replica.lead("the frozen parameters", lambda: compare() if changed else None)
 
     def _end(self) -> None:
-        if self.is_finished or self.stopping:
+        if self.is_finished or replica.has_to_stop():
             return
         self.is_finished = True
         status = self.status = self.coordinator.status()

@@ -32,6 +32,10 @@ class StopSignal:
         if present not in (signal.SIG_IGN, None, self._handle) and threading.current_thread() is threading.main_thread():
             self._former = signal.signal(signal.SIGTERM, self._handle)
 
+    def leave_to_script(self) -> None:
+        """The script ends by itself, as if it had a handler."""
+        self._former = self._former if callable(self._former) else lambda *_: None
+
     def _handle(self, number: int, frame: FrameType | None) -> None:
         self.has_come = True
         if not callable(self._former):

@@ -5,16 +5,17 @@ A :class:`Learner` does not know the loop around it. ``loop.py``, ``framework.py
 
 from __future__ import annotations
 
+import shutil
 import zlib
 from collections.abc import Callable, Sequence
 from typing import Any
 
 import torch
 
-from nexus.errors import Invalid
+from nexus.errors import Invalid, Unavailable
 from nexus.group import Group
 from nexus.torch.core import copies, ending, generators, mapped, same_model, shards, streams
-from nexus.torch.core.fragments import Fragments
+from nexus.torch.core.fragments import Fragments, count_elements
 from nexus.torch.core.frozen import SEED, explain_drift, name_some
 from nexus.torch.core.joint_state import JointState, select_own
 from nexus.torch.core.messages import log
@@ -195,6 +196,10 @@ class Learner(JobRun):
         self._division, self._divided = first, True
         return divide(loader, self.rank, self.world, division, replica.size if is_whole else 1, together)
 
+    @property
+    def _is_divided(self) -> bool:
+        return bool(self._deals or self._division and self._division.fingerprints)
+
     def deal(self, loader: Any, together: int = 1, always: bool = False) -> streams.Stream | None:
         """Lets a loader over a stream give this rank's batches. always: also if the ranks read different ones."""
         def decide(identify: Callable[[], int]) -> bool:
@@ -256,6 +261,9 @@ class Learner(JobRun):
     def after_step(self) -> None:
         self._stepped = self._learned = True
         self._watch.after_step()
+        self._saved_model.note_change()
+        if not self.returning:
+            self._schedule.step()
         if not self.returning and self._undoing.after_step():
             raise ending.Refusal(UNDONE)
 
@@ -311,7 +319,7 @@ class Learner(JobRun):
 
     def leave_pass(self) -> None:
         """The loop has dropped its iterator. Python ignores exceptions there, so the script gets them later."""
-        if not self.stopping:
+        if not replica.has_to_stop():
             self.postpone(self.merge)
 
     def _signs(self, finished: bool, weights: int) -> Signs:
@@ -333,7 +341,8 @@ class Learner(JobRun):
         cycle = Cycle(self._signs(False, self._watch.mark), self._since, self._watch.is_set, is_closing)
         if not self.version & self.version + 1:  # what costs time is done ever more rarely
             self.holders.forget()  # a loop without passes may make schedulers at any time
-            cycle.learned = self._watch.learned() if self._learned and not self._warned else 0
+            if self._learned and not self._warned:  # dropout hides equal batches in the weights
+                cycle.learned = not self._is_divided and self.holders.batch or self._watch.learned()
             self._found_total = 0.0 if self.total or self.world == 1 else self._find_total()
         cycle.total = self.total or self._found_total
         if self.world > 1:
@@ -361,13 +370,15 @@ class Learner(JobRun):
                 self._watch.begin(False)
             return
         self._has_rest, self._unsaved = not exchange.is_common, exchange.wants_state
+        if self.world > 1:
+            self._saved_model.note_change()
         if applies:
             self._watch.begin(exchange.is_common)
         if exchange.learned_the_same and not self._warned:
             self._warned = True
             if not self.rank:
-                log.warning("all ranks have learned the same: they train on the same data. Give diloco the "
-                            "loader, or divide the data by run.rank and run.world")
+                log.warning("all ranks have learned the same: they train on the same data. Give diloco the loader, or divide the data "
+                            "by run.rank and run.world%s", ": torch.distributed knows only the processes of one rank" * (self.processes > 1))
 
     def _check_signs(self, signs: dict[int, Signs]) -> None:
         """Checks what the ranks say in an exchange."""
@@ -454,6 +465,16 @@ class Learner(JobRun):
         self._same_rates = self._expects_rates = state.get("same rates", False)
         generators.set(state["generators"])
 
+    def leave_saved_state(self) -> None:
+        """The restarted script has loaded a checkpoint of its own, which is newer than the saved state."""
+        if self.world > 1:
+            shutil.rmtree(task_path(self.group, "state"), ignore_errors=True)
+            raise Unavailable(f"the script of rank {self.rank} skips epochs that this rank would have to repeat. It starts again, "
+                              "and takes the state of another rank. To prevent that, remove the code that resumes")
+        log.info("the script resumes by itself, so the state that Nexus has saved is not used")
+        self.steps, self._batches = self.saved["steps"], self.saved["batches"]
+        self.saved, self.returning = {}, False
+
     def restore(self) -> None:
         """The restarted script is where it was. Undoes what it did on its way there."""
         self.holders.write_thawed(self.saved.get("thawed", {}))
@@ -480,6 +501,8 @@ class Learner(JobRun):
         if not self._watch.loads:
             self.resume()
         self._compare_at_end()
+        if not self.rank and not self.process:
+            self._saved_model.tell(count_elements(self._tensors.learned))
 
     def _compare_at_end(self) -> None:
         if self._finished:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import torch
 from torch.utils.data import IterableDataset
 
 from nexus.torch.explicit import DiLoCo, Refusal, Share, Stream
@@ -29,7 +30,7 @@ class _Hooks:
 
     def __init__(self, run: DiLoCo, trainer: Any):
         self._run, self._trainer, self._meter = run, trainer, Meter(run)
-        self._called = False
+        self._called = self._has_stepped = False
         self._number = 0  # of the next epoch
 
     def train(self, train: Any, resume_from_checkpoint: Any = None, *arguments: Any, **options: Any) -> Any:
@@ -38,6 +39,8 @@ class _Hooks:
         self._called = True
         self._trainer.remove_callback(self)
         self._trainer.add_callback(self)  # as the last one, it sees what the others decide
+        if self._sync_steps:
+            wrap(self._trainer.callback_handler, "on_step_end", self._end_step)
         return self._train(lambda checkpoint: train(checkpoint, *arguments, **options), resume_from_checkpoint)
 
     def _train(self, train: Any, checkpoint: Any) -> Any:
@@ -54,16 +57,45 @@ class _Hooks:
         args = self._trainer.args
         return int((getattr(args, "steps_per_generation", 1) or 1) * getattr(args, "num_iterations", 1))
 
+    @property
+    def _sync_steps(self) -> int:
+        """Between two updates of TRL's reference model; 0: there are none."""
+        args = self._trainer.args
+        return int(args.ref_model_sync_steps) if getattr(args, "sync_ref_model", False) else 0
+
+    def _end_step(self, call_all: Any, args: Any, state: Any, control: Any, **options: Any) -> Any:
+        """The reference follows the common model, so it is the same on all ranks."""
+        if state.global_step % self._sync_steps == 0:
+            self._step()
+            self._run.merge()
+        return call_all(args, state, control, **options)
+
+    def _find_others(self) -> dict[str, torch.nn.Module]:
+        """Returns the modules of the trainer beside the model, such as a reference or a teacher."""
+        return {f"trainer.{name}": value for name, value in vars(self._trainer).items()
+                if isinstance(value, torch.nn.Module) and name not in ("model", "model_wrapped")}
+
     def _start(self, state: Any, objects: dict[str, Any]) -> None:
         run, scheduler = self._run, objects["lr_scheduler"]
-        run.attach(self._trainer.model, objects["optimizer"], total=state.max_steps)
+        run.attach(self._trainer.model, objects["optimizer"], total=state.max_steps, others=self._find_others())
         run.state.update({SCHEDULERS: [scheduler] if scheduler else [], SCALER: self._trainer.accelerator.scaler})
         run.start()
 
     def _step(self) -> None:
-        self._run.step()
-        self._meter.count()
-        self._meter.report_loss()
+        if not self._has_stepped:
+            self._has_stepped = True
+            self._run.step()
+            self._meter.count()
+            self._meter.report_loss()
+
+    def _begin_step(self) -> None:
+        self._has_stepped = False
+        self._run.begin_step()
+
+    def _warn_of_best(self, args: Any) -> None:
+        if args.load_best_model_at_end:
+            log.warning("the best checkpoint of rank %d has stayed on another worker, so the rank may end with another model than "
+                        "the best one. To prevent that, set output_dir=\"checkpoints\"", self._run.rank)
 
     def _prepare(self, args: Any, control: Any) -> None:
         """Tests, checkpoints and the result get the common model."""
@@ -87,13 +119,21 @@ class _Fixed(_Hooks):
         super().__init__(run, trainer)
         self._divider: Share | Stream | None = None
         self._saved: dict[str, Any] = {}
+        self._began = 0  # the step at which the epoch has begun
 
     def _train(self, train: Any, checkpoint: Any) -> Any:
         trainer = self._trainer
-        saved = self._saved = self._run.attach(trainer.model, read_loop=self._read)
+        if trainer.optimizer is None and not trainer.is_fsdp_enabled:
+            trainer.create_optimizer()  # it may train more than the model, such as the weights of a loss
+        saved = self._saved = self._run.attach(trainer.model, trainer.optimizer, read_loop=self._read)
         if not saved:
             return train(checkpoint)
         state = json.loads(saved["trainer"])
+        if state.get("best_model_checkpoint") and not Path(state["best_model_checkpoint"]).is_dir():
+            self._warn_of_best(trainer.args)
+        if saved.get("stream"):  # the trainer takes each epoch of a stream without a length for max_steps long
+            self._number, self._began = saved["stream"]
+            state["global_step"] += self._number * state["max_steps"] - self._began
         if saved["ended"]:  # the trainer makes a step even if it resumes at its last one
             state["global_step"] = sys.maxsize * (state["max_steps"] + 1)
         with tempfile.TemporaryDirectory(dir=Path(os.environ["NEXUS_TASK_FILE"]).parent) as folder:
@@ -116,6 +156,7 @@ class _Fixed(_Hooks):
 
     def _read(self) -> dict[str, Any]:
         return {"trainer": json.dumps(dataclasses.asdict(self._trainer.state), default=float),
+                "stream": None if find_length(self._trainer.callback_handler.train_dataloader) else [self._number - 1, self._began],
                 "callbacks": [callback.state().get("attributes", {}) for callback in self._stateful()]}
 
     def _load_callbacks(self) -> None:
@@ -125,7 +166,7 @@ class _Fixed(_Hooks):
     def on_train_begin(self, args: Any, state: Any, control: Any, **objects: Any) -> None:
         self._start(state, objects)
         if self._saved:
-            state.global_step = self._trainer._globalstep_last_logged = self._run.steps
+            state.global_step = self._trainer._globalstep_last_logged = self._trainer._initial_global_step = self._run.steps
             self._load_callbacks()
         self._run.steps = state.global_step
         if length := find_length(objects["train_dataloader"]):
@@ -134,6 +175,8 @@ class _Fixed(_Hooks):
     def on_epoch_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         if self._divider:
             self._divider.begin(self._number)
+        if self._number != (self._saved.get("stream") or [None])[0]:
+            self._began = state.global_step
         self._number += 1
 
     def on_step_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
@@ -141,7 +184,7 @@ class _Fixed(_Hooks):
         if self._saved:
             self._load_callbacks()  # again: with eval_on_start they have seen one more test
             self._saved = {}
-        self._run.begin_step()
+        self._begin_step()
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         self._step()
@@ -213,6 +256,8 @@ class _Elastic(_Hooks):
         self._start(state, objects)
         if self._run.attempt:
             self._recall_best(args, state)
+            if self._run.progress and not state.best_model_checkpoint:
+                self._warn_of_best(args)
 
     def _recall_best(self, args: Any, state: Any) -> None:
         """Otherwise the trainer would take the next checkpoint for the best one, and delete a better one."""
@@ -232,13 +277,13 @@ class _Elastic(_Hooks):
     def _move(self, args: Any, state: Any, reached: int) -> int:
         """Returns the step that follows. Strategies other than "steps" have intervals too, but do not use them."""
         intervals = [getattr(state, f"{name}_steps") for name in ("logging", "eval", "save")
-                     if getattr(args, f"{name}_strategy") == "steps"]
+                     if getattr(args, f"{name}_strategy") == "steps"] + [self._sync_steps]
         if not self._run.replaying:
             self._seen = min(find_step(self._seen, min(reached, state.max_steps), intervals), state.max_steps)
         return self._seen
 
     def on_step_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        self._run.begin_step()
+        self._begin_step()
         step = self._move(args, state, self._epoch.progress + (not self._run.is_void))
         self._advance, state.global_step = step - state.global_step, step - 1
 

@@ -9,6 +9,7 @@ import sys
 import warnings
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
+from itertools import product
 from typing import Any
 
 from nexus.torch.explicit import DiLoCo, Epoch, Refusal, Share, Stream
@@ -303,6 +304,9 @@ class _Elastic(_Hooks):
     def on_train_start(self, trainer: Any, module: Any) -> None:
         self._attach(trainer, module)
         self._run.start()
+        for callback in (one for one in trainer.callbacks if hasattr(one, "finetune_function")):  # it thaws in certain epochs
+            for number, optimizer in product(range(self._run.epoch), trainer.optimizers):
+                callback.finetune_function(module, number, optimizer)
         epochs = trainer.fit_loop.epoch_progress
         for count in (epochs.total, epochs.current):  # a rank that comes late needs no finished epoch
             count.ready = count.started = count.processed = count.completed = self._run.epoch
