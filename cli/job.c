@@ -332,6 +332,8 @@ static void print_resources (const job_spec_t *spec)
     if (spec->processes && *spec->processes)
         printable_print (stdout, "%-11s%s\n", "Processes",
                          strcmp (spec->processes, "gpu") ? spec->processes : "one for each GPU");
+    if (spec->diloco)
+        printf ("%-11s%s\n", "DiLoCo", "joins the trainer of the command");
 }
 
 static void print_missed_gpus (const job_detail_t *detail)

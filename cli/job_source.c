@@ -3,7 +3,6 @@
 
 #include "actors/protocol/job_input.h"
 #include "actors/protocol/job_processes.h"
-#include "actors/protocol/sizing.h"
 #include "cli/client/files.h"
 #include "cli/client/job_backend.h"
 #include "cli/client/job_needs.h"
@@ -17,7 +16,6 @@
 
 #include <ctype.h>
 #include <errno.h>
-#include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -25,7 +23,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
-enum { JOB_FILE_MAX = 1 << 20, NAME_MAX_SIZE = 40, SHARDS_MAX = 16, RANKS_MAX = 4096 };
+enum { JOB_FILE_MAX = 1 << 20, NAME_MAX_SIZE = 40, RANKS_MAX = 4096 };
 
 /*  The field that each option sets. Lists and maps: what the option adds to, or replaces. */
 static const struct {
@@ -38,6 +36,8 @@ static const struct {
     {"gpus", "resources", "gpus"},
     {"gpus", NULL, "max_gpus"},
     {"processes", NULL, "processes"},
+    {"diloco", NULL, "diloco"},
+    {"diloco-option", NULL, "diloco_options", .adds = true, .splits = true},
     {"memory", "resources", "memory"},
     {"gpu-model", "constraints", "gpu_models", .splits = true},
     {"gpu-memory", "constraints", "gpu_memory"},
@@ -75,6 +75,7 @@ typedef struct {
     const char *file;
     program_t program;
     const char *main; /* the file of a program or a module; NULL: it is not on this machine */
+    bool is_command;  /* it is the name of a program on the workers */
     bool has_shards;  /* a job file sets aggregation.shards, if only to 0 */
     buffer_t text;    /* of a job file */
     record_strings_t command; /* of a job file, without the arguments */
@@ -162,6 +163,15 @@ static const char *find_last_name (const char *module, arena_t *arena)
     return strrchr (name, '.') ? strrchr (name, '.') + 1 : name;
 }
 
+/*  What is installed on the workers may be a launcher, as in "-m nexus.torch train.py". */
+static void add_scripts (const reader_t *self, json_t *job)
+{
+    const char *word;
+    for (size_t i = 1; (word = options_argument (self->options, i)); i++)
+        if (ends_with (word, ".py") && *word != '/' && !strstr (word, "..") && !access (word, R_OK))
+            json_array_append_new (json_object_get (job, "files"), json_string (word));
+}
+
 static json_t *describe_module (reader_t *self, nexus_error_t *error)
 {
     module_t module;
@@ -174,24 +184,29 @@ static json_t *describe_module (reader_t *self, nexus_error_t *error)
                              sends_all (self->options) ? NULL : module.top);
     if (!job)
         nexus_error_set (error, NEXUS_INVALID, "the name of the module is not UTF-8 text");
-    /*  An installed module may be a launcher, as in "-m nexus.torch train.py". */
-    const char *word;
-    for (size_t i = 1; !module.main && (word = options_argument (self->options, i)); i++)
-        if (ends_with (word, ".py") && *word != '/' && !strstr (word, "..") && !access (word, R_OK))
-            json_array_append_new (json_object_get (job, "files"), json_string (word));
+    if (!module.main)
+        add_scripts (self, job);
     return job;
 }
 
-/*  Each aggregator is one thread. Their number grows only for a large model, so an elastic job gets those of a
-    medium size. */
-static void add_aggregators (job_spec_t *spec, arena_t *arena)
+/*  Returns whether FILE is "trl" in "-- trl sft". A file of that name goes first. */
+static bool names_command (const reader_t *self)
 {
-    double of_rank = fmax (1, fmax (floor (spec->resources.cpu), (double)spec->resources.gpus));
-    const gang_t *gang = &spec->gang;
-    double ranks =
-        gang->elastic ? ceil (sqrt ((double)(gang->min * gang->max))) : (double)gang->min;
-    spec->aggregation.shards = (uint64_t)fmin (ranks * of_rank, SHARDS_MAX);
-    job_add_label (spec, SIZING_LABEL, SIZING_LABEL_AUTO, arena);
+    const char *file = self->file;
+    struct stat status;
+    return options_arguments_follow_dashes (self->options) && *file != '-' && !strchr (file, '/') &&
+           !is_job_file (file) && !ends_with (file, ".py") && !ends_with (file, ".sh") &&
+           (stat (file, &status) || S_ISDIR (status.st_mode));
+}
+
+static json_t *describe_command (const reader_t *self, nexus_error_t *error)
+{
+    json_t *job = json_pack ("{s:s, s:[s], s:[]}", "name", make_name (self->file, self->arena),
+                             "command", self->file, "files");
+    if (!job)
+        nexus_error_set (error, NEXUS_INVALID, "the name of the command is not UTF-8 text");
+    add_scripts (self, job);
+    return job;
 }
 
 /*  Sets what the options have left open. With the word "nexus", the program imports the package or
@@ -202,8 +217,8 @@ static void choose_defaults (const reader_t *self, job_draft_t *source)
 {
     bool uses_nexus = !self->main || program_contains (self->main, "nexus");
     if (uses_nexus && source->wants_aggregators)
-        add_aggregators (&source->spec, self->arena);
-    if (options_source (self->options, "launch") != OPTION_UNSET ||
+        job_input_add_aggregators (&source->spec, self->arena);
+    if (source->spec.diloco || options_source (self->options, "launch") != OPTION_UNSET ||
         !(!self->main  ? !strcmp (self->file, "nexus.torch")
           : uses_nexus ? job_backend_is_nexus (self->main)
                        : program_contains (self->main, "init_process_group")))
@@ -224,7 +239,7 @@ void job_source_inspect (job_draft_t *source, const job_files_t *files, arena_t 
     for (size_t i = 0; i < count && source->wants_aggregators && !source->spec.aggregation.shards;
          i++)
         if (!chunks[i].offset && source->wants_aggregators (chunks[i].path))
-            add_aggregators (&source->spec, arena);
+            job_input_add_aggregators (&source->spec, arena);
 }
 
 /*  ---- job files --------------------------------------------------------------------------- */
@@ -402,7 +417,7 @@ static json_t *make_value (reader_t *self, const char *option, const record_fiel
 static json_t *make_split_value (reader_t *self, const char *option, const record_field_t *field,
                                  json_t *old)
 {
-    const bool is_map = field->type == RECORD_TYPE_MAP;
+    const bool is_map = field->type != RECORD_TYPE_STRINGS;
     json_t *value = old ? json_incref (old) : is_map ? json_object () : json_array ();
     const char *text;
     for (size_t i = 0; (text = options_repeated (self->options, option, i)); i++)
@@ -415,7 +430,8 @@ static json_t *make_split_value (reader_t *self, const char *option, const recor
                      json_object_set_new (value, arena_strndup (self->arena, item, size),
                                           make_text (self, option, item + size + 1)))
                 record_fault (&self->faults, self->arena, option, 0,
-                              "expected NAME=VALUE, such as disk=ssd; found \"%.40s\"", item);
+                              "expected NAME=VALUE, such as %s; found \"%.40s\"",
+                              field->record ? "every=50" : "disk=ssd", item);
         }
     return value;
 }
@@ -485,7 +501,10 @@ static void name_options (reader_t *self)
     for (size_t i = 0; i < self->faults.count; i++) {
         const char *option = find_option (self, self->faults.items[i].path);
         if (option) {
-            self->faults.items[i].path = option;
+            const char *name = strchr (self->faults.items[i].path, '.');
+            self->faults.items[i].path = name && !strcmp (option, "diloco-option")
+                                             ? arena_printf (self->arena, "%s %s", option, name + 1)
+                                             : option;
             self->faults.items[i].line = LINE_OF_OPTION;
         }
     }
@@ -507,7 +526,8 @@ static void print_fault (const reader_t *self, const record_fault_t *fault)
 static void print_hint (const reader_t *self)
 {
     const char *file = self->file;
-    if (strcmp (file, "-") != 0 && !is_job_file (file) && !self->program.is_program)
+    if (strcmp (file, "-") != 0 && !is_job_file (file) && !self->program.is_program &&
+        !self->is_command)
         fprintf (stderr,
                  "%s was read as a job file, because it is not executable, does not begin with #!, "
                  "and its name does not end in .py or .sh\n",
@@ -555,6 +575,10 @@ static void print_advice (const reader_t *self, const nexus_error_t *error)
                  self->file);
     if (!self->faults.count && error->code == NEXUS_NOT_FOUND && next && access (next, R_OK) == 0)
         fprintf (stderr, "To run a script, write only its name: nexus job submit %s\n", next);
+    else if (!self->faults.count && error->code == NEXUS_NOT_FOUND && next &&
+             !strpbrk (self->file, "./"))
+        fprintf (stderr, "To run a command of the workers, write -- before it: nexus job submit -- %s\n",
+                 self->file);
 }
 
 /*  Says what a valid job will not do although its user may expect it. */
@@ -569,7 +593,9 @@ static void print_notes (const reader_t *self, const job_draft_t *source)
                      "nexus: --%s takes one value, so the next word is an argument of the program; "
                      "for another value, repeat --%s\n",
                      lists[i], lists[i]);
-    if (!self->program.is_program)
+    if (self->is_command)
+        left_behind_explain_command (NULL, &source->spec.command, source, self->arena);
+    else if (!self->program.is_program)
         left_behind_explain_command (self->file, &self->command, source, self->arena);
     else if (!self->main && strcmp (self->file, "nexus.torch") != 0)
         printable_print (stderr,
@@ -577,7 +603,8 @@ static void print_notes (const reader_t *self, const job_draft_t *source)
                          "installed %s%s\n",
                          self->file, job_has_image (&source->spec) ? "in the image" : "on the workers",
                          is_from_job_file (self, "launch") && !source->spec.gang.elastic &&
-                                 source->spec.gang.min > 1 && !job_has_processes (&source->spec)
+                                 source->spec.gang.min > 1 && !job_has_processes (&source->spec) &&
+                                 !source->spec.diloco
                              ? "; if it calls init_process_group, add --launch torchrun"
                              : "");
     else if (self->main && program_has_sbatch_lines (self->main))
@@ -611,13 +638,15 @@ static int read_source (reader_t *self, job_draft_t *source)
     if (options_argument_after (self->options, "module"))
         return command_fail_usage ("-m stands after FILE. To run a module: nexus job submit -m "
                                    "MODULE. To give -m to a program, write -- before it");
-    if (!is_module && strcmp (self->file, "-") != 0 && !is_job_file (self->file) &&
+    self->is_command = !is_module && names_command (self);
+    if (!is_module && !self->is_command && strcmp (self->file, "-") != 0 && !is_job_file (self->file) &&
         program_read (self->file, self->arena, &self->program, &error))
         return command_fail (&error);
     const bool is_program = self->program.is_program |= is_module;
-    json_t *job = (is_module    ? describe_module
-                   : is_program ? describe_program
-                                : read_job_file) (self, &error);
+    json_t *job = self->is_command ? describe_command (self, &error)
+                  : is_module      ? describe_module (self, &error)
+                  : is_program     ? describe_program (self, &error)
+                                   : read_job_file (self, &error);
     if (!job) {
         int rc = self->faults.count ? print_faults (self) : command_fail (&error);
         if (!is_module)

@@ -1,7 +1,8 @@
 /*  job_source - the job that a command line describes
 
-    FILE is a program, a module or a job file. A program (program.h) travels with the job, and so does
-    the package of a module (module.h). The options set fields of the job, also of a job file.
+    FILE is a program, a module, a job file, or after "--" a command of the workers. A program (program.h)
+    travels with the job, and so does the package of a module (module.h).
+    The options set fields of the job, also of a job file.
 */
 #pragma once
 
@@ -18,6 +19,8 @@
     {"cpu", 0, "CORES", .doc = "Reserve this many CPU cores for each rank. Default: 1."}, \
     {"gpus", 0, "N[:MAX]", .doc = "Reserve N GPUs for each rank. With N:MAX, each rank of an elastic job takes what its worker has free, from N up to MAX."}, \
     {"processes", 0, "N", .refuses_empty = true, .doc = "Start the program N times in each rank, as torchrun --standalone does. gpu: once for each GPU of the rank."}, \
+    {"diloco", 0, .doc = "Train one model on all ranks, with DiLoCo: join the Trainer of Hugging Face or Lightning that the command makes, also in a child process. The job fails if there is none."}, \
+    {"diloco-option", 0, "NAME=VALUE", .refuses_empty = true, .doc = "Give --diloco an argument of nexus.torch.diloco: every, overlap, outer_lr, outer_momentum, codec or buffers. Repeat the option for several."}, \
     {"memory", 0, "SIZE", .doc = "Reserve this much memory for each rank: 4GiB"}, \
     {"gpu-model", 0, "MODEL", .doc = "Use only GPUs with this in their name: A100. With A100,H100 either is accepted."}, \
     {"gpu-memory", 0, "SIZE", .doc = "Use only GPUs that each have at least this much memory: 40GB"}, \

@@ -157,7 +157,12 @@ void left_behind_explain_command (const char *job_file, const record_strings_t *
     for (size_t i = 0; i < named.count; i++)
         if (!job_needs_is_sent (source, named.items[i]))
             missing = arena_printf (arena, "%s, %s", missing, named.items[i]);
-    if (*missing)
+    if (*missing && !job_file)
+        printable_print (stderr,
+                         "nexus: the command names files that are not sent with the job: %s; to send "
+                         "them, add --files for each\n",
+                         missing + 2);
+    else if (*missing)
         printable_print (
             stderr,
             "nexus: the command names files that are not sent with the job; to send them, "

@@ -15,6 +15,7 @@
 void left_behind_explain (const options_t *options, const job_files_t *files,
                           const bundle_t *bundle);
 
-/*  Tells the user which files beside a job file are named by its command, but not by its files. */
+/*  Tells the user which files beside a job file are named by its command, but not by its files.
+    job_file is NULL for a command on the command line. */
 void left_behind_explain_command (const char *job_file, const record_strings_t *command,
                                   const job_draft_t *source, arena_t *arena);

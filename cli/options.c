@@ -36,6 +36,7 @@ struct options {
     ARRAY (char *) secrets; /* copies of values */
     ARRAY (warning_t) warnings;
     bool help;
+    bool begins_after_dashes; /* no argument precedes "--" */
     size_t count;
     const char *arguments[]; /* has argc items */
 };
@@ -287,9 +288,10 @@ options_t *options_parse_until (const option_t *table, size_t last, int argc, ch
     bool more = true, after_option = false;
     for (int i = 0; i < argc;) {
         int words = 1;
-        if (more && strcmp (argv[i], "--") == 0)
+        if (more && strcmp (argv[i], "--") == 0) {
             more = false;
-        else if (more && argv[i][0] == '-' && argv[i][1])
+            self->begins_after_dashes = !self->count;
+        } else if (more && argv[i][0] == '-' && argv[i][1])
             words = parse_option (self, argc - i, argv + i, error);
         else {
             if (more && after_option && self->count && self->given.count)
@@ -391,6 +393,11 @@ size_t options_count (const options_t *self)
 const char *options_argument (const options_t *self, size_t i)
 {
     return i < self->count ? self->arguments[i] : NULL;
+}
+
+bool options_arguments_follow_dashes (const options_t *self)
+{
+    return self->begins_after_dashes;
 }
 
 const char *options_argument_after (const options_t *self, const char *name)

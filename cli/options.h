@@ -85,6 +85,8 @@ bool options_help (const options_t *self);
 size_t options_count (const options_t *self);
 /*  Returns argument i, or NULL after the last one. */
 const char *options_argument (const options_t *self, size_t i);
+/*  Returns whether all arguments follow "--". */
+bool options_arguments_follow_dashes (const options_t *self);
 /*  Returns an argument, other than the first, that follows this option without "--" between; or
     NULL. The user may have meant it as a second value. */
 const char *options_argument_after (const options_t *self, const char *name);

@@ -156,7 +156,7 @@ static void put_variables_of (buffer_t *out, unsigned flag)
 {
     buffer_printf (out, "| Variable | Replaceable | Value |\n| --- | --- | --- |\n");
     for (size_t i = 0; i < task_variables_count; i++)
-        if ((task_variables[i].flags & (TASK_VARIABLE_TORCHRUN | TASK_VARIABLE_PROCESSES)) == flag)
+        if ((task_variables[i].flags & ~(unsigned)(TASK_VARIABLE_DEFAULT | TASK_VARIABLE_PLAIN)) == flag)
             buffer_printf (out, "| `%s` | %s | %s |\n", task_variables[i].name,
                            task_variables[i].flags & TASK_VARIABLE_DEFAULT ? "yes" : "",
                            task_variables[i].doc);
@@ -175,6 +175,8 @@ static void put_variables (page_t *self)
     put_variables_of (out, TASK_VARIABLE_TORCHRUN);
     buffer_printf (out, "With `processes`, each process has those of the first table, and these:\n\n");
     put_variables_of (out, TASK_VARIABLE_PROCESSES);
+    buffer_printf (out, "With `diloco` there are also these:\n\n");
+    put_variables_of (out, TASK_VARIABLE_DILOCO);
 }
 
 static void put_files (page_t *self)

@@ -5,6 +5,7 @@
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/task_secrets.h"
 #include "actors/protocol/job_array.h"
+#include "actors/protocol/job_diloco.h"
 #include "actors/protocol/job_processes.h"
 #include "actors/protocol/task_variables.h"
 #include "transport/flows/tls_flow.h"
@@ -314,6 +315,7 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
         [TASK_VALUE_GPUS] =
             gpu_names_list_among (config->gpu_names, &place->gpus, out->visible_gpus, arena),
         [TASK_VALUE_PROCESSES] = number (arena, processes ? processes : gpus),
+        [TASK_VALUE_DILOCO] = order->spec.diloco ? job_diloco_format_options (&order->spec, arena) : NULL,
     };
     put_inherited (config, arena, out);
     put_proxies (order, arena, out);

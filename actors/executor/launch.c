@@ -3,6 +3,7 @@
 
 #include "actors/executor/environment.h"
 #include "actors/executor/error_file.h"
+#include "actors/executor/join_file.h"
 #include "actors/executor/launcher.h"
 #include "actors/executor/sandbox/unshared.h"
 #include "actors/executor/session/entrance.h"
@@ -121,6 +122,23 @@ static int open_task_dir (const launch_config_t *config, const char *path, nexus
     return -1;
 }
 
+/*  dir is the folder of path. */
+static int create_for_task (const launch_config_t *config, int dir, const char *path,
+                            const buffer_t *text, nexus_error_t *error)
+{
+    if (!path)
+        return nexus_error_set (error, NEXUS_EXHAUSTED, "the job is too large");
+    int fd = openat (dir, strrchr (path, '/') + 1,
+                     O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | O_NOFOLLOW, 0600);
+    int rc = 0;
+    if (fd < 0 || (text->size && write (fd, text->data, text->size) != (ssize_t)text->size) ||
+        task_user_give (sandbox_user (config->sandbox), fd))
+        rc = nexus_error_set (error, NEXUS_IO, "cannot write %s: %s", path, strerror (errno));
+    if (fd >= 0)
+        close (fd);
+    return rc;
+}
+
 /*  The file's name contains random digits, so an earlier task cannot have created a file with
     that name. */
 static int write_task_file (const launch_config_t *config, const task_order_t *order,
@@ -146,15 +164,11 @@ static int write_task_file (const launch_config_t *config, const task_order_t *o
                         .checkpoints_keep = order->spec.checkpoint.keep};
     buffer_t text = {0};
     record_to_yaml (&task_file_record, &file, RECORD_SHOW_SECRETS, &text);
-    int fd = openat (dir, strrchr (path, '/') + 1,
-                     O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | O_NOFOLLOW, 0600);
-    int rc = 0;
+    int rc = create_for_task (config, dir, path, &text, error);
+    if (!rc && order->spec.diloco)
+        rc = create_for_task (config, dir, arena_printf (arena, "%s" JOIN_FILE_ENDING, path),
+                              &(buffer_t){0}, error);
     close (dir);
-    if (fd < 0 || write (fd, text.data, text.size) != (ssize_t)text.size ||
-        task_user_give (sandbox_user (config->sandbox), fd))
-        rc = nexus_error_set (error, NEXUS_IO, "cannot write %s: %s", path, strerror (errno));
-    if (fd >= 0)
-        close (fd);
     buffer_free (&text);
     return rc;
 }
@@ -164,6 +178,7 @@ void launch_clean_up (const launch_config_t *config, const record_key_t *key, ch
     keyring_forget (config->keyring, config->domain, key);
     unlink (file);
     error_file_remove (file);
+    join_file_remove (file);
     char *slash = strrchr (file, '/');
     if (!slash)
         return;

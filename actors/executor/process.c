@@ -4,6 +4,7 @@
 #include "actors/executor/cores.h"
 #include "actors/executor/error_file.h"
 #include "actors/executor/error_line.h"
+#include "actors/executor/join_file.h"
 #include "actors/executor/memory_watch.h"
 #include "actors/executor/orphans.h"
 #include "actors/executor/sandbox/unshared.h"
@@ -371,8 +372,10 @@ static void end_task (process_t *self, context_t *ctx, size_t i)
     int process = -1;
     if (task->prepares)
         end_preparer (self, ctx, task, text);
-    else
+    else {
         process = error_file_read (task->file, &secrets, text, ERROR_LINE_MAX);
+        task->exit_code = join_file_judge (task->file, task->exit_code, text, ERROR_LINE_MAX);
+    }
     char job_id[sizeof (task->job_id)];
     const process_ended_t ended = {
         .id = task->shim,

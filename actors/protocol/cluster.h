@@ -45,6 +45,7 @@ enum {
     WORKER_FEATURE_COLLECTIONS = 16384, /* of the contributions of a site, in an elastic job */
     WORKER_FEATURE_IMAGES = 32768,      /* this also depends on its machine: see protection.no_images */
     WORKER_FEATURE_STACKS = 262144,     /* it answers stacks_read, and finds hangs */
+    WORKER_FEATURE_DILOCO = 524288,     /* the field diloco of a job */
 };
 
 /*  The first part of a drain, in which the worker gets no new work and keeps what it has. */
@@ -98,7 +99,7 @@ RECORD_DECLARE (protection, PROTECTION)
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
-    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic. 512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192: processes. 32768: images. 262144: stacks and hangs.") \
+    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic. 512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192: processes. 32768: images. 262144: stacks and hangs. 524288: jobs with diloco.") \
     F (KEY, credential, _, .since = 2, .doc = "The public key with which it authenticates; zero: its first one.") \
     F (KEY, next_credential, _, .since = 2, .doc = "During a rotation: the key that replaces that one, and is accepted too; else zero.") \
     F (INT, rotated_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When its key was last replaced; 0: never.") \

@@ -12,10 +12,15 @@
 /*  0: 7317fe0 and older. 1: secrets; requirements and setup of jobs. 2: elastic jobs. 3: prices,
     preferences for sites, rotation of keys, anomalies and drills. 4: quotas, requirements of
     workers, dependencies, arrays and deadlines of drains. 5: purged jobs, time limits of
-    set-ups, the rules of failures.h, ranks without progress, and ephemeral workers.
+    set-ups, the rules of failures.h, ranks without progress, and ephemeral workers. 6: jobs with diloco.
 
     A feature names the release that brought it. With CLUSTER_VERSION, it would stop during each upgrade. */
-enum { CLUSTER_VERSION_0_2 = 4, CLUSTER_VERSION_0_3 = 5, CLUSTER_VERSION = CLUSTER_VERSION_0_3 };
+enum {
+    CLUSTER_VERSION_0_2 = 4,
+    CLUSTER_VERSION_0_3 = 5,
+    CLUSTER_VERSION_0_4 = 6,
+    CLUSTER_VERSION = CLUSTER_VERSION_0_4
+};
 
 /*  In the table meta: the version that all masters have reached. */
 #define LEDGER_CLUSTER_VERSION "version"

@@ -19,6 +19,7 @@ RECORD_ENUM_DEFINE (non_finite_policy, NON_FINITE_POLICIES)
 RECORD_ENUM_DEFINE (placement_style, PLACEMENT_STYLES)
 RECORD_ENUM_DEFINE (site_preference, SITE_PREFERENCES)
 RECORD_ENUM_DEFINE (launch_style, LAUNCH_STYLES)
+RECORD_ENUM_DEFINE (buffer_rule, BUFFER_RULES)
 RECORD_ENUM_DEFINE (job_phase, JOB_PHASES)
 RECORD_ENUM_DEFINE (task_phase, TASK_PHASES)
 RECORD_ENUM_DEFINE (shard_phase, SHARD_PHASES)
@@ -43,6 +44,9 @@ RECORD_DEFINE (aggregation, 0, 0, "Sharded gradient aggregation.", AGGREGATION)
 #undef RECORD_SELF
 #define RECORD_SELF checkpoint_policy_t
 RECORD_DEFINE (checkpoint_policy, 0, 0, "Checkpoints.", CHECKPOINT)
+#undef RECORD_SELF
+#define RECORD_SELF diloco_options_t
+RECORD_DEFINE (diloco_options, 0, 0, "The options of DiLoCo.", DILOCO_OPTIONS)
 #undef RECORD_SELF
 #define RECORD_SELF job_spec_t
 RECORD_DEFINE (job_spec, 0, 0, "A job as its user submits it.", JOB_SPEC)

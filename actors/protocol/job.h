@@ -94,6 +94,19 @@ RECORD_ENUM (launch_style, LAUNCH_STYLES)
     F (STRINGS, workers, _, .since = 3, .max = 64, .doc = "Names of the workers that the job trusts. No other one gets its ranks, aggregators or secrets; empty: all.")
 RECORD_DECLARE (constraints, CONSTRAINTS)
 
+#define BUFFER_RULES(E) E (BUFFERS_MEAN, "mean") E (BUFFERS_LOCAL, "local")
+RECORD_ENUM (buffer_rule, BUFFER_RULES)
+
+/*  The arguments of nexus.torch.diloco (job_diloco.h). */
+#define DILOCO_OPTIONS(F) \
+    F (UINT, every, _, .since = 4, .max = 1000000000, .doc = "Steps of the optimizer between two exchanges; 0: Nexus chooses them from measured times.") \
+    F (INT, overlap, _, .def = "-1", .since = 4, .min = -1, .max = 1000000000, .doc = "Steps that the ranks train while an exchange runs in the background; -1: Nexus chooses.") \
+    F (REAL, outer_lr, _, .since = 4, .max = 1000, .doc = "Constant rate of the outer optimizer; 0: Nexus chooses.") \
+    F (REAL, outer_momentum, _, .def = "-1", .since = 4, .min = -1, .max = 1, .doc = "Its constant momentum, at least 0 and less than 1; -1: Nexus chooses.") \
+    F (ENUM, codec, data_codec, .def = "auto", .since = 4, .doc = "How parameters are encoded on the way to other workers. auto: as aggregation.codec says.") \
+    F (ENUM, buffers, buffer_rule, .def = "mean", .since = 4, .doc = "mean: floating-point buffers are averaged in each exchange. local: each rank keeps its own.")
+RECORD_DECLARE (diloco_options, DILOCO_OPTIONS)
+
 /*  The content of a job file. */
 #define JOB_SPEC(F) \
     F (STRING, name, _, .flags = RECORD_REQUIRED | RECORD_COLUMN, .min = 1, .max = 40, .doc = "Lower-case letters, digits and dashes; begins with a letter.") \
@@ -131,7 +144,9 @@ RECORD_DECLARE (constraints, CONSTRAINTS)
     F (STRING, processes, _, .flags = RECORD_NUMERAL, .since = 3, .max = 16, .doc = "A number, or gpu for one for each GPU of the rank: the worker starts the command so many times in each rank, as torchrun --standalone does. Empty: once, without the variables of torchrun.") \
     F (UINT, max_gpus, _, .since = 3, .max = 1024, .doc = "In an elastic job: each rank takes the free GPUs of its worker, from resources.gpus up to this number. 0: it takes resources.gpus.") \
     F (STRING, image, _, .since = 3, .max = 400, .doc = "An OCI image in which the ranks run: pytorch/pytorch:latest. The secret REGISTRY_LOGIN has USER:PASSWORD for its registry.") \
-    F (UINT, hang_timeout_ms, _, .name = "hang_timeout", .def = "5m", .since = 3, .max = 31536000000, .unit = "ms", .doc = "A rank is restarted if it does nothing for so long while the others wait for it; 0: never.")
+    F (UINT, hang_timeout_ms, _, .name = "hang_timeout", .def = "5m", .since = 3, .max = 31536000000, .unit = "ms", .doc = "A rank is restarted if it does nothing for so long while the others wait for it; 0: never.") \
+    F (BOOL, diloco, _, .since = 4, .doc = "true: the Trainer of Hugging Face or Lightning that the command makes trains one model on all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer joins.") \
+    F (RECORD, diloco_options, diloco_options, .since = 4, .doc = "With diloco: the arguments of nexus.torch.diloco.")
 RECORD_DECLARE (job_spec, JOB_SPEC)
 
 static inline bool job_has_image (const job_spec_t *spec)

@@ -11,3 +11,6 @@
     "out". Then does job_spec_check, and finds likely mistakes. Returns -1 and adds the errors to
     faults. */
 int job_input_accept (job_spec_t *spec, arena_t *arena, record_faults_t *faults);
+
+/*  Gives a job the default number of aggregators, and lets the scheduler raise it for a large model. */
+void job_input_add_aggregators (job_spec_t *spec, arena_t *arena);

@@ -9,6 +9,7 @@
 #define TORCHRUN TASK_VARIABLE_TORCHRUN
 #define PLAIN    TASK_VARIABLE_PLAIN
 #define SEVERAL  TASK_VARIABLE_PROCESSES
+#define DILOCO   TASK_VARIABLE_DILOCO
 
 /*  Names of torchrun: torch/distributed/elastic/agent/server/local_elastic_agent.py, and for PET_
     the options of torch/distributed/run.py. PyTorch 1.13 and 2 read the same ones. */
@@ -75,6 +76,11 @@ const task_variable_t task_variables[] = {
     {"TORCHELASTIC_MAX_RESTARTS", TASK_VALUE_ATTEMPTS, SEVERAL, "`restart.attempts` of the job."},
     {"TORCHELASTIC_USE_AGENT_STORE", TASK_VALUE_TEXT, SEVERAL, "`False`: process 0 opens the port.", "False"},
     {"GLOO_SOCKET_IFNAME", TASK_VALUE_TEXT, SEVERAL | DEFAULT, "`lo`.", "lo"},
+
+    {"NEXUS_DILOCO", TASK_VALUE_DILOCO, DILOCO, "The `diloco_options` that the job sets, as JSON."},
+    {"PET_STANDALONE", TASK_VALUE_TEXT, DILOCO | DEFAULT, "`1`: a `torchrun` in the command takes a free port, so that several ranks can share a worker.", "1"},
+    {"PET_LOCAL_ADDR", TASK_VALUE_TEXT, DILOCO | DEFAULT, "`127.0.0.1`: its processes meet there.", "127.0.0.1"},
+    {"GLOO_SOCKET_IFNAME", TASK_VALUE_TEXT, DILOCO | DEFAULT, "`lo`.", "lo"},
 };
 /* clang-format on */
 const size_t task_variables_count = sizeof (task_variables) / sizeof (task_variables[0]);
@@ -82,7 +88,8 @@ const size_t task_variables_count = sizeof (task_variables) / sizeof (task_varia
 bool task_variable_is_set (const task_variable_t *variable, const job_spec_t *spec)
 {
     return !(variable->flags & (spec->launch == LAUNCH_TORCHRUN ? PLAIN : TORCHRUN)) &&
-           (!(variable->flags & SEVERAL) || job_has_processes (spec));
+           (!(variable->flags & SEVERAL) || job_has_processes (spec)) &&
+           (!(variable->flags & DILOCO) || spec->diloco);
 }
 
 bool task_variable_is_reserved (const char *name, const job_spec_t *spec)

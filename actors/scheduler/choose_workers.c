@@ -624,6 +624,8 @@ static const char *explain_absence (const cluster_state_t *cluster, const cluste
 
 static const char *name_newest_feature (const job_t *job)
 {
+    if (job->spec.diloco)
+        return "jobs with diloco";
     if (job_has_image (&job->spec))
         return "images";
     if (job_needed_features (&job->spec) & WORKER_FEATURE_PROCESSES)

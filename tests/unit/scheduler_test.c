@@ -1048,6 +1048,14 @@ static void test_a_job_with_setup_waits_for_a_worker_that_knows_it (void **state
                          "upgrade it");
 
     spec.setup_timeout_ms = JOB_SETUP_TIMEOUT_MS;
+    spec.diloco = true;
+    job = submit_spec (&spec);
+    changed ();
+    commit_all ();
+    assert_non_null (strstr (ledger_fixture_job (&fixture, job).message,
+                             "the version of worker w1 knows no jobs with diloco"));
+
+    spec.diloco = false;
     spec.processes = "1";
     job = submit_spec (&spec);
     changed ();

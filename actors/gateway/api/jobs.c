@@ -135,6 +135,8 @@ int api_accept_job (call_t *call)
         call_check_sites (call, &spec->sites) || api_check_sharing (call, spec) ||
         check_trusted (call, spec))
         return -1;
+    if (spec->diloco && cluster_version_require (call, CLUSTER_VERSION_0_4, "jobs with diloco"))
+        return -1;
     if (job_has_image (spec) && cluster_version_require (call, CLUSTER_VERSION_0_3, "images"))
         return -1;
     if (job_needed_features (spec) & WORKER_FEATURE_PROCESSES &&

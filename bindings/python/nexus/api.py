@@ -18,6 +18,7 @@ EventTopic = Literal["job", "rank", "worker", "master", "anomaly", "site", "scal
 AggregationCodec = Literal["auto", "none", "bfloat16", "float16", "int8", "int4", "top_k"]
 AggregationOptimizer = Literal["sgd", "nesterov", "adam", "adamw"]
 AggregationNonFinite = Literal["pass", "zero", "reject"]
+DilocoOptionsBuffers = Literal["mean", "local"]
 JobSpecPlacement = Literal["pack", "spread"]
 JobSpecLaunch = Literal["plain", "torchrun"]
 JobSpecPrefer = Literal["fast", "cheap"]
@@ -613,6 +614,25 @@ class Constraints(Record):
 
 
 @dataclass
+class DilocoOptions(Record):
+    """The options of DiLoCo."""
+
+    every: int = 0
+    """Steps of the optimizer between two exchanges; 0: Nexus chooses them from measured times."""
+    overlap: int = 0
+    """Steps that the ranks train while an exchange runs in the background; -1: Nexus chooses."""
+    outer_lr: float = 0.0
+    """Constant rate of the outer optimizer; 0: Nexus chooses."""
+    outer_momentum: float = 0.0
+    """Its constant momentum, at least 0 and less than 1; -1: Nexus chooses."""
+    codec: AggregationCodec = "auto"
+    """How parameters are encoded on the way to other workers. auto: as aggregation.codec says."""
+    buffers: DilocoOptionsBuffers = "mean"
+    """mean: floating-point buffers are averaged in each exchange. local: each rank keeps its
+    own."""
+
+
+@dataclass
 class JobSpec(Record):
     """A job as its user submits it."""
 
@@ -708,11 +728,16 @@ class JobSpec(Record):
     hang_timeout: int = 0
     """A rank is restarted if it does nothing for so long while the others wait for it; 0: never.
     (ms)"""
+    diloco: bool = False
+    """true: the Trainer of Hugging Face or Lightning that the command makes trains one model on
+    all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer joins."""
+    diloco_options: DilocoOptions = field(default_factory=DilocoOptions)
+    """With diloco: the arguments of nexus.torch.diloco."""
 
     _converters = dict(resources=Resources.from_json, gang=Gang.from_json,
                        restart=RestartPolicy.from_json, stop=StopPolicy.from_json,
                        aggregation=Aggregation.from_json, checkpoint=CheckpointPolicy.from_json,
-                       constraints=Constraints.from_json)
+                       constraints=Constraints.from_json, diloco_options=DilocoOptions.from_json)
 
 
 @dataclass
@@ -1761,7 +1786,7 @@ class Worker(Record):
     """What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels
     between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic.
     512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192:
-    processes. 32768: images. 262144: stacks and hangs."""
+    processes. 32768: images. 262144: stacks and hangs. 524288: jobs with diloco."""
     credential: str = ""
     """The public key with which it authenticates; zero: its first one."""
     next_credential: str = ""

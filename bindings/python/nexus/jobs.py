@@ -90,7 +90,7 @@ def _make_gang(ranks: Ranks) -> dict[str, Any]:
 
 
 def _count_aggregators(gang: Mapping[str, Any], resources: Mapping[str, Any]) -> int:
-    """Returns how many a job gets by default, as add_aggregators of cli/job_source.c does."""
+    """Returns how many a job gets by default, as actors/protocol/job_input.c does."""
     try:
         ranks, cpu = int(gang.get("min", 1)), str(resources.get("cpu", 1))
         if str(gang.get("elastic")).lower() in ("true", "yes", "on"):
@@ -136,7 +136,7 @@ class Job:
     workers: The only workers that get the job and its secrets: ``["w1", "w2"]`` or ``"w1,w2"``. None: all.
     fields: Any other field of the job file, for example ``env={"A": "b"}``, ``max_runtime="2h"``,
         ``prefer="cheap"``, ``near="lab"``, ``after=[other.id]``, ``constraints={"gpu_models": ["A100"]}``,
-        ``array=range(100)``, ``processes="gpu"`` or ``restart={"attempts": 0}``.
+        ``array=range(100)``, ``processes="gpu"``, ``diloco=True`` or ``restart={"attempts": 0}``.
     """
 
     _program: Path | None = None  # the program, or the name of the module
@@ -231,6 +231,8 @@ class Job:
         return job
 
     def _prefer_torchrun(self) -> None:
+        if self.fields.get("diloco"):
+            return
         if not self.fields.get("processes"):  # they get the variables of torchrun in another way
             self.fields.setdefault("launch", "torchrun")
         elif any(str(self.fields["gang"].get(bound, 1)) not in ("0", "1") for bound in ("min", "max")):

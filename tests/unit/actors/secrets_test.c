@@ -294,6 +294,12 @@ static void test_only_elastic_jobs_wait_for_all_masters (void **state)
     expect_text (call_api (gateway, "submitJob", &job_spec_record, &spec)->text,
                  "jobs with setup_timeout need this release on all masters, and m2");
     harness_destroy (&gateway);
+    gateway = start_gateway (&root);
+    spec.diloco = true;
+    answer_probe (gateway, CLUSTER_VERSION_0_3);
+    expect_text (call_api (gateway, "submitJob", &job_spec_record, &spec)->text,
+                 "jobs with diloco need this release on all masters, and m2");
+    harness_destroy (&gateway);
 }
 
 static void test_waits_for_all_masters (void **state)

@@ -169,7 +169,9 @@ class Operations:
                    after_failure: Sequence[str] | None = None, array: str | None = None,
                    preemptible: bool | None = None, setup_timeout: int | str | None = None,
                    processes: str | None = None, max_gpus: int | None = None,
-                   image: str | None = None, hang_timeout: int | str | None = None) -> JobInfo:
+                   image: str | None = None, hang_timeout: int | str | None = None,
+                   diloco: bool | None = None,
+                   diloco_options: Mapping[str, Any] | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -229,6 +231,10 @@ class Operations:
             REGISTRY_LOGIN has USER:PASSWORD for its registry.
         hang_timeout: A rank is restarted if it does nothing for so long while the others wait for
             it; 0: never. (ms)
+        diloco: true: the Trainer of Hugging Face or Lightning that the command makes trains one
+            model on all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer
+            joins.
+        diloco_options: With diloco: the arguments of nexus.torch.diloco.
         """
         return self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command, env=env,
                           workdir=workdir, resources=resources, gang=gang, priority=priority,
@@ -240,7 +246,7 @@ class Operations:
                           after=after, after_any=after_any, after_failure=after_failure,
                           array=array, preemptible=preemptible, setup_timeout=setup_timeout,
                           processes=processes, max_gpus=max_gpus, image=image,
-                          hang_timeout=hang_timeout)
+                          hang_timeout=hang_timeout, diloco=diloco, diloco_options=diloco_options)
 
     def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                   cursor: str | None = None, phase: str | None = None, reverse: bool | None = None,
@@ -283,7 +289,9 @@ class Operations:
                  after_failure: Sequence[str] | None = None, array: str | None = None,
                  preemptible: bool | None = None, setup_timeout: int | str | None = None,
                  processes: str | None = None, max_gpus: int | None = None,
-                 image: str | None = None, hang_timeout: int | str | None = None) -> JobPlan:
+                 image: str | None = None, hang_timeout: int | str | None = None,
+                 diloco: bool | None = None,
+                 diloco_options: Mapping[str, Any] | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -345,6 +353,10 @@ class Operations:
             REGISTRY_LOGIN has USER:PASSWORD for its registry.
         hang_timeout: A rank is restarted if it does nothing for so long while the others wait for
             it; 0: never. (ms)
+        diloco: true: the Trainer of Hugging Face or Lightning that the command makes trains one
+            model on all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer
+            joins.
+        diloco_options: With diloco: the arguments of nexus.torch.diloco.
         """
         return self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                           command=command, env=env, workdir=workdir, resources=resources, gang=gang,
@@ -356,7 +368,8 @@ class Operations:
                           constraints=constraints, after=after, after_any=after_any,
                           after_failure=after_failure, array=array, preemptible=preemptible,
                           setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus,
-                          image=image, hang_timeout=hang_timeout)
+                          image=image, hang_timeout=hang_timeout, diloco=diloco,
+                          diloco_options=diloco_options)
 
     def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                 wait: int | str | None = None) -> JobDetail:
@@ -1159,8 +1172,9 @@ class AsyncOperations:
                          after_failure: Sequence[str] | None = None, array: str | None = None,
                          preemptible: bool | None = None, setup_timeout: int | str | None = None,
                          processes: str | None = None, max_gpus: int | None = None,
-                         image: str | None = None,
-                         hang_timeout: int | str | None = None) -> JobInfo:
+                         image: str | None = None, hang_timeout: int | str | None = None,
+                         diloco: bool | None = None,
+                         diloco_options: Mapping[str, Any] | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -1220,6 +1234,10 @@ class AsyncOperations:
             REGISTRY_LOGIN has USER:PASSWORD for its registry.
         hang_timeout: A rank is restarted if it does nothing for so long while the others wait for
             it; 0: never. (ms)
+        diloco: true: the Trainer of Hugging Face or Lightning that the command makes trains one
+            model on all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer
+            joins.
+        diloco_options: With diloco: the arguments of nexus.torch.diloco.
         """
         return await self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command,
                                 env=env, workdir=workdir, resources=resources, gang=gang,
@@ -1232,7 +1250,8 @@ class AsyncOperations:
                                 constraints=constraints, after=after, after_any=after_any,
                                 after_failure=after_failure, array=array, preemptible=preemptible,
                                 setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus,
-                                image=image, hang_timeout=hang_timeout)
+                                image=image, hang_timeout=hang_timeout, diloco=diloco,
+                                diloco_options=diloco_options)
 
     async def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                         cursor: str | None = None, phase: str | None = None,
@@ -1278,7 +1297,9 @@ class AsyncOperations:
                        after_failure: Sequence[str] | None = None, array: str | None = None,
                        preemptible: bool | None = None, setup_timeout: int | str | None = None,
                        processes: str | None = None, max_gpus: int | None = None,
-                       image: str | None = None, hang_timeout: int | str | None = None) -> JobPlan:
+                       image: str | None = None, hang_timeout: int | str | None = None,
+                       diloco: bool | None = None,
+                       diloco_options: Mapping[str, Any] | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -1340,6 +1361,10 @@ class AsyncOperations:
             REGISTRY_LOGIN has USER:PASSWORD for its registry.
         hang_timeout: A rank is restarted if it does nothing for so long while the others wait for
             it; 0: never. (ms)
+        diloco: true: the Trainer of Hugging Face or Lightning that the command makes trains one
+            model on all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer
+            joins.
+        diloco_options: With diloco: the arguments of nexus.torch.diloco.
         """
         return await self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                                 command=command, env=env, workdir=workdir, resources=resources,
@@ -1352,7 +1377,8 @@ class AsyncOperations:
                                 constraints=constraints, after=after, after_any=after_any,
                                 after_failure=after_failure, array=array, preemptible=preemptible,
                                 setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus,
-                                image=image, hang_timeout=hang_timeout)
+                                image=image, hang_timeout=hang_timeout, diloco=diloco,
+                                diloco_options=diloco_options)
 
     async def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                       wait: int | str | None = None) -> JobDetail:

@@ -1,16 +1,23 @@
-"""Lets each Python process of a rank answer ``nexus job stack``.
+"""Lets each Python process of a rank answer ``nexus job stack``, and tells ``nexus._tools`` when it imports a trainer.
 
 The worker puts this folder first in PYTHONPATH. faulthandler writes the stacks from a signal handler in C, so it needs
-no GIL. actors/executor/stacks/faulthandler.h is the other side. Any Python 3 may run this, and it must not change what
-the program does.
+no GIL. actors/executor/stacks/faulthandler.h is the other side. Any Python 3 may run this. Unless the job has
+``diloco``, it must not change what the program does.
 """
 
 import os
 import sys
 
+TYPE_CHECKING = False  # the module typing takes milliseconds
+if TYPE_CHECKING:
+    from typing import Any
+
 _SIGNAL = 61
 _ENDING = ".nexus-stack"
 _open = []  # type: list[tuple[int, os.stat_result]]
+_TRAINERS = {"transformers.trainer", "lightning.pytorch.trainer.trainer", "pytorch_lightning.trainer.trainer"}
+_HAS_DILOCO = "NEXUS_DILOCO" in os.environ
+_MAY_LAUNCH = not (_HAS_DILOCO and "NEXUS_PROCESSES" in os.environ)
 
 
 def _make_file() -> int:
@@ -36,9 +43,52 @@ def _register() -> None:
         return
 
 
+def _call_tools(name: str, *arguments: object) -> None:
+    try:
+        getattr(__import__("nexus._tools")._tools, name)(*arguments)
+    except Exception:  # the package may not run on this Python
+        if _HAS_DILOCO:
+            raise
+
+
+class _Finder:
+    """Finds no module itself."""
+
+    def find_spec(self, name: str, *_: object) -> "Any":
+        if name == "torch.distributed.run" and not _MAY_LAUNCH:
+            _call_tools("refuse_launcher")
+        if name not in _TRAINERS:
+            return None
+        _TRAINERS.remove(name)  # so that the other finders are asked
+        try:
+            spec = __import__("importlib.util").util.find_spec(name)
+        finally:
+            _TRAINERS.add(name)
+        if spec and hasattr(spec.loader, "exec_module"):
+            execute = spec.loader.exec_module
+
+            def execute_and_watch(module: "Any") -> None:
+                execute(module)
+                if module.__name__ == name:  # the loader of an archive serves all its modules
+                    _call_tools("watch_trainer", module)
+
+            spec.loader.exec_module = execute_and_watch
+        return spec
+
+
+def _explain_end() -> None:
+    text = str(getattr(sys, "last_value", "")).lower()
+    if "address already in use" in text and os.environ.get("MASTER_PORT", "no port") in text:
+        _call_tools("explain_taken_port")
+
+
 _register()
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_register)
+if _HAS_DILOCO or os.environ.get("NEXUS_WORLD_SIZE", "1") != "1":
+    sys.meta_path.insert(0, _Finder())
+if "MASTER_PORT" in os.environ and not _HAS_DILOCO:
+    __import__("atexit").register(_explain_end)
 
 if __name__ == "sitecustomize":
     sys.modules["nexus._startup.sitecustomize"] = sys.modules.pop(__name__)  # so that nexus does not run it again

@@ -13,7 +13,7 @@ from typing import Any, cast
 import torch
 import torch.distributed
 
-from nexus import _durable_file
+from nexus import _durable_file, _tools
 from nexus.errors import Invalid
 from nexus.group import CODECS, Group, choose, in_job, join
 from nexus.torch.core import ending, same_model, shards, versions
@@ -88,6 +88,7 @@ def join_once() -> Group:
     """Joins the job for the one run of this process."""
     if _joined:
         raise Invalid("diloco was called before: pass models and optimizers that train together as lists")
+    _tools.note_join()
     show_log()
     ending.show_errors()
     if replica.size > 1:
