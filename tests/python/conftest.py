@@ -19,7 +19,8 @@ BUILD = Path(os.environ.get("NEXUS_BUILD", "build/dev")).absolute()
 NEXUS = BUILD / "nexus"
 ENDED = ("succeeded", "failed", "cancelled", "timed_out")
 # A short rank spends 40 % of its time in the garbage collector, while it imports PyTorch and while it ends.
-QUICK_START = "import atexit, gc; gc.set_threshold(100_000); atexit.register(gc.freeze)"
+# Triton, which is only for GPUs, would print the frozen objects as leaks.
+QUICK_START = "import atexit, gc, sys; gc.set_threshold(100_000); atexit.register(gc.freeze); sys.modules['triton'] = None"
 
 
 def pytest_configure(config: pytest.Config) -> None:

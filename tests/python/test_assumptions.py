@@ -494,4 +494,4 @@ def compare_loaders():
 def test_data_that_a_script_has_divided_is_not_divided_again(cluster):
     printed = "".join(cluster.run(compare_loaders))
     seen = [int(word) for line in printed.splitlines() if line.startswith("samples") for word in line.split()[1:]]
-    assert sorted(seen) == list(range(256))
+    assert sorted(seen) == list(range(256)), printed

@@ -74,8 +74,8 @@ def trainer():
                 print("at step 7")
                 time.sleep(1000)
 
-    # With several ranks on CPUs, Trainer loads its optimizer to "cpu:0", which torch.load does not know.
-    torch.serialization.register_package(0, lambda _: None, lambda data, place: data if place == "cpu:0" else None)
+    if sys.modules["transformers"].__version__.startswith("5.17."):  # the advice of docs/use/torchrun.md
+        torch.serialization.register_package(0, lambda _: None, lambda data, place: data if place == "cpu:0" else None)
     arguments = TrainingArguments(FOLDER, max_steps=9, save_steps=2, save_total_limit=2, use_cpu=True,
                                   report_to=[], disable_tqdm=True, ddp_backend="gloo")
     if attempt():
