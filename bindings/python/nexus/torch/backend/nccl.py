@@ -86,7 +86,9 @@ class Nccl:
     def set_timeout(self, seconds: float | None) -> None:
         """None: as ``NEXUS_TIMEOUT`` says."""
         self._timeout = timedelta(seconds=min(seconds or float(os.environ["NEXUS_TIMEOUT"] or 300), _SECONDS_MAX))
-        if self._group:
+        if hasattr(self._group, "set_timeout"):
+            self._group.set_timeout(self._timeout)
+        elif self._group:  # an older torch
             self._group._get_backend(self._device)._set_default_timeout(self._timeout)
 
     def takes(self, tensors: list[torch.Tensor], op: str | None) -> bool:
