@@ -4,12 +4,13 @@
 # The quick tier has these tests, except the slow ones.
 set (quick "(unit|simulation|fuzz)\\..*" quick.lint python.killed_rank
      "topology\\.(api|autoscale|communicators|enrol|failover|files|grpc|jobs|log_end|package|net_two_homes)_test"
-     "python\\.test_(client|durable_file|fragments|group_checkpoint|interface|merge|needs|package|plugin|recipe|twins)")
+     "python\\.test_(client|durable_file|fragments|group_checkpoint|interface|merge|needs|package|plugin|private_interfaces|recipe|twins)")
 set (killed_rank "test_diloco_failures.py::test_killed_ranks_return_with_the_same_bits[3]")
 
 # These need the processor for long. They start first, in this order, so that no core is idle at the end.
 set (slow "nightly\\.(seeds|install_pip|install_debian|old_libraries|net_portable|portable_image|dependencies|three_sites|total_loss|preemption|gigabytes)_test"
-     "nightly\\.(torch2|python)\\..*" "(nightly\\.)?lint" "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_trainer.*"
+     "nightly\\.(torch2|python|conda|newest)\\..*" "(conda|newest)\\..*" "(nightly\\.)?lint"
+     "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_trainer.*"
      "(torch2|python)\\.test_(diloco.*|ddp.*|elastic|torch_distributed|checkpoints|compile)"
      "topology\\.(training|images|embed|same_bits|relays|nccl|net_site_views|all_keys|snapshot|stored_releases|released_programs|upgrade)_test"
      "simulation\\.(election|masters|control|admission|breaks)_test" "unit\\.(raft_log_faults|cuda_codec)_test"
@@ -26,7 +27,17 @@ set (alone "topology\\.(codec_auto|uplink)_test")
 
 # Python files that also run on PyTorch 1.13 in the full tier. They use the parts of PyTorch that differ: process groups,
 # the hooks of optimizers and of autograd, the insides of loaders, and the loading of states.
-set (depend_on_torch_version test_data_order test_fragments test_group_checkpoint test_package test_torch_distributed)
+set (depend_on_torch_version test_data_order test_fragments test_group_checkpoint test_package test_private_interfaces
+     test_torch_distributed)
+
+# These are about the stand-in for a GPU. It needs a PyTorch without CUDA, so they run only on that of conda-forge. Other
+# files may use it in their nightly tests.
+set (need_standin test_ddp_device test_device test_torch_nccl)
+
+# The nightly tier repeats these on the oldest PyTorch 2 and Transformers that the manual names, and on the newest ones.
+string (JOIN | on_conda assumptions checkpoints compile data_order ddp diloco elastic explicit private_interfaces
+        process_group torch_distributed trainers trainer_elastic)
+string (JOIN | on_newest ${on_conda} replicas tests_of_pytorch trainer_programs trainer_replicas trainer_tools)
 
 # ThreadSanitizer runs the unit tests, and the topologies that reach the threads of the command and of ranks. It leaves
 # out those that are slow there and run no threads of Nexus.
@@ -87,7 +98,7 @@ function (nexus_assign_tiers)
         math (EXPR cost "${cost} - 1")
     endforeach ()
     nexus_set_for_tests (${long} COST 1000000)
-    nexus_set_for_tests ("(nightly\\.)?(lint|torch2\\..*)|.*\\.torchrun_test" PROCESSORS 5)
+    nexus_set_for_tests ("(nightly\\.)?(lint|(torch2|conda|newest)\\..*)|.*\\.torchrun_test" PROCESSORS 5)
     if (NEXUS_FUZZ) # a target searches for a fixed time
         nexus_set_for_tests (".*_fuzz" PROCESSORS 6)
     elseif (NEXUS_SANITIZE)

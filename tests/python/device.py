@@ -47,9 +47,11 @@ class DeviceCluster(Cluster):
 
 
 @pytest.fixture(scope="session")
-def standin_path() -> Path:
+def standin_path(pytestconfig: pytest.Config) -> Path:
     builder = runpy.run_path(str(FOLDER / "build_standin.py"))
     if obstacle := builder["find_obstacle"]():
+        if os.environ.get("CI") == "true" and pytestconfig.option.markexpr == "not nightly":
+            pytest.fail(f"{obstacle}: mark the test as nightly, or add its file to need_standin in tests/tiers.cmake")
         pytest.skip(f"the stand-in for a GPU cannot work: {obstacle}")
     path: Path = builder["build"]()
     os.environ["STANDIN_CACHE"] = str(path.parent)

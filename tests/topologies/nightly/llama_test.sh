@@ -36,14 +36,14 @@ has_ended() { sleep 1; admin job show "$job" | grep -qE '^Phase *(succeeded|fail
 job=$(admin job submit "$example/train.py" --ranks 2:16 --cpu 1 --processes 2 --outputs model -- --width 32 --layers 2 --steps 1200)
 train processors 2.8 # 5.6 without training
 
-doubles=$root/tests/doubles/torch
+python=${CONDA_TORCH_PYTHON:-$python} doubles=$root/tests/doubles/torch
 export STANDIN_CACHE=${STANDIN_CACHE:-$work}
 PYTHONPATH=$doubles "$python" -c 'import sys, build_standin as b; sys.exit(b.find_obstacle() or b.build() and 0)' ||
     { echo "SKIPPED: the stand-in for a GPU cannot work"; exit 77; }
 cp "$example/train.py" "$work/"
 {
     grep -v '^command:' "$example/job.yaml"
-    echo "command: [python3, -c, 'import standin, train', --width, '16', --layers, '1', --batch, '2', --steps, '150']"
+    echo "command: ['$python', -c, 'import standin, train', --width, '16', --layers, '1', --batch, '2', --steps, '150']"
     # shellcheck disable=SC2154  # the library of the topologies sets it
     echo "env: {PYTHONPATH: '$doubles', LD_LIBRARY_PATH: '$build/tests/doubles', STANDIN_CACHE: '$STANDIN_CACHE'}"
 } >"$work/job.yaml"
