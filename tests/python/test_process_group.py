@@ -23,6 +23,7 @@ def with_an_old_worker() -> None:
     release: it gives the answer of libnexus to a new communicator."""
     import nexus.torch  # noqa: F401
     from nexus import _library
+    from nexus.torch.core import versions
 
     def refuse(name: str, *arguments: Any) -> Any:
         if name == "nexus_comm_new":
@@ -30,6 +31,7 @@ def with_an_old_worker() -> None:
         return call(name, *arguments)
 
     call, _library.call = _library.call, refuse
+    versions.NEWEST_TESTED = (1, 0)
     dist.init_process_group("nexus")
     rank, world = dist.get_rank(), dist.get_world_size()
     assert world == WORLD and dist.get_backend() == "nexus"
@@ -94,7 +96,9 @@ def with_an_old_worker() -> None:
 
 
 def test_collectives_with_an_old_worker(cluster: Cluster) -> None:
-    assert all("done" in printed for printed in cluster.run(with_an_old_worker, ranks=WORLD))
+    logs = cluster.run(with_an_old_worker, ranks=WORLD)
+    assert all("done" in printed for printed in logs)
+    assert [printed.count("is newer than 1.0") for printed in logs] == [1, 0, 0]
 
 
 def restart_together() -> None:

@@ -2,6 +2,7 @@
 
 import array
 import os
+import re
 from datetime import timedelta
 from pathlib import Path
 from unittest import mock
@@ -167,6 +168,16 @@ def check_split_group():
         assert x.eq(5).all()
     dist.destroy_process_group()
     dist.init_process_group("nexus", timeout=timedelta(seconds=120))
+
+
+def check_no_operation_of_torch_is_missing():
+    """One that a new version adds would end in the C++ code, which has no backend for it."""
+    group = dist.new_group(timeout=timedelta(seconds=77))
+    operations = {name for name in vars(dist.ProcessGroup)
+                  if re.search("gather|scatter|reduce|broadcast|all_?to_?all|barrier|send|recv", name)}
+    assert len(operations) > 15 and not operations - set(vars(type(group)))
+    if hasattr(dist, "get_backend_impl") and torch.__version__ >= "2.14":  # pipelines read it for their own groups
+        assert dist.get_backend_impl(group).options._timeout.total_seconds() == 77
 
 
 def check_work():
