@@ -26,10 +26,13 @@ if "DIARY" in os.environ and "NEXUS_RANK" in os.environ:
 
     folder, steps, note_join = pathlib.Path(os.environ["DIARY"]), 0, _tools.note_join
 
-    def meet():  # or a quick rank of an elastic job trains all
-        (folder / ("met " + os.environ["NEXUS_RANK"])).touch()
-        while len(list(folder.glob("met *"))) < 2:
+    def wait_for_both(event):  # or a quick rank of an elastic job trains all
+        while len(list(folder.glob(event + " *"))) < 2:
             time.sleep(0.05)
+
+    def meet():
+        (folder / ("met " + os.environ["NEXUS_RANK"])).touch()
+        wait_for_both("met")
         note_join()
 
     def count(optimizer, *_):
@@ -39,9 +42,12 @@ if "DIARY" in os.environ and "NEXUS_RANK" in os.environ:
         total = sum(float(one.detach().abs().sum()) for group in optimizer.param_groups for one in group["params"])
         with (folder / ("steps " + place)).open("a") as diary:
             print(total, file=diary)
-        if steps == 10 and place == os.environ["DIES"]:
-            os.kill(os.getpid(), signal.SIGKILL)
-        time.sleep(0.02)
+        if steps == 10:
+            (folder / ("has trained " + place[0])).touch()
+            if place == os.environ["DIES"]:
+                os.kill(os.getpid(), signal.SIGKILL)
+        if steps == 14:
+            wait_for_both("has trained")
 
     _tools.note_join = meet
     register_optimizer_step_post_hook(count)
@@ -194,6 +200,7 @@ def nightly(name, *values):
     pytest.param(TRL, "2", [], "", id="trl"),
     nightly("trl-elastic-killed", TRL, "1:2", [], "1 0 0"),
     nightly("trl-torchrun-killed", TRL, "2", ["--nproc_per_node", "2"], "0 1 0"),
+    nightly("trl-accelerate-elastic", TRL, "1:2", ["--multi_gpu", "--num_processes", "2"], ""),
     nightly("lightning-killed", FIT, "2", [], "0 0 0"),
     nightly("lightning-devices-elastic", FIT, "1:2", ["--trainer.devices=2"], ""),
     nightly("llamafactory-killed", FACTORY, "2", [], "1 0 0"),
@@ -255,12 +262,11 @@ trainer.fit(main.Model())
 
 @pytest.mark.nightly
 @pytest.mark.parametrize(("options", "settings", "line", "error"), [
-    ([], "", "import nexus.torch; nexus.torch.diloco(trainer)", ""),
     (["--processes", "2"], "devices=2", "", ""),
     ([], "", "main.lightning.pytorch.tuner.Tuner(trainer).lr_find(main.Model(), num_training=20, update_attr=False)", ""),
     ([], "", "trainer.fit(main.Model())", "trains a second time"),
     ([], "devices=2, strategy='ddp_spawn'", "", "use the strategy ddp")],
-    ids=["calls-diloco", "processes", "tuner", "twice", "spawn"])
+    ids=["processes", "tuner", "twice", "spawn"])
 def test_scripts_in_a_shell_that_ignores_their_end(cluster, project, options, settings, line, error):
     job = submit(cluster, project, "--diloco", *options, "--files", "main.py", "--", "sh", "-c", 'python3 -c "$0"; true',
                  SCRIPT % (settings, line), **make_environment(project, FIT))
@@ -268,6 +274,15 @@ def test_scripts_in_a_shell_that_ignores_their_end(cluster, project, options, se
         expect_failure(cluster, job, error)
     else:
         assert cluster.wait(job) == "succeeded", cluster.nexus("job", "logs", job)
+
+
+@pytest.mark.nightly
+def test_a_script_with_the_two_lines_runs_under_torchrun(cluster, project):
+    script = SCRIPT % ("devices=2", "import nexus.torch; print('processes', nexus.torch.diloco(trainer).processes)")
+    job = submit(cluster, project, "--diloco", "--diloco-option", "every=3", "--files", "main.py", "--", "torchrun",
+                 "--nproc_per_node", "2", "--no-python", "python3", "-c", script, **make_environment(project, FIT))
+    assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
+    assert "processes 2" in cluster.logs(job, 0) and "diloco_options have no effect" in cluster.logs(job, 0)
 
 
 @pytest.mark.parametrize(("program", "text", "runs"), [

@@ -87,6 +87,8 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_register)
 if _HAS_DILOCO or os.environ.get("NEXUS_WORLD_SIZE", "1") != "1":
     sys.meta_path.insert(0, _Finder())
+if _HAS_DILOCO and _MAY_LAUNCH and "TORCHELASTIC_RUN_ID" in os.environ:  # the processes of a torchrun are one replica
+    os.environ.update(NEXUS_PROCESS=os.environ.get("RANK", "0"), NEXUS_PROCESSES=os.environ.get("WORLD_SIZE", "1"))
 if "MASTER_PORT" in os.environ and not _HAS_DILOCO:
     __import__("atexit").register(_explain_end)
 
