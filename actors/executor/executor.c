@@ -9,6 +9,7 @@
 #include "actors/protocol/bundle.h"
 #include "actors/executor/signal_name.h"
 #include "actors/protocol/kept.h"
+#include "actors/protocol/preparation.h"
 #include "actors/protocol/restart.h"
 #include "actors/protocol/task_memory.h"
 #include "runtime/array.h"
@@ -33,6 +34,7 @@ enum {
     COPY_TIMEOUT_MS = FILES_TIMEOUT_MS,
     LAST_COPY_TIMEOUT_MS = 600000,   /* other ranks wait for it */
     CLOSING_COPY_TIMEOUT_MS = 30000, /* the worker waits for it, and the masters may be gone */
+    SILENT_MINUTES = 60,             /* see take_setup_limit */
     COPY_PERIOD_MS = 3000,           /* between two looks for a new checkpoint */
     ANNOUNCE_MS = 300                /* before the first one: see bundle_pack.announce */
 };
@@ -1153,6 +1155,23 @@ static void executor_receive (void *state, context_t *ctx, const message_t *mess
     pursue_all (self, ctx);
 }
 
+/*  A job that has not chosen a limit keeps a set-up that has printed anything in the last hour. */
+static void take_setup_limit (executor_t *self, context_t *ctx)
+{
+    for (size_t i = 0; i < self->runs.count; i++) {
+        run_t *run = self->runs.items[i];
+        if (!is_overdue (ctx, run) || run->stopping || !run->order ||
+            job_has_own_setup_timeout (&run->order->spec))
+            continue;
+        const char *silence = strstr (run->state.reason, SETUP_SILENCE);
+        if (!silence || strtoul (silence + strlen (SETUP_SILENCE), NULL, 10) < SILENT_MINUTES) {
+            run->setup_due_ns = context_now (ctx) + MS_TO_NS (60000);
+            set_setup_timer (ctx, run);
+        }
+    }
+    pursue_all (self, ctx);
+}
+
 static void executor_timer (void *state, context_t *ctx, uint64_t timer, uint64_t id)
 {
     executor_t *self = state;
@@ -1160,8 +1179,8 @@ static void executor_timer (void *state, context_t *ctx, uint64_t timer, uint64_
     run_t *run = self->paused ? NULL : find_run (self, number < 0 ? -number : number);
     if (timer == self->peaks_timer)
         report_grown_peaks (self);
-    else if (!number) /* a set-up has reached its time limit */
-        pursue_all (self, ctx);
+    else if (!number)
+        take_setup_limit (self, ctx);
     else if (number < 0) {
         if (run && !run->stopping) {
             run->copy_ns = context_now (ctx);

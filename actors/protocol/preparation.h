@@ -24,6 +24,8 @@
 #define SETUP_SAYS_COMPLETE "the set-up is complete"
 
 #define SETUP_PHASE_FOLLOWS "waits for the same set-up of another rank"
+/*  Follows the phase, with "N s" below a minute, and then "N min". */
+#define SETUP_SILENCE "; no output for "
 
 /*  Returns the first rank that is preparing, or NULL. */
 const task_t *preparation_find (const task_t *tasks, size_t count);

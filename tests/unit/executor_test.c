@@ -1014,13 +1014,22 @@ static void test_a_failed_set_up_is_the_fault_of_the_job_or_of_the_worker (void 
     }
 }
 
+static void tell_phase (int64_t id, const char *text)
+{
+    harness_deliver (harness, NULL, &preparation_phase_record,
+                     &(preparation_phase_t){.id = id, .text = text});
+}
+
 static void test_a_set_up_ends_at_its_time_limit (void **state)
 {
     (void)state;
     assert_false (job_has_own_setup_timeout (&start_preparer (1)->spec));
-    harness_advance (harness, 24 * 3600000 - 1);
+    harness_advance (harness, 25 * 3600000); /* it still prints */
+    tell_phase (1, "installs; no output for 59 min");
+    harness_advance (harness, 60000);
     assert_int_equal (harness_count (harness, &process_signal_record), 0);
-    harness_advance (harness, 1);
+    tell_phase (1, "installs; no output for 60 min");
+    harness_advance (harness, 60000);
     expect_signal (1, "TERM");
     harness_advance (harness, 2000);
     expect_signal (1, "KILL");
@@ -1063,6 +1072,7 @@ static void test_a_set_up_keeps_its_time_limit_through_restarts (void **state)
     harness_destroy (&harness);
     harness = harness_new (&executor_behaviour, adoption, NULL, NULL);
     start_preparer (1);
+    tell_phase (1, "installs; no output for 60 min");
     harness_advance (harness, 20 * 3600000);
     adoption = restart_worker (adoption, 3600000);
     harness_advance (harness, 3 * 3600000 - 1);
@@ -1076,6 +1086,7 @@ static void test_a_set_up_keeps_its_time_limit_through_restarts (void **state)
     assert_non_null (strstr (expect_state (3, 1, TASK_FAILED).reason, "setup_timeout"));
 
     start_preparer (2);
+    tell_phase (2, "installs; no output for 60 min");
     adoption = restart_worker (adoption, 25 * 3600000); /* the limit passes during the restart */
     expect_signal (2, "TERM");
     harness_destroy (&harness);

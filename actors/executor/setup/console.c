@@ -46,7 +46,7 @@ static void note_silence (console_t *self)
     if (silent_s == self->silent_s)
         return;
     self->silent_s = silent_s;
-    snprintf (text, sizeof (text), "%s; no output for %" PRId64 " %s", self->phase,
+    snprintf (text, sizeof (text), "%s" SETUP_SILENCE "%" PRId64 " %s", self->phase,
               silent_s < 60 ? silent_s : silent_s / 60, silent_s < 60 ? "s" : "min");
     report_send (REPORT_PHASE, silent_s ? text : self->phase, -1);
 }
