@@ -44,7 +44,12 @@ void standstills_report (standstills_t *self, const standstill_facts_t *facts, i
         return;
     task->standstill.waits =
         is_blocked && NS_TO_MS (now_ns - progress.since_ns) >= hang_notice_ms (limit_ms) / 2;
-    if (is_blocked || task->sends_files || has_busy_gpu (facts->usage, order))
+    if (is_blocked)
+        return;
+    task->standstill.work = task->sends_files                    ? "sends files to the masters"
+                            : has_busy_gpu (facts->usage, order) ? "computes on a GPU"
+                                                                 : "";
+    if (*task->standstill.work)
         return;
     *array_add (&self->next) =
         (awaited_rank_t){.key = task->key, .limit_ms = limit_ms, .since_ns = progress.since_ns};

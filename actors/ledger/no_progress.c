@@ -5,13 +5,14 @@
 #include "actors/ledger/application.h"
 #include "actors/protocol/failures.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/hang.h"
 
 #include <inttypes.h>
 
 /*  The ranks on which the progress of a job depends. */
 typedef struct {
     size_t count, idle, blocked;
-    const task_t *awaited; /* is not blocked, and idle if any such rank is; or NULL */
+    const task_t *awaited; /* is not blocked, and best explains the wait; or NULL */
 } signs_t;
 
 const char *application_name_rank (application_t *self, const task_t *task)
@@ -19,6 +20,11 @@ const char *application_name_rank (application_t *self, const task_t *task)
     return arena_printf (&self->arena, "rank %" PRIu64 " on worker %s", task->rank,
                          task->runs.count ? task->runs.items[task->runs.count - 1].worker_name
                                           : "");
+}
+
+static int weigh (const task_t *task)
+{
+    return *standstill_get_work (&task->standstill) ? 2 : task->idle_since_ms != 0;
 }
 
 static signs_t find_signs (const task_t *tasks, size_t count)
@@ -30,8 +36,7 @@ static signs_t find_signs (const task_t *tasks, size_t count)
         signs.count++;
         signs.idle += task->idle_since_ms != 0;
         signs.blocked += task->blocked;
-        if (!task->blocked &&
-            (!signs.awaited || (task->idle_since_ms && !signs.awaited->idle_since_ms)))
+        if (!task->blocked && (!signs.awaited || weigh (task) > weigh (signs.awaited)))
             signs.awaited = task;
     }
     return signs;
@@ -39,6 +44,12 @@ static signs_t find_signs (const task_t *tasks, size_t count)
 
 static const char *advise (application_t *self, const job_t *job, const task_t *task)
 {
+    const char *work = standstill_get_work (&task->standstill);
+    if (*work)
+        return arena_printf (&self->arena,
+                             "Rank %" PRIu64 " is busy: it %s. To see where it is: nexus job stack "
+                             "%s --rank %" PRIu64,
+                             task->rank, work, job->id, task->rank);
     const bool may_fail =
         !job_restarts_together (job) && task->failures < job->spec.restart.attempts;
     return arena_printf (&self->arena,

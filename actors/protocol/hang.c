@@ -77,7 +77,13 @@ bool hang_precedes_failure (const job_t *job, const task_t *tasks, size_t count,
     return false;
 }
 
+const char *standstill_get_work (const standstill_t *self)
+{
+    return self->work ? self->work : "";
+}
+
 bool standstill_equal (const standstill_t *a, const standstill_t *b)
 {
-    return a->waits == b->waits && a->inactive == b->inactive && a->overdue == b->overdue;
+    return a->waits == b->waits && a->inactive == b->inactive && a->overdue == b->overdue &&
+           !strcmp (standstill_get_work (a), standstill_get_work (b));
 }

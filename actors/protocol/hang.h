@@ -38,6 +38,8 @@ bool hang_ends_run (const task_t *task);
 /*  Returns true if the failure of this rank must not be recorded yet: it may follow from the kill
     of another one, which is then the cause of their common restart. */
 bool hang_precedes_failure (const job_t *job, const task_t *tasks, size_t count, size_t rank);
+/*  Returns the field work, and never NULL. */
+const char *standstill_get_work (const standstill_t *self);
 bool standstill_equal (const standstill_t *a, const standstill_t *b);
 
 /* clang-format off */

@@ -296,7 +296,8 @@ RECORD_DECLARE (checkpoint_copy, CHECKPOINT_COPY)
     F (BOOL, inactive, _, .since = 3, .doc = "It is in no call, and has done nothing for some time while other ranks wait.") \
     F (BOOL, overdue, _, .since = 3, .doc = "With inactive: for hang_timeout.") \
     F (STRING, place, _, .since = 3, .max = 140, .doc = "With inactive: its innermost frames, on one line.") \
-    F (STRING, stack, _, .since = 3, .max = 1500, .doc = "With inactive: the main threads of its processes. Only the job's owner and admins see it.")
+    F (STRING, stack, _, .since = 3, .max = 1500, .doc = "With inactive: the main threads of its processes. Only the job's owner and admins see it.") \
+    F (STRING, work, _, .since = 4, .max = 40, .doc = "What it does while other ranks wait, for example: computes. Empty: nothing, or unknown.")
 RECORD_DECLARE (standstill, STANDSTILL)
 enum { STANDSTILL_PLACE_MAX = 140, STANDSTILL_STACK_MAX = 1500 };
 

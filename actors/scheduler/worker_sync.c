@@ -253,6 +253,8 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
             state.model = (model_size_t){0};
             state.standstill = (standstill_t){.place = "", .stack = ""};
         }
+        if (cluster->version < CLUSTER_VERSION_0_4)
+            state.standstill.work = "";
         const cluster_job_t *job = find_job_of (worker, state.job_id);
         if (!is_new_task_state (job, peer, &state, clock_ms))
             continue;

@@ -27,18 +27,31 @@ bool activity_needs_sample (const activity_t *self, int64_t now_ms)
     return passed_ms >= SAMPLE_MIN_MS && passed_ms >= hang_notice_ms (self->limit_ms) / 6;
 }
 
+static void note_work (activity_t *self, int64_t now_ms)
+{
+    self->worked_ms = self->computed_ms = now_ms;
+    self->stack_ms = 0;
+    self->stack = 0;
+}
+
 void activity_take_sample (activity_t *self, const activity_sample_t *sample, int64_t now_ms)
 {
     const activity_sample_t *last = &self->last;
     const int64_t passed_ms = now_ms - self->sampled_ms;
     assert (passed_ms >= 0);
-    if (sample->is_traced || sample->pids != last->pids || sample->written != last->written ||
-        llabs (sample->bytes - last->bytes) > BYTES_PER_MS * passed_ms)
-        *self = activity_begin (self->limit_ms, sample, now_ms);
-    else if ((sample->is_runnable && last->is_runnable) ||
-             sample->processor_ms - last->processor_ms >
-                 ROUNDING_MS + passed_ms * PROCESSOR_PERCENT / 100)
+    const bool transfers = llabs (sample->bytes - last->bytes) > BYTES_PER_MS * passed_ms;
+    const bool computes = (sample->is_runnable && last->is_runnable) ||
+                          sample->processor_ms - last->processor_ms >
+                              ROUNDING_MS + passed_ms * PROCESSOR_PERCENT / 100;
+    if (transfers || sample->is_traced || sample->pids != last->pids ||
+        sample->written != last->written)
+        note_work (self, now_ms);
+    if (transfers)
+        self->transfers_until_ms = now_ms + hang_notice_ms (self->limit_ms);
+    if (computes) {
         self->computed_ms = now_ms;
+        self->computes_until_ms = now_ms + hang_notice_ms (self->limit_ms);
+    }
     self->last = *sample;
     self->sampled_ms = now_ms;
 }
@@ -62,7 +75,7 @@ bool activity_needs_stack (const activity_t *self)
 void activity_take_stack (activity_t *self, uint64_t stack)
 {
     if (self->stack_ms && stack != self->stack) {
-        *self = activity_begin (self->limit_ms, &self->last, self->sampled_ms);
+        note_work (self, self->sampled_ms);
         return;
     }
     self->stack = stack;
@@ -81,8 +94,12 @@ standstill_t activity_judge (const activity_t *self)
     assert (self->worked_ms <= self->computed_ms && self->computed_ms <= self->sampled_ms);
     const int64_t rest_ms = self->stack_ms ? self->sampled_ms - self->computed_ms : -1;
     const int64_t spin_ms = self->stack ? self->sampled_ms - self->worked_ms : -1;
-    return (standstill_t){.inactive = rest_ms >= hang_notice_ms (self->limit_ms) ||
-                                      spin_ms >= find_spin_limit (self) - self->limit_ms,
-                          .overdue =
-                              rest_ms >= self->limit_ms || spin_ms >= find_spin_limit (self)};
+    const bool inactive = rest_ms >= hang_notice_ms (self->limit_ms) ||
+                          spin_ms >= find_spin_limit (self) - self->limit_ms;
+    return (standstill_t){.inactive = inactive,
+                          .overdue = rest_ms >= self->limit_ms || spin_ms >= find_spin_limit (self),
+                          .work = inactive                                      ? ""
+                                  : self->sampled_ms < self->transfers_until_ms ? "reads or writes data"
+                                  : self->sampled_ms < self->computes_until_ms  ? "computes"
+                                                                                : ""};
 }

@@ -34,6 +34,7 @@ typedef struct {
     int64_t computed_ms; /* when it did anything */
     int64_t stack_ms;    /* when stack was read; 0: not since worked_ms */
     uint64_t stack;      /* a digest; 0: it has no Python stack */
+    int64_t transfers_until_ms, computes_until_ms; /* for so long, its work has this name */
 } activity_t;
 
 activity_t activity_begin (int64_t limit_ms, const activity_sample_t *sample, int64_t now_ms);
@@ -45,5 +46,5 @@ void activity_take_stack (activity_t *self, uint64_t stack);
 /*  Does not count the bytes between these samples. */
 void activity_ignore (activity_t *self, const activity_sample_t *before,
                       const activity_sample_t *after);
-/*  Sets inactive and overdue. */
+/*  Sets inactive, overdue and work. */
 standstill_t activity_judge (const activity_t *self);

@@ -119,9 +119,9 @@ static void inspector_end_turn (void *state, context_t *ctx)
         if (rank && clock_now_ns () < until_ns)
             watch_subject (self, subject, rank);
         standstill_t verdict = activity_judge (&subject->activity);
-        verdict.place = subject->summary.place;
-        verdict.stack = subject->summary.stack;
-        if (rank && subject->activity.limit_ms && verdict.inactive)
+        verdict.place = verdict.inactive ? subject->summary.place : "";
+        verdict.stack = verdict.inactive ? subject->summary.stack : "";
+        if (rank && subject->activity.limit_ms && (verdict.inactive || *verdict.work))
             *array_add (&results) =
                 (awaited_rank_t){rank->key, rank->limit_ms, subject->since_ns, verdict};
     }

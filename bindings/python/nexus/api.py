@@ -1014,6 +1014,8 @@ class Standstill(Record):
     """With inactive: its innermost frames, on one line."""
     stack: str = ""
     """With inactive: the main threads of its processes. Only the job's owner and admins see it."""
+    work: str = ""
+    """What it does while other ranks wait, for example: computes. Empty: nothing, or unknown."""
 
 
 @dataclass

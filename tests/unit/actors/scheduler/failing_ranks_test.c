@@ -407,6 +407,11 @@ static void test_a_fixed_job_says_for_whom_its_ranks_wait (void **state)
             EXPECT_MESSAGE (job,
                             "other ranks have waited for over a minute for rank 2 on worker w3.");
             EXPECT_MESSAGE (job, "drain and undrain its worker");
+            w[2].standstill.work = "reads or writes data";
+            world_run (&world, 2);
+            EXPECT_MESSAGE (job, "Rank 2 is busy: it reads or writes data. To see");
+            assert_null (strstr (job->state.job.message, "hangs"));
+            w[2].standstill.work = "";
         }
         w[i].idle_ms = 60000;
         w[i].is_blocked = true;

@@ -67,6 +67,21 @@ static void test_only_a_rank_without_effects_hangs (void **state)
         run_story (&stories[i]);
 }
 
+static void test_work_has_a_name_while_it_lasts (void **state)
+{
+    activity_t activity = activity_begin (HANG_TIMEOUT_MS, &(activity_sample_t){0}, 1000);
+    activity_sample_t sample = {.bytes = 1 << 20, .processor_ms = 5000};
+    (void)state;
+    assert_string_equal (activity_judge (&activity).work, "");
+    activity_take_sample (&activity, &sample, 10000);
+    assert_string_equal (activity_judge (&activity).work, "reads or writes data");
+    sample.processor_ms += 60000;
+    activity_take_sample (&activity, &sample, 70000);
+    assert_string_equal (activity_judge (&activity).work, "computes");
+    activity_take_sample (&activity, &sample, 130000);
+    assert_string_equal (activity_judge (&activity).work, "");
+}
+
 static void test_both_sources_give_the_same_text (void **state)
 {
     static const char expected[] = "f (t.py:1)\nanother thread:\n  wait (threading.py:3)\n";
@@ -92,6 +107,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_only_a_rank_without_effects_hangs),
+        cmocka_unit_test (test_work_has_a_name_while_it_lasts),
         cmocka_unit_test (test_both_sources_give_the_same_text),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
