@@ -55,9 +55,9 @@ def _batch_p2p(usual: Any, keys: Any, names: list[str], peers: list[int], tags: 
 
 @functools.cache
 def register_kernels() -> Any:
-    """Before torch 2.14, the C++ kernels of two functional collectives call methods that Python cannot override. These
+    """Before torch 2.16, the C++ kernels of two functional collectives call methods that Python cannot override. These
     kernels call them from Python. Groups of other backends get the same calls as before."""
-    if TORCH_VERSION >= (2, 14) or not hasattr(_ops._c10d_functional, "all_gather_into_tensor_out"):
+    if TORCH_VERSION >= (2, 16) or not hasattr(_ops._c10d_functional, "all_gather_into_tensor_out"):
         return None
     library = _library.Library("_c10d_functional", "IMPL")
     for device in ("CPU", "CUDA"):
