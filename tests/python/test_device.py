@@ -48,7 +48,7 @@ def check_the_checksum():
     weights = torch.randn(300_000)
     there = weights.to("cuda")
     standin.waits.clear()
-    assert Tensors(frozen={"one": there}).frozen_checksum() == Tensors(frozen={"one": weights}).frozen_checksum()
+    assert Tensors(frozen={"one": there}).describe_frozen() == Tensors(frozen={"one": weights}).describe_frozen()
     assert standin.waits["bytes"] == 8
 
 

@@ -61,16 +61,21 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Store, "has_time_for_snapshot", property(lambda self: self._written % 3 == 2))
 
 
-def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _: None) -> tuple[list[float], int]:
-    """Returns the model, and the step at which this attempt has begun. With MEAN, each step adds 1 to all numbers."""
+def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _: None,
+          thaws: tuple[int, ...] = ()) -> tuple[list[float], int]:
+    """Returns the model, and the step at which this attempt has begun. With MEAN, each step adds 1 to all numbers.
+
+    thaws: for each frozen tensor, the step after which it does.
+    """
     weights, mean = torch.arange(8.0) + 100 * rank.rank, torch.zeros(1)
+    frozen = [torch.zeros(3 ** number) for number in range(len(thaws))]
     exchange = streaming.Streaming(rank, Store(rank.folder, rank.rank),  # type: ignore[arg-type]
-                                   Tensors({"weights": weights}, {"mean": mean}), wishes, "none")
+                                   Tensors({"weights": weights}, {"mean": mean}, frozen=dict(enumerate(frozen[::-1]))), wishes, "none")
     own = exchange.join(lambda: None)
     exchange.write_model()
 
     def read() -> dict[str, Any]:
-        return {**own, "weights": weights, "mean": mean, "pace": exchange.pace_state}
+        return {**own, "weights": weights, "mean": mean, "frozen": frozen, "pace": exchange.pace_state}
 
     def advance(hurry: bool, can_continue: bool) -> bool:
         ended = exchange.advance(own["since"], hurry, True)
@@ -79,12 +84,15 @@ def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _:
         return ended
 
     def begin(is_closing: bool) -> None:
-        exchange.begin(Cycle(Signs(False, 0, 0), own["since"], False, is_closing), lambda _: None)
+        level = sum(step < own["steps"] for step in thaws)
+        exchange.begin(Cycle(Signs(False, 0, 0), own["since"], False, is_closing or level > exchange.level, level=level), lambda _: None)
         own["since"] = 0
 
     if own:
         weights.copy_(own["weights"])
         mean.copy_(own["mean"])
+        for tensor, saved in zip(frozen, own["frozen"]):
+            tensor.copy_(saved)
         exchange.pace_state = own["pace"]
     else:
         own.update(steps=0, since=0, speed=0.0)
@@ -95,6 +103,8 @@ def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _:
         own.update(steps=own["steps"] + 1, since=own["since"] + 1, speed=own["speed"] / 2 + float(weights.sin().sum()))
         weights += 1 if wishes is MEAN else (weights * (rank.rank + own["speed"])).cos()
         mean += 1
+        for tensor, step in zip(frozen, thaws):
+            tensor += step < own["steps"]
         on_step(own["steps"])
         if own["since"] == exchange.every:
             begin(False)
@@ -107,16 +117,17 @@ def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _:
         advance(True, True)
     assert exchange.meet(Signs(True, 0, 0), False, lambda _: None, read)
     rank.wait()
-    return [*weights.tolist(), *mean.tolist()], first
+    return [*weights.tolist(), *mean.tolist(), *(number for tensor in frozen for number in tensor.tolist())], first
 
 
-def disturb(folder: Path, wishes: Wishes, world: int, stride: int, *faults: Fault) -> Iterator[tuple[Job, list[Any]]]:
+def disturb(folder: Path, wishes: Wishes, world: int, stride: int, *faults: Fault,
+            **options: Any) -> Iterator[tuple[Job, list[Any]]]:
     """Runs a job for each stride-th moment of the first fault. The others follow soon. NEXUS_TEST_STRIDE=1 tries all."""
-    calm = Job(folder / "calm", world, partial(train, wishes))
+    calm = Job(folder / "calm", world, partial(train, wishes, **options))
     calm.run()
     for moment in range(1, calm.turns, int(os.environ.get("NEXUS_TEST_STRIDE", stride))):
         moments = {moment + number * (1 + moment * 7 % 60): fault for number, fault in enumerate(faults)}
-        job = Job(folder / str(moment), world, partial(train, wishes), moment, partial(strike, moments))
+        job = Job(folder / str(moment), world, partial(train, wishes, **options), moment, partial(strike, moments))
         yield job, job.run()
         shutil.rmtree(job.folder)
 
@@ -185,6 +196,14 @@ def test_each_step_counts_once_in_each_fragment(tmp_path: Path, name: str) -> No
     for job, results in disturb(tmp_path, MEAN, 3, 113, *FAULTS[name]):
         for model, _ in results:
             assert model == [*range(STEPS, STEPS + 8), STEPS], job.folder
+
+
+@pytest.mark.parametrize("name", ["killed", "all killed", *FAULTS])
+def test_each_step_counts_once_in_parameters_that_thaw(tmp_path: Path, name: str) -> None:
+    faults = {**FAULTS, "killed": [kill(1), kill(0)], "all killed": [kill(0, 1, 2)]}[name]
+    for job, results in disturb(tmp_path, MEAN, 3, 97, *faults, thaws=(4, 10)):
+        for model, _ in results:
+            assert model == [*range(STEPS, STEPS + 8), STEPS, STEPS - 4, *[STEPS - 10] * 3], job.folder
 
 
 def when(cycle: int, fault: Fault) -> Callable[[Job, int], None]:

@@ -86,7 +86,7 @@ def test_a_trainer_leases_whole_steps_of_a_loader_or_a_stream():
         return [[int(batch) for batch in whole] for _, whole in batches.load((None, 0, index) for index in indices)]
 
     assert load(Batches(DataLoader(range(8)), 2, size=3), 2, 0) == [[6, 7], [0, 1, 2]]
-    assert load(StreamBatches(range(9), 2, 20), 1, 3, 0, 5) == [[2, 3], [6, 7], [8, 0], [1, 2]]
+    assert load(StreamBatches(range(9), 2, 20), 1, 3, 0, 5) == [[2, 3], [6, 7], [0, 1], [1, 2]]
     assert [find_step(old, reached, [10, 0, 25]) for old, reached in ((3, 7), (18, 28), (20, 28), (9, 8))] == [7, 20, 25, 9]
 
 

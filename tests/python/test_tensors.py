@@ -23,8 +23,8 @@ def test_the_checksum_of_frozen_weights_is_that_of_earlier_releases():
               torch.zeros(0, 2), torch.randn(5, dtype=torch.complex64), torch.rand(7) > 0.5]
     expected = sum(number * sum(one.contiguous().reshape(-1).view(torch.uint8).numpy().tobytes())
                    for number, one in enumerate(frozen, 1) if one.numel())
-    assert int(Tensors(frozen=dict(enumerate(frozen))).frozen_checksum()) == expected
-    assert int(Tensors().frozen_checksum()) == 0
+    assert Tensors(frozen=dict(enumerate(frozen))).describe_frozen()[0] == expected
+    assert Tensors().describe_frozen()[0] == 0
 
 
 def test_the_advice_for_a_refused_type_works():

@@ -23,16 +23,18 @@ class File(NamedTuple):
 
 
 def _walk() -> Iterator[File]:
+    job = os.environ.get("NEXUS_JOB_ID")
+    skipped = ".", "__", f"state-{job}", f"history-{job}", os.path.basename(os.environ.get("NEXUS_TASK_FILE", "."))
     for folder, folders, names in os.walk("."):
-        folders[:] = [name for name in folders if not name.startswith((".", "__"))]
-        for name in names:
+        folders[:] = [name for name in folders if not name.startswith(skipped)]
+        for name in (name for name in names if not name.startswith(skipped)):
             with suppress(OSError):
                 status = os.stat(path := os.path.abspath(os.path.join(folder, name)))
                 yield File(status.st_mtime, path, status.st_size)
 
 
 def list_files() -> set[File]:
-    """Returns those of the working directory."""
+    """Returns those of the working directory, without hidden ones and those of Nexus."""
     return set(islice(_walk(), _FILES_MAX))
 
 

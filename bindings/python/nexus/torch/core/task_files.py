@@ -9,5 +9,5 @@ from nexus.group import Group
 
 
 def task_path(group: Group, name: str) -> Path:
-    """Returns a path beside the task file, outside the script's working directory."""
+    """Returns a path beside the task file."""
     return Path(os.environ["NEXUS_TASK_FILE"]).with_name(f"{name}-{group.job}")

@@ -41,6 +41,8 @@ class StopSignal:
         if not callable(self._former):
             if os.getpid() != self._process:
                 self._die()
+            elif replica.process:  # it only serves its leader now, and the end of that must not look like a fault
+                os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
             elif not self._has_work():
                 self.obey()
         elif not self._is_handling:  # the script's handler may call the one before it

@@ -103,14 +103,19 @@ class Joining:
             return False
         if trail.last != notes.first.cycle and (trail.last + 1 != notes.first.cycle or self._rank in notes.lost):
             return False
-        if notes.first.level and len(self._store.read_result(trail.last)["base"]) != len(self._base.fragments.base):
-            return False  # frozen parameters have joined since
+        if notes.first.level and not self._fits(self._store.read_result(trail.last)["base"], notes):
+            return False
         if trail.seconds > patience_s() and not notes.is_end:
             log.warning("rank %d would need %d s to repeat the steps since its snapshot, and the others would not wait "
                         "that long: it asks for the state of another rank. A higher NEXUS_TIMEOUT prevents that",
                         self._rank, trail.seconds)
             return False
         return True
+
+    def _fits(self, last: torch.Tensor, notes: Notes) -> bool:
+        """Frozen parameters may have joined since the last result. In that cycle, reading also creates lost fragments."""
+        base = self._base.fragments.base
+        return torch.equal(last, base) if notes.first.grows else len(last) == len(base)
 
     # ---- lost among others -------------------------------------------------------------------------------
 
@@ -121,6 +126,8 @@ class Joining:
         if notes.training:
             Window(self._base, self._rank, 0, self._codec, notes, lambda _: None, merged, is_lost=True).advance(0, True, False)
         self._base.version = notes.first.version + bool(notes.training)
+        if notes.leader == self._rank:  # lost ranks wait for the state of its earlier attempt
+            handover.send(None, self._rank, notes.lost, notes.first.cycle)
 
     def _get_state(self, notes: Notes) -> bool:
         if not self._has_base or notes.first.grows:

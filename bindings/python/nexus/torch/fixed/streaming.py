@@ -164,7 +164,6 @@ class Streaming:
         notes = self._board.say(note._replace(seed=self.seed | level << SEED_BITS | GROWS, is_set=True, version=0,
                                               generation=self._base.name_growth(level)))
         _check(notes, check)
-        self._checkpoint.wait()
         if not self._base.read(notes):
             raise Corrupt(f"rank {self._group.rank} cannot give the thawed parameters to the aggregators")
         self._store.remember("generation", {"number": self._base.generation})

@@ -1,0 +1,125 @@
+"""Frozen parameters on a real cluster: ranks begin with those of rank 0, and they may thaw.
+
+test_diloco_recovery.py lets a fixed job fail at each moment around a thaw.
+"""
+
+import json
+import os
+import re
+import signal
+import time
+
+import pytest
+import torch
+import torch.distributed as dist
+from conftest import hold, make_holds
+from torch import nn
+from torch.utils.data import DataLoader, TensorDataset
+
+import nexus.torch
+from nexus.torch.core.tensors import Tensors
+
+RANK, PROCESS, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", "PROCESS", "ATTEMPT"))
+RESTART = {"attempts": 1, "delay": "100ms"}
+ELASTIC = {"min": 1, "max": 2, "elastic": True}
+EPOCHS = 8
+
+
+def test_each_level_is_an_end_of_the_model_with_twice_the_elements():
+    sizes = {"a": 50, "b": 9, "c": 1, "steps": 1000, "d": 3, "e": 4}
+    tensors = Tensors(frozen={name: torch.zeros(size, dtype=torch.int8 if name == "steps" else torch.float32)
+                              for name, size in sizes.items()})
+    assert ["".join(names) for names in tensors.list_levels()] == ["", "e", "bcde", "abcde"]
+    tensors.set_level(2)
+    tensors.frozen["a"].requires_grad_(True), tensors.frozen["c"].requires_grad_(True)
+    assert (list(tensors.trained), tensors.find_thawed()) == (list("bcde"), ["a"])
+    tensors.set_level(1)
+    assert list(tensors.trained) == ["e"]
+
+
+def test_small_tensors_with_equal_sums_have_different_checksums():
+    one, other = (Tensors(frozen={"bias": torch.tensor(values, dtype=torch.uint8)}).describe_frozen() for values in ([1, 3], [2, 2]))
+    assert one[0] == other[0] and one[1] != other[1]
+
+
+def fine_tune(inside, is_explicit, death, holds=""):
+    """The first layer has no seed, and stays frozen. The second one thaws in the third epoch."""
+    torch.manual_seed(0)
+    inputs = torch.randn(256, 4)
+    loader = DataLoader(TensorDataset(inputs, inputs.prod(1, keepdim=True).tanh()), 8, shuffle=True)
+    model = nn.Sequential(nn.Linear(4, 32), nn.Tanh(), nn.Linear(32, 64), nn.Tanh(), nn.Linear(64, 1))
+    torch.manual_seed(10 * RANK + ATTEMPT)
+    model[0].reset_parameters()
+    model[:3].requires_grad_(False)
+    first, net = model[2].weight.clone(), model
+    if inside:
+        from torch.distributed.fsdp import fully_shard
+        dist.init_process_group("gloo")
+        fully_shard(model[2])
+        fully_shard(model)
+    optimizer = torch.optim.AdamW(model[4].parameters(), 0.01)
+    torch.manual_seed(1)
+    run = nexus.torch.DiLoCo(net, optimizer, every=4) if is_explicit else nexus.torch.diloco(net, optimizer, loader, every=4)
+    for epoch in run.epochs(EPOCHS) if is_explicit else range(EPOCHS):
+        if epoch == 2:
+            optimizer.add_param_group({"params": list(model[2].requires_grad_(True).parameters())})
+        for x, y in run.batches(loader) if is_explicit else loader:
+            optimizer.zero_grad()
+            (net(x) - y).square().mean().backward()
+            optimizer.step()
+            if is_explicit:
+                run.step()
+            if (RANK, PROCESS, ATTEMPT, epoch) == (1, 0, 0, death):
+                os.kill(os.getpid(), signal.SIGKILL)
+            time.sleep(0.02 if holds and not run.replaying else 0)
+        hold(holds, epoch)
+    run.finish()
+    run.save("model.pt")
+    if not PROCESS:
+        saved = torch.load("model.pt")
+        assert not torch.allclose(saved["2.weight"], first, atol=0.01) and len(optimizer.param_groups) == 2
+        assert inside or all(torch.equal(saved[name], tensor) for name, tensor in model.state_dict().items())
+        print("model", json.dumps({name: float(tensor.double().sum()) for name, tensor in saved.items()}))
+
+
+def read_models(printed):
+    return [json.loads(re.findall("^model (.*)", text, re.MULTILINE)[-1]) for text in printed]
+
+
+def sum_first_layer_of_rank_0():
+    torch.manual_seed(0)
+    return float(nn.Linear(4, 32).weight.detach().double().sum())
+
+
+def finish(cluster, job):
+    phase, printed = cluster.wait(job), [cluster.logs(job, rank) for rank in range(2)]
+    assert phase == "succeeded", "\n".join(printed)
+    return printed
+
+
+needs_fsdp = pytest.mark.skipif(torch.__version__ < "2.6", reason="FSDP2 needs PyTorch 2.6")
+VARIANTS = [pytest.param(False, True), pytest.param(False, False, marks=pytest.mark.nightly),
+            pytest.param(True, False, marks=[pytest.mark.nightly, needs_fsdp])]
+
+
+@pytest.mark.parametrize(("inside", "is_explicit"), VARIANTS)
+def test_a_fixed_job_has_the_same_bits_after_a_restart(cluster, inside, is_explicit):
+    fields = {"restart": RESTART, "aggregation": {"shards": 1, "codec": "none"}, **({"processes": 2} if inside else {})}
+    jobs = [cluster.submit(fine_tune, inside, is_explicit, death, **fields) for death in (None, 5)]
+    calm, killed = (finish(cluster, job) for job in jobs)
+    assert "rank 1 continues at step" in killed[1] and "the frozen 0.weight, 0.bias of rank 0" in calm[0]
+    models = read_models([*calm, *killed])
+    assert models == models[:1] * 4 and models[0]["0.weight"] == sum_first_layer_of_rank_0()
+
+
+@pytest.mark.parametrize(("inside", "is_explicit"), VARIANTS)
+def test_a_rank_of_an_elastic_job_gets_them_when_it_joins(cluster, tmp_path, inside, is_explicit):
+    (held,) = make_holds(tmp_path, (0, 0, 5))
+    job = cluster.submit(fine_tune, inside, is_explicit, 3, str(tmp_path), restart=RESTART, gang={**ELASTIC, "min": 2},
+                         **({"processes": 2} if inside else {}))
+    cluster.wait_for(job, 1, "rank 1 has restored")
+    held.unlink()
+    printed = finish(cluster, job)
+    one, other = read_models(printed)
+    assert one == other and one["0.weight"] == sum_first_layer_of_rank_0()
+    assert "other values" not in "".join(printed)

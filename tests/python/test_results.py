@@ -1,0 +1,162 @@
+"""What Nexus tells about the result of a script, and what a restarted script gets back."""
+
+import os
+import re
+import signal
+from types import SimpleNamespace
+
+import pytest
+import torch
+import torch.distributed as dist
+from torch import nn
+from torch.nn.parallel import DistributedDataParallel
+from torch.utils.data import DataLoader, IterableDataset, TensorDataset
+
+import nexus.torch
+from nexus.torch.auto.resuming import find_counters
+from nexus.torch.core.saved_model import File, explain
+from nexus.torch.core.schedule import ScheduleWatch
+from nexus.torch.core.state import Rest
+from nexus.torch.core.weights import are_close, sketch
+
+RANK, PROCESS, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", "PROCESS", "ATTEMPT"))
+RESTART = {"attempts": 2, "delay": "100ms"}
+
+
+def test_a_model_file_from_before_the_end_is_named():
+    data, log, early, late = File(5, "data.bin", 900), File(30, "log.txt", 50), File(15, "early.pt", 400), File(21, "late.pt", 400)
+    assert "early.pt before the training has ended" in explain([data, log, early], 10, 20, 100, False)
+    assert not explain([data, log, early, late], 10, 20, 100, True) and not explain([data, log], 10, 20, 100, False)
+    assert "has saved no model" in explain([data, log], 10, 20, 100, True)
+
+
+@pytest.mark.parametrize(("rates", "end", "warns"), [
+    ([0] * 30 + [1] * 200 + [0] * 5, None, False), ([1] * 100 + [0] * 30, None, True), ([1] * 200, 200, False), ([1] * 200, 100, True)])
+def test_a_schedule_that_ends_early(caplog, rates, end, warns):
+    group, scheduler = {}, SimpleNamespace(num_training_steps=end)
+    watch = ScheduleWatch(SimpleNamespace(optimizers=[SimpleNamespace(param_groups=[group])], schedulers=[scheduler]), True)
+    for scheduler.last_epoch, group["lr"] in enumerate(rates):
+        watch.step()
+    assert caplog.text.count("schedule of the learning rate has ended") == warns
+
+
+def test_moving_averages_are_close_and_other_models_are_not():
+    torch.manual_seed(0)
+    weights = list(nn.Linear(30, 30).parameters())
+    near, far = ([one + scale * torch.randn_like(one) for one in weights] for scale in (0.002, 0.2))
+    assert are_close([sketch(weights), sketch(near)]) and not are_close([sketch(weights), sketch(near), sketch(far)])
+    assert not are_close([sketch(weights), (0.0,) * 5])  # of an earlier release
+
+
+def test_a_variable_that_grows_with_the_passes_counts_epochs():
+    saved = {"first": {"m:e": 1, "m:steps": 0, "m:epochs": 9}, "numbers": {"m:e": 4, "m:steps": 30, "m:epochs": 9}}
+    assert find_counters(saved, 3) == {"m:e": 1} and not find_counters({}, 3)
+
+
+def test_a_reference_model_is_saved_once_it_changes():
+    model, reference, restarted = nn.Linear(2, 2), nn.Linear(2, 2), nn.Linear(2, 2)
+    rest, other = Rest([model]), Rest([model])
+    rest.others, other.others = ({"reference": nn.Sequential(one, model)} for one in (reference, restarted))
+    assert not rest.read()
+    reference.weight.data.add_(1), model.weight.data.add_(1)
+    other.write(rest.read())
+    assert list(rest.read()) == ["reference:0.weight"] and torch.equal(restarted.weight, reference.weight)
+
+
+# ---- on a cluster --------------------------------------------------------------------------------------------
+
+
+def make():
+    torch.manual_seed(0)
+    inputs = torch.randn(256, 4)
+    return TensorDataset(inputs, inputs.sum(1, keepdim=True)), nn.Sequential(nn.Linear(4, 8), nn.Dropout(0.1), nn.Linear(8, 1))
+
+
+def step(model, optimizer, x, y):
+    optimizer.zero_grad()
+    (model(x) - y).square().mean().backward()
+    optimizer.step()
+
+
+def die_if(now):
+    if now and (RANK, PROCESS, ATTEMPT) == (0, 0, 0):
+        os.kill(os.getpid(), signal.SIGKILL)
+
+
+def resume_by_itself():
+    data, model = make()
+    loader, first = DataLoader(data, 8), 0
+    if os.path.exists("snapshot.pt"):
+        first, weights = torch.load("snapshot.pt")
+        model.load_state_dict(weights)
+    optimizer = torch.optim.AdamW(model.parameters(), 0.01)
+    run = nexus.torch.diloco(model, optimizer, loader, every=4)
+    for epoch in range(first, 6):
+        for number, (x, y) in enumerate(loader):
+            step(model, optimizer, x, y)
+            die_if((epoch, number) == (3, 9))
+        if not RANK:
+            torch.save((epoch + 1, model.state_dict()), "snapshot.pt")
+    print("progress", run.progress)
+
+
+@pytest.mark.parametrize("gang", [{"min": 1, "max": 1, "elastic": True}, pytest.param({"min": 2}, marks=pytest.mark.nightly)])
+def test_a_script_that_resumes_by_itself_trains_all_epochs(cluster, gang):
+    printed = cluster.run(resume_by_itself, ranks=gang["min"], gang=gang, restart=RESTART)
+    assert re.findall("^progress (.*)", printed[0], re.MULTILINE) == [str(6 * 32)]
+
+
+class Numbers(IterableDataset):
+    def __iter__(self):
+        return iter(torch.randperm(64).tolist())
+
+
+def train_as_under_torchrun():
+    """Process 0 looks at a batch, the optimizer is sharded, and frozen weights follow those of the rank."""
+    from torch.distributed.optim import ZeroRedundancyOptimizer
+
+    dist.init_process_group("gloo")
+    data, net = make()
+    net[0].bias.requires_grad_(False)
+    model, loader = DistributedDataParallel(net), DataLoader(Numbers(), 4)
+    optimizer = ZeroRedundancyOptimizer([one for one in net.parameters() if one.requires_grad], torch.optim.AdamW, lr=0.01)
+    run, done = nexus.torch.diloco(model, optimizer, loader), 0
+    if not PROCESS:
+        next(iter(loader))
+    for epoch in range(12):
+        seen = []
+        for numbers in loader:
+            done, seen = done + 1, seen + numbers.tolist()
+            optimizer.param_groups[0]["lr"] = 0.01 * (1 - done / 100)
+            step(model, optimizer, *data[numbers + 64 * PROCESS])
+            net[0].bias.data += 0.01 * net[2].weight.detach()[0]
+            die_if(done == 60)
+        if epoch == 1:
+            run.save("early.pt")
+    if not PROCESS:
+        print("seen", *seen)
+
+
+def test_a_script_for_torchrun_survives_a_restart_and_is_told_its_faults(cluster):
+    printed = cluster.run(train_as_under_torchrun, processes=2, restart=RESTART, env={"GLOO_SOCKET_IFNAME": "lo"})
+    assert sorted(int(word) for line in re.findall("^seen (.*)", "".join(printed), re.MULTILINE) for word in line.split()) == [*range(64)]
+    assert "changed the frozen 0.bias on each rank" in printed[0]
+    assert "early.pt before the training has ended" in printed[0], printed[0]
+
+
+def repeat_batches_until_stopped():
+    data, model = make()
+    optimizer = torch.optim.AdamW(model.parameters(), 0.01)
+    run = nexus.torch.diloco(model, optimizer, every=4)
+    while not run.stopping:
+        x, y = (tensor.clone() for tensor in data[8 * (run.steps % 32):][:2])
+        step(model, optimizer, x, y)
+    print("the loop has seen the stop")
+
+
+def test_equal_batches_show_through_dropout_and_a_loop_sees_the_stop(cluster):
+    job = cluster.submit(repeat_batches_until_stopped)
+    cluster.wait_for(job, 0, "they train on the same data")
+    cluster.nexus("job", "stop", job)
+    assert cluster.wait(job) == "cancelled"
+    assert all("the loop has seen the stop" in cluster.logs(job, rank) for rank in range(2)), [cluster.logs(job, rank) for rank in range(2)]
