@@ -230,8 +230,8 @@ class FreeLoop:
         rank = self._learner.rank
         if note.number == self._number and note.rank != rank and note.order == self._first_batch != 0:
             self._learner.refuse(f"ranks {note.rank} and {rank} read the same batches from the stream. With gang.elastic "
-                                 "Nexus cannot divide it: shuffle it with the generators of torch, numpy or random, or "
-                                 "use a dataset with a length")
+                                 "Nexus cannot divide it: shuffle it with the generators of torch, numpy or random; "
+                                 "or use a dataset that can be indexed, a trainer, or a job of a fixed size")
 
     def _write_note(self, ended: bool) -> None:
         learner = self._learner

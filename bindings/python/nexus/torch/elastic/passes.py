@@ -15,6 +15,7 @@ from nexus.torch.core import share
 from nexus.torch.core.ending import Refusal
 from nexus.torch.core.fingerprint import Kind
 from nexus.torch.core.messages import log
+from nexus.torch.core.replica import replica
 from nexus.torch.core.whole_data import make_whole
 from nexus.torch.elastic.batches import Batches, Leases, StreamBatches, Unit
 from nexus.torch.elastic.learner import Learner
@@ -91,6 +92,9 @@ class Pass:
         if not self._own:
             learner.rates.search()
             order = zlib.crc32(repr(batches.order(self.number)).encode())
+            if isinstance(batches, StreamBatches) and not self.number and len(set(replica.gather("the stream", order))) > 1:
+                log.warning("the processes of rank %d read different streams, so a pass misses samples: give each process all "
+                            "the data, because Nexus divides it", learner.rank)
             self._own = learner.make_note(self.number, learner.status.progress, variables=self._variables or {},
                                           data=batches.identity, fingerprint=batches.fingerprint, order=order)
         if not self.is_over:
