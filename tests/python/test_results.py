@@ -40,6 +40,12 @@ def test_a_schedule_that_ends_early(caplog, rates, end, warns):
     assert caplog.text.count("schedule of the learning rate has ended") == warns
 
 
+def test_a_schedule_that_is_not_finished(caplog):
+    schedulers = [SimpleNamespace(total_steps=100, last_epoch=reached) for reached in (0, 50, 95)]
+    ScheduleWatch(SimpleNamespace(schedulers=schedulers), True).end()
+    assert re.findall("after (.*) of the 100 steps", caplog.text) == ["50"]
+
+
 def test_moving_averages_are_close_and_other_models_are_not():
     torch.manual_seed(0)
     weights = list(nn.Linear(30, 30).parameters())

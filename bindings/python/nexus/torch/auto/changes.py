@@ -47,7 +47,8 @@ def _find_parts(value: Any) -> Iterable[Any]:
     path = getattr(sys.modules.get(kind.__module__), "__file__", None)
     is_own = kind in (types.SimpleNamespace, argparse.Namespace) or bool(path and frames.is_script(path))
     has_state = (is_own or is_stateful(kind)) and not issubclass(kind, (DataLoader, Dataset, torch.Tensor))
-    return getattr(value, "__dict__", {}).values() if has_state else ()
+    attributes = getattr(value, "__dict__", {}) if has_state else {}
+    return () if "base_dataloader" in attributes else attributes.values()  # Accelerate's loader is no DataLoader
 
 
 def _identify(value: Any) -> int:

@@ -1,4 +1,4 @@
-"""Notices a learning rate whose schedule has ended long before the training."""
+"""Notices a learning rate whose schedule ends long before the training, or long after it."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from nexus.torch.core.messages import log
 from nexus.torch.core.state import Holders, last_step
 
 _STEPS_MIN, _SHARE_MIN = 10, 0.1  # beyond the end
+_REACHED_MIN = 0.7  # of a schedule
 
 
 class ScheduleWatch:
@@ -32,3 +33,11 @@ class ScheduleWatch:
             self._warns = False
             log.warning("the schedule of the learning rate has ended, but the training goes on. Give the scheduler all steps of "
                         "the training. One that Accelerate has prepared makes a step for each process: do not prepare it")
+
+    def end(self) -> None:
+        """The training has ended."""
+        for scheduler in self._holders.schedulers if self._warns else ():
+            if 0 < (reached := getattr(scheduler, "last_epoch", 0)) < _REACHED_MIN * (last := last_step(scheduler) or 0):
+                log.warning("the training has ended after %d of the %d steps of its %s, so the learning rate has not finished "
+                            "its curve. Unless it has stopped early, make the scheduler after the call of diloco, for epochs * "
+                            "len(loader) steps, and do not prepare it with Accelerate", reached, last, type(scheduler).__name__)

@@ -555,6 +555,7 @@ class Learner(JobRun):
         self._land()
         if self.timeline == status.timeline != 0:
             self._compare_frozen()
+            self._schedule.end()
             self._timeline.finish(status)
         log.info("the group has trained %d batches, and rank %d has trained %d since it started. %d batches were trained "
                  "twice, and %d were dropped", status.progress, self.rank, self._trained, status.repeated, status.dropped)

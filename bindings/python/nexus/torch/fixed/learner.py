@@ -517,6 +517,7 @@ class Learner(JobRun):
         self.save_state()
         version = self.version
         self._meet(self._find_changes())
+        self._schedule.end()
         if unmerged and not version and self.world > 1:
             raise Invalid(f"the script has ended after {self.steps} steps, before the first exchange, so each rank "
                           "has trained alone: call run.merge() before the model is saved")
