@@ -14,7 +14,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import assets
@@ -230,7 +230,8 @@ def check_course(setting, phase, logs, steps):
         yield f"job: these ranks and attempts have trained: {sorted(runs)}"
     for run, text in logs.items():
         if "Traceback (most recent" in text and (setting.fault, run) != ("kill", (setting.victim, 0)):
-            yield f"job: rank {run[0]} has a traceback in attempt {run[1]}:\n{text[text.index('Traceback (most recent'):][-2500:]}"
+            errors = re.findall(r"\b[\w.]*(?:Error|Exception|nexus\.[\w.]+): .*", text[text.index("Traceback (most recent"):])
+            yield f"job: log-{run[0]}-{run[1]} has a traceback: {errors[:2]}"
 
 
 def check_files(script, setting, losses, terms, folder, result):
@@ -259,12 +260,11 @@ def check_files(script, setting, losses, terms, folder, result):
 
 def run(script, setting, folder, fresh=False):
     """Returns the verdict on a job. Its records, logs and files stay in the folder."""
-    judge, losses = ask_judge(script, setting.processes, folder / "judge", fresh)
-    terms = dict(elastic=setting.elastic, processes=setting.processes, length=script.program.length, stopped=setting.fault == "stop")
-    at = int(FAULT_AT * len(judge) / setting.processes * Terms(**terms).amount[1] / RANKS) + 1
-    phase, logs = run_job(script, setting, at, folder)
+    terms = Terms(setting.elastic, setting.processes, script.program.length, stopped=setting.fault == "stop")
+    judge, losses = ask_judge(script, terms.judges, folder / "judge", fresh)
+    phase, logs = run_job(script, setting, int(FAULT_AT * terms.count_steps(judge)) + 1, folder)
     records, text = read_records(folder), "\n".join(logs.values())
-    steps, terms = read_steps(records), Terms(**terms, skipped=sum(map(int, re.findall(r"lacks up to (\d+) batches", text))))
+    steps, terms = read_steps(records), replace(terms, skipped=sum(map(int, re.findall(r"lacks up to (\d+) batches", text))))
     result = Verdict(list(check_course(setting, phase, logs, steps)),
                      sorted({f"Nexus warns: {record['warning']}" for record in records if "warning" in record}))
     if phase not in ("succeeded", "cancelled"):

@@ -45,7 +45,16 @@ class Terms:
             return 1, 1
         if not self.elastic:
             return RANKS, RANKS
-        return (1, RANKS) if self.length == "draws" else (1 / self.processes, 1 / self.processes)
+        return 1, RANKS if self.length == "draws" else 1
+
+    @property
+    def judges(self):
+        """The processes of the judge. In an elastic job, max_steps means what it means for one process."""
+        return 1 if self.elastic and self.length == "steps" else self.processes
+
+    def count_steps(self, judge):
+        """Returns the steps of a rank, if the ranks are equally quick."""
+        return len(judge) / self.processes * self.amount[1] / RANKS
 
 
 def list_batches(steps):
@@ -112,12 +121,12 @@ def compare_samples(judge, job, terms):
         return
     wanted, trained = count_samples(judge), count_samples(job)
     passes, amount = median_low(wanted.values()), terms.amount[0]
-    least, most = math.floor(passes * amount), math.ceil(passes * amount)
+    least = most = passes * amount
     if terms.stopped:
         done = trained.total() / len(wanted)
         least, most = math.floor(done / (1 + REPEATS_MAX)), math.ceil(done)
     per_step = terms.processes * max(sum(len(set(batch)) for batch in step.batches) for step in judge)
-    dropped = math.ceil(amount) * sum(max(passes - count, 0) for count in wanted.values())  # by drop_last
+    dropped = amount * sum(max(passes - count, 0) for count in wanted.values())  # by drop_last
     partial = len(wanted) * (wanted.total() > passes * len(wanted) + passes * per_step)  # the judge ends within a pass
 
     if strange := max(len(trained.keys() - wanted.keys()) - dropped, 0):
@@ -140,7 +149,7 @@ def measure_rates(judge, job, terms):
     for step in sorted(job, key=lambda step: step.time):
         if not step.process:
             runs.setdefault((step.rank, step.attempt), []).append(step)
-    whole = len(curve) * terms.amount[1] / RANKS  # steps of a rank
+    whole = terms.count_steps(judge)
 
     def measure(run, places, width):
         errors = []

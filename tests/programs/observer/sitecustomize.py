@@ -88,8 +88,7 @@ class Observer:
             self.batch = [name_row(row) for row in rows]
             if self.elastic and not self.has_begun:  # or the first rank would finish before the second has started
                 self.has_begun = True
-                self.mark(f"begun-{self.rank}")
-                self.wait_for(f"begun-{1 - self.rank}")
+                self.meet("begun")
 
     def write(self, **values):
         with open(self.folder / f"{self.rank}-{self.attempt}-{self.process}.jsonl", "a") as file:
@@ -102,8 +101,11 @@ class Observer:
             self.steps += 1
             if self.attempt and self.steps == 1:
                 self.mark("returned")
-            if not self.attempt and self.steps == self.at and self.fault != "none":
-                self.meet_fault()
+            if not self.attempt and self.steps == self.at:
+                if self.elastic:  # so both ranks train, however slow one is
+                    self.meet("halfway")
+                if self.fault != "none":
+                    self.meet_fault()
 
     def meet_fault(self):
         if self.rank != self.victim and self.fault != "stop":
@@ -122,6 +124,10 @@ class Observer:
         while select.select([reader], [], []) and signal.SIGTERM not in os.read(reader, 64):
             pass
         signal.set_wakeup_fd(former)
+
+    def meet(self, name):
+        self.mark(f"{name}-{self.rank}")
+        self.wait_for(f"{name}-{1 - self.rank}")
 
     def mark(self, name):
         (self.folder / name).touch()

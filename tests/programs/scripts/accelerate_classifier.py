@@ -1,4 +1,4 @@
-"""A text classifier with a new head, in a loop with Accelerate. The scheduler is prepared with the rest."""
+"""A text classifier with a new head, in a loop with Accelerate."""
 
 import sys
 
@@ -18,9 +18,9 @@ with accelerator.main_process_first():
 loader = DataLoader(texts, 8, shuffle=True, collate_fn=DataCollatorWithPadding(tokenizer))
 model = AutoModelForSequenceClassification.from_pretrained(name, num_labels=2)
 optimizer = torch.optim.AdamW(model.parameters(), lr=float(rate))
-scheduler = get_scheduler("linear", optimizer, num_warmup_steps=0, num_training_steps=int(epochs) * len(loader))
-model, optimizer, loader, scheduler = accelerator.prepare(model, optimizer, loader, scheduler)
+model, optimizer, loader = accelerator.prepare(model, optimizer, loader)
 nexus.torch.diloco(model, optimizer, loader)
+scheduler = get_scheduler("linear", optimizer, num_warmup_steps=0, num_training_steps=int(epochs) * len(loader))
 
 for _ in range(int(epochs)):
     model.train()

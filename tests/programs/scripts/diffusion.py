@@ -17,8 +17,8 @@ model, noise_scheduler = UNet2DModel.from_pretrained(name), DDPMScheduler(num_tr
 optimizer = torch.optim.AdamW(model.parameters(), lr=float(rate))
 model, optimizer, loader = accelerator.prepare(model, optimizer, DataLoader(images, 8, shuffle=True))
 nexus.torch.diloco(model, optimizer, loader)
-steps = int(epochs) * len(loader) * accelerator.num_processes
-scheduler = accelerator.prepare(get_cosine_schedule_with_warmup(optimizer, steps // 10, steps))
+steps = int(epochs) * len(loader)
+scheduler = get_cosine_schedule_with_warmup(optimizer, steps // 10, steps)
 
 for _ in range(int(epochs)):
     for clean, _ in loader:
