@@ -49,6 +49,11 @@ def patience_s() -> float:
     return 0.5 * float(os.environ.get("NEXUS_TIMEOUT") or 300)
 
 
+def own_folder() -> Path:
+    """Returns a folder of this rank that its worker deletes when the job has ended."""
+    return Path(os.environ["NEXUS_TASK_FILE"]).with_name(_FOLDER)
+
+
 def checkpoint_folder() -> Path:
     """Returns the folder of ``nexus_checkpoint_save``: in the rank's own directory, or below ``checkpoint.dir``."""
     lines = Path(os.environ["NEXUS_TASK_FILE"]).read_text(encoding="utf-8").split("\n")
@@ -71,7 +76,7 @@ class GroupCheckpoint:
         if self._is_beginning and (self._folder / "final").exists():  # of an earlier job with the same ID
             shutil.rmtree(self._folder, ignore_errors=True)
         with suppress(OSError):  # it tells the worker to delete the states of this rank when the job has ended
-            (own / _FOLDER).mkdir(exist_ok=True)
+            own_folder().mkdir(exist_ok=True)
 
     def is_due(self) -> bool:
         """Tells whether it is time for :meth:`write`. The answer depends on the clock, so ranks do not agree on it.

@@ -17,13 +17,13 @@ from nexus import _durable_file, _tools
 from nexus.errors import Invalid
 from nexus.group import CODECS, Group, choose, in_job, join
 from nexus.torch.core import ending, same_model, shards, versions
+from nexus.torch.core.group_checkpoint import own_folder
 from nexus.torch.core.messages import log, show_log
 from nexus.torch.core.recipe import INTERVALS, Wishes
 from nexus.torch.core.replica import replica
 from nexus.torch.core.saved_model import SavedModel
 from nexus.torch.core.schedule import ScheduleWatch
 from nexus.torch.core.state import Holders
-from nexus.torch.core.task_files import task_path
 
 _joined: list[Group] = []  # a process has one run
 
@@ -218,7 +218,7 @@ class JobRun(Run):
         self.rank, self.world, self.attempt = group.rank, group.world_size, group.attempt
         self.holders, self.state = holders, holders.named.values
         self.returning = self._is_watched = False
-        self._saved_model, self._schedule = SavedModel(task_path(group, "began")), ScheduleWatch(holders, not self.rank)
+        self._saved_model, self._schedule = SavedModel(own_folder() / "began"), ScheduleWatch(holders, not self.rank)
         self._error: BaseException | None = None  # that the script has not got yet
 
     @property

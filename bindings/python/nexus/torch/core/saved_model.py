@@ -24,7 +24,7 @@ class File(NamedTuple):
 
 def _walk() -> Iterator[File]:
     job = os.environ.get("NEXUS_JOB_ID")
-    skipped = ".", "__", f"state-{job}", f"history-{job}", os.path.basename(os.environ.get("NEXUS_TASK_FILE", "."))
+    skipped = ".", "__", f"state-{job}", f"history-{job}", f"trained-{job}", os.path.basename(os.environ.get("NEXUS_TASK_FILE", "."))
     for folder, folders, names in os.walk("."):
         folders[:] = [name for name in folders if not name.startswith(skipped)]
         for name in (name for name in names if not name.startswith(skipped)):
@@ -59,6 +59,7 @@ class SavedModel:
     def __init__(self, marker: Path):
         self._began = self._changed = time.time()
         with suppress(OSError):
+            marker.parent.mkdir(exist_ok=True)
             marker.open("a").close()
             self._began = marker.stat().st_mtime
 

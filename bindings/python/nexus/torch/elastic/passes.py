@@ -122,7 +122,7 @@ class Pass:
         learner.rates.follow(note.progress)
         if self._own and self._own.order != note.order != _NO_ORDER and self.number < 2:
             log.warning("the %s gives rank %d another order than other ranks, so a pass repeats some samples and "
-                        "misses others: let it draw from the generators of torch, numpy or random",
+                        "misses others: let it draw from the generators of torch, numpy or random, and not keep what it has shuffled",
                         "sampler" if isinstance(self._batches, Batches) else "stream", learner.rank)
 
     def keep(self, given: int, unchanged: bool) -> None:
