@@ -64,10 +64,11 @@ def test_the_command_of_0_1_0_gets_nothing_new(today):
     assert not {owner: facts for owner, facts in new.items() if facts}
 
 
-def test_masters_and_commands_of_0_2_0_get_nothing_that_they_reject(today):
-    """A master rejects an unknown field, so a new one needs .since = 3. A command rejects an unknown value of an enum."""
-    then = read((RELEASES / "ff1c2ee2" / "interface.txt").read_text())
-    new = {owner: {fact for fact in today[f"to 0.2.0, {owner}"] - facts if " = " not in fact or " body" not in owner}
+@pytest.mark.parametrize("version, commit", [("0.2.0", "ff1c2ee2"), ("0.3.0", "6c9be5b2")])
+def test_masters_and_commands_get_nothing_that_they_reject(today, version, commit):
+    """A master rejects an unknown field, so a new one needs a higher .since. A command rejects an unknown value of an enum."""
+    then = read((RELEASES / commit / "interface.txt").read_text())
+    new = {owner: {fact for fact in today[f"to {version}, {owner}"] - facts if " = " not in fact or " body" not in owner}
            for owner, facts in then.items() if " answer" in owner or " body" in owner or owner.startswith("problem")}
     assert len(new) > 100
     assert not {owner: facts for owner, facts in new.items() if facts}

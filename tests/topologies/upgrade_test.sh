@@ -2,7 +2,7 @@
 # A cluster of the last release is upgraded node by node. Its workers restart into the new program, and keep their ranks.
 # shellcheck source=tests/topologies/upgrade.sh
 . "$(dirname "$0")/upgrade.sh"
-start_release ff1c2ee2 2
+start_release "${FROM_RELEASE:-6c9be5b2}" 2
 echo swordfish | "$old/nexus" secret set PASSWORD >/dev/null
 job_options=(--secret PASSWORD)
 start_load
