@@ -60,6 +60,9 @@ def fine_tune(inside, is_explicit, death, holds=""):
     optimizer = torch.optim.AdamW(model[4].parameters(), 0.01)
     torch.manual_seed(1)
     run = nexus.torch.DiLoCo(net, optimizer, every=4) if is_explicit else nexus.torch.diloco(net, optimizer, loader, every=4)
+    if not is_explicit and not holds and not PROCESS:
+        torch.save(ATTEMPT, "best.pt")
+        assert torch.load("best.pt") == 0 and (inside or torch.equal(model[2].weight, first))
     for epoch in run.epochs(EPOCHS) if is_explicit else range(EPOCHS):
         if epoch == 2:
             optimizer.add_param_group({"params": list(model[2].requires_grad_(True).parameters())})
@@ -98,7 +101,7 @@ def finish(cluster, job):
 
 
 needs_fsdp = pytest.mark.skipif(torch.__version__ < "2.6", reason="FSDP2 needs PyTorch 2.6")
-VARIANTS = [pytest.param(False, True), pytest.param(False, False, marks=pytest.mark.nightly),
+VARIANTS = [pytest.param(False, False), pytest.param(False, True, marks=pytest.mark.nightly),
             pytest.param(True, False, marks=[pytest.mark.nightly, needs_fsdp])]
 
 

@@ -45,6 +45,7 @@ class LoaderLoop:
         for optimizer in self._optimizers:
             call_after_step(optimizer, self._after_step, self._before_step)
         if target:
+            self._script.files.spare()  # also before the first pass: a script may save its first model as the best one
             log.info("rank %d was restarted. It runs the script again, but skips most batches before step %d: "
                      "ignore the losses that it prints again", learner.rank, learner.saved["steps"])
         elif share and not learner.rank:

@@ -73,6 +73,7 @@ class ScriptPasses(Passes):
             self.position.number = number - 1
             if number > target.number:
                 self._on_resumed()
+                self._script.files.release()
                 target = None
         self.begin(trains=False)
         if target:

@@ -23,7 +23,7 @@ class Script:
         self.history = History(holders, self.variables, task_path(group, "history"))
         self._idle: list[int] = []  # passes that did not train
         self._saved: Values = {}
-        self._files = Files()
+        self.files = Files()
         self._trained = self._warned = False
 
     def read(self, values: Values | None = None, for_others: bool = False) -> dict[str, Any]:
@@ -60,7 +60,7 @@ class Script:
 
     def repeat_pass(self, number: int, restore_model: Callable[[], None]) -> None:
         """The restarted script has finished a pass again. restore_model: gives it the newest model."""
-        self._files.spare()
+        self.files.spare()
         if self.history.load(number):
             return
         restore_model()
@@ -71,7 +71,7 @@ class Script:
                         "stop early or save a wrong checkpoint: guard that code with \"if not run.replaying\"", number + 1)
 
     def restore(self) -> None:
-        self._files.release()
+        self.files.release()
         self.variables.write(self._saved)
         self.variables.tell()
         self._saved, self._trained = {}, True

@@ -114,7 +114,8 @@ class Learner(JobRun):
         self._frozen_checksum, self._sums = replica.lead("the frozen parameters", self._tensors.describe_frozen)
         saved, self._joined = select_own(self._exchange.join(self._compare)), True
         self._tensors.set_level(self._exchange.level)
-        self._exchange.write_model()
+        if not self._exchange.level:  # otherwise the loop does that: a pass that it repeats may need the frozen values
+            self._exchange.write_model()
         self._tensors.own_extra(saved.get("own", ()))
         self.holders.rest.watch(self._tensors)
         self._keep_frozen(saved)
