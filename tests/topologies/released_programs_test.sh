@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Programs that were written for the release ff1c2ee2 give the same results today. Together they use each public interface.
+# Programs that were written for a release give the same results today. Together they use each public interface.
 # If one fails, repair Nexus: the programs and their results.txt are never edited.
 # shellcheck source=tests/topologies/lib.sh
 . "$(dirname "$0")/lib.sh"
@@ -56,3 +56,7 @@ for name in "${!jobs[@]}"; do
 done
 for result in printed/*; do echo "== ${result#*/}"; cat "$result"; done | diff -u "$programs/results.txt" - ||
     fail "the results differ from those of the release"
+
+programs=$root/tests/releases/6c9be5b2/programs
+PATH=$(dirname "${TORCH_PYTHON:-/usr/bin/python3}"):$PATH PYTHONPATH=$build/python "$programs/command.sh" |
+    diff -u "$programs/results.txt" - || fail "the results differ from those of 0.3.0"

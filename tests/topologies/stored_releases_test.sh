@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # What each release has stored opens whole, and what was written for it keeps working. tests/releases/store has made
-# the archives.
+# the archives. Of 0.3.0, only two trainings with PyTorch continue, unless ALL_TRAININGS is set.
 # shellcheck source=tests/topologies/lib.sh
 . "$(dirname "$0")/lib.sh"
 PATH=$build/tests:$root/tests/releases:$PATH
@@ -18,9 +18,10 @@ unpack() {
 # start JOB...: of the stored trainings with PyTorch, only these go on. They are then in $trainings.
 start() {
     local job
+    [[ $release != 6c9be5b2 || -n ${ALL_TRAININGS:-} ]] || set -- "${1:-}"
     start_cluster --masters 1 >/dev/null
     trainings=()
-    for job in learn-4 elastic-5 fixed-6; do
+    for job in learn-4 elastic-5 fixed-6 replica-7 ddp-8; do
         [ -d "cluster/w1/logs/$job" ] || continue
         # Python cannot load a library that was built with a sanitizer.
         if [[ " $* " = *" $job "* && $(ldd "$nexus") != *san.so* ]]; then
@@ -70,6 +71,9 @@ check_ledger() {
     "$nexus" cluster roots --json | contains said/roots.json
     "$nexus" secret list --user alice --json | contains said/secrets.json
     expect 77 priority "$nexus" job submit said/secrets.yaml --priority 6 --token "$(cat said/alice.token)"
+    [ -e said/purged.json ] || return 0
+    "$nexus" job show purged-9 --json | contains said/purged.json
+    expect 0 purged.by echo "$("$nexus" job fetch purged-9 said/gone 2>&1)"
 }
 
 # check_secrets JOB: it gets the secrets from before and after the rotations of the root key.
@@ -136,8 +140,10 @@ for archive in "$root"/tests/releases/*/cluster.tar.xz; do
     printf '%s\n' 'election_ms_min: 200' 'election_ms_max: 9000' 'lost_after_ms: 20000' 'snapshot_seconds: 5' \
         'snapshot_log_mib: 64' 'snapshot_mib_per_second: 8' >>cluster/m1/master.yaml
     echo 'heartbeat_ms: 250' >>cluster/w1/worker.yaml
-    start learn-4 elastic-5
+    start replica-7 ddp-8 learn-4 elastic-5
     check_ledger
+    [ ! -e said/first_sample.txt ] ||
+        until_true 30 "$release: the use over time" expect 0 "\"first_ms\":$(cat said/first_sample.txt)," api 'jobs/half-3/usage?history=true'
     check_trainings
     check_former_names
     stop
@@ -146,8 +152,8 @@ for archive in "$root"/tests/releases/*/cluster.tar.xz; do
     unpack
     rm -r cluster/m1/ledger
     [ ! -d cluster/m1/checkpoints ] || rm -r cluster/w1/tasks cluster/w1/chunks
-    rm -rf cluster/w1/aggregators/{elastic-5,fixed-6}
-    start elastic-5 fixed-6
+    rm -rf cluster/w1/aggregators/{elastic-5,fixed-6,replica-7,ddp-8}
+    start ddp-8 replica-7 elastic-5 fixed-6
     check_ledger
     check_trainings
     stop

@@ -1,0 +1,38 @@
+#!/usr/bin/python3
+"""One of two processes: of a replica with DiLoCo, or of two ranks with DistributedDataParallel. It counts its steps in named
+state, and each adds 1 to its weight. It must get every second sample, as release 0.3.0 gives them. Its first attempt is slow."""
+
+import os
+import time
+
+import torch
+
+import nexus.torch
+
+torch.set_num_threads(1)
+loader = torch.utils.data.DataLoader(range(1200), batch_size=2)
+model = torch.nn.Linear(1, 1, bias=False)
+torch.nn.init.zeros_(model.weight)
+optimizer = torch.optim.SGD(model.parameters(), lr=1)
+steps = torch.zeros((), dtype=torch.int64)
+if os.environ["NEXUS_JOB_ID"].startswith("replica"):
+    torch.distributed.init_process_group("gloo")
+    model = torch.nn.parallel.DistributedDataParallel(model)
+    place = nexus.torch.diloco(model, optimizer, loader, every=4, outer_lr=1, outer_momentum=0, state={"steps": steps}).process
+else:
+    model = nexus.torch.DistributedDataParallel(model, optimizer, loader, state={"steps": steps})
+    place = int(os.environ["NEXUS_RANK"])
+
+for samples in loader:
+    first = 4 * int(steps) + place
+    assert samples.tolist() == [first, first + 2], f"step {steps} has the samples {samples}"
+    if not place:
+        print(f"progress {steps} weight {model.module.weight.item():.0f}", flush=True)
+    optimizer.zero_grad()
+    (-model(torch.tensor([0.5 + place]))).sum().backward()
+    steps += 1
+    optimizer.step()
+    if os.environ["NEXUS_ATTEMPT"] == "0":
+        time.sleep(0.2)
+if not place:
+    print(f"end {steps} weight {model.module.weight.item():.0f}")
