@@ -117,6 +117,11 @@ class Numbers(IterableDataset):
         return iter(torch.randperm(64).tolist())
 
 
+def gather(value):
+    dist.all_gather_object(values := [None, None], value)
+    return values
+
+
 def train_as_under_torchrun():
     """Process 0 looks at a batch, the optimizer is sharded, and frozen weights follow those of the rank."""
     from torch.distributed.optim import ZeroRedundancyOptimizer
@@ -126,6 +131,7 @@ def train_as_under_torchrun():
     net[0].bias.requires_grad_(False)
     model, loader = DistributedDataParallel(net), DataLoader(Numbers(), 4)
     optimizer = ZeroRedundancyOptimizer([one for one in net.parameters() if one.requires_grad], torch.optim.AdamW, lr=0.01)
+    torch.manual_seed(PROCESS)
     run, done = nexus.torch.diloco(model, optimizer, loader), 0
     if not PROCESS:
         next(iter(loader))
@@ -139,6 +145,7 @@ def train_as_under_torchrun():
             die_if(done == 60)
         if epoch == 1:
             run.save("early.pt")
+    assert len(set(map(tuple, gather(seen)))) == 2
     if not PROCESS:
         print("seen", *seen)
 

@@ -44,13 +44,13 @@ class Framework:
         return {**saved.get("framework", {}), **{key: saved[key] for key in (*_RELEASED, "ended") if key in saved}}
 
     def divide(self, loader: Any, may_change: bool, together: int) -> Share | None:
-        share = self._learner.divide(loader, not may_change, together)
+        share = self._learner.data.divide(loader, not may_change, together)
         if share:
             share.seeded = True  # also with one rank: the framework draws the order before the generators are restored
         return share
 
     def deal(self, loader: Any, together: int, always: bool) -> Stream | None:
-        if stream := self._learner.deal(loader, together, always):
+        if stream := self._learner.data.deal(loader, together, always):
             stream.settle()
         return stream
 

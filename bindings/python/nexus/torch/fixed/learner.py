@@ -6,7 +6,6 @@ A :class:`Learner` does not know the loop around it. ``loop.py``, ``framework.py
 from __future__ import annotations
 
 import shutil
-import zlib
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -14,22 +13,22 @@ import torch
 
 from nexus.errors import Invalid, Unavailable
 from nexus.group import Group
-from nexus.torch.core import copies, ending, generators, mapped, same_model, shards, streams
-from nexus.torch.core.fragments import Fragments, count_elements
-from nexus.torch.core.frozen import SEED, explain_drift, name_some
+from nexus.torch.core import copies, ending, generators, mapped, same_model, shards
+from nexus.torch.core.fragments import count_elements
+from nexus.torch.core.frozen import SEED, explain_drift
 from nexus.torch.core.joint_state import JointState, select_own
 from nexus.torch.core.messages import log
-from nexus.torch.core.once import THIS_RELEASE, gather_marked, gather_once
+from nexus.torch.core.once import THIS_RELEASE, gather_marked
 from nexus.torch.core.replica import replica
 from nexus.torch.core.run import JobRun, Options
-from nexus.torch.core.share import Division, Share, agree, check_again, divide, explain_stream, find_divider
 from nexus.torch.core.state import REMEDY, Holders, last_step, list_state, tell_restored
 from nexus.torch.core.task_files import task_path
 from nexus.torch.core.tensors import Tensors, write_gradients
 from nexus.torch.core.weights import UNDONE, Loads, Undoing, Watch, are_close, sketch
-from nexus.torch.core.whole_data import make_whole
 from nexus.torch.fixed.choose import choose_exchange
+from nexus.torch.fixed.data import Data
 from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Exchange, Signs, State
+from nexus.torch.fixed.frozen import Frozen
 
 _COUNTS = f"If the loop depends on a count or an object that a restarted rank loses, use run.steps, or {REMEDY}"
 
@@ -47,7 +46,8 @@ class Learner(JobRun):
     is_in_batch: tells that the script has merged in the body of its loop, where a restarted rank could not continue.
     """
 
-    _exchange: Exchange  # from join on
+    _exchange: Exchange  # these two from join on
+    data: Data
 
     def __init__(self, group: Group, options: Options, holders: Holders):
         super().__init__(group, holders)
@@ -61,13 +61,8 @@ class Learner(JobRun):
         self.is_in_batch: Callable[[], bool] = lambda: False
         self.resume: Callable[[], None] = lambda: None
         self._options = options
-        self._division: Division | None = None
         self._release = THIS_RELEASE  # the oldest one with which a rank has begun the training
-        self._sums: dict[str, int] = {}  # checksums of the frozen parameters, as the script has made them
-        self._given: list[str] = []  # those that had other values than on rank 0
-        self._level = 0  # of those that must be exchanged
         self._accumulates = False  # the last batch had no step
-        self._deals: bool | None = None  # the batches of streams; None: the ranks have not compared one yet
         self._found_total = 0.0  # from a scheduler
         self._batches = 0  # before the last exchange
         self._since = 0  # batches since it began; without a loader steps
@@ -80,7 +75,7 @@ class Learner(JobRun):
         self._expects_rates = False  # and this rank was restarted since then
         self._sent_rates = 0  # their checksum in this rank's last note
         self._warned = False
-        self._joined = self._divided = self._finished = False
+        self._joined = self._finished = False
 
     @property
     def version(self) -> int:
@@ -111,20 +106,19 @@ class Learner(JobRun):
         self._state = JointState("state", self._read_state)
         self._exchange = replica.mirror("exchange", lambda: choose_exchange(self.group, self._tensors, options.wishes,
                                                                             options.codec), ATTRIBUTES, ("resume", "find"))
-        self._frozen_checksum, self._sums = replica.lead("the frozen parameters", self._tensors.describe_frozen)
+        self._frozen = Frozen(self.group, self._tensors)
         saved, self._joined = select_own(self._exchange.join(self._compare)), True
         self._tensors.set_level(self._exchange.level)
         if not self._exchange.level:  # otherwise the loop does that: a pass that it repeats may need the frozen values
             self._exchange.write_model()
         self._tensors.own_extra(saved.get("own", ()))
         self.holders.rest.watch(self._tensors)
-        self._keep_frozen(saved)
+        self._frozen.keep(self.holders.rest, saved)
         self._watch, self._undoing = Watch(self._models, self._tensors.trained), Undoing(self._tensors.trained)
         self._release = saved.get("release", 3) if saved else replica.lead("the release", lambda: self._release)
         if self._exchange.has_old_ranks:
             self._release = 1
-        if saved or self._exchange.has_old_ranks:
-            self._division, self._deals = Division.load(saved, self._exchange.seed), saved.get("deals")
+        self.data = Data(self.group, self._exchange.seed, self._release == THIS_RELEASE, saved if saved or self._release == 1 else None)
         self.returning = bool(saved) and self.version > 0  # otherwise the script reaches that state itself
         self.saved = saved if self.returning else {}
         if self.attempt and not saved:
@@ -138,43 +132,18 @@ class Learner(JobRun):
         if self._exchange.has_old_ranks:
             for model in self._models:
                 same_model.compare(self.group, model)
-            frozen = self.group.all_gather(torch.tensor(self._frozen_checksum, device="cpu")).tolist()
+            frozen = self.group.all_gather(torch.tensor(self._frozen.checksum, device="cpu")).tolist()
         else:
-            numbers = [self._frozen_checksum, *map(same_model.checksum, self._models)]
+            numbers = [self._frozen.checksum, *map(same_model.checksum, self._models)]
             rows, self._release = gather_marked(self.group, "models", numbers)
             frozen, *layouts = zip(*rows)
             for model, layout in zip(self._models, layouts):
                 if len(set(layout)) > 1:
                     same_model.compare(self.group, model)
         if self._release == THIS_RELEASE and not self._exchange.has_old_ranks:
-            self._equalize_frozen()
+            self._frozen.equalize()
         elif len(set(frozen)) > 1:
             raise Invalid(f"the ranks have different frozen parameters, which a rank of an earlier release cannot exchange: {SEED}")
-
-    def _equalize_frozen(self) -> None:
-        """Gives all ranks the frozen parameters of rank 0. Only those that differ travel."""
-        if not self._sums:
-            return
-        if len({row[0] for row in gather_once(self.group, "frozen", [zlib.crc32(repr(self._sums).encode())])}) == 1:
-            return
-        rows = gather_once(self.group, "each frozen", list(self._sums.values()))
-        self._given = [name for name, sums in zip(self._sums, zip(*rows)) if len(set(sums)) > 1]
-        fragments = Fragments(self._tensors.select_frozen(self._given), {}, "frozen")
-        for fragment in fragments.trained:
-            self.group.base(fragment.base, name=fragment.name)
-            self.group.release_base(fragment.name)
-        fragments.write_model()
-        if not self.rank:
-            log.info("all ranks have got the frozen %s of rank 0", name_some(self._given))
-
-    def _keep_frozen(self, saved: State) -> None:
-        """A restarted script may have made other frozen parameters than those with which the rank has trained."""
-        self._given = saved.get("given", []) if saved else replica.lead("the given parameters", lambda: self._given)
-        self.holders.rest.keep(self._given, saved.get("model rest", {}))
-        kept = {*self._given, *self._tensors.joined, *saved.get("model rest", ()), *saved.get("own", ())}
-        if other := [name for name, total in saved.get("sums", {}).items() if name not in kept and self._sums.get(name) != total]:
-            log.warning("rank %d was restarted, and its script has made other values for the frozen %s than the training had. If "
-                        "the model uses them, it has changed: %s", self.rank, name_some(other), SEED)
 
     def follow(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
         """Takes the objects that a trainer has made after ``join``."""
@@ -183,54 +152,6 @@ class Learner(JobRun):
         if any(new is not old for new, old in zip(self._models, before)):
             self._watch.loads = Loads(self._models)
         self._tensors.refresh(self._models, optimizers)
-
-    def divide(self, loader: Any, is_first: bool = True, together: int = 1) -> Share | None:
-        """Lets a loader give this rank's share. The ranks compare the first one.
-
-        is_first: False if a restarted rank may begin with a later loader.
-        """
-        is_whole = make_whole(loader)
-        if self._division and not self._divided:
-            check_again(loader, self.rank, self.world, self._division, is_first)
-        first = self._division or replica.lead("the data", lambda: agree(self.group, loader, self._exchange.seed, together))
-        division = first.for_other_data() if self._division and self._divided else first
-        self._division, self._divided = first, True
-        return divide(loader, self.rank, self.world, division, replica.size if is_whole else 1, together)
-
-    @property
-    def _is_divided(self) -> bool:
-        return bool(self._deals or self._division and self._division.fingerprints)
-
-    def deal(self, loader: Any, together: int = 1, always: bool = False) -> streams.Stream | None:
-        """Lets a loader over a stream give this rank's batches. always: also if the ranks read different ones."""
-        def decide(identify: Callable[[], int]) -> bool:
-            if self._deals is None:
-                self._deals = not is_new or replica.lead("the stream", lambda: self._compare_streams(loader, identify(), always))
-            return self._deals
-
-        is_new = self._release == THIS_RELEASE
-        if self.world == 1 or not streams.can_deal(loader) or not (is_new or always):
-            return None
-        if is_new and find_divider(loader, self.rank, self.world):
-            return None
-        return streams.deal(loader, self.rank, self.world, self._exchange.seed, together if is_new else None, decide)
-
-    def _compare_streams(self, loader: Any, head: int, always: bool) -> bool:
-        """Returns whether Nexus deals out the batches. head: a checksum of the first samples, or 0."""
-        heads = {row[0] for row in gather_once(self.group, "streams", [head])}
-        deals = always or len(heads) == 1 and head != 0
-        if self.rank:
-            return deals
-        if deals:
-            log.info("%d ranks share the stream of data: each reads all of it, and takes its part of the batches", self.world)
-        if deals and len(heads) > 1:
-            log.warning("the ranks read the stream in different orders, so an epoch repeats some samples and misses others: "
-                        "shuffle it with a seed, or with the generators of torch, numpy or random")
-        elif not deals:
-            log.warning("%s", explain_stream(loader, self.world) if 0 in heads else
-                        "the ranks read different streams, so Nexus does not divide them: the script must give each rank its "
-                        "own part, and the same number of batches. If the stream only shuffles itself, give that a seed")
-        return deals
 
     def seed(self) -> None:
         """Gives the ranks different random numbers, for dropout and augmentation."""
@@ -244,20 +165,11 @@ class Learner(JobRun):
         self.raise_postponed()
         if not self._learned and not self.returning:
             self._tensors.refresh(self._models, self.holders.optimizers)
-        self._note_thawed()
+        if not self.returning:
+            self._frozen.note_thawed(self._release)
         self.holders.rest.begin()
         self._watch.before_step()
         self._undoing.before_step()
-
-    def _note_thawed(self) -> None:
-        """Thawed parameters train on each rank alone, and join with the next exchange."""
-        if self.returning or not (thawed := self._tensors.select_frozen(self._tensors.find_thawed())):
-            return
-        if self._release < THIS_RELEASE:
-            raise ending.Refusal(f"parameter {next(iter(thawed))} has thawed, but this training has begun with a rank of an earlier "
-                                 "release, which cannot add it: upgrade the workers, or freeze it after the call of diloco")
-        level = next(level for level, names in enumerate(self._tensors.list_levels()) if thawed.keys() <= set(names))
-        self._level = max(self._level, level)
 
     def after_step(self) -> None:
         self._stepped = self._learned = True
@@ -343,17 +255,17 @@ class Learner(JobRun):
         if not self.version & self.version + 1:  # what costs time is done ever more rarely
             self.holders.forget()  # a loop without passes may make schedulers at any time
             if self._learned and not self._warned:  # dropout hides equal batches in the weights
-                cycle.learned = not self._is_divided and self.holders.batch or self._watch.learned()
+                cycle.learned = not self.data.is_known and self.holders.batch or self._watch.learned()
             self._found_total = 0.0 if self.total or self.world == 1 else self._find_total()
         cycle.total = self.total or self._found_total
         if self.world > 1:
             self._tensors.refresh(self._models, self.holders.optimizers)
-        self._note_thawed()
-        cycle.level, grows = self._level, self._level > self._exchange.level
+        self._frozen.note_thawed(self._release)
+        cycle.level, grows = self._frozen.level, self._frozen.level > self._exchange.level
         cycle.is_closing = cycle.is_closing or grows
         self._exchange.begin(cycle, self._check_signs)
         if grows:
-            self._tensors.set_level(self._level)
+            self._tensors.set_level(cycle.level)
             self._watch.begin(False)
             if not self.rank:
                 log.info("parameters have thawed: from step %d the ranks exchange %d more tensors", self.steps, len(self._tensors.joined))
@@ -410,9 +322,7 @@ class Learner(JobRun):
         held["holders"] = [*held.pop("optimizers"), *held.pop("schedulers"), *held.pop("also")]
         return {"position": (), "steps": self.steps, "since": self._since, "pace": self._exchange.pace_state,
                 "batches": self._batches, "total": self._found_total, "rest": self._has_rest,
-                **(self._division.save() if self._division else {"by batch": self._release == THIS_RELEASE}),
-                "same rates": self._same_rates, "release": self._release, "deals": self._deals, "sums": self._sums,
-                "given": self._given,
+                "same rates": self._same_rates, "release": self._release, **self.data.save(), **self._frozen.save(),
                 "own": {name: tensor.detach() for name, tensor in self.own_tensors().items()},
                 "generators": generators.get(), **held, **self.read_loop()}
 

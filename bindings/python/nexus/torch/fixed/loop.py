@@ -40,9 +40,9 @@ class Loop:
             return repeat(None), data // count
         data = share.as_loader(data)
         own = share.copy_loader(data) if share.can_divide(data) or streams.can_deal(data) else data
-        if stream := self._learner.deal(own):
+        if stream := self._learner.data.deal(own):
             stream.settle()
-        self._dividers[id(own)] = None if stream else self._learner.divide(own, is_first=self.epoch == 0), stream
+        self._dividers[id(own)] = None if stream else self._learner.data.divide(own, is_first=self.epoch == 0), stream
         return own, share.find_length(own)
 
     def _read(self) -> dict[str, Any]:

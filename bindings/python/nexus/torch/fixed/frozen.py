@@ -1,0 +1,63 @@
+"""The frozen parameters of a fixed job. The ranks begin with those of rank 0, and exchange those that thaw."""
+
+from __future__ import annotations
+
+import zlib
+
+from nexus.group import Group
+from nexus.torch.core.ending import Refusal
+from nexus.torch.core.fragments import Fragments
+from nexus.torch.core.frozen import SEED, name_some
+from nexus.torch.core.messages import log
+from nexus.torch.core.once import THIS_RELEASE, gather_once
+from nexus.torch.core.replica import replica
+from nexus.torch.core.state import Rest
+from nexus.torch.core.tensors import Tensors
+from nexus.torch.fixed.exchange import State
+
+
+class Frozen:
+    """checksum: of all, as the script has made them. level: of those that must be exchanged."""
+
+    def __init__(self, group: Group, tensors: Tensors):
+        self._group, self._tensors = group, tensors
+        self.checksum, self._sums = replica.lead("the frozen parameters", tensors.describe_frozen)
+        self._given: list[str] = []  # those that had other values than on rank 0
+        self.level = 0
+
+    def equalize(self) -> None:
+        """Gives all ranks the values of rank 0. Only the tensors that differ travel."""
+        group = self._group
+        if not self._sums or len({row[0] for row in gather_once(group, "frozen", [zlib.crc32(repr(self._sums).encode())])}) == 1:
+            return
+        rows = gather_once(group, "each frozen", list(self._sums.values()))
+        self._given = [name for name, sums in zip(self._sums, zip(*rows)) if len(set(sums)) > 1]
+        fragments = Fragments(self._tensors.select_frozen(self._given), {}, "frozen")
+        for fragment in fragments.trained:
+            group.base(fragment.base, name=fragment.name)
+            group.release_base(fragment.name)
+        fragments.write_model()
+        if not group.rank:
+            log.info("all ranks have got the frozen %s of rank 0", name_some(self._given))
+
+    def save(self) -> State:
+        return {"sums": self._sums, "given": self._given}
+
+    def keep(self, rest: Rest, saved: State) -> None:
+        """A restarted script may have made other values than those with which the rank has trained."""
+        self._given = saved.get("given", []) if saved else replica.lead("the given parameters", lambda: self._given)
+        rest.keep(self._given, saved.get("model rest", {}))
+        kept = {*self._given, *self._tensors.joined, *saved.get("model rest", ()), *saved.get("own", ())}
+        if other := [name for name, total in saved.get("sums", {}).items() if name not in kept and self._sums.get(name) != total]:
+            log.warning("rank %d was restarted, and its script has made other values for the frozen %s than the training had. If "
+                        "the model uses them, it has changed: %s", self._group.rank, name_some(other), SEED)
+
+    def note_thawed(self, release: int) -> None:
+        """Thawed parameters train on each rank alone, and join with the next exchange."""
+        if not (thawed := self._tensors.select_frozen(self._tensors.find_thawed())):
+            return
+        if release < THIS_RELEASE:
+            raise Refusal(f"parameter {next(iter(thawed))} has thawed, but this training has begun with a rank of an earlier "
+                          "release, which cannot add it: upgrade the workers, or freeze it after the call of diloco")
+        levels = enumerate(self._tensors.list_levels())
+        self.level = max(self.level, next(level for level, names in levels if thawed.keys() <= set(names)))
