@@ -248,6 +248,8 @@ static void zap_stop (void *state, context_t *ctx)
 {
     zap_t *self = state;
     context_poll (ctx, self->socket, -1, 0, NULL);
+    /*  zmq_close frees the name later, in another thread. A worker that has joined needs it at once. */
+    zmq_unbind (self->socket, ENDPOINT);
     zmq_close (self->socket);
 }
 

@@ -281,6 +281,18 @@ static void a_node_has_one (void **state)
     assert_int_equal (error.code, NEXUS_EXISTS);
 }
 
+static void the_next_one_starts_at_once (void **state)
+{
+    node_t *node = &((requester_t *)*state)->node;
+    child_t child = {.behaviour = &zap_behaviour, .name = "zap", .args = &node->zap_config};
+    for (int i = 0; i < 500; i++) {
+        nexus_error_t error;
+        zactor_destroy (&node->zap);
+        node->zap = host_new (node->runtime, &child, &error);
+        assert_non_null (node->zap);
+    }
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -296,6 +308,7 @@ int main (void)
         cmocka_unit_test_setup_teardown (bridged_peers_share_the_limit_of_their_address, open_asker,
                                          close_asker),
         cmocka_unit_test_setup_teardown (a_node_has_one, open_asker, close_asker),
+        cmocka_unit_test_setup_teardown (the_next_one_starts_at_once, open_asker, close_asker),
     };
     return cmocka_run_group_tests_name ("zap", tests, NULL, NULL);
 }
