@@ -213,7 +213,7 @@ const command_t command_job_submit = {
     .example = "nexus job submit train.py --ranks 4 -- --epochs 3\n"
                "nexus job submit train.py --ranks 2:16\n"
                "nexus job submit -m package.train --ranks 4 -- --epochs 3\n"
-               "nexus job submit --diloco --ranks 4 --files sft.yaml -- trl sft --config sft.yaml\n"
+               "nexus job submit --diloco --ranks 4 --files a.yaml -- trl sft --config a.yaml\n"
                "nexus job submit train.py --ranks 8 --prefer cheap --dry-run\n"
                "nexus job submit train.py --files . --requirements requirements.txt\n"
                "nexus job submit train.py --gpus 1 --gpu-model A100 --array 0-99%10\n"
