@@ -15,6 +15,8 @@ if command -v fish >/dev/null; then
         cut -f 1 | paste -sd' ')"
 fi
 if command -v zsh >/dev/null; then
+    # LeakSanitizer can wait for ever at the end of a command in a pipeline of zsh. bash has run the same code with it.
+    export ASAN_OPTIONS=${ASAN_OPTIONS:-}:detect_leaks=0
     expect zsh "submit show stack stop" "$(zsh -fc 'compdef() { }; source <(nexus completion zsh)
         _describe() { print -l ${(P)2%%:*}; }; words=(nexus job s); CURRENT=3; _nexus' | paste -sd' ')"
     # As the packages install it, it must also answer the first time.
