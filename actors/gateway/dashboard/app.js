@@ -1,6 +1,6 @@
 // The page: its views, their addresses, the keyboard, and signing in.
 import { render } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { followEvents, isConnected, onEvents } from "./api.js";
 import { JobArray } from "./array.js";
 import { Audit } from "./audit.js";
@@ -142,7 +142,8 @@ function Frame() {
   const { data: status } = useResource("/api/v1/cluster/status", { every: 5000 });
   const caller = useCaller();
   const views = VIEWS.filter(({ needs }) => !needs || !caller || may(caller, needs));
-  useEffect(() => {
+  // useEffect would listen only after the first paint, and miss a click that comes before.
+  useLayoutEffect(() => {
     const changed = ({ oldURL, newURL }) => {
       const subject = (url) => url.split("/", 6).join("/").split("?")[0]; // https://HOST/#/NAME/ARGUMENT
       setAddress(readAddress());
