@@ -191,7 +191,8 @@ def test_ranks_join_and_leave(cluster, tmp_path, function, how):
     assert len({sample for *_, samples in steps for sample in samples}) == len(INPUTS)
     assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final")
     (error, step, tested, _), (_, last, _, saved) = read(logs[1, 0], "result")[0], read(logs[0, 1], "result")[0]
-    assert error < 0.2 and step == last == total and saved[:2] == [20, 40], logs
+    assert error < 0.2 and step == last == total, logs
+    assert saved[0] == 20 and saved[1] in (40, STEPS * -(-40 // STEPS)), logs  # the other rank may end the epoch meanwhile
     assert function is lightning or saved[-1] == total
     if how == "epochs":
         assert len(tested) == 3 and tested[-1] == total, tested
