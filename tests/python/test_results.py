@@ -3,6 +3,7 @@
 import os
 import re
 import signal
+from itertools import islice
 from types import SimpleNamespace
 
 import pytest
@@ -115,6 +116,32 @@ def test_a_script_that_resumes_by_itself_trains_all_epochs(cluster, gang):
 class Numbers(IterableDataset):
     def __iter__(self):
         return iter(torch.randperm(64).tolist())
+
+
+def slice_a_stream(workers):
+    data, model = make()
+    optimizer, loader = torch.optim.SGD(model.parameters(), 0.01), DataLoader(Counted(), 4, num_workers=workers, persistent_workers=workers > 0)
+    run = nexus.torch.diloco(model, optimizer, loader, every=6)
+    for epoch in range(3):
+        seen = []
+        for numbers in islice(loader, run.rank, None, run.world):
+            step(model, optimizer, *data[numbers])
+            seen += numbers.tolist()
+            die_if(epoch == 1 and len(seen) == 20)
+        print("seen", *seen)
+
+
+class Counted(IterableDataset):
+    def __iter__(self):
+        return iter(range(128))
+
+
+@pytest.mark.parametrize("workers", [0, pytest.param(1, marks=pytest.mark.nightly)])
+def test_a_loop_that_slices_a_stream_keeps_all_of_it(cluster, workers):
+    printed = cluster.run(slice_a_stream, workers, restart=RESTART)
+    passes = [[[*map(int, line.split())] for line in re.findall("^seen (.*)", text, re.MULTILINE)] for text in printed]
+    assert sorted(passes[0][-1] + passes[1][-1]) == [*range(128)], printed
+    assert passes[1][0][8:] == passes[1][-1][8:]
 
 
 def gather(value):

@@ -33,7 +33,7 @@ class LoaderLoop:
         self.merge, self.leave_pass, self.restore_model = learner.merge, learner.leave_pass, learner.restore_model
         learner.seed()
         before = len(loader) if can_divide(loader) else 0
-        stream = learner.data.deal(loader)
+        learner.data.watch(stream := learner.data.deal(loader))
         share = None if stream else learner.data.divide(loader)
         self._batches = len(loader) if share else 0  # of a pass
         target = Position(*learner.saved["position"]) if learner.returning else None

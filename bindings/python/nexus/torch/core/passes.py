@@ -53,13 +53,21 @@ class Passes:
         if self.stream:
             self.stream.begin(self.position.number - self.position.unused)
         if not self.share:
-            batches = start()
+            batches = self._follow(start(), start) if self.stream and self.stream.is_dealt else start()
             return batches, list(islice(batches, given - 1, given)) if given else []
         self.share.begin(self.position.number - self.position.unused)
         self.share.skipped = given
         batches = start()
         self.share.draw()  # now, as without Nexus, not after a restore has set the generators
         return batches, []
+
+    def _follow(self, batches: Iterator[Any], start: Callable[[], Iterator[Any]]) -> Iterator[Any]:
+        """Continues with the whole stream as soon as it is no longer dealt out."""
+        for given, batch in enumerate(batches, 1):
+            yield batch
+            if self.stream and not self.stream.is_dealt:
+                yield from islice(start(), given, None)
+                return
 
     def begin_batch(self, position: Position) -> None:
         position.given += 1

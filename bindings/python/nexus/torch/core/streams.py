@@ -67,7 +67,8 @@ class Turns:
 class Stream:
     """What the dataset of a loader asks, also in the loader's worker processes.
 
-    is_dealt: None until ``decide`` has answered. number: of the pass, in memory that the workers share.
+    is_dealt: None until ``decide`` has answered. number: of the pass, in memory that the workers share; below 0 if the
+    stream is no longer dealt out.
     """
 
     data: Any
@@ -84,12 +85,16 @@ class Stream:
     def settle(self) -> bool:
         if self.is_dealt is None and self.decide and not _find_worker():
             self.is_dealt = self.decide()
-        return bool(self.is_dealt)
+        return bool(self.is_dealt) and int(self.number) >= 0
 
     def begin(self, number: int) -> None:
         """Prepares a pass."""
-        self.settle()
-        self.number.fill_(number)
+        if self.settle():
+            self.number.fill_(number)
+
+    def give_whole(self) -> None:
+        self.is_dealt = False
+        self.number.fill_(-1)
 
     def _open(self) -> tuple[Iterator[Any], generators.Apart]:
         if self._opened and (opened := self._opened.pop()) and not self.number:

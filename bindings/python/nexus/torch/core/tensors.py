@@ -235,6 +235,11 @@ def read_gradients(optimizers: Sequence[Any]) -> Named:
     return {name: tensor.grad for name, tensor in optimized(optimizers).items() if tensor.grad is not None}
 
 
+def mark_gradients(optimizers: Sequence[Any]) -> list[tuple[int, int]]:
+    """Returns what a backward pass changes."""
+    return [(id(one), one._version) for one in read_gradients(optimizers).values()]
+
+
 def write_gradients(optimizers: Sequence[Any], gradients: Named | None) -> None:
     """Replaces the accumulated gradients by those of :func:`read_gradients`, or by zeros."""
     for name, tensor in optimized(optimizers).items():

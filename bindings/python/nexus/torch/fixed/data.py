@@ -16,6 +16,8 @@ from nexus.torch.core.share import Division, Share
 from nexus.torch.core.whole_data import make_whole
 from nexus.torch.fixed.exchange import State
 
+_WATCHED_MAX = 64  # batches
+
 
 class Data:
     """seed: of the order. by_batch: no rank has begun the training with release 0.3.0 or an earlier one.
@@ -27,9 +29,12 @@ class Data:
         self._division = None if saved is None else Division.load(saved, seed)
         self._deals: bool | None = (saved or {}).get("deals")  # None: the ranks have not compared a stream yet
         self._has_divided = False
+        self._watched: streams.Stream | None = None
+        self._trained: list[bool] = list((saved or {}).get("trained", ()))  # for each of its first batches
 
     def save(self) -> State:
-        return {"by batch": self._by_batch, "deals": self._deals, **(self._division.save() if self._division else {})}
+        return {"by batch": self._by_batch, "deals": self._deals, "trained": self._trained,
+                **(self._division.save() if self._division else {})}
 
     @property
     def is_known(self) -> bool:
@@ -62,6 +67,28 @@ class Data:
         # Processes to which the script has given different seeds read different orders, as under torchrun.
         seed = self._seed + (replica.process << 24) * (replica.lead("the seed", torch.initial_seed) != torch.initial_seed())
         return streams.deal(loader, rank, world, seed, together if self._by_batch else None, decide)
+
+    def watch(self, stream: streams.Stream | None) -> None:
+        """A loop of the script reads this stream, and may take every n-th batch itself."""
+        self._watched = self._watched or stream
+
+    @property
+    def is_watching(self) -> bool:
+        return bool(self._watched and self._deals) and len(self._trained) < min(2 * self._group.world_size, _WATCHED_MAX)
+
+    def note_batch(self, has_trained: bool) -> None:
+        """Gives all ranks the whole stream again if each has trained other ones of its first batches."""
+        assert self._watched
+        self._trained.append(has_trained)
+        if self.is_watching:
+            return
+        rows = replica.lead("the trained batches", lambda: gather_once(self._group, "trained batches", self._trained))
+        if sum(map(any, rows)) > 1 and max(map(sum, zip(*rows))) == 1:
+            self._deals = False
+            self._watched.give_whole()
+            if not self._group.rank:
+                log.warning("the loop divides the batches of the stream itself, so Nexus no longer does. Its first %d batches "
+                            "were divided twice. Remove that code, or divide the data inside the dataset", len(self._trained))
 
     def _compare(self, loader: Any, head: int, always: bool) -> bool:
         """Returns whether Nexus deals out the batches of a stream. head: a checksum of its first samples, or 0."""

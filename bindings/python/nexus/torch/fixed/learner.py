@@ -23,7 +23,7 @@ from nexus.torch.core.replica import replica
 from nexus.torch.core.run import JobRun, Options
 from nexus.torch.core.state import REMEDY, Holders, last_step, list_state, tell_restored
 from nexus.torch.core.task_files import task_path
-from nexus.torch.core.tensors import Tensors, write_gradients
+from nexus.torch.core.tensors import Tensors, mark_gradients, write_gradients
 from nexus.torch.core.weights import UNDONE, Loads, Undoing, Watch, are_close, sketch
 from nexus.torch.fixed.choose import choose_exchange
 from nexus.torch.fixed.data import Data
@@ -74,6 +74,7 @@ class Learner(JobRun):
         self._same_rates = False  # the ranks had equal learning rates in the last exchange
         self._expects_rates = False  # and this rank was restarted since then
         self._sent_rates = 0  # their checksum in this rank's last note
+        self._gradients: list[tuple[int, int]] = []  # after the last batch
         self._warned = False
         self._joined = self._finished = False
 
@@ -196,6 +197,9 @@ class Learner(JobRun):
         GradScaler skips some.
         """
         replica.lead("the next batch", lambda: None)
+        if self.data.is_watching and not self.returning:
+            before, self._gradients = self._gradients, mark_gradients(self.holders.optimizers)
+            self.data.note_batch(self._stepped or self._gradients != before)
         self._count_batch()
         self._offer_state()
 

@@ -42,6 +42,7 @@ class Loop:
         own = share.copy_loader(data) if share.can_divide(data) or streams.can_deal(data) else data
         if stream := self._learner.data.deal(own):
             stream.settle()
+            self._learner.data.watch(stream)
         self._dividers[id(own)] = None if stream else self._learner.data.divide(own, is_first=self.epoch == 0), stream
         return own, share.find_length(own)
 
