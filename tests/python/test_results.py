@@ -105,12 +105,15 @@ def resume_by_itself():
         if not RANK:
             torch.save((epoch + 1, model.state_dict()), "snapshot.pt")
     print("progress", run.progress)
+    with torch.no_grad():
+        print("tested", sum(len(x) for x, _ in loader))
 
 
 @pytest.mark.parametrize("gang", [{"min": 1, "max": 1, "elastic": True}, pytest.param({"min": 2}, marks=pytest.mark.nightly)])
 def test_a_script_that_resumes_by_itself_trains_all_epochs(cluster, gang):
     printed = cluster.run(resume_by_itself, ranks=gang["min"], gang=gang, restart=RESTART)
     assert re.findall("^progress (.*)", printed[0], re.MULTILINE) == [str(6 * 32)]
+    assert ("tested 256" in printed[0]) != ("make a second loader" in printed[0])
 
 
 class Numbers(IterableDataset):

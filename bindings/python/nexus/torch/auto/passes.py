@@ -156,3 +156,5 @@ class ScriptPasses(Passes):
                 self._open, self.steps = False, 0
         self.owner.merge()
         self._end_pass()
+        if self._script and self.share and not position.trains:
+            self._script.warn_of_test()

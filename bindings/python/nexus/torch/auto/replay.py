@@ -13,7 +13,7 @@ from typing import Any
 import torch
 
 from nexus.torch.auto.files import Files
-from nexus.torch.auto.variables import Values, Variables, keep_changed
+from nexus.torch.auto.variables import Values, Variables, keep_changed, shorten
 from nexus.torch.core.messages import log
 from nexus.torch.core.replica import replica
 from nexus.torch.elastic.notes import Note
@@ -69,6 +69,8 @@ class Replay:
         has_files, numbers = self._has_files(), note.variables.get("numbers", {})
         self._write(note, {name: value for name, value in numbers.items() if isinstance(value, int) or has_files})
         self.variables.tell()
+        if lost := [name for name, value in numbers.items() if not (isinstance(value, int) or has_files)]:
+            log.info("these variables are not restored, because they may belong to files on another worker: %s", ", ".join(shorten(lost)))
         present = self.variables.read()
         copies = [present[name] for name in note.variables.get("copies", ()) if name in present]
         for thing in [*copies, *others]:

@@ -25,6 +25,7 @@ class Script:
         self._saved: Values = {}
         self.files = Files()
         self._trained = self._warned = False
+        self._warns_of_test = not group.rank and group.world_size > 1
 
     def read(self, values: Values | None = None, for_others: bool = False) -> dict[str, Any]:
         """Returns the state. values: of the variables; None: the present ones."""
@@ -54,6 +55,12 @@ class Script:
     def end_pass(self, number: int) -> None:
         self.changes.end()  # a restarted script repeats what follows
         self.history.write(number)
+
+    def warn_of_test(self) -> None:
+        if self._warns_of_test:
+            self._warns_of_test = False
+            log.warning("the script has read its loader without training, and each rank has got only its share of the data: "
+                        "to test on all of it, make a second loader")
 
     def has_trained(self, number: int) -> bool:
         return number not in self._idle

@@ -13,4 +13,5 @@ def name_some(names: Sequence[str]) -> str:
 
 def explain_drift(names: Sequence[str]) -> str:
     return (f"the ranks end with different models: the script has changed the frozen {name_some(names)} on each rank in another "
-            "way, and frozen parameters are not exchanged. Call run.merge() before it changes them")
+            "way, and frozen parameters are not exchanged. Call run.merge() before it changes them; a moving average that "
+            "changes in each step needs no repair")
