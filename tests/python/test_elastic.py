@@ -149,16 +149,17 @@ def test_a_repeated_batch_does_not_advance_the_scheduler():
         assert scheduler.last_epoch == progress
 
 
-def test_the_rate_of_a_new_optimizer_rises_and_the_script_does_not_see_it():
+@pytest.mark.parametrize(("total", "length"), [(0, 30), (1000, 30), (50, 5)])
+def test_the_rate_of_a_new_optimizer_rises_and_the_script_does_not_see_it(total, length):
     optimizer = make()[1]
     rates, used = ScriptRates(FoundHolders([optimizer], []), int), []
-    rates.warm_up()
+    rates.warm_up(total)
     for _ in range(32):
         rates.lower(optimizer)
         used.append(optimizer.param_groups[0]["lr"])
         rates.raise_again(True)
         assert optimizer.param_groups[0]["lr"] == 0.01
-    assert used == pytest.approx([0.01 * min(step / 30, 1) for step in range(1, 33)])
+    assert used == pytest.approx([0.01 * min(step / length, 1) for step in range(1, 33)])
 
 
 @pytest.mark.parametrize("has_files", [False, True])

@@ -201,8 +201,8 @@ class Learner(JobRun):
         if torch.initial_seed() == self._seed:  # the script has seeded the generators again
             self._seed_generators()
         if self.status.progress:
-            self.rates.warm_up()
-            log.info("rank %d joins after %d batches of the group", self.rank, self.status.progress)
+            self.rates.warm_up(self.total or 0)
+            log.info("rank %d joins after %d batches of the group, with a new optimizer that warms up", self.rank, self.status.progress)
         return replica.lead("enter", lambda: not torch.equal(before, sample(self._tensors.trained.values())))
 
     def train(self) -> None:

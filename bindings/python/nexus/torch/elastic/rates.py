@@ -11,11 +11,12 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from nexus.torch.core.messages import log
+from nexus.torch.core.replica import replica
 from nexus.torch.core.state import Holders, last_step
 from nexus.torch.core.state_file import plain
 
-#: The rate of a rank whose optimizer begins anew rises over so many steps.
-WARM_UP_STEPS = 30
+#: The rate of a rank whose optimizer begins anew rises over so many steps, but at most over this share of the training.
+WARM_UP_STEPS, WARM_UP_SHARE = 30, 0.1
 
 
 @dataclass
@@ -49,6 +50,7 @@ class Rates:
         self._is_stepping = self._has_warned = False
         self._disagreements = -1  # a rank that comes late has other values at first
         self._warm_steps: dict[int, int] = {}  # by optimizer
+        self._told_total = 0
         self._rates: list[tuple[Any, ...]] = []  # in the warm-up: optimizer, group, the rate of the script, the lower one
         self.batches, self.is_void = 0, False
         self.position = 0
@@ -171,16 +173,21 @@ class Rates:
 
     # ---- the warm-up ----
 
-    def warm_up(self) -> None:
-        """The optimizers know nothing of the trained model, so their first steps would damage it."""
+    def warm_up(self, total: int = 0) -> None:
+        """The optimizers know nothing of the trained model, so their first steps would damage it. total: the batches of the
+        whole training, if a framework tells them."""
+        self._told_total = total
         self._warm_steps = {id(optimizer): 0 for optimizer in self._holders.optimizers}
 
     def lower(self, optimizer: Any) -> None:
         """Gives the optimizer the rates for its next step."""
         steps = self._warm_steps.get(id(optimizer), WARM_UP_STEPS) + 1
-        if steps < WARM_UP_STEPS and not self.is_void:
+        if steps >= WARM_UP_STEPS or self.is_void:
+            return
+        length = min(WARM_UP_STEPS, WARM_UP_SHARE * (self._told_total or self.total or math.inf) / replica.size)
+        if steps < length:
             for group in (group for group in optimizer.param_groups if group.get("lr") is not None):
-                rate, group["lr"] = group["lr"], group["lr"] * steps / WARM_UP_STEPS
+                rate, group["lr"] = group["lr"], group["lr"] * steps / length
                 self._rates.append((optimizer, group, rate, group["lr"]))
 
     def raise_again(self, has_stepped: bool) -> None:
