@@ -9,7 +9,7 @@ RANKS = 2
 GAIN_MIN = 0.7  # of what the judge has learned. A rank makes fewer steps than the judge.
 REPEATS_MAX = 0.5  # of the batches of an elastic job. Ranks that each train all data have 1.
 RATE_ERROR_MAX = 0.04  # in the mean, of the highest rate
-WARM_UP_STEPS = 30  # of a rank that joins an elastic job
+WARM_UP_STEPS = 30  # at most, of a rank that joins an elastic job
 
 
 @dataclass(frozen=True)
@@ -152,11 +152,14 @@ def measure_rates(judge, job, terms):
     whole = terms.count_steps(judge)
 
     def measure(run, places, width):
+        return min((measure_after(warm_up, run, places, width) for warm_up in range(1, WARM_UP_STEPS + 1 if terms.elastic else 2)), key=sum)
+
+    def measure_after(warm_up, run, places, width):
         errors = []
         for number, (step, place) in enumerate(zip(run, places), 1):
             first, last = (min(max(int(at * len(curve)), 0), len(curve) - 1) for at in (place - width, place + width))
             low, high = min(near := curve[first:last + 1]), max(near)
-            rates = [step.rate, step.rate * WARM_UP_STEPS / min(number, WARM_UP_STEPS)][:1 + terms.elastic]
+            rates = step.rate, step.rate * warm_up / min(number, warm_up)
             errors.append(min(max(low - rate, rate - high, 0) for rate in rates))
         return errors
 
