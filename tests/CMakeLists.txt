@@ -305,6 +305,7 @@ if (NOT NEXUS_SANITIZE AND NOT NEXUS_FUZZ)
             nexus_python_file (python "${configurations}" "usual;nightly" /usr/bin/python3 ${script})
         endif ()
     endforeach ()
+    set_tests_properties (nightly.torch2.test_trainer_programs PROPERTIES TIMEOUT 14400) # 48 jobs, on less than one core
     nexus_cluster_test (torch2.torchrun_test "" ${torchrun_test} torch2)
     nexus_pytest (python.killed_rank "" /usr/bin/python3 ${CMAKE_CURRENT_SOURCE_DIR}/python/${killed_rank})
 

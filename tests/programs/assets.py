@@ -8,7 +8,7 @@ from pathlib import Path
 
 CACHE = Path(os.environ.get("USER_CACHE_HOME") or os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "nexus", "programs")
 PRETRAINED = {
-    "language": "distilbert/distilgpt2",
+    "language": "EleutherAI/pythia-14m",
     "translator": "google-t5/t5-small",
     "encoder": "sentence-transformers/all-MiniLM-L6-v2",
     "whisper": "openai/whisper-tiny",
@@ -21,6 +21,7 @@ ANIMALS = "cat dog horse elephant fox rabbit crocodile ox".split()
 VERBS = "sees likes follows hears finds calls meets helps".split()
 THINGS = "cup key table umbrella box garden mountain pen".split()
 WORDS = ["<pad>", "<eos>", "<unk>", "the", "a", ".", *COLOURS, *ANIMALS, *VERBS, *THINGS]
+TOKENS = dict(vocab_size=len(WORDS), pad_token_id=0, eos_token_id=1, bos_token_id=1)
 
 
 # ---- models ----
@@ -36,17 +37,48 @@ def fetch():
         print(download(kind))
 
 
-def make_pretrained(kind, folder):
-    source = download(kind, local_files_only=True)
-    if kind != "whisper":
-        return folder.symlink_to(source)
-    # A window of 1 s instead of 30 makes a step affordable on a processor.
+def save_tokenizer(folder):
+    import tokenizers
     import transformers as hf
-    model = hf.WhisperForConditionalGeneration.from_pretrained(source)
-    positions = model.model.encoder.embed_positions.weight
-    positions.data, model.config.max_source_positions = positions.data[:50].clone(), 50
-    for part in model, hf.WhisperFeatureExtractor(chunk_length=1), hf.AutoTokenizer.from_pretrained(source):
-        part.save_pretrained(folder)
+    words = tokenizers.Tokenizer(tokenizers.models.WordLevel({word: at for at, word in enumerate(WORDS)}, "<unk>"))
+    words.pre_tokenizer = tokenizers.pre_tokenizers.Whitespace()
+    hf.PreTrainedTokenizerFast(tokenizer_object=words, pad_token="<pad>", eos_token="<eos>", unk_token="<unk>",
+                               model_input_names=["input_ids", "attention_mask"]).save_pretrained(folder)
+
+
+def make_pretrained(kind, folder):
+    """A step and an exchange cost by the parameters that are trained. So a model that trains all of them is cut."""
+    source = download(kind, local_files_only=True)
+    if kind == "unet":
+        return folder.symlink_to(source)
+    if kind == "resnet":
+        import timm
+        cut = {"layers": (1, 1, 1, 1)}
+        model = timm.create_model("resnet18", **cut)
+        weights = timm.create_model(f"local-dir:{source}", pretrained=True).state_dict()
+        model.load_state_dict({name: weights[name] for name in model.state_dict()})
+        return timm.models.save_for_hf(model, folder, model_args=cut, safe_serialization=True)
+    import torch
+    import transformers as hf
+    auto, cut = {
+        "language": (hf.AutoModelForCausalLM, {}),
+        "encoder": (hf.AutoModel, dict(num_hidden_layers=2)),
+        "translator": (hf.AutoModelForSeq2SeqLM, dict(num_layers=1, num_decoder_layers=1)),
+        "whisper": (hf.AutoModelForSpeechSeq2Seq, dict(
+            encoder_layers=1, decoder_layers=1, max_source_positions=50, decoder_start_token_id=1,  # 1 s of sound
+            suppress_tokens=None, begin_suppress_tokens=None, forced_decoder_ids=None)),
+    }[kind]
+    whole, tokenizer = auto.from_pretrained(source, dtype=torch.float32), hf.AutoTokenizer.from_pretrained(source)
+    pieces = [tokenizer.encode(f" {word}", add_special_tokens=False) for word in WORDS]
+    weights = {name: torch.stack([table[one].mean(0) for one in pieces]) if len(table) == whole.config.vocab_size else table
+               for name, table in whole.state_dict().items()}
+    whole.config.update({**TOKENS, **cut})
+    model = auto.from_config(whole.config)
+    model.load_state_dict({name: weights[name][:len(table)] for name, table in model.state_dict().items()})
+    model.save_pretrained(folder)
+    save_tokenizer(folder)
+    if kind == "whisper":
+        hf.WhisperFeatureExtractor(chunk_length=1).save_pretrained(folder)
 
 
 def make_tiny(kind, folder):
@@ -59,25 +91,20 @@ def make_tiny(kind, folder):
         import diffusers
         return diffusers.UNet2DModel(block_out_channels=[16], down_block_types=["DownBlock2D"], up_block_types=["UpBlock2D"],
                                      layers_per_block=1, norm_num_groups=4, add_attention=False).save_pretrained(folder)
-    import tokenizers
     import transformers as hf
-    words = tokenizers.Tokenizer(tokenizers.models.WordLevel({word: at for at, word in enumerate(WORDS)}, "<unk>"))
-    words.pre_tokenizer = tokenizers.pre_tokenizers.Whitespace()
-    hf.PreTrainedTokenizerFast(tokenizer_object=words, pad_token="<pad>", eos_token="<eos>", unk_token="<unk>",
-                               model_input_names=["input_ids", "attention_mask"]).save_pretrained(folder)
-    tokens = dict(vocab_size=len(WORDS), pad_token_id=0, eos_token_id=1, bos_token_id=1)
-    layers = dict(tokens, hidden_size=32, intermediate_size=64, num_hidden_layers=1, num_attention_heads=2)
+    save_tokenizer(folder)
+    layers = dict(TOKENS, hidden_size=32, intermediate_size=64, num_hidden_layers=1, num_attention_heads=2)
     if kind == "language":
         model = hf.LlamaForCausalLM(hf.LlamaConfig(**layers, initializer_range=0.1))
     elif kind == "encoder":
         model = hf.BertModel(hf.BertConfig(**layers, initializer_range=0.1))
     elif kind == "translator":
         model = hf.T5ForConditionalGeneration(hf.T5Config(
-            **tokens, d_model=32, d_kv=16, d_ff=64, num_layers=1, num_heads=2, decoder_start_token_id=0))
+            **TOKENS, d_model=32, d_kv=16, d_ff=64, num_layers=1, num_heads=2, decoder_start_token_id=0))
     else:
         hf.WhisperFeatureExtractor(chunk_length=1).save_pretrained(folder)
         model = hf.WhisperForConditionalGeneration(hf.WhisperConfig(
-            **tokens, d_model=32, encoder_layers=1, decoder_layers=1, encoder_attention_heads=2, decoder_attention_heads=2,
+            **TOKENS, d_model=32, encoder_layers=1, decoder_layers=1, encoder_attention_heads=2, decoder_attention_heads=2,
             encoder_ffn_dim=64, decoder_ffn_dim=64, max_source_positions=50, decoder_start_token_id=1,
             begin_suppress_tokens=None))
     model.save_pretrained(folder)
@@ -122,13 +149,13 @@ def speech(path, count):
     write_rows(path, rows)
 
 
-def images(path, count):
+def images(path, count, side):
     """Each class has its colour."""
     import numpy
     from PIL import Image
     noise = numpy.random.default_rng(0)
     for at in range(count):
-        pixels = noise.integers(0, 100, (16, 16, 3), dtype="uint8")
+        pixels = noise.integers(0, 100, (side, side, 3), dtype="uint8")
         pixels[:, :, at % 3] += 150
         Path(path, str(at % 3)).mkdir(parents=True, exist_ok=True)
         Image.fromarray(pixels).save(path / str(at % 3) / f"{at}.png")

@@ -1,6 +1,7 @@
 """Runs a program without Nexus and as a job of two ranks, and compares the two. Exit status 1: the job is wrong."""
 
 import argparse
+import gc
 import os
 import runpy
 import shutil
@@ -31,6 +32,7 @@ add("--watch", metavar="MODULE:CLASS.METHOD", help="gets the batch, if the first
 add("--torchrun", action="store_true", help="the script needs torchrun also for one process")
 options = parser.parse_intermixed_args()
 
+gc.set_threshold(100_000)  # as in the observer
 os.environ.update(harness.VARIABLES)
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # stops the cluster
 if options.program in PROGRAMS:

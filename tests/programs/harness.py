@@ -27,7 +27,8 @@ HERE = Path(__file__).resolve().parent
 BUILD = Path(os.environ.get("NEXUS_BUILD", HERE.parents[1] / "build" / "dev")).absolute()
 TWO_LINES = re.compile(r"^( *)(import nexus\.torch|nexus\.torch\.diloco\(.*\)) *(#.*)?$", re.MULTILINE)
 VARIABLES = {"OMP_NUM_THREADS": "1", "PYTHONUNBUFFERED": "1", "PYTHONDONTWRITEBYTECODE": "1", "GLOO_SOCKET_IFNAME": "lo",
-             "HF_HUB_OFFLINE": "1", "HF_HUB_DISABLE_TELEMETRY": "1", "TOKENIZERS_PARALLELISM": "false", "TQDM_DISABLE": "1"}
+             "HF_HUB_OFFLINE": "1", "HF_HUB_DISABLE_TELEMETRY": "1", "TOKENIZERS_PARALLELISM": "false", "TQDM_DISABLE": "1",
+             "THP_MEM_ALLOC_ENABLE": "1"}  # huge pages for large tensors
 ENDED = ("succeeded", "failed", "cancelled", "timed_out")
 FAULT_AT = 0.4  # of a rank's steps
 
@@ -80,7 +81,8 @@ def prepare(name, pretrained=False):
     program = PROGRAMS[name]
     size, make = (program.pretrained, assets.make_pretrained) if pretrained else (program.tiny, assets.make_tiny)
     model = remember(program.model, [HERE / "assets.py", pretrained], lambda path: make(program.model, path))
-    data = remember(program.data, [HERE / "assets.py", size.samples], lambda path: getattr(assets, program.data)(path, size.samples))
+    shape = [size.samples, *[size.side] * (program.data == "images")]
+    data = remember(program.data, [HERE / "assets.py", shape], lambda path: getattr(assets, program.data)(path, *shape))
 
     def loss(saved):
         import losses

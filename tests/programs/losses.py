@@ -64,12 +64,12 @@ def preference(saved, model, data):
 
 
 def reward(saved, model, data):
-    """Minus the expected length of the next token."""
+    """The probability that the next word is short."""
     net, tokenizer = load(hf.AutoModelForCausalLM, saved or model), hf.AutoTokenizer.from_pretrained(model)
     batch = encode(model, [row["prompt"] for row in read_rows(data)])
     logits = net(**batch).logits[range(len(batch.input_ids)), batch.attention_mask.sum(1) - 1]
-    lengths = [float(len(tokenizer.decode([token], skip_special_tokens=True))) for token in range(logits.shape[1])]
-    return -(logits.softmax(1) @ torch.tensor(lengths)).mean()
+    is_short = [float(len(tokenizer.decode([token], skip_special_tokens=True)) <= 5) for token in range(logits.shape[1])]
+    return (logits.softmax(1) @ torch.tensor(is_short)).mean()
 
 
 def translation(saved, model, data):

@@ -3,6 +3,7 @@
 import itertools
 import math
 import random
+import shutil
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -92,6 +93,12 @@ def test_another_curve_is_found(elastic, curve):
     assert kinds(train(shuffle(0)), train(shuffle(1), 2, curve), elastic=elastic) == {"rate"}
 
 
+@pytest.mark.parametrize("steps, problems", [(1, set()), (6, set()), (30, set()), (200, {"rate"})])
+def test_a_rank_of_an_elastic_job_may_warm_up_briefly(steps, problems):
+    job = [replace(step, rate=step.rate * min((step.time // 2 + 1) / steps, 1)) for step in train(shuffle(1), 2)]
+    assert kinds(train(shuffle(0)), job, elastic=True) == problems
+
+
 def test_a_restarted_rank_may_repeat_steps_but_not_its_curve():
     judge, job = train(shuffle(0)), train(shuffle(1), 2)
     before, again = [step for step in job if step.rank or step.time < 50], [step for step in job[40:] if not step.rank]
@@ -131,6 +138,7 @@ def check(name, setting, folder, monkeypatch, pretrained):
         monkeypatch.setenv(variable, value)
     result = harness.run(harness.prepare(name, pretrained), setting, folder)
     assert not result.problems, f"{result}\nThe logs are in {folder}"
+    shutil.rmtree(folder)  # pytest would keep the checkpoints of all trials
 
 
 @pytest.mark.parametrize("name, setting", catalog.select(SEED, 8), ids=str)

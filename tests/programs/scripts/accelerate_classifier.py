@@ -17,7 +17,7 @@ with accelerator.main_process_first():
     texts = texts.map(lambda rows: tokenizer(rows["text"]), batched=True, remove_columns=["text"])
 loader = DataLoader(texts, 8, shuffle=True, collate_fn=DataCollatorWithPadding(tokenizer))
 model = AutoModelForSequenceClassification.from_pretrained(name, num_labels=2)
-optimizer = torch.optim.AdamW(model.parameters(), lr=float(rate))
+optimizer = torch.optim.AdamW(model.parameters(), lr=float(rate), fused=True)
 model, optimizer, loader = accelerator.prepare(model, optimizer, loader)
 nexus.torch.diloco(model, optimizer, loader)
 scheduler = get_scheduler("linear", optimizer, num_warmup_steps=0, num_training_steps=int(epochs) * len(loader))

@@ -1,4 +1,4 @@
-"""A diffusion model of diffusers, trained with Accelerate."""
+"""A diffusion model of diffusers, whose last block is trained with Accelerate."""
 
 import sys
 
@@ -14,7 +14,10 @@ name, data, rate, epochs = sys.argv[1:]
 accelerator = Accelerator(cpu=True)
 images = datasets.ImageFolder(data, transforms.Compose([transforms.ToTensor(), transforms.Normalize([0.5], [0.5])]))
 model, noise_scheduler = UNet2DModel.from_pretrained(name), DDPMScheduler(num_train_timesteps=1000)
-optimizer = torch.optim.AdamW(model.parameters(), lr=float(rate))
+model.requires_grad_(False)
+model.up_blocks[-1].requires_grad_(True)
+model.conv_out.requires_grad_(True)
+optimizer = torch.optim.AdamW(model.parameters(), lr=float(rate), fused=True)
 model, optimizer, loader = accelerator.prepare(model, optimizer, DataLoader(images, 8, shuffle=True))
 nexus.torch.diloco(model, optimizer, loader)
 steps = int(epochs) * len(loader)

@@ -8,7 +8,7 @@ from trl import GRPOConfig, GRPOTrainer
 
 
 def reward_long_words(completions, **_):
-    return [float(len(completion)) for completion in completions]
+    return [float(sum(len(word) > 5 for word in completion.split())) for completion in completions]
 
 
 name, data, rate, epochs = sys.argv[1:]

@@ -27,7 +27,7 @@ def find_rate(step):
 
 net = AutoModelForCausalLM.from_pretrained(name).train()
 model = torch.nn.parallel.DistributedDataParallel(net) if is_parallel else net
-optimizer = torch.optim.AdamW(model.parameters(), betas=(0.9, 0.95), weight_decay=0.1)
+optimizer = torch.optim.AdamW(model.parameters(), betas=(0.9, 0.95), weight_decay=0.1, fused=True)
 nexus.torch.diloco(model, optimizer)
 
 step = 0

@@ -23,7 +23,7 @@ sampler = DistributedSampler(images) if args.distributed else None
 loader = DataLoader(images, 8, shuffle=sampler is None, sampler=sampler)
 net = timm.create_model(f"local-dir:{name}", pretrained=True, num_classes=len(images.classes))
 model = torch.nn.parallel.DistributedDataParallel(net) if args.distributed else net
-optimizer = timm.optim.create_optimizer_v2(net, "adamw", lr=float(rate), weight_decay=0.01)
+optimizer = timm.optim.create_optimizer_v2(net, "adamw", lr=float(rate), weight_decay=0.01, fused=True)
 nexus.torch.diloco(model, optimizer, loader)
 scheduler = timm.scheduler.CosineLRScheduler(optimizer, t_initial=int(epochs))
 
