@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { EVERY_MIN = 20 }; /* that Nexus chooses after the start: INTERVALS of nexus/torch/core/recipe.py */
+enum { EVERY_MIN = 20 }; /* that Nexus chooses after the start: INTERVALS of nexus/torch/core/exchange/recipe.py */
 
 void job_diloco_check (const job_spec_t *spec, arena_t *arena, record_faults_t *faults)
 {

@@ -23,7 +23,7 @@ from typing import Any
 import torch
 
 from nexus.errors import Deadline, NotFound, Removed
-from nexus.torch.core.state_file import read_state, write_state
+from nexus.torch.core.state.state_file import read_state, write_state
 
 TIMEOUT = 300.0
 _local = threading.local()

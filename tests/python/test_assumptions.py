@@ -17,7 +17,7 @@ from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Su
 
 import nexus
 import nexus.torch
-from nexus.torch.core.share import agree
+from nexus.torch.core.data.share import agree
 from nexus.torch.fixed.store import Store
 
 RANK = int(os.environ.get("NEXUS_RANK", "0"))

@@ -19,13 +19,14 @@ from torch.utils.data import (DataLoader, RandomSampler, Sampler, SubsetRandomSa
                               WeightedRandomSampler)
 
 import nexus
-from nexus.torch.core import generators, order
+from nexus.torch.core.data import order
+from nexus.torch.core.state import generators
 from nexus.torch.auto.holders import FoundHolders, find_schedulers
 from nexus.torch.auto.passes import ScriptPasses
-from nexus.torch.core.passes import Position
-from nexus.torch.core.share import Division, as_loader, can_divide, copy_loader, divide, find_divider
+from nexus.torch.core.data.passes import Position
+from nexus.torch.core.data.share import Division, as_loader, can_divide, copy_loader, divide, find_divider
 from nexus.torch.elastic.batches import Batches
-from nexus.torch.core.snapshots import pack, unpack
+from nexus.torch.core.state.packing import pack, unpack
 from nexus.torch.auto.steps import call_after_step
 
 

@@ -23,7 +23,7 @@ from torch import nn
 
 import nexus
 import nexus.torch
-from nexus.torch.core import same_model
+from nexus.torch.core.model import same_model
 
 Wrap = Callable[..., nn.Module]
 

@@ -50,7 +50,7 @@ def make(dropout):
 
 
 def checkpoint_when(is_due):
-    from nexus.torch.core.group_checkpoint import GroupCheckpoint
+    from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
 
     GroupCheckpoint.is_due = lambda _: is_due()
 

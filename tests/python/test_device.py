@@ -17,8 +17,8 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.core import generators
-from nexus.torch.core.tensors import Tensors
+from nexus.torch.core.state import generators
+from nexus.torch.core.model.tensors import Tensors
 
 RANK, ATTEMPT = int(os.environ.get("NEXUS_RANK", "0")), int(os.environ.get("NEXUS_ATTEMPT", "0"))
 RESTART = {"attempts": 1, "delay": "100ms"}
@@ -213,8 +213,9 @@ def count_waits():
     """The run has seen that its optimizer keeps the exchanges, and saves nothing."""
     import standin
 
-    from nexus.torch.core import fragments, weights
-    from nexus.torch.core.group_checkpoint import GroupCheckpoint
+    from nexus.torch.core.exchange import fragments
+    from nexus.torch.core.model import weights
+    from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
     from nexus.torch.fixed.store import Store
 
     fragments.FRAGMENT_ELEMENTS, weights.Undoing._CHECKS = 20, 1

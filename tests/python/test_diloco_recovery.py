@@ -19,15 +19,16 @@ import torch
 from fake_job import Job, Rank
 
 from nexus.errors import Deadline
-from nexus.torch.core import budget, fragments, mapped
-from nexus.torch.core.ending import Refusal
+from nexus.torch.core.exchange import fragments
+from nexus.torch.core.state import budget, loading
+from nexus.torch.core.job.ending import Refusal
 from nexus.torch.fixed.exchange import Cycle, Signs
 from nexus.torch.fixed import handover, notes, store, streaming
 from nexus.torch.fixed.store import Store
 from nexus.torch.fixed.window import busy_seconds, plan
-from nexus.torch.core.recipe import Wishes
-from nexus.torch.core.state_file import write_state
-from nexus.torch.core.tensors import Tensors
+from nexus.torch.core.exchange.recipe import Wishes
+from nexus.torch.core.state.state_file import write_state
+from nexus.torch.core.model.tensors import Tensors
 
 STEPS = 16
 MOMENTUM, MEAN = Wishes(3, 2, 0.7, 0.9), Wishes(3, 2, 1.0, 0.0)
@@ -372,10 +373,10 @@ def test_a_state_from_a_file_is_written_without_staying_in_memory(tmp_path: Path
 
     weights = torch.arange(8 << 20, dtype=torch.float32)
     write_state(tmp_path / "first", {"weights": weights}, flush=False)
-    state, before = mapped.read(tmp_path / "first"), resident()
+    state, before = loading.read(tmp_path / "first"), resident()
     write_state(tmp_path / "second", state, flush=False)
     assert resident() - before < 16 << 20
-    assert torch.equal(state["weights"], weights) and torch.equal(mapped.read(tmp_path / "second")["weights"], weights)
+    assert torch.equal(state["weights"], weights) and torch.equal(loading.read(tmp_path / "second")["weights"], weights)
 
 
 def test_a_restored_optimizer_owns_its_state(tmp_path: Path) -> None:
@@ -385,8 +386,8 @@ def test_a_restored_optimizer_owns_its_state(tmp_path: Path) -> None:
     optimizer.step()
     expected = optimizer.state[weights]["exp_avg"]
     write_state(tmp_path / "state", optimizer.state_dict(), flush=False)
-    saved = mapped.read(tmp_path / "state")
-    loaded = mapped.load_optimizer(optimizer, saved)
+    saved = loading.read(tmp_path / "state")
+    loaded = loading.load_optimizer(optimizer, saved)
     optimizer.load_state_dict(loaded)
     found = optimizer.state[weights]["exp_avg"]
     assert torch.equal(found, expected) and torch.equal(saved["state"][0]["exp_avg"], expected)

@@ -19,14 +19,14 @@ from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Su
 
 import nexus.torch
 from nexus.elastic import Lease
-from nexus.torch.core.replica import replica
+from nexus.torch.core.job.replica import replica
 from nexus.torch.elastic.batches import Batches, Leases, StreamBatches
 from nexus.torch.trainers.common import find_step
 from nexus.torch.elastic.notes import Note
 from nexus.torch.auto.elastic_learner import ScriptRates
 from nexus.torch.auto.replay import Replay
 from nexus.torch.auto.holders import FoundHolders
-from nexus.torch.core.share import find_divider
+from nexus.torch.core.data.share import find_divider
 from nexus.torch.trainers.meter import Meter
 
 ATTEMPT = int(os.environ.get("NEXUS_ATTEMPT", "0"))

@@ -19,10 +19,11 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import nexus
 import nexus.torch
-from nexus.torch.core.named import Named
-from nexus.torch.core.state import Holders, Rest
-from nexus.torch.core.state_file import read_state, write_state
-from nexus.torch.core.weights import Undoing
+from nexus.torch.core.state.named_state import NamedState
+from nexus.torch.core.state.holders import Holders
+from nexus.torch.core.state.untrained import Untrained
+from nexus.torch.core.state.state_file import read_state, write_state
+from nexus.torch.core.model.weights import Undoing
 
 ATTEMPT = int(os.environ.get("NEXUS_ATTEMPT", "0"))
 
@@ -47,7 +48,7 @@ def draw(state):
 
 def test_named_state_is_restored_in_place(tmp_path):
     state = make_state()
-    named = Named(state)
+    named = NamedState(state)
     draw(state)
     state.update(best=numpy.float32(0.5), later=torch.ones(2))
     state["average"]["weight"] += 1
@@ -58,7 +59,7 @@ def test_named_state_is_restored_in_place(tmp_path):
 
     again = make_state()
     weight, losses, (layer, (array, _)) = again["average"]["weight"], again["losses"], again["parts"]
-    Named(again).write(saved)
+    NamedState(again).write(saved)
     assert (again["best"], again["later"].tolist(), again["seen"]) == (0.5, [1, 1], {"a"})
     assert (weight.tolist(), list(losses), losses.maxlen, array.tolist()) == ([1, 1, 1], [2, 3], 2, [7, 7])
     assert torch.equal(layer.weight, state["parts"][0].weight) and draw(again) == draw(state)
@@ -67,21 +68,21 @@ def test_named_state_is_restored_in_place(tmp_path):
 @pytest.mark.parametrize("kind", [OrderedDict, Counter])
 def test_a_special_dict_is_restored_whole(tmp_path, kind):
     again = {"best": kind(old=1)}
-    Named(again).write(through_file(Named({"best": kind(b=2, a=3)}).read(), tmp_path))
+    NamedState(again).write(through_file(NamedState({"best": kind(b=2, a=3)}).read(), tmp_path))
     assert type(again["best"]) is kind and list(again["best"].items()) == [("b", 2), ("a", 3)]
 
 
 def test_a_generator_with_another_seed_keeps_its_own_numbers(tmp_path):
     giver, taker = make_state(0), make_state(1)
-    Named(taker).write(through_file(Named(giver).read(), tmp_path))
+    NamedState(taker).write(through_file(NamedState(giver).read(), tmp_path))
     assert not set(draw(taker)) & {*draw(giver), *draw(make_state(1))}
 
 
 def test_state_that_cannot_be_restored_is_refused_by_name():
     with pytest.raises(nexus.Invalid, match=re.escape("state['a'][1] is a object, which cannot be saved")):
-        Named({"a": [1, object()]})
+        NamedState({"a": [1, object()]})
     with pytest.raises(nexus.Invalid, match=re.escape("has state['layer'], but the restarted script has not made")):
-        Named({}).write(Named({"layer": nn.Linear(1, 1)}).read())
+        NamedState({}).write(NamedState({"layer": nn.Linear(1, 1)}).read())
 
 
 def test_only_changed_frozen_and_hidden_tensors_are_saved(tmp_path):
@@ -89,7 +90,7 @@ def test_only_changed_frozen_and_hidden_tensors_are_saved(tmp_path):
         torch.manual_seed(0)
         model = nn.ModuleDict({name: nn.Linear(300, 1, bias=False) for name in ("base", "teacher", "queue")})
         model.register_buffer("centre", torch.zeros(2), persistent=False)
-        rest = Rest([model.requires_grad_(False)])
+        rest = Untrained([model.requires_grad_(False)])
         rest.begin()
         return model, rest
 

@@ -9,7 +9,7 @@ import pytest
 import torch
 
 import nexus.torch
-from nexus.torch.core.state import Holders
+from nexus.torch.core.state.holders import Holders
 from nexus.torch.elastic import first_step
 
 

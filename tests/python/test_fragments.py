@@ -3,7 +3,7 @@
 import pytest
 import torch
 
-from nexus.torch.core import copies, fragments
+from nexus.torch.core.exchange import copies, fragments
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from nexus.torch.auto import frames
 from nexus.torch.auto.files import Files
 from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.variables import Variables
-from nexus.torch.core.snapshots import pack, unpack
+from nexus.torch.core.state.packing import pack, unpack
 
 GLOBAL_STEP = 0
 
@@ -206,7 +206,7 @@ def test_the_variables_that_hold_unsaved_state_are_named():
     of_torch, of_numpy, of_python, array = torch.Generator(), numpy.random.default_rng(0), random.Random(0), numpy.zeros(3)
     norm, lazy, sparse = torch.nn.BatchNorm1d(8, affine=False), torch.nn.LazyLinear(1), torch.eye(2).to_sparse()
     holders = FoundHolders([optimizer], state={"named": named})
-    holders.rest.models = [model]
+    holders.untrained.models = [model]
     for number in range(4):
         batch = {"x": torch.randn(8, 8, generator=of_torch)}
         batch = {name: one + constant for name, one in batch.items()}

@@ -17,7 +17,7 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.core.tensors import Tensors
+from nexus.torch.core.model.tensors import Tensors
 
 RANK, PROCESS, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", "PROCESS", "ATTEMPT"))
 RESTART = {"attempts": 1, "delay": "100ms"}

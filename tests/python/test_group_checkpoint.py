@@ -18,9 +18,9 @@ import pytest
 import torch
 
 from nexus.errors import Cancelled, Corrupt, Invalid
-from nexus.torch.core import group_checkpoint
-from nexus.torch.core.group_checkpoint import GroupCheckpoint, choose_pause
-from nexus.torch.core.state_file import read_state, write_state
+from nexus.torch.core.state import group_checkpoint
+from nexus.torch.core.state.group_checkpoint import GroupCheckpoint, choose_pause
+from nexus.torch.core.state.state_file import read_state, write_state
 
 
 def test_a_state_comes_back_as_it_was(tmp_path: Path) -> None:

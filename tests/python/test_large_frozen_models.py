@@ -48,13 +48,13 @@ def make_model(scales=SCALES):
 
 
 def find(model, world=2):
-    from nexus.torch.core.tensors import Tensors
+    from nexus.torch.core.model.tensors import Tensors
 
     return Tensors.find([model], world, True)
 
 
 def test_only_registered_buffers_are_averaged_unless_the_layout_is_the_former_one():
-    from nexus.torch.core.layout import Layout
+    from nexus.torch.core.exchange.layout import Layout
 
     model = make_model(5)
     tensors = find(model)
@@ -69,7 +69,7 @@ def test_only_registered_buffers_are_averaged_unless_the_layout_is_the_former_on
 
 @pytest.mark.parametrize("scales", [0, 62, 63, 64])
 def test_release_0_2_0_can_neither_read_nor_broadcast_the_lean_layout(scales):
-    from nexus.torch.core.layout import Layout
+    from nexus.torch.core.exchange.layout import Layout
 
     assert len(Layout(find(Quantized(scales))).fragments.buffers.base) not in (0, 1, scales + 1)
 
@@ -85,11 +85,11 @@ def test_a_buffer_that_state_dict_gives_as_a_view_is_averaged():
 
 @pytest.mark.parametrize("world", [1, 2])
 def test_only_changed_entries_are_saved(world, caplog):
-    from nexus.torch.core.state import Rest
+    from nexus.torch.core.state.untrained import Untrained
 
     def build():
         model = make_model(300)
-        rest = Rest([model])
+        rest = Untrained([model])
         rest.watch(find(model, world))
         return model[0], rest
 
@@ -114,7 +114,7 @@ def test_the_own_entries_in_a_snapshot_of_release_0_2_0_are_restored():
 def test_a_lean_training_is_not_restored_with_a_rank_of_release_0_2_0(tmp_path, monkeypatch):
     import fake_job
 
-    from nexus.torch.core.recipe import Wishes
+    from nexus.torch.core.exchange.recipe import Wishes
     from nexus.torch.fixed import joining, notes, store, streaming
 
     def start(rank):
@@ -130,7 +130,7 @@ def test_a_lean_training_is_not_restored_with_a_rank_of_release_0_2_0(tmp_path, 
 
 
 def test_equal_models_need_no_copy_at_the_start_of_ddp():
-    from nexus.torch.core import same_model
+    from nexus.torch.core.model import same_model
 
     def resident(kind):
         return 1024 * int(Path("/proc/self/status").read_text().split(f"{kind}:")[1].split()[0])

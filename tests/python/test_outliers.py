@@ -13,7 +13,7 @@ from torch import nn
 
 import nexus
 import nexus.torch
-from nexus.torch.core import fragments, outliers
+from nexus.torch.core.exchange import fragments, outliers
 from nexus.torch.elastic.merger import Merger
 
 # ---- without a cluster ---------------------------------------------------------------------------------------

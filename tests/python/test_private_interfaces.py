@@ -12,7 +12,7 @@ import pytest
 import torch
 
 import nexus.torch  # noqa: F401
-from nexus.torch.core import versions
+from nexus.torch.core.job import versions
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "bindings/python/nexus"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 # The package around it would load PyTorch.
-_spec = importlib.util.spec_from_file_location("recipe", Path(__file__).parents[2] / "bindings/python/nexus/torch/core/recipe.py")
+_spec = importlib.util.spec_from_file_location("recipe", Path(__file__).parents[2] / "bindings/python/nexus/torch/core/exchange/recipe.py")
 recipe = sys.modules["recipe"] = importlib.util.module_from_spec(_spec)
 _spec.loader.exec_module(recipe)
 Choice, Situation, Wishes = recipe.Choice, recipe.Situation, recipe.Wishes

@@ -17,7 +17,7 @@ from torch import nn
 from torch.utils.data import DataLoader, DistributedSampler, TensorDataset
 
 import nexus.torch
-from nexus.torch.core import fragments
+from nexus.torch.core.exchange import fragments
 
 RANK, PROCESS, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", "PROCESS", "ATTEMPT"))
 SAMPLES, EPOCHS = 192, 3

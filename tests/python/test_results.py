@@ -15,10 +15,10 @@ from torch.utils.data import DataLoader, IterableDataset, TensorDataset
 
 import nexus.torch
 from nexus.torch.auto.resuming import find_counters
-from nexus.torch.core.saved_model import File, explain
-from nexus.torch.core.schedule import ScheduleWatch
-from nexus.torch.core.state import Rest
-from nexus.torch.core.weights import are_close, sketch
+from nexus.torch.core.job.saved_model import File, explain
+from nexus.torch.core.job.schedule import ScheduleWatch
+from nexus.torch.core.state.untrained import Untrained
+from nexus.torch.core.model.weights import are_close, sketch
 
 RANK, PROCESS, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", "PROCESS", "ATTEMPT"))
 RESTART = {"attempts": 2, "delay": "100ms"}
@@ -62,7 +62,7 @@ def test_a_variable_that_grows_with_the_passes_counts_epochs():
 
 def test_a_reference_model_is_saved_once_it_changes():
     model, reference, restarted = nn.Linear(2, 2), nn.Linear(2, 2), nn.Linear(2, 2)
-    rest, other = Rest([model]), Rest([model])
+    rest, other = Untrained([model]), Untrained([model])
     rest.others, other.others = ({"reference": nn.Sequential(one, model)} for one in (reference, restarted))
     assert not rest.read()
     reference.weight.data.add_(1), model.weight.data.add_(1)

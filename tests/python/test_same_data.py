@@ -11,10 +11,11 @@ from test_assumptions import DATA, INPUTS, RANK, RESTART, connect, die, make, re
 from torch.utils.data import ConcatDataset, DataLoader, Subset, SubsetRandomSampler, TensorDataset, random_split
 
 import nexus.torch
-from nexus.torch.core import fingerprint, generators
-from nexus.torch.core.description import describe
-from nexus.torch.core.fingerprint import Fingerprint, Kind, take_fingerprint
-from nexus.torch.core.share import Division, check_again
+from nexus.torch.core.data import fingerprint
+from nexus.torch.core.state import generators
+from nexus.torch.core.data.checksums import describe
+from nexus.torch.core.data.fingerprint import Fingerprint, Kind, take_fingerprint
+from nexus.torch.core.data.share import Division, check_again
 from nexus.torch.elastic.batches import Batches
 
 SOURCE = torch.Generator().manual_seed(0)

@@ -8,9 +8,9 @@ import pytest
 import torch
 from torch.utils.data import DataLoader, IterableDataset, get_worker_info
 
-from nexus.torch.core import streams
-from nexus.torch.core.replica import replica
-from nexus.torch.core.share import Division, divide
+from nexus.torch.core.data import streams
+from nexus.torch.core.job.replica import replica
+from nexus.torch.core.data.share import Division, divide
 from nexus.torch.elastic.batches import StreamBatches
 
 

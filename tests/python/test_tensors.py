@@ -5,16 +5,16 @@ import torch
 from torch import nn
 
 import nexus
-from nexus.torch.core import mapped
-from nexus.torch.core.state import Holders
-from nexus.torch.core.state_file import write_state
-from nexus.torch.core.tensors import Tensors, read_gradients, write_gradients
-from nexus.torch.core.weights import sample
+from nexus.torch.core.state import loading
+from nexus.torch.core.state.holders import Holders
+from nexus.torch.core.state.state_file import write_state
+from nexus.torch.core.model.tensors import Tensors, read_gradients, write_gradients
+from nexus.torch.core.model.weights import sample
 
 
 def through_a_file(folder, state):
     write_state(folder / "state", state, flush=False)
-    return mapped.read(folder / "state")
+    return loading.read(folder / "state")
 
 
 def test_the_checksum_of_frozen_weights_is_that_of_earlier_releases():

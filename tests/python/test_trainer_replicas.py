@@ -14,7 +14,7 @@ from torch import nn
 from torch.utils.data import DataLoader
 
 import nexus.torch
-from nexus.torch.core import shards
+from nexus.torch.core.model import shards
 
 
 class Net(nn.Module):

@@ -3,7 +3,7 @@
 import pytest
 import torch
 
-from nexus.torch.core import weights
+from nexus.torch.core.model import weights
 
 
 @pytest.mark.parametrize("how", ["reads", "clips", "looks ahead", "keeps a copy"])

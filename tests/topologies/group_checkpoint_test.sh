@@ -18,7 +18,7 @@ group = nexus.join()
 print("has", [name for name in os.listdir() if "group" in name], flush=True)
 if (group.rank, group.attempt) in ((1, 0), (0, 2)):
     import torch
-    from nexus.torch.core.group_checkpoint import GroupCheckpoint
+    from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
     checkpoint = GroupCheckpoint(group)
     if group.rank == 1:
         for progress in (9, 10):

@@ -16,7 +16,7 @@ from torch.optim.lr_scheduler import OneCycleLR
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.core.shards import whole
+from nexus.torch.core.model.shards import whole
 
 
 class Clock:

@@ -13,7 +13,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
 from nexus._doctor import print_result
-from nexus.torch.core.shards import whole
+from nexus.torch.core.model.shards import whole
 
 _INPUTS, _OUTPUTS, _BATCH = 16, 4096, 32
 

@@ -13,16 +13,16 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.group import in_job
-from nexus.torch.core import share
-from nexus.torch.core.ending import Refusal, refusing
-from nexus.torch.core.messages import log
-from nexus.torch.core.replica import replica
-from nexus.torch.core.run import Options, Run, as_list, join_once, unwrap
-from nexus.torch.core.share import Share
-from nexus.torch.core.state import REMEDY, Holders
-from nexus.torch.core.streams import Stream
-from nexus.torch.core.weights import sample
-from nexus.torch.core.whole_data import make_whole
+from nexus.torch.core.data import share
+from nexus.torch.core.data.share import Share
+from nexus.torch.core.data.streams import Stream
+from nexus.torch.core.data.whole_data import make_whole
+from nexus.torch.core.job.ending import Refusal, refusing
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.job.replica import replica
+from nexus.torch.core.job.run import Options, Run, as_list, join_once, unwrap
+from nexus.torch.core.model.weights import sample
+from nexus.torch.core.state.holders import REMEDY, Holders
 from nexus.torch.elastic import framework as elastic_framework
 from nexus.torch.elastic import learner as elastic_learner
 from nexus.torch.elastic import loop as elastic_loop
@@ -355,7 +355,7 @@ class DiLoCo(Run):
         models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
         if not models:
             raise Refusal("run.attach: expected a model, found none")
-        self._holders.rest.others.update(others or {})
+        self._holders.untrained.others.update(others or {})
         saved = self._require_framework("attach", needs_model=False).attach(models, optimizers, total, read_loop)
         self._has_model = True
         return saved

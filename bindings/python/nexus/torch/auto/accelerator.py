@@ -7,7 +7,7 @@ import gc
 import sys
 from typing import Any
 
-from nexus.torch.core.run import JobRun
+from nexus.torch.core.job.run import JobRun
 from nexus.torch.trainers.meter import Meter
 
 

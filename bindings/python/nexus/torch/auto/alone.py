@@ -8,7 +8,7 @@ from typing import Any
 import torch
 
 from nexus.torch.auto.steps import call_after_step, replace_iteration
-from nexus.torch.core.run import Run
+from nexus.torch.core.job.run import Run
 
 
 class LoopRun(Run):

@@ -14,12 +14,12 @@ from nexus.group import Group
 from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.replay import Replay
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step
-from nexus.torch.core import shards
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.replica import replica
-from nexus.torch.core.run import Options
-from nexus.torch.core.state import Holders
-from nexus.torch.core.task_files import task_path
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.job.replica import replica
+from nexus.torch.core.job.run import Options
+from nexus.torch.core.job.task_files import task_path
+from nexus.torch.core.model import shards
+from nexus.torch.core.state.holders import Holders
 from nexus.torch.elastic.learner import Learner
 from nexus.torch.elastic.notes import Note
 from nexus.torch.elastic.rates import Rates

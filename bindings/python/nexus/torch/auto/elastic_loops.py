@@ -19,10 +19,10 @@ from nexus.torch.auto.elastic_learner import ScriptLearner
 from nexus.torch.auto.holders import warn_of_schedulers
 from nexus.torch.auto.steps import replace_iteration
 from nexus.torch.auto.variables import Values
-from nexus.torch.core import share
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.messages import log
-from nexus.torch.core.replica import replica
+from nexus.torch.core.data import share
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.job.replica import replica
 from nexus.torch.elastic.batches import Batches, divide_units
 from nexus.torch.elastic.first_step import FirstStep
 from nexus.torch.elastic.notes import Note

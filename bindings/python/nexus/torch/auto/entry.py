@@ -15,9 +15,9 @@ from nexus.torch.auto import accelerator, elastic_loops, fixed_loops
 from nexus.torch.auto.alone import LoopRun, TrainerRun
 from nexus.torch.auto.elastic_learner import ReplayLearner, ScriptLearner
 from nexus.torch.auto.holders import FoundHolders
-from nexus.torch.core import share
-from nexus.torch.core.ending import refusing
-from nexus.torch.core.run import Options, Run, as_list, join_once
+from nexus.torch.core.data import share
+from nexus.torch.core.job.ending import refusing
+from nexus.torch.core.job.run import Options, Run, as_list, join_once
 from nexus.torch.explicit import DiLoCo
 from nexus.torch.fixed.learner import Learner
 

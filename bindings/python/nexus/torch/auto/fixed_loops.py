@@ -16,11 +16,11 @@ from nexus.torch.auto.passes import ScriptPasses
 from nexus.torch.auto.script import Script
 from nexus.torch.auto.steps import call_after_skipped_step, call_after_step
 from nexus.torch.auto.variables import Variables
-from nexus.torch.core import generators
-from nexus.torch.core.messages import log
-from nexus.torch.core.passes import Position
-from nexus.torch.core.share import can_divide
-from nexus.torch.core.tensors import read_gradients
+from nexus.torch.core.data.passes import Position
+from nexus.torch.core.data.share import can_divide
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.model.tensors import read_gradients
+from nexus.torch.core.state import generators
 from nexus.torch.fixed.learner import Learner
 
 
@@ -172,7 +172,7 @@ class StepLoop:
             self._variables.write(saved["at step"]["variables"])
             self._variables.tell()
             self._holders.named.write(saved.get("named", {}))
-            self._holders.rest.write(saved.get("model rest", {}))
+            self._holders.untrained.write(saved.get("model rest", {}))
             generators.set(saved["at step"]["generators"])  # the script may have seeded them again
 
     def _before_step(self) -> None:

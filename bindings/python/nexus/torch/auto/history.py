@@ -14,14 +14,15 @@ import torch
 
 from nexus.errors import Corrupt
 from nexus.torch.auto.variables import Variables, keep_changed
-from nexus.torch.core import mapped, shards
-from nexus.torch.core.budget import Budget
-from nexus.torch.core.joint_state import JointState, select_own
-from nexus.torch.core.named import count_bytes
-from nexus.torch.core.replica import replica
-from nexus.torch.core.state import Holders
-from nexus.torch.core.state_file import write_state
-from nexus.torch.core.tensors import Named, optimized
+from nexus.torch.core.job.replica import replica
+from nexus.torch.core.model import shards
+from nexus.torch.core.model.tensors import ByName, optimized
+from nexus.torch.core.state import loading
+from nexus.torch.core.state.budget import Budget
+from nexus.torch.core.state.holders import Holders
+from nexus.torch.core.state.joint_state import JointState, select_own
+from nexus.torch.core.state.named_state import count_bytes
+from nexus.torch.core.state.state_file import write_state
 
 #: Writing takes at most this share of the time, and so many seconds more.
 SHARE, FREE_SECONDS = 0.005, 5.0
@@ -35,10 +36,10 @@ class History:
         self._size = 0 if replica.process else sum(path.stat().st_size for path in folder.glob("*"))
         self._time, self._state = Budget(SHARE, FREE_SECONDS), JointState("history", self._read_state)
 
-    def _tensors(self) -> Named:
+    def _tensors(self) -> ByName:
         """The holders have the frozen parameters that change."""
         shards.reshard()
-        found = {f"{index}.{name}": tensor for index, model in enumerate(self._holders.rest.models)
+        found = {f"{index}.{name}": tensor for index, model in enumerate(self._holders.untrained.models)
                  for name, tensor in (*model.named_parameters(), *model.named_buffers())}
         known = set(map(id, found.values()))
         found.update({f"optimized {index}": tensor for index, tensor in enumerate(optimized(self._holders.optimizers).values())
@@ -54,7 +55,7 @@ class History:
 
     def _read(self, number: int) -> dict[str, Any] | None:
         try:
-            return mapped.read(self._folder / str(number))
+            return loading.read(self._folder / str(number))
         except (OSError, Corrupt):
             return None
 
@@ -62,7 +63,7 @@ class History:
         holders = self._holders
         held = {"optimizers": [], "schedulers": holders.read_found(), "kinds": holders.kinds,
                 "also": [one.state_dict() for one in holders.also], "named": holders.named.read(),
-                "model rest": holders.rest.read()}
+                "model rest": holders.untrained.read()}
         return {**self._tensors(), "held": held, "variables": keep_changed(self._variables.describe())}
 
     def write(self, number: int) -> None:
@@ -83,7 +84,7 @@ class History:
             return False
         for name, tensor in self._tensors().items():
             if name in saved and saved[name].shape == tensor.shape:
-                mapped.copy(tensor, saved[name])
+                loading.copy(tensor, saved[name])
         if "held" in saved:  # earlier releases have kept only the models
             self._holders.write(saved["held"])
             self._variables.write(saved["variables"])
@@ -99,4 +100,4 @@ class History:
         for number, state in passes.items():
             if not (self._folder / str(int(number))).exists():
                 self._put(int(number), state)
-            mapped.release(state)
+            loading.release(state)

@@ -18,9 +18,9 @@ from nexus.errors import Invalid
 from nexus.torch.auto import frames
 from nexus.torch.auto.script import Script
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, replace_iteration
-from nexus.torch.core.passes import Passes, Position
-from nexus.torch.core.share import Share
-from nexus.torch.core.streams import Stream
+from nexus.torch.core.data.passes import Passes, Position
+from nexus.torch.core.data.share import Share
+from nexus.torch.core.data.streams import Stream
 
 #: So many steps may happen with a single batch.
 STEPS_OF_BATCH_MAX = 1000

@@ -14,8 +14,8 @@ import torch
 
 from nexus.torch.auto.files import Files
 from nexus.torch.auto.variables import Values, Variables, keep_changed, shorten
-from nexus.torch.core.messages import log
-from nexus.torch.core.replica import replica
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.job.replica import replica
 from nexus.torch.elastic.notes import Note
 
 

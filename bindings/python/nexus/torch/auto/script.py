@@ -11,15 +11,15 @@ from nexus.torch.auto.files import Files
 from nexus.torch.auto.history import History
 from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.variables import Values, Variables
-from nexus.torch.core.messages import log
-from nexus.torch.core.task_files import task_path
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.job.task_files import task_path
 
 
 class Script:
     """The variables of a script, and the states that it has seen after its passes."""
 
     def __init__(self, group: Group, holders: FoundHolders):
-        self.variables, self.changes, self._rest = Variables(holders.rest.models), holders.changes, holders.rest
+        self.variables, self.changes, self._untrained = Variables(holders.untrained.models), holders.changes, holders.untrained
         self.history = History(holders, self.variables, task_path(group, "history"))
         self._idle: list[int] = []  # passes that did not train
         self._saved: Values = {}
@@ -43,7 +43,7 @@ class Script:
             self._idle.append(number - 1)
         if not self._trained:
             self.variables.begin()
-            self._rest.begin()
+            self._untrained.begin()
 
     def find_first_pass(self, number: int, target: int) -> int:
         """Returns the pass that the restarted script begins with: a later one if it skips epochs. target: that of the state."""

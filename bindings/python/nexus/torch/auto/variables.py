@@ -13,9 +13,10 @@ from typing import Any
 import torch
 
 from nexus.torch.auto import frames, process, resuming
-from nexus.torch.core import mapped, shards
-from nexus.torch.core.messages import log
-from nexus.torch.core.weights import sample
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.model import shards
+from nexus.torch.core.model.weights import sample
+from nexus.torch.core.state import loading
 
 Values = dict[str, Any]
 _NUMBERS = (bool, int, float)
@@ -135,7 +136,7 @@ class Variables:
             for name, value in list(variables.items()):
                 key = f"{scope}:{name}"
                 if key in saved.get("modules", ()) and isinstance(value, torch.nn.Module):
-                    mapped.load_into(value, saved["modules"][key])
+                    loading.load_into(value, saved["modules"][key])
                     self._restored.add(key)
                 elif (key in saved.get("numbers", ()) and (value is None or is_number(value))
                       and (key in saved["changed"] or not _same(value, self._first.get(key)))):

@@ -5,11 +5,11 @@ from __future__ import annotations
 import torch
 
 from nexus.group import Group
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.once import gather_once
-from nexus.torch.core.same_model import tensors_of
-from nexus.torch.core.state import Rest
-from nexus.torch.core.tensors import Named, sum_bytes
+from nexus.torch.core.job.agreement import gather_durable
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.model.same_model import tensors_of
+from nexus.torch.core.model.tensors import ByName, sum_bytes
+from nexus.torch.core.state.untrained import Untrained
 
 _BYTES_MIN = 16 << 20
 
@@ -23,19 +23,19 @@ class Frozen:
         is_large = sum(one.numel() * one.element_size() for one in frozen.values()) >= _BYTES_MIN
         self._made = sum(map(sum_bytes, frozen.values())) if is_large else None  # before rank 0 has sent its own
 
-    def _find(self) -> Named:
+    def _find(self) -> ByName:
         return {name: one for name, one in tensors_of(self._model).items()
                 if isinstance(one, torch.nn.Parameter) and not one.requires_grad}
 
     def agree(self, group: Group) -> None:
         """All ranks must run a release after 0.2.0."""
-        if self._made is not None and len({row[0] for row in gather_once(group, "frozen", [self._made])}) == 1:
+        if self._made is not None and len({row[0] for row in gather_durable(group, "frozen", [self._made])}) == 1:
             self.sums = dict.fromkeys(self._find(), 0)
 
-    def leave_out(self, tensors: Named, rest: Rest) -> Named:
+    def leave_out(self, tensors: ByName, untrained: Untrained) -> ByName:
         """Returns the other tensors. One that the training has changed is never left out again."""
         frozen = self._find()
-        changed = {one.data_ptr() for one in rest.read().values() if isinstance(one, torch.Tensor)} if self.sums else set()
+        changed = {one.data_ptr() for one in untrained.read().values() if isinstance(one, torch.Tensor)} if self.sums else set()
         self.sums = {name: total or sum_bytes(frozen[name].detach()) for name, total in self.sums.items()
                      if name in frozen and frozen[name].data_ptr() not in changed}
         return {name: one for name, one in tensors.items() if name not in self.sums}

@@ -20,13 +20,14 @@ from torch.utils.data import DataLoader
 from nexus.errors import Deadline, Invalid
 from nexus.group import CODECS, Group, choose, in_job, join
 from nexus.torch.auto.holders import FoundHolders
-from nexus.torch.core import ending, same_model, versions
-from nexus.torch.core.compiling import uncompiled
-from nexus.torch.core.messages import show_log
-from nexus.torch.core.named import Named
-from nexus.torch.core.replica import replica
-from nexus.torch.core.tensors import optimized
-from nexus.torch.core.weights import Loads
+from nexus.torch.core.job import ending, versions
+from nexus.torch.core.job.messages import show_log
+from nexus.torch.core.job.replica import replica
+from nexus.torch.core.model import same_model
+from nexus.torch.core.model.compiling import uncompiled
+from nexus.torch.core.model.tensors import optimized
+from nexus.torch.core.model.weights import Loads
+from nexus.torch.core.state.named_state import NamedState
 from nexus.torch.ddp import loans
 from nexus.torch.ddp.buckets import Buckets, part_floats
 from nexus.torch.ddp.gradients import Gradients
@@ -170,7 +171,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             raise ending.Refusal("expected an optimizer and a loader, or none of them, found only one")
         if state and optimizer is None:
             raise ending.Refusal("state: a rank can only be restored if the optimizer and the loader are passed too")
-        state = Named({} if state is None else state).values
+        state = NamedState({} if state is None else state).values
         choose("codec", CODECS, codec)
         alone = _Alone()
         trained = [parameter for parameter in module.parameters() if parameter.requires_grad]

@@ -19,15 +19,15 @@ from nexus.torch.auto.passes import ScriptPasses
 from nexus.torch.auto.script import Script
 from nexus.torch.auto.steps import call_after_step
 from nexus.torch.auto.variables import Values
-from nexus.torch.core import generators, mapped
-from nexus.torch.core.messages import log
-from nexus.torch.core.named import is_stateful
-from nexus.torch.core.passes import Position
-from nexus.torch.core.same_model import tensors_of
-from nexus.torch.core.share import Division, agree, check_again, divide
-from nexus.torch.core.state import list_state, tell_restored
-from nexus.torch.core.state_file import plain
-from nexus.torch.core.tensors import read_gradients, write_gradients
+from nexus.torch.core.data.passes import Position
+from nexus.torch.core.data.share import Division, agree, check_again, divide
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.model.same_model import tensors_of
+from nexus.torch.core.model.tensors import read_gradients, write_gradients
+from nexus.torch.core.state import generators, loading
+from nexus.torch.core.state.holders import list_state, tell_restored
+from nexus.torch.core.state.named_state import is_stateful
+from nexus.torch.core.state.state_file import plain
 from nexus.torch.ddp.diary import Diary
 from nexus.torch.ddp.frozen import Frozen
 
@@ -49,7 +49,7 @@ class Progress:
         self._group, self._model, self._optimizers = group, model, holders.optimizers
         self._loader, self._diary, self._starts = loader, Diary(folder / "generators"), Diary(folder / "passes")
         self._batches: int | None = None  # of a pass, if that is known
-        self.holders, holders.rest.models = holders, [model]
+        self.holders, holders.untrained.models = holders, [model]
         self.script, self._frozen = Script(group, holders), Frozen(model)
         self._variables: Values = {}  # of the script, after the batch of the last exchange
         self._named: State | None = None  # at the same moment
@@ -119,7 +119,7 @@ class Progress:
     def restore_model(self) -> None:
         for name, tensor in tensors_of(self._model).items():
             if name not in self._frozen.sums:
-                mapped.copy(tensor, self._state["model"][name])
+                loading.copy(tensor, self._state["model"][name])
         self._keep_buffers()
         self.restored()
 
@@ -164,7 +164,7 @@ class Progress:
     def read(self) -> State:
         """Returns the state after the last step: plain values, and the tensors themselves."""
         position = self._position
-        model = self._frozen.leave_out({name: one.detach() for name, one in tensors_of(self._model).items()}, self.holders.rest)
+        model = self._frozen.leave_out({name: one.detach() for name, one in tensors_of(self._model).items()}, self.holders.untrained)
         return {**(self._end_of_pass or self._read_holders()), "model": {**model, **self._buffers},
                 "seed": self._division.seed, **self._division.save(), "agreed": self._agreed, "frozen": self._frozen.sums,
                 "old": self.has_old_rank, "steps": self.steps, "position": (position.number, position.given),

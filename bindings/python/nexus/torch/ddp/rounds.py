@@ -29,11 +29,11 @@ import torch
 
 from nexus.errors import Deadline, NotFound
 from nexus.group import Group
-from nexus.torch.core import mapped
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.group_checkpoint import GroupCheckpoint
-from nexus.torch.core.messages import log
-from nexus.torch.core.snapshots import pack, unpack
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.state import loading
+from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
+from nexus.torch.core.state.packing import pack, unpack
 from nexus.torch.ddp.loans import Loans
 from nexus.torch.ddp.progress import Progress, State
 
@@ -101,7 +101,7 @@ class Rounds:
     def _read_final(self) -> State:
         state = self._read_checkpoint()
         self.is_over = bool(state)
-        return mapped.mark(state)
+        return loading.mark(state)
 
     def _read_checkpoint(self) -> State:
         found = self._checkpoint.newest()

@@ -17,11 +17,12 @@ from typing import Any
 
 from nexus.elastic import Coordinator, Lease
 from nexus.errors import Invalid
-from nexus.torch.core import generators, loaders, share
-from nexus.torch.core.description import checksum, describe
-from nexus.torch.core.fingerprint import Difference, Fingerprint, Kind, take_fingerprint
-from nexus.torch.core.order import Order
-from nexus.torch.core.replica import replica
+from nexus.torch.core.data import loaders, share
+from nexus.torch.core.data.checksums import checksum, describe
+from nexus.torch.core.data.fingerprint import Difference, Fingerprint, Kind, take_fingerprint
+from nexus.torch.core.data.order import Order
+from nexus.torch.core.job.replica import replica
+from nexus.torch.core.state import generators
 
 #: A unit of a lease: that lease, the pass whose order it is in, and its number in that order.
 Unit = tuple[Lease | None, int, int]

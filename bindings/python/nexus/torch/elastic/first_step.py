@@ -14,9 +14,9 @@ from typing import Any
 import torch
 
 from nexus.errors import Error
-from nexus.torch.core.messages import log
-from nexus.torch.core.tensors import as_real
-from nexus.torch.core.weights import sample
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.model.tensors import as_real
+from nexus.torch.core.model.weights import sample
 from nexus.torch.elastic.learner import Learner
 
 _NAME = "first step"

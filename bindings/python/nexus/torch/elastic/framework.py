@@ -8,8 +8,8 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core import share
-from nexus.torch.core.ending import Refusal
+from nexus.torch.core.data import share
+from nexus.torch.core.job.ending import Refusal
 from nexus.torch.elastic.batches import Batches, StreamBatches
 from nexus.torch.elastic.learner import Learner
 from nexus.torch.elastic.loop import Loop

@@ -19,12 +19,12 @@ from nexus._call import Call
 from nexus.elastic import Coordinator
 from nexus.errors import Conflict, Error, NotFound
 from nexus.group import Group
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.fragments import Fragments, count_elements
-from nexus.torch.core.frozen import SEED, name_some
-from nexus.torch.core.group_checkpoint import patience_s
-from nexus.torch.core.messages import log
-from nexus.torch.core.tensors import Tensors
+from nexus.torch.core.exchange.fragments import Fragments, count_elements
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.model.frozen import SEED, name_some
+from nexus.torch.core.model.tensors import Tensors
+from nexus.torch.core.state.group_checkpoint import patience_s
 
 _POLL_S = 2.0
 #: A rank waits so long for a lot while no other one trains. The founder may test the model before its first step.

@@ -23,19 +23,22 @@ import torch
 from nexus.elastic import Coordinator, Lease, Pace, Status
 from nexus.errors import Conflict, Error, Invalid, NotFound, Unavailable
 from nexus.group import Group
-from nexus.torch.core import copies, ending, generators, mapped, recipe, same_model, shards
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.fragments import count_elements
-from nexus.torch.core.frozen import explain_drift
-from nexus.torch.core.joint_state import JointState
-from nexus.torch.core.layout import Layout
-from nexus.torch.core.messages import log
-from nexus.torch.core.named import count_bytes, flatten
-from nexus.torch.core.replica import replica
-from nexus.torch.core.run import JobRun, Options
-from nexus.torch.core.state import Holders, has_only_schedulers, list_state, tell_restored
-from nexus.torch.core.tensors import Tensors, optimized
-from nexus.torch.core.weights import UNDONE, Loads, Undoing, differ, sample
+from nexus.torch.core.exchange import copies, recipe
+from nexus.torch.core.exchange.fragments import count_elements
+from nexus.torch.core.exchange.layout import Layout
+from nexus.torch.core.job import ending
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.job.replica import replica
+from nexus.torch.core.job.run import JobRun, Options
+from nexus.torch.core.model import same_model, shards
+from nexus.torch.core.model.frozen import explain_drift
+from nexus.torch.core.model.tensors import Tensors, optimized
+from nexus.torch.core.model.weights import UNDONE, Loads, Undoing, differ, sample
+from nexus.torch.core.state import generators, loading
+from nexus.torch.core.state.holders import Holders, has_only_schedulers, list_state, tell_restored
+from nexus.torch.core.state.joint_state import JointState
+from nexus.torch.core.state.named_state import count_bytes, flatten
 from nexus.torch.elastic.late import Late, agree_on_checksum
 from nexus.torch.elastic.merger import ATTRIBUTES, Merger
 from nexus.torch.elastic.notes import Note
@@ -144,7 +147,7 @@ class Learner(JobRun):
         self.take(models, optimizers)
         tensors = self._tensors = Tensors.find(self._models, 2, True, optimizers)
         tensors.spare_masks()
-        self.holders.rest.watch(tensors)
+        self.holders.untrained.watch(tensors)
         self._loads, self._undoing = Loads(self._models), Undoing(tensors.trained)
         copies.follow(tensors)
         state = JointState("state", self._read_state, has_followers=False)
@@ -226,7 +229,7 @@ class Learner(JobRun):
         """Schedulers travel apart, because each rank takes them at each pass."""
         named, self._tensors.joined = self.holders.named, self._merger.joined
         return {"named": {name: saved for name, saved in named.read().items() if not has_only_schedulers(named.values[name])},
-                "model rest": self.holders.rest.read()}
+                "model rest": self.holders.untrained.read()}
 
     def make_note(self, number: int, progress: int, **fields: Any) -> Note:
         """Returns what ranks that come later need of this one."""
@@ -241,12 +244,12 @@ class Learner(JobRun):
         """Gives the script the state of the group, and returns it."""
         if self._kept is None:
             # The note of the first pass cannot know yet whether the training changes frozen parameters.
-            may_have_more = self.status.progress and (note.has_more or not note.number and (self._tensors.frozen or self.holders.rest.others))
-            self._kept = mapped.mark(self._timeline.read_newest().get("state", {})) if may_have_more else {}
+            may_have_more = self.status.progress and (note.has_more or not note.number and (self._tensors.frozen or self.holders.untrained.others))
+            self._kept = loading.mark(self._timeline.read_newest().get("state", {})) if may_have_more else {}
         state = {**self._kept, "named": {**self._kept.get("named", {}), **note.named}}
         self.own_steps = note.steps
         self.holders.named.write(state["named"])
-        self.holders.rest.write(state.get("model rest", {}))
+        self.holders.untrained.write(state.get("model rest", {}))
         return state
 
     def arrive(self, note: Note | None) -> None:
@@ -357,7 +360,7 @@ class Learner(JobRun):
         if self.timeline and (thawed := self._tensors.find_thawed()):
             self._guard(lambda: self._merger.thaw(thawed))
             log.info("parameters have thawed: rank %d exchanges %d more tensors", self.rank, len(thawed))
-        self.holders.rest.begin()
+        self.holders.untrained.begin()
         self._undoing.before_step()
 
     def after_step(self, is_last: bool = True) -> None:
@@ -538,7 +541,7 @@ class Learner(JobRun):
             if int(first) != own:
                 log.warning("%s", explain_drift(changed))
 
-        changed = self.holders.rest.list_changed()
+        changed = self.holders.untrained.list_changed()
         replica.lead("the frozen parameters", lambda: compare() if changed else None)
 
     def _end(self) -> None:

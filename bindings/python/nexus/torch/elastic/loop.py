@@ -7,9 +7,9 @@ from contextlib import closing, contextmanager
 from itertools import repeat
 from typing import Any
 
-from nexus.torch.core import share
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.state import last_step
+from nexus.torch.core.data import share
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.state.holders import last_step
 from nexus.torch.elastic.batches import Batches, StreamBatches
 from nexus.torch.elastic.first_step import FirstStep
 from nexus.torch.elastic.learner import Learner

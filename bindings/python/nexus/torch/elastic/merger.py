@@ -14,9 +14,9 @@ from nexus._call import Call
 from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
 from nexus.group import Group
-from nexus.torch.core import outliers
-from nexus.torch.core.fragments import Fragment, Fragments
-from nexus.torch.core.push import Push
+from nexus.torch.core.exchange import outliers
+from nexus.torch.core.exchange.fragments import Fragment, Fragments
+from nexus.torch.core.exchange.push import Push
 from nexus.torch.elastic.late import Late
 
 BUFFERS = 2  # fragments that travel at the same time

@@ -6,8 +6,8 @@ import zlib
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.snapshots import pack, unpack
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.state.packing import pack, unpack
 
 _BYTES_MAX = 64 << 10
 

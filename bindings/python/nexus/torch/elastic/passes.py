@@ -11,12 +11,12 @@ from collections.abc import Generator
 from contextlib import closing
 from typing import Any
 
-from nexus.torch.core import share
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.fingerprint import Kind
-from nexus.torch.core.messages import log
-from nexus.torch.core.replica import replica
-from nexus.torch.core.whole_data import make_whole
+from nexus.torch.core.data import share
+from nexus.torch.core.data.fingerprint import Kind
+from nexus.torch.core.data.whole_data import make_whole
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.job.replica import replica
 from nexus.torch.elastic.batches import Batches, Leases, StreamBatches, Unit
 from nexus.torch.elastic.learner import Learner
 from nexus.torch.elastic.notes import Note

@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from nexus.torch.core.messages import log
-from nexus.torch.core.replica import replica
-from nexus.torch.core.state import Holders, last_step
-from nexus.torch.core.state_file import plain
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.job.replica import replica
+from nexus.torch.core.state.holders import Holders, last_step
+from nexus.torch.core.state.state_file import plain
 
 #: The rate of a rank whose optimizer begins anew rises over so many steps, but at most over this share of the training.
 WARM_UP_STEPS, WARM_UP_SHARE = 30, 0.1

@@ -12,11 +12,11 @@ from typing import Any
 from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, NotFound
 from nexus.group import Group
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.fragments import Fragment
-from nexus.torch.core.group_checkpoint import GroupCheckpoint
-from nexus.torch.core.layout import Layout
-from nexus.torch.core.messages import log
+from nexus.torch.core.exchange.fragments import Fragment
+from nexus.torch.core.exchange.layout import Layout
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
 from nexus.torch.elastic.late import Late
 
 _NOTICE_S = 15.0

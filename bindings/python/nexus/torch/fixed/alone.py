@@ -8,10 +8,10 @@ from collections.abc import Callable
 import torch
 
 from nexus.group import Group
-from nexus.torch.core import copies
-from nexus.torch.core.group_checkpoint import GroupCheckpoint
-from nexus.torch.core.recipe import INTERVALS, Wishes
-from nexus.torch.core.tensors import Tensors
+from nexus.torch.core.exchange import copies
+from nexus.torch.core.exchange.recipe import INTERVALS, Wishes
+from nexus.torch.core.model.tensors import Tensors
+from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
 from nexus.torch.fixed import checkpoints
 from nexus.torch.fixed.exchange import Check, Cycle, Signs, State
 from nexus.torch.fixed.store import Store

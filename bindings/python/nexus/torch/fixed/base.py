@@ -11,9 +11,9 @@ import torch
 from nexus._call import Call
 from nexus.errors import Corrupt, NotFound
 from nexus.group import Group
-from nexus.torch.core import mapped
-from nexus.torch.core.fragments import Fragment
-from nexus.torch.core.layout import Layout
+from nexus.torch.core.exchange.fragments import Fragment
+from nexus.torch.core.exchange.layout import Layout
+from nexus.torch.core.state import loading
 from nexus.torch.fixed.exchange import State
 from nexus.torch.fixed.notes import Notes
 
@@ -57,7 +57,7 @@ class Base:
     def select(self, result: State, fragment: Fragment) -> torch.Tensor:
         """Returns the values of a fragment in a result from the disk, and frees those that were read before."""
         whole: torch.Tensor = result["buffers" if fragment is self.fragments.buffers else "base"]
-        mapped.release(whole)
+        loading.release(whole)
         return whole[fragment.start:fragment.start + len(fragment.base)]
 
     def load(self, result: State) -> None:
@@ -66,7 +66,7 @@ class Base:
         self.layout.fit(result["buffers"])
         self.layout.fit_level(result["base"])
         for name, values in self.as_result().items():
-            mapped.copy(values, result[name])
+            loading.copy(values, result[name])
 
     # ---- the aggregators -------------------------------------------------------------------------------
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from nexus.errors import IoError
-from nexus.torch.core import generators, mapped
-from nexus.torch.core.group_checkpoint import GroupCheckpoint
-from nexus.torch.core.messages import log
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.state import generators, loading
+from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
 from nexus.torch.fixed.exchange import State
 from nexus.torch.fixed.notes import Note, Notes, repeat
 from nexus.torch.fixed.store import Store, Trail
@@ -22,7 +22,7 @@ def take_final(checkpoint: GroupCheckpoint, store: Store, last: Notes, rank: int
     found = checkpoint.newest()
     if not found or "end" not in found[1]:
         return None
-    cycle, content = found[0] - 1, mapped.mark(found[1])
+    cycle, content = found[0] - 1, loading.mark(found[1])
     note = Notes(content["end"]).first
     if last.is_end and note.checksum != last.first.checksum:  # a script has ended too early, and was restarted
         return None
@@ -54,7 +54,7 @@ def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None,
     cycle = found[0] - ("end" in found[1]) if found else 0
     if not found or trail and trail.last >= cycle:
         return trail
-    content = mapped.mark(found[1])
+    content = loading.mark(found[1])
     log.info("rank %d has read the checkpoint of step %d", rank, content["state"]["steps"])
     tell_skipped(rank, content["state"]["since"] if rank else 0)
     return adopt(store, cycle, content["state"], content["result"], rank or None)

@@ -7,8 +7,8 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.share import Share
-from nexus.torch.core.streams import Stream
+from nexus.torch.core.data.share import Share
+from nexus.torch.core.data.streams import Stream
 from nexus.torch.fixed.learner import Learner
 
 #: Release 0.2.0 has these keys of its trainers among the others of a snapshot.

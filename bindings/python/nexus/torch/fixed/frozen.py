@@ -5,14 +5,14 @@ from __future__ import annotations
 import zlib
 
 from nexus.group import Group
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.fragments import Fragments
-from nexus.torch.core.frozen import SEED, name_some
-from nexus.torch.core.messages import log
-from nexus.torch.core.once import THIS_RELEASE, gather_once
-from nexus.torch.core.replica import replica
-from nexus.torch.core.state import Rest
-from nexus.torch.core.tensors import Tensors
+from nexus.torch.core.exchange.fragments import Fragments
+from nexus.torch.core.job.agreement import THIS_RELEASE, gather_durable
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.job.replica import replica
+from nexus.torch.core.model.frozen import SEED, name_some
+from nexus.torch.core.model.tensors import Tensors
+from nexus.torch.core.state.untrained import Untrained
 from nexus.torch.fixed.exchange import State
 
 
@@ -28,9 +28,9 @@ class Frozen:
     def equalize(self) -> None:
         """Gives all ranks the values of rank 0. Only the tensors that differ travel."""
         group = self._group
-        if not self._sums or len({row[0] for row in gather_once(group, "frozen", [zlib.crc32(repr(self._sums).encode())])}) == 1:
+        if not self._sums or len({row[0] for row in gather_durable(group, "frozen", [zlib.crc32(repr(self._sums).encode())])}) == 1:
             return
-        rows = gather_once(group, "each frozen", list(self._sums.values()))
+        rows = gather_durable(group, "each frozen", list(self._sums.values()))
         self._given = [name for name, sums in zip(self._sums, zip(*rows)) if len(set(sums)) > 1]
         fragments = Fragments(self._tensors.select_frozen(self._given), {}, "frozen")
         for fragment in fragments.trained:
@@ -43,10 +43,10 @@ class Frozen:
     def save(self) -> State:
         return {"sums": self._sums, "given": self._given}
 
-    def keep(self, rest: Rest, saved: State) -> None:
+    def keep(self, untrained: Untrained, saved: State) -> None:
         """A restarted script may have made other values than those with which the rank has trained."""
         self._given = saved.get("given", []) if saved else replica.lead("the given parameters", lambda: self._given)
-        rest.keep(self._given, saved.get("model rest", {}))
+        untrained.keep(self._given, saved.get("model rest", {}))
         kept = {*self._given, *self._tensors.joined, *saved.get("model rest", ()), *saved.get("own", ())}
         if other := [name for name, total in saved.get("sums", {}).items() if name not in kept and self._sums.get(name) != total]:
             log.warning("rank %d was restarted, and its script has made other values for the frozen %s than the training had. If "

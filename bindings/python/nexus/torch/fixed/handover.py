@@ -12,7 +12,7 @@ import torch
 
 from nexus.communicator import Communicator
 from nexus.errors import Error
-from nexus.torch.core.messages import log
+from nexus.torch.core.job.messages import log
 
 _PIECE_BYTES = 4 << 20
 #: A lost rank waits before the sender begins. If it does not answer in so many seconds, it has given up.

@@ -23,11 +23,11 @@ import torch
 
 from nexus.errors import Corrupt
 from nexus.group import Group
-from nexus.torch.core import mapped
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.fragments import Fragment
-from nexus.torch.core.group_checkpoint import GroupCheckpoint, patience_s
-from nexus.torch.core.messages import log
+from nexus.torch.core.exchange.fragments import Fragment
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.state import loading
+from nexus.torch.core.state.group_checkpoint import GroupCheckpoint, patience_s
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base
 from nexus.torch.fixed.exchange import State
@@ -143,7 +143,7 @@ class Joining:
             if self._rank not in notes.lost or not handover.receive(path, notes.leader, self._rank, cycle):
                 return False
             result = {**self._base.as_result(), "notes": notes.data, "seconds": 0.0}
-            state = mapped.read(path)
+            state = loading.read(path)
             skipped = state.pop("skipped", {}).get(self._rank, (0, 0))[self._is_cut_off]
             self._trail = checkpoints.adopt(self._store, cycle, state, result, self._rank)
         finally:

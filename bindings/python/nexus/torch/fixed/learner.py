@@ -13,20 +13,23 @@ import torch
 
 from nexus.errors import Invalid, Unavailable
 from nexus.group import Group
-from nexus.torch.core import copies, ending, generators, mapped, same_model, shards
-from nexus.torch.core.fragments import count_elements
-from nexus.torch.core.frozen import SEED, explain_drift
-from nexus.torch.core.joint_state import JointState, select_own
-from nexus.torch.core.messages import log
-from nexus.torch.core.once import THIS_RELEASE, gather_marked
-from nexus.torch.core.replica import replica
-from nexus.torch.core.run import JobRun, Options
-from nexus.torch.core.state import REMEDY, Holders, last_step, list_state, tell_restored
-from nexus.torch.core.task_files import task_path
-from nexus.torch.core.tensors import Tensors, mark_gradients, write_gradients
-from nexus.torch.core.weights import UNDONE, Loads, Undoing, Watch, are_close, sketch
+from nexus.torch.core.data.division import Data
+from nexus.torch.core.exchange import copies
+from nexus.torch.core.exchange.fragments import count_elements
+from nexus.torch.core.job import ending
+from nexus.torch.core.job.agreement import THIS_RELEASE, gather_with_release
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.job.replica import replica
+from nexus.torch.core.job.run import JobRun, Options
+from nexus.torch.core.job.task_files import task_path
+from nexus.torch.core.model import same_model, shards
+from nexus.torch.core.model.frozen import SEED, explain_drift
+from nexus.torch.core.model.tensors import Tensors, mark_gradients, write_gradients
+from nexus.torch.core.model.weights import UNDONE, Loads, Undoing, Watch, are_close, sketch
+from nexus.torch.core.state import generators, loading
+from nexus.torch.core.state.holders import REMEDY, Holders, last_step, list_state, tell_restored
+from nexus.torch.core.state.joint_state import JointState, select_own
 from nexus.torch.fixed.choose import choose_exchange
-from nexus.torch.fixed.data import Data
 from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Exchange, Signs, State
 from nexus.torch.fixed.frozen import Frozen
 
@@ -68,7 +71,7 @@ class Learner(JobRun):
         self._since = 0  # batches since it began; without a loader steps
         self._learned = False  # there were steps since then
         self._travels = False  # an exchange runs in the background
-        self._has_rest = False  # the last exchange has left something in the model that the rank has not sent
+        self._has_unsent = False  # the last exchange has left something in the model that the rank has not sent
         self._unsaved = False
         self._stepped = False  # in the present batch
         self._same_rates = False  # the ranks had equal learning rates in the last exchange
@@ -113,8 +116,8 @@ class Learner(JobRun):
         if not self._exchange.level:  # otherwise the loop does that: a pass that it repeats may need the frozen values
             self._exchange.write_model()
         self._tensors.own_extra(saved.get("own", ()))
-        self.holders.rest.watch(self._tensors)
-        self._frozen.keep(self.holders.rest, saved)
+        self.holders.untrained.watch(self._tensors)
+        self._frozen.keep(self.holders.untrained, saved)
         self._watch, self._undoing = Watch(self._models, self._tensors.trained), Undoing(self._tensors.trained)
         self._release = saved.get("release", 3) if saved else replica.lead("the release", lambda: self._release)
         if self._exchange.has_old_ranks:
@@ -136,7 +139,7 @@ class Learner(JobRun):
             frozen = self.group.all_gather(torch.tensor(self._frozen.checksum, device="cpu")).tolist()
         else:
             numbers = [self._frozen.checksum, *map(same_model.checksum, self._models)]
-            rows, self._release = gather_marked(self.group, "models", numbers)
+            rows, self._release = gather_with_release(self.group, "models", numbers)
             frozen, *layouts = zip(*rows)
             for model, layout in zip(self._models, layouts):
                 if len(set(layout)) > 1:
@@ -168,7 +171,7 @@ class Learner(JobRun):
             self._tensors.refresh(self._models, self.holders.optimizers)
         if not self.returning:
             self._frozen.note_thawed(self._release)
-        self.holders.rest.begin()
+        self.holders.untrained.begin()
         self._watch.before_step()
         self._undoing.before_step()
 
@@ -227,10 +230,10 @@ class Learner(JobRun):
         if self._since:
             self._begin(is_closing=True)
             self._advance(hurry=True)
-        elif self._has_rest and not self._watch.loads:
+        elif self._has_unsent and not self._watch.loads:
             self._exchange.write_model()
             self._watch.begin(True)
-            self._has_rest = False
+            self._has_unsent = False
         if self.version > version and not self.is_in_batch():
             self._offer_state()
 
@@ -286,7 +289,7 @@ class Learner(JobRun):
             if not self._since:
                 self._watch.begin(False)
             return
-        self._has_rest, self._unsaved = not exchange.is_common, exchange.wants_state
+        self._has_unsent, self._unsaved = not exchange.is_common, exchange.wants_state
         if self.world > 1:
             self._saved_model.note_change()
         if applies:
@@ -319,13 +322,13 @@ class Learner(JobRun):
 
     def own_tensors(self) -> dict[str, torch.Tensor]:
         """Returns the tensors that differ from the agreed ones."""
-        return {**self._tensors.own, **(self._tensors.exchanged if self._since or self._has_rest else {})}
+        return {**self._tensors.own, **(self._tensors.exchanged if self._since or self._has_unsent else {})}
 
     def _read_state(self) -> State:
         held = self.holders.read()
         held["holders"] = [*held.pop("optimizers"), *held.pop("schedulers"), *held.pop("also")]
         return {"position": (), "steps": self.steps, "since": self._since, "pace": self._exchange.pace_state,
-                "batches": self._batches, "total": self._found_total, "rest": self._has_rest,
+                "batches": self._batches, "total": self._found_total, "rest": self._has_unsent,
                 "same rates": self._same_rates, "release": self._release, **self.data.save(), **self._frozen.save(),
                 "own": {name: tensor.detach() for name, tensor in self.own_tensors().items()},
                 "generators": generators.get(), **held, **self.read_loop()}
@@ -359,12 +362,12 @@ class Learner(JobRun):
     def restore_model(self) -> None:
         """Gives the model the weights and buffers of the saved state."""
         self._tensors.refresh(self._models, self.holders.optimizers)
-        self._since, self._has_rest = self.saved["since"], self.saved.get("rest", False)
+        self._since, self._has_unsent = self.saved["since"], self.saved.get("rest", False)
         self._exchange.write_model()
         for name, tensor in self.own_tensors().items():
-            mapped.copy(tensor, self.saved["own"].get(name, tensor))
-        self.holders.rest.write(self.saved.get("model rest", {}))
-        self._watch.begin(not self._since and not self._has_rest)
+            loading.copy(tensor, self.saved["own"].get(name, tensor))
+        self.holders.untrained.write(self.saved.get("model rest", {}))
+        self._watch.begin(not self._since and not self._has_unsent)
 
     def load(self) -> None:
         """Gives the script the saved state. Only ``restore`` thaws parameters, because the script may still do that."""
@@ -403,7 +406,7 @@ class Learner(JobRun):
 
     def _find_changes(self) -> list[str]:
         """Returns the names of the parameters that should have the agreed values, but do not."""
-        may_differ = self._since or self._stepped or self._has_rest or self._watch.loads
+        may_differ = self._since or self._stepped or self._has_unsent or self._watch.loads
         return [] if may_differ else self._exchange.find_changes()
 
     def finish(self) -> None:
@@ -464,7 +467,7 @@ class Learner(JobRun):
             said[:] = signs.values()
 
         own = self._signs(True, self._watch.present_mark() if self._watch.loads else 0)
-        own.sketch, frozen = sketch(self._tensors.trained.values()), self.holders.rest.list_changed() if self.world > 1 else []
+        own.sketch, frozen = sketch(self._tensors.trained.values()), self.holders.untrained.list_changed() if self.world > 1 else []
         own.frozen = replica.lead("the frozen parameters", lambda: self._tensors.describe_frozen()[0] % 2**32 if frozen else 0)
         same = self._exchange.meet(own, bool(changes), check, self._state.read)
         said = replica.lead("the signs", lambda: said)

@@ -10,9 +10,9 @@ from itertools import repeat
 from typing import Any
 
 from nexus.errors import Invalid
-from nexus.torch.core import share, streams
-from nexus.torch.core.passes import Passes, Position
-from nexus.torch.core.tensors import read_gradients
+from nexus.torch.core.data import share, streams
+from nexus.torch.core.data.passes import Passes, Position
+from nexus.torch.core.model.tensors import read_gradients
 from nexus.torch.fixed.learner import Learner
 
 

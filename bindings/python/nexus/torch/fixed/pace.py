@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import astuple
 from typing import Any
 
-from nexus.torch.core.recipe import Choice, Situation, Wishes, choose, describe
+from nexus.torch.core.exchange.recipe import Choice, Situation, Wishes, choose, describe
 from nexus.torch.fixed.notes import Notes
 
 _SMOOTHED = 5  # cycles

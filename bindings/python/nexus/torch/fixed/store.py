@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from nexus.errors import Corrupt
-from nexus.torch.core import mapped
-from nexus.torch.core.background import SMALL_BYTES, Background
-from nexus.torch.core.budget import Budget
-from nexus.torch.core.messages import log
-from nexus.torch.core.state_file import Draft, flush_files, write_state
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.state import loading
+from nexus.torch.core.state.background import SMALL_BYTES, Background
+from nexus.torch.core.state.budget import Budget
+from nexus.torch.core.state.state_file import Draft, flush_files, write_state
 from nexus.torch.fixed.exchange import State
 
 #: The shares of the time for snapshots, and for waiting until results are written.
@@ -62,7 +62,7 @@ class Store:
     def _write(self, name: str, state: State) -> bool:
         try:
             write_state(self.folder / name, state, flush=False)
-            mapped.release(state)  # if it comes from another file
+            loading.release(state)  # if it comes from another file
             return True
         except OSError as error:
             self._warn_of(error)
@@ -82,7 +82,7 @@ class Store:
 
     def _find(self, name: str) -> State | None:
         try:
-            return mapped.read(self.folder / name)
+            return loading.read(self.folder / name)
         except FileNotFoundError:
             return None
         except (OSError, Corrupt) as error:
@@ -105,10 +105,10 @@ class Store:
         return None
 
     def read_snapshot(self, cycle: int) -> State:
-        return mapped.read(self.folder / f"snapshot-{cycle}")
+        return loading.read(self.folder / f"snapshot-{cycle}")
 
     def read_result(self, cycle: int) -> State:
-        return mapped.read(self.folder / f"result-{cycle}")
+        return loading.read(self.folder / f"result-{cycle}")
 
     def recall(self, name: str) -> State:
         """Returns what ``remember`` has written, or nothing."""

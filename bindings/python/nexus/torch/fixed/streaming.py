@@ -13,14 +13,14 @@ import torch
 
 from nexus.errors import Corrupt, Deadline
 from nexus.group import Group
-from nexus.torch.core import mapped
-from nexus.torch.core.ending import Refusal
-from nexus.torch.core.group_checkpoint import GroupCheckpoint
-from nexus.torch.core.layout import Layout
-from nexus.torch.core.messages import log
-from nexus.torch.core.recipe import Wishes
-from nexus.torch.core.state_file import write_state
-from nexus.torch.core.tensors import Tensors
+from nexus.torch.core.exchange.layout import Layout
+from nexus.torch.core.exchange.recipe import Wishes
+from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.model.tensors import Tensors
+from nexus.torch.core.state import loading
+from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
+from nexus.torch.core.state.state_file import write_state
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base, checksum
 from nexus.torch.fixed.exchange import Check, Cycle, Signs, State
@@ -192,7 +192,7 @@ class Streaming:
         self._counted.update({rank: (note.batches, self._pace.batches) for rank, note in notes.training.items()})
         self._wants_snapshot = not logged and all(note.has_state for note in notes.training.values())
         if logged:
-            mapped.release(logged["base"])
+            loading.release(logged["base"])
             return
         self._ahead = None
         self._base.version = notes.first.version + bool(notes.training)

@@ -13,10 +13,10 @@ from concurrent.futures import Future
 from typing import Any, NamedTuple
 
 from nexus._call import Call
-from nexus.torch.core import outliers
-from nexus.torch.core.background import finished
-from nexus.torch.core.fragments import Fragment
-from nexus.torch.core.push import Push
+from nexus.torch.core.exchange import outliers
+from nexus.torch.core.exchange.fragments import Fragment
+from nexus.torch.core.exchange.push import Push
+from nexus.torch.core.state.background import finished
 from nexus.torch.fixed.base import Base
 from nexus.torch.fixed.exchange import State
 from nexus.torch.fixed.notes import Board, Notes

@@ -7,12 +7,12 @@ from collections.abc import Callable
 import torch
 
 from nexus.group import Group
-from nexus.torch.core import generators
-from nexus.torch.core.messages import log
-from nexus.torch.core.recipe import Wishes
-from nexus.torch.core.snapshots import pack, unpack
-from nexus.torch.core.task_files import task_path
-from nexus.torch.core.tensors import Tensors
+from nexus.torch.core.exchange.recipe import Wishes
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.job.task_files import task_path
+from nexus.torch.core.model.tensors import Tensors
+from nexus.torch.core.state import generators
+from nexus.torch.core.state.packing import pack, unpack
 from nexus.torch.fixed.exchange import Check, Cycle, Signs, State
 from nexus.torch.legacy.agreed import Agreed, Note, Notes
 from nexus.torch.legacy.pace import Pace

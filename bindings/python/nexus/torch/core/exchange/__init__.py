@@ -1,0 +1,1 @@
+"""How a model travels to the aggregators and back, and how often."""

@@ -1,0 +1,65 @@
+"""A fragment on its way to the aggregators. The training thread starts its copy; the background checks and sends it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from concurrent import futures
+from typing import Any
+
+import torch
+
+from nexus._call import Call
+from nexus.torch.core.exchange.fragments import Fragment, Fragments
+from nexus.torch.core.exchange.outliers import Jump
+
+
+class Push:
+    """check: gets ``sent``, and returns its jump. If it raises an error, no later push starts.
+    sent: these values instead of the model's. span: when the merge was started, and when it has ended; 0: not yet.
+    """
+
+    def __init__(self, fragments: Fragments, fragment: Fragment, check: Callable[[torch.Tensor], Jump | None],
+                 sent: torch.Tensor | None = None):
+        self.fragments, self.fragment, self._background = fragments, fragment, fragments.background
+        self.sent = fragments.take(fragment) if sent is None else sent
+        self._jump = self._background.submit(lambda: check(self.sent))
+        self._call: futures.Future[Call[Any]] | None = None
+        self.span = (0.0, 0.0)
+
+    @property
+    def jump(self) -> Jump | None:
+        """Waits for the check."""
+        return self._jump.result()
+
+    @property
+    def has_started(self) -> bool:
+        return self._call is not None
+
+    def start(self, merge: Callable[[Push], Call[Any]], measures: bool = True) -> None:
+        """merge: starts the call."""
+        def start() -> Call[Any]:
+            call = merge(self)
+            if measures:
+                call.add_done_callback(end)
+            return call
+
+        def end(_: Any) -> None:
+            self.span = self.span[0], self.span[1] or time.monotonic()
+
+        self.span = time.monotonic() if measures else 0.0, 0.0
+        self._call = self._background.submit(start)
+
+    def done(self) -> bool:
+        assert self._call
+        return self._call.done() and (self._call.exception() is not None or self._call.result().done())
+
+    def wait(self, *seconds: float) -> Any:
+        """Returns the result of the merge, if one was started. Raises ``TimeoutError`` after so many seconds."""
+        if not self._call:
+            return None
+        if not futures.wait([self._call], seconds[0] if seconds else None).done:
+            raise TimeoutError
+        result = self._call.result().wait(*seconds)
+        self.span = self.span if self.span[1] or not self.span[0] else (self.span[0], time.monotonic())  # its thread is late
+        return result

@@ -1,0 +1,1 @@
+"""A rank in its job: its start, its processes, and its end."""

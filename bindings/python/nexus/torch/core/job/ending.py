@@ -1,0 +1,125 @@
+"""How a rank ends: it fails if the ranks do not have one model, and tells its worker if no restart can help."""
+
+from __future__ import annotations
+
+import atexit
+import functools
+import json
+import math
+import os
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from nexus.errors import Deadline, Error, Invalid, exit_code
+from nexus.group import Group, in_job
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.job.replica import replica
+from nexus.torch.core.job.task_files import task_path
+from nexus.torch.core.state.group_checkpoint import patience_s
+
+_EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/gang.h
+
+
+class Refusal(Invalid):
+    """No restart can mend this error. If it ends the script, the rank exits with code 78, and is not restarted."""
+
+    def __init__(self, *arguments: object):
+        super().__init__(*arguments)
+        if in_job():
+            show_errors()
+
+
+class Disagreement(Refusal):
+    """The ranks have different models."""
+
+
+@contextmanager
+def refusing() -> Iterator[None]:
+    """Surrounds the set-up of a training. Wrong arguments, models or data are the same at the next start, so there each
+    :class:`Invalid` becomes a :class:`Refusal`. It also serves as a decorator."""
+    try:
+        yield
+    except Refusal:
+        raise
+    except TypeError as error:  # such as an unknown keyword
+        vars(error)["is_refusal"] = True
+        if in_job():
+            show_errors()
+        raise
+    except Invalid as error:
+        raise Refusal(*error.args).with_traceback(error.__traceback__) from error.__cause__
+
+
+@functools.lru_cache(maxsize=None)
+def show_errors() -> None:
+    """If an error of Nexus ends the script, ``nexus job show`` will have its text."""
+    atexit.register(_show_exception, os.getpid())
+
+
+def check_group(group: Group) -> None:
+    """Raises :class:`Refusal` if the ranks of this job cannot end with one model."""
+    show_errors()
+    if group.quorum < group.world_size:
+        raise Refusal(f"the job has aggregation.quorum {group.quorum}, so slow ranks would end with another model: "
+                      "remove the quorum from the job file")
+    if task_path(group, "disagreement").exists():
+        raise Disagreement(task_path(group, "disagreement").read_text())
+
+
+def disagree(group: Group, text: str) -> Disagreement:
+    """Returns the error. If masters of an older release restart the rank, it fails with that at once."""
+    task_path(group, "disagreement").write_text(text)
+    return Disagreement(text)
+
+
+def call_at_exit(group: Group, finish: Callable[[], None], is_training: Callable[[], bool] = lambda: False) -> None:
+    """Calls a function when the script has ended without an exception. If it fails, so does the rank.
+
+    is_training: the loop has not ended properly. So the other processes of the rank may wait for this one in a step."""
+    process = os.getpid()
+
+    def end() -> None:
+        if getattr(sys, "last_value", None) is not None or os.getpid() != process:
+            return
+        try:
+            seconds = patience_s() if replica.size > 1 and is_training() else math.inf
+            if not replica.lead("the end", lambda: group.stopping, seconds):
+                replica.gather("the end", None, seconds)
+                finish()
+        except Invalid as error:
+            _fail(error)
+        except Deadline as error:
+            log.warning("rank %d ends, and has not compared its model with the others: %s", group.rank, error)
+        except Error as error:
+            log.warning("the models of the ranks were not compared: %s", error)
+
+    atexit.register(end)
+
+
+def _show(error: Error) -> None:
+    """Gives the error to ``nexus job show``."""
+    process = os.environ.get("NEXUS_PROCESS", "0")
+    ending = ".error" if process == "0" else f".error.{process}"  # as in actors/executor/error_file.h
+    with suppress(OSError, KeyError):
+        Path(os.environ["NEXUS_TASK_FILE"] + ending).write_text(json.dumps({"message": str(error)}))
+
+
+def _show_exception(process: int) -> None:
+    error = getattr(sys, "last_value", None) if os.getpid() == process else None
+    if isinstance(error, Refusal):
+        _fail(error)
+    elif getattr(error, "is_refusal", False):
+        _fail(Refusal(f"TypeError: {error}"))
+    elif isinstance(error, Error):
+        _show(error)
+
+
+def _fail(error: Error) -> None:
+    """Ends the process. Python ignores exceptions at this time."""
+    log.error("%s", error)
+    _show(error)
+    for stream in (sys.stdout, sys.stderr):
+        stream.flush()
+    os._exit(_EXIT_REFUSED if isinstance(error, Refusal) else exit_code(error))

@@ -1,0 +1,1 @@
+"""What a restarted rank needs, and the files that keep it."""

@@ -1,0 +1,186 @@
+"""All that a restarted rank needs beside the trained weights and the position in the data.
+
+Fixed, elastic and synchronous training save and restore it in this one way.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Sequence
+from typing import Any
+
+import torch
+
+from nexus.errors import Invalid
+from nexus.torch.core.job.messages import log
+from nexus.torch.core.state import loading
+from nexus.torch.core.state.named_state import NamedState, flatten, is_stateful
+from nexus.torch.core.state.state_file import plain
+from nexus.torch.core.state.untrained import Untrained
+
+#: What schedulers call their length. LinearLR and ConstantLR have total_iters, but mostly only warm up.
+_ENDS = ("total_steps", "T_max", "num_training_steps")
+REMEDY = 'name it, as in state={"name": value}'
+
+
+def is_scheduler(thing: Any) -> bool:
+    attributes = getattr(thing, "__dict__", ())
+    return (("optimizer" in attributes or "optimizers" in attributes and "scheduler" in attributes)  # Accelerate's
+            and not isinstance(thing, (torch.optim.Optimizer, torch.nn.Module)))
+
+
+def has_only_schedulers(value: Any) -> bool:
+    return bool(things := flatten(value)) and all(map(is_scheduler, things))
+
+
+def last_step(scheduler: Any) -> int | None:
+    """Returns the step at which the curve of a scheduler ends, if the scheduler tells it."""
+    values = dict(vars(scheduler))
+    for function in getattr(scheduler, "lr_lambdas", ()):
+        values.update(getattr(function, "keywords", {}))
+    return next((values[name] for name in _ENDS if isinstance(values.get(name), int)), None)
+
+
+def _find_local(optimizer: Any) -> Any:
+    """Returns the part of a ``ZeroRedundancyOptimizer`` that this process has, or None. Its own state is collective."""
+    inner = getattr(optimizer, "optimizer", optimizer)
+    return inner.optim if any(kind.__name__ == "ZeroRedundancyOptimizer" for kind in type(inner).__mro__) else None
+
+
+def _copy_settings(sources: Any, targets: Any) -> None:
+    for source, target in zip(sources.param_groups, targets.param_groups):
+        target.update({name: value for name, value in source.items() if name not in ("params", "param_names")})
+
+
+def _read_optimizer(optimizer: Any) -> Any:
+    if local := _find_local(optimizer):
+        _copy_settings(optimizer, local)
+    return (local or optimizer).state_dict()
+
+
+def _write_optimizer(optimizer: Any, state: dict[str, Any]) -> None:
+    local = _find_local(optimizer)
+    (local or optimizer).load_state_dict(loading.load_optimizer(local or optimizer, state))
+    if local:
+        _copy_settings(local, optimizer)
+
+
+class Holders:
+    """The objects that have the state.
+
+    also: objects without a name. libraries: those of libraries that the script uses, by the name of the library.
+    """
+
+    def __init__(self, optimizers: Sequence[Any] = (), also: Sequence[Any] = (), state: dict[str, Any] | None = None):
+        for thing in also:
+            if not is_stateful(thing):
+                raise Invalid(f"also: expected objects with state_dict and load_state_dict, found a "
+                              f"{type(thing).__name__}; for other values, {REMEDY}")
+        self.optimizers, self.also = list(optimizers), list(also)
+        self.named, self.untrained = NamedState({} if state is None else state), Untrained([])
+        self.libraries: dict[str, Any] = {}
+
+    @property
+    def found(self) -> list[Any]:
+        """Objects that the script has not given to Nexus."""
+        return []
+
+    @property
+    def batch(self) -> int:
+        """A checksum of an early batch, as far as the variables of the script show it; 0: not known."""
+        return 0
+
+    def forget(self) -> None:
+        """The script may have made more of them."""
+
+    @property
+    def kinds(self) -> list[str]:
+        return [type(thing).__name__ for thing in self.found]
+
+    @property
+    def given(self) -> list[Any]:
+        """The objects that the script has given to Nexus, without the optimizers."""
+        return [*self.also, *filter(is_stateful, flatten(self.named.values))]
+
+    @property
+    def schedulers(self) -> list[Any]:
+        things = (getattr(thing, "scheduler", thing) if "optimizer" not in vars(thing) else thing
+                  for thing in [*self.found, *self.given] if is_scheduler(thing))
+        return list({id(thing): thing for thing in things}.values())
+
+    @property
+    def rates(self) -> int:
+        """A checksum of the learning rates."""
+        rates = [f"{float(group.get('lr') or 0):.5g}" for one in self.optimizers for group in one.param_groups]
+        return zlib.crc32(" ".join(rates).encode())
+
+    @property
+    def follow_metrics(self) -> bool:
+        """Whether a scheduler follows a measured value, which may differ between the ranks."""
+        return any(hasattr(thing, "patience") for thing in [*self.found, *self.given])
+
+    def find_unsaved(self) -> list[str]:
+        """Returns what the training changes, and ``read`` leaves out."""
+        scheduled = any("initial_lr" in group for one in self.optimizers for group in one.param_groups)
+        return ["the scheduler of the optimizer"] if scheduled and not self.schedulers else []
+
+    # ---- saving and restoring ----
+
+    def read_found(self) -> list[Any]:
+        return [plain(thing.state_dict()) for thing in self.found]
+
+    def read_thawed(self) -> dict[str, Any]:
+        """Returns the parameters that have thawed, and the groups of the optimizers, to which a script may add them."""
+        if not (thawed := self.untrained.list_thawed()):
+            return {}
+        names = {id(tensor): name for name, tensor in self.untrained.name_parameters().items()}
+        return {"names": thawed, "groups": [[[names.get(id(tensor), "") for tensor in group["params"]] for group in one.param_groups]
+                                            for one in self.optimizers]}
+
+    def write_thawed(self, saved: dict[str, Any]) -> None:
+        self.untrained.thaw(saved.get("names", ()))
+        tensors = self.untrained.name_parameters()
+        for optimizer, groups in zip(self.optimizers, saved.get("groups", ())):
+            for names in groups[len(optimizer.param_groups):]:
+                optimizer.add_param_group({"params": [tensors[name] for name in names if name]})
+
+    def read(self) -> dict[str, Any]:
+        """Returns plain values and the tensors themselves."""
+        return {"optimizers": list(map(_read_optimizer, self.optimizers)), "schedulers": self.read_found(),
+                "kinds": self.kinds, "also": [one.state_dict() for one in self.also], "named": self.named.read(),
+                "model rest": self.untrained.read(), "unsaved": self.find_unsaved(), "thawed": self.read_thawed(),
+                "libraries": {name: one.state_dict() for name, one in self.libraries.items()}}
+
+    def match_found(self, count: int, kinds: list[str] | None) -> list[Any]:
+        """Returns the objects for so many saved states of ``found``."""
+        return []
+
+    def write(self, saved: dict[str, Any]) -> None:
+        """Takes a result of ``read``, also one of an earlier release."""
+        if len(saved["also"]) != len(self.also):
+            raise Invalid(f"also: the saved state has {len(saved['also'])} objects, but the restarted script has "
+                          f"{len(self.also)}")
+        found = self.match_found(len(saved["schedulers"]), saved.get("kinds"))
+        for optimizer, state in zip(self.optimizers, saved["optimizers"]):
+            if not saved.get("thawed") or len(state["param_groups"]) == len(optimizer.param_groups):  # or it gets them later
+                _write_optimizer(optimizer, state)
+        libraries = [(self.libraries[name], state) for name, state in saved.get("libraries", {}).items()]
+        for thing, state in [*zip(found, saved["schedulers"]), *zip(self.also, saved["also"]), *libraries]:
+            loading.load_into(thing, state)
+        self.named.write(saved.get("named", {}))
+        self.untrained.write(saved.get("model rest", {}))
+
+
+def list_state(saved: dict[str, Any]) -> list[str]:
+    """Names the parts of a result of :meth:`Holders.read`."""
+    parts = {"optimizers": "the optimizer", "also": "the objects of also", "model rest": "what the model has beside its trained weights"}
+    return [*(name for key, name in parts.items() if saved.get(key)), *(saved.get("kinds") or ()),
+            *(f"state[{name!r}]" for name in saved.get("named", ()))]
+
+
+def tell_restored(rank: int, restored: Sequence[str], unsaved: Sequence[str]) -> None:
+    """Logs what a restarted rank has got back, and what it has lost."""
+    log.info("rank %d has restored: %s", rank, ", ".join(restored))
+    if unsaved:
+        log.warning("the training has changed what rank %d has not restored: %s. If the training needs it, %s", rank,
+                    ", ".join(unsaved), REMEDY)
