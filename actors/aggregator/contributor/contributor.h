@@ -74,7 +74,7 @@ typedef struct {
 
 extern const behaviour_t contributor_behaviour;
 
-/*  The error of a call in a job without aggregators, with the job's ID. nexus/group.py knows its beginning. */
+/*  The error of a call in a job without aggregators, with the job's ID. nexus/errors.py knows its beginning. */
 #define CONTRIBUTOR_NEEDS_AGGREGATORS                                                             \
     "job %s has no aggregators: submit it with --shards 1 or more, or set aggregation.shards in " \
     "its job file"

@@ -16,6 +16,13 @@ class Invalid(Error, ValueError):
     """The input is wrong and will stay wrong."""
 
 
+class NoAggregators(Invalid):
+    """The call needs aggregators, and the job has none."""
+
+    #: libnexus has no code of its own for it. CONTRIBUTOR_NEEDS_AGGREGATORS has these words.
+    WORDS = " has no aggregators: "
+
+
 class NotFound(Error, LookupError):
     """There is no such job, worker, file or group."""
 
@@ -78,12 +85,13 @@ _EXIT_CODES = (65, 66, 73, 77, 75, 75, 69, 75, 70, 74, 75, 79, 80)
 
 def exit_code(error: Error) -> int:
     """Returns the exit code of a program that ends with this error."""
-    return dict(zip(_CODES.values(), _EXIT_CODES)).get(type(error), 70)
+    return next((code for kind, code in zip(_CODES.values(), _EXIT_CODES) if isinstance(error, kind)), 70)
 
 
 def from_code(code: int, text: str) -> Error:
     """Returns the exception for a ``nexus_code_t``."""
-    return dict(enumerate(_CODES.values(), 1)).get(code, Error)(text)
+    kind = dict(enumerate(_CODES.values(), 1)).get(code, Error)
+    return (NoAggregators if kind is Invalid and NoAggregators.WORDS in text else kind)(text)
 
 
 def from_name(name: str, text: str) -> Error:

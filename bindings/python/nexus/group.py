@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 from nexus import _gpu, _library
 from nexus._buffer import TYPES, Memory, array_like, array_of, is_tensor, memory_of, numbers, raw_memory
 from nexus._call import Call, Started, StartedMerge, Watcher, wait_for_all
-from nexus.errors import Invalid, NotFound, Unavailable
+from nexus.errors import Invalid, NoAggregators, NotFound, Unavailable
 
 #: In the order of ``nexus.h``.
 REDUCTIONS = ("sum", "mean", "max", "or", "min")
@@ -492,7 +492,7 @@ def _refuse_without_aggregators(group: Group) -> None:
     """Ends the process if the lack of aggregators has ended the program: a restart brings none. The text tells that,
     because PyTorch passes on only the text of an error in a hook."""
     error = getattr(sys, "last_value", None)
-    if f"job {group.job} has no aggregators: " not in str(error):
+    if f"job {group.job}{NoAggregators.WORDS}" not in str(error):
         return
     with suppress(OSError, ValueError):
         Path(os.environ["NEXUS_TASK_FILE"] + ".error").write_text(json.dumps({"message": str(error)}))  # for job show

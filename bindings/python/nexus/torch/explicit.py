@@ -11,13 +11,12 @@ from typing import Any, Literal, Protocol
 
 import torch
 
-from nexus.errors import Invalid
 from nexus.group import in_job
 from nexus.torch.core.data import share
 from nexus.torch.core.data.share import Share
 from nexus.torch.core.data.streams import Stream
 from nexus.torch.core.data.whole_data import make_whole
-from nexus.torch.core.job.ending import Refusal, refusing
+from nexus.torch.core.job.ending import DifferentWeights, Refusal, refusing
 from nexus.torch.core.job.messages import log
 from nexus.torch.core.job.replica import replica
 from nexus.torch.core.job.run import Options, Run, as_list, join_once, unwrap
@@ -314,8 +313,8 @@ class DiLoCo(Run):
                     yield batch
                     if self._unstepped > _BATCHES_WITHOUT_STEP_MAX:
                         raise Refusal(_NO_STEP)
-        except Invalid as error:  # an exchange takes weights that change without a step for loaded ones
-            if self._has_stepped or not self._unstepped or "set different weights" not in str(error):
+        except DifferentWeights as error:  # an exchange takes weights that change without a step for loaded ones
+            if self._has_stepped or not self._unstepped:
                 raise
             raise Refusal(_NO_STEP) from error
         if is_empty:

@@ -21,7 +21,7 @@ from typing import Any, NoReturn
 import torch
 
 from nexus.elastic import Coordinator, Lease, Pace, Status
-from nexus.errors import Conflict, Error, Invalid, NotFound, Unavailable
+from nexus.errors import Conflict, Error, Invalid, NoAggregators, NotFound, Unavailable
 from nexus.group import Group
 from nexus.torch.core.exchange import copies, recipe
 from nexus.torch.core.exchange.fragments import count_elements
@@ -171,9 +171,9 @@ class Learner(JobRun):
         try:
             coordinator = Coordinator(self.group, model=model, seed=self.seed, fragments=len(layout.fragments.trained),
                                       width=replica.size)
+        except NoAggregators:
+            raise
         except Invalid as error:
-            if " has no aggregators: " in str(error):
-                raise
             raise Invalid(f"{error}. Compare the sizes and types of the tensors on the ranks. If parameters are frozen, "
                           "call torch.manual_seed before the model is made") from None
         late = Late(self.group, coordinator, self._tensors, sums, layout.fragments)

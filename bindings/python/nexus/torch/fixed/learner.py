@@ -308,8 +308,8 @@ class Learner(JobRun):
                 log.warning("the script of rank %d has ended, but this rank trains on: it waits for a restart", ended[0])
             return
         if len({one.weights for one in signs.values()}) > 1:
-            raise Invalid("the ranks have loaded or set different weights after the call of diloco. Load the same "
-                          "weights on all ranks, or set them before that call: then all ranks get those of rank 0")
+            raise ending.DifferentWeights("the ranks have loaded or set different weights after the call of diloco. Load the same "
+                                          "weights on all ranks, or set them before that call: then all ranks get those of rank 0")
         self._same_rates = len({one.rates for one in signs.values()}) == 1
         expected, self._expects_rates = self._expects_rates, False
         # If this rank repeats an exchange, the result has the note of its earlier attempt, not the one just sent.

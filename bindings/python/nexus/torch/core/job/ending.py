@@ -35,6 +35,10 @@ class Disagreement(Refusal):
     """The ranks have different models."""
 
 
+class DifferentWeights(Invalid):
+    """The scripts of the ranks have set weights, and not the same ones."""
+
+
 @contextmanager
 def refusing() -> Iterator[None]:
     """Surrounds the set-up of a training. Wrong arguments, models or data are the same at the next start, so there each
