@@ -8,6 +8,7 @@ import warnings
 from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import replace
+from unittest.mock import Mock
 from typing import Any
 
 import numpy
@@ -20,11 +21,12 @@ from torch.utils.data import (DataLoader, RandomSampler, Sampler, SubsetRandomSa
 
 import nexus
 from nexus.torch.core.data import order
-from nexus.torch.core.state import generators
+from nexus.torch.core.state import Held, generators
 from nexus.torch.auto.holders import FoundHolders, find_schedulers
 from nexus.torch.auto.passes import ScriptPasses
 from nexus.torch.core.data.passes import Position
-from nexus.torch.core.data.share import Division, as_loader, can_divide, copy_loader, divide, find_divider
+from nexus.torch.core.data.loaders import as_loader, can_divide, copy_loader
+from nexus.torch.core.data.share import Division, divide, find_divider
 from nexus.torch.elastic.batches import Batches
 from nexus.torch.core.state.packing import pack, unpack
 from nexus.torch.auto.steps import call_after_step
@@ -64,7 +66,7 @@ def make(samples: int = 1003, **options: Any) -> DataLoader[Any]:
 
 def observe(loader: DataLoader[Any], rank: int, world: int, target: Position | None = None) -> Loop:
     loop = Loop(target is not None)
-    ScriptPasses(loader, divide(loader, rank, world, Division(7)), loop, target)
+    ScriptPasses(loader, divide(loader, rank, world, Division(7)), loop, target, Mock())
     return loop
 
 
@@ -135,7 +137,7 @@ def test_a_rank_returns_to_its_position(workers: int) -> None:
 
     loader = start()
     loop = Loop()
-    passes = ScriptPasses(loader, divide(loader, 1, 2, Division(7)), loop, None)
+    passes = ScriptPasses(loader, divide(loader, 1, 2, Division(7)), loop, None, Mock())
     whole = [[batch.tolist() for batch, in loader] for _ in range(2)]
     third = iter(loader)
     for _ in range(5):
@@ -160,7 +162,7 @@ def test_a_rank_returns_to_the_end_of_a_pass() -> None:
 
 def test_a_pass_that_was_left_is_over() -> None:
     loader = make()
-    passes = ScriptPasses(loader, divide(loader, 0, 2, Division(7)), Loop(), None)
+    passes = ScriptPasses(loader, divide(loader, 0, 2, Division(7)), Loop(), None, Mock())
     for batch in loader:
         break
     assert passes.position.ended and passes.position.given == 1
@@ -289,7 +291,7 @@ def test_a_rank_returns_into_an_endless_pass(small_blocks, world, has_length):
         return make(sampler=Endless() if has_length else map(random.randrange, itertools.repeat(1000)))
 
     loader = start()
-    passes = ScriptPasses(loader, divide(loader, 0, world, Division(7)), Loop(), None)
+    passes = ScriptPasses(loader, divide(loader, 0, world, Division(7)), Loop(), None, Mock())
     batches = iter(loader)
     first(batches, 40)
     position, rest = replace(passes.position, pending=0), first(batches, 10)
@@ -389,7 +391,7 @@ def test_state_of_objects_that_are_no_schedulers_of_torch() -> None:
     holders, warmup, average = build()
     warmup.state = {"rate": numpy.cos(1.0), "losses": deque([1.0], 3), "weights": numpy.arange(3)}
     weight = average.module.weight.clone()
-    saved = unpack(pack({**holders.read(), "optimizers": []}))
+    saved = Held.from_dict(unpack(pack(replace(holders.read(), optimizers=[]).to_dict())))
     del holders, warmup, average
     holders, warmup, average = build()
     holders.write(saved)

@@ -20,8 +20,8 @@ from fake_job import Job, Rank
 
 from nexus.errors import Deadline
 from nexus.torch.core.exchange import fragments
-from nexus.torch.core.state import budget, loading
-from nexus.torch.core.job.ending import Refusal
+from nexus.torch.core.state import background, loading
+from nexus.torch.core.rank.ending import Refusal
 from nexus.torch.fixed.exchange import Cycle, Signs
 from nexus.torch.fixed import handover, notes, store, streaming
 from nexus.torch.fixed.store import Store
@@ -342,8 +342,8 @@ def test_notes_survive_the_mean_of_many_ranks() -> None:
 
 def test_saving_takes_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = SimpleNamespace(now=0.0)
-    monkeypatch.setattr(budget, "time", SimpleNamespace(monotonic=lambda: clock.now))
-    share, spent = budget.Budget(0.02, free_seconds=5), 0.0
+    monkeypatch.setattr(background, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    share, spent = background.Budget(0.02, free_seconds=5), 0.0
     while clock.now < 10000:
         clock.now += 0.5
         if share.has_room:
@@ -357,7 +357,7 @@ def test_a_log_that_is_too_large_ends_until_the_next_snapshot(tmp_path: Path, mo
     monkeypatch.undo()
     monkeypatch.setattr(store.shutil, "disk_usage", lambda _: SimpleNamespace(free=1 << 40))
     monkeypatch.setattr(store.Budget, "has_room", property(lambda self: self._free_seconds > 0))  # none for snapshots
-    files, result = Store(tmp_path, 0), {"seconds": 1.0}
+    files, result = Store(tmp_path, 0), store.Result(seconds=1.0)
     for first in (0, 12):
         files.write_snapshot(first, dict, result)
         for cycle in range(first + 1, first + 13):

@@ -2,6 +2,7 @@
 
 import copy
 import json
+import gc
 import os
 import re
 import signal
@@ -19,15 +20,18 @@ from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Su
 
 import nexus.torch
 from nexus.elastic import Lease
-from nexus.torch.core.job.replica import replica
+from nexus.torch.core.rank.replica import replica
 from nexus.torch.elastic.batches import Batches, Leases, StreamBatches
 from nexus.torch.trainers.common import find_step
 from nexus.torch.elastic.notes import Note
-from nexus.torch.auto.elastic_learner import ScriptRates
+from nexus.torch.auto.elastic_loops import intercept_steps
+from nexus.torch.core.state import SavedVariables
+from nexus.torch.elastic.rates import Rates
+from nexus.torch.elastic.tally import Tally
 from nexus.torch.auto.replay import Replay
 from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.core.data.share import find_divider
-from nexus.torch.trainers.meter import Meter
+from nexus.torch.trainers.common import Meter
 
 ATTEMPT = int(os.environ.get("NEXUS_ATTEMPT", "0"))
 TARGETS = INPUTS[:, :1] - INPUTS[:, 1:2]
@@ -118,15 +122,20 @@ def curve(schedule, steps):
     return rates
 
 
+def make_rates(optimizer, progress=int, tally=None):
+    rates = Rates(FoundHolders([optimizer], []), tally or Tally(), progress, lambda scheduler: intercept_steps(rates, type(scheduler)))
+    return rates
+
+
 @pytest.mark.parametrize(("schedule", "period"), [(cycle, 1), (warm_cosine, 3)])
 def test_a_scheduler_follows_the_progress_of_the_group(schedule, period):
     expected, optimizer, progress = curve(schedule, 40), make()[1], 0
-    scheduler, rates = schedule(optimizer), ScriptRates(FoundHolders([optimizer], []), lambda: progress)
+    scheduler, rates = schedule(optimizer), make_rates(optimizer, lambda: progress, tally := Tally())
     optimizer.step()
     rates.search()
     rates.follow(0)
     for own in range(1, 10):
-        rates.batches, progress = own * period, 4 * own * period
+        tally.batches, progress = own * period, 4 * own * period
         scheduler.step()
         assert optimizer.param_groups[0]["lr"] == expected[4 * own if own > 1 else 1]
     state = Note.decode(Note(rates=rates.read()).encode()).rates
@@ -139,12 +148,12 @@ def test_a_scheduler_follows_the_progress_of_the_group(schedule, period):
 
 def test_a_repeated_batch_does_not_advance_the_scheduler():
     optimizer, progress = make()[1], 0
-    scheduler, rates = linear(optimizer, 40), ScriptRates(FoundHolders([optimizer], []), lambda: progress)
+    scheduler, rates = linear(optimizer, 40), make_rates(optimizer, lambda: progress, tally := Tally())
     optimizer.step()
     rates.search()
     rates.follow(0)
     for progress in (0, 0, 1, 2, 2, 3):
-        rates.batches += 1
+        tally.begin_batch(None)
         scheduler.step()
         assert scheduler.last_epoch == progress
 
@@ -152,7 +161,7 @@ def test_a_repeated_batch_does_not_advance_the_scheduler():
 @pytest.mark.parametrize(("total", "length"), [(0, 30), (1000, 30), (50, 5)])
 def test_the_rate_of_a_new_optimizer_rises_and_the_script_does_not_see_it(total, length):
     optimizer = make()[1]
-    rates, used = ScriptRates(FoundHolders([optimizer], []), int), []
+    rates, used = make_rates(optimizer), []
     rates.warm_up(total)
     for _ in range(32):
         rates.lower(optimizer)
@@ -170,11 +179,11 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
     replay = Replay([], tmp_path / "marker")
     replay.begin()
     scope = f"{__name__}.{test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model.__name__}"
-    note = Note(6, variables={"numbers": {f"{scope}:best": 0.2, f"{scope}:bad": 1}})
+    saved = SavedVariables({f"{scope}:best": 0.2, f"{scope}:bad": 1})
     replay.files.spare()
     try:
         for _ in range(6):
-            replay.repeat_pass(note)
+            replay.repeat_pass(saved, 6)
             if best > 0.3:
                 best, bad = 0.3, 0
                 torch.save("newest", path)
@@ -183,7 +192,7 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
             assert bad < 2
     finally:
         replay.end()
-    replay.arrive(note, [])
+    replay.arrive(saved, [])
     assert (torch.load(path), best, bad) == (("better", 0.2, 1) if has_files else ("newest", 0.3, 1))
 
 
@@ -196,7 +205,7 @@ def test_a_replaying_script_is_warned_of_each_file_that_it_writes(tmp_path, monk
     try:
         Path("arguments.yaml").touch()
         for _ in range(2):
-            replay.repeat_pass(Note(2))
+            replay.repeat_pass(None, 2)
             torch.save(1, "old.pt")
             torch.save(1, "new.pt")
             with open("summary.csv", "a") as file:
@@ -210,7 +219,7 @@ def test_a_replaying_script_is_warned_of_each_file_that_it_writes(tmp_path, monk
 def test_ranks_that_give_a_scheduler_different_values_are_warned(caplog, share):
     optimizers = [make()[1] for _ in range(2)]
     schedulers = [torch.optim.lr_scheduler.ReduceLROnPlateau(one) for one in optimizers]
-    first, late = (ScriptRates(FoundHolders([one], []), int) for one in optimizers)
+    first, late = map(make_rates, optimizers)
     schedulers[1].step(0.1)  # on its way to the group
     for value in (5, 4, 3, 2, 1):
         schedulers[0].step(value)
@@ -442,12 +451,12 @@ def loss_of_all(folder, moment):
         time.sleep(0.1 if isinstance(moment, tuple) and moment[0] == 1 and not ATTEMPT else 0)
         return
     mark(folder, str(moment))
-    run = nexus.torch.auto.entry._runs[0]
+    learner = next(thing for thing in gc.get_objects() if type(thing) is nexus.torch.elastic.learner.Learner)
     if moment == (1, 20):
-        run.merge()
-        run._timeline.save(run.update())
-        run._timeline._checkpoint.is_due = lambda: False
-    run.coordinator.report_lost()
+        learner.merge()
+        learner._timeline.save(learner.update())
+        learner._timeline._checkpoint.is_due = lambda: False
+    learner.coordinator.report_lost()
 
 
 @nightly

@@ -54,7 +54,7 @@ def test_a_rank_gets_the_final_model_after_the_others_have_succeeded(cluster: Cl
 ERRORS = """
 import os, sys, types
 from nexus.errors import Invalid
-from nexus.torch.core.job import ending
+from nexus.torch.core.rank import ending
 
 def end(name, action):
     if not os.fork():

@@ -3,7 +3,6 @@
 import os
 import time
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 import torch
@@ -32,8 +31,9 @@ def make_step(group, rank, seed, kind=torch.optim.AdamW, rate=0.1, scale=1.0, cl
     model, source = torch.nn.Embedding(5000, 2), torch.Generator().manual_seed(seed)
     optimizer = kind(model.parameters(), rate, weight_decay=0.1)
     state = {"unused": torch.Generator().manual_seed(0), "data": [source if named else None]}
-    first = first_step.FirstStep(SimpleNamespace(rank=rank, process=0, group=group, timeline=1, is_void=False, models=[model],
-                                                 holders=Holders([optimizer], state=state)))
+    group.rank, holders = rank, Holders(state=state)
+    holders.take([model], [optimizer])
+    first = first_step.FirstStep(group, holders, lambda: 1)
     for _ in range(2):
         first.before_batch()
         (model(torch.randint(1, 70, (2,), generator=source)).square().sum() * scale).backward()

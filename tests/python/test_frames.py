@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
+from dataclasses import replace
 from types import SimpleNamespace
 
 import numpy
@@ -19,6 +20,7 @@ from nexus.torch.auto import frames
 from nexus.torch.auto.files import Files
 from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.variables import Variables
+from nexus.torch.core.state import SavedVariables
 from nexus.torch.core.state.packing import pack, unpack
 
 GLOBAL_STEP = 0
@@ -99,8 +101,8 @@ def test_an_untested_interpreter_is_named(monkeypatch, caplog, version, name, wa
 def restart(script, models=()):
     """Runs a script twice. Where the first run calls ``there``, the second one gets its variables."""
     first, second, saved = Variables(models), Variables(models), []
-    script(0, first.begin, lambda: saved.append(pack(first.describe())))
-    result = script(1, second.begin, lambda: second.write(unpack(saved[0])))
+    script(0, first.begin, lambda: saved.append(pack(first.describe().to_dict())))
+    result = script(1, second.begin, lambda: second.write(SavedVariables.from_dict(unpack(saved[0]))))
     second.tell()
     return result
 
@@ -161,7 +163,7 @@ def test_a_sum_returns_to_the_device_of_the_model():
     variables.begin()
     total = torch.ones((), device="meta")
     saved, total = variables.describe(), 0.0
-    variables.write({**saved, "numbers": {name: torch.ones(()) for name in saved["devices"]}})
+    variables.write(replace(saved, numbers={name: torch.ones(()) for name in saved.devices}))
     assert total.device.type == "meta"
 
 
@@ -173,7 +175,7 @@ def test_an_overwritten_output_of_a_cuda_graph_is_left_out():
             raise RuntimeError("accessing tensor output of CUDAGraphs that has been overwritten by a subsequent run")
 
     variables, _stale, fresh = Variables([]), torch.ones(()).as_subclass(Overwritten), torch.ones(())
-    assert [name.rpartition(":")[2] for name in variables.describe()["devices"]] == ["fresh"] and fresh
+    assert [name.rpartition(":")[2] for name in variables.describe().devices] == ["fresh"] and fresh
 
 
 def test_only_files_of_an_earlier_attempt_are_spared(tmp_path):

@@ -170,7 +170,7 @@ def train(dying=(), forgets=False, changes=False, unseeded=False, pause=0.0):
     optimizer = torch.optim.SGD([*model[1:].parameters()], 0.05)
     run = nexus.torch.diloco(model, optimizer, loader, every=4, overlap=0, codec="none")
     if dying == (0, 1) and nexus.join().min_ranks and (RANK, ATTEMPT) == (0, 1):
-        run.coordinator.report_lost()
+        (run._driver._learner if hasattr(run, "_driver") else run).coordinator.report_lost()
     for epoch in range(6):
         for number, (x, y) in enumerate(loader):
             if RANK in dying and not ATTEMPT and epoch >= 3 and number:

@@ -12,7 +12,7 @@ import pytest
 import torch
 
 import nexus.torch  # noqa: F401
-from nexus.torch.core.job import versions
+from nexus.torch.core.rank import versions
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "bindings/python/nexus"
@@ -22,7 +22,7 @@ ROWS = [(name, set(users.split(", ")), lacking.replace(",", " ").split())
         for name in re.findall("`(.*?)`", names)]
 #: Private names of Python and of other libraries than PyTorch.
 OF_OTHERS = {"_abc_impl", "_asdict", "_bit_generator", "_custom_objects", "_distributed", "_exit", "_fields", "_getframe",
-             "_make", "_replace"}
+             "_make", "_optimizers", "_replace"}
 
 
 def list_names(node):

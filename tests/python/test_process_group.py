@@ -23,7 +23,7 @@ def with_an_old_worker() -> None:
     release: it gives the answer of libnexus to a new communicator."""
     import nexus.torch  # noqa: F401
     from nexus import _library
-    from nexus.torch.core.job import versions
+    from nexus.torch.core.rank import versions
 
     def refuse(name: str, *arguments: Any) -> Any:
         if name == "nexus_comm_new":

@@ -14,9 +14,10 @@ from torch.nn.parallel import DistributedDataParallel
 from torch.utils.data import DataLoader, IterableDataset, TensorDataset
 
 import nexus.torch
-from nexus.torch.auto.resuming import find_counters
-from nexus.torch.core.job.saved_model import File, explain
-from nexus.torch.core.job.schedule import ScheduleWatch
+from nexus.torch.auto.variables import find_counters
+from nexus.torch.core.outcome import File, explain
+from nexus.torch.core.outcome import ScheduleWatch
+from nexus.torch.core.state import SavedVariables
 from nexus.torch.core.state.untrained import Untrained
 from nexus.torch.core.model.weights import are_close, sketch
 
@@ -56,8 +57,8 @@ def test_moving_averages_are_close_and_other_models_are_not():
 
 
 def test_a_variable_that_grows_with_the_passes_counts_epochs():
-    saved = {"first": {"m:e": 1, "m:steps": 0, "m:epochs": 9}, "numbers": {"m:e": 4, "m:steps": 30, "m:epochs": 9}}
-    assert find_counters(saved, 3) == {"m:e": 1} and not find_counters({}, 3)
+    saved = SavedVariables({"m:e": 4, "m:steps": 30, "m:epochs": 9}, first={"m:e": 1, "m:steps": 0, "m:epochs": 9})
+    assert find_counters(saved, 3) == {"m:e": 1} and not find_counters(SavedVariables(), 3)
 
 
 def test_a_reference_model_is_saved_once_it_changes():

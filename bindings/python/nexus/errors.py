@@ -91,7 +91,7 @@ def exit_code(error: Error) -> int:
 def from_code(code: int, text: str) -> Error:
     """Returns the exception for a ``nexus_code_t``."""
     kind = dict(enumerate(_CODES.values(), 1)).get(code, Error)
-    return (NoAggregators if kind is Invalid and NoAggregators.WORDS in text else kind)(text)
+    return NoAggregators(text) if kind is Invalid and NoAggregators.WORDS in text else kind(text)
 
 
 def from_name(name: str, text: str) -> Error:

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from nexus.torch import backend as _backend
 from nexus.torch.auto.entry import diloco
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.job.run import Run
+from nexus.torch.core.rank import Refusal
+from nexus.torch.core.run import Run
 from nexus.torch.ddp import DistributedDataParallel
 from nexus.torch.explicit import DiLoCo
 

@@ -2,121 +2,33 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
-from itertools import repeat
 from types import TracebackType
-from typing import Any, Literal, Protocol
+from typing import Any, Literal
 
 import torch
 
 from nexus.group import in_job
-from nexus.torch.core.data import share
-from nexus.torch.core.data.share import Share
-from nexus.torch.core.data.streams import Stream
-from nexus.torch.core.data.whole_data import make_whole
-from nexus.torch.core.job.ending import DifferentWeights, Refusal, refusing
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.job.replica import replica
-from nexus.torch.core.job.run import Options, Run, as_list, join_once, unwrap
-from nexus.torch.core.model.weights import sample
-from nexus.torch.core.state.holders import REMEDY, Holders
-from nexus.torch.elastic import framework as elastic_framework
-from nexus.torch.elastic import learner as elastic_learner
+from nexus.torch.core.data import Share, Stream, find_length
+from nexus.torch.core.driver import Driver, Epochs, Loop
+from nexus.torch.core.model import sample
+from nexus.torch.core.rank import DifferentWeights, Refusal, log, refusing, replica
+from nexus.torch.core.run import Run
+from nexus.torch.core.start import Options, as_list, join_once
+from nexus.torch.core.state import REMEDY, Holders
+from nexus.torch.elastic import driver as elastic_driver
 from nexus.torch.elastic import loop as elastic_loop
-from nexus.torch.elastic.framework import Epoch
-from nexus.torch.fixed import framework as fixed_framework
-from nexus.torch.fixed import learner as fixed_learner
+from nexus.torch.elastic.passes import Epoch
+from nexus.torch.fixed import driver as fixed_driver
 from nexus.torch.fixed import loop as fixed_loop
 
-__all__ = ["Batches", "DiLoCo", "Epoch", "Refusal", "Run", "Share", "Stream"]
+__all__ = ["Batches", "DiLoCo", "Epoch", "Refusal", "Run", "Share", "Stream", "find_length"]
 
 #: So many batches may pass without a call of ``step``.
 _BATCHES_WITHOUT_STEP_MAX = 4096
 _NO_STEP = ("the loop over run.batches does not call run.step(): call it after each step of the optimizer. To test the "
             "model, iterate over the loader itself")
-
-
-class Loop(Protocol):
-    """What differs between a fixed job, an elastic one, and a run outside a job."""
-
-    @property
-    def epoch(self) -> int:
-        """The first epoch that has not ended."""
-
-    @property
-    def is_over(self) -> bool:
-        """Whether an earlier attempt of this rank has finished the training."""
-
-    def divide(self, data: Any) -> tuple[Any, int | None]:
-        """Returns the arguments of ``give``: the data, and the batches that a scheduler must count in an epoch."""
-
-    def start(self) -> None:
-        """Restores the state, if the training has begun before."""
-
-    def end_epoch(self, number: int) -> None:
-        """The script has done all that belongs to the epochs up to this one."""
-
-    def give(self, data: Any, length: int | None, /) -> Generator[Any, None, None]:
-        """Yields the batches that this rank must train in the epoch."""
-
-    def step(self) -> None: ...
-
-    def finish(self) -> None: ...
-
-
-class Framework(Protocol):
-    """The same for a framework that runs the loop itself."""
-
-    @property
-    def epoch(self) -> int: ...
-
-    def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float,
-               read_loop: Callable[[], dict[str, Any]] | None, /) -> dict[str, Any]: ...
-
-    def start(self) -> None: ...
-
-    def begin_step(self) -> None: ...
-
-    def step(self) -> None: ...
-
-    def finish(self) -> None: ...
-
-
-class _Alone(Run):
-    """A run outside a job, and its :class:`Loop` or :class:`Framework`."""
-
-    epoch = _batches = 0
-    is_over = False
-
-    @property
-    def progress(self) -> int:
-        return self._batches
-
-    def divide(self, data: Any) -> tuple[Any, int | None]:
-        return data, data if isinstance(data, int) else share.find_length(data)
-
-    def attach(self, models: Sequence[torch.nn.Module], *_: Any) -> dict[str, Any]:
-        self._models = [unwrap(model) for model in models]
-        return {}
-
-    def start(self) -> None:
-        pass
-
-    def begin_step(self) -> None:
-        self._batches += 1
-
-    def end_epoch(self, number: int) -> None:
-        self.epoch = number + 1
-
-    def give(self, data: Any, length: int | None) -> Generator[Any, None, None]:
-        for batch in repeat(None, data) if isinstance(data, int) else data:
-            yield batch
-            self._batches += 1
-
-    def step(self) -> None:
-        self.steps += 1
 
 
 class Batches:
@@ -166,56 +78,43 @@ class DiLoCo(Run):
                  outer_lr: float | None = None, outer_momentum: float | None = None, codec: str = "auto",
                  buffers: Literal["mean", "local"] = "mean"):
         models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
-        self._open_run(models, optimizers, Options(every, overlap, outer_lr, outer_momentum, codec, buffers),
-                       Holders(optimizers, (), state), elastic_learner.Learner)
-
-    def _open_run(self, models: list[torch.nn.Module], optimizers: list[Any], options: Options, holders: Holders,
-                  elastic_kind: type[elastic_learner.Learner]) -> None:
-        self._holders, self.is_elastic, is_told = holders, False, bool(models or optimizers)
-        self._run: Run
-        self._own_loop: Loop | None = None
-        self._framework: Framework | None = None
-        if not in_job():
-            self._run = alone = _Alone(models)
-            self._own_loop, self._framework = (alone, None) if is_told else (None, alone)
-        elif (group := join_once()).min_ranks:
-            self._run = elastic = elastic_kind(group, options, holders)
-            self.is_elastic = True
-            if is_told:
-                elastic.join(models, optimizers)
-                self._own_loop = elastic_loop.Loop(elastic)
-            else:
-                self._framework = elastic_framework.Framework(elastic)
+        options, holders = Options(every, overlap, outer_lr, outer_momentum, codec, buffers), Holders((), (), state)
+        if models or optimizers:
+            self._join(options, holders, Epochs, fixed_loop.Epochs, elastic_loop.Epochs)
+            self._driver.attach(models, optimizers)
         else:
-            self._run = fixed = fixed_learner.Learner(group, options, holders)
-            if is_told:
-                fixed.join(models, optimizers)
-                self._own_loop = fixed_loop.Loop(fixed)
-            else:
-                self._framework = fixed_framework.Framework(fixed)
-        self.rank, self.world, self.attempt = self._run.rank, self._run.world, self._run.attempt
-        self.state = self._holders.named.values
+            self._join(options, holders)
+
+    def _join(self, options: Options, holders: Holders, alone: Callable[[Any], Loop] = Loop,
+              fixed: Callable[[Any], fixed_driver.Loop] = fixed_loop.Framework,
+              elastic: Callable[[Any], elastic_driver.Loop] = elastic_driver.Loop) -> None:
+        """Takes the driver for the kind of the job. alone, fixed, elastic: make its loop."""
+        if not in_job():
+            self._take(Driver(holders, alone))
+        elif (group := join_once()).min_ranks:
+            self._take(elastic_driver.Driver(group, options, holders, elastic))
+        else:
+            self._take(fixed_driver.Driver(group, options, holders, fixed))
+        self.is_elastic, self._epochs = self._driver.is_elastic, self._driver.loop if isinstance(self._driver.loop, Epochs) else None
         self._last: tuple[Any, Batches] | None = None  # the data of the last call of ``batches``, and its result
         self._epoch: int | None = None  # that ``epochs`` has given
         self._passed = -1  # the last epoch in which the script has taken batches
         self._open: Generator[Any, None, None] | None = None  # its batches
         self._unstepped = 0  # batches since the last step
         self._first: torch.Tensor | None = None  # a sample of the weights before the training
-        self._has_model = is_told
         self._has_started = self._has_stepped = self._has_finished = self._is_in_step = False
 
     @property
-    def _loop(self) -> Loop:
-        if not self._own_loop:
+    def _loop(self) -> Epochs:
+        if not self._epochs:
             raise Refusal("run.epochs and run.batches need a run that has got its model: call DiLoCo(model, optimizer)")
-        return self._own_loop
+        return self._epochs
 
-    def _require_framework(self, call: str, needs_model: bool = True) -> Framework:
-        if not self._framework:
+    def _require_framework(self, call: str, needs_model: bool = True) -> None:
+        if self._epochs:
             raise Refusal(f"run.{call} is for a framework that runs the loop itself, and makes DiLoCo without a model")
-        if needs_model and not self._has_model:
+        if needs_model and not self._driver.is_attached:
             raise Refusal(f"run.{call} needs a model: call DiLoCo(model, optimizer), or run.attach in a framework")
-        return self._framework
 
     # ---- the life cycle ----
 
@@ -233,29 +132,33 @@ class DiLoCo(Run):
         """Restores the state, if the training has begun before. The ``with`` statement calls it."""
         if self._has_started:
             return
-        loop = self._own_loop or self._require_framework("start")
+        if self._epochs:
+            self._driver.holders.named.complete()
+        else:
+            self._require_framework("start")
         self._has_started = True
-        if self._own_loop:
-            self._holders.named.complete()
-        if in_job() and not self.rank and (unsaved := self._holders.find_unsaved()):
+        if in_job() and not self.rank and (unsaved := self._driver.holders.find_unsaved()):
             log.warning("a restarted rank would lose %s: %s", ", ".join(unsaved), REMEDY)
-        loop.start()
-        self._first = self._sample() if self._own_loop and not self.attempt else None
+        self._driver.loop.start()
+        self._first = self._sample() if self._epochs and not self.attempt else None
 
     def finish(self) -> None:
         """Ends the training: gives all ranks the common model. The end of the ``with`` statement calls it."""
         self.start()
         if not self._has_finished and not replica.has_to_stop():
-            self._close_batches()
-            if self._unstepped and not self.steps:
-                raise Refusal(_NO_STEP)
-            self._has_finished = True
-            (self._framework or self._loop).finish()
-            if self._first is not None and self.steps and not self.rank and torch.equal(self._first, self._sample()):
-                log.warning("no weight has changed in %d steps: does the loop call backward and optimizer.step?", self.steps)
+            self._finish()
+
+    def _finish(self) -> None:
+        self._close_batches()
+        if self._unstepped and not self.steps:
+            raise Refusal(_NO_STEP)
+        self._has_finished = True
+        self._driver.finish()
+        if self._first is not None and self.steps and not self.rank and torch.equal(self._first, self._sample()):
+            log.warning("no weight has changed in %d steps: does the loop call backward and optimizer.step?", self.steps)
 
     def _sample(self) -> torch.Tensor:
-        return sample(one for model in self._run._models for one in model.parameters())
+        return sample(one for model in self._driver.holders.models for one in model.parameters())
 
     # ---- the loop ----
 
@@ -288,7 +191,7 @@ class DiLoCo(Run):
         if isinstance(data, bool) or not (data > 0 if isinstance(data, int) else hasattr(data, "__iter__")):
             raise Refusal(f"run.batches: expected a DataLoader or a number of batches above 0, found {data!r:.60}")
         if not self._last or self._last[0] is not data:
-            self._last = data, Batches(self, *self._loop.divide(data))
+            self._last = data, Batches(self, *self._loop.open(data))
         return self._last[1]
 
     def _give(self, data: Any, length: int | None) -> Iterator[Any]:
@@ -328,13 +231,13 @@ class DiLoCo(Run):
     def step(self) -> None:
         """Says that the optimizers have made a step, or that a ``GradScaler`` has skipped one."""
         if not (self._open or self._is_in_step) or self._has_finished:
-            raise Refusal("call run.begin_step() before each step, and run.step() after it" if self._framework else
+            raise Refusal("call run.begin_step() before each step, and run.step() after it" if not self._epochs else
                           "call run.step() inside a loop over run.batches(loader). A loop that draws its batches itself "
                           "runs over run.batches(count)")
         if not self._has_stepped:
-            self._holders.named.read()  # raises an error now, not at the first save
+            self._driver.holders.named.read()  # raises an error now, not at the first save
         self._unstepped, self._has_stepped, self._is_in_step = 0, True, False
-        (self._framework or self._loop).step()
+        self._driver.step()
 
     # ---- for a framework that runs the loop itself ----
 
@@ -352,12 +255,12 @@ class DiLoCo(Run):
         Returns nothing but to a restarted rank of a fixed job: that dict, and under "ended" whether ``finish`` was called.
         """
         models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
-        if not models:
+        if not models and not optimizers:
             raise Refusal("run.attach: expected a model, found none")
-        self._holders.untrained.others.update(others or {})
-        saved = self._require_framework("attach", needs_model=False).attach(models, optimizers, total, read_loop)
-        self._has_model = True
-        return saved
+        self._require_framework("attach", needs_model=False)
+        self._driver.holders.untrained.others.update(others or {})
+        self._driver.attach(models, optimizers, total)
+        return self._driver.loop.exchange_position(read_loop)
 
     @refusing()
     def divide(self, loader: Any, *, may_change: bool = False, together: int = 1) -> Share | None:
@@ -370,10 +273,8 @@ class DiLoCo(Run):
         In an elastic job the ranks have no shares, and ``lease`` gives the batches. There this call only undoes a division
         among the processes of a rank, so that the loader has the same length on all ranks.
         """
-        framework = self._require_framework("divide", needs_model=not self.is_elastic)
-        if self.is_elastic:
-            make_whole(loader)
-        return framework.divide(loader, may_change, together) if isinstance(framework, fixed_framework.Framework) else None
+        self._require_framework("divide", needs_model=not self.is_elastic)
+        return self._driver.divide(loader, not may_change, together)
 
     @refusing()
     def deal(self, loader: Any, *, together: int = 1, always: bool = False) -> Stream | None:
@@ -382,68 +283,30 @@ class DiLoCo(Run):
 
         always: the script does not divide streams, so different ones on the ranks are a fault.
         """
-        framework = self._require_framework("deal", needs_model=not self.is_elastic)
-        return framework.deal(loader, together, always) if isinstance(framework, fixed_framework.Framework) else None
+        self._require_framework("deal", needs_model=not self.is_elastic)
+        return self._driver.deal(loader, together, always)
 
     def lease(self, loader: Any, epoch: int, *, per_step: int = 1, limit: int | None = None) -> Epoch:
         """Enters an epoch of an elastic job. One that the group has finished gives a void step.
 
         per_step: the batches of a step. limit: of the batches of all ranks in the epoch; a stream needs it.
         """
-        framework = self._require_framework("lease")
-        if not isinstance(framework, elastic_framework.Framework):
+        self._require_framework("lease")
+        if not isinstance(self._driver, elastic_driver.Driver):
             raise Refusal("only the ranks of an elastic job lease their batches: call run.divide unless run.is_elastic")
         self.start()
-        return framework.lease(loader, epoch, per_step, limit)
+        return self._driver.lease(loader, epoch, per_step, limit)
 
     def begin_step(self) -> None:
         """Precedes the forward passes of a step, and follows all that belongs to the last one, such as a test. The state
         is saved here, and restored here. ``step`` follows the step's optimizers and schedulers."""
-        framework = self._require_framework("begin_step")
-        self.start()
+        self._require_framework("begin_step")
+        if not self._has_started:
+            self.start()
         self._is_in_step = True
-        framework.begin_step()
+        self._driver.begin_step()
 
     @property
     def epoch(self) -> int:
         """After ``start``: the first epoch that has not ended. A framework in a fixed job knows that itself."""
-        return (self._framework or self._loop).epoch
-
-    # ---- as in any run ----
-
-    @property
-    def steps(self) -> int:
-        return self._run.steps
-
-    @steps.setter
-    def steps(self, steps: int) -> None:
-        self._run.steps = steps
-
-    @property
-    def progress(self) -> int:
-        return self._run.progress
-
-    @property
-    def version(self) -> int:
-        return self._run.version
-
-    @property
-    def stopping(self) -> bool:
-        return self._run.stopping
-
-    @property
-    def replaying(self) -> bool:
-        return self._run.replaying
-
-    @property
-    def is_void(self) -> bool:
-        return self._run.is_void
-
-    def report(self, **values: float) -> None:
-        self._run.report(**values)
-
-    def merge(self) -> None:
-        self._run.merge()
-
-    def save(self, path: str | os.PathLike[str]) -> None:
-        self._run.save(path)
+        return (self._epochs or self._driver).epoch

@@ -7,8 +7,9 @@ import gc
 import sys
 from typing import Any
 
-from nexus.torch.core.job.run import JobRun
-from nexus.torch.trainers.meter import Meter
+from nexus.torch.core.state import Holders
+from nexus.torch.explicit import Run
+from nexus.torch.trainers.common import Meter
 
 
 class _State:
@@ -37,13 +38,13 @@ def _find(optimizers: list[Any]) -> Any:
                  and any(id(optimizer.optimizer) in ours for optimizer in thing._optimizers)), None)
 
 
-def connect(learner: JobRun) -> None:
+def connect(run: Run, holders: Holders) -> None:
     """Does nothing if the script uses no accelerator."""
-    accelerator = _find(learner.holders.optimizers)
+    accelerator = _find(holders.optimizers)
     if accelerator is None:
         return
-    learner.holders.libraries["accelerate"] = _State(accelerator)
-    meter, backward, log = Meter(learner), accelerator.backward, accelerator.log
+    holders.libraries["accelerate"] = _State(accelerator)
+    meter, backward, log = Meter(run), accelerator.backward, accelerator.log
 
     @functools.wraps(backward)
     def measure(loss: Any, **options: Any) -> None:

@@ -23,10 +23,8 @@ from torch.utils.data import DataLoader, Dataset
 
 from nexus.torch.auto import frames
 from nexus.torch.auto.variables import Values, count_writes, find_copies, is_number, shorten
-from nexus.torch.core.model.weights import differ, sample
-from nexus.torch.core.state.budget import Budget
-from nexus.torch.core.state.holders import Holders
-from nexus.torch.core.state.named_state import is_stateful
+from nexus.torch.core.model import differ, sample
+from nexus.torch.core.state import Budget, Holders, is_stateful
 
 _SHARE, _FREE_SECONDS = 0.002, 3.0  # of the time
 _ITEMS_MAX, _SAMPLES_MAX = 2000, 4  # of one variable
@@ -140,7 +138,7 @@ class Changes:
         values: Values = {f"{scope}:{name}": value for scope, variables in scopes for name, value in variables.items()
                           if not name.startswith("__") and name != "self" and value is not None and not is_number(value)}
         saved = {id(variables["self"]) for _, variables in scopes if "self" in variables}  # its attributes are variables
-        modules = [*holders.untrained.models, *(module for _, module in find_copies(holders.untrained.models, values))]
+        modules = [*holders.models, *(module for _, module in find_copies(holders.models, values))]
         roots = [*modules, *holders.optimizers, *holders.found, *holders.also, *holders.named.values.values(),
                  *(tensor.grad for module in modules for tensor in module.parameters()),
                  *(value.generator for value in values.values() if issubclass(type(value), DataLoader))]
@@ -153,7 +151,7 @@ class Changes:
     def _is_model(self, look: Look) -> bool:
         return len(look.sizes) > 1 and any(
             look.sizes == sorted(one.numel() for one in tensors if one.is_floating_point())
-            for model in self._holders.untrained.models for tensors in (
+            for model in self._holders.models for tensors in (
                 model.parameters(), (one for one in model.parameters() if one.requires_grad),
                 (*model.parameters(), *model.buffers())))
 

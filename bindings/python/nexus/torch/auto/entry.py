@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, Literal
 
 import torch
@@ -12,23 +13,19 @@ from nexus.errors import Invalid
 from nexus.group import in_job
 from nexus.torch import trainers
 from nexus.torch.auto import accelerator, elastic_loops, fixed_loops
-from nexus.torch.auto.alone import LoopRun, TrainerRun
-from nexus.torch.auto.elastic_learner import ReplayLearner, ScriptLearner
 from nexus.torch.auto.holders import FoundHolders
-from nexus.torch.core.data import share
-from nexus.torch.core.job.ending import refusing
-from nexus.torch.core.job.run import Options, Run, as_list, join_once
+from nexus.torch.auto.run import OwnLoop, ScriptRun, TrainerLoop
+from nexus.torch.core.data import can_divide
+from nexus.torch.core.rank import refusing
+from nexus.torch.core.start import Options, as_list
 from nexus.torch.explicit import DiLoCo
-from nexus.torch.fixed.learner import Learner
-
-_runs: list[Run] = []  # of this process: one at most
 
 
-class _Searching(DiLoCo):
-    """The run of a trainer. It also finds the state of the script's own callbacks, such as a moving average."""
+class _TrainerRun(DiLoCo):
+    """It also finds the state of the script's own callbacks, such as a moving average."""
 
     def __init__(self, options: Options, holders: FoundHolders):
-        self._open_run([], [], options, holders, ReplayLearner)
+        self._join(options, holders, elastic=elastic_loops.ReplayLoop)
 
 
 @refusing()
@@ -37,7 +34,7 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
            loader: DataLoader[Any] | None = None, *, every: int | None = None, overlap: int | None = None,
            outer_lr: float | None = None, outer_momentum: float | None = None, codec: str = "auto",
            buffers: Literal["mean", "local"] = "mean", also: Sequence[Any] = (),
-           state: dict[str, Any] | None = None) -> Run:
+           state: dict[str, Any] | None = None) -> DiLoCo:
     """Lets a training loop run on all ranks of a job.
 
         nexus.torch.diloco(model, optimizer, loader)
@@ -79,28 +76,17 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
     models, optimizers = [] if connect else as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
     as_list("loader", loader, "dataset")
     options, holders = Options(every, overlap, outer_lr, outer_momentum, codec, buffers), FoundHolders((), also, state)
-    if not in_job():
-        run = TrainerRun(model) if connect else LoopRun(models, optimizers, loader)
-        run.state = holders.named.values
-        return run
+    if connect and not in_job():
+        return ScriptRun(options, holders, partial(TrainerLoop, model))
     if connect:
-        _runs.append(searching := _Searching(options, holders))
-        connect(searching, model)
-        return searching
-    group = join_once()
-    kinds: list[type[Learner | ScriptLearner]] = [Learner, ScriptLearner]
-    learner = kinds[bool(group.min_ranks)](group, options, holders)
-    _runs.append(learner)
-    if isinstance(learner, ScriptLearner):
-        if loader is not None and share.can_divide(loader):
-            elastic_loops.LoaderLoop(learner, loader, optimizers)
-        else:
-            elastic_loops.FreeLoop(learner, loader)
-    learner.join(models, optimizers)
-    accelerator.connect(learner)
-    if isinstance(learner, Learner):
-        if loader is None:
-            fixed_loops.StepLoop(learner, holders)
-        else:
-            fixed_loops.LoaderLoop(learner, holders, loader)
-    return learner
+        connect(run := _TrainerRun(options, holders), model)
+        return run
+    fixed: Any = fixed_loops.StepLoop if loader is None else partial(fixed_loops.LoaderLoop, loader)
+    elastic = elastic_loops.LoaderLoop if loader is not None and can_divide(loader) else elastic_loops.FreeLoop
+    holders.take((), optimizers)
+    script = ScriptRun(options, holders, partial(OwnLoop, loader), fixed, partial(elastic, loader))
+    script.attach(models, optimizers)
+    if in_job():
+        accelerator.connect(script, holders)
+    script.start()
+    return script

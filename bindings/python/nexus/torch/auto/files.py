@@ -8,7 +8,7 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.job.saved_model import File, list_files
+from nexus.torch.core.outcome import File, list_files
 
 
 class Files:

@@ -1,11 +1,12 @@
-"""Connects a :class:`Learner` with a training loop that a script has written itself."""
+"""Watches a training loop that a script has written itself, in a fixed job."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
 from copy import deepcopy
-from typing import Any
+from functools import partial
+from typing import Any, cast
 
 import torch
 
@@ -13,85 +14,94 @@ from nexus.errors import Invalid
 from nexus.torch.auto.changes import Look
 from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
 from nexus.torch.auto.passes import ScriptPasses
+from nexus.torch.auto.run import ScriptRun
 from nexus.torch.auto.script import Script
 from nexus.torch.auto.steps import call_after_skipped_step, call_after_step
 from nexus.torch.auto.variables import Variables
-from nexus.torch.core.data.passes import Position
-from nexus.torch.core.data.share import can_divide
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.model.tensors import read_gradients
-from nexus.torch.core.state import generators
-from nexus.torch.fixed.learner import Learner
+from nexus.torch.core import start
+from nexus.torch.core.data import Position, can_divide
+from nexus.torch.core.model import ByName, read_gradients
+from nexus.torch.core.rank import log
+from nexus.torch.core.state import AtStep, SavedScript, Snapshot, State, generators
+from nexus.torch.fixed.driver import Driver, Loop
 
 
-class LoaderLoop:
-    """A loop over a loader. Its batches decide about exchanges."""
+class LoaderLoop(Loop):
+    """A loop over a loader. Its batches decide about exchanges. It is the :class:`Owner` of their passes."""
 
-    def __init__(self, learner: Learner, holders: FoundHolders, loader: Any):
-        self._learner, self._optimizers = learner, learner.holders.optimizers
-        self.begin_pass, self._has_begun = learner.begin_pass, False
-        self.merge, self.leave_pass, self.restore_model = learner.merge, learner.leave_pass, learner.restore_model
-        learner.seed()
+    is_framework = False
+
+    def __init__(self, loader: Any, run: ScriptRun, driver: Driver):
+        super().__init__(driver)
+        self._loader, self._run, self._has_begun = loader, run, False
+        self.begin_pass, self.restore_model, self.merge = driver.begin_pass, driver.load_model, run.merge
+        self.leave_pass = partial(driver.leave_pass, run.merge)
+
+    def start(self) -> None:
+        run, holders, saved = self._run, cast(FoundHolders, self._driver.holders), self._driver.saved
+        loader, self._loader = self._loader, None  # a reference would keep its workers alive
+        start.seed_rank(run.rank)
         before = len(loader) if can_divide(loader) else 0
-        learner.data.watch(stream := learner.data.deal(loader))
-        share = None if stream else learner.data.divide(loader)
+        stream = run.deal(loader)
+        share = None if stream else run.divide(loader)
         self._batches = len(loader) if share else 0  # of a pass
-        target = Position(*learner.saved["position"]) if learner.returning else None
-        self._script = Script(learner.group, holders)
-        self._script.expect(learner.saved.get("script", {}))
-        self._passes = ScriptPasses(loader, share, self, target, self._script, stream, learner.leave_saved_state)
-        learner.read_loop, learner.on_step = self._read, self._after_step
-        learner.is_in_batch = lambda: not self._passes.position.ended
-        for optimizer in self._optimizers:
-            call_after_step(optimizer, self._after_step, self._before_step)
-        if target:
+        self._script = Script(self._driver.group, holders)
+        self._script.expect(saved and saved.script or SavedScript())
+        self._passes = ScriptPasses(loader, share, self, Position(*saved.position) if saved else None, self._script, stream,
+                                    self._driver.drop_saved)
+        for optimizer in holders.optimizers:
+            call_after_step(optimizer, self.count_step, self._before_step)
+        if saved:
             self._script.files.spare()  # also before the first pass: a script may save its first model as the best one
             log.info("rank %d was restarted. It runs the script again, but skips most batches before step %d: "
-                     "ignore the losses that it prints again", learner.rank, learner.saved["steps"])
-        elif share and not learner.rank:
-            warn_of_schedulers(self._optimizers, before, len(loader))
+                     "ignore the losses that it prints again", run.rank, saved.steps)
+        elif share and not run.rank:
+            warn_of_schedulers(holders.optimizers, before, len(loader))
 
     @property
     def returning(self) -> bool:
-        return self._learner.returning
+        return self._run.replaying
 
     def _begin(self) -> None:
         """Saves the first state. All processes take part in that, so it must not follow a look of one at a batch."""
         if not self._has_begun and not self.returning:
             self._has_begun = True
-            self._learner.save_state(first=True)
+            self._driver.save_state()
 
     def _before_step(self) -> None:
         self._begin()
-        self._learner.before_step()
+        self._run.begin_step()
+
+    def count_step(self) -> None:
+        self._passes.count_step(max(len(self._driver.holders.optimizers), 1))
+        self._run.end_step()
 
     def after_batch(self) -> None:
         self._begin()
-        self._learner.after_batch()
+        self._driver.end_batch()
+        self._driver.save_state()
 
-    def _after_step(self) -> None:
-        self._passes.count_step(max(len(self._optimizers), 1))
-        self._learner.after_step()
+    def offer_saving(self, own: ByName) -> None:
+        if self._passes.position.ended:  # in the body of its loop a restarted script could not continue
+            self._driver.save_state()
 
-    def _read(self) -> dict[str, Any]:
+    def describe(self, snapshot: Snapshot, for_others: bool) -> None:
         position = self._passes.position
-        return {"position": position.encode(),
-                "gradients": read_gradients(self._optimizers) if position.pending else None,
-                "script": self._script.read(for_others=self._learner.is_asked and not self._learner.process)}
+        snapshot.position, snapshot.script = position.encode(), self._script.describe(for_others=for_others)
+        snapshot.gradients = read_gradients(self._driver.holders.optimizers) if position.pending else {}
 
     def restore(self) -> None:
         """The loop gets its first new batch: undoes what the script did on its way there. At the first start,
         saves the state instead."""
-        if not self.returning:
-            if self._learner.processes == 1:
+        if not (saved := self._driver.saved):
+            if self._run.processes == 1:
                 self._begin()
             return
-        position = self._passes.position = Position(*self._learner.saved["position"])
-        self._learner.saved.setdefault("gradients", None)
-        self._learner.restore()
+        position = self._passes.position = Position(*saved.position)
+        self._driver.restore()
         if position.ended or self._passes.share and position.given >= self._batches:
             position.ended = True
-            self._learner.leave_pass()  # the state may be from before the last exchange of the pass
+            self.leave_pass()  # the state may be from before the last exchange of the pass
 
 
 def _call_before_forward(function: Callable[[], None]) -> Callable[[], None]:
@@ -111,7 +121,7 @@ def _call_before_forward(function: Callable[[], None]) -> Callable[[], None]:
     return call_now
 
 
-class StepLoop:
+class StepLoop(Loop):
     """A loop without a loader. The steps of its last optimizer decide about exchanges, also those that a scaler skips.
 
     Schedulers follow after a step, so the state is saved just before the next one. The loop begins at ``run.steps``,
@@ -122,81 +132,84 @@ class StepLoop:
     begins with them as they were after the last step.
     """
 
-    def __init__(self, learner: Learner, holders: FoundHolders):
-        self._learner, self._holders = learner, holders
-        self._after_exchange: dict[str, Any] = {}  # what the next batch and forward pass change
-        self._variables, self._saved = Variables(learner.models), learner.saved
-        self._early = list(self._saved.get("early", ()))
-        self._has_begun = False
-        self._named = {} if learner.returning else {name: Look(value, set()) for name, value in learner.state.items()}
-        optimizers = holders.optimizers
-        learner.seed()
-        learner.on_step, learner.read_loop, learner.on_deferred = self._after_step, self._read, self._keep_state
-        learner.defers_saving = bool(optimizers)
-        for optimizer in optimizers:
-            last = optimizer is optimizers[-1]
-            call_after_step(optimizer, self._after_step if last else learner.after_step, self._before_step)
-        if optimizers:
-            call_after_skipped_step(optimizers[-1], self._skip_step)
-        if learner.returning:
-            learner.restore_model()
-            learner.steps = learner.saved["steps"]
-            for name, value in {**self._saved.get("named", {}), **self._saved.get("early", {})}.items():
-                with suppress(Invalid):  # the script names that object later
-                    holders.named.write({name: value})
-            generators.set(learner.saved["generators"])
-            learner.resume = _call_before_forward(self._restore)
-        else:
-            learner.save_state(first=True)
+    def __init__(self, run: ScriptRun, driver: Driver):
+        super().__init__(driver)
+        self._run, self._holders = run, cast(FoundHolders, driver.holders)
+        self._after_exchange: Snapshot | None = None  # what the next batch and forward pass change
+        self._restore_now: Callable[[], None] = lambda: None
 
-    def _read_early(self) -> dict[str, Any]:
-        named = self._holders.named.read() if self._early else {}
-        return deepcopy({name: named[name] for name in self._early if name in named})
+    def start(self) -> None:
+        holders, saved = self._holders, self._driver.saved
+        self._variables, self._saved = Variables(holders.models), saved
+        self._early = list(saved and saved.early or ())
+        self._looks = {} if saved else {name: Look(value, set()) for name, value in self._run.state.items()}
+        self._has_begun = False
+        start.seed_rank(self._run.rank)
+        for optimizer in holders.optimizers:
+            is_last = optimizer is holders.optimizers[-1]
+            call_after_step(optimizer, partial(self.count_step, is_last), self._before_step)
+            if is_last:
+                call_after_skipped_step(optimizer, self._skip_step)
+        if not saved:
+            return self._driver.resume()
+        self._driver.load_model()
+        self._driver.set_steps(saved.steps)
+        for name, value in {**saved.named, **(saved.early or {})}.items():
+            with suppress(Invalid):  # the script names that object later
+                holders.named.write({name: value})
+        generators.set(saved.generators)
+        self._restore_now = _call_before_forward(self._restore)
 
     def _restore(self) -> None:
         """The loop has drawn a batch with the saved generators and early values."""
-        self._learner.saved = {**self._saved, "generators": generators.get(),
-                               "named": {**self._saved.get("named", {}), **self._read_early()}}
-        self._learner.restore()
+        assert self._saved
+        self._driver.restore(generators=generators.get(), named={**self._saved.named, **self._read_early()})
 
-    def _read(self) -> dict[str, Any]:
-        return self._after_exchange
+    def arrive(self) -> None:
+        self._restore_now()
+
+    def _read_early(self) -> State:
+        named = self._holders.named.read() if self._early else {}
+        return deepcopy({name: named[name] for name in self._early if name in named})
+
+    def offer_saving(self, own: ByName) -> None:
+        if not self._holders.optimizers:
+            return self._driver.save_state()
+        own = {name: tensor.detach() if isinstance(tensor, torch.nn.Parameter) else tensor.clone() for name, tensor in own.items()}
+        self._after_exchange = Snapshot(generators=generators.get(), own=own, early=self._read_early())
+
+    def describe(self, snapshot: Snapshot, for_others: bool) -> None:
+        if kept := self._after_exchange:
+            snapshot.generators, snapshot.own, snapshot.early, snapshot.at_step = kept.generators, kept.own, kept.early, kept.at_step
 
     def _begin(self) -> None:
         """The loop has reached its first step."""
-        saved, state = self._saved, self._learner.state
-        self._early += [name for name, first in self._named.items() if first.differs(Look(state.get(name), set()))]
-        self._has_begun, self._saved, self._named = True, {}, {}
+        saved, state = self._saved, self._run.state
+        self._early += [name for name, first in self._looks.items() if first.differs(Look(state.get(name), set()))]
+        self._has_begun, self._saved, self._looks = True, None, {}
         self._variables.begin()
-        if saved.get("at step"):
-            self._variables.write(saved["at step"]["variables"])
+        if saved and saved.at_step:
+            self._variables.write(saved.at_step.variables)
             self._variables.tell()
-            self._holders.named.write(saved.get("named", {}))
-            self._holders.untrained.write(saved.get("model rest", {}))
-            generators.set(saved["at step"]["generators"])  # the script may have seeded them again
+            self._holders.named.write(saved.named)
+            self._holders.untrained.write(saved.untrained)
+            generators.set(saved.at_step.generators)  # the script may have seeded them again
 
     def _before_step(self) -> None:
-        self._learner.resume()
+        self.arrive()
         if not self._has_begun:
             self._begin()
         if self._after_exchange:
-            self._after_exchange["at step"] = {"variables": self._variables.describe(), "generators": generators.get()}
-        self._learner.save_state()
-        self._after_exchange = {}
-        self._learner.before_step()
+            self._after_exchange.at_step = AtStep(self._variables.describe(), generators.get())
+        self._run.begin_step()
+        self._after_exchange = None
 
-    def _after_step(self) -> None:
-        learner = self._learner
-        learner.resume()
-        self._holders.changes.step()
-        learner.after_step()
-        learner.after_batch()
+    def count_step(self, is_last: bool = True) -> None:
+        self.arrive()
+        if is_last:
+            self._holders.changes.step()
+        self._run.end_step(is_last)
 
     def _skip_step(self) -> None:
         self._before_step()
-        self._after_step()
-
-    def _keep_state(self) -> None:
-        own = {name: tensor.detach() if isinstance(tensor, torch.nn.Parameter) else tensor.clone()
-               for name, tensor in self._learner.own_tensors().items()}
-        self._after_exchange = {"generators": generators.get(), "own": own, "early": self._read_early()}
+        self.count_step()

@@ -18,7 +18,7 @@ from types import FrameType
 from typing import Any
 
 import nexus
-from nexus.torch.core.job.messages import log
+from nexus.torch.core.rank import log
 
 _OLDEST, _NEWEST = (3, 10), (3, 14)  # tests/python/test_interpreters.py
 _BREAKS = ("POP_TOP", "POP_ITER", "END_FOR")

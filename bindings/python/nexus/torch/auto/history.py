@@ -7,6 +7,7 @@ early. With the state of each pass, it does the same as before.
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -14,20 +15,22 @@ import torch
 
 from nexus.errors import Corrupt
 from nexus.torch.auto.variables import Variables, keep_changed
-from nexus.torch.core.job.replica import replica
-from nexus.torch.core.model import shards
-from nexus.torch.core.model.tensors import ByName, optimized
-from nexus.torch.core.state import loading
-from nexus.torch.core.state.budget import Budget
-from nexus.torch.core.state.holders import Holders
-from nexus.torch.core.state.joint_state import JointState, select_own
-from nexus.torch.core.state.named_state import count_bytes
-from nexus.torch.core.state.state_file import write_state
+from nexus.torch.core.model import ByName, optimized, shards
+from nexus.torch.core.rank import replica
+from nexus.torch.core.state import Budget, Held, Holders, JointState, Record, SavedVariables, count_bytes, loading, select_own, write_state
 
 #: Writing takes at most this share of the time, and so many seconds more.
 SHARE, FREE_SECONDS = 0.005, 5.0
 #: Bytes on disk, and bytes that a rank sends to one that has moved.
 KEPT_MAX, SENT_MAX = 4 << 30, 256 << 20
+
+
+@dataclass
+class _AfterPass(Record):
+    """Stands beside the tensors of the models. Release 0.2.0 has kept only those."""
+
+    held: Held | None = None
+    variables: SavedVariables = field(default_factory=SavedVariables)
 
 
 class History:
@@ -39,7 +42,7 @@ class History:
     def _tensors(self) -> ByName:
         """The holders have the frozen parameters that change."""
         shards.reshard()
-        found = {f"{index}.{name}": tensor for index, model in enumerate(self._holders.untrained.models)
+        found = {f"{index}.{name}": tensor for index, model in enumerate(self._holders.models)
                  for name, tensor in (*model.named_parameters(), *model.named_buffers())}
         known = set(map(id, found.values()))
         found.update({f"optimized {index}": tensor for index, tensor in enumerate(optimized(self._holders.optimizers).values())
@@ -60,11 +63,7 @@ class History:
             return None
 
     def _read_state(self) -> dict[str, Any]:
-        holders = self._holders
-        held = {"optimizers": [], "schedulers": holders.read_found(), "kinds": holders.kinds,
-                "also": [one.state_dict() for one in holders.also], "named": holders.named.read(),
-                "model rest": holders.untrained.read()}
-        return {**self._tensors(), "held": held, "variables": keep_changed(self._variables.describe())}
+        return {**self._tensors(), **_AfterPass(self._holders.read_objects(), keep_changed(self._variables.describe())).to_dict()}
 
     def write(self, number: int) -> None:
         """Keeps the present state as that of a pass, if there is room and time."""
@@ -85,9 +84,9 @@ class History:
         for name, tensor in self._tensors().items():
             if name in saved and saved[name].shape == tensor.shape:
                 loading.copy(tensor, saved[name])
-        if "held" in saved:  # earlier releases have kept only the models
-            self._holders.write(saved["held"])
-            self._variables.write(saved["variables"])
+        if (after := _AfterPass.from_dict(saved)).held:
+            self._holders.write(after.held)
+            self._variables.write(after.variables)
         return True
 
     def send(self) -> dict[int, dict[str, Any]]:

@@ -12,9 +12,8 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.auto.changes import Changes
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.state.holders import Holders
-from nexus.torch.core.state.state_file import plain
+from nexus.torch.core.rank import log
+from nexus.torch.core.state import Holders, plain
 
 #: What changes in a scheduler. The rest of its attributes tells schedulers of one kind apart.
 _CHANGING = {"last_epoch", "_step_count", "_last_lr", "best", "num_bad_epochs", "cooldown_counter",

@@ -10,44 +10,30 @@ import math
 from collections.abc import Callable, Generator, Iterator
 from functools import partial
 from itertools import chain, islice
-from typing import Any, Protocol
+from typing import Any
 
 import torch
 
 from nexus.errors import Invalid
 from nexus.torch.auto import frames
 from nexus.torch.auto.script import Script
-from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, replace_iteration
-from nexus.torch.core.data.passes import Passes, Position
-from nexus.torch.core.data.share import Share
-from nexus.torch.core.data.streams import Stream
+from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step, replace_iteration
+from nexus.torch.auto.variables import Values, find_epochs
+from nexus.torch.core.data import Owner, Passes, Position, Share, Stream
 
 #: So many steps may happen with a single batch.
 STEPS_OF_BATCH_MAX = 1000
 
 
-class Owner(Protocol):
-    """What :class:`ScriptPasses` tells a run."""
-
-    @property
-    def returning(self) -> bool: ...
-    def begin_pass(self) -> None: ...
-    def restore_model(self) -> None: ...
-    def restore(self) -> None: ...
-    def after_batch(self) -> None: ...
-    def merge(self) -> None: ...
-    def leave_pass(self) -> None: ...
-
-
 class ScriptPasses(Passes):
     """Takes over the iteration of a loader, and tells its owner what happens between the batches.
 
-    target: the position to which a restarted rank returns. script: None outside a job.
+    target: the position to which a restarted rank returns.
     on_resumed: is called if the script resumes by itself, in a pass after the target. None: the owner looks for that.
     """
 
     def __init__(self, loader: Any, share: Share | None, owner: Owner, target: Position | None,
-                 script: Script | None = None, stream: Stream | None = None, on_resumed: Callable[[], None] | None = None):
+                 script: Script, stream: Stream | None = None, on_resumed: Callable[[], None] | None = None):
         # Without a reference to the loader, it ends its workers as soon as the script drops it.
         super().__init__(share, stream)
         self.owner, self.target, self._script, self._on_resumed = owner, target, script, on_resumed
@@ -66,9 +52,8 @@ class ScriptPasses(Passes):
         self.owner.merge()  # what a pass has left whose end was not seen
         self.owner.begin_pass()
         number, target = self.position.number + 1, self.target if self.owner.returning else None
-        if self._script:
-            self._script.begin_pass(number, self.position.trains)
-        if self._script and self._on_resumed and target:
+        self._script.begin_pass(number, self.position.trains)
+        if self._on_resumed and target:
             number = self._script.find_first_pass(number, target.number)
             self.position.number = number - 1
             if number > target.number:
@@ -80,7 +65,7 @@ class ScriptPasses(Passes):
             if hasattr(loader, "iteration"):  # Accelerate counts only passes that reach their end
                 loader.set_epoch(number)
             if number < target.number or target.ended or self.share and target.given >= len(loader):
-                self.position.trains = not self._script or self._script.has_trained(number)
+                self.position.trains = self._script.has_trained(number)
                 return self._give_one(start, number >= target.number)
         return self._give(*self.open(start, target))
 
@@ -88,7 +73,7 @@ class ScriptPasses(Passes):
         """A pass that was finished before gives one batch: scripts use the loop's variables after it."""
         if divider := self.share or self.stream:
             divider.begin(self.position.number)
-        position, script = self.position, self._script
+        position = self.position
         try:
             for batch in islice(start(), 1):
                 self.steps, self._open = 0, True
@@ -99,18 +84,15 @@ class ScriptPasses(Passes):
                 self._restore()
                 self._end_pass()
             elif self.owner.returning and position.trains:
-                if script:
-                    script.repeat_pass(position.number, self.owner.restore_model)
-                else:
-                    self.owner.restore_model()
+                self._script.repeat_pass(position.number, self.owner.restore_model)
 
     def _restore(self) -> None:
-        if self._script and self.owner.returning:
+        if self.owner.returning:
             self._script.restore()
         self.owner.restore()
 
     def _end_pass(self) -> None:
-        if self._script and self.position.trains:
+        if self.position.trains:
             self._script.end_pass(self.position.number)
 
     def _repeat(self, batch: Any, target: Position) -> Generator[Any, None, int]:
@@ -140,8 +122,7 @@ class ScriptPasses(Passes):
                 yield batch
                 if position.trains or torch.is_grad_enabled():  # otherwise the script tests the model
                     self.end_batch(position)
-                    if self._script:
-                        self._script.changes.step()
+                    self._script.changes.step()
                     self.owner.after_batch()
         except GeneratorExit:
             complete = self.share is not None and position.given == len(self.share) and self.steps
@@ -156,5 +137,21 @@ class ScriptPasses(Passes):
                 self._open, self.steps = False, 0
         self.owner.merge()
         self._end_pass()
-        if self._script and self.share and not position.trains:
+        if self.share and not position.trains:
             self._script.warn_of_test()
+
+
+class SynchronousScript(Script):
+    """A :class:`nexus.torch.ddp.progress.Script`."""
+
+    def read_variables(self) -> Values:
+        return self.variables.read()
+
+    def find_epochs(self) -> dict[str, int]:
+        return find_epochs(self.variables.read())
+
+    def follow(self, loader: Any, optimizers: list[Any], share: Share | None, owner: Owner, target: Position | None) -> Passes:
+        passes = ScriptPasses(loader, share, owner, target, self)
+        for optimizer in optimizers:
+            call_after_step(optimizer, lambda: passes.count_step(len(optimizers)))
+        return passes

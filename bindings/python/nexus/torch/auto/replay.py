@@ -7,6 +7,7 @@ improve, nor replace the file of a better one.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -14,9 +15,8 @@ import torch
 
 from nexus.torch.auto.files import Files
 from nexus.torch.auto.variables import Values, Variables, keep_changed, shorten
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.job.replica import replica
-from nexus.torch.elastic.notes import Note
+from nexus.torch.core.rank import log, replica
+from nexus.torch.core.state import SavedVariables
 
 
 class Replay:
@@ -36,44 +36,44 @@ class Replay:
     def begin(self) -> None:
         """The training has not changed any variable yet."""
         self.variables.begin()
-        self._first = self.variables.describe()["numbers"]
+        self._first = self.variables.describe().numbers
 
-    def read(self) -> Values:
+    def read(self) -> SavedVariables:
         """Returns the numbers that the training has changed, and the names of such copies of the model."""
-        values = keep_changed(self.variables.describe())
-        return {**values, "modules": {}, "copies": list(values["modules"])}
+        saved = keep_changed(self.variables.describe())
+        return replace(saved, modules={}, copies=list(saved.modules))
 
-    def _write(self, note: Note, numbers: Values) -> None:
-        self.variables.write({**note.variables, "numbers": numbers, "changed": list(numbers)})
+    def _write(self, saved: SavedVariables, numbers: Values) -> None:
+        self.variables.write(replace(saved, numbers=numbers, changed=list(numbers)))
 
-    def repeat_pass(self, note: Note) -> None:
-        """The script has finished a pass again.
+    def repeat_pass(self, saved: SavedVariables | None, passes: int) -> None:
+        """The script has finished a pass again. saved: the variables of the group after so many passes.
 
         Integers that grow by less than one in a pass begin anew: they count passes without improvement. With its old
         files, the script gets the group's best loss. Without them it forgets the best loss, and saves the model."""
         self.files.watch()
-        numbers, has_files = {}, self._has_files()
-        for name, value in note.variables.get("numbers", {}).items():
+        has_files = self._has_files()
+        if not saved:
+            return
+        numbers = {name: first for name, first in self._first.items() if type(first) is int and name not in saved.numbers}
+        for name, value in saved.numbers.items():
             first = self._first.get(name)
             if not isinstance(value, int):
                 numbers[name] = value if has_files or first is None else first
-            elif isinstance(first, int) and 0 <= value - first < note.number:
+            elif isinstance(first, int) and 0 <= value - first < passes:
                 numbers[name] = first
-        for name, first in self._first.items():  # the group has this count at its first value
-            if type(first) is int and name not in note.variables.get("numbers", self._first):
-                numbers[name] = first
-        self._write(note, numbers)
+        self._write(saved, numbers)
 
-    def arrive(self, note: Note, others: Sequence[Any]) -> None:
+    def arrive(self, saved: SavedVariables, others: Sequence[Any]) -> None:
         """The script is where the group is. others: objects with a state, such as moving averages."""
-        has_files, numbers = self._has_files(), note.variables.get("numbers", {})
-        self._write(note, {name: value for name, value in numbers.items() if isinstance(value, int) or has_files})
+        has_files = self._has_files()
+        numbers = {name: value for name, value in saved.numbers.items() if isinstance(value, int) or has_files}
+        self._write(saved, numbers)
         self.variables.tell()
-        if lost := [name for name, value in numbers.items() if not (isinstance(value, int) or has_files)]:
+        if lost := saved.numbers.keys() - numbers:
             log.info("these variables are not restored, because they may belong to files on another worker: %s", ", ".join(shorten(lost)))
         present = self.variables.read()
-        copies = [present[name] for name in note.variables.get("copies", ()) if name in present]
-        for thing in [*copies, *others]:
+        for thing in [*(present[name] for name in saved.copies or () if name in present), *others]:
             self._copy_model(list(thing.parameters()) if isinstance(thing, torch.nn.Module) else
                              list(getattr(thing, "shadow_params", ())))
 

@@ -4,38 +4,36 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import count, islice
-from typing import Any
 
 from nexus.group import Group
 from nexus.torch.auto.files import Files
 from nexus.torch.auto.history import History
 from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.variables import Values, Variables
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.job.task_files import task_path
+from nexus.torch.core.rank import log, task_path
+from nexus.torch.core.state import SavedScript, SavedVariables
 
 
 class Script:
     """The variables of a script, and the states that it has seen after its passes."""
 
     def __init__(self, group: Group, holders: FoundHolders):
-        self.variables, self.changes, self._untrained = Variables(holders.untrained.models), holders.changes, holders.untrained
+        self.variables, self.changes, self._untrained = Variables(holders.models), holders.changes, holders.untrained
         self.history = History(holders, self.variables, task_path(group, "history"))
         self._idle: list[int] = []  # passes that did not train
-        self._saved: Values = {}
+        self._saved = SavedVariables()
         self.files = Files()
         self._trained = self._warned = False
         self._warns_of_test = not group.rank and group.world_size > 1
 
-    def read(self, values: Values | None = None, for_others: bool = False) -> dict[str, Any]:
-        """Returns the state. values: of the variables; None: the present ones."""
-        return {"variables": self.variables.describe(values), "idle": self._idle,
-                "history": self.history.send() if for_others else {}}
+    def describe(self, values: Values | None = None, for_others: bool = False) -> SavedScript:
+        """values: of the variables; None: the present ones."""
+        return SavedScript(self.variables.describe(values), self._idle, self.history.send() if for_others else {})
 
-    def expect(self, state: dict[str, Any]) -> None:
+    def expect(self, saved: SavedScript) -> None:
         """Takes the state to which the script returns."""
-        self._saved, self._idle = state.get("variables", {}), state.get("idle", [])
-        self.history.receive(state.get("history", {}))
+        self._saved, self._idle = saved.variables, saved.idle
+        self.history.receive(saved.history)
 
     def begin_pass(self, number: int, last_trained: bool) -> None:
         self._trained = self._trained or number > 0 and last_trained
@@ -81,4 +79,4 @@ class Script:
         self.files.release()
         self.variables.write(self._saved)
         self.variables.tell()
-        self._saved, self._trained = {}, True
+        self._saved, self._trained = SavedVariables(), True

@@ -9,7 +9,7 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.model.compiling import uncompiled
+from nexus.torch.core.rank import uncompiled
 
 #: So many steps may happen without a batch of the loader.
 STEPS_OUTSIDE_MAX = 20

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 import torch
 
-from nexus.torch.auto import frames, process, resuming
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.model import shards
-from nexus.torch.core.model.weights import sample
-from nexus.torch.core.state import loading
+from nexus.torch.auto import frames, process
+from nexus.torch.core.model import sample, shards
+from nexus.torch.core.rank import log
+from nexus.torch.core.state import SavedVariables, loading
 
 Values = dict[str, Any]
 _NUMBERS = (bool, int, float)
@@ -47,11 +47,10 @@ def find_copies(models: Sequence[torch.nn.Module], values: Values) -> Iterator[t
             yield name, value
 
 
-def keep_changed(saved: Values) -> Values:
-    """Returns a result of ``describe`` without the numbers that the training has not changed."""
-    first = {name: value for name, value in saved["first"].items() if name in saved["changed"]}
-    return {**saved, "numbers": {name: saved["numbers"][name] for name in saved["changed"]},
-            "first": {**resuming.find_epochs(saved["first"]), **first}}
+def keep_changed(saved: SavedVariables) -> SavedVariables:
+    """Leaves out the numbers that the training has not changed."""
+    first = {name: value for name, value in saved.first.items() if name in saved.changed}
+    return replace(saved, numbers={name: saved.numbers[name] for name in saved.changed}, first={**find_epochs(saved.first), **first})
 
 
 def shorten(keys: Iterable[str]) -> list[str]:
@@ -85,15 +84,15 @@ class Variables:
         self._first_samples = {name: sample(module.parameters()) for name, module in find_copies(self._models, values)}
         self._first_descriptors = process.list_descriptors()
 
-    def count_skipped(self, saved: Values, passes: int) -> int:
+    def count_skipped(self, saved: SavedVariables, passes: int) -> int:
         """Returns how many epochs a restarted script leaves out, because it has loaded a checkpoint of its own. Call it
         after ``begin``. saved: a result of ``describe`` after so many passes."""
-        counters = {name: first for name, first in resuming.find_counters(saved, passes).items() if type(self._first.get(name)) is int}
+        counters = {name: first for name, first in find_counters(saved, passes).items() if type(self._first.get(name)) is int}
         skipped: int = max([0, *(self._first[name] - first for name, first in counters.items())])
         self._first.update(counters if skipped else {})
         return skipped
 
-    def describe(self, values: Values | None = None) -> Values:
+    def describe(self, values: Values | None = None) -> SavedVariables:
         """Returns what ``write`` needs. values: a result of ``read``; None: the present ones."""
         values, numbers = self.read() if values is None else values, {}
         for name, value in values.items():
@@ -103,46 +102,44 @@ class Variables:
         kept = {name for name in numbers if _same(values[name], self._first.get(name))}
         written = [name for name in kept if count_writes(values[name]) != self._first_writes[name]]
         roles = process.find_roles(numbers)
-        return {"numbers": numbers, "changed": [name for name in numbers if name not in kept] + written,
-                "in place": written, "roles": roles,
-                "first": {name: first for name in numbers if type(first := self._first.get(name)) is int},
-                "opened": [name for name, found in roles.items() if found[0].startswith("file")
-                           and numbers[name] not in self._first_descriptors],
-                "devices": {name: value.device.type for name, value in numbers.items() if isinstance(value, torch.Tensor)},
-                "modules": {name: module.state_dict() for name, module in find_copies(self._models, values)
-                            if name not in self._first_samples
-                            or not torch.equal(sample(module.parameters()), self._first_samples[name])}}
+        return SavedVariables(
+            numbers, [name for name in numbers if name not in kept] + written, written,
+            first={name: self._first[name] for name in numbers if type(self._first.get(name)) is int}, roles=roles,
+            opened=[name for name, found in roles.items() if found[0].startswith("file") and numbers[name] not in self._first_descriptors],
+            devices={name: value.device.type for name, value in numbers.items() if isinstance(value, torch.Tensor)},
+            modules={name: module.state_dict() for name, module in find_copies(self._models, values)
+                     if name not in self._first_samples or not torch.equal(sample(module.parameters()), self._first_samples[name])})
 
-    def _place(self, saved: Values, key: str, present: Any) -> Any:
+    def _place(self, saved: SavedVariables, key: str, present: Any) -> Any:
         """Returns the new value of a variable."""
-        number = saved["numbers"][key]
+        number = saved.numbers[key]
         if not isinstance(number, torch.Tensor):
             return number
         if isinstance(present, torch.Tensor):
-            if key not in saved.get("in place", ()):
+            if key not in saved.in_place:
                 return number.to(present.device, copy=True)
             shards.local(present).copy_(number)  # others may refer to it
             return present
-        kind = saved.get("devices", {}).get(key, "cpu")
+        kind = saved.devices.get(key, "cpu")
         devices = (one.device for model in self._models for one in model.parameters() if one.device.type == kind)
         return number.to(next(devices, "cpu"), copy=True)
 
-    def write(self, saved: Values, integers: bool = True) -> None:
+    def write(self, saved: SavedVariables, integers: bool = True) -> None:
         """Sets the variables that the training or the restarted script has changed. The others may belong to the
         rank, and some of these to the process."""
-        roles, self._restored, self._left = saved.get("roles", {}), set(), set()
+        roles, self._restored, self._left = saved.roles, set(), set()
         now = process.find_roles({key: value for key, value in self.read().items() if key in roles})
         for scope, variables in frames.find_scopes(write=True):
             for name, value in list(variables.items()):
                 key = f"{scope}:{name}"
-                if key in saved.get("modules", ()) and isinstance(value, torch.nn.Module):
-                    loading.load_into(value, saved["modules"][key])
+                if key in saved.modules and isinstance(value, torch.nn.Module):
+                    loading.load_into(value, saved.modules[key])
                     self._restored.add(key)
-                elif (key in saved.get("numbers", ()) and (value is None or is_number(value))
-                      and (key in saved["changed"] or not _same(value, self._first.get(key)))):
-                    if set(roles.get(key, ())) & set(now.get(key, ())) or value is None and key in saved.get("opened", ()):
+                elif (key in saved.numbers and (value is None or is_number(value))
+                      and (key in saved.changed or not _same(value, self._first.get(key)))):
+                    if set(roles.get(key, ())) & set(now.get(key, ())) or value is None and key in saved.opened:
                         self._left.add(key)
-                    elif integers or not isinstance(saved["numbers"][key], int):
+                    elif integers or not isinstance(saved.numbers[key], int):
                         variables[name] = self._place(saved, key, value)
                         self._restored.add(key)
 
@@ -152,3 +149,16 @@ class Variables:
             log.info("these variables of the script are restored: %s", ", ".join(shorten(self._restored)))
         if self._left:
             log.info("these variables belong to the process, and stay as they are: %s", ", ".join(shorten(self._left)))
+
+
+def find_epochs(variables: Values) -> dict[str, int]:
+    """Returns the variables that may count epochs, such as ``start_epoch``."""
+    return {name: value for name, value in variables.items()
+            if type(value) is int and "epoch" in name.rpartition(":")[2].lower()}
+
+
+def find_counters(saved: SavedVariables, passes: int) -> dict[str, int]:
+    """Returns the first values of the variables that have grown by one in each of so many passes. Before the second pass,
+    only a name tells such a variable."""
+    counters = {name: first for name, first in saved.first.items() if saved.numbers.get(name, first) == first + passes}
+    return find_epochs(counters) or (counters if passes > 1 else {})

@@ -20,11 +20,11 @@ from urllib.parse import parse_qs, urlparse
 
 from nexus import group as groups
 from nexus.errors import Invalid, Unavailable
-from nexus.torch.core.job import ending, versions
 from nexus.torch.backend import compiler, fallback, nccl, profiler, store
 from nexus.torch.backend.base import DEVICES, NAME, BaseGroup, kept
 from nexus.torch.backend.group import ProcessGroup, offer_calls_to_nccl
 from nexus.torch.backend.work import Barrier, Work, dist, hand_works_to_reducers
+from nexus.torch.core.rank import ending, versions
 
 Handler = Callable[..., Iterator[tuple[Any, int, int]]]
 

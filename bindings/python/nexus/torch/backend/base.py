@@ -12,7 +12,7 @@ from typing import Any
 import torch
 
 from nexus.torch.backend.work import dist
-from nexus.torch.core.job.versions import TORCH_VERSION
+from nexus.torch.core.rank import TORCH_VERSION
 
 NAME = "nexus"
 DEVICES = ("cpu", "cuda")

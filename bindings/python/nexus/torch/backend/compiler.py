@@ -9,7 +9,7 @@ from typing import Any
 import torch
 
 from nexus.torch.backend.base import BaseGroup
-from nexus.torch.core.job.versions import TORCH_VERSION
+from nexus.torch.core.rank import TORCH_VERSION
 
 _c: Any = torch._C
 _ops: Any = vars(torch)["ops"]

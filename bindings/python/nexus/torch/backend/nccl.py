@@ -22,7 +22,7 @@ from nexus.communicator import Communicator
 from nexus.errors import Error
 from nexus.torch.backend.base import BaseGroup
 from nexus.torch.backend.work import as_torch_error, dist
-from nexus.torch.core.job.versions import TORCH_VERSION
+from nexus.torch.core.rank import TORCH_VERSION
 
 _FLOATS = {torch.float16, torch.bfloat16, torch.float32, torch.float64}
 _NUMBERS = _FLOATS | {torch.int8, torch.uint8, torch.int32, torch.int64}

@@ -14,7 +14,7 @@ from nexus._staging import copy_back, current_stream, unwrap
 from nexus.communicator import Communicator
 from nexus.errors import Invalid
 from nexus.group import Group
-from nexus.torch.core.job.versions import TORCH_VERSION
+from nexus.torch.core.rank import TORCH_VERSION
 
 #: From this size on, the aggregators save more time than the announcement costs.
 AGGREGATED_BYTES_MIN = 4 << 20

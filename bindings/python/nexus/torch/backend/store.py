@@ -15,7 +15,7 @@ from typing import Any
 from nexus.communicator import Communicator
 from nexus.errors import Error
 from nexus.torch.backend.work import dist
-from nexus.torch.core.job.versions import TORCH_VERSION
+from nexus.torch.core.rank import TORCH_VERSION
 
 StoreError: type[Exception] = getattr(dist, "DistStoreError", RuntimeError)
 

@@ -12,7 +12,7 @@ import torch.distributed
 
 from nexus._call import Call
 from nexus.errors import Error
-from nexus.torch.core.job.versions import TORCH_VERSION
+from nexus.torch.core.rank import TORCH_VERSION
 
 dist: Any = torch.distributed  # its type hints lack much of what it has
 

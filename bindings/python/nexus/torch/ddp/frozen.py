@@ -5,11 +5,9 @@ from __future__ import annotations
 import torch
 
 from nexus.group import Group
-from nexus.torch.core.job.agreement import gather_durable
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.model.same_model import tensors_of
-from nexus.torch.core.model.tensors import ByName, sum_bytes
-from nexus.torch.core.state.untrained import Untrained
+from nexus.torch.core.model import ByName, sum_bytes, tensors_of
+from nexus.torch.core.rank import Refusal, gather_durable
+from nexus.torch.core.state import Untrained
 
 _BYTES_MIN = 16 << 20
 

@@ -25,9 +25,8 @@ import torch
 from nexus._call import Call
 from nexus.errors import Cancelled, Invalid
 from nexus.group import Group
-from nexus.torch.core.job.ending import disagree
-from nexus.torch.core.job.task_files import task_path
-from nexus.torch.core.state.holders import REMEDY
+from nexus.torch.core.rank import disagree, task_path
+from nexus.torch.core.state import REMEDY
 from nexus.torch.ddp import buckets
 from nexus.torch.ddp.loans import Loans
 from nexus.torch.ddp.rounds import Rounds

@@ -20,14 +20,11 @@ from torch.utils.data import DataLoader
 from nexus.errors import Deadline, Invalid
 from nexus.group import CODECS, Group, choose, in_job, join
 from nexus.torch.auto.holders import FoundHolders
-from nexus.torch.core.job import ending, versions
-from nexus.torch.core.job.messages import show_log
-from nexus.torch.core.job.replica import replica
-from nexus.torch.core.model import same_model
-from nexus.torch.core.model.compiling import uncompiled
-from nexus.torch.core.model.tensors import optimized
-from nexus.torch.core.model.weights import Loads
-from nexus.torch.core.state.named_state import NamedState
+from nexus.torch.auto.passes import SynchronousScript
+from nexus.torch.core import start
+from nexus.torch.core.model import Loads, optimized, same_model
+from nexus.torch.core.rank import ending, replica, uncompiled
+from nexus.torch.core.state import NamedState, SynchronousSnapshot
 from nexus.torch.ddp import loans
 from nexus.torch.ddp.buckets import Buckets, part_floats
 from nexus.torch.ddp.gradients import Gradients
@@ -120,7 +117,9 @@ def _make_rounds(group: Group, model: torch.nn.Module, optimizer: Any, loader: D
             raise ending.Refusal(f"{name} is not in the model, so its gradient is not averaged: make it a parameter of "
                                  "the model")
     folder = Path(os.environ["NEXUS_TASK_FILE"]).parent
-    return Rounds(group, Progress(group, model, FoundHolders(optimizers, also, state), loader, folder), lent)
+    holders = FoundHolders((), also, state)
+    holders.take([model], optimizers)
+    return Rounds(group, Progress(group, holders, SynchronousScript(group, holders), loader, folder), lent)
 
 
 def _keep_backward_on_this_thread(parameters: Sequence[torch.Tensor]) -> None:
@@ -190,8 +189,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         if group.min_ranks:
             raise ending.Refusal("DistributedDataParallel needs all ranks in every step, but the job is elastic "
                                  "(gang.elastic, --ranks MIN:MAX): use --ranks N, or nexus.torch.diloco")
-        show_log()
-        versions.warn_if_untested(group.rank)
+        start.greet(group.rank)
         group.announce_model(sum(parameter.numel() for parameter in trained), merges=False)
         self._loans = loans.Loans(group, 4 * sum(parameter.numel() for parameter in trained) >= loans.BYTES_MIN)
         rounds = _make_rounds(group, module, optimizer, loader, also, state, self._loans)
@@ -213,8 +211,8 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         add = uncompiled(self._gradients.add)
         register(None, lambda state, bucket: add(bucket))
         if rounds:
-            rounds.progress.restored = self._gradients.read_buffers
-            rounds.progress.begin(rounds.find_state(self._gradients.send_zeros))
+            stored = rounds.find_state(self._gradients.send_zeros)
+            rounds.progress.begin(SynchronousSnapshot.from_dict(stored) if stored else None, self._gradients.read_buffers)
         self._rounds, self._loads = rounds, Loads([module])
         self._gradients.exchanged = self._loads.clear
         if rounds or not _trained:
@@ -266,8 +264,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         if rounds and rounds.progress.skips_all:
             return
         if rounds and rounds.progress.returning:
-            raise Invalid(f"rank {group.rank} was restarted, and has ended before it was where the others are. A script "
-                          "must not skip epochs to resume, and must not stop early while model.replaying is true")
+            raise ending.explain_unfinished_return(group.rank, "model")
         if rounds and rounds.is_over:
             return
         try:

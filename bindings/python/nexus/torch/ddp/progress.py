@@ -7,127 +7,117 @@ from contextlib import contextmanager
 from copy import deepcopy
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 import torch
 from torch.utils.data import DataLoader
 
 from nexus.group import Group
-from nexus.torch.auto import resuming
-from nexus.torch.auto.holders import FoundHolders
-from nexus.torch.auto.passes import ScriptPasses
-from nexus.torch.auto.script import Script
-from nexus.torch.auto.steps import call_after_step
-from nexus.torch.auto.variables import Values
-from nexus.torch.core.data.passes import Position
-from nexus.torch.core.data.share import Division, agree, check_again, divide
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.model.same_model import tensors_of
-from nexus.torch.core.model.tensors import read_gradients, write_gradients
-from nexus.torch.core.state import generators, loading
-from nexus.torch.core.state.holders import list_state, tell_restored
-from nexus.torch.core.state.named_state import is_stateful
-from nexus.torch.core.state.state_file import plain
+from nexus.torch.core import start
+from nexus.torch.core.data import Data, Owner, Passes, Position, Share
+from nexus.torch.core.model import ByName, read_gradients, tensors_of
+from nexus.torch.core.rank import log
+from nexus.torch.core.state import (Held, Holders, SavedScript, State, SynchronousSnapshot, generators, is_stateful, loading, plain,
+                                    tell_restored, write_gradients)
 from nexus.torch.ddp.diary import Diary
 from nexus.torch.ddp.frozen import Frozen
 
-State = dict[str, Any]
 #: Rank 0 adds this to its seed if it was restarted. Ranks of earlier releases take it as a part of the seed.
 _RESTARTED = 1 << 24
 
 
+class Script(Protocol):
+    """What only the interpreter knows."""
+
+    def read_variables(self) -> State: ...
+
+    def find_epochs(self) -> dict[str, int]:
+        """Returns the variables that may count epochs."""
+
+    def describe(self, values: State, for_others: bool) -> SavedScript: ...
+
+    def expect(self, saved: SavedScript) -> None:
+        """Takes the state to which the script returns."""
+
+    def follow(self, loader: Any, optimizers: list[Any], share: Share | None, owner: Owner, target: Position | None) -> Passes:
+        """From now on the owner is told about the passes over the loader."""
+
+
 class Progress:
     """All state that a rank needs to continue: the position in the data, the model, and what the holders have.
-    It divides the loader's data among the ranks, and the loader tells it when passes begin and end.
 
     The state is read in the middle of a batch, so this keeps what the script changes between its last step and there.
 
-    steps: how many exchanges of gradients the state includes.
+    steps: how many exchanges of gradients the state includes. returning: a restarted script is not yet where it was.
+    has_old_rank: some run release 0.1.0, which compares neither learning rates nor models.
     """
 
-    def __init__(self, group: Group, model: torch.nn.Module, holders: FoundHolders, loader: DataLoader[Any], folder: Path):
-        self._group, self._model, self._optimizers = group, model, holders.optimizers
-        self._loader, self._diary, self._starts = loader, Diary(folder / "generators"), Diary(folder / "passes")
+    _passes: Passes  # these two from ``begin`` on
+    _on_restored: Callable[[], None]
+
+    def __init__(self, group: Group, holders: Holders, script: Script, loader: DataLoader[Any], folder: Path):
+        self._group, self.holders, self._script, self._loader = group, holders, script, loader
+        self._model, self._frozen = holders.models[0], Frozen(holders.models[0])
+        self._diary, self._starts = Diary(folder / "generators"), Diary(folder / "passes")
+        self._data = Data(group, start.draw_order_seed())
         self._batches: int | None = None  # of a pass, if that is known
-        self.holders, holders.untrained.models = holders, [model]
-        self.script, self._frozen = Script(group, holders), Frozen(model)
-        self._variables: Values = {}  # of the script, after the batch of the last exchange
+        self._variables: State = {}  # of the script, after the batch of the last exchange
         self._named: State | None = None  # at the same moment
         self._epochs: dict[str, int] = {}  # some variables, as the first pass began
-        self._division, self._agreed = Division(torch.initial_seed() & 0xffffff), False
-        self._passes: ScriptPasses | None = None
         self._position = Position(0, 0, start={})  # that the last exchange has included
-        self._gradients: dict[str, torch.Tensor] = {}  # averaged in that exchange, and not used by a step yet
+        self._gradients: ByName = {}  # averaged in that exchange, and not used by a step yet
+        self._buffers: ByName = {}  # after that exchange, before the next forward
         self._exchanged = False  # in the present batch
-        self._end_of_pass: State | None = None  # of the holders, until the next pass has made a step
+        self._end_of_pass: Held | None = None  # until the next pass has made a step
         self._started = -1  # the last pass in its diary
         self._finished = 0  # batches of this pass, with all that the loop does with them
-        self._buffers: dict[str, torch.Tensor] = {}  # after the last exchange, before the next forward
-        self._state: State = {}  # of the others, if this rank has restarted
-        self.can_save = True
-        self.steps = 0
-        self.has_old_rank = False
-        """Whether ranks run Nexus 0.1.0, which compares neither learning rates nor models."""
-        self.returning = False
-        """Whether a restarted program is not yet where it was."""
-        self.restored: Callable[[], None] = lambda: None
-        """Is called when the model has been changed."""
+        self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
+        self.steps, self.can_save, self.has_old_rank, self.returning = 0, True, False, False
 
     def agree(self) -> bool:
         """Agrees with all ranks how the data is divided. Returns whether rank 0 was restarted before that: then all ranks
         were, or none has trained."""
-        own = self._division.seed + _RESTARTED * bool(self._group.attempt)
+        own = self._data.seed + _RESTARTED * bool(self._group.attempt)
         is_restarted, seed = divmod(int(self._group.broadcast(torch.tensor([own], device="cpu"))), _RESTARTED)
-        self._division, self._agreed = agree(self._group, self._loader, seed), True
-        if self._group.world_size > 1 and self._division.fingerprints:  # release 0.2.0 has none
+        self._data = Data(self._group, seed)
+        if self._data.agree(self._loader).fingerprints and self._group.world_size > 1:  # release 0.2.0 has none
             self._frozen.agree(self._group)
         return bool(is_restarted)
 
-    def begin(self, state: State) -> None:
-        """Divides the data. state: that of another rank or of a checkpoint, if this rank has restarted."""
-        group, self._state = self._group, state
-        if state:
-            self._division = Division.load(state, state["seed"])
-            check_again(self._loader, group.rank, group.world_size, self._division)
-            self.has_old_rank, self._epochs = state.get("old", True), state.get("epochs", {})
-            self.script.expect(state.get("script", {}))
-            self._frozen.sums = dict(state.get("frozen", {}))
-            if "checkpoint" not in state:  # otherwise the script may have loaded one of its own
+    def begin(self, saved: SynchronousSnapshot | None, on_restored: Callable[[], None]) -> None:
+        """Divides the data. saved: of another rank or of a checkpoint. on_restored: is called when the model has changed."""
+        self._on_restored = on_restored
+        if saved:
+            self._saved, self._data = saved, Data(self._group, saved.seed, saved if saved.agreed else None)
+            self.has_old_rank, self._epochs, self._frozen.sums = saved.has_old_rank, saved.epochs, dict(saved.frozen)
+            self.returning = saved.steps > 0  # if all ranks have failed before a checkpoint, they share the state of one that begins
+            self._script.expect(saved.script)
+            if not saved.is_checkpoint:  # otherwise the script may have loaded one of its own
                 self.restore_model()
-        # If all ranks have failed before the first checkpoint, they share the state of a rank that begins.
-        self.returning = bool(state) and state["steps"] > 0
-        if not self.returning and state:
-            self._frozen.check(group.rank)
-        if not state.get("agreed", True):
-            self._division = agree(group, self._loader, self._division.seed)
-        self._agreed = True
-        if group.rank:
-            generators.seed(torch.initial_seed() + group.rank)  # for dropout and augmentation
+            if not self.returning:
+                self._frozen.check(self._group.rank)
+        share = self._data.divide(self._loader, has_processes=False)
+        start.seed_rank(self._group.rank)
         self._keep_buffers()
-        share = divide(self._loader, group.rank, group.world_size, self._division)
-        passes = self._passes = ScriptPasses(self._loader, share, self, self._target() if self.returning else None,
-                                             self.script)
         self._batches = len(share) if share else None
-        for optimizer in self._optimizers:
-            call_after_step(optimizer, lambda: passes.count_step(len(self._optimizers)))
+        self._passes = self._script.follow(self._loader, self.holders.optimizers, share, self, self._target() if self.returning else None)
 
     def _target(self) -> Position:
-        position = Position(*self._state["position"], **self._state.get("details", {}))
+        position = Position(*self._saved.position, **self._saved.details)
         position.start = self._starts.read(position.number) or position.start
         return position
 
     def restore_model(self) -> None:
         for name, tensor in tensors_of(self._model).items():
             if name not in self._frozen.sums:
-                loading.copy(tensor, self._state["model"][name])
+                loading.copy(tensor, self._saved.model[name])
         self._keep_buffers()
-        self.restored()
+        self._on_restored()
 
     # ---- for the exchange of gradients ----
 
     def write_diary(self) -> None:
         """Must be called before an exchange can count."""
-        assert self._passes
         self._diary.write(self.steps + 1, generators.get())
         if self._batches is None and self._started != self._passes.position.number:  # a stream may shuffle
             self._started = self._passes.position.number
@@ -144,7 +134,6 @@ class Progress:
 
     def count(self) -> None:
         """An exchange has counted, and the model has its results."""
-        assert self._passes
         self.steps += 1
         self._keep_buffers()
         self._position, self._gradients, self._exchanged = replace(self._passes.position, pending=0), {}, True
@@ -161,28 +150,27 @@ class Progress:
                 log.warning("the state of rank %d cannot be saved, so the training will not survive a failure: %r",
                             self._group.rank, error)
 
-    def read(self) -> State:
+    def read(self, is_checkpoint: bool | None = None) -> State:
         """Returns the state after the last step: plain values, and the tensors themselves."""
         position = self._position
         model = self._frozen.leave_out({name: one.detach() for name, one in tensors_of(self._model).items()}, self.holders.untrained)
-        return {**(self._end_of_pass or self._read_holders()), "model": {**model, **self._buffers},
-                "seed": self._division.seed, **self._division.save(), "agreed": self._agreed, "frozen": self._frozen.sums,
-                "old": self.has_old_rank, "steps": self.steps, "position": (position.number, position.given),
-                "details": {name: getattr(position, name) for name in ("ended", "unused", "pending", "period")},
-                "script": self.script.read(self._variables, for_others=True), "epochs": self._epochs,
-                "gradients": self._gradients}
+        return SynchronousSnapshot(
+            **vars(self._end_of_pass or self._read_holders()), **vars(self._data.save()), model={**model, **self._buffers},
+            frozen=self._frozen.sums, gradients=self._gradients, steps=self.steps, seed=self._data.seed, agreed=self._data.is_agreed,
+            position=(position.number, position.given), script=self._script.describe(self._variables, True), epochs=self._epochs,
+            details={name: getattr(position, name) for name in ("ended", "unused", "pending", "period")},
+            has_old_rank=self.has_old_rank, is_checkpoint=is_checkpoint).to_dict()
 
-    def _read_holders(self) -> State:
+    def _read_holders(self) -> Held:
         held = self.holders.read()
-        held["named"] = held["named"] if self._named is None else self._named
-        held["model rest"] = {name: value for name, value in held["model rest"].items()
-                              if not isinstance(value, torch.Tensor)}  # the state has all tensors of the model
-        return dict(plain(held))
+        held.named = held.named if self._named is None else self._named
+        held.untrained = {name: one for name, one in held.untrained.items() if not isinstance(one, torch.Tensor)}  # model has these
+        return Held.from_dict(plain(held.to_dict()))
 
     def _keep_values(self) -> None:
         """The next batch may change a named tensor before its exchange. Objects change theirs after a step."""
         named = self.holders.named
-        self._variables = self.script.variables.read()
+        self._variables = self._script.read_variables()
         self._named = {name: saved if is_stateful(named.values[name]) else deepcopy(saved)
                        for name, saved in named.read().items()}
 
@@ -191,34 +179,31 @@ class Progress:
     @property
     def skips_all(self) -> bool:
         """Whether the script has begun no pass since it has got a checkpoint. It then has one of its own."""
-        return "checkpoint" in self._state and self._passes is not None and self._passes.position.number < 0
+        return bool(self._saved.is_checkpoint) and self._passes.position.number < 0
 
     def begin_pass(self) -> None:
-        assert self._passes
         self.holders.forget()
         if self._passes.position.number >= 0:
             return
-        epochs = resuming.find_epochs(self.script.variables.read())
-        if "checkpoint" in self._state and resuming.skips_epochs(self._epochs, epochs):
+        epochs = self._script.find_epochs()
+        if self._saved.is_checkpoint and any(epochs.get(name, first) != first for name, first in self._epochs.items()):
             log.info("the script of rank %d resumes by itself, so the checkpoint of Nexus is not used", self._group.rank)
-            self.steps, self._state, self.returning = self._state["steps"], {}, False
-            self.script.expect({})
+            self.steps, self._saved, self.returning = self._saved.steps, SynchronousSnapshot(), False
+            self._script.expect(SavedScript())
         if not self.returning:
             self._epochs = epochs
 
     def after_batch(self) -> None:
-        assert self._passes
         position = self._passes.position
         self._finished = position.given
         if self._exchanged:
             self._position, self._exchanged = replace(position), False
             self._keep_values()
             if position.pending:
-                self._gradients = {name: one.clone() for name, one in read_gradients(self._optimizers).items()}
+                self._gradients = {name: one.clone() for name, one in read_gradients(self.holders.optimizers).items()}
 
     def leave_pass(self) -> None:
         """The loop has left a pass by break. That is an end like any other."""
-        assert self._passes
         self._finished = self._passes.position.given
         self._keep_values()
         self.merge()
@@ -227,7 +212,7 @@ class Progress:
         """A pass has ended, or the next one begins and its end was not seen. What the script does after a pass, a
         restarted rank does again, with the holders as they are now. In the second case, the script has done
         that already, so a restarted rank begins with the next pass."""
-        if self.returning or self._end_of_pass or not self._passes or self._passes.position.number < 0:
+        if self.returning or self._end_of_pass or self._passes.position.number < 0:
             return
         position = self._passes.position
         if self._finished == position.given:
@@ -241,15 +226,15 @@ class Progress:
 
     def restore(self) -> None:
         """The loop gets its first new batch: undoes what the script did on its way there."""
-        if not self.returning or not self._passes:
+        if not self.returning:
             return
         self._frozen.check(self._group.rank)
         self.restore_model()
         self._position = self._target()
-        state, self._state, self.returning = self._state, {}, False
-        self.holders.write(state)
-        self.steps, self._gradients = state["steps"], state.get("gradients", {})
-        write_gradients(self._optimizers, self._gradients)
+        saved, self._saved, self.returning = self._saved, SynchronousSnapshot(), False
+        self.holders.write(saved)
+        self.steps, self._gradients = saved.steps, saved.gradients
+        write_gradients(self.holders.optimizers, self._gradients)
         self._passes.position = replace(self._position)
         self._finished = self._position.given
         self._keep_values()
@@ -259,7 +244,6 @@ class Progress:
         if own:
             generators.set(own)
         else:
-            generators.seed(torch.initial_seed() + self._group.rank + self.steps)
+            start.seed_rank(self._group.rank + self.steps)
         log.info("rank %d continues at step %d", self._group.rank, self.steps)
-        tell_restored(self._group.rank, ["the model", *list_state(state), *["the random generators"] * bool(own),
-                                         "the position in the data"], state.get("unsaved", ()))
+        tell_restored(self._group.rank, saved, bool(own))

@@ -29,13 +29,10 @@ import torch
 
 from nexus.errors import Deadline, NotFound
 from nexus.group import Group
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.state import loading
-from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
-from nexus.torch.core.state.packing import pack, unpack
+from nexus.torch.core.rank import Refusal, log
+from nexus.torch.core.state import GroupCheckpoint, State, SynchronousSnapshot, loading, pack, unpack
 from nexus.torch.ddp.loans import Loans
-from nexus.torch.ddp.progress import Progress, State
+from nexus.torch.ddp.progress import Progress
 
 _LOST = "lost ranks"
 #: The ranks wait so many times as long as usual while rank 0 writes or fetches a checkpoint.
@@ -107,7 +104,7 @@ class Rounds:
         found = self._checkpoint.newest()
         if not found:
             return {}
-        log.info("rank %d has read the checkpoint of step %d", self._group.rank, found[1]["steps"])
+        log.info("rank %d has read the checkpoint of step %d", self._group.rank, SynchronousSnapshot.from_dict(found[1]).steps)
         return found[1]
 
     def reopen(self) -> None:
@@ -135,7 +132,7 @@ class Rounds:
             self.progress.keep_generators()
         if writes:
             with self.progress.saving():
-                self._checkpoint.write(self.progress.steps, {**self.progress.read(), "checkpoint": True})
+                self._checkpoint.write(self.progress.steps, self.progress.read(is_checkpoint=True))
         return self.vote(announced)
 
     def write_final(self) -> None:
@@ -143,7 +140,7 @@ class Rounds:
         if not self._has_final and self.progress.steps:
             self._has_final = True
             with self.progress.saving():
-                self._checkpoint.write_final(self.progress.steps + 1, {**self.progress.read(), "checkpoint": True})
+                self._checkpoint.write_final(self.progress.steps + 1, self.progress.read(is_checkpoint=True))
 
     def vote(self, is_slow: bool = False) -> bool:
         """Says that this rank has its state. Returns True if all have. Otherwise the ranks have got the state of another

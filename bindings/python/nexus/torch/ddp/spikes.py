@@ -13,8 +13,8 @@ from pathlib import Path
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.core.exchange.outliers import largest
-from nexus.torch.core.job.messages import log
+from nexus.torch.core.exchange import largest
+from nexus.torch.core.rank import log
 
 #: A spike is so many times as large as all values before it.
 GROWTH = 1024.0

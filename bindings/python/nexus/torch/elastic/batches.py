@@ -17,11 +17,8 @@ from typing import Any
 
 from nexus.elastic import Coordinator, Lease
 from nexus.errors import Invalid
-from nexus.torch.core.data import loaders, share
-from nexus.torch.core.data.checksums import checksum, describe
-from nexus.torch.core.data.fingerprint import Difference, Fingerprint, Kind, take_fingerprint
-from nexus.torch.core.data.order import Order
-from nexus.torch.core.job.replica import replica
+from nexus.torch.core.data import Difference, Fingerprint, Kind, Order, checksum, describe, identify, loaders, share, take_fingerprint
+from nexus.torch.core.rank import replica
 from nexus.torch.core.state import generators
 
 #: A unit of a lease: that lease, the pass whose order it is in, and its number in that order.
@@ -162,7 +159,7 @@ class StreamBatches:
         with self._apart:
             first = next(stream)
         self._stream = chain([first], stream)
-        return [found] if (found := share.identify(first)) else []
+        return [found] if (found := identify(first)) else []
 
     def _open(self, number: int) -> Iterator[Any]:
         self._stream, self._number, self._next, self._seconds = self._read(number), number, 0, 0.0

@@ -7,17 +7,17 @@ other ranks compare theirs with them, however late they come.
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
 import torch
 
 from nexus.errors import Error
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.model.tensors import as_real
-from nexus.torch.core.model.weights import sample
-from nexus.torch.elastic.learner import Learner
+from nexus.group import Group
+from nexus.torch.core.model import as_real, sample
+from nexus.torch.core.rank import log, replica
+from nexus.torch.core.state import Holders
 
 _NAME = "first step"
 
@@ -45,20 +45,20 @@ def _find_generators(saved: Any) -> Iterator[tuple[Any, int]]:
 class FirstStep:
     """A loop that knows its batch calls ``compare``. Any other calls ``before_batch`` and ``after_step``."""
 
-    def __init__(self, learner: Learner):
-        self._learner, self._is_done = learner, False
+    def __init__(self, group: Group, holders: Holders, timeline: Callable[[], int]):
+        self._group, self._holders, self._timeline, self._is_done = group, holders, timeline, False
         self._weights = 0
         self._generators: list[tuple[Any, int]] = []
 
     def _list_weights(self) -> list[torch.Tensor]:
-        return [one for model in self._learner.models for one in model.parameters() if one.requires_grad]
+        return [one for model in self._holders.models for one in model.parameters() if one.requires_grad]
 
     def _list_generators(self) -> list[tuple[Any, int]]:
-        return list(_find_generators(("dict", self._learner.holders.named.read())))
+        return list(_find_generators(("dict", self._holders.named.read())))
 
     def _list_gradients(self) -> list[torch.Tensor]:
         """Includes the state of the optimizers, because the script may have cleared the gradients."""
-        states = [state for optimizer in self._learner.holders.optimizers for state in getattr(optimizer, "state", {}).values()]
+        states = [state for optimizer in self._holders.optimizers for state in getattr(optimizer, "state", {}).values()]
         values = [*(one.grad for one in self._list_weights()),
                   *(value for state in states if isinstance(state, dict) for value in state.values())]
         return [one for one in values if isinstance(one, torch.Tensor) and one.dim() and one.is_floating_point()]
@@ -70,7 +70,7 @@ class FirstStep:
     def after_step(self) -> None:
         """Equal batches have equal effects only on equal weights, and without dropout. Named generators with equal seeds
         show them in any case."""
-        if self._is_done or self._learner.is_void:
+        if self._is_done:
             return
         learned = _mark(self._list_gradients() or self._list_weights())
         seeds = [seed for state, seed in self._list_generators() if (state, seed) not in self._generators]
@@ -78,15 +78,15 @@ class FirstStep:
 
     def compare(self, batch: int, learned: int = 0, generators: int = 0) -> None:
         """Only the first call counts. Each mark has 32 bits; 0: not known."""
-        learner, marks = self._learner, (batch, learned, generators)
+        group, marks = self._group, (batch, learned, generators)
         is_done, self._is_done = self._is_done, True
-        if is_done or learner.process:
+        if is_done or replica.process:
             return
-        first = torch.tensor([divmod(number, 2**16) for number in (learner.rank, *marks)], dtype=torch.float32, device="cpu")
+        first = torch.tensor([divmod(number, 2**16) for number in (group.rank, *marks)], dtype=torch.float32, device="cpu")
         with suppress(Error):  # the next merge meets the same failure, and handles it
-            learner.group.base(first, name=_NAME, timeline=learner.timeline)
-        learner.group.release_base(_NAME)
+            group.base(first, name=_NAME, timeline=self._timeline())
+        group.release_base(_NAME)
         rank, *others = (int(high) * 2**16 + int(low) for high, low in first.tolist())
-        if rank != learner.rank and any(mark == other != 0 for mark, other in zip(marks, others)):
+        if rank != group.rank and any(mark == other != 0 for mark, other in zip(marks, others)):
             log.warning("ranks %d and %d train on the same batches: draw them with the generators of torch, numpy or random, "
-                        "or give the script's generator a seed that depends on run.rank and run.attempt", rank, learner.rank)
+                        "or give the script's generator a seed that depends on run.rank and run.attempt", rank, group.rank)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import astuple, dataclass, replace
+from dataclasses import astuple, dataclass, field, replace
 from typing import Any
 
 import torch
@@ -19,12 +19,10 @@ from nexus._call import Call
 from nexus.elastic import Coordinator
 from nexus.errors import Conflict, Error, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange.fragments import Fragments, count_elements
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.model.frozen import SEED, name_some
-from nexus.torch.core.model.tensors import Tensors
-from nexus.torch.core.state.group_checkpoint import patience_s
+from nexus.torch.core.exchange import Fragments, count_elements
+from nexus.torch.core.model import SEED, Tensors, name_some
+from nexus.torch.core.rank import Refusal, log, patience_s
+from nexus.torch.core.state import Record
 
 _POLL_S = 2.0
 #: A rank waits so long for a lot while no other one trains. The founder may test the model before its first step.
@@ -36,6 +34,13 @@ class _Row:
     checksum: int
     lot: int = 0
     has_thawed: int = 0
+
+
+@dataclass
+class SavedLots(Record):
+    rows: list[tuple[int, ...]] = field(default_factory=list)
+    changes: int = 0
+    lots: dict[int, torch.Tensor] = field(default_factory=dict)
 
 
 def agree_on_checksum(group: Group, checksum: int) -> int:
@@ -154,18 +159,18 @@ class Late:
 
     # ---- for the other parts of a rank ----
 
-    def enter(self, timeline: int, checkpoint: dict[str, Any] | None = None) -> None:
+    def enter(self, timeline: int, checkpoint: SavedLots | None = None) -> None:
         """Gives the model the frozen parameters of the group. checkpoint: a result of ``describe``, or an empty one, if this
         rank founds the timeline. Raises :class:`NotFound` if thawed ones are lost."""
         if not self._sums:
             return
         self.abandon()
-        self._timeline, self._changes = timeline, (checkpoint or {}).get("changes", 0)
-        rows = (checkpoint or {}).get("rows") or [(total,) for total in self._sums.values()]
+        self._timeline, self._changes = timeline, checkpoint.changes if checkpoint else 0
+        rows = checkpoint and checkpoint.rows or [(total,) for total in self._sums.values()]
         self._rows = {name: _Row(*row) for name, row in zip(self._sums, rows)}
         self._read()
         self._add([name for name, row in self._rows.items() if row.checksum != self._sums[name]], False)
-        self._take_lots(True, None if checkpoint is None else checkpoint.get("lots", {}))
+        self._take_lots(True, checkpoint.lots if checkpoint else None)
 
     def thaw(self, names: list[str]) -> None:
         self._add(names, True)
@@ -181,10 +186,8 @@ class Late:
         elif not self._poll and time.monotonic() >= self._due:
             self._poll, self._due = self._start_reading(), time.monotonic() + _POLL_S
 
-    def describe(self) -> dict[str, Any]:
-        """Returns what a checkpoint needs."""
-        return {"rows": [astuple(row) for row in self._rows.values()], "changes": self._changes,
-                "lots": {number: lot.base for number, lot in self._lots.items()}}
+    def describe(self) -> SavedLots:
+        return SavedLots([astuple(row) for row in self._rows.values()], self._changes, {number: lot.base for number, lot in self._lots.items()})
 
     def abandon(self) -> None:
         """Ends the calls of a timeline that is over."""

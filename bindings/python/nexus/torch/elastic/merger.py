@@ -6,17 +6,13 @@ from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
 
 import torch
 
-from nexus._call import Call
 from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
 from nexus.group import Group
-from nexus.torch.core.exchange import outliers
-from nexus.torch.core.exchange.fragments import Fragment, Fragments
-from nexus.torch.core.exchange.push import Push
+from nexus.torch.core.exchange import Fragment, Fragments, Push, Rule, outliers
 from nexus.torch.elastic.late import Late
 
 BUFFERS = 2  # fragments that travel at the same time
@@ -59,6 +55,9 @@ class Merger:
         """The frozen parameters that are merged, because some have thawed."""
         return self._late.joined
 
+    def enter(self, timeline: int) -> None:
+        self.timeline = timeline
+
     def thaw(self, names: list[str]) -> None:
         self._late.thaw(names)
 
@@ -99,7 +98,8 @@ class Merger:
             self._flights.append(_Flight(round, pushes))
             self.sends = [count + (number == round.fragment) for number, count in enumerate(self.sends)]
             for push in pushes:
-                push.start(partial(self._merge, round, weight, self.timeline))
+                push.start(self._group, push.fragment.name, self._rule(round), weight, timeline=self.timeline, round=round.number,
+                           grace=round.grace, expected=round.expected)
 
     def _check(self, fragment: Fragment, sent: torch.Tensor) -> outliers.Jump | None:
         jump = outliers.check(self._fragments, fragment, sent, self._group.rank)
@@ -109,15 +109,8 @@ class Merger:
                 raise jump.refusal()
         return jump
 
-    def _rule(self, round: Round, push: Push) -> tuple[float, float, str]:
-        """Returns the outer rate, the momentum and the codec."""
-        return (1.0, 0.0, "none") if push.fragment is self._fragments.buffers else (round.learning_rate, round.momentum, self._codec)
-
-    def _merge(self, round: Round, weight: float, timeline: int, push: Push) -> Call[Any]:
-        rate, momentum, codec = self._rule(round, push)
-        return self._group.merge(push.fragment.base, push.sent, name=push.fragment.name, learning_rate=rate, momentum=momentum,
-                                 weight=weight * outliers.JUMP_WEIGHT if push.jump else weight, codec=codec, timeline=timeline,
-                                 round=round.number, grace=round.grace, expected=round.expected)
+    def _rule(self, round: Round) -> Rule:
+        return Rule(round.learning_rate, round.momentum, self._codec)
 
     def collect(self) -> None:
         """Gives the model the results that have arrived."""
@@ -125,8 +118,7 @@ class Merger:
         for flight in [one for one in self._flights if all(push.done() for push in one.pushes)]:
             results = [push.wait() for push in flight.pushes]
             for push in flight.pushes:
-                if push.jump:
-                    push.jump.check_result(self._rule(flight.round, push)[0])
+                push.check_result(self._rule(flight.round))
             began, ended = flight.pushes[0].span
             self._seconds.append(ended - began)
             self._flights.remove(flight)

@@ -4,39 +4,47 @@ from __future__ import annotations
 
 import zlib
 from dataclasses import dataclass, field, replace
-from typing import Any
 
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.state.packing import pack, unpack
+from nexus.torch.core.rank import Refusal
+from nexus.torch.core.state import Record, SavedVariables, State, Thawed, pack, unpack
 
 _BYTES_MAX = 64 << 10
 
 
 @dataclass
-class Note:
+class SavedRates(Record):
+    groups: list[State] = field(default_factory=list)  # of the optimizers; some schedulers also change the momentum
+    kinds: list[str] = field(default_factory=list)  # the classes of the schedulers
+    states: list[State] = field(default_factory=list)
+
+
+@dataclass
+class Note(Record):
+    KEYS = {"has_more": "has_more"}
+
     number: int = 0  # of the pass
     progress: int = 0  # of the group, when the note was written
     steps: int = 0  # of the rank that has written it
-    rates: dict[str, Any] = field(default_factory=dict)
-    variables: dict[str, Any] = field(default_factory=dict)  # of the script
+    rates: SavedRates = field(default_factory=SavedRates)
+    variables: SavedVariables | None = None  # of the script
     data: int = 0  # a checksum of the data
     order: int = 0  # and of its order in this pass; for a stream, of the first batch
     given: int = 0  # without leases: the batches of the rank in this pass
     ended: bool = False  # without leases: it has finished this pass
     rank: int = 0
     refusal: str = ""  # why no rank may train on
-    named: dict[str, Any] = field(default_factory=dict)  # the small values of the named state
+    named: State = field(default_factory=dict)  # the small values of the named state
     has_more: bool = False  # the checkpoints have more state, which is too large for a note
     unsaved: list[str] = field(default_factory=list)  # what the training changes, and no rank can get
     fingerprint: list[int] = field(default_factory=list)  # of the data; a rank that finds none compares ``data``
-    thawed: dict[str, Any] = field(default_factory=dict)  # see ``Holders.read_thawed``
+    thawed: Thawed | None = None
 
     def encode(self) -> bytes:
-        data = zlib.compress(pack(vars(self)))
+        data = zlib.compress(pack(self.to_dict()))
         if len(data) <= _BYTES_MAX:
             return data
         if self.variables:
-            return replace(self, variables={}).encode()
+            return replace(self, variables=None).encode()
         if self.named:
             return replace(self, named={}, has_more=True).encode()
         raise Refusal(f"the states of the schedulers take {len(data)} bytes, and the ranks of an elastic job share at most "
@@ -45,8 +53,7 @@ class Note:
     @staticmethod
     def decode(data: bytes) -> Note:
         """Raises :class:`Refusal` if the note is a refusal."""
-        fields = unpack(zlib.decompress(data))
-        note = Note(**{name: value for name, value in fields.items() if name in vars(Note())})
+        note = Note.from_dict(unpack(zlib.decompress(data)))
         if note.refusal:
             raise Refusal(note.refusal)
         return note

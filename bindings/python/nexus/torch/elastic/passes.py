@@ -7,44 +7,32 @@ rank that comes late soon reaches the open pass.
 from __future__ import annotations
 
 import zlib
-from collections.abc import Generator
-from contextlib import closing
+from collections.abc import Callable, Generator
+from contextlib import ExitStack, closing
 from typing import Any
 
-from nexus.torch.core.data import share
-from nexus.torch.core.data.fingerprint import Kind
-from nexus.torch.core.data.whole_data import make_whole
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.job.replica import replica
+from nexus.torch.core.data import GIVE_ALL, Kind
+from nexus.torch.core.model import drop_gradients
+from nexus.torch.core.rank import log, replica
+from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.batches import Batches, Leases, StreamBatches, Unit
-from nexus.torch.elastic.learner import Learner
+from nexus.torch.elastic.member import Member
 from nexus.torch.elastic.notes import Note
 
-_REMEDY = "give each rank all the data, because Nexus divides it; or remove gang.elastic"
 _VOID_STEPS_MAX = 3
 _NO_ORDER = zlib.crc32(b"[]")  # of a stream whose first batch is not known
 
 
-def check_loader(learner: Learner, loader: Any) -> None:
-    """Lets the loader give the data of all processes. Raises :class:`Refusal` if it gives only a part."""
-    if not make_whole(loader) and share.can_divide(loader):
-        raise Refusal(f"the processes of rank {learner.rank} have different data, and with gang.elastic any process must be able "
-                      "to train any batch: give each all the data, with or without a DistributedSampler, and seed the generators "
-                      "before it is split; do not use split_batches of Accelerate")
-    divider = share.find_divider(loader, learner.rank, learner.world)
-    if divider:
-        raise Refusal(f"the loader's {divider} divides the data by rank. With gang.elastic the parts of missing ranks "
-                      f"would not be trained: {_REMEDY}")
-
-
 class Pass:
-    """variables: of the script, as the pass begins. None: they are not restored. origin: the progress at that time."""
+    """variables: of the script, as the pass begins. origin: the progress at that time.
+    on_repeated: is called if the script has ended it on its way to where the group is.
+    """
 
-    def __init__(self, learner: Learner, batches: Batches | StreamBatches, number: int,
-                 variables: dict[str, Any] | None = None):
-        self._learner, self._batches, self.number, self._variables = learner, batches, number, variables
-        self._leases = Leases(learner.coordinator, number, self._skip)
+    def __init__(self, member: Member, batches: Batches | StreamBatches, number: int, variables: SavedVariables | None = None,
+                 on_repeated: Callable[[Note], None] = lambda _: None):
+        self._member, self._learner, self._tally, self._rates = member, member.learner, member.tally, member.rates
+        self._batches, self.number, self._variables, self._on_repeated = batches, number, variables, on_repeated
+        self._leases = Leases(member.learner.coordinator, number, self._skip)
         self._timeline = 0  # in which it was opened
         self._done: set[int] = set()  # units that the loop has trained before it had their leases
         self._steps = self.origin = 0
@@ -67,7 +55,7 @@ class Pass:
     def open(self) -> bool:
         """Enters the pass. Returns whether the model or the data have changed with that."""
         learner, batches = self._learner, self._batches
-        if learner.timeline and not learner.returning:
+        if learner.timeline and not self._member.returning:
             learner.check_weights()
         changed = learner.enter()
         while self._timeline != learner.timeline:
@@ -82,20 +70,19 @@ class Pass:
         self.origin = self.number * len(batches)
         if learner.note and learner.note.number == self.number:
             self._follow(learner.note)
-        elif learner.returning:
-            learner.replayed = min(self.origin, learner.note.progress if learner.note else 0)
-            learner.rates.follow(learner.status.progress)
+        elif self._member.returning:
+            self._member.replay(min(self.origin, learner.note.progress if learner.note else 0))
         return changed
 
     def _begin(self) -> None:
         learner, batches = self._learner, self._batches
         if not self._own:
-            learner.rates.search()
+            self._rates.search()
             order = zlib.crc32(repr(batches.order(self.number)).encode())
             if isinstance(batches, StreamBatches) and not self.number and len(set(replica.gather("the stream", order))) > 1:
                 log.warning("the processes of rank %d read different streams, so a pass misses samples: give each process all "
-                            "the data, because Nexus divides it", learner.rank)
-            self._own = learner.make_note(self.number, learner.status.progress, variables=self._variables or {},
+                            "the data, because Nexus divides it", self._member.rank)
+            self._own = self._member.make_note(self.number, learner.status.progress, variables=self._variables,
                                           data=batches.identity, fingerprint=batches.fingerprint, order=order)
         if not self.is_over:
             learner.catch_up()
@@ -106,31 +93,31 @@ class Pass:
         learner, found = self._learner, self._batches.compare(note.data, note.fingerprint)
         if not found:
             return
-        text = found.explain(f"rank {learner.rank}", "the ranks before it")
+        text = found.explain(f"rank {self._member.rank}", "the ranks before it")
         if found.kind is Kind.OTHER:
-            learner.refuse(f"{text}. With gang.elastic any rank must be able to train any batch: {_REMEDY}")
+            learner.refuse(f"{text}. With gang.elastic any rank must be able to train any batch: {GIVE_ALL}")
         elif found.kind is not Kind.ORDER:
             learner.refuse(text)
-        elif self.number < 2 or learner.returning:
+        elif self.number < 2 or self._member.returning:
             log.warning("%s", text)
 
     def _follow(self, note: Note) -> None:
-        learner, self.origin = self._learner, note.progress
+        self.origin = note.progress
         self._compare_data(note)
-        learner.arrive(note if learner.returning else None)
-        learner.rates.write(note.rates)
-        learner.rates.follow(note.progress)
+        self._member.arrive(note if self._member.returning else None)
+        self._rates.write(note.rates)
+        self._rates.follow(note.progress)
         if self._own and self._own.order != note.order != _NO_ORDER and self.number < 2:
             log.warning("the %s gives rank %d another order than other ranks, so a pass repeats some samples and "
                         "misses others: let it draw from the generators of torch, numpy or random, and not keep what it has shuffled",
-                        "sampler" if isinstance(self._batches, Batches) else "stream", learner.rank)
+                        "sampler" if isinstance(self._batches, Batches) else "stream", self._member.rank)
 
     def keep(self, given: int, unchanged: bool) -> None:
         """The loop makes a step with the first batches of the order, for which it has no lease. The step counts if
         this rank gets the first lease. Otherwise it stays void."""
-        learner = self._learner
+        self._tally.begin_batch(None, void=True)
         if unchanged and self._wait_for_lease() and self._leases.units[0][1:] == (self.number, 0):
-            self._done = set(range(given * learner.processes))
+            self._done = set(range(given * replica.size))
             while self._leases.fill() and self._skip(self._leases.units[0]):
                 self._leases.units.popleft()
         self._steps += 1
@@ -138,7 +125,7 @@ class Pass:
     def _skip(self, unit: Unit) -> bool:
         lease, origin, index = unit
         if is_done := origin == self.number and index in self._done:
-            self._learner.count([lease])
+            self._tally.count([lease])
         return is_done
 
     def _wait_for_lease(self) -> bool:
@@ -156,35 +143,34 @@ class Pass:
         while self._wait_for_lease():
             with closing(batches.load(self._leases)) as units:
                 for _, whole in units:
-                    learner.begin_batch(self._leases.steps.popleft())
+                    self._tally.begin_batch(self._leases.steps.popleft())
                     yield whole
                     self._end_batch()
                     if self.is_over or self._timeline != learner.timeline:
                         break
-                    self._leases.fill(batches.depth * learner.processes)  # if the sampler has ended, the next one begins with enough
+                    self._leases.fill(batches.depth * replica.size)  # if the sampler has ended, the next one begins with enough
             if self._timeline != learner.timeline:
                 self.open()
-        if not learner.returning:
+        if not self._member.returning:
             self._settle()
         if self._needs_void():
             with closing(batches.load((None, self.number, index) for index in range(len(batches)))) as units:
                 for _, whole in units:
-                    learner.begin_batch(None, void=True)
+                    self._tally.begin_batch(None, void=True)
                     yield whole
                     self._end_batch()
-                    if learner.returning or not self._needs_void():
+                    if self._member.returning or not self._needs_void():
                         break
-            learner.drop_gradients()
-        self.close()
+            drop_gradients(self._member.holders.optimizers)
+        self.end()
 
     def _end_batch(self) -> None:
-        self._steps += self._learner.has_stepped
+        self._steps += self._tally.has_stepped
         self._learner.end_batch()
 
     def _needs_void(self) -> bool:
         """This rank may be the first in the next pass. Then its schedulers count, so it must know how they are called."""
-        learner = self._learner
-        return not self._steps or not learner.returning and self._steps < _VOID_STEPS_MAX and not learner.rates.knows_periods
+        return not self._steps or not self._member.returning and self._steps < _VOID_STEPS_MAX and not self._rates.knows_periods
 
     def _settle(self) -> None:
         learner = self._learner
@@ -197,19 +183,56 @@ class Pass:
             learner.settle(request=False)
             self._is_settled = True
 
-    def close(self) -> None:
+    def end(self) -> None:
         """Ends the pass for all ranks, unless it is over. The model becomes the common one."""
         learner = self._learner
         if self.is_closed:
             return
         self.is_closed = True
-        learner.leave_batch()
+        self._tally.leave_batch()
         self._batches.end_pass()
-        if learner.returning:
-            learner.drop_gradients()
+        if self._member.returning:
+            drop_gradients(self._member.holders.optimizers)
         else:
             self._settle()
         learner.write_model()
-        learner.rates.release(self.progress)
-        if learner.returning and learner.note and self._variables is not None:
-            learner.repeat_pass(learner.note)
+        self._rates.release(self.progress)
+        if self._member.returning and learner.note:
+            self._on_repeated(learner.note)
+
+
+class Epoch(Pass):
+    """The steps of one rank in an epoch of the group. ``len`` counts those of all ranks.
+    A lease counts steps here, so the progress is the step of the framework.
+
+    origin: the progress at its beginning. joined: the progress at which this rank has begun to take part; None: earlier.
+    is_over: the group has ended the epoch. is_closed: this rank has followed it there, so that ``progress`` is final.
+    """
+
+    def __init__(self, member: Member, batches: Batches | StreamBatches, number: int, size: int, step: ExitStack):
+        super().__init__(member, batches, number)
+        self._size, self._length, self._step, self._has_left = size, len(batches), step, False
+        is_new = member.returning or not member.tally.batches
+        self.open()
+        self.joined = member.learner.status.progress if is_new and not member.returning else None
+        self._units = self.give()
+
+    def __len__(self) -> int:
+        return self._length
+
+    def next_step(self) -> list[Any]:
+        """Returns the batches of the next step, or none if the epoch is over. The last step of the data may have fewer,
+        but need not be the last one of this rank. Its batches are repeated, because frameworks count them."""
+        return (next(self._units, []) * self._size)[:self._size]
+
+    def close(self, for_all: bool = True) -> None:
+        """The model becomes the common one. for_all: the other ranks leave the epoch too."""
+        self._step.close()
+        self._units.close()
+        self._tally.take_pending()
+        self._has_left = self._has_left or not for_all
+        if not self._has_left or self.is_over:
+            self.end()
+        else:
+            self._tally.leave_batch()
+            self._learner.merge()

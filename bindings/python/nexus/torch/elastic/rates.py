@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.job.replica import replica
-from nexus.torch.core.state.holders import Holders, last_step
-from nexus.torch.core.state.state_file import plain
+from nexus.torch.core.rank import log, replica
+from nexus.torch.core.state import Holders, last_step, plain
+from nexus.torch.elastic.notes import SavedRates
+from nexus.torch.elastic.tally import Tally
 
 #: The rate of a rank whose optimizer begins anew rises over so many steps, but at most over this share of the training.
 WARM_UP_STEPS, WARM_UP_SHARE = 30, 0.1
+
+
+def _count_steps(state: dict[str, Any]) -> int:
+    """Returns how often a scheduler has stepped. A chain of schedulers does not count itself."""
+    return int(state.get("last_epoch", max(map(_count_steps, state.get("_schedulers", ())), default=0)))
 
 
 @dataclass
@@ -39,12 +45,11 @@ class Rates:
     """The schedulers of a script. A call of ``step()`` within a pass advances its scheduler to the group's progress.
     Calls with arguments, and calls between passes, run as written.
 
-    batches: that this rank's loop has got. is_void: the present one does not train.
-    position: the progress that the schedulers have followed to.
+    position: the progress that the schedulers have followed to. on_found: gets each scheduler.
     """
 
-    def __init__(self, holders: Holders, progress: Callable[[], int]):
-        self._holders, self._progress = holders, progress
+    def __init__(self, holders: Holders, tally: Tally, progress: Callable[[], int], on_found: Callable[[Any], None] = lambda _: None):
+        self._holders, self._tally, self._progress, self._on_found = holders, tally, progress, on_found
         self._calls: WeakKeyDictionary[Any, _Calls] = WeakKeyDictionary()
         self._origin: int | None = None  # the progress at which this pass began; None: schedulers run as written
         self._is_stepping = self._has_warned = False
@@ -52,7 +57,6 @@ class Rates:
         self._warm_steps: dict[int, int] = {}  # by optimizer
         self._told_total = 0
         self._rates: list[tuple[Any, ...]] = []  # in the warm-up: optimizer, group, the rate of the script, the lower one
-        self.batches, self.is_void = 0, False
         self.position = 0
 
     # ---- schedulers ----
@@ -76,6 +80,7 @@ class Rates:
         self._holders.forget()
         for scheduler in self.schedulers:
             self._calls.setdefault(scheduler, _Calls())
+            self._on_found(scheduler)
 
     def follows(self, scheduler: Any) -> bool:
         """Returns whether a call of its ``step()`` belongs to the script, and to a pass."""
@@ -84,12 +89,12 @@ class Rates:
     def step(self, scheduler: Any) -> None:
         """Takes the place of such a call."""
         calls = self._calls[scheduler]
-        if calls.last is not None and calls.last < self.batches:
-            calls.gaps[self.batches - calls.last] += 1
+        if calls.last is not None and calls.last < self._tally.batches:
+            calls.gaps[self._tally.batches - calls.last] += 1
         progress = self._progress()
-        is_repeat = calls.last != self.batches and progress == calls.progress  # of batches that were counted before
-        calls.last, calls.progress = self.batches, progress
-        calls.own += not self.is_void and not is_repeat
+        is_repeat = calls.last != self._tally.batches and progress == calls.progress  # of batches that were counted before
+        calls.last, calls.progress = self._tally.batches, progress
+        calls.own += not self._tally.is_void and not is_repeat
         self._advance(scheduler, calls, progress)
 
     def _advance(self, scheduler: Any, calls: _Calls, progress: int) -> None:
@@ -128,29 +133,52 @@ class Rates:
                     self._advance(scheduler, calls, progress)
         self._origin = None
 
+    @contextmanager
+    def following(self) -> Iterator[None]:
+        """Surrounds a step of a loop whose schedulers run as written. Takes back their steps, and makes those of the group."""
+        before = self.read()
+        schedulers = [(one, state) for one, state in zip(self.schedulers, before.states) if self.follows(one) and not hasattr(one, "patience")]
+        starts = [min(_count_steps(state), (last_step(one) or 2**63) - 1) for one, state in schedulers]
+        for (scheduler, state), start in zip(schedulers, starts):
+            if start < _count_steps(state):  # at its end, OneCycleLR refuses a step
+                scheduler.load_state_dict({**state, "last_epoch": start})
+        for optimizer in self._holders.optimizers:
+            self.lower(optimizer)
+        try:
+            yield
+        finally:
+            calls = [_count_steps(one.state_dict()) - start for (one, _), start in zip(schedulers, starts)]
+            self.raise_again(self._tally.has_stepped)
+            for (scheduler, state), count, start in zip(schedulers, calls, starts):
+                if count > 0 or start < _count_steps(state):
+                    scheduler.load_state_dict(state)
+            if any(count > 0 for count in calls):
+                self._write_groups(before)
+            for (scheduler, _), count in zip(schedulers, calls):
+                for _ in range(count):
+                    self.step(scheduler)
+
     # ---- what ranks tell each other ----
 
     def _groups(self) -> list[dict[str, Any]]:
         return [group for optimizer in self._holders.optimizers for group in optimizer.param_groups]
 
-    def read(self) -> dict[str, Any]:
-        """Returns the rates and the states of the schedulers. Some schedulers also change the momentum."""
+    def read(self) -> SavedRates:
         names = ("lr", "momentum", "betas")
-        return {"groups": [plain({name: deepcopy(group[name]) for name in names if name in group}) for group in self._groups()],
-                "kinds": [type(scheduler).__name__ for scheduler in self.schedulers],
-                "states": [plain(scheduler.state_dict()) for scheduler in self.schedulers]}
+        return SavedRates([plain({name: deepcopy(group[name]) for name in names if name in group}) for group in self._groups()],
+                          [type(one).__name__ for one in self.schedulers], [plain(one.state_dict()) for one in self.schedulers])
 
-    def write(self, state: dict[str, Any]) -> None:
+    def write(self, state: SavedRates) -> None:
         """Takes what ``read`` has returned on another rank."""
         kinds = [type(scheduler).__name__ for scheduler in self.schedulers]
-        if kinds == state["kinds"]:
-            self._compare_metrics(state["states"])
-            for scheduler, saved in zip(self.schedulers, state["states"]):
+        if kinds == state.kinds:
+            self._compare_metrics(state.states)
+            for scheduler, saved in zip(self.schedulers, state.states):
                 scheduler.load_state_dict(saved)
         else:
             log.warning("this rank has the schedulers %s, and another one has %s, so their learning rates may differ: "
-                        "make the schedulers before the training loop", kinds, state["kinds"])
-        self.write_groups(state)
+                        "make the schedulers before the training loop", kinds, state.kinds)
+        self._write_groups(state)
 
     def _compare_metrics(self, states: list[dict[str, Any]]) -> None:
         pairs = [(one.best, saved["best"]) for one, saved in zip(self.schedulers, states)
@@ -163,8 +191,8 @@ class Rates:
                             "one of them. A rank trains only some batches of a pass, so its sum divided by len(loader) "
                             "depends on its speed: give the scheduler the result of a test of the model", *others[0])
 
-    def write_groups(self, state: dict[str, Any]) -> None:
-        for group, saved in zip(self._groups(), state["groups"]):
+    def _write_groups(self, state: SavedRates) -> None:
+        for group, saved in zip(self._groups(), state.groups):
             for name, value in saved.items():
                 if hasattr(group.get(name), "fill_"):  # a compiled step knows this tensor
                     group[name].fill_(float(value))
@@ -182,7 +210,7 @@ class Rates:
     def lower(self, optimizer: Any) -> None:
         """Gives the optimizer the rates for its next step."""
         steps = self._warm_steps.get(id(optimizer), WARM_UP_STEPS) + 1
-        if steps >= WARM_UP_STEPS or self.is_void:
+        if steps >= WARM_UP_STEPS or self._tally.is_void:
             return
         length = min(WARM_UP_STEPS, WARM_UP_SHARE * (self._told_total or self.total or math.inf) / replica.size)
         if steps < length:

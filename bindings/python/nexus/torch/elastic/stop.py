@@ -10,7 +10,7 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any
 
-from nexus.torch.core.job.replica import replica
+from nexus.torch.core.rank import replica
 
 
 class StopSignal:

@@ -7,23 +7,34 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Any
 
 from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange.fragments import Fragment
-from nexus.torch.core.exchange.layout import Layout
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
-from nexus.torch.elastic.late import Late
+from nexus.torch.core.exchange import Fragment, Layout
+from nexus.torch.core.rank import Refusal, log
+from nexus.torch.core.state import GroupCheckpoint, Held, Record
+from nexus.torch.elastic.late import Late, SavedLots
 
 _NOTICE_S = 15.0
 #: So many ranks write the final checkpoint, beside the leader: the script of any one may still test the model.
 _FINAL_WRITERS = 3
 #: They wait for its copy at most so long. A minute after the end of rank 0, they are stopped.
 _FINAL_S = 30.0
+
+
+@dataclass
+class Checkpoint(Record):
+    model: int = 0  # these two as in Timeline
+    shapes: int | None = None
+    position: bytes | None = None  # of the coordinator
+    base: Any = None
+    buffers: Any = None
+    late: SavedLots = field(default_factory=SavedLots)
+    time: float = 0.0
+    state: Held | None = None
 
 
 class Waiting:
@@ -95,30 +106,30 @@ class Timeline:
                           "it as a buffer, or call torch.manual_seed before the model is made")
 
     def _found(self) -> int:
-        fragments, position = self._fragments, None
+        fragments = self._fragments
         for fragment in fragments:
             self._group.release_base(fragment.name)
-        self._saved, state = self._checkpoint.newest() or (0, {})
-        if state:
-            if state.get("model") != self._model and state.get("shapes") != self._shapes:
+        self._saved, stored = self._checkpoint.newest() or (0, {})
+        found = Checkpoint.from_dict(stored)
+        if stored:
+            if found.model != self._model and found.shapes != self._shapes:
                 raise Refusal("the checkpoint of this job is of another model: give the job another checkpoint.dir")
-            position = state["position"]
-            fragments.base.copy_(state["base"])
-            self._layout.fit(state["buffers"])
-            fragments.buffers.base.copy_(state["buffers"])
+            fragments.base.copy_(found.base)
+            self._layout.fit(found.buffers)
+            fragments.buffers.base.copy_(found.buffers)
             self._check_entries()
         else:
             for fragment in fragments:
                 fragments.read(fragment, fragment.base)
             if self._group.attempt:
                 log.warning("there is no checkpoint yet, so the training begins anew")
-        number = self._coordinator.begin_timeline(position)
+        number = self._coordinator.begin_timeline(found.position)
         self._transfer(number, create=True)
-        self._late.enter(number, state.get("late", {}))
+        self._late.enter(number, found.late)
         self._coordinator.publish_timeline()
-        if state:  # the number in the file's name also counts batches that were not merged
+        if stored:  # the number in the file's name also counts batches that were not merged
             log.warning("the training continues from the checkpoint after batch %d, which is %d s old; the group trains "
-                        "all later batches again", self._coordinator.status().progress, max(time.time() - state["time"], 0))
+                        "all later batches again", self._coordinator.status().progress, max(time.time() - found.time, 0))
         return number
 
     def read_newest(self) -> dict[str, Any]:
@@ -152,6 +163,5 @@ class Timeline:
             self._checkpoint.write_final(status.progress + 1, self._describe(position), _FINAL_S if rank else 0)
 
     def _describe(self, position: bytes) -> dict[str, Any]:
-        return {"model": self._model, "shapes": self._shapes, "position": position, "base": self._fragments.base,
-                "late": self._late.describe(),
-                "buffers": self._fragments.buffers.base, "time": time.time(), "state": self._read_state()}
+        return Checkpoint(self._model, self._shapes, position, self._fragments.base, self._fragments.buffers.base, self._late.describe(),
+                          time.time(), Held.from_dict(self._read_state())).to_dict()

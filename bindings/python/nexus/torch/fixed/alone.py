@@ -5,18 +5,15 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-import torch
-
 from nexus.group import Group
-from nexus.torch.core.exchange import copies
-from nexus.torch.core.exchange.recipe import INTERVALS, Wishes
-from nexus.torch.core.model.tensors import Tensors
-from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
+from nexus.torch.core import start
+from nexus.torch.core.exchange import INTERVALS, Wishes, copies
+from nexus.torch.core.model import Tensors
+from nexus.torch.core.state import GroupCheckpoint, State, is_power_of_two
 from nexus.torch.fixed import checkpoints
-from nexus.torch.fixed.exchange import Check, Cycle, Signs, State
-from nexus.torch.fixed.store import Store
-
-_RESULT = {"seconds": 0.0}
+from nexus.torch.fixed.checkpoints import Checkpoint
+from nexus.torch.fixed.exchange import Check, Signs
+from nexus.torch.fixed.store import Result, Store
 
 
 class Alone:
@@ -28,7 +25,7 @@ class Alone:
     def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes):
         self._store, self._checkpoint, self._tensors = store, GroupCheckpoint(group), tensors
         self.every = wishes.every or INTERVALS[0]
-        self.version, self.seed = 0, torch.initial_seed() & 0xffffff
+        self.version, self.seed = 0, start.draw_order_seed()
         self.is_common, self.learned_the_same, self.pace_state = True, False, None
 
     @property
@@ -42,27 +39,20 @@ class Alone:
 
     def advance(self, batches: int, hurry: bool, applies: bool) -> bool:
         self.version += 1
-        if not self.version & self.version - 1:  # ever more rarely, because it waits
+        if is_power_of_two(self.version):  # ever more rarely, because it waits
             copies.compare_processes(self._tensors.learned)
         return True
 
     def save(self, read: Callable[[], State], can_continue: bool) -> None:
         if can_continue and self._store.has_time_for_snapshot:
-            self._store.start_snapshot(self.version, read, _RESULT)
+            self._store.start_snapshot(self.version, read, Result())
         if can_continue and self.version and self._checkpoint.is_due():
-            self._checkpoint.start(self.version, {"state": read(), "result": _RESULT})
+            self._checkpoint.start(self.version, Checkpoint(read(), Result()).to_dict())
 
-    def resume(self) -> None:
+    def _do_nothing(self, *_: object) -> None:
         pass
 
-    def begin(self, cycle: Cycle, check: Check) -> None:
-        pass
-
-    def write_model(self) -> None:
-        pass
-
-    def find(self, tensor: torch.Tensor) -> None:
-        return None
+    resume = begin = write_model = find = _do_nothing
 
     def find_changes(self) -> list[str]:
         return []
@@ -71,5 +61,5 @@ class Alone:
         self._store.settle()
         # At its exit, the script may have given up in the middle of a batch. Then it must continue from the snapshot.
         if self.version and threading.main_thread().is_alive():
-            self._checkpoint.write_final(self.version, {"state": read(), "result": _RESULT}, seconds=0)
+            self._checkpoint.write_final(self.version, Checkpoint(read(), Result()).to_dict(), seconds=0)
         return True

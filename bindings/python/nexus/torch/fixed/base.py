@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import zlib
 from functools import partial
-from typing import Any
 
 import torch
 
 from nexus._call import Call
 from nexus.errors import Corrupt, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange.fragments import Fragment
-from nexus.torch.core.exchange.layout import Layout
+from nexus.torch.core.exchange import Fragment, Layout, Push, Rule
 from nexus.torch.core.state import loading
-from nexus.torch.fixed.exchange import State
 from nexus.torch.fixed.notes import Notes
+from nexus.torch.fixed.store import Result
 
 _PIECE = 1 << 18  # elements
 
@@ -51,22 +49,22 @@ class Base:
 
     # ---- results ---------------------------------------------------------------------------------------
 
-    def as_result(self) -> State:
-        return {"base": self.fragments.base, "buffers": self.fragments.buffers.base}
+    def as_result(self, notes: Notes, seconds: float) -> Result:
+        return Result(self.fragments.base, self.fragments.buffers.base, notes.data, seconds)
 
-    def select(self, result: State, fragment: Fragment) -> torch.Tensor:
+    def select(self, result: Result, fragment: Fragment) -> torch.Tensor:
         """Returns the values of a fragment in a result from the disk, and frees those that were read before."""
-        whole: torch.Tensor = result["buffers" if fragment is self.fragments.buffers else "base"]
+        whole: torch.Tensor = result.buffers if fragment is self.fragments.buffers else result.base
         loading.release(whole)
         return whole[fragment.start:fragment.start + len(fragment.base)]
 
-    def load(self, result: State) -> None:
+    def load(self, result: Result) -> None:
         """Takes a result from the disk. The aggregators do not get it."""
         self.release()
-        self.layout.fit(result["buffers"])
-        self.layout.fit_level(result["base"])
-        for name, values in self.as_result().items():
-            loading.copy(values, result[name])
+        self.layout.fit(result.buffers)
+        self.layout.fit_level(result.base)
+        loading.copy(self.fragments.base, result.base)
+        loading.copy(self.fragments.buffers.base, result.buffers)
 
     # ---- the aggregators -------------------------------------------------------------------------------
 
@@ -122,7 +120,5 @@ class Base:
         versions = [call.wait() for call in self._start_reading(generation, True)]
         return [fragment for fragment, version in zip(self.travelling, versions) if not version]
 
-    def merge(self, fragment: Fragment, sent: torch.Tensor, rate: float = 1.0, momentum: float = 0.0,
-              weight: float = 1.0, codec: str = "none") -> Call[Any]:
-        return self._group.merge(fragment.base, sent, name=self._name(fragment), learning_rate=rate,
-                                 momentum=momentum, weight=weight, codec=codec)
+    def send(self, push: Push, rule: Rule, weight: float, measures: bool = False) -> None:
+        push.start(self._group, self._name(push.fragment), rule, weight, measures)

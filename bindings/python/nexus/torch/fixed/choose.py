@@ -6,11 +6,9 @@ import torch
 
 from nexus.errors import NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange.recipe import Wishes
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.job.replica import replica
-from nexus.torch.core.job.task_files import task_path
-from nexus.torch.core.model.tensors import Tensors
+from nexus.torch.core.exchange import Wishes
+from nexus.torch.core.model import Tensors
+from nexus.torch.core.rank import Refusal, replica, task_path
 from nexus.torch.fixed import notes
 from nexus.torch.fixed.alone import Alone
 from nexus.torch.fixed.exchange import Exchange

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 import torch
 
-State = dict[str, Any]
+from nexus.torch.core.state import State
 
 
 @dataclass

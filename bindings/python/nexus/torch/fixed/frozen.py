@@ -5,50 +5,43 @@ from __future__ import annotations
 import zlib
 
 from nexus.group import Group
-from nexus.torch.core.exchange.fragments import Fragments
-from nexus.torch.core.job.agreement import THIS_RELEASE, gather_durable
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.job.replica import replica
-from nexus.torch.core.model.frozen import SEED, name_some
-from nexus.torch.core.model.tensors import Tensors
-from nexus.torch.core.state.untrained import Untrained
-from nexus.torch.fixed.exchange import State
+from nexus.torch.core.exchange import Fragments
+from nexus.torch.core.model import SEED, Tensors, name_some
+from nexus.torch.core.rank import THIS_RELEASE, Refusal, gather_durable, log, replica
+from nexus.torch.core.state import Snapshot, Untrained
 
 
 class Frozen:
-    """checksum: of all, as the script has made them. level: of those that must be exchanged."""
+    """checksum, sums: of all and of each, as the script has made them. level: of those that must be exchanged."""
 
     def __init__(self, group: Group, tensors: Tensors):
         self._group, self._tensors = group, tensors
-        self.checksum, self._sums = replica.lead("the frozen parameters", tensors.describe_frozen)
-        self._given: list[str] = []  # those that had other values than on rank 0
+        self.checksum, self.sums = replica.lead("the frozen parameters", tensors.describe_frozen)
+        self.given: list[str] = []  # those that had other values than on rank 0
         self.level = 0
 
     def equalize(self) -> None:
         """Gives all ranks the values of rank 0. Only the tensors that differ travel."""
         group = self._group
-        if not self._sums or len({row[0] for row in gather_durable(group, "frozen", [zlib.crc32(repr(self._sums).encode())])}) == 1:
+        if not self.sums or len({row[0] for row in gather_durable(group, "frozen", [zlib.crc32(repr(self.sums).encode())])}) == 1:
             return
-        rows = gather_durable(group, "each frozen", list(self._sums.values()))
-        self._given = [name for name, sums in zip(self._sums, zip(*rows)) if len(set(sums)) > 1]
-        fragments = Fragments(self._tensors.select_frozen(self._given), {}, "frozen")
+        rows = gather_durable(group, "each frozen", list(self.sums.values()))
+        self.given = [name for name, sums in zip(self.sums, zip(*rows)) if len(set(sums)) > 1]
+        fragments = Fragments(self._tensors.select_frozen(self.given), {}, "frozen")
         for fragment in fragments.trained:
             group.base(fragment.base, name=fragment.name)
             group.release_base(fragment.name)
         fragments.write_model()
         if not group.rank:
-            log.info("all ranks have got the frozen %s of rank 0", name_some(self._given))
+            log.info("all ranks have got the frozen %s of rank 0", name_some(self.given))
 
-    def save(self) -> State:
-        return {"sums": self._sums, "given": self._given}
-
-    def keep(self, untrained: Untrained, saved: State) -> None:
+    def keep(self, untrained: Untrained, saved: Snapshot | None) -> None:
         """A restarted script may have made other values than those with which the rank has trained."""
-        self._given = saved.get("given", []) if saved else replica.lead("the given parameters", lambda: self._given)
-        untrained.keep(self._given, saved.get("model rest", {}))
-        kept = {*self._given, *self._tensors.joined, *saved.get("model rest", ()), *saved.get("own", ())}
-        if other := [name for name, total in saved.get("sums", {}).items() if name not in kept and self._sums.get(name) != total]:
+        self.given = saved.given if saved else replica.lead("the given parameters", lambda: self.given)
+        saved = saved or Snapshot()
+        untrained.keep(self.given, saved.untrained)
+        kept = {*self.given, *self._tensors.joined, *saved.untrained, *saved.own}
+        if other := [name for name, total in saved.sums.items() if name not in kept and self.sums.get(name) != total]:
             log.warning("rank %d was restarted, and its script has made other values for the frozen %s than the training had. If "
                         "the model uses them, it has changed: %s", self._group.rank, name_some(other), SEED)
 

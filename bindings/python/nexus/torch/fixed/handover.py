@@ -12,8 +12,10 @@ import torch
 
 from nexus.communicator import Communicator
 from nexus.errors import Error
-from nexus.torch.core.job.messages import log
+from nexus.torch.core.rank import log
 
+#: In the state that is sent, for each lost rank: the batches that it skips if its last cycle has counted, and if not.
+SKIPPED = "skipped"
 _PIECE_BYTES = 4 << 20
 #: A lost rank waits before the sender begins. If it does not answer in so many seconds, it has given up.
 _ANSWER_SECONDS = 20.0

@@ -23,16 +23,14 @@ import torch
 
 from nexus.errors import Corrupt
 from nexus.group import Group
-from nexus.torch.core.exchange.fragments import Fragment
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.state import loading
-from nexus.torch.core.state.group_checkpoint import GroupCheckpoint, patience_s
+from nexus.torch.core import start
+from nexus.torch.core.exchange import Fragment, Push, Rule
+from nexus.torch.core.rank import Refusal, log, patience_s
+from nexus.torch.core.state import GroupCheckpoint, loading
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base
-from nexus.torch.fixed.exchange import State
 from nexus.torch.fixed.notes import SEED_BITS, Board, Kind, Note, Notes
-from nexus.torch.fixed.store import Store, Trail
+from nexus.torch.fixed.store import Mark, Result, Store, Trail
 from nexus.torch.fixed.window import Window
 
 _RESTORES_MAX = 3
@@ -81,11 +79,11 @@ class Joining:
 
     def _find_end(self) -> Place | None:
         """Returns the place if the files of this rank reach the end. It then needs nobody else."""
-        end = self._store.recall("end")
-        if not self._trail or not end or self._trail.last + 1 != Notes(end["notes"]).first.cycle:
+        end = self._store.recall("end").notes
+        if not self._trail or not end or self._trail.last + 1 != Notes(end).first.cycle:
             return None
         self._base.load(self._store.read_result(self._trail.last))
-        return Place(self._trail, Notes(end["notes"]))
+        return Place(self._trail, Notes(end))
 
     def _take_final(self, notes: Notes) -> Place:
         self._trail = checkpoints.take_final(self._checkpoint, self._store, notes, self._rank, self._group.world_size)
@@ -99,11 +97,11 @@ class Joining:
 
     def _can_follow(self, notes: Notes) -> bool:
         trail = self._trail
-        if not trail or self._store.recall("generation").get("number") != notes.first.generation:
+        if not trail or self._store.recall("generation").number != notes.first.generation:
             return False
         if trail.last != notes.first.cycle and (trail.last + 1 != notes.first.cycle or self._rank in notes.lost):
             return False
-        if notes.first.level and not self._fits(self._store.read_result(trail.last)["base"], notes):
+        if notes.first.level and not self._fits(self._store.read_result(trail.last).base, notes):
             return False
         if trail.seconds > patience_s() and not notes.is_end:
             log.warning("rank %d would need %d s to repeat the steps since its snapshot, and the others would not wait "
@@ -142,13 +140,13 @@ class Joining:
         try:
             if self._rank not in notes.lost or not handover.receive(path, notes.leader, self._rank, cycle):
                 return False
-            result = {**self._base.as_result(), "notes": notes.data, "seconds": 0.0}
+            result = self._base.as_result(notes, 0.0)
             state = loading.read(path)
-            skipped = state.pop("skipped", {}).get(self._rank, (0, 0))[self._is_cut_off]
+            skipped = state.pop(handover.SKIPPED, {}).get(self._rank, (0, 0))[self._is_cut_off]
             self._trail = checkpoints.adopt(self._store, cycle, state, result, self._rank)
         finally:
             path.unlink(missing_ok=True)
-        self._store.remember("generation", {"number": self._base.generation})
+        self._store.remember("generation", Mark(self._base.generation))
         log.info("rank %d has got the state of rank %d", self._rank, notes.leader)
         checkpoints.tell_skipped(self._rank, skipped)
         return True
@@ -160,7 +158,7 @@ class Joining:
             self._trail = checkpoints.prefer_newer(self._checkpoint, self._store, self._trail, self._rank)
         is_first, layout = not self._group.attempt and not self._restores, self._base.layout
         note = Note(Kind.OFFER, generation=0 if is_first else int.from_bytes(os.urandom(4), "little"),
-                    seed=torch.initial_seed() & 0xffffff, checksum=layout.checksum)
+                    seed=start.draw_order_seed(), checksum=layout.checksum)
         if not self._trail:
             return note
         checksum, old = self._load_own(), [rank for rank, one in lost.lost.items() if not one.is_lean]
@@ -197,7 +195,7 @@ class Joining:
         if self._has_base and not self._rank:
             log.info("the ranks continue after exchange %d, with the parameters that rank %d has kept", best.cycle, donor)
         if self._has_base and follows:
-            self._store.remember("generation", {"number": self._base.generation})
+            self._store.remember("generation", Mark(self._base.generation))
         return self._has_base and follows
 
     def _begin(self, notes: Notes, compare_models: Callable[[], None]) -> None:
@@ -212,9 +210,9 @@ class Joining:
         self._set_parameters(notes.ranks[0].generation, 0, None)
         self._trail = None
         self._store.clear()
-        self._store.remember("generation", {"number": self._base.generation})
+        self._store.remember("generation", Mark(self._base.generation))
 
-    def _set_parameters(self, generation: int, donor: int, result: State | None) -> None:
+    def _set_parameters(self, generation: int, donor: int, result: Result | None) -> None:
         """New parameters are those of rank 0. Another donor adds its result to zeros, which changes no bit."""
         base, fragments = self._base, self._base.fragments
         base.release()
@@ -223,6 +221,7 @@ class Joining:
         fresh = base.create(generation)
         for fragment in fresh if donor else ():
             sent = fragments.lend(fragment).copy_(base.select(result, fragment) if result else fragment.base)
-            base.merge(fragment, sent, weight=float(donor == self._rank)).wait()
+            base.send(push := Push(fragments, fragment, lambda _: None, sent), Rule(), float(donor == self._rank))
+            push.wait()
             fragments.release(fragment, sent)
         base.version = int(donor > 0)

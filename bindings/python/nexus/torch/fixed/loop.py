@@ -1,106 +1,130 @@
-"""The loop of :class:`nexus.torch.DiLoCo` in a fixed job.
-
-The state is saved only where a restarted loop can begin: before an epoch, and before a batch.
-"""
+"""The loops of a fixed job that tell their position: that of a framework, and ``run.epochs`` with ``run.batches``."""
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable
+from collections.abc import Callable, Generator, Iterable
 from itertools import repeat
 from typing import Any
 
 from nexus.errors import Invalid
-from nexus.torch.core.data import share, streams
-from nexus.torch.core.data.passes import Passes, Position
-from nexus.torch.core.model.tensors import read_gradients
-from nexus.torch.fixed.learner import Learner
+from nexus.torch.core import start
+from nexus.torch.core.data import Passes, Position, division, loaders
+from nexus.torch.core.driver import Epochs as EpochsAlone
+from nexus.torch.core.model import read_gradients
+from nexus.torch.core.rank import replica
+from nexus.torch.core.state import Snapshot, State
+from nexus.torch.fixed.driver import Driver, Loop
+
+#: The keys of a position that are fields of a snapshot.
+_FIELDS = ("trainer", "callbacks", "loop", "objects")
 
 
-class Loop:
-    """A :class:`nexus.torch.explicit.Loop`."""
+class Framework(Loop):
+    """It returns to its position itself."""
 
-    def __init__(self, learner: Learner):
-        self._learner, self._passes = learner, Passes()
-        self._passes.position.ended = True
-        self._target: Position | None = None  # in the middle of a pass
-        self._dividers: dict[int, tuple[share.Share | None, streams.Stream | None]] = {}  # by the result of ``divide``
-        self.is_over = False
-        learner.defers_saving, learner.read_loop = True, self._read
-        learner.seed()
+    _read: Callable[[], State] | None = None
+    _has_ended = False
 
-    @property
-    def epoch(self) -> int:
-        position = self._passes.position
-        return position.number + position.ended
+    def join(self) -> None:
+        self._driver.load_model()
 
-    def divide(self, data: Any) -> tuple[Iterable[Any], int | None]:
-        if isinstance(data, int):
-            if data < (count := self._learner.world * self._learner.processes):
-                raise Invalid(f"there are {data} batches for {count} ranks or processes: use fewer")
-            return repeat(None), data // count
-        data = share.as_loader(data)
-        own = share.copy_loader(data) if share.can_divide(data) or streams.can_deal(data) else data
-        if stream := self._learner.data.deal(own):
-            stream.settle()
-            self._learner.data.watch(stream)
-        self._dividers[id(own)] = None if stream else self._learner.data.divide(own, is_first=self.epoch == 0), stream
-        return own, share.find_length(own)
+    def exchange_position(self, read: Callable[[], State] | None) -> State:
+        self._read, saved = read or self._read, self._driver.saved
+        if not saved:
+            return {}
+        return {**(saved.framework or {}), **{key: value for key in (*_FIELDS, "ended") if (value := getattr(saved, key)) is not None}}
 
-    def _read(self) -> dict[str, Any]:
-        position = self._passes.position
-        return {"position": position.encode(), "over": self.is_over,
-                "gradients": read_gradients(self._learner.holders.optimizers) if position.pending else None}
+    def describe(self, snapshot: Snapshot, for_others: bool) -> None:
+        position = dict(self._read()) if self._read else {}
+        snapshot.__dict__.update({key: position.pop(key) for key in _FIELDS if position.get(key) is not None})
+        snapshot.framework, snapshot.ended = position, self._has_ended
 
     def start(self) -> None:
-        learner = self._learner
-        if not learner.returning:
+        start.seed_rank(self._driver.rank)
+        if saved := self._driver.saved:
+            self._driver.set_steps(saved.steps)
+            if saved.ended:
+                self._driver.restore()
+
+    def finish(self) -> None:
+        self._has_ended = True
+
+
+class Epochs(Loop, EpochsAlone):
+    """The state is saved only where it can begin: before an epoch, and before a batch."""
+
+    def __init__(self, driver: Driver):
+        super().__init__(driver)
+        self._passes = Passes()
+        self._passes.position.ended = True
+        self._target: Position | None = None  # in the middle of a pass
+        self._dividers: dict[int, Any] = {}  # the share and the stream of each result of ``open``
+
+    def join(self) -> None:
+        start.seed_rank(self._driver.rank)
+
+    def open(self, data: Any) -> tuple[Iterable[Any], int | None]:
+        if isinstance(data, int):
+            if data < (count := self._driver.world * replica.size):
+                raise Invalid(f"there are {data} batches for {count} ranks or processes: use fewer")
+            return repeat(None), data // count
+        own = division.borrow(data)
+        if stream := self._driver.deal(own, 1, False):
+            stream.settle()
+        self._dividers[id(own)] = None if stream else self._driver.divide(own, self.epoch == 0, 1), stream
+        return own, loaders.find_length(own)
+
+    def describe(self, snapshot: Snapshot, for_others: bool) -> None:
+        position = self._passes.position
+        snapshot.position, snapshot.is_over = position.encode(), self.is_over
+        snapshot.gradients = read_gradients(self._driver.holders.optimizers) if position.pending else {}
+
+    def start(self) -> None:
+        if not (saved := self._driver.saved):
             return
-        position = self._passes.position = Position(*learner.saved["position"])
-        self.is_over = learner.saved.get("over", False)
+        position = self._passes.position = Position(*saved.position)
+        self.epoch, self.is_over = position.number + position.ended, bool(saved.is_over)
         if position.ended:
-            learner.restore()
+            self._driver.restore()
         else:
-            learner.load()  # and again at the first batch: the beginning of the epoch runs a second time
+            self._driver.load(saved)  # and again at the first batch: the beginning of the epoch runs a second time
             self._target = position
+
+    def _reach_target(self) -> None:
+        self._target = None
+        self._driver.restore()
 
     def end_epoch(self, number: int) -> None:
         position = self._passes.position
         if self._target and number < position.number:
             return
-        self._arrive()
-        position.number, position.ended = number, True
-        self._learner.merge()
-        self._learner.save_state(first=True)
-
-    def _arrive(self) -> None:
-        if self._target:
-            self._target = None
-            self._learner.restore()
+        self._reach_target()
+        position.number, position.ended, self.epoch = number, True, number + 1
+        self._driver.merge()
+        self._driver.save_state()
 
     def give(self, data: Iterable[Any], length: int | None) -> Generator[Any, None, None]:
-        learner, passes = self._learner, self._passes
+        driver, passes = self._driver, self._passes
         if not self._target:
             passes.begin(trains=True)
-        learner.begin_pass()
+        driver.begin_pass()
         passes.share, passes.stream = self._dividers.get(id(data), (None, None))
         batches, _ = passes.open(lambda: iter(data), self._target)
-        self._arrive()
+        self._reach_target()
         position = passes.position
         for _, batch in zip(range(position.given, length) if length and isinstance(data, repeat) else repeat(0), batches):
             passes.begin_batch(position)
-            learner.before_step()
+            driver.begin_step()
+            steps = driver.steps
             yield batch
+            driver.end_batch()
+            passes.steps = driver.steps - steps
             passes.end_batch(position)
-            learner.after_batch()
             if position.given != length:
-                learner.save_state()
-        learner.merge()
-
-    def step(self) -> None:
-        self._passes.steps += 1
-        self._learner.after_step()
+                driver.save_state()
+        driver.merge()
 
     def finish(self) -> None:
-        self._arrive()
+        self._reach_target()
         self._passes.position.ended = self.is_over = True
-        self._learner.finish()
+        self.epoch = self._passes.position.number + 1

@@ -16,7 +16,7 @@ import torch
 from nexus._call import Call
 from nexus.errors import Deadline
 from nexus.group import Group
-from nexus.torch.core.job.messages import log
+from nexus.torch.core.rank import log
 from nexus.torch.fixed.exchange import Signs
 
 NAME = "notes"

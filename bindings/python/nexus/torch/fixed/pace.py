@@ -6,10 +6,11 @@ import statistics
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import astuple
+from dataclasses import astuple, dataclass
 from typing import Any
 
-from nexus.torch.core.exchange.recipe import Choice, Situation, Wishes, choose, describe
+from nexus.torch.core.exchange import Choice, Situation, Wishes, choose, describe
+from nexus.torch.core.state import Record
 from nexus.torch.fixed.notes import Notes
 
 _SMOOTHED = 5  # cycles
@@ -44,6 +45,13 @@ class Clock:
         return now - steps_began, now - lap_began
 
 
+@dataclass
+class _SavedPace(Record):
+    choice: tuple[Any, ...]
+    batches: int
+    times: list[tuple[float, float]]
+
+
 class Pace:
     """The present choice. It follows from the notes alone, so all ranks make the same."""
 
@@ -57,11 +65,12 @@ class Pace:
 
     @property
     def state(self) -> dict[str, Any]:
-        return {"choice": astuple(self.choice), "batches": self.batches, "times": self._times}
+        return _SavedPace(astuple(self.choice), self.batches, self._times).to_dict()
 
     @state.setter
     def state(self, state: dict[str, Any]) -> None:
-        self.choice, self.batches, self._times = Choice(*state["choice"]), state["batches"], state["times"]
+        saved = _SavedPace.from_dict(state)
+        self.choice, self.batches, self._times = Choice(*saved.choice), saved.batches, saved.times
 
     def choose(self, notes: Notes, fragments: int) -> str | None:
         """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""

@@ -11,19 +11,36 @@ from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from nexus.errors import Corrupt
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.state import loading
-from nexus.torch.core.state.background import SMALL_BYTES, Background
-from nexus.torch.core.state.budget import Budget
-from nexus.torch.core.state.state_file import Draft, flush_files, write_state
-from nexus.torch.fixed.exchange import State
+from nexus.torch.core.rank import log
+from nexus.torch.core.state import SMALL_BYTES, Background, Budget, Draft, Record, State, flush_files, loading, write_state
 
 #: The shares of the time for snapshots, and for waiting until results are written.
 SNAPSHOT_SHARE, LOG_SHARE, LOG_FREE_SECONDS = 0.02, 0.005, 5.0
 #: After so many results, or so many bytes if that is more, a snapshot follows. They take at most this share of the free space.
 LOG_RESULTS, LOG_BYTES, LOG_SPACE_SHARE = 4, 1 << 30, 0.25
+
+
+@dataclass
+class Result(Record):
+    """The common parameters and buffers after a cycle, and its notes. A job with one rank has only the seconds of its steps."""
+
+    base: Any = None
+    buffers: Any = None
+    notes: Any = None
+    seconds: float = 0.0
+
+    @property
+    def size(self) -> int:
+        return 0 if self.base is None else len(self.base)
+
+
+@dataclass
+class Mark(Record):
+    number: int | None = None  # in the file "generation": that of the fragments
+    notes: bytes | None = None  # in the file "end": the last ones
 
 
 @dataclass(frozen=True)
@@ -89,15 +106,19 @@ class Store:
             log.warning("rank %d skips a file of its state: %s", self._rank, error)
             return None
 
+    def _find_result(self, cycle: int) -> Result | None:
+        stored = self._find(f"result-{cycle}")
+        return None if stored is None else Result.from_dict(stored)
+
     def find_trail(self) -> Trail | None:
         """Returns how far the intact files lead. Deletes the later ones."""
         for first in reversed(self._list("snapshot")):
-            if self._find(f"snapshot-{first}") is None or (result := self._find(f"result-{first}")) is None:
+            if self._find(f"snapshot-{first}") is None or not (result := self._find_result(first)):
                 continue
-            last, seconds, size = first, 0.0, len(result.get("base", ()))
+            last, seconds, size = first, 0.0, result.size
             # A replay cannot pass the cycle in which frozen parameters have joined.
-            while (result := self._find(f"result-{last + 1}")) and len(result.get("base", ())) == size:
-                last, seconds = last + 1, seconds + result["seconds"]
+            while (result := self._find_result(last + 1)) and result.size == size:
+                last, seconds = last + 1, seconds + result.seconds
             self._delete(last.__lt__)
             self._written = last
             self._measure_room()
@@ -107,31 +128,31 @@ class Store:
     def read_snapshot(self, cycle: int) -> State:
         return loading.read(self.folder / f"snapshot-{cycle}")
 
-    def read_result(self, cycle: int) -> State:
-        return loading.read(self.folder / f"result-{cycle}")
+    def read_result(self, cycle: int) -> Result:
+        return Result.from_dict(loading.read(self.folder / f"result-{cycle}"))
 
-    def recall(self, name: str) -> State:
-        """Returns what ``remember`` has written, or nothing."""
-        return self._find(name) or {}
+    def recall(self, name: str) -> Mark:
+        """Returns what ``remember`` has written, or an empty one."""
+        return Mark.from_dict(self._find(name) or {})
 
     # ---- writing ---------------------------------------------------------------------------------------
 
-    def remember(self, name: str, state: State) -> None:
-        self._write(name, state)
+    def remember(self, name: str, mark: Mark) -> None:
+        self._write(name, mark.to_dict())
 
     def reaches(self, cycle: int) -> bool:
         """Tells whether the log has all results up to this one."""
         self.wait()
         return self._written == cycle
 
-    def _start_result(self, cycle: int, result: State) -> None:
+    def _start_result(self, cycle: int, result: Result) -> None:
         def write() -> None:
-            if self._write(f"result-{cycle}", result):
+            if self._write(f"result-{cycle}", result.to_dict()):
                 self._written = cycle
 
         self._writer.submit(write)
 
-    def append(self, cycle: int, result: State, size: int) -> None:
+    def append(self, cycle: int, result: Result, size: int) -> None:
         """Begins to write a result of so many bytes. Its tensors must not change before ``wait``. If the log takes
         too much time or space, it ends until the next snapshot."""
         if not self.reaches(cycle - 1):
@@ -164,11 +185,11 @@ class Store:
         """It also has if the next result fills the log."""
         return (self._snapshot_time.has_room or self._logged + self._result_size >= self._log_bytes) and self._flusher.is_idle
 
-    def start_snapshot(self, cycle: int, read: Callable[[], State], result: State) -> None:
+    def start_snapshot(self, cycle: int, read: Callable[[], State], result: Result) -> None:
         """Writes the state after a cycle, and its result if the log lacks that. Older files go when these are flushed.
         The state may change at once, the result after ``wait``. The background finishes a large file."""
         def write_result() -> None:
-            if self._written == cycle or self._write(f"result-{cycle}", result):
+            if self._written == cycle or self._write(f"result-{cycle}", result.to_dict()):
                 self._written = cycle
 
         def finish() -> None:
@@ -200,7 +221,7 @@ class Store:
         self._measure_room()
         self._flusher.submit(flush)
 
-    def write_snapshot(self, cycle: int, read: Callable[[], State], result: State) -> bool:
+    def write_snapshot(self, cycle: int, read: Callable[[], State], result: Result) -> bool:
         """The same, but waits. Returns whether both are written."""
         self.start_snapshot(cycle, read, result)
         self.settle()

@@ -13,21 +13,17 @@ import torch
 
 from nexus.errors import Corrupt, Deadline
 from nexus.group import Group
-from nexus.torch.core.exchange.layout import Layout
-from nexus.torch.core.exchange.recipe import Wishes
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.model.tensors import Tensors
-from nexus.torch.core.state import loading
-from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
-from nexus.torch.core.state.state_file import write_state
+from nexus.torch.core.exchange import Layout, Wishes
+from nexus.torch.core.model import Tensors
+from nexus.torch.core.rank import Refusal, log
+from nexus.torch.core.state import GroupCheckpoint, Snapshot, State, loading, write_state
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base, checksum
-from nexus.torch.fixed.exchange import Check, Cycle, Signs, State
+from nexus.torch.fixed.exchange import Check, Cycle, Signs
 from nexus.torch.fixed.joining import Joining
 from nexus.torch.fixed.notes import GROWS, SEED_BITS, Board, Kind, Note, Notes
 from nexus.torch.fixed.pace import Clock, Pace
-from nexus.torch.fixed.store import Store
+from nexus.torch.fixed.store import Mark, Result, Store
 from nexus.torch.fixed.window import Window
 
 #: The short cycles at the start of a training get no log. They follow measured times, so no bits are promised.
@@ -56,7 +52,7 @@ class Streaming:
         self.is_common, self.learned_the_same = True, False
         self._logged = 0  # the last cycle that was in the log when this rank joined
         self._ahead: Notes | None = None  # of the cycle after it, if the group has begun that
-        self._replayed: State | None = None  # the result of this version, while the base may have later ones
+        self._replayed: Result | None = None  # the result of this version, while the base may have later ones
         self._window: Window | None = None
         self._is_closing = False
         self._notes = self._board.last  # of this version
@@ -114,7 +110,7 @@ class Streaming:
     def find(self, tensor: torch.Tensor) -> torch.Tensor | None:
         if self._window:
             self._window.settle()
-        return self._fragments.find(tensor, [self._replayed["base"], self._replayed["buffers"]] if self._replayed else ())
+        return self._fragments.find(tensor, [self._replayed.base, self._replayed.buffers] if self._replayed else ())
 
     def find_changes(self) -> list[str]:
         return self._fragments.find_changes()
@@ -125,12 +121,12 @@ class Streaming:
         return Note(kind, rates=signs.rates, weights=signs.weights, cycle=self.version + 1,
                     seed=self.seed | self.level << SEED_BITS, generation=self._base.generation, version=self._base.version, **fields)
 
-    def _find_repeated(self) -> tuple[Notes | None, State | None]:
+    def _find_repeated(self) -> tuple[Notes | None, Result | None]:
         """Returns the notes of the next cycle if this rank has taken part in it before, and its result if the log has
         that."""
         if self.version < self._logged:
             result = self._store.read_result(self.version + 1)
-            return Notes(result["notes"]), result
+            return Notes(result.notes), result
         return self._ahead, None
 
     def begin(self, cycle: Cycle, check: Check) -> None:
@@ -166,7 +162,7 @@ class Streaming:
         _check(notes, check)
         if not self._base.read(notes):
             raise Corrupt(f"rank {self._group.rank} cannot give the thawed parameters to the aggregators")
-        self._store.remember("generation", {"number": self._base.generation})
+        self._store.remember("generation", Mark(self._base.generation))
         self._replayed = None
         return notes
 
@@ -186,13 +182,13 @@ class Streaming:
                 log.info("%s", line)
             return True
 
-    def _complete(self, notes: Notes, logged: State | None) -> None:
+    def _complete(self, notes: Notes, logged: Result | None) -> None:
         """Ends a cycle. logged: its result, if that is from the log."""
         self.version, self._notes, self._replayed = self.version + 1, notes, logged
         self._counted.update({rank: (note.batches, self._pace.batches) for rank, note in notes.training.items()})
         self._wants_snapshot = not logged and all(note.has_state for note in notes.training.values())
         if logged:
-            loading.release(logged["base"])
+            loading.release(logged.base)
             return
         self._ahead = None
         self._base.version = notes.first.version + bool(notes.training)
@@ -202,8 +198,8 @@ class Streaming:
         elif self._pace.is_fixed or self.every >= _LOGGED_STEPS_MIN:
             self._store.append(self.version, self._result(), 4 * sum(len(part.base) for part in self._fragments))
 
-    def _result(self) -> State:
-        return {**self._base.as_result(), "notes": self._notes.data, "seconds": self._cycle_seconds}
+    def _result(self) -> Result:
+        return self._base.as_result(self._notes, self._cycle_seconds)
 
     # ---- the state of this rank --------------------------------------------------------------------------
 
@@ -228,8 +224,9 @@ class Streaming:
             if can_continue and self._wants_snapshot:
                 self._store.start_snapshot(self.version, read, self._result())
             if can_continue and self._wants_checkpoint:
-                self._checkpoint.start(self.version, {"state": read(), "result": self._result()},
-                                       list(self._base.as_result().values()), self._fragments.background)
+                result = self._result()
+                self._checkpoint.start(self.version, checkpoints.Checkpoint(read(), result).to_dict(), [result.base, result.buffers],
+                                       self._fragments.background)
             self._wants_snapshot = False
 
     def _help(self, read: Callable[[], State] | None) -> None:
@@ -237,7 +234,7 @@ class Streaming:
         try:
             if read:
                 state = read()
-                write_state(path, {**state, "skipped": self._count_skipped(state["since"])}, flush=False)
+                write_state(path, {**state, handover.SKIPPED: self._count_skipped(Snapshot.from_dict(state).since)}, flush=False)
             handover.send(path if read else None, self._group.rank, self._notes.lost, self.version)
         finally:
             path.unlink(missing_ok=True)
@@ -282,7 +279,7 @@ class Streaming:
             notes = notes or self._say_finished(self._note(Kind.FINISHED, signs, checksum=own).end_with(signs), read)
             check(notes.signs)
             if notes.is_end:
-                self._store.remember("end", {"notes": notes.data})
+                self._store.remember("end", Mark(notes=notes.data))
                 return {note.checksum for note in notes.ranks.values()} == {own}
             self._cycle_seconds = 0.0
             self._complete(notes, result)  # a rank has moved, and needs the state

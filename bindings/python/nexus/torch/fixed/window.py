@@ -10,16 +10,13 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection
 from concurrent.futures import Future
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from nexus._call import Call
-from nexus.torch.core.exchange import outliers
-from nexus.torch.core.exchange.fragments import Fragment
-from nexus.torch.core.exchange.push import Push
-from nexus.torch.core.state.background import finished
+from nexus.torch.core.exchange import Fragment, Push, Rule, outliers
+from nexus.torch.core.state import finished
 from nexus.torch.fixed.base import Base
-from nexus.torch.fixed.exchange import State
 from nexus.torch.fixed.notes import Board, Notes
+from nexus.torch.fixed.store import Result
 
 #: If the first result is due within so many batches, a rank waits for the notes, and does not lose a batch of these.
 _SHORT = 4
@@ -55,7 +52,7 @@ class Window:
     """
 
     def __init__(self, base: Base, rank: int, overlap: int, codec: str, notes: Board | Notes,
-                 check: Callable[[Notes], None], merged: Collection[Fragment] = (), result: State | None = None,
+                 check: Callable[[Notes], None], merged: Collection[Fragment] = (), result: Result | None = None,
                  is_lost: bool = False):
         self._base, self._rank, self._overlap, self._codec = base, rank, overlap, codec
         self._source, self._check = notes, check
@@ -117,11 +114,12 @@ class Window:
             return Push(fragments, fragment, lambda _: None, fragments.lend(fragment).copy_(fragment.base))
         return Push(fragments, fragment, lambda sent: outliers.check(fragments, fragment, sent, self._rank, has_base))
 
-    def _rule(self, fragment: Fragment) -> tuple[float, float]:
-        """Returns the outer rate and momentum."""
+    @property
+    def _rule(self) -> Rule:
         notes = self.notes
-        is_plain = notes.is_set or fragment is self._base.fragments.buffers
-        return (1.0, 0.0) if is_plain else (notes.first.outer_lr, notes.first.outer_momentum)
+        is_exact = any(note.weights for note in notes.training.values())
+        codec = "none" if is_exact else "int8" if self._codec == "top_k" and notes.first.is_closing else self._codec
+        return Rule(codec=codec) if notes.is_set else Rule(notes.first.outer_lr, notes.first.outer_momentum, codec)
 
     def _send(self, wait: bool) -> None:
         """Sends the fragments that have left, as soon as the notes say how they are merged."""
@@ -130,21 +128,13 @@ class Window:
         _ = self.notes
         for push in self._pushes.values():
             if not push.has_started and push.fragment not in self._merged:
-                push.start(self._merge, measures=self._overlap > 0)
-
-    def _merge(self, push: Push) -> Call[Any]:
-        notes, fragment = self.notes, push.fragment
-        is_exact = fragment is self._base.fragments.buffers or any(note.weights for note in notes.training.values())
-        codec = "none" if is_exact else "int8" if self._codec == "top_k" and notes.first.is_closing else self._codec
-        weight = outliers.JUMP_WEIGHT if push.jump else float(not self._is_lost)
-        return self._base.merge(fragment, push.sent, *self._rule(fragment), weight, codec)
+                self._base.send(push, self._rule, float(not self._is_lost), measures=self._overlap > 0)
 
     def _receive(self, fragment: Fragment, applies: bool, replaces: bool, has_trained: bool) -> None:
         fragments, push = self._base.fragments, self._pushes.pop(fragment)
         push.wait()
         self._spans += [push.span] if push.span[1] else []
-        if push.jump:
-            push.jump.check_result(self._rule(fragment)[0])
+        push.check_result(self._rule)
         logged = self._base.select(self.result, fragment) if self.result else None
         if applies and not replaces:
             is_equal = fragments.apply(fragment, push.sent, logged, compares=not has_trained)

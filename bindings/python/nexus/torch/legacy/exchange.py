@@ -7,13 +7,12 @@ from collections.abc import Callable
 import torch
 
 from nexus.group import Group
-from nexus.torch.core.exchange.recipe import Wishes
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.job.task_files import task_path
-from nexus.torch.core.model.tensors import Tensors
-from nexus.torch.core.state import generators
-from nexus.torch.core.state.packing import pack, unpack
-from nexus.torch.fixed.exchange import Check, Cycle, Signs, State
+from nexus.torch.core import start
+from nexus.torch.core.exchange import Wishes
+from nexus.torch.core.model import Tensors
+from nexus.torch.core.rank import log, task_path
+from nexus.torch.core.state import State, pack, reseed, unpack
+from nexus.torch.fixed.exchange import Check, Cycle, Signs
 from nexus.torch.legacy.agreed import Agreed, Note, Notes
 from nexus.torch.legacy.pace import Pace
 from nexus.torch.legacy.snapshots import Snapshot, Snapshots
@@ -42,7 +41,7 @@ class LegacyExchange:
         self._snapshots = Snapshots(group)
         self._check: Check = lambda _: None
         self._has_learned = False
-        self.version, self.seed = 0, torch.initial_seed() & 0xffffff
+        self.version, self.seed = 0, start.draw_order_seed()
         self.is_common, self.learned_the_same = True, False
 
     @property
@@ -109,7 +108,7 @@ class LegacyExchange:
             log.warning("no rank has its state any more: the optimizers begin anew")
             return {}
         state = unpack(data)
-        generators.replace(state, rank + self.version)
+        reseed(state, rank + self.version)
         self._snapshots.write(Snapshot(self.version, pack(state), self._agreed.state))
         return state
 

@@ -6,6 +6,7 @@ import math
 import time
 from collections.abc import Callable
 
+from nexus.torch.core.exchange import format_duration
 from nexus.torch.legacy.agreed import Notes
 
 #: The possible numbers of steps.
@@ -24,10 +25,6 @@ def choose(step: float, exchange: float) -> tuple[int, int]:
             return every, 0
     every = next((every for every in CHOICES if exchange <= BACKGROUND_MAX * every * step), CHOICES[-1])
     return every, min(math.ceil(1.5 * exchange / step), every - 1)
-
-
-def _duration(seconds: float) -> str:
-    return f"{seconds * 1000:.3g} ms" if seconds < 0.999 else f"{seconds:.1f} s"
 
 
 class Pace:
@@ -97,5 +94,5 @@ class Pace:
         self._said, self.state = True, (every, overlap)
         share = exchange / (exchange + every * step)
         how = f"every {every} steps" + (", in the background" if overlap else f" ({share:.1%} of the time)")
-        return (f"a step takes {_duration(step)} and an exchange {_duration(exchange)}, so the "
+        return (f"a step takes {format_duration(step)} and an exchange {format_duration(exchange)}, so the "
                 f"ranks exchange {how}")

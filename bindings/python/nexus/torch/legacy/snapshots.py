@@ -10,7 +10,7 @@ import torch
 
 from nexus.errors import Error, NotFound
 from nexus.group import Group
-from nexus.torch.core.job.messages import log
+from nexus.torch.core.rank import log
 
 _HEADER = struct.Struct("<QQQ")  # version, bytes of the progress, number of tensors
 

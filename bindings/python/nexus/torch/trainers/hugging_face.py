@@ -15,9 +15,8 @@ from typing import Any
 import torch
 from torch.utils.data import IterableDataset
 
-from nexus.torch.explicit import DiLoCo, Refusal, Share, Stream
-from nexus.torch.trainers.common import SCALER, SCHEDULERS, find_length, find_step, refuse_resuming, wrap
-from nexus.torch.trainers.meter import Meter
+from nexus.torch.explicit import DiLoCo, Refusal, Share, Stream, find_length
+from nexus.torch.trainers.common import SCALER, SCHEDULERS, Meter, find_step, refuse_resuming, wrap
 
 _BEST = ("best_metric", "best_model_checkpoint", "best_global_step", "log_history")
 log = logging.getLogger("nexus")

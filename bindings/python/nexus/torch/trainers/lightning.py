@@ -12,9 +12,8 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import product
 from typing import Any
 
-from nexus.torch.explicit import DiLoCo, Epoch, Refusal, Share, Stream
-from nexus.torch.trainers.common import SCHEDULERS, find_length, find_step, refuse_resuming, wrap
-from nexus.torch.trainers.meter import Meter
+from nexus.torch.explicit import DiLoCo, Epoch, Refusal, Share, Stream, find_length
+from nexus.torch.trainers.common import SCHEDULERS, Meter, find_step, refuse_resuming, wrap
 
 log = logging.getLogger("nexus")
 

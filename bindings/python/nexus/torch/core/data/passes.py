@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, fields, replace
 from itertools import islice
-from typing import Any
+from typing import Any, Protocol
 
 from nexus.torch.core.data.share import Share
 from nexus.torch.core.data.streams import Stream
@@ -27,6 +27,25 @@ class Position:
 
     def encode(self) -> list[Any]:
         return [getattr(self, one.name) for one in fields(self)]
+
+
+class Owner(Protocol):
+    """What a loop with the two lines tells a training about its passes over a loader."""
+
+    @property
+    def returning(self) -> bool: ...
+
+    def begin_pass(self) -> None: ...
+
+    def restore_model(self) -> None: ...
+
+    def restore(self) -> None: ...
+
+    def after_batch(self) -> None: ...
+
+    def merge(self) -> None: ...
+
+    def leave_pass(self) -> None: ...
 
 
 class Passes:

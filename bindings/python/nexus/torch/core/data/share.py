@@ -8,53 +8,28 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import astuple, dataclass
+from dataclasses import dataclass
 from typing import Any
 
 from nexus.errors import Invalid
 from nexus.group import Group
-from nexus.torch.core.data.checksums import Description, describe, identify
+from nexus.torch.core.data.checksums import Description, describe
 from nexus.torch.core.data.fingerprint import Difference, Fingerprint, Kind, take_fingerprint
-from nexus.torch.core.data.loaders import as_loader, base_loader, can_divide, copy_loader, find_items, find_length, sampler_name, samplers
+from nexus.torch.core.data.loaders import base_loader, can_divide, find_items, find_length, sampler_name, samplers
 from nexus.torch.core.data.order import Order
-from nexus.torch.core.job.agreement import THIS_RELEASE, gather_durable, gather_with_release
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.job.replica import replica
+from nexus.torch.core.rank import THIS_RELEASE, Refusal, gather_durable, gather_with_release, log, replica
 from nexus.torch.core.state import generators
-
-__all__ = ["Division", "Share", "agree", "as_loader", "can_divide", "check_again", "copy_loader", "divide", "find_divider",
-           "find_length", "identify"]
 
 
 @dataclass
 class Division:
-    """What the ranks have agreed on about their data. Saved states contain these three fields, in this order."""
+    """What the ranks have agreed on about their data. Saved states contain the first three fields, in this order."""
 
     seed: int  # of the order
     own: bool = False  # the script has given each rank other data
     batches: int = 0  # then: of the rank with the fewest; 0: all that a rank has
-
-    def __post_init__(self) -> None:
-        #: Of the data of each rank, or one for all; none if they are not known. They are saved apart.
-        self.fingerprints: Sequence[list[int]] = ()
-        #: A training that has begun with a rank of release 0.3.0 or earlier deals out single samples to its end.
-        self.by_batch = True
-
-    def save(self) -> dict[str, Any]:
-        return {"division": astuple(self), "fingerprints": self.fingerprints, "by batch": self.by_batch}
-
-    @staticmethod
-    def load(saved: dict[str, Any], seed: int) -> Division:
-        """Takes a state with the result of ``save``, also that of an earlier release. seed: if it has none."""
-        division = Division(*saved.get("division") or [seed])
-        division.fingerprints, division.by_batch = saved.get("fingerprints") or (), saved.get("by batch", False)
-        return division
-
-    def for_other_data(self) -> Division:
-        division = Division(self.seed, self.own)
-        division.by_batch = self.by_batch
-        return division
+    fingerprints: Sequence[list[int]] = ()  # of the data of each rank, or one for all; none if they are not known
+    by_batch: bool = True  # a training that has begun with a rank of release 0.3.0 or earlier deals out single samples
 
 
 class _Seeded:

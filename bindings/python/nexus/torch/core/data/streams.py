@@ -17,7 +17,7 @@ from torch.utils.data import DataLoader, IterableDataset, IterDataPipe, get_work
 
 from nexus.torch.core.data.checksums import checksum
 from nexus.torch.core.data.loaders import base_loader, find_length
-from nexus.torch.core.job.replica import replica
+from nexus.torch.core.rank import replica
 from nexus.torch.core.state import generators
 
 _COMPARED = 16  # samples

@@ -1,1 +1,10 @@
 """How a model travels to the aggregators and back, and how often."""
+
+from nexus.torch.core.exchange.fragments import Fragment, Fragments, count_elements
+from nexus.torch.core.exchange.layout import Layout
+from nexus.torch.core.exchange.outliers import largest
+from nexus.torch.core.exchange.push import Push, Rule
+from nexus.torch.core.exchange.recipe import INTERVALS, Choice, Situation, Wishes, choose, describe, format_duration
+
+__all__ = ["Choice", "Fragment", "Fragments", "INTERVALS", "Layout", "Push", "Rule", "Situation", "Wishes", "choose", "count_elements",
+           "describe", "format_duration", "largest"]

@@ -13,12 +13,9 @@ from typing import NamedTuple
 
 import torch
 
-from nexus.torch.core.job.ending import Refusal
-from nexus.torch.core.job.replica import Place, replica
-from nexus.torch.core.model import shards
-from nexus.torch.core.model.tensors import Tensors, as_real
-from nexus.torch.core.model.weights import differ, record_events, sample
-from nexus.torch.core.state.background import Background
+from nexus.torch.core.model import Tensors, as_real, differ, record_events, sample, shards
+from nexus.torch.core.rank import Place, Refusal, replica
+from nexus.torch.core.state import Background
 
 _PIECE, _GPU_PIECE = 1 << 17, 1 << 22  # elements: they fit into a processor's cache; they are worth a kernel
 _pinned: dict[int, torch.Tensor] = {}  # by address. The driver knows them, so they must not be freed.

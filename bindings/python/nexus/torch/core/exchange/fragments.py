@@ -21,9 +21,9 @@ import torch
 
 from nexus.torch.core.exchange import copies
 from nexus.torch.core.exchange.copies import Span
-from nexus.torch.core.job.replica import replica
-from nexus.torch.core.model.tensors import ByName
-from nexus.torch.core.state.background import SMALL_BYTES, Background, finished
+from nexus.torch.core.model import ByName
+from nexus.torch.core.rank import replica
+from nexus.torch.core.state import SMALL_BYTES, Background, finished, is_power_of_two
 
 #: A model has one fragment for so many parameters (16 MiB), and at most so many fragments.
 FRAGMENT_ELEMENTS, FRAGMENTS_MAX = 4 << 20, 16
@@ -143,7 +143,7 @@ class Fragments:
         """Returns ``sent``. It has the model's values when the background has done its work so far."""
         if fragment is self.trained[0]:
             self._takes += 1
-            if not self._takes & self._takes - 1:  # ever more rarely, because it waits
+            if is_power_of_two(self._takes):  # ever more rarely, because it waits
                 copies.compare_processes(fragment.tensors)
         sent = self.lend(fragment)
         self._copy("read", fragment, sent)

@@ -15,8 +15,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.core.exchange.fragments import Fragments, count_elements
-from nexus.torch.core.model.tensors import ByName, Tensors
-from nexus.torch.core.model.weights import differ, sample
+from nexus.torch.core.model import ByName, Tensors, differ, sample
 
 T = TypeVar("T")
 _SAMPLE = "the sample of the extra entries"

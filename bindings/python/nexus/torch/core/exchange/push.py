@@ -5,13 +5,22 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from concurrent import futures
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
 from nexus._call import Call
+from nexus.group import Group
 from nexus.torch.core.exchange.fragments import Fragment, Fragments
-from nexus.torch.core.exchange.outliers import Jump
+from nexus.torch.core.exchange.outliers import JUMP_WEIGHT, Jump
+
+
+class Rule(NamedTuple):
+    """How the aggregators merge a fragment: the outer optimizer, and the encoding. The default is an exact, plain mean."""
+
+    rate: float = 1.0
+    momentum: float = 0.0
+    codec: str = "none"
 
 
 class Push:
@@ -36,10 +45,15 @@ class Push:
     def has_started(self) -> bool:
         return self._call is not None
 
-    def start(self, merge: Callable[[Push], Call[Any]], measures: bool = True) -> None:
-        """merge: starts the call."""
+    def _fit(self, rule: Rule) -> Rule:
+        return Rule() if self.fragment is self.fragments.buffers else rule
+
+    def start(self, group: Group, name: str, rule: Rule, weight: float, measures: bool = True, **round: Any) -> None:
+        """round: the further arguments of ``group.merge`` in an elastic job."""
         def start() -> Call[Any]:
-            call = merge(self)
+            rate, momentum, codec = self._fit(rule)
+            call = group.merge(self.fragment.base, self.sent, name=name, learning_rate=rate, momentum=momentum, codec=codec,
+                               weight=weight * JUMP_WEIGHT if self.jump else weight, **round)
             if measures:
                 call.add_done_callback(end)
             return call
@@ -49,6 +63,11 @@ class Push:
 
         self.span = time.monotonic() if measures else 0.0, 0.0
         self._call = self._background.submit(start)
+
+    def check_result(self, rule: Rule) -> None:
+        """Raises :class:`Invalid` if only this rank has jumped. The merge has ended."""
+        if self.jump:
+            self.jump.check_result(self._fit(rule).rate)
 
     def done(self) -> bool:
         assert self._call

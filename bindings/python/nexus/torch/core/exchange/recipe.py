@@ -114,7 +114,7 @@ def choose(wishes: Wishes, situation: Situation) -> Choice:
     return Choice(every, min(overlap, every - 1), *_outer(wishes, situation, every))
 
 
-def _duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     return f"{seconds * 1000:.3g} ms" if seconds < 0.999 else f"{seconds:.1f} s"
 
 
@@ -127,7 +127,7 @@ def describe(choice: Choice, before: Choice | None, situation: Situation) -> str
         return None
     often = "after each step" if choice.every == 1 else f"every {choice.every} steps"
     share = situation.exchange_seconds / (situation.exchange_seconds + choice.every * situation.step_seconds)
-    return (f"a step takes {_duration(situation.step_seconds)} and an exchange "
-            f"{_duration(situation.exchange_seconds)}; from step {situation.steps:.0f} the ranks exchange {often}"
+    return (f"a step takes {format_duration(situation.step_seconds)} and an exchange "
+            f"{format_duration(situation.exchange_seconds)}; from step {situation.steps:.0f} the ranks exchange {often}"
             + (", in the background" if choice.overlap else f" ({share:.1%} of the time)")
             + f", with outer rate {choice.outer_lr:.2g} and momentum {choice.outer_momentum:.2g}")

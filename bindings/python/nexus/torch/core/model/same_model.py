@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import hashlib
 import zlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 import torch
 
 from nexus.errors import Invalid, NotFound
 from nexus.group import Group
+from nexus.torch.core.model.tensors import cut
 from nexus.torch.core.model.weights import differ, sample
-from nexus.torch.core.state.state_file import cut
 
 #: Wrappers of a model put these in front of the names of its tensors.
 PREFIXES = ("module.", "_orig_mod.")
+SEED = "call torch.manual_seed before the model is made, and give all workers the same files"
 
 
 def tensors_of(model: torch.nn.Module) -> dict[str, torch.Tensor]:
@@ -155,3 +156,13 @@ def find_difference(group: Group, parameters: Mapping[str, torch.Tensor], exempt
         if differs.any():
             return f"{list(parameters)[int(differs.int().argmax())]} differs between rank {first} and rank {rank}"
     return ""
+
+
+def name_some(names: Sequence[str]) -> str:
+    return ", ".join(names[:3]) + f" and {len(names) - 3} more" * (len(names) > 3)
+
+
+def explain_drift(names: Sequence[str]) -> str:
+    return (f"the ranks end with different models: the script has changed the frozen {name_some(names)} on each rank in another "
+            "way, and frozen parameters are not exchanged. Call run.merge() before it changes them; a moving average that "
+            "changes in each step needs no repair")

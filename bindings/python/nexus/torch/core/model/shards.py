@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.core.job.replica import replica
+from nexus.torch.core.rank import replica
 
 _sharded: list[Any] = []  # the modules of FSDP2 in the models of this process
 

@@ -11,10 +11,8 @@ from typing import Any
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.core.job.replica import replica
 from nexus.torch.core.model import shards
-from nexus.torch.core.state import loading
-from nexus.torch.core.state.state_file import cut
+from nexus.torch.core.rank import replica
 
 ByName = dict[str, torch.Tensor]
 _RECOMPUTED = "_checkpoint_wrapped_module."  # is in the names of parameters, but not in state_dict
@@ -55,6 +53,20 @@ def _identify(tensor: torch.Tensor) -> Any:
         if address := tensor.data_ptr():
             return tensor.device, address - tensor.storage_offset() * tensor.element_size()
     return id(tensor)
+
+
+def cut(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
+    """Yields views of at most 1 MiB, in the order of the elements."""
+    most = (1 << 20) // tensor.element_size()
+    if tensor.numel() <= most:
+        yield tensor
+    elif tensor.is_contiguous():
+        yield from torch.split(tensor.view(-1), most)
+    elif tensor[0].numel() <= most:
+        yield from torch.split(tensor, most // tensor[0].numel())
+    else:
+        for row in tensor:
+            yield from cut(row)
 
 
 def sum_bytes(tensor: torch.Tensor) -> int:
@@ -241,11 +253,8 @@ def mark_gradients(optimizers: Sequence[Any]) -> list[tuple[int, int]]:
     return [(id(one), one._version) for one in read_gradients(optimizers).values()]
 
 
-def write_gradients(optimizers: Sequence[Any], gradients: ByName | None) -> None:
-    """Replaces the accumulated gradients by those of :func:`read_gradients`, or by zeros."""
-    for name, tensor in optimized(optimizers).items():
-        if gradients and name in gradients:
-            tensor.grad = None  # frees the memory first
-            tensor.grad = loading.copy_beside(tensor, gradients[name], tensor.device)
-        elif tensor.grad is not None:
-            tensor.grad.zero_()
+def drop_gradients(optimizers: Sequence[Any]) -> None:
+    for tensor in optimized(optimizers).values():
+        tensor.grad = None
+
+

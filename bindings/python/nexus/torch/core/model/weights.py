@@ -17,9 +17,8 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.job.replica import replica
 from nexus.torch.core.model.tensors import as_real
+from nexus.torch.core.rank import log, replica
 
 jit: Any = torch.jit  # its type hints lack much of what it has
 _SAMPLE = 64  # values of each tensor
@@ -86,6 +85,13 @@ class Loads:
 
     def __init__(self, models: Sequence[torch.nn.Module]):
         self._modules: dict[Any, Any] = {}
+        self._models: Sequence[torch.nn.Module] = ()
+        self.watch(models)
+
+    def watch(self, models: Sequence[torch.nn.Module]) -> None:
+        if list(models) == self._models:
+            return
+        self._models = list(models)
         # A model is copied and pickled with its hooks. This one needs no Nexus to be loaded again.
         hook = partial(operator.setitem, self._modules)
         for module in (module for model in models for module in model.modules()):

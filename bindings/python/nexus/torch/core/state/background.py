@@ -1,11 +1,13 @@
-"""Work that the training thread leaves to another one."""
+"""Keeps slow work from delaying the training: it goes to another thread, or gets a share of the time."""
 
 from __future__ import annotations
 
 import threading
+import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
+from contextlib import contextmanager
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -72,3 +74,28 @@ class Background:
     def wait(self) -> None:
         """Waits for all work so far."""
         self._last.result()
+
+
+def is_power_of_two(count: int) -> bool:
+    """Work that is done at these counts becomes ever rarer."""
+    return count.bit_count() == 1
+
+
+class Budget:
+    """Allows some work to take ``share`` of the time, and ``free_seconds`` more."""
+
+    def __init__(self, share: float, free_seconds: float = 0.0):
+        self._share, self._free_seconds = share, free_seconds
+        self._paid_at = time.monotonic()  # then the work so far has taken its share
+
+    @property
+    def has_room(self) -> bool:
+        return self._paid_at <= time.monotonic() + self._free_seconds / self._share
+
+    @contextmanager
+    def spending(self) -> Iterator[None]:
+        began = time.monotonic()
+        try:
+            yield
+        finally:
+            self._paid_at = max(self._paid_at, began) + (time.monotonic() - began) / self._share

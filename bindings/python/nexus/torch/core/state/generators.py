@@ -11,7 +11,7 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.job.replica import replica
+from nexus.torch.core.rank import replica
 
 #: Between the seeds of two ranks. A script may give its processes equal seeds, or consecutive ones: both must stay so.
 STRIDE = 1 if replica.size == 1 else 1 << 16
@@ -100,18 +100,6 @@ class Apart:
     __enter__ = __exit__ = _swap
 
 
-def _get_with_gpu_seed(number: int) -> dict[str, Any]:
+def get_with_gpu_seed(number: int) -> dict[str, Any]:
     """Has a seed for the GPUs instead of their state: the script may not have used one yet."""
     return {**get(), "cuda": [], "gpu seed": number % 2**64}
-
-
-def replace(state: dict[str, Any], offset: int) -> None:
-    """Gives the saved state of another rank generators of its own. offset: is added to the seed of the script."""
-    number = torch.initial_seed() + offset * STRIDE
-    for follower in state.get("followers", ()):
-        follower["seed offset"] = offset  # only it knows its seed
-    with seeded(number):
-        state["generators"] = _get_with_gpu_seed(number)
-        if state.get("at step"):
-            torch.rand(1, device="cpu")  # a loop without a loader draws a batch between the two
-            state["at step"]["generators"] = _get_with_gpu_seed(~number)

@@ -21,11 +21,10 @@ import torch
 
 from nexus.errors import Cancelled, Corrupt
 from nexus.group import Group
-from nexus.torch.core.job.messages import log
+from nexus.torch.core.rank import OWN_FOLDER, log, own_folder, patience_s
 from nexus.torch.core.state.background import SMALL_BYTES, Background
 from nexus.torch.core.state.state_file import Draft, read_state
 
-_FOLDER = ".nexus-group"
 _NAME = re.compile(r"(\d+)-(\d+)\.state")  # progress, rank
 _NO_LIMIT = 2**63 - 1
 
@@ -44,16 +43,6 @@ def choose_pause(writing_s: float, before_s: float = math.inf, age_s: float = ma
     return max(_PAUSE_MIN_S, min(50 * writing_s, 50 * before_s, age_s, _PAUSE_MAX_S), 10 * writing_s)
 
 
-def patience_s() -> float:
-    """Returns for how long a rank may keep the others waiting."""
-    return 0.5 * float(os.environ.get("NEXUS_TIMEOUT") or 300)
-
-
-def own_folder() -> Path:
-    """Returns a folder of this rank that its worker deletes when the job has ended."""
-    return Path(os.environ["NEXUS_TASK_FILE"]).with_name(_FOLDER)
-
-
 def checkpoint_folder() -> Path:
     """Returns the folder of ``nexus_checkpoint_save``: in the rank's own directory, or below ``checkpoint.dir``."""
     lines = Path(os.environ["NEXUS_TASK_FILE"]).read_text(encoding="utf-8").split("\n")
@@ -68,7 +57,7 @@ class GroupCheckpoint:
         self._group = group
         own, named = Path(os.environ["NEXUS_TASK_FILE"]).parent, checkpoint_folder()
         self._is_shared = named.parent.resolve() != own.resolve()
-        self._folder = (named if self._is_shared else own) / _FOLDER
+        self._folder = (named if self._is_shared else own) / OWN_FOLDER
         self._began, self._background = time.monotonic(), Background("checkpoints")
         self._due, self._writing_s, self._is_written = self._began + _FIRST_S, 0.0, False
         # The ranks of an elastic job can begin late, but never before rank 0.

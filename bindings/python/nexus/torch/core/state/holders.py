@@ -7,14 +7,16 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.core.job.messages import log
+from nexus.torch.core.rank import log
 from nexus.torch.core.state import loading
 from nexus.torch.core.state.named_state import NamedState, flatten, is_stateful
+from nexus.torch.core.state.snapshots import Held, Thawed
 from nexus.torch.core.state.state_file import plain
 from nexus.torch.core.state.untrained import Untrained
 
@@ -80,6 +82,13 @@ class Holders:
         self.named, self.untrained = NamedState({} if state is None else state), Untrained([])
         self.libraries: dict[str, Any] = {}
 
+    def take(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
+        self.untrained.models, self.optimizers = list(models), list(optimizers)
+
+    @property
+    def models(self) -> Sequence[torch.nn.Module]:
+        return self.untrained.models
+
     @property
     def found(self) -> list[Any]:
         """Objects that the script has not given to Nexus."""
@@ -126,61 +135,58 @@ class Holders:
 
     # ---- saving and restoring ----
 
-    def read_found(self) -> list[Any]:
-        return [plain(thing.state_dict()) for thing in self.found]
-
-    def read_thawed(self) -> dict[str, Any]:
-        """Returns the parameters that have thawed, and the groups of the optimizers, to which a script may add them."""
+    def read_thawed(self) -> Thawed | None:
         if not (thawed := self.untrained.list_thawed()):
-            return {}
+            return None
         names = {id(tensor): name for name, tensor in self.untrained.name_parameters().items()}
-        return {"names": thawed, "groups": [[[names.get(id(tensor), "") for tensor in group["params"]] for group in one.param_groups]
-                                            for one in self.optimizers]}
+        return Thawed(thawed, [[[names.get(id(tensor), "") for tensor in group["params"]] for group in one.param_groups]
+                               for one in self.optimizers])
 
-    def write_thawed(self, saved: dict[str, Any]) -> None:
-        self.untrained.thaw(saved.get("names", ()))
+    def write_thawed(self, thawed: Thawed | None) -> None:
+        if not thawed:
+            return
+        self.untrained.thaw(thawed.names)
         tensors = self.untrained.name_parameters()
-        for optimizer, groups in zip(self.optimizers, saved.get("groups", ())):
+        for optimizer, groups in zip(self.optimizers, thawed.groups):
             for names in groups[len(optimizer.param_groups):]:
                 optimizer.add_param_group({"params": [tensors[name] for name in names if name]})
 
-    def read(self) -> dict[str, Any]:
+    def read_objects(self) -> Held:
+        """Returns what a script can see between two passes: not the optimizers."""
+        return Held([], [plain(thing.state_dict()) for thing in self.found], self.kinds, [one.state_dict() for one in self.also],
+                    self.named.read(), self.untrained.read())
+
+    def read(self) -> Held:
         """Returns plain values and the tensors themselves."""
-        return {"optimizers": list(map(_read_optimizer, self.optimizers)), "schedulers": self.read_found(),
-                "kinds": self.kinds, "also": [one.state_dict() for one in self.also], "named": self.named.read(),
-                "model rest": self.untrained.read(), "unsaved": self.find_unsaved(), "thawed": self.read_thawed(),
-                "libraries": {name: one.state_dict() for name, one in self.libraries.items()}}
+        return replace(self.read_objects(), optimizers=list(map(_read_optimizer, self.optimizers)), unsaved=self.find_unsaved(),
+                       thawed=self.read_thawed(), libraries={name: one.state_dict() for name, one in self.libraries.items()})
 
     def match_found(self, count: int, kinds: list[str] | None) -> list[Any]:
         """Returns the objects for so many saved states of ``found``."""
         return []
 
-    def write(self, saved: dict[str, Any]) -> None:
+    def write(self, held: Held) -> None:
         """Takes a result of ``read``, also one of an earlier release."""
-        if len(saved["also"]) != len(self.also):
-            raise Invalid(f"also: the saved state has {len(saved['also'])} objects, but the restarted script has "
-                          f"{len(self.also)}")
-        found = self.match_found(len(saved["schedulers"]), saved.get("kinds"))
-        for optimizer, state in zip(self.optimizers, saved["optimizers"]):
-            if not saved.get("thawed") or len(state["param_groups"]) == len(optimizer.param_groups):  # or it gets them later
+        found, also = held.found or [], held.also or []
+        if len(also) != len(self.also):
+            raise Invalid(f"also: the saved state has {len(also)} objects, but the restarted script has {len(self.also)}")
+        things = self.match_found(len(found), held.kinds)
+        for optimizer, state in zip(self.optimizers, held.optimizers or ()):
+            if not held.thawed or len(state["param_groups"]) == len(optimizer.param_groups):  # or it gets them later
                 _write_optimizer(optimizer, state)
-        libraries = [(self.libraries[name], state) for name, state in saved.get("libraries", {}).items()]
-        for thing, state in [*zip(found, saved["schedulers"]), *zip(self.also, saved["also"]), *libraries]:
+        libraries = [(self.libraries[name], state) for name, state in (held.libraries or {}).items()]
+        for thing, state in [*zip(things, found), *zip(self.also, also), *libraries]:
             loading.load_into(thing, state)
-        self.named.write(saved.get("named", {}))
-        self.untrained.write(saved.get("model rest", {}))
+        self.named.write(held.named)
+        self.untrained.write(held.untrained)
 
 
-def list_state(saved: dict[str, Any]) -> list[str]:
-    """Names the parts of a result of :meth:`Holders.read`."""
-    parts = {"optimizers": "the optimizer", "also": "the objects of also", "model rest": "what the model has beside its trained weights"}
-    return [*(name for key, name in parts.items() if saved.get(key)), *(saved.get("kinds") or ()),
-            *(f"state[{name!r}]" for name in saved.get("named", ()))]
-
-
-def tell_restored(rank: int, restored: Sequence[str], unsaved: Sequence[str]) -> None:
+def tell_restored(rank: int, held: Held, has_generators: bool) -> None:
     """Logs what a restarted rank has got back, and what it has lost."""
-    log.info("rank %d has restored: %s", rank, ", ".join(restored))
-    if unsaved:
+    parts = {"the optimizer": held.optimizers, "the objects of also": held.also, "what the model has beside its trained weights": held.untrained}
+    names = ["the model", *filter(parts.get, parts), *(held.kinds or ()), *(f"state[{name!r}]" for name in held.named),
+             *["the random generators"] * has_generators, "the position in the data"]
+    log.info("rank %d has restored: %s", rank, ", ".join(names))
+    if held.unsaved:
         log.warning("the training has changed what rank %d has not restored: %s. If the training needs it, %s", rank,
-                    ", ".join(unsaved), REMEDY)
+                    ", ".join(held.unsaved), REMEDY)

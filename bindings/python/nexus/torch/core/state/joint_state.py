@@ -7,19 +7,17 @@ the leader: each process writes its own into the file.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.core.job.replica import replica
-from nexus.torch.core.model import shards
-from nexus.torch.core.model.weights import sample
-from nexus.torch.core.state import generators
-from nexus.torch.core.state.state_file import Scattered, plain, write_parts
+from nexus.torch.core.model import sample, shards
+from nexus.torch.core.rank import replica
+from nexus.torch.core.state.snapshots import State, reseed
+from nexus.torch.core.state.state_file import Keys, Scattered, convert, plain, write_parts
 
-State = dict[str, Any]
-_Path = tuple[Any, ...]
 _SENT_BYTES_MAX = 1 << 16
 
 
@@ -31,16 +29,6 @@ class _Held(NamedTuple):
     shape: tuple[int, ...]
     summary: bytes | None  # of its values; None: it is sharded
     first: int | None  # element of the part that this process writes; None: it writes none
-
-
-def _convert(value: Any, function: Callable[[_Path, Any], Any], path: _Path = ()) -> Any:
-    if isinstance(value, (torch.Tensor, _Held)):
-        return function(path, value)
-    if isinstance(value, dict):
-        return {key: _convert(item, function, (*path, key)) for key, item in value.items()}
-    if type(value) in (list, tuple):
-        return type(value)(_convert(item, function, (*path, index)) for index, item in enumerate(value))
-    return value
 
 
 def _summarize(tensor: torch.Tensor) -> bytes:
@@ -58,7 +46,7 @@ class JointState:
             replica.serve(name, self._describe)
 
     def _describe(self) -> State:
-        def hold(_: _Path, tensor: torch.Tensor) -> Any:
+        def hold(_: Keys, tensor: torch.Tensor) -> Any:
             shard, is_sharded = shards.locate(tensor), shards.is_sharded(tensor)
             values = shard.values.to_dense() if shard.values.is_sparse else shard.values
             if not is_sharded and not self._has_followers:
@@ -72,7 +60,7 @@ class JointState:
 
         self._held = []
         replica.serve("write", self._write)
-        return dict(_convert(plain(self._read()), hold))
+        return dict(convert(plain(self._read()), hold))
 
     def _write(self, *arguments: Any) -> None:
         held, self._held = self._held, []
@@ -82,19 +70,17 @@ class JointState:
         """Only the leader calls it. Write the result once, before the training goes on."""
         if replica.size == 1:
             return self._read()
-        own: dict[_Path, Any] = {}
-        summaries: dict[_Path, bytes] = {}
+        own: dict[Keys, Any] = {}
+        summaries: dict[Keys, bytes] = {}
 
-        def place_own(path: _Path, tensor: torch.Tensor) -> Any:
+        def place_own(path: Keys, tensor: torch.Tensor) -> Any:
             shard = shards.locate(tensor)
             own[path] = shard.values
             if shards.is_sharded(tensor):
                 own[path] = Scattered(tensor.dtype, tuple(tensor.shape), shard if shard.is_owner else None)
             return own[path]
 
-        def place(process: int, path: _Path, held: Any) -> Any:
-            if not isinstance(held, _Held):
-                return held
+        def place(process: int, path: Keys, held: Any) -> Any:
             found = own.get(path)
             if held.summary is None:
                 if not isinstance(found, Scattered):
@@ -110,16 +96,16 @@ class JointState:
             return found
 
         replica.order(self._name, is_question=True)
-        state: State = _convert(plain(self._read()), place_own)
-        seen: dict[_Path, int] = {}
-        followers = [_convert(one, lambda path, held, process=process: place(process, path, held))  # type: ignore[misc]
+        state: State = convert(plain(self._read()), place_own)
+        seen: dict[Keys, int] = {}
+        followers = [convert(one, partial(place, process), _Held)
                      for process, one in enumerate(replica.read_answers(self._name), 1)]
         for path in (path for path, one in own.items() if isinstance(one, Scattered) and seen.get(path) != len(followers)):
             raise self._explain(path)
         return {**state, "followers": followers} if self._has_followers else state
 
     @staticmethod
-    def _explain(path: _Path) -> Invalid:
+    def _explain(path: Keys) -> Invalid:
         return Invalid(f"only some processes of this rank have their shard of {'/'.join(map(str, path))} in their state: "
                        "name the same state in all processes")
 
@@ -131,5 +117,5 @@ def select_own(state: State) -> State:
                       f"has {replica.size}: give the job another checkpoint.dir, or the same number of processes")
     own: State = state["followers"][replica.process - 1] if state and replica.process else state
     if "seed offset" in own:
-        generators.replace(own, own.pop("seed offset"))
+        reseed(own, own.pop("seed offset"))
     return own

@@ -5,29 +5,20 @@ They are a mapping of the file. Each page that was read would count as memory of
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import torch
 
-from nexus.torch.core.model import shards
-from nexus.torch.core.state.state_file import Stored, drop_pages, is_mapped, read_state
+from nexus.torch.core.model import ByName, optimized, shards
+from nexus.torch.core.state.state_file import Keys, Stored, convert, drop_pages, is_mapped, read_state
 
 _SMALL_BYTES = 1 << 16
 _PIECE = 1 << 18  # elements
 
 
-def _convert(value: Any, function: Callable[[torch.Tensor], torch.Tensor]) -> Any:
-    """Returns a state in which a function has replaced each tensor."""
-    if isinstance(value, dict):
-        return {key: _convert(item, function) for key, item in value.items()}
-    if type(value) in (list, tuple):
-        return type(value)(_convert(item, function) for item in value)
-    return function(value) if isinstance(value, torch.Tensor) else value
-
-
-def _mark(tensor: torch.Tensor) -> torch.Tensor:
+def _mark(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
     if tensor.is_sparse or tensor.numel() * tensor.element_size() < _SMALL_BYTES:
         return tensor.clone()  # the script may keep it, and would keep the file with it
     vars(tensor)["is_mapped"] = True
@@ -36,7 +27,7 @@ def _mark(tensor: torch.Tensor) -> torch.Tensor:
 
 def mark(state: dict[str, Any]) -> dict[str, Any]:
     """Takes a result of :func:`read_state`. Do not change its tensors from now on."""
-    return dict(_convert(state, _mark))
+    return dict(convert(state, _mark))
 
 
 def read(path: Path) -> dict[str, Any]:
@@ -45,12 +36,12 @@ def read(path: Path) -> dict[str, Any]:
 
 def release(state: Any) -> None:
     """Frees the memory of the marked tensors in a state, or of one. They keep their values."""
-    def drop(tensor: torch.Tensor) -> torch.Tensor:
+    def drop(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
         if is_mapped(tensor):
             drop_pages(tensor)
         return tensor
 
-    _convert(state, drop)
+    convert(state, drop)
 
 
 def copy(target: torch.Tensor, source: torch.Tensor) -> torch.Tensor:
@@ -83,7 +74,7 @@ def copy_beside(parameter: torch.Tensor, source: torch.Tensor, device: torch.dev
 
 def load(state: Any, parameter: torch.Tensor | None = None, device: torch.device | str = "cpu") -> Any:
     """Returns a part of a state with its large tensors in memory, for ``load_state_dict``. parameter: whose state it is."""
-    def take(tensor: torch.Tensor) -> torch.Tensor:
+    def take(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
         like = tensor if parameter is None else parameter
         is_ready = not _fits(tensor, like) or like.stride() == tensor.stride()
         if not is_mapped(tensor) and (not tensor.dim() if shards.is_distributed(like) else is_ready):
@@ -93,7 +84,7 @@ def load(state: Any, parameter: torch.Tensor | None = None, device: torch.device
         vars(alias)["__deepcopy__"] = lambda _: loaded  # the optimizers of torch 1 copy what they get
         return alias if torch.__version__ < "2" else loaded
 
-    return _convert(state, take)
+    return convert(state, take)
 
 
 def _shard_like(present: Any, saved: Any) -> Any:
@@ -122,3 +113,13 @@ def load_optimizer(optimizer: Any, state: dict[str, Any]) -> dict[str, Any]:
     moments = {key: load(value, parameters.get(key), parameters[key].device if is_plain and key in parameters else "cpu")
                for key, value in state["state"].items()}
     return {key: moments if key == "state" else load(value) for key, value in state.items()}
+
+
+def write_gradients(optimizers: Sequence[Any], gradients: ByName | None) -> None:
+    """Replaces the accumulated gradients by those of :func:`read_gradients`, or by zeros."""
+    for name, tensor in optimized(optimizers).items():
+        if gradients and name in gradients:
+            tensor.grad = None  # frees the memory first
+            tensor.grad = copy_beside(tensor, gradients[name], tensor.device)
+        elif tensor.grad is not None:
+            tensor.grad.zero_()

@@ -11,8 +11,6 @@ import torch
 
 from nexus.torch.core.state.state_file import plain
 
-__all__ = ["pack", "plain", "unpack"]
-
 
 class _Pickler(pickle.Pickler):
     """Encodes a state, and leaves its tensors to torch."""

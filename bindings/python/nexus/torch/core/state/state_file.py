@@ -23,10 +23,10 @@ import torch
 
 from nexus import _durable_file
 from nexus.errors import Corrupt, Invalid
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.job.replica import replica
-from nexus.torch.core.model import shards
+from nexus.torch.core.model import cut, shards
+from nexus.torch.core.rank import log, replica
 
+Keys = tuple[Any, ...]  # that lead to a value in a state
 _MAGIC = b"NXSTATE\n"
 _VERSION = 1
 _HEADER = struct.Struct("<8sIIQQ")  # magic, version, CRC-32 of the rest, bytes of the description, bytes of the file
@@ -86,6 +86,15 @@ def plain(value: Any) -> Any:
     return plain
 
 
+def convert(value: Any, function: Callable[[Keys, Any], Any], kind: Any = torch.Tensor, path: Keys = ()) -> Any:
+    """Returns a state in which a function has replaced each value of a kind."""
+    if isinstance(value, dict):
+        return {key: convert(item, function, kind, (*path, key)) for key, item in value.items()}
+    if type(value) in (list, tuple):
+        return type(value)(convert(item, function, kind, (*path, index)) for index, item in enumerate(value))
+    return function(path, value) if isinstance(value, kind) else value
+
+
 def is_mapped(tensor: torch.Tensor) -> bool:
     """Returns whether loading.py has marked the tensor: it is an unchanged part of a file."""
     return bool(vars(tensor).get("is_mapped"))
@@ -143,20 +152,6 @@ class _Describer(pickle.Pickler):
             self.tensors.append((tensor, self.size))
             self.size += size + _pad(size)
         return "tensor", str(tensor.dtype).split(".")[1], tuple(tensor.shape), self._offsets[key]
-
-
-def cut(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
-    """Yields views of at most 1 MiB, in the order of the elements."""
-    most = _PIECE_BYTES // tensor.element_size()
-    if tensor.numel() <= most:
-        yield tensor
-    elif tensor.is_contiguous():
-        yield from torch.split(tensor.view(-1), most)
-    elif tensor[0].numel() <= most:
-        yield from torch.split(tensor, most // tensor[0].numel())
-    else:
-        for row in tensor:
-            yield from cut(row)
 
 
 def write_parts(tensors: Sequence[torch.Tensor], path: Path, parts: Sequence[tuple[int, int, int, int]]) -> None:

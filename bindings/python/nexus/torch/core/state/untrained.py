@@ -8,12 +8,12 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.model import shards
-from nexus.torch.core.model.tensors import Tensors, sum_bytes
-from nexus.torch.core.model.weights import sample
+from nexus.torch.core.model import Tensors, sample, shards, sum_bytes
+from nexus.torch.core.rank import log
 from nexus.torch.core.state import loading
 from nexus.torch.core.state.state_file import plain
+
+_EXTRA = "extra"  # the key of a result of get_extra_state
 
 
 class Untrained:
@@ -116,7 +116,7 @@ class Untrained:
                               if self._summarize(entries[name]) != self._entries.get(name)])
         return {**{name: tensor.detach() for name, tensor in {**tensors, **entries}.items() if name in self._changed},
                 **{f"given {name}": self._tensors.frozen[name].detach() for name in self._given},
-                **{name: plain({"extra": module.get_extra_state()}) for name, module in self._find_modules().items()}}
+                **{name: plain({_EXTRA: module.get_extra_state()}) for name, module in self._find_modules().items()}}
 
     def write(self, saved: dict[str, Any]) -> None:
         self.begin()
@@ -128,8 +128,8 @@ class Untrained:
                     tensor.data = torch.empty_like(saved[name], device=tensor.device)
                 loading.copy(tensor, saved[name])
         for name, module in self._find_modules().items():
-            if isinstance(saved.get(name), dict) and "extra" in saved[name]:
-                module.set_extra_state(loading.load(saved[name]["extra"]))
+            if isinstance(saved.get(name), dict) and _EXTRA in saved[name]:
+                module.set_extra_state(loading.load(saved[name][_EXTRA]))
         self._write_entries(saved)
 
     def list_thawed(self) -> list[str]:

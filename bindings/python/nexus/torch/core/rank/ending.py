@@ -14,10 +14,9 @@ from pathlib import Path
 
 from nexus.errors import Deadline, Error, Invalid, exit_code
 from nexus.group import Group, in_job
-from nexus.torch.core.job.messages import log
-from nexus.torch.core.job.replica import replica
-from nexus.torch.core.job.task_files import task_path
-from nexus.torch.core.state.group_checkpoint import patience_s
+from nexus.torch.core.rank.messages import log
+from nexus.torch.core.rank.replica import replica
+from nexus.torch.core.rank.task_files import patience_s, task_path
 
 _EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/gang.h
 
@@ -59,7 +58,7 @@ def refusing() -> Iterator[None]:
 @functools.lru_cache(maxsize=None)
 def show_errors() -> None:
     """If an error of Nexus ends the script, ``nexus job show`` will have its text."""
-    atexit.register(_show_exception, os.getpid())
+    call_at_any_exit(_show_exception)
 
 
 def check_group(group: Group) -> None:
@@ -78,14 +77,24 @@ def disagree(group: Group, text: str) -> Disagreement:
     return Disagreement(text)
 
 
+def explain_unfinished_return(rank: int, name: str = "run") -> Invalid:
+    """The script of a new or restarted rank has ended on its way to where the training is. name: of what it asks."""
+    return Invalid(f"rank {rank} has returned to a training that had begun, and its script has ended before it was where the "
+                   f"training is. A script must not skip epochs to resume, and must not stop early while {name}.replaying is true")
+
+
+def call_at_any_exit(function: Callable[[], None]) -> None:
+    """Calls a function also after an exception, but not in a fork. It comes before the functions of earlier calls."""
+    process = os.getpid()
+    atexit.register(lambda: function() if os.getpid() == process else None)
+
+
 def call_at_exit(group: Group, finish: Callable[[], None], is_training: Callable[[], bool] = lambda: False) -> None:
     """Calls a function when the script has ended without an exception. If it fails, so does the rank.
 
     is_training: the loop has not ended properly. So the other processes of the rank may wait for this one in a step."""
-    process = os.getpid()
-
     def end() -> None:
-        if getattr(sys, "last_value", None) is not None or os.getpid() != process:
+        if getattr(sys, "last_value", None) is not None:
             return
         try:
             seconds = patience_s() if replica.size > 1 and is_training() else math.inf
@@ -99,7 +108,7 @@ def call_at_exit(group: Group, finish: Callable[[], None], is_training: Callable
         except Error as error:
             log.warning("the models of the ranks were not compared: %s", error)
 
-    atexit.register(end)
+    call_at_any_exit(end)
 
 
 def _show(error: Error) -> None:
@@ -110,8 +119,8 @@ def _show(error: Error) -> None:
         Path(os.environ["NEXUS_TASK_FILE"] + ending).write_text(json.dumps({"message": str(error)}))
 
 
-def _show_exception(process: int) -> None:
-    error = getattr(sys, "last_value", None) if os.getpid() == process else None
+def _show_exception() -> None:
+    error = getattr(sys, "last_value", None)
     if isinstance(error, Refusal):
         _fail(error)
     elif getattr(error, "is_refusal", False):

@@ -1,15 +1,18 @@
-"""Which PyTorch this is, and whether Nexus was tested with it."""
+"""Which PyTorch this is, whether Nexus was tested with it, and whether it has a compiler."""
 
 from __future__ import annotations
 
 import functools
+from collections.abc import Callable
+from typing import Any, TypeVar, cast
 
 import torch
 
-from nexus.torch.core.job.messages import log, show_log
+from nexus.torch.core.rank.messages import log, show_log
 
 TORCH_VERSION = tuple(int(number) for number in torch.__version__.split(".")[:2])
 NEWEST_TESTED = (2, 16)  # that of tests/requirements.txt
+F = TypeVar("F", bound=Callable[..., Any])
 
 
 @functools.cache
@@ -21,3 +24,10 @@ def warn_if_untested(rank: int) -> None:
         log.warning(f"PyTorch {torch.__version__} is newer than {tested}, the newest one that this release of Nexus was "
                     f"tested with. If the job fails or learns badly, upgrade Nexus, or write torch=={tested}.* in its "
                     "requirements")
+
+
+def uncompiled(function: F) -> F:
+    """Returns a function that runs as it is written, also below a compiled one. Don't call this when a module is
+    imported: it imports the compiler, which takes a second."""
+    compiler = getattr(torch, "compiler", None)
+    return cast(F, compiler.disable(function)) if compiler else function

@@ -1,1 +1,0 @@
-"""A rank in its job: its start, its processes, and its end."""

@@ -1,0 +1,79 @@
+"""Brings a rank that comes late to where the group is, and writes the notes that other such ranks need."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from nexus.torch.core.model import shards
+from nexus.torch.core.rank import log
+from nexus.torch.core.state import Held, Holders, count_bytes, flatten, tell_restored
+from nexus.torch.elastic.learner import Learner
+from nexus.torch.elastic.notes import Note
+from nexus.torch.elastic.rates import Rates
+from nexus.torch.elastic.tally import Tally
+
+_NOTED_BYTES_MAX = 16 << 10  # of a named value
+
+
+class Member:
+    """A rank as the passes of the group see it: its learner, its counts, its rates, and how far it has come.
+
+    returning: until the script is where the group is. replayed: the progress at the pass in which it is meanwhile.
+    on_arrival: is called first, with the note whose state the script gets.
+    """
+
+    def __init__(self, learner: Learner, tally: Tally, rates: Rates, holders: Holders, rank: int, is_restarted: bool,
+                 on_arrival: Callable[[Note | None], None]):
+        self.learner, self.tally, self.rates, self.holders, self.rank = learner, tally, rates, holders, rank
+        self.returning, self.replayed = is_restarted or learner.status.note_pass > 0, 0
+        self._on_arrival = on_arrival
+        self._fetched: list[Held | None] = []  # the state in the checkpoint, once it is asked for
+
+    def make_note(self, number: int, progress: int, **fields: Any) -> Note:
+        held = self.learner.read_state()
+        small = {name: saved for name, saved in held.named.items()
+                 if count_bytes(saved) <= _NOTED_BYTES_MAX and not any(map(shards.is_distributed, flatten(saved)))}
+        return Note(number, progress, self.tally.steps, self.rates.read(), named=small, unsaved=self.holders.find_unsaved(),
+                    thawed=self.holders.read_thawed(), has_more=len(small) < len(held.named) or bool(held.untrained), **fields)
+
+    def _load(self, note: Note) -> Held:
+        self._fetched = self._fetched or [self.learner.fetch_state(note)]
+        large = self._fetched[0] or Held()
+        held = replace(large, named={**large.named, **note.named})
+        self.tally.set_steps(note.steps)
+        self.holders.named.write(held.named)
+        self.holders.untrained.write(held.untrained)
+        return held
+
+    def skip_to_newest(self) -> int:
+        """Gives a loop that can begin anywhere the state of the newest pass. Returns its number."""
+        self.learner.enter()
+        progress, note = self.learner.update().progress, self.learner.note
+        self.returning = bool(note and progress)
+        if not (note and progress):
+            return 0
+        self._load(note)  # and again at the first batch: the note follows the beginning of the epoch
+        self.rates.write(note.rates)
+        return note.number
+
+    def replay(self, progress: int) -> None:
+        """The script passes one that the group has finished."""
+        self.replayed = progress
+        self.rates.follow(self.learner.status.progress)
+
+    def arrive(self, note: Note | None) -> None:
+        """The script is where the group is. note: whose state it gets."""
+        self._on_arrival(note)
+        self.returning = False
+        if not note:
+            return
+        self.holders.write_thawed(note.thawed)
+        held = self._load(note)
+        if self.learner.status.progress:
+            tell_restored(self.rank, replace(held, kinds=[type(one).__name__ for one in self.rates.schedulers],
+                                             unsaved=[*note.unsaved, *["the objects of also"] * bool(self.holders.also)]), has_generators=False)
+            if note.has_more and not self._fetched[0]:
+                log.warning("the group has no checkpoint yet, so rank %d has not got the large parts of its state", self.rank)
+        self._fetched = []

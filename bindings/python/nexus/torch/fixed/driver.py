@@ -1,0 +1,262 @@
+"""The driver of a fixed job. It knows the steps and the data of a rank, and when its state is saved and restored."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any
+
+import torch
+
+from nexus.errors import Invalid, Unavailable
+from nexus.group import Group
+from nexus.torch.core import driver, start
+from nexus.torch.core.data import Data, Share, Stream
+from nexus.torch.core.model import ByName, mark_gradients, shards
+from nexus.torch.core.rank import THIS_RELEASE, ending, log, replica, task_path
+from nexus.torch.core.state import Holders, SavedData, Snapshot, State, generators, tell_restored, write_gradients
+from nexus.torch.fixed.learner import Learner
+
+
+class Loop(driver.Loop):
+    """A loop in a fixed job also knows its position in the data."""
+
+    _driver: Driver
+
+    def describe(self, snapshot: Snapshot, for_others: bool) -> None:
+        """Adds that position. for_others: a rank that has moved may get the snapshot."""
+
+    def offer_saving(self, own: ByName) -> None:
+        """An exchange has ended, and waits for ``save_state``. own: the tensors that differ from the common ones."""
+
+    def arrive(self) -> None:
+        """The script needs its restored state now, although its loop has not begun."""
+
+
+class Driver(driver.JobDriver):
+    """saved: the state to which a restarted rank returns; None once it is there."""
+
+    loop: Loop
+    _learner: Learner  # these two from ``attach`` on
+    _data: Data
+
+    def __init__(self, group: Group, options: start.Options, holders: Holders, make_loop: Callable[[Driver], Loop]):
+        ending.check_group(group)
+        self.saved: Snapshot | None = None
+        self._has_stepped = self._accumulates = False  # the present batch has a step; the last one had none
+        self._has_paused = True  # since a merge, the script may have done other things than steps
+        self._has_saved = False
+        self._gradients: list[tuple[int, int]] = []  # after the last batch
+        super().__init__(group, options, holders, make_loop)
+
+    def _join(self) -> None:
+        learner = self._learner = Learner(self.group, self._options, self.holders, self)
+        saved = learner.join()
+        self._data = Data(self.group, learner.exchange.seed, saved or (SavedData() if learner.release == 1 else None),
+                          learner.release == THIS_RELEASE)
+        self.saved = saved if learner.exchange.version else None  # otherwise the script reaches that state itself
+        if self.attempt and not saved:
+            log.warning("rank %d was restarted, but finds no saved state: it begins anew", self.rank)
+        elif self.attempt and not self.saved:
+            log.info("rank %d continues at step 0", self.rank)
+        ending.call_at_exit(self.group, lambda: self._end_script(self._finish_at_exit), lambda: bool(learner.since or self._has_stepped))
+
+    def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
+        super().attach(models, optimizers, total)
+        self._learner.refresh()
+
+    @property
+    def version(self) -> int:
+        return self._learner.exchange.version if self.is_attached else 0
+
+    @property
+    def progress(self) -> int:
+        if self.saved:  # a loop without a loader begins at the saved step
+            batches = (self.saved.batches or self.steps) + self.saved.since
+        else:
+            batches = self._learner.batches + self._learner.since if self.is_attached else 0
+        return batches * self.world * replica.size
+
+    @property
+    def returning(self) -> bool:
+        return bool(self.saved)
+
+    @property
+    def total(self) -> float:
+        return self._total
+
+    def report(self, values: dict[str, float]) -> None:
+        if not self.saved:
+            self.group.report(self.steps, **values)
+
+    def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
+        return self._learner.exchange.find(tensor)
+
+    # ---- the data ----
+
+    @property
+    def divides_data(self) -> bool:
+        return self._data.is_known
+
+    def divide(self, loader: Any, is_first: bool, together: int) -> Share | None:
+        return self._data.divide(loader, is_first, together, is_seeded=self.loop.is_framework)
+
+    def deal(self, loader: Any, together: int, always: bool) -> Stream | None:
+        stream = self._data.deal(loader, together, always)
+        if not self.loop.is_framework:
+            self._data.watch(stream)
+        elif stream:
+            stream.settle()
+        return stream
+
+    # ---- steps ----
+
+    def begin_pass(self) -> None:
+        self.raise_postponed()
+        self.holders.forget()
+        self._learner.exchange.resume()
+        self._has_paused = False
+
+    def begin_step(self) -> None:
+        if self.loop.is_framework:
+            self.resume()
+        self.raise_postponed()
+        if not self.saved:
+            self._learner.before_step()
+
+    def step(self, is_last: bool = True) -> None:
+        self._has_stepped = True
+        self._saved_model.note_change()
+        if not self.saved:
+            self._schedule.step()
+            self._learner.after_step()
+        if is_last and self.loop.is_framework:
+            self.end_batch()
+
+    def end_batch(self) -> None:
+        """The loop has finished a batch, with its steps and schedulers."""
+        replica.lead("the next batch", lambda: None)
+        if self._data.is_watching:
+            before, self._gradients = self._gradients, mark_gradients(self.holders.optimizers)
+            self._data.note_batch(self._has_stepped or self._gradients != before)
+        version = self.version
+        self._count_batch()
+        self._note_exchange(version)
+
+    def _count_batch(self) -> None:
+        self._steps += self._has_stepped
+        self._accumulates, self._has_stepped = not self._has_stepped, False
+        if not self.saved:
+            self._learner.count_batch()
+
+    def merge(self) -> None:
+        if not self.is_attached:
+            return
+        self.raise_postponed()
+        self.loop.arrive()
+        version, self._has_paused = self.version, True
+        if self._has_stepped:  # the loop was left in this batch
+            self._count_batch()
+        if not self.saved:
+            self._learner.merge()
+        self._note_exchange(version)
+
+    def _note_exchange(self, before: int) -> None:
+        if self.version > before and self.world > 1:
+            self._saved_model.note_change()
+        if self.version > before and self._learner.is_unsaved:
+            self.loop.offer_saving(self._learner.find_own())
+
+    # ---- saving and restoring ----
+
+    def resume(self) -> None:
+        """The loop is at a place at which a restarted one could continue. Restores the state, or saves it if that is due."""
+        if self._has_paused:
+            self.begin_pass()
+        self.restore()
+        self.save_state()
+
+    def save_state(self) -> None:
+        if not (self._accumulates and shards.is_in_use()):  # FSDP2 may keep accumulated gradients where nobody can read them
+            self._learner.save(True, is_first=not (self._has_saved or self.version or self.steps or self._learner.batches))
+            self._has_saved = True
+
+    def read_state(self) -> State:
+        held = self.holders.read()
+        snapshot = Snapshot(**vars(replace(held, optimizers=None, found=None, also=None)), **vars(self._data.save()), steps=self.steps,
+                            holders=[*(held.optimizers or ()), *(held.found or ()), *(held.also or ())], generators=generators.get())
+        self._learner.describe(snapshot)
+        self.loop.describe(snapshot, self._learner.exchange.is_asked and not replica.process)
+        return snapshot.to_dict()
+
+    def load_model(self) -> None:
+        """Gives the model the weights and buffers of the saved state, if there is one."""
+        if self.saved:
+            self._learner.load_model(self.saved)
+
+    def load(self, saved: Snapshot) -> None:
+        """Gives the script a state. Only ``restore`` thaws parameters, because the script may still do that."""
+        self._learner.load_model(saved)
+        self.holders.write(saved.find_held(len(self.holders.optimizers), len(self.holders.also)))
+        if saved.gradients is not None or not self.loop.is_framework:
+            write_gradients(self.holders.optimizers, saved.gradients)
+        self._learner.load_counts(saved)
+        self._steps, self._has_stepped = saved.steps, False
+        generators.set(saved.generators)
+
+    def restore(self, **changes: Any) -> None:
+        """A restarted script is where it was. Undoes what it did on its way there. changes: of the saved state."""
+        if not self.saved:
+            return
+        saved = replace(self.saved, **changes)
+        self.holders.write_thawed(saved.thawed)
+        self.load(saved)
+        self.saved = None
+        log.info("rank %d continues at step %d", self.rank, self.steps)
+        tell_restored(self.rank, saved.find_held(len(self.holders.optimizers), len(self.holders.also)), has_generators=True)
+
+    def drop_saved(self) -> None:
+        """The restarted script has loaded a checkpoint of its own, which is newer than the saved state."""
+        assert self.saved
+        if self.world > 1:
+            shutil.rmtree(task_path(self.group, "state"), ignore_errors=True)
+            raise Unavailable(f"the script of rank {self.rank} skips epochs that this rank would have to repeat. It starts again, "
+                              "and takes the state of another rank. To prevent that, remove the code that resumes")
+        log.info("the script resumes by itself, so the state that Nexus has saved is not used")
+        self._learner.load_counts(self.saved)
+        self._steps, self.saved = self.saved.steps, None
+
+    # ---- the end ----
+
+    def finish(self) -> None:
+        self.loop.finish()
+        self.merge()
+        self._meet()
+
+    def _finish_at_exit(self) -> int:
+        if not self._learner.has_loaded:
+            self.loop.arrive()
+        self._meet()
+        return self._learner.count_parameters()
+
+    def _meet(self) -> None:
+        learner = self._learner
+        if learner.is_over:
+            return
+        has_unmerged = (learner.stop() or self._has_stepped) and self.world > 1
+        if self.saved:
+            raise ending.explain_unfinished_return(self.rank)
+        self._has_saved = True
+        self.save_state()
+        version = self.version
+        learner.meet(self._has_stepped)
+        self._schedule.end()
+        if has_unmerged and not version:
+            raise Invalid(f"the script has ended after {self.steps} steps, before the first exchange, so each rank "
+                          "has trained alone: call run.merge() before the model is saved")
+        if has_unmerged and not self.rank:
+            log.warning("the script has ended between two exchanges, so the last steps of the ranks were not merged: "
+                        "call run.merge() before the model is saved")
+        if not self.rank:
+            log.info("%d steps and %d exchanges, for which rank 0 waited %.1f s", self.steps, version, learner.exchange.waited_seconds)

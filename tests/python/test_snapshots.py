@@ -1,0 +1,40 @@
+"""The keys of stored state never change: ranks of other releases read them."""
+
+from dataclasses import fields
+
+import pytest
+
+from nexus.torch.core.state import AtStep, SavedScript, SavedVariables, Snapshot, SynchronousSnapshot
+from nexus.torch.elastic import notes, timeline
+from nexus.torch.fixed import checkpoints, store
+
+HELD = "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed, libraries"
+DATA = "division, fingerprints, by batch, deals, trained"
+KEYS = {
+    Snapshot: f"{HELD}, {DATA}, holders, generators, own, rest, batches, since, total, pace, same rates, release, sums, given, steps, "
+              "position, gradients, over, script, early, at step, ended, framework, trainer, callbacks, loop, objects",
+    SynchronousSnapshot: f"{HELD}, {DATA}, model, frozen, gradients, steps, seed, agreed, position, details, script, epochs, old, checkpoint",
+    SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies",
+    SavedScript: "variables, idle, history",
+    AtStep: "variables, generators",
+    store.Result: "base, buffers, notes, seconds",
+    checkpoints.Checkpoint: "state, result, end",
+    timeline.Checkpoint: "model, shapes, position, base, buffers, late, time, state",
+    notes.Note: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
+                "fingerprint, thawed",
+}
+
+
+@pytest.mark.parametrize("kind", KEYS, ids=lambda kind: f"{kind.__module__.split('.')[2]}.{kind.__name__}")
+def test_the_keys_are_those_of_the_releases(kind):
+    assert set(kind(**{one.name: 1 for one in fields(kind)}).to_dict()) == set(KEYS[kind].split(", "))
+
+
+def test_a_snapshot_of_another_release_opens():
+    stored = {"steps": 7, "holders": ["optimizer", "scheduler", "average"], "script": {}, "of a later release": 1,
+              "at step": {"variables": {"in place": ["x"]}, "generators": {}}}
+    snapshot = Snapshot.from_dict(stored)
+    held = snapshot.find_held(optimizers=1, also=1)
+    assert (held.optimizers, held.found, held.also, held.kinds) == (["optimizer"], ["scheduler"], ["average"], None)
+    assert (snapshot.steps, snapshot.release, snapshot.by_batch, snapshot.script, snapshot.at_step.variables.in_place) == (7, 3, False, None, ["x"])
+    assert Snapshot.from_dict(snapshot.to_dict()) == snapshot and not {"ended", "optimizers"} & snapshot.to_dict().keys()
