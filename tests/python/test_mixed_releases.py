@@ -61,22 +61,77 @@ def learn_behind_a_frozen_layer(folder):
     print("final", [one.tolist() for one in model.parameters()])
 
 
-def run_mixed(cluster, function, *arguments, **fields):
-    """Returns what rank 0 has printed in its first attempt, with release 0.3.0, and what both have in their last one."""
+def train_in_any_way(kind, dies):
+    """Has dropout, a scheduler, and in a loop over a loader accumulated gradients."""
+    torch.manual_seed(0)
+    model = torch.nn.Sequential(torch.nn.Linear(4, 16), torch.nn.BatchNorm1d(16), torch.nn.Dropout(0.2), torch.nn.Linear(16, 1))
+    inputs, optimizer = torch.randn(96, 4), torch.optim.AdamW(model.parameters(), 0.01)
+    loader, scheduler = DataLoader(inputs, BATCH, shuffle=True), torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.98)
+    options, trained = {"every": 5, "overlap": 2}, model
+
+    def train(x, steps=True):
+        (trained(x) - x[:, :1]).square().mean().backward()
+        if steps:
+            optimizer.step()
+            optimizer.zero_grad()
+            scheduler.step()
+        if dies and os.environ["NEXUS_RANK"] == os.environ["NEXUS_ATTEMPT"] == "0":
+            time.sleep(0.1)  # a rank spends only a share of its time on snapshots
+            if scheduler.last_epoch == 19:
+                os.kill(os.getpid(), 9)
+        return steps
+
+    if kind == "class":
+        with nexus.torch.DiLoCo(model, optimizer, state={"scheduler": scheduler}, **options) as run:
+            for _ in run.epochs(EPOCHS):
+                for x in run.batches(loader):
+                    train(x)
+                    run.step()
+    elif kind == "no loader":
+        run = nexus.torch.diloco(model, optimizer, **options)
+        for _ in range(run.steps, 42):
+            train(inputs[torch.randint(96, (BATCH,))])
+        run.merge()
+    else:
+        if kind == "synchronous":
+            trained = nexus.torch.DistributedDataParallel(model, optimizer, loader)
+        else:
+            nexus.torch.diloco(model, optimizer, loader, **options)
+        for _ in range(EPOCHS):
+            for number, x in enumerate(loader):
+                train(x, number % 2)
+    show_release()
+    print("final", [one.tolist() for one in model.parameters()])
+
+
+def run_mixed(cluster, function, *arguments, is_old="0.0", **fields):
+    """Returns what rank 0 has printed in its first attempt, and what both have in their last one.
+
+    is_old: matches RANK.ATTEMPT of those that run release 0.3.0.
+    """
     built = subprocess.run([Path(__file__).parent.parent / "releases" / "build", "6c9be5b2"], stdout=subprocess.PIPE,
                            text=True, env={**os.environ, "USER_CACHE_HOME": CACHE})
     if built.returncode == 69:
         pytest.skip("the git history lacks the release")
     old = built.stdout.strip()
-    choose = f'[ "$NEXUS_RANK.$NEXUS_ATTEMPT" != 0.0 ] || export PYTHONPATH="{old}/python:$PYTHONPATH"; exec "$@"'
+    choose = f'case $NEXUS_RANK.$NEXUS_ATTEMPT in {is_old}) export PYTHONPATH="{old}/python:$PYTHONPATH";; esac; exec "$@"'
     call = f"import {__name__}; {__name__}.{function.__name__}(*{arguments!r})"
     job = cluster.submit(function, command=["sh", "-c", choose, "sh", sys.executable, "-c", call], **fields)
     phase = cluster.wait(job)
     printed = cluster.logs(job, 0, "--attempt", "0"), cluster.logs(job, 0), cluster.logs(job, 1)
     assert phase == "succeeded", "\n".join(printed)
-    assert "package 0.3.0 library 0.3.0" in printed[0], printed[0]
-    assert f"package {nexus.__version__} library {nexus.__version__}" in printed[2], printed[2]
+    if is_old == "0.0":
+        assert "package 0.3.0 library 0.3.0" in printed[0], printed[0]
+        assert f"package {nexus.__version__} library {nexus.__version__}" in printed[2], printed[2]
     return printed
+
+
+@pytest.mark.parametrize("kind", ["loader", "no loader", "class", "synchronous"])
+def test_a_rank_that_restarts_with_this_release_keeps_its_bits(cluster, kind):
+    calm = run_mixed(cluster, train_in_any_way, kind, False, is_old="*")[1]
+    _, new, old = run_mixed(cluster, train_in_any_way, kind, True, is_old="*.0", restart={"attempts": 1, "delay": "100ms"})
+    assert f"package {nexus.__version__}" in new and "package 0.3.0" in old and re.search("continues at step [1-9]", new), new
+    assert re.findall("^final .*", calm + new + old, re.MULTILINE) == re.findall("^final .*", calm, re.MULTILINE) * 3 != []
 
 
 def test_a_fixed_job_deals_out_single_samples_to_its_end(cluster):
