@@ -132,6 +132,8 @@ class StepLoop(Loop):
     begins with them as they were after the last step.
     """
 
+    has_passes = False
+
     def __init__(self, run: ScriptRun, driver: Driver):
         super().__init__(driver)
         self._run, self._holders = run, cast(FoundHolders, driver.holders)

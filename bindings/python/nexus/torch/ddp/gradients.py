@@ -294,7 +294,7 @@ class Gradients:
 
     def _checksum(self) -> int:
         if self._rounds and self._rounds.progress.steps >= EQUAL_MAX:
-            return self._rounds.progress.holders.rates
+            return self._rounds.progress.holders.checksum_of_rates
         return zlib.crc32(self._sample.cpu().numpy().tobytes())
 
     def _read_header(self) -> None:

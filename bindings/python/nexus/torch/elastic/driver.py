@@ -152,9 +152,9 @@ class Driver(driver.JobDriver):
         if isinstance(loader, int):
             return StreamBatches(repeat(None), size, loader)
         division.require_whole(loader, self.rank, self.world)
-        if loaders.can_divide(loader):
-            return Batches(loader, self.world, size, limit)
         length = limit or loaders.find_length(loader)
+        if loaders.can_divide(loader):
+            return Batches(loader, self.world, size, length)
         return StreamBatches(loader, size, length) if length else None
 
     def lease(self, loader: Any, number: int, size: int, limit: int | None) -> Epoch:

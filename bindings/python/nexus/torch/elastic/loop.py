@@ -6,7 +6,7 @@ from collections.abc import Generator
 from contextlib import closing
 from typing import Any
 
-from nexus.torch.core.data import division
+from nexus.torch.core.data import division, loaders
 from nexus.torch.core.driver import Epochs as EpochsAlone
 from nexus.torch.core.rank import Refusal
 from nexus.torch.elastic.batches import Batches, StreamBatches
@@ -24,7 +24,8 @@ class Epochs(Loop, EpochsAlone):
     def open(self, data: Any) -> tuple[Batches | StreamBatches, int]:
         if isinstance(data, int):
             self._first = self._first or self._driver.make_first_step()
-        if (batches := self._driver.prepare(division.borrow(data))) is None:
+        data = loaders.as_loader(data)
+        if (batches := self._driver.prepare(division.borrow(data) if loaders.can_divide(data) else data)) is None:
             raise Refusal("with gang.elastic the ranks must know where a stream ends: give its dataset a length, or read it "
                           "in a loop over run.batches(count)")
         return batches, len(batches)

@@ -64,7 +64,7 @@ class Member:
         self.rates.follow(self.learner.status.progress)
 
     def arrive(self, note: Note | None) -> None:
-        """The script is where the group is. note: whose state it gets."""
+        """The script is where the group is. note: whose state it gets; the pass then gives it the rates."""
         self._on_arrival(note)
         self.returning = False
         if not note:

@@ -48,7 +48,7 @@ class Checks:
         self.same_rates = self._expects_same = same_rates
 
     def make_signs(self, finished: bool, weights: int) -> Signs:
-        self._sent_rates = self._holders.rates % 64
+        self._sent_rates = self._holders.checksum_of_rates % 64
         return Signs(finished, self._sent_rates, weights)
 
     def check_exchange(self, signs: dict[int, Signs]) -> None:

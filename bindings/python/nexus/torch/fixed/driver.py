@@ -23,6 +23,7 @@ class Loop(driver.Loop):
     """A loop in a fixed job also knows its position in the data."""
 
     _driver: Driver
+    has_passes = True  # it may test the model or make schedulers after each merge
 
     def describe(self, snapshot: Snapshot, for_others: bool) -> None:
         """Adds that position. for_others: a rank that has moved may get the snapshot."""
@@ -172,7 +173,7 @@ class Driver(driver.JobDriver):
 
     def resume(self) -> None:
         """The loop is at a place at which a restarted one could continue. Restores the state, or saves it if that is due."""
-        if self._has_paused:
+        if self._has_paused and self.loop.has_passes:
             self.begin_pass()
         self.restore()
         self.save_state()

@@ -118,8 +118,7 @@ class Holders:
         return list({id(thing): thing for thing in things}.values())
 
     @property
-    def rates(self) -> int:
-        """A checksum of the learning rates."""
+    def checksum_of_rates(self) -> int:
         rates = [f"{float(group.get('lr') or 0):.5g}" for one in self.optimizers for group in one.param_groups]
         return zlib.crc32(" ".join(rates).encode())
 
