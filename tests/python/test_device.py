@@ -17,7 +17,7 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.core.state import generators
+from nexus.torch.core.state import generators, reseed
 from nexus.torch.core.model.tensors import Tensors
 
 RANK, ATTEMPT = int(os.environ.get("NEXUS_RANK", "0")), int(os.environ.get("NEXUS_ATTEMPT", "0"))
@@ -66,7 +66,7 @@ def check_the_generators():
     for offset in (1, 2):  # two ranks get the state of a third one
         state = {"generators": own, "at step": {"generators": own}}
         generators.set(own)
-        generators.replace(state, offset)
+        reseed(state, offset)
         assert draw() == first
         for part in (state, state["at step"]):
             generators.set(part["generators"])
