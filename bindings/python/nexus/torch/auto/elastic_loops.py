@@ -1,4 +1,4 @@
-"""Watches the loop of a script in an elastic job. A rank that comes late passes the finished epochs again."""
+"""Watches the loop of a script in an elastic job. A rank that comes late repeats the finished epochs."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ class ScriptRun(DiLoCo):
         self._driver.loop.count_step()
 
     def end_step(self, is_last: bool = True) -> None:
-        """Is ``DiLoCo.step`` without its checks: a script may make steps outside its loop, and after ``finish``."""
+        """Counts a step without the checks of ``DiLoCo.step``: a script may make steps outside its loop, and after ``finish``."""
         self._driver.step(is_last)
 
     def finish(self) -> None:

@@ -28,7 +28,7 @@ from nexus.torch.elastic.tally import Tally
 
 
 class Loop(driver.Loop):
-    """That of a framework. A rank that comes late begins in the newest pass."""
+    """The loop of a framework. A rank that comes late begins in the newest pass."""
 
     _driver: Driver
 
@@ -43,7 +43,7 @@ class Loop(driver.Loop):
         """The rates follow this one from now on."""
 
     def note_step(self) -> None:
-        """An optimizer has made one."""
+        """An optimizer has made a step."""
 
     def arrive(self, note: Note | None) -> None:
         """The script is where the group is. note: whose state it gets."""
@@ -113,7 +113,7 @@ class Driver(driver.JobDriver):
 
     @property
     def script_progress(self) -> int:
-        """The same for a script that passes the finished epochs again."""
+        """The same for a script that repeats the finished epochs."""
         return self._member.replayed if self.returning else self.progress
 
     @property

@@ -59,7 +59,7 @@ class Member:
         return note.number
 
     def replay(self, progress: int) -> None:
-        """The script passes one that the group has finished."""
+        """The script repeats a pass that the group has finished."""
         self.replayed = progress
         self.rates.follow(self.learner.status.progress)
 

@@ -16,7 +16,7 @@ class Tally:
     def __init__(self) -> None:
         self.batches = 0  # that the loop of this process has got
         self.steps = 0  # of the rank, as ``run.steps``
-        self.steps_outside = 0  # of a batch, since the loop got one
+        self.steps_outside = 0  # steps without a batch, since the last batch
         self.has_batch = self.has_stepped = self.is_void = False  # the last two: the present batch
         self.seconds: deque[float] = deque(maxlen=15)  # of the last batches
         self._pending: list[Lease | None] = []  # batches whose gradients wait for a step
