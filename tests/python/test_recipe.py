@@ -82,6 +82,11 @@ def test_momentum_needs_steps_and_exchanges():
     assert max(choice.outer_momentum for choice in choices(1, every=1)) < 0.4
 
 
+@pytest.mark.parametrize(("period", "inner", "expected"), [(1, 0, 0.8), (1, 0.9, 0.8), (4, 0.9, 2 / 3), (1, 0.95, 2 / 3), (4, 0.95, 1 / 3)])
+def test_momentum_is_lower_if_a_cycle_has_few_steps_beside_the_memory_of_the_inner_optimizer(period, inner, expected):
+    assert recipe.choose(Wishes(every=16), Situation(4000, 5000, 4, 0, 0, 1, period, inner)).outer_momentum == pytest.approx(expected)
+
+
 def test_momentum_rises_earlier_in_a_training_that_is_known_to_be_short():
     assert choices(2, 300, total=300)[-1].outer_momentum == 0.8 > 2 * choices(2, 300)[-1].outer_momentum
     assert choices(2, total=100000) == choices(2, total=5000)

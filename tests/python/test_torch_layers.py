@@ -9,7 +9,7 @@ import pytest
 PACKAGE = Path(__file__).parents[2] / "bindings/python/nexus/torch"
 SOURCES = {str(file.relative_to(PACKAGE)): file.read_text() for file in sorted(PACKAGE.rglob("*.py"))}
 #: What the files with each beginning may import, beside each other.
-USES = {"core/rank/": "", "core/model/": "core.rank", "core/state/": "core.rank core.model", "core/data/": "core.rank core.state",
+USES = {"core/rank/": "", "core/model/": "core.rank", "core/state/": "core.rank core.model", "core/data/": "core.rank core.model core.state",
         "core/exchange/": "core.rank core.model core.state", "core/": "", "fixed/": "core legacy", "legacy/": "core fixed.exchange",
         "elastic/": "core", "explicit.py": "core fixed.driver fixed.loop elastic.driver elastic.loop elastic.passes",
         "auto/": "core explicit trainers fixed.driver elastic.driver elastic.notes elastic.passes elastic.rates",
@@ -24,7 +24,7 @@ HOMES = {
     "merging": (r".*group\.merge", "core/exchange/push.py fixed/notes.py"),
 }
 #: The keys of the dicts of PyTorch, and the files that turn records into dicts.
-KEYS_OF_TORCH = {"lr", "params", "param_groups", "state", "best", "last_epoch", "_schedulers", "dataset", "is_mapped", "__deepcopy__",
+KEYS_OF_TORCH = {"lr", "momentum", "betas", "params", "param_groups", "state", "best", "last_epoch", "_schedulers", "dataset", "is_mapped", "__deepcopy__",
                  "__class__", "__name__", "is_refusal", "_stream", "self"}
 FORMATS = ("core/state/snapshots.py", "core/state/joint_state.py", "core/state/generators.py", "auto/accelerator.py")
 

@@ -302,7 +302,7 @@ class Learner:
         is_measured = self._tally.seconds and self._merger.exchange_seconds
         seconds = (statistics.median(self._tally.seconds), self._merger.exchange_seconds) if is_measured else (0.0, 0.0)
         situation = recipe.Situation(status.progress / ranks / replica.size, total and total / ranks / replica.size, ranks,
-                                     *seconds, len(self._merger.sends))
+                                     *seconds, len(self._merger.sends), self._tally.period, self._holders.momentum)
         choice = recipe.choose(replace(self._options.wishes, overlap=None), situation)
         # Ranks wait only during the start. Later, exchanges without overlap are so short that they may run in the background.
         is_start = choice.every < recipe.INTERVALS[0] or seconds[1] > recipe.WAITING_MAX * choice.every * seconds[0]

@@ -19,6 +19,7 @@ class Tally:
         self.steps_outside = 0  # steps without a batch, since the last batch
         self.has_batch = self.has_stepped = self.is_void = False  # the last two: the present batch
         self.seconds: deque[float] = deque(maxlen=15)  # of the last batches
+        self.period = 1  # the batches of the last step that has trained
         self._pending: list[Lease | None] = []  # batches whose gradients wait for a step
         self._began: float | None = None  # None: the rank has done other things since its last batch
 
@@ -48,6 +49,7 @@ class Tally:
 
     def end_step(self, counts: bool) -> None:
         self.has_stepped, self.steps = True, self.steps + counts
+        self.period = len(self._pending) // replica.size or self.period
 
     def set_steps(self, steps: int) -> None:
         self.steps = steps

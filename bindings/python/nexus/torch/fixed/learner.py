@@ -143,6 +143,7 @@ class Learner:
             self.refresh()
         self._frozen.note_thawed(self.release)
         cycle.total, cycle.level = self._owner.total or self._found_total, self._frozen.level
+        cycle.inner = round(self.batches / (self._owner.steps or self.batches)), self._holders.momentum
         cycle.is_closing = is_closing or cycle.level > self.exchange.level
         return cycle
 

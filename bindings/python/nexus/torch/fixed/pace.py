@@ -53,7 +53,7 @@ class _SavedPace(Record):
 
 
 class Pace:
-    """The present choice. It follows from the notes alone, so all ranks make the same."""
+    """The present choice. Its steps follow from the notes alone, so all ranks have the same. Its outer optimizer counts on the leader."""
 
     def __init__(self, wishes: Wishes, ranks: int):
         self._wishes, self._ranks = wishes, ranks
@@ -72,7 +72,7 @@ class Pace:
         saved = _SavedPace.from_dict(state)
         self.choice, self.batches, self._times = Choice(*saved.choice), saved.batches, saved.times
 
-    def choose(self, notes: Notes, fragments: int) -> str | None:
+    def choose(self, notes: Notes, fragments: int, inner: tuple[int, float]) -> str | None:
         """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""
         said = notes.training.values()
         exchange = min(note.exchange_seconds for note in said)  # the last rank to arrive does not wait
@@ -80,7 +80,7 @@ class Pace:
             self._times = [*self._times, (max(note.step_seconds for note in said), exchange)][-_SMOOTHED:]
         step, exchange = (statistics.median(times) for times in zip(*self._times or [(0.0, 0.0)]))
         self.batches = notes.first.batches
-        situation = Situation(self.batches, notes.first.total or None, self._ranks, step, exchange, fragments)
+        situation = Situation(self.batches, notes.first.total or None, self._ranks, step, exchange, fragments, *inner)
         self.choice = choose(self._wishes, situation)
         line = describe(self.choice, self._described, situation)
         if line:

@@ -54,7 +54,7 @@ class Streaming:
         self._ahead: Notes | None = None  # of the cycle after it, if the group has begun that
         self._replayed: Result | None = None  # the result of this version, while the base may have later ones
         self._window: Window | None = None
-        self._is_closing = False
+        self._cycle: Cycle | None = None  # the last one that has begun
         self._notes = self._board.last  # of this version
         self._live_cycle = 0  # the last one of the group when this rank joined
         self._has_momentum = False  # otherwise that on the aggregators does not come from training
@@ -153,7 +153,7 @@ class Streaming:
             self._window = Window(self._base, self._group.rank, 0 if cycle.is_closing else choice.overlap, self._codec,
                                   notes or self._board, lambda said: _check(said, check),
                                   self._base.merged if notes else (), result)
-            self._is_closing = cycle.is_closing
+            self._cycle = cycle
 
     def _grow(self, note: Note, level: int, check: Check) -> Notes:
         """Lets frozen parameters join. The new generation begins with the model of rank 0, and gets a plain mean."""
@@ -167,17 +167,17 @@ class Streaming:
         return notes
 
     def advance(self, batches: int, hurry: bool, applies: bool) -> bool:
-        window = self._window
-        assert window
+        window, cycle = self._window, self._cycle
+        assert window and cycle
         with self._clock.paused():
-            if not window.advance(batches, hurry, applies, self._is_closing):
+            if not window.advance(batches, hurry, applies, cycle.is_closing):
                 return False
             notes, self._window = window.notes, None
             self.is_common, self._exchange_seconds = not batches and window.is_common, window.seconds
             checksums = {note.checksum for note in notes.training.values()}
             self.learned_the_same = len(notes.training) > 1 and len(checksums) == 1 and 0 not in checksums
             self._complete(notes, window.result)
-            line = self._pace.choose(notes, len(self._fragments.trained))
+            line = self._pace.choose(notes, len(self._fragments.trained), cycle.inner)
             if line and not self._group.rank and not window.result:
                 log.info("%s", line)
             return True

@@ -2,11 +2,12 @@
 
 All functions are pure, so ranks that know the same make the same choice.
 
-Three observations shape the rules (``tests/bench/run accuracy language`` measures the result):
+Four observations shape the rules (``tests/bench/run accuracy language`` measures the result):
 - What ranks lose by drifting apart early in a training, later exchanges do not repair. So cycles begin short.
 - A result that arrives some steps late costs about as much as a much longer cycle. So ranks wait during the start.
 - The mean of the ranks' changes is less noisy than each, and allows longer steps. Outer momentum makes them, but it
   harms while the model changes quickly. So it begins at 0.
+- In cycles of a few steps it adds to the momentum of the inner optimizer, and the model oscillates. So it stays low there.
 """
 
 from __future__ import annotations
@@ -58,6 +59,7 @@ class Situation:
 
     steps: the batches of one rank so far. total: those of the whole training, if known.
     step_seconds, exchange_seconds: of one batch, and of the exchanges of a whole cycle. 0: not measured yet.
+    period: the batches of a step of the inner optimizer. inner_momentum: of that.
     """
 
     steps: float
@@ -66,6 +68,8 @@ class Situation:
     step_seconds: float
     exchange_seconds: float
     fragments: int
+    period: int = 1
+    inner_momentum: float = 0.9
 
 
 def _steady_cycle(cost: float, fragments: int) -> tuple[int, int]:
@@ -103,8 +107,8 @@ def _outer(wishes: Wishes, situation: Situation, every: int) -> tuple[float, flo
     first, last = RISE_STEPS
     steps = situation.steps * max(1, RISE_TOTAL / (situation.total or RISE_TOTAL))
     risen = max(0, min(1, (steps - first) / (last - first), situation.steps / every / RISE_CYCLES))
-    # In cycles of a few steps it would add to the momentum of the inner optimizer, and the model would oscillate.
-    momentum = min(_full_momentum(situation) * risen, every / (every + 2))
+    lag = situation.period * round(0.02 / (1 - min(max(situation.inner_momentum, 0.9), 0.99))**2)  # steps: 2 for 0.9, 8 for 0.95
+    momentum = min(_full_momentum(situation) * risen, every / (every + lag))
     return 1 - momentum / 4, momentum
 
 

@@ -123,6 +123,12 @@ class Holders:
         return zlib.crc32(" ".join(rates).encode())
 
     @property
+    def momentum(self) -> float:
+        """The highest one that the script has given an optimizer. A scheduler does not change it."""
+        settings = [getattr(one, "defaults", {}) for one in self.optimizers]
+        return max((float(one.get("momentum") or (one.get("betas") or [0])[0] or 0) for one in settings), default=0.0)
+
+    @property
     def follow_metrics(self) -> bool:
         """Whether a scheduler follows a measured value, which may differ between the ranks."""
         return any(hasattr(thing, "patience") for thing in [*self.found, *self.given])
