@@ -532,6 +532,43 @@ def test_a_late_rank_does_not_prolong_a_loop_over_steps(cluster, tmp_path, how):
         assert model < 0.2 and average < 0.2, logs
 
 
+def share_a_stream(folder, accumulation, is_late):
+    """The stream has no length, and is equal on all ranks."""
+    if RANK and is_late:
+        wait_for(folder, "middle")
+    model, optimizer, _ = make()
+    loader = DataLoader(type("Same", (IterableDataset,), {"__iter__": lambda _: iter(NUMBERED)})(), 4)
+    run = nexus.torch.diloco(model, optimizer, loader)
+    scheduler, numbers = linear(optimizer, 4 * 2 * BATCHES // accumulation), []
+    for epoch in range(4):
+        for index, (x, y, more) in enumerate(loader, 1):
+            loss(model, x, y).backward()
+            numbers += more.tolist()
+            time.sleep(0.04)
+            if not index % accumulation:
+                optimizer.step()
+                optimizer.zero_grad()
+                scheduler.step()
+                if not run.is_void:
+                    print("step", json.dumps([epoch, run.progress, scheduler.last_epoch, numbers]))
+                numbers = []
+            if index == 20:
+                mark(folder, "middle")
+    show(model, scheduler.last_epoch)
+
+
+@pytest.mark.parametrize(("accumulation", "is_late"), [(1, True), pytest.param(2, False, marks=nightly)])
+def test_ranks_share_a_stream_without_a_length(cluster, tmp_path, accumulation, is_late):
+    logs = finish(cluster, submit(cluster, share_a_stream, str(tmp_path), accumulation, is_late), attempts=1)
+    counts = Counter((step[0], sample) for text in logs.values() for step in steps(text) for sample in step[3])
+    assert {counts[3, sample] for sample in range(len(INPUTS))} == {1}, logs
+    assert abs(len(counts) - 4 * len(INPUTS)) <= 16 and abs(sum(counts.values()) - len(counts)) <= 32, logs
+    assert all(len(steps(text)) > 10 for text in logs.values()) and "share the stream" in logs[0, 0] + logs[1, 0], logs
+    for text in logs.values():  # in its first step, a rank learns how the script calls the scheduler
+        assert sum(abs(last - progress / accumulation) > 3 for _, progress, last, _ in steps(text)) <= 1, text
+    assert lines(logs[0, 0], "final") == lines(logs[1, 0], "final") != []
+
+
 def draw_rounds(folder, mistakes):
     """Has no loader. Rank 1 joins after 40 steps."""
     if RANK:
@@ -608,8 +645,6 @@ def refused(how):
     data = Subset(NUMBERED, range(RANK, 200 + RANK)) if how == "data" else NUMBERED
     data = TensorDataset(*data[:]) if how == "data" else data
     model, optimizer, loader = make(data, sampler=DistributedSampler(data, 2, RANK) if how == "sampler" else None)
-    if how == "stream":
-        loader = DataLoader(type("Same", (IterableDataset,), {"__iter__": lambda _: iter(NUMBERED)})(), 8)
     if how == "ddp":
         nexus.torch.DistributedDataParallel(model, optimizer, loader)
     nexus.torch.diloco(model, optimizer, loader, buffers="local" if how == "buffers" else "mean")
@@ -643,7 +678,7 @@ def test_a_script_that_ends_well_after_a_foreign_signal_has_not_finished(cluster
 @nightly
 @pytest.mark.parametrize(("how", "reason"), [
     ("ddp", "needs all ranks in every step"), ("sampler", "DistributedSampler divides the data by rank"),
-    ("data", "has other data"), ("stream", "read the same batches"), ("weights", "has loaded or set weights"),
+    ("data", "has other data"), ("weights", "has loaded or set weights"),
     ("buffers", 'buffers="local"')])
 def test_what_cannot_be_elastic_is_refused(cluster, how, reason):
     job = submit(cluster, refused, how)

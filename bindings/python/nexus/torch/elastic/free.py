@@ -1,7 +1,7 @@
 """The passes of a loop over a stream, or without a loader. There are no leases: the ranks differ in their random numbers.
 
 Each rank counts its own steps, as in a fixed job. The furthest rank writes notes. So a rank that joins continues at that step,
-and the first rank that ends a pass ends it for all.
+and the first rank that ends a pass ends it for all. Ranks that find their streams equal share them: see claims.py.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ from typing import Any
 
 from nexus.elastic import Status
 from nexus.torch.core.data import identify
-from nexus.torch.core.rank import replica
+from nexus.torch.core.rank import log, replica
 from nexus.torch.core.state import SavedVariables
+from nexus.torch.elastic.claims import Claims
 from nexus.torch.elastic.first_step import FirstStep
 from nexus.torch.elastic.member import Member
 from nexus.torch.elastic.notes import Note
@@ -38,6 +39,8 @@ class FreePasses:
         self._follows = False  # the loop and its schedulers count the steps of all ranks
         self._due = 0.0  # the next note
         self._start: Note | None = None  # from which the script has got its position
+        self._claims: Claims | None = None  # of this pass, if the ranks share the stream
+        self._read = self._unclaimed = 0  # batches of the stream; those that this rank has trained before it knew that
 
     @property
     def _is_over(self) -> bool:
@@ -71,7 +74,24 @@ class FreePasses:
         if not self._is_over:
             learner.catch_up()
             note = self._start or learner.note
+            self._find_sharing()
             self._continue_at(note if note and note.number == self.number else None, is_first)
+            if self._claims and not self._claims.take(0, self._read):
+                self._tally.take_pending()
+                self._tally.make_void()
+
+    def _find_sharing(self) -> bool:
+        """Returns whether the ranks share the stream from now on."""
+        note, rank = self._learner.note, self._member.rank
+        if self._claims or not note:
+            return False
+        if note.claims is None and not (note.number == self.number and note.rank != rank and note.order == self._first_batch != 0):
+            return False
+        if note.claims is None or self._member.returning:
+            log.info("the ranks share the stream: each reads all of it, and the schedulers count the batches of all. Those "
+                     "that a lost rank has not merged are not trained again")
+        self._claims, self._follows, self._unclaimed = Claims(self._member, self.number, self._write_claims), True, self._read - 1
+        return True
 
     def _continue_at(self, note: Note | None, is_first: bool) -> None:
         """Takes the position of the furthest rank."""
@@ -79,7 +99,7 @@ class FreePasses:
         self._rates.search()
         if note:
             self._rates.write(note.rates)
-            if arrives and note.rank == self._member.rank and note.order == self._first_batch != 0:
+            if arrives and not self._claims and note.rank == self._member.rank and note.order == self._first_batch != 0:
                 self._skipped = max(note.given - self._given, 0)  # the stream repeats what an earlier attempt has trained
             self._tally.set_steps(note.steps)
             self._given = max(self._given, note.given)
@@ -87,15 +107,21 @@ class FreePasses:
         if self._follows:
             self._rates.follow(note.progress if note else self._learner.status.progress if is_first else self._rates.position)
 
-    def _write_note(self, ended: bool) -> None:
+    def _write_note(self, given: int, claims: dict[int, int] | None, ended: bool = False) -> None:
         learner, self._due = self._learner, time.monotonic() + _NOTE_S
-        note = self._member.make_note(self.number, self._rates.position if self._follows else learner.status.progress, ended=ended,
-                                      variables=self._read_variables(), order=self._first_batch, given=self._given, rank=self._member.rank)
+        progress = self._rates.position if self._follows and self._rates.schedulers else learner.status.progress
+        note = self._member.make_note(self.number, progress, ended=ended, variables=self._read_variables(), order=self._first_batch,
+                                      given=given, rank=self._member.rank, claims=claims)
         learner.coordinator.begin_pass(learner.status.note_pass + 1, 0, note.encode())
+
+    def _write_claims(self, given: int, claims: dict[int, int] | None, ended: bool = False) -> None:
+        self._write_note(given, claims, ended)
+        self._learner.wait_until(partial(_has_note_after, self._learner.status.note_pass), "the coordinator has not taken a note")
+        self._learner.require_timeline(self._timeline)
 
     def before_step(self, has_loader: bool) -> None:
         """The first step of an iteration shows that it trains. Without a loader, each step is a batch."""
-        learner, rank = self._learner, self._member.rank
+        learner = self._learner
         if not self._tally.has_batch:
             if has_loader:
                 return
@@ -106,19 +132,24 @@ class FreePasses:
             self._first.compare(self._member.holders.batch)
         learner.require_timeline(self._timeline)
         note = learner.note
-        if note and note.number == self.number and note.rank != rank and note.order == self._first_batch != 0:
-            learner.refuse(f"ranks {note.rank} and {rank} read the same batches from the stream. With gang.elastic "
-                           "Nexus cannot divide it: shuffle it with the generators of torch, numpy or random; "
-                           "or use a dataset that can be indexed, a trainer, or a job of a fixed size")
-        is_ahead = not note or (note.number, note.steps) < (self.number, self._tally.steps)
+        if self._find_sharing() and note:
+            self._rates.write(note.rates)
+            self._rates.follow(note.progress)
+        is_ahead = not self._claims and (not note or (note.number, note.steps) < (self.number, self._tally.steps))
         if is_ahead and not self._is_over and replica.lead("a note", lambda: time.monotonic() >= self._due):
-            self._write_note(ended=False)
+            self._write_note(self._given, None)
 
     def give(self, batches: Iterable[Any], length: int | None) -> Generator[Any, None, None]:
-        self._given = self._skipped = 0
+        self._given = self._skipped = self._read = 0
         for batch in batches:
+            self._read += 1
             if self._skipped:
                 self._skipped -= 1
+                continue
+            if self._claims and self.is_in_pass and not self._claims.take(self._read - 1, own=self._unclaimed):
+                (self._learner.serve if self._tally.has_stepped else self._learner.update)()
+                if self._is_over:
+                    return
                 continue
             if not self._given:
                 self._first_batch = replica.lead("the first batch", partial(identify, batch))
@@ -126,8 +157,11 @@ class FreePasses:
             self._tally.begin_batch(None)
             yield batch
             self._learner.end_batch()
-            if self.is_in_pass and (self._is_over or length and self._given >= length):
-                break
+            if self.is_in_pass and (self._is_over or length and self._given >= length and not self._claims):
+                return
+        if self._claims and self.is_in_pass:
+            self._learner.report_trained()
+            self._claims.finish()
 
     def end_pass(self) -> None:
         learner = self._learner
@@ -138,8 +172,7 @@ class FreePasses:
         self.is_in_pass = False
         learner.report_trained()
         while learner.update().timeline == self._timeline and not self._is_over:
-            self._write_note(ended=True)
-            learner.wait_until(partial(_has_note_after, learner.status.note_pass), "the coordinator has not ended the pass")
+            self._write_claims(self._given, {} if self._claims else None, ended=True)
         learner.require_timeline(self._timeline)
         note = learner.note
         if note and note.number == self.number:
@@ -151,3 +184,4 @@ class FreePasses:
             learner.settle(request=True)
         self._rates.release(learner.status.progress)
         self.number, self._due = self.number + 1, 0.0
+        self._claims = self._claims and Claims(self._member, self.number, self._write_claims)

@@ -38,6 +38,7 @@ class Note(Record):
     unsaved: list[str] = field(default_factory=list)  # what the training changes, and no rank can get
     fingerprint: list[int] = field(default_factory=list)  # of the data; a rank that finds none compares ``data``
     thawed: Thawed | None = None
+    claims: dict[int, int] | None = None  # if the ranks share a stream: the first batch that each has taken last
 
     def encode(self) -> bytes:
         data = zlib.compress(pack(self.to_dict()))

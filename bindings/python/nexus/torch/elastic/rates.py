@@ -100,7 +100,7 @@ class Rates:
     def _advance(self, scheduler: Any, calls: _Calls, progress: int) -> None:
         assert self._origin is not None
         target = max(calls.own, (progress - self._origin) // calls.period if calls.period else 0)
-        end, self.position = last_step(scheduler), progress
+        end = last_step(scheduler)
         self._is_stepping = True  # it may call other schedulers
         try:
             while calls.done < target:
@@ -111,7 +111,7 @@ class Rates:
                 scheduler.step()
                 calls.done += 1
         finally:
-            self._is_stepping = False
+            self._is_stepping, self.position = False, self._origin + calls.done * (calls.period or 1)
 
     def _warn_of_end(self, scheduler: Any, beyond: int, end: int) -> None:
         if beyond > 10 + end // 10 and not self._has_warned:
