@@ -119,7 +119,7 @@ def accumulate(kill, method, stream):
     scheduler = torch.optim.lr_scheduler.LambdaLR(optimizer, lambda done: 1 - done / 20)
     for epoch in range(3):
         for number, batch in enumerate(loader):
-            die(kill and (epoch, number) == (1, 10))
+            die(kill and (epoch, number) == (not stream, 10))
             loss(net, *batch).backward()
             if number % 4 == 3:
                 optimizer.step()

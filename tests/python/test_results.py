@@ -148,6 +148,26 @@ def test_a_loop_that_slices_a_stream_keeps_all_of_it(cluster, workers):
     assert passes[1][0][8:] == passes[1][-1][8:]
 
 
+def read_a_stream_with_ddp(slices):
+    data, net = make()
+    optimizer, loader = torch.optim.SGD(net.parameters(), 0.01), DataLoader(Counted() if slices else Numbers(), 4)
+    model = nexus.torch.DistributedDataParallel(net, optimizer, loader)
+    for epoch in range(3):
+        seen = []
+        for numbers in islice(loader, RANK, None, 2) if slices else loader:
+            step(model, optimizer, *data[numbers])
+            seen += numbers.tolist()
+            die_if(epoch == 1 and len(seen) == 16)
+        print("seen", *seen)
+
+
+@pytest.mark.parametrize("slices", [False, pytest.param(True, marks=pytest.mark.nightly)])
+def test_ddp_deals_out_a_stream_unless_the_loop_does(cluster, slices):
+    printed = cluster.run(read_a_stream_with_ddp, slices, restart=RESTART)
+    last = [int(number) for text in printed for number in re.findall("^seen (.*)", text, re.MULTILINE)[-1].split()]
+    assert sorted(last) == [*range(128 if slices else 64)], printed
+
+
 def gather(value):
     dist.all_gather_object(values := [None, None], value)
     return values

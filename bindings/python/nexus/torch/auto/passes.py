@@ -150,8 +150,9 @@ class SynchronousScript(Script):
     def find_epochs(self) -> dict[str, int]:
         return find_epochs(self.variables.read())
 
-    def follow(self, loader: Any, optimizers: list[Any], share: Share | None, owner: Owner, target: Position | None) -> Passes:
-        passes = ScriptPasses(loader, share, owner, target, self)
+    def follow(self, loader: Any, optimizers: list[Any], share: Share | None, stream: Stream | None, owner: Owner,
+               target: Position | None) -> Passes:
+        passes = ScriptPasses(loader, share, owner, target, self, stream)
         for optimizer in optimizers:
             call_after_step(optimizer, lambda: passes.count_step(len(optimizers)))
         return passes

@@ -14,7 +14,7 @@ from torch.utils.data import DataLoader
 
 from nexus.group import Group
 from nexus.torch.core import start
-from nexus.torch.core.data import Data, Owner, Passes, Position, Share
+from nexus.torch.core.data import Data, Owner, Passes, Position, Share, Stream
 from nexus.torch.core.model import ByName, read_gradients, tensors_of
 from nexus.torch.core.rank import log
 from nexus.torch.core.state import (Held, Holders, SavedScript, State, SynchronousSnapshot, generators, is_stateful, loading, plain,
@@ -39,7 +39,8 @@ class Script(Protocol):
     def expect(self, saved: SavedScript) -> None:
         """Takes the state to which the script returns."""
 
-    def follow(self, loader: Any, optimizers: list[Any], share: Share | None, owner: Owner, target: Position | None) -> Passes:
+    def follow(self, loader: Any, optimizers: list[Any], share: Share | None, stream: Stream | None, owner: Owner,
+               target: Position | None) -> Passes:
         """From now on the owner is told about the passes over the loader."""
 
 
@@ -60,6 +61,7 @@ class Progress:
         self._model, self._frozen = holders.models[0], Frozen(holders.models[0])
         self._diary, self._starts = Diary(folder / "generators"), Diary(folder / "passes")
         self._data = Data(group, start.draw_order_seed())
+        self._stream: Stream | None = None  # that the ranks have compared in this attempt
         self._batches: int | None = None  # of a pass, if that is known
         self._variables: State = {}  # of the script, after the batch of the last exchange
         self._named: State | None = None  # at the same moment
@@ -74,13 +76,16 @@ class Progress:
         self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
         self.steps, self.can_save, self.has_old_rank, self.returning = 0, True, False, False
 
-    def agree(self) -> bool:
+    def agree(self, all_are_new: bool) -> bool:
         """Agrees with all ranks how the data is divided. Returns whether rank 0 was restarted before that: then all ranks
-        were, or none has trained."""
+        were, or none has trained. all_are_new: none runs release 0.3.0 or an earlier one, which would not compare a stream."""
         own = self._data.seed + _RESTARTED * bool(self._group.attempt)
         is_restarted, seed = divmod(int(self._group.broadcast(torch.tensor([own], device="cpu"))), _RESTARTED)
         self._data = Data(self._group, seed)
-        if self._data.agree(self._loader).fingerprints and self._group.world_size > 1:  # release 0.2.0 has none
+        if all_are_new and (stream := self._data.deal(self._loader)):
+            self._stream = stream
+            stream.settle()
+        elif self._data.agree(self._loader).fingerprints and self._group.world_size > 1:  # release 0.2.0 has none
             self._frozen.agree(self._group)
         return bool(is_restarted)
 
@@ -88,7 +93,7 @@ class Progress:
         """Divides the data. saved: of another rank or of a checkpoint. on_restored: is called when the model has changed."""
         self._on_restored = on_restored
         if saved:
-            self._saved, self._data = saved, Data(self._group, saved.seed, saved if saved.agreed else None)
+            self._saved, self._data = saved, Data(self._group, saved.seed, saved if saved.agreed or saved.deals is not None else None)
             self.has_old_rank, self._epochs, self._frozen.sums = saved.has_old_rank, saved.epochs, dict(saved.frozen)
             self.returning = saved.steps > 0  # if all ranks have failed before a checkpoint, they share the state of one that begins
             self._script.expect(saved.script)
@@ -96,11 +101,16 @@ class Progress:
                 self.restore_model()
             if not self.returning:
                 self._frozen.check(self._group.rank)
-        share = self._data.divide(self._loader, has_processes=False)
+        stream = None if self._data.deals is None else self._data.deal(self._loader)
+        if self._stream and self._stream.is_dealt and not self._data.deals:  # the checkpoint is of a training that does not deal
+            self._stream.give_whole()
+        share = None if stream else self._data.divide(self._loader, has_processes=False)
+        self._data.watch(stream)
         start.seed_rank(self._group.rank)
         self._keep_buffers()
         self._batches = len(share) if share else None
-        self._passes = self._script.follow(self._loader, self.holders.optimizers, share, self, self._target() if self.returning else None)
+        self._passes = self._script.follow(self._loader, self.holders.optimizers, share, stream, self,
+                                           self._target() if self.returning else None)
 
     def _target(self) -> Position:
         position = Position(*self._saved.position, **self._saved.details)
@@ -196,6 +206,8 @@ class Progress:
     def after_batch(self) -> None:
         position = self._passes.position
         self._finished = position.given
+        if self._data.is_watching:
+            self._data.note_batch(self._exchanged or self._passes.steps > 0, self.holders.optimizers, can_gather=False)
         if self._exchanged:
             self._position, self._exchanged = replace(position), False
             self._keep_values()

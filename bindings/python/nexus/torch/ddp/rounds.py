@@ -48,7 +48,7 @@ class Rounds:
         self._checkpoint = GroupCheckpoint(group)
         self._lost = torch.zeros(group.world_size, dtype=torch.float32, device="cpu")  # 1 for each rank that has lost its state
         self._asking = self._has_final = False
-        self._is_equal = False  # the start has given this rank the model of the others
+        self._is_equal = self._all_are_new = False  # the result of ``equalize``
         self.ended = 0
         """How many rounds have ended."""
         self.is_over = False
@@ -56,13 +56,12 @@ class Rounds:
 
     # ---- the start ----
 
-    def open(self, equalize: Callable[[], bool]) -> None:
-        """Finds the present round. equalize: makes the models equal, if the aggregators know of no round. It returns
-        whether that has worked for this rank."""
+    def open(self, equalize: Callable[[], tuple[bool, bool]]) -> None:
+        """Finds the present round. equalize: that of ``same_model``; it is called if the aggregators know of no round."""
         try:
             self.ended = self._group.parameters(self._lost, name=_LOST)
             if not self.ended:
-                self._is_equal = equalize()
+                self._is_equal, self._all_are_new = equalize()
         except NotFound:  # ranks have ended
             if not self._group.attempt:
                 raise
@@ -72,7 +71,7 @@ class Rounds:
         """Returns the state from which this rank continues; empty if it begins. send_zeros: takes part in an exchange,
         and returns whether the training goes on."""
         if not self.is_over:
-            if not self.ended and not self.progress.agree() and self._is_equal:
+            if not self.ended and not self.progress.agree(self._all_are_new) and self._is_equal:
                 return {}
             with suppress(NotFound):  # the rank that should send its state has ended
                 return self._ask(send_zeros)

@@ -13,7 +13,7 @@ from nexus.errors import Invalid, Unavailable
 from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import Data, Share, Stream
-from nexus.torch.core.model import ByName, mark_gradients, shards
+from nexus.torch.core.model import ByName, shards
 from nexus.torch.core.rank import THIS_RELEASE, ending, log, replica, task_path
 from nexus.torch.core.state import Holders, SavedData, Snapshot, State, generators, tell_restored, write_gradients
 from nexus.torch.fixed.learner import Learner
@@ -48,7 +48,6 @@ class Driver(driver.JobDriver):
         self._has_stepped = self._accumulates = False  # the present batch has a step; the last one had none
         self._has_paused = True  # since a merge, the script may have done other things than steps
         self._has_saved = False
-        self._gradients: list[tuple[int, int]] = []  # after the last batch
         super().__init__(group, options, holders, make_loop)
 
     def _join(self) -> None:
@@ -139,8 +138,7 @@ class Driver(driver.JobDriver):
         """The loop has finished a batch, with its steps and schedulers."""
         replica.lead("the next batch", lambda: None)
         if self._data.is_watching:
-            before, self._gradients = self._gradients, mark_gradients(self.holders.optimizers)
-            self._data.note_batch(self._has_stepped or self._gradients != before)
+            self._data.note_batch(self._has_stepped, self.holders.optimizers)
         version = self.version
         self._count_batch()
         self._note_exchange(version)

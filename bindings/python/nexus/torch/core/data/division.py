@@ -15,6 +15,7 @@ from nexus.group import Group
 from nexus.torch.core.data import loaders, share, streams
 from nexus.torch.core.data.checksums import describe
 from nexus.torch.core.data.share import Division, Share
+from nexus.torch.core.model import mark_gradients
 from nexus.torch.core.rank import HAS_PROCESSES, Refusal, gather_durable, log, replica
 from nexus.torch.core.state import SavedData
 
@@ -83,13 +84,14 @@ class Data:
         self._group, self.seed, self._by_batch = group, seed, by_batch
         self._division = saved and Division(*saved.division or (seed, False, 0), saved.fingerprints or (), saved.by_batch)
         self._is_checked, self._has_divided = not saved, False  # the first loader is the one that the ranks have compared
-        self._deals = saved.deals if saved else None  # None: the ranks have not compared a stream yet
+        self.deals = saved.deals if saved else None  # None: the ranks have not compared a stream yet
         self._watched: streams.Stream | None = None
         self._trained = list(saved and saved.trained or ())  # for each of its first batches
+        self._gradients: list[tuple[int, int]] = []  # after the last of them
 
     def save(self) -> SavedData:
         one = self._division or Division(self.seed, by_batch=self._by_batch)
-        return SavedData((one.seed, one.own, one.batches), one.fingerprints, one.by_batch, self._deals, self._trained or None)
+        return SavedData((one.seed, one.own, one.batches), one.fingerprints, one.by_batch, self.deals, self._trained or None)
 
     @property
     def is_agreed(self) -> bool:
@@ -98,7 +100,7 @@ class Data:
     @property
     def is_known(self) -> bool:
         """Whether Nexus has seen that the ranks get different batches."""
-        return bool(self._deals or self._division and self._division.fingerprints)
+        return bool(self.deals or self._division and self._division.fingerprints)
 
     def agree(self, loader: Any, is_first: bool = True, together: int = 1) -> Division:
         """Compares the first loader with those of the other ranks, or with the one that a restarted rank had.
@@ -129,9 +131,11 @@ class Data:
     def deal(self, loader: Any, together: int = 1, always: bool = False) -> streams.Stream | None:
         """Lets a loader over a stream give this rank's batches. always: also if the ranks read different ones."""
         def decide(identify: Callable[[], int]) -> bool:
-            if self._deals is None:
-                self._deals = not self._by_batch or replica.lead("the stream", lambda: self._compare(loader, identify(), always))
-            return self._deals
+            if self.deals is None:
+                self.deals = not self._by_batch or replica.lead("the stream", lambda: self._compare(loader, identify(), always))
+            elif not self.deals and not self._trained:  # as the first attempt: that has begun the stream with other generators
+                replica.lead("the stream", identify)
+            return self.deals
 
         rank, world = self._group.rank, self._group.world_size
         if world == 1 or not streams.can_deal(loader) or (share.find_divider(loader, rank, world) if self._by_batch else not always):
@@ -146,17 +150,24 @@ class Data:
 
     @property
     def is_watching(self) -> bool:
-        return bool(self._watched and self._deals) and len(self._trained) < min(2 * self._group.world_size, _WATCHED_MAX)
+        return bool(self._watched and self.deals) and len(self._trained) < min(2 * self._group.world_size, _WATCHED_MAX)
 
-    def note_batch(self, has_trained: bool) -> None:
-        """Gives all ranks the whole stream again if each has trained other ones of its first batches."""
+    def note_batch(self, has_stepped: bool, optimizers: list[Any], can_gather: bool = True) -> None:
+        """Gives all ranks the whole stream again if each has trained other ones of its first batches.
+
+        can_gather: otherwise other ranks may wait in a step. Then a rank judges by its own part of the batches."""
         assert self._watched
-        self._trained.append(has_trained)
+        before, self._gradients = self._gradients, mark_gradients(optimizers)
+        self._trained.append(has_stepped or self._gradients != before)
         if self.is_watching:
             return
-        rows = replica.lead("the trained batches", lambda: gather_durable(self._group, "trained batches", self._trained))
-        if sum(map(any, rows)) > 1 and max(map(sum, zip(*rows))) == 1:
-            self._deals = False
+        if can_gather:
+            rows = replica.lead("the trained batches", lambda: gather_durable(self._group, "trained batches", self._trained))
+            is_sliced = sum(map(any, rows)) > 1 and max(map(sum, zip(*rows))) == 1
+        else:
+            is_sliced = sum(self._trained) * self._group.world_size == len(self._trained)
+        if is_sliced:
+            self.deals = False
             self._watched.give_whole()
             if not self._group.rank:
                 log.warning("the loop divides the batches of the stream itself, so Nexus no longer does. Its first %d batches "

@@ -91,14 +91,16 @@ class Stream:
         """Prepares a pass."""
         if self.settle():
             self.number.fill_(number)
+        if number:
+            self._opened.clear()
 
     def give_whole(self) -> None:
         self.is_dealt = False
         self.number.fill_(-1)
 
     def _open(self) -> tuple[Iterator[Any], generators.Apart]:
-        if self._opened and (opened := self._opened.pop()) and not self.number:
-            return opened
+        if self._opened:
+            return self._opened.pop()
         worker = _find_worker()
         apart = generators.Apart(hash((self.seed, int(self.number), worker.id if worker else 0)) % 2**63)
         with apart:
@@ -107,7 +109,7 @@ class Stream:
     def read(self) -> Iterator[Any]:
         if self.settle():
             return self.turns.deal(*self._open())
-        return self._open()[0] if self._opened and not self.number else iter(self.data)
+        return self._open()[0] if self._opened else iter(self.data)
 
     def identify(self, loader: DataLoader[Any]) -> int:
         """Returns a checksum of the first samples; 0 if they tell nothing."""

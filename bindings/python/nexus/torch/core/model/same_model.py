@@ -117,20 +117,22 @@ def _checksum_values(tensor: torch.Tensor) -> int:
     return total
 
 
-def equalize(group: Group, model: torch.nn.Module, lend: Callable[[torch.Tensor], None]) -> bool:
+def equalize(group: Group, model: torch.nn.Module, lend: Callable[[torch.Tensor], None]) -> tuple[bool, bool]:
     """Compares the models, and gives all ranks the values of rank 0. Only the tensors that differ travel; all do if a rank
     may run an earlier release. lend: as for :func:`copy`.
 
-    Returns False if this rank still has other values: the ranks have compared those of its earlier attempt."""
+    Returns False if this rank still has other values: the ranks have compared those of its earlier attempt. Also returns whether
+    all ranks are known to run a release after 0.3.0. They set a bit in their first checksum."""
     tensors = list(tensors_of(model).values())
     if not compare(group, model):
         copy(group, tensors, lend=lend)
-        return True
+        return True, False
     own = torch.tensor([_checksum_values(tensor) for tensor in tensors], dtype=torch.int64, device="cpu")
+    own[:1] |= 1 << 32
     table = group.all_gather(own, name="values at the start")
     differs = (table != table[0]).any(0)
     copy(group, [tensor for tensor, travels in zip(tensors, differs.tolist()) if travels], lend=lend)
-    return bool((differs | (own == table[0])).all())
+    return bool((differs | (own == table[0])).all()), bool((table[:, :1] >> 32).all())
 
 
 def _sums(tensor: torch.Tensor) -> list[float]:
