@@ -41,10 +41,14 @@ RECORD_DECLARE (stop_policy, STOP)
 /*  What a shard does with the mean gradient. Has the same order as nexus_optimizer_t. */
 #define OPTIMIZERS(E) \
     E (OPTIMIZER_SGD, "sgd")           /* with momentum, as torch.optim.SGD */ \
-    E (OPTIMIZER_NESTEROV, "nesterov") /* SGD with Nesterov momentum: the outer step of DiLoCo */ \
+    E (OPTIMIZER_NESTEROV, "nesterov") /* SGD with Nesterov momentum */ \
     E (OPTIMIZER_ADAM, "adam") \
     E (OPTIMIZER_ADAMW, "adamw")
 RECORD_ENUM (optimizer, OPTIMIZERS)
+
+/*  The outer optimizer of DiLoCo, which all merges use. With momentum 0 it must make a plain step of
+    its rate: ranks also merge their notes and buffers. */
+#define OPTIMIZER_OUTER OPTIMIZER_NESTEROV
 
 #define NON_FINITE_POLICIES(E) \
     E (NON_FINITE_PASS, "pass")     /* the sum contains it */ \

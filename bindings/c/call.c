@@ -573,7 +573,7 @@ nexus_call_t *nexus_start_merge (nexus_tensor_t *base, float *sent, const nexus_
     self->call.terms.reduction = REDUCTION_MEAN;
     self->call.terms.codec = (int)merge->codec;
     self->call.terms.timeline = merge->timeline;
-    self->call.terms.update = (update_terms_t){.optimizer = OPTIMIZER_NESTEROV,
+    self->call.terms.update = (update_terms_t){.optimizer = OPTIMIZER_OUTER,
                                                .learning_rate = (double)merge->learning_rate,
                                                .momentum = (double)merge->momentum};
     self->call.weight = merge->weight;

@@ -87,11 +87,10 @@ void spilling_give_back (part_t *self)
 
 /*  ---- the parameters of fixed jobs ----------------------------------------------------------- */
 
-/*  Merges use Nesterov's method. The other optimizers run in each step of a training, which must not
-    wait for a file. */
+/*  The other optimizers run in each step of a training, which must not wait for a file. */
 static bool is_merge (const round_terms_t *terms)
 {
-    return terms->operation == OPERATION_UPDATE && terms->update.optimizer == OPTIMIZER_NESTEROV;
+    return terms->operation == OPERATION_UPDATE && terms->update.optimizer == OPTIMIZER_OUTER;
 }
 
 void spilling_put_slot (part_t *self, const place_t *place)

@@ -42,6 +42,11 @@ class Choice:
     outer_lr: float
     outer_momentum: float
 
+    @property
+    def first_step(self) -> tuple[float, float]:
+        """The rate and momentum that make Nesterov's first step, and replace the momentum on the aggregators."""
+        return self.outer_lr * (1 + self.outer_momentum), 0.0
+
 
 @dataclass(frozen=True)
 class Wishes:
