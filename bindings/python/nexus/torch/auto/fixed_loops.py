@@ -21,7 +21,7 @@ from nexus.torch.auto.variables import Variables
 from nexus.torch.core import start
 from nexus.torch.core.data import Position, can_divide
 from nexus.torch.core.model import ByName, read_gradients
-from nexus.torch.core.rank import log
+from nexus.torch.core.rank import log, uncompiled
 from nexus.torch.core.state import AtStep, SavedScript, Snapshot, State, generators
 from nexus.torch.fixed.driver import Driver, Loop
 
@@ -111,8 +111,7 @@ def _call_before_forward(function: Callable[[], None]) -> Callable[[], None]:
             hooks.pop().remove()
             function()
 
-    compiler = getattr(torch, "compiler", None)
-    hooks = [torch.nn.modules.module.register_module_forward_pre_hook(compiler.disable(call) if compiler else call)]
+    hooks = [torch.nn.modules.module.register_module_forward_pre_hook(uncompiled(call))]
 
     def call_now() -> None:
         with torch.enable_grad():

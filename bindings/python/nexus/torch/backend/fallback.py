@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from datetime import timedelta
+from operator import itemgetter
 from typing import Any, NoReturn
 
 import torch
@@ -71,9 +72,14 @@ class ProcessGroup(BaseGroup):
     _reduce_scatter_base = reduce_scatter_single = gather_single = gather_into_tensor = _refuse
     reduce_scatter_tensor_coalesced = reduce_scatter_single_coalesced = _refuse
 
-    def _start(self, calls: list[Call[Any]], finish: Callable[[list[Any]], Any]) -> Work:
-        result: list[Any] = []
-        return Work(Call.join(calls, lambda values: result.extend(finish(values))), result)
+    def _start(self, calls: list[Call[Any]], targets: list[Any], select: Callable[[Any], Any] = lambda whole: whole) -> Work:
+        """Each call has a target: a tensor, or a list of them for its rows. select: returns the part of a result that they get."""
+        def finish(results: list[torch.Tensor]) -> None:
+            for target, result in zip(targets, map(select, results)):
+                for one, part in zip(target, result) if isinstance(target, list) else [(target, result)]:
+                    _write(one, part)
+
+        return Work(Call.join(calls, finish), targets)
 
     def _reduce(self, tensor: torch.Tensor, op: Any) -> Call[torch.Tensor]:
         """Starts to reduce a tensor: in place if that is possible."""
@@ -89,85 +95,34 @@ class ProcessGroup(BaseGroup):
             lambda gathered: functools.reduce(function, gathered[0].unbind()))
         return Call.join([gather], reduce)
 
+    def _broadcast(self, tensor: torch.Tensor, root: int) -> Any:
+        return self.group.broadcast(_staged(tensor), root, async_op=True)
+
     def allreduce(self, tensors: list[torch.Tensor], opts: Any = None) -> Work:
-        op = opts.reduceOp if opts is not None else ReduceOp.SUM
-
-        def finish(totals: list[torch.Tensor]) -> list[torch.Tensor]:
-            for tensor, total in zip(tensors, totals):
-                _write(tensor, total)
-            return tensors
-
-        return self._start([self._reduce(_staged(tensor), op) for tensor in tensors], finish)
-
-    allreduce_coalesced = allreduce
+        return self._start([self._reduce(_staged(one), ReduceOp.SUM if opts is None else opts.reduceOp) for one in tensors], tensors)
 
     def reduce(self, tensors: list[torch.Tensor], opts: Any) -> Work:
-        def finish(totals: list[torch.Tensor]) -> list[torch.Tensor]:
-            for tensor, total in zip(tensors, totals):
-                if opts.rootRank == self.group.rank:
-                    _write(tensor, total)
-            return tensors
-
-        return self._start([self._reduce(_staged(tensor).clone(), opts.reduceOp) for tensor in tensors], finish)
-
-    def _broadcast(self, tensor: torch.Tensor, root: int) -> Call[torch.Tensor]:
-        call: Call[torch.Tensor] = self.group.broadcast(tensor, root, async_op=True)
-        return call
+        calls = [self._reduce(_staged(one).clone(), opts.reduceOp) for one in tensors]
+        return self._start(calls, tensors if opts.rootRank == self.group.rank else [])
 
     def broadcast(self, tensors: list[torch.Tensor], opts: Any) -> Work:
-        def finish(sources: list[torch.Tensor]) -> list[torch.Tensor]:
-            for tensor, source in zip(tensors, sources):
-                _write(tensor, source)
-            return tensors
+        return self._start([self._broadcast(one, opts.rootRank) for one in tensors], tensors)
 
-        return self._start([self._broadcast(_staged(tensor), opts.rootRank) for tensor in tensors], finish)
-
-    def _gather(self, tensor: torch.Tensor) -> Call[torch.Tensor]:
-        call: Call[torch.Tensor] = self.group.all_gather(_staged(tensor), async_op=True)
-        return call
-
-    def allgather(self, outputs: list[list[torch.Tensor]], inputs: list[torch.Tensor],
-                  opts: Any = None) -> Work:
-        def finish(gathered: list[torch.Tensor]) -> list[list[torch.Tensor]]:
-            for targets, parts in zip(outputs, gathered):
-                for target, part in zip(targets, parts):
-                    _write(target, part)
-            return outputs
-
-        return self._start([self._gather(tensor) for tensor in inputs], finish)
+    def allgather(self, outputs: list[Any], inputs: list[torch.Tensor], opts: Any = None) -> Work:
+        return self._start([self.group.all_gather(_staged(one), async_op=True) for one in inputs], outputs)
 
     def _allgather_base(self, output: torch.Tensor, source: torch.Tensor, opts: Any = None) -> Work:
-        def finish(gathered: list[torch.Tensor]) -> list[torch.Tensor]:
-            _write(output, gathered[0])
-            return [output]
+        return self.allgather([output], [source])
 
-        return self._start([self._gather(source)], finish)
+    def scatter(self, outputs: list[torch.Tensor], inputs: list[list[torch.Tensor]], opts: Any) -> Work:
+        wholes = map(torch.stack, inputs) if inputs else (one.new_empty((self.group.world_size, *one.shape)) for one in outputs)
+        return self._start([self._broadcast(one, opts.rootRank) for one in wholes], outputs, itemgetter(self.group.rank))
 
-    all_gather_single = _allgather_base  # its name in newer versions of torch
+    def reduce_scatter(self, outputs: list[torch.Tensor], inputs: list[list[torch.Tensor]], opts: Any) -> Work:
+        calls = [self._reduce(_staged(torch.stack(parts)), opts.reduceOp) for parts in inputs]
+        return self._start(calls, outputs, itemgetter(self.group.rank))
 
-    def gather(self, outputs: list[list[torch.Tensor]], inputs: list[torch.Tensor],
-               opts: Any) -> Work:
-        return self.allgather(outputs or [[]], inputs)
-
-    def scatter(self, outputs: list[torch.Tensor], inputs: list[list[torch.Tensor]],
-                opts: Any) -> Work:
-        world = self.group.world_size
-        staged = [_staged(torch.stack(inputs[i])) if inputs else
-                  torch.empty((world, *output.shape), dtype=output.dtype, device=output.device)
-                  for i, output in enumerate(outputs)]
-        return self._start([self._broadcast(tensor, opts.rootRank) for tensor in staged],
-                           functools.partial(self._take_own, outputs))
-
-    def _take_own(self, outputs: list[torch.Tensor], results: list[torch.Tensor]) -> list[torch.Tensor]:
-        """Writes this rank's part of each result."""
-        for output, result in zip(outputs, results):
-            _write(output, result[self.group.rank])
-        return outputs
-
-    def reduce_scatter(self, outputs: list[torch.Tensor], inputs: list[list[torch.Tensor]],
-                       opts: Any) -> Work:
-        return self._start([self._reduce(_staged(torch.stack(parts)), opts.reduceOp) for parts in inputs],
-                           functools.partial(self._take_own, outputs))
+    allreduce_coalesced, gather, all_gather_single = allreduce, allgather, _allgather_base
 
     def barrier(self, opts: Any = None) -> Work:
         return Barrier(self.group.barrier(async_op=True), opts)

@@ -14,6 +14,7 @@ from typing import Any
 import torch
 
 from nexus.torch.backend.base import NAME
+from nexus.torch.backend.nccl import list_tensors
 
 _torch: Any = torch  # its type hints lack much of what it has
 _autograd = _torch._C._autograd
@@ -42,16 +43,10 @@ _lock = threading.Lock()  # of the next one
 _open: set[Any] = set()  # for each event, the future that ends it
 
 
-def _find_tensors(value: Any) -> list[torch.Tensor]:
-    if isinstance(value, (list, tuple)):
-        return [tensor for item in value for tensor in _find_tensors(item)]
-    return [value] if isinstance(value, torch.Tensor) else []
-
-
 def _begin(name: str, inputs: Any) -> Any:
     _end_events_with_the_profile()
     event: Any = _torch.futures.Future()
-    record = _autograd._record_function_with_args_enter(f"{NAME}:{name}", *_find_tensors(inputs))
+    record = _autograd._record_function_with_args_enter(f"{NAME}:{name}", *filter(torch.is_tensor, list_tensors(inputs)))
     _torch.ops.profiler._call_end_callbacks_on_jit_fut(record, event)
     with _lock:
         _open.add(event)

@@ -14,14 +14,12 @@ from typing import Any
 import torch
 import torch.distributed
 
+from nexus.torch.core.model import count_floats
+
 PARTS_MAX = 16
 PART_FLOATS_MIN = 1 << 18
 
 Parameters = Sequence[torch.Tensor]
-
-
-def count_floats(parameter: torch.Tensor) -> int:
-    return parameter.numel() * (2 if parameter.is_complex() else 1)
 
 
 def split(bucket: torch.Tensor, parameters: Parameters) -> Sequence[torch.Tensor]:

@@ -25,6 +25,7 @@ import torch
 from nexus._call import Call
 from nexus.errors import Cancelled, Invalid
 from nexus.group import Group
+from nexus.torch.core.model import count_floats
 from nexus.torch.core.rank import disagree, task_path
 from nexus.torch.core.state import REMEDY
 from nexus.torch.ddp import buckets
@@ -111,7 +112,7 @@ class Gradients:
         sizes = [0] * len(self._members)
         for part, members in enumerate(self._members):
             for parameter in members:
-                start, sizes[part] = sizes[part], sizes[part] + buckets.count_floats(parameter)
+                start, sizes[part] = sizes[part], sizes[part] + count_floats(parameter)
                 self._places[id(parameter)] = (part, slice(start, sizes[part]))
         return sizes
 

@@ -43,7 +43,7 @@ class Merger:
     """
 
     def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, late: Late, codec: str):
-        self._late = late
+        self._late, self.thaw, self.follow_late = late, late.thaw, partial(late.follow, waits=True)
         self._group, self._coordinator, self._fragments, self._codec = group, coordinator, fragments, codec
         self._flights: list[_Flight] = []
         self._seconds: deque[float] = deque(maxlen=5)
@@ -57,13 +57,6 @@ class Merger:
 
     def enter(self, timeline: int) -> None:
         self.timeline = timeline
-
-    def thaw(self, names: list[str]) -> None:
-        self._late.thaw(names)
-
-    def follow_late(self) -> None:
-        """Other ranks may have thawed parameters."""
-        self._late.follow(waits=True)
 
     @property
     def is_idle(self) -> bool:

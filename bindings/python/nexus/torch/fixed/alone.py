@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from types import SimpleNamespace
 
 from nexus.group import Group
 from nexus.torch.core import start
@@ -12,21 +13,15 @@ from nexus.torch.core.model import Tensors
 from nexus.torch.core.state import GroupCheckpoint, State, is_power_of_two
 from nexus.torch.fixed import checkpoints
 from nexus.torch.fixed.checkpoints import Checkpoint
-from nexus.torch.fixed.exchange import Check, Signs
+from nexus.torch.fixed.exchange import Check, Clock, Exchange, Signs
 from nexus.torch.fixed.store import Result, Store
 
 
-class Alone:
-    """An :class:`Exchange`."""
-
-    waited_seconds, level = 0.0, 0
-    is_asked = has_old_ranks = False
-
+class Alone(Exchange):
     def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes):
         self._store, self._checkpoint, self._tensors = store, GroupCheckpoint(group), tensors
-        self.every = wishes.every or INTERVALS[0]
-        self.version, self.seed = 0, start.draw_order_seed()
-        self.is_common, self.learned_the_same, self.pace_state = True, False, None
+        self._pace, self._clock = SimpleNamespace(every=wishes.every or INTERVALS[0], state=None), Clock()
+        self.seed = start.draw_order_seed()
 
     @property
     def wants_state(self) -> bool:
@@ -48,14 +43,6 @@ class Alone:
             self._store.start_snapshot(self.version, read, Result())
         if can_continue and self.version and self._checkpoint.is_due():
             self._checkpoint.start(self.version, Checkpoint(read(), Result()).to_dict())
-
-    def _do_nothing(self, *_: object) -> None:
-        pass
-
-    resume = begin = write_model = find = _do_nothing
-
-    def find_changes(self) -> list[str]:
-        return []
 
     def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
         self._store.settle()

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any
 
 import torch
 
@@ -36,6 +38,35 @@ class Cycle:
     inner: tuple[int, float] = (1, 0.9)  # the batches of a step, and the momentum of its optimizer
 
 
+class Clock:
+    """Tells the time in which a rank trains from that in which it waits for exchanges or saves."""
+
+    def __init__(self) -> None:
+        self.waited_seconds = 0.0
+        self._steps_began = self._lap_began = self._read()
+
+    def _read(self) -> float:
+        return time.perf_counter() - self.waited_seconds
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        began = time.perf_counter()
+        try:
+            yield
+        finally:
+            self.waited_seconds += time.perf_counter() - began
+
+    def resume(self) -> None:
+        """What the script has done since the last exchange is no part of a step."""
+        self._steps_began = self._read()
+
+    def lap(self) -> tuple[float, float]:
+        """Returns the seconds of steps since the last call, and those of all that the script has done."""
+        now, steps_began, lap_began = self._read(), self._steps_began, self._lap_began
+        self._steps_began = self._lap_began = now
+        return now - steps_began, now - lap_began
+
+
 #: Gets the signs of the ranks that are not lost, by rank. It may raise an error.
 Check = Callable[[dict[int, Signs]], None]
 
@@ -45,40 +76,57 @@ ATTRIBUTES = ("version", "seed", "is_common", "learned_the_same", "pace_state", 
               "is_asked", "wants_state", "level")
 
 
-class Exchange(Protocol):
-    """The common parameters, the exchanges that change them, and the saved state of this rank."""
+class Exchange:
+    """The common parameters, the exchanges that change them, and the saved state of this rank. The defaults are those of one rank."""
 
-    version: int  # how many exchanges the parameters include
+    version = 0  # how many exchanges the parameters include
     seed: int  # of the order of the data
-    is_common: bool  # the last exchange has left the common parameters in the model
-    learned_the_same: bool  # all ranks had equal weights before it
-    pace_state: Any  # belongs into the saved state
-    has_old_ranks: bool  # some may run release 0.1.0, which compares models in another way, and loaders not at all
+    is_common = True  # the last exchange has left the common parameters in the model
+    learned_the_same = False  # all ranks had equal weights before it
+    has_old_ranks = False  # some may run release 0.1.0, which compares models in another way, and loaders not at all
+    _pace: Any  # has ``every`` and ``state``
+    _clock: Clock
 
     @property
     def level(self) -> int:
         """Which frozen parameters have joined; see ``Tensors.list_levels``."""
+        return 0
 
     @property
     def every(self) -> int:
         """The batches between the beginnings of the last exchange and the next one."""
+        return int(self._pace.every)
 
     @property
-    def waited_seconds(self) -> float: ...
+    def pace_state(self) -> Any:
+        """Belongs into the saved state."""
+        return self._pace.state
+
+    @pace_state.setter
+    def pace_state(self, state: Any) -> None:
+        self._pace.state = state
+
+    @property
+    def waited_seconds(self) -> float:
+        return self._clock.waited_seconds
 
     @property
     def is_asked(self) -> bool:
         """Whether a rank that has moved waits for the state of this one, or may take it later."""
+        return False
 
     @property
     def wants_state(self) -> bool:
         """Whether the last exchange needs a call of ``save``."""
+        return True
 
     def join(self, compare_models: Callable[[], None]) -> State:
         """Gets the common parameters. Returns the state from which this rank continues; empty at the beginning."""
+        raise NotImplementedError
 
     def resume(self) -> None:
         """Steps begin, after the script has done other things."""
+        self._clock.resume()
 
     def begin(self, cycle: Cycle, check: Check) -> None:
         """Begins an exchange."""
@@ -86,6 +134,7 @@ class Exchange(Protocol):
     def advance(self, batches: int, hurry: bool, applies: bool) -> bool:
         """Does what is due so many batches after ``begin``, or with ``hurry`` all. Returns whether the exchange has
         ended. applies: the model gets the results."""
+        raise NotImplementedError
 
     def save(self, read: Callable[[], State], can_continue: bool) -> None:
         """Saves the state after an exchange, and gives it to ranks that have moved. can_continue: a restarted loop
@@ -96,10 +145,13 @@ class Exchange(Protocol):
 
     def find(self, tensor: torch.Tensor) -> torch.Tensor | None:
         """Returns the common values of a tensor of the model, or None if it is not exchanged."""
+        return None
 
     def find_changes(self) -> list[str]:
         """Returns the names of the parameters that do not have the common values."""
+        return []
 
     def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
         """Waits until the scripts of all ranks have ended. Returns whether they have the same parameters. changed:
         the model does not have the common ones."""
+        raise NotImplementedError

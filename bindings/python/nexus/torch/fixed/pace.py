@@ -1,11 +1,8 @@
-"""Measures steps and exchanges, and asks the recipe for each cycle."""
+"""Asks the recipe for each cycle."""
 
 from __future__ import annotations
 
 import statistics
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import astuple, dataclass
 from typing import Any
 
@@ -14,35 +11,6 @@ from nexus.torch.core.state import Record
 from nexus.torch.fixed.notes import Notes
 
 _SMOOTHED = 5  # cycles
-
-
-class Clock:
-    """Tells the time in which a rank trains from that in which it waits for exchanges or saves."""
-
-    def __init__(self) -> None:
-        self.waited_seconds = 0.0
-        self._steps_began = self._lap_began = self._read()
-
-    def _read(self) -> float:
-        return time.perf_counter() - self.waited_seconds
-
-    @contextmanager
-    def paused(self) -> Iterator[None]:
-        began = time.perf_counter()
-        try:
-            yield
-        finally:
-            self.waited_seconds += time.perf_counter() - began
-
-    def resume(self) -> None:
-        """What the script has done since the last exchange is no part of a step."""
-        self._steps_began = self._read()
-
-    def lap(self) -> tuple[float, float]:
-        """Returns the seconds of steps since the last call, and those of all that the script has done."""
-        now, steps_began, lap_began = self._read(), self._steps_began, self._lap_began
-        self._steps_began = self._lap_began = now
-        return now - steps_began, now - lap_began
 
 
 @dataclass
@@ -62,6 +30,10 @@ class Pace:
         self.batches = 0  # before the last exchange
         self._times: list[tuple[float, float]] = []  # of a step and of an exchange, in the last cycles
         self._described: Choice | None = None
+
+    @property
+    def every(self) -> int:
+        return self.choice.every
 
     @property
     def state(self) -> dict[str, Any]:

@@ -19,10 +19,10 @@ from nexus.torch.core.rank import Refusal, log
 from nexus.torch.core.state import GroupCheckpoint, Snapshot, State, loading, write_state
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base, checksum
-from nexus.torch.fixed.exchange import Check, Cycle, Signs
+from nexus.torch.fixed.exchange import Check, Clock, Cycle, Exchange, Signs
 from nexus.torch.fixed.joining import Joining
 from nexus.torch.fixed.notes import GROWS, SEED_BITS, Board, Kind, Note, Notes
-from nexus.torch.fixed.pace import Clock, Pace
+from nexus.torch.fixed.pace import Pace
 from nexus.torch.fixed.store import Mark, Result, Store
 from nexus.torch.fixed.window import Window
 
@@ -36,10 +36,8 @@ def _check(notes: Notes, check: Check) -> None:
         raise Refusal("the ranks have thawed parameters at different steps: let that depend only on the epoch or the step")
 
 
-class Streaming:
-    """An :class:`Exchange`."""
-
-    has_old_ranks = False
+class Streaming(Exchange):
+    _pace: Pace
 
     def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes, codec: str):
         self._group, self._store, self._codec = group, store, codec
@@ -48,8 +46,7 @@ class Streaming:
         group.announce_model(len(self._fragments.base), merges=True)
         self._checkpoint = GroupCheckpoint(group)
         self._pace, self._clock = Pace(wishes, group.world_size), Clock()
-        self.version = self.seed = 0
-        self.is_common, self.learned_the_same = True, False
+        self.seed = 0
         self._logged = 0  # the last cycle that was in the log when this rank joined
         self._ahead: Notes | None = None  # of the cycle after it, if the group has begun that
         self._replayed: Result | None = None  # the result of this version, while the base may have later ones
@@ -66,25 +63,6 @@ class Streaming:
     @property
     def level(self) -> int:
         return self._base.layout.level
-
-    @property
-    def every(self) -> int:
-        return self._pace.choice.every
-
-    @property
-    def waited_seconds(self) -> float:
-        return self._clock.waited_seconds
-
-    @property
-    def pace_state(self) -> Any:
-        return self._pace.state
-
-    @pace_state.setter
-    def pace_state(self, state: Any) -> None:
-        self._pace.state = state
-
-    def resume(self) -> None:
-        self._clock.resume()
 
     def join(self, compare_models: Callable[[], None]) -> State:
         joining = Joining(self._group, self._board, self._base, self._store, self._checkpoint, self._codec)
@@ -136,9 +114,7 @@ class Streaming:
             choice = self._pace.choice
             notes, result = self._find_repeated()
             if not notes:
-                # Momentum 0 replaces that on the aggregators. With this rate it is Nesterov's first step.
-                rule = ((choice.outer_lr, choice.outer_momentum) if self._has_momentum
-                        else (choice.outer_lr * (1 + choice.outer_momentum), 0.0))
+                rule = (choice.outer_lr, choice.outer_momentum) if self._has_momentum else choice.first_step
                 note = self._note(
                     Kind.TRAINING, cycle.signs, has_state=self._store.has_time_for_snapshot, is_set=cycle.is_set,
                     is_closing=cycle.is_closing, checksum=cycle.learned, batches=self._pace.batches + cycle.batches,

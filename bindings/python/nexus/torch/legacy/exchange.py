@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 
 import torch
@@ -12,7 +13,7 @@ from nexus.torch.core.exchange import Wishes
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import log, task_path
 from nexus.torch.core.state import State, pack, reseed, unpack
-from nexus.torch.fixed.exchange import Check, Cycle, Signs
+from nexus.torch.fixed.exchange import Check, Clock, Cycle, Exchange, Signs
 from nexus.torch.legacy.agreed import Agreed, Note, Notes
 from nexus.torch.legacy.pace import Pace
 from nexus.torch.legacy.snapshots import Snapshot, Snapshots
@@ -25,11 +26,11 @@ def describe_notes(world: int, tensors: Tensors) -> tuple[str, int]:
     return "notes and buffers", Notes.size(world) + sum(tensor.numel() for tensor in tensors.averaged.values())
 
 
-class LegacyExchange:
-    """An :class:`Exchange`. snapshot: the newest one of this rank. has_begun: the aggregators have its parameters."""
+class LegacyExchange(Exchange):
+    """snapshot: the newest one of this rank. has_begun: the aggregators have its parameters."""
 
-    wants_state = has_old_ranks = True
-    level = 0
+    has_old_ranks = True
+    _pace: Pace
 
     def __init__(self, group: Group, tensors: Tensors, wishes: Wishes, codec: str, snapshot: Snapshot | None,
                  has_begun: bool):
@@ -37,28 +38,12 @@ class LegacyExchange:
         self._agreed = Agreed(group, tensors.trained, tensors.averaged,
                               _OUTER_LR if wishes.outer_lr is None else wishes.outer_lr,
                               _OUTER_MOMENTUM if wishes.outer_momentum is None else wishes.outer_momentum, codec)
-        self._pace = Pace(wishes.every, wishes.overlap)
+        self._pace, self._clock = Pace(wishes.every, wishes.overlap), Clock()
         self._snapshots = Snapshots(group)
         self._check: Check = lambda _: None
         self._has_learned = False
-        self.version, self.seed = 0, start.draw_order_seed()
-        self.is_common, self.learned_the_same = True, False
-
-    @property
-    def every(self) -> int:
-        return self._pace.every
-
-    @property
-    def waited_seconds(self) -> float:
-        return self._pace.waited_seconds
-
-    @property
-    def pace_state(self) -> tuple[int, int]:
-        return self._pace.state
-
-    @pace_state.setter
-    def pace_state(self, state: tuple[int, int]) -> None:
-        self._pace.state = state
+        self._step_seconds = self._exchange_seconds = self._began = self._arrived = 0.0  # the last two: of the present exchange
+        self.seed = start.draw_order_seed()
 
     @property
     def is_asked(self) -> bool:
@@ -130,17 +115,14 @@ class LegacyExchange:
 
     # ---- exchanges -------------------------------------------------------------------------------------
 
-    def resume(self) -> None:
-        self._pace.resume()
-
     def _note(self, signs: Signs) -> Note:
-        return Note(self.version + 1, self.seed, self._pace.step_seconds, self._pace.exchange_seconds, signs=signs)
+        return Note(self.version + 1, self.seed, self._step_seconds, self._exchange_seconds, signs=signs)
 
     def _signs(self) -> dict[int, Signs]:
         return {rank: one for rank, one in enumerate(self._agreed.notes.signs) if one}
 
     def begin(self, cycle: Cycle, check: Check) -> None:
-        self._pace.begin_exchange(cycle.batches)
+        self._step_seconds, self._began, self._arrived = self._clock.lap()[0] / cycle.batches, time.perf_counter(), 0.0
         self._snapshots.wait()
         self._check, self._has_learned = check, bool(cycle.learned)
         if self._group.world_size > 1:
@@ -148,21 +130,21 @@ class LegacyExchange:
 
     def advance(self, batches: int, hurry: bool, applies: bool) -> bool:
         has_others = self._group.world_size > 1
-        if has_others:
-            self._pace.watch(self._agreed.done)
+        if has_others and not self._arrived and self._agreed.done():
+            self._arrived = time.perf_counter()
         if batches < self._pace.overlap and not hurry:
             return False
-        self._pace.wait()
         self.is_common = not batches
         if has_others:
-            self.learned_the_same = self._agreed.finish(lambda: self._check(self._signs())) and self._has_learned
+            with self._clock.paused():
+                self.learned_the_same = self._agreed.finish(lambda: self._check(self._signs())) and self._has_learned
             if applies:
                 (self._agreed.update_model if batches else self._agreed.write_model)()
             chosen = self._pace.choose(self._agreed.notes)
             if chosen and not self._group.rank:
                 log.info("%s", chosen)
         self.version += 1
-        self._pace.end_exchange()
+        self._exchange_seconds = (self._arrived or time.perf_counter()) - self._began
         return True
 
     def save(self, read: Callable[[], State], can_continue: bool) -> None:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
-from collections.abc import Callable
 
 from nexus.torch.core.exchange import format_duration
 from nexus.torch.legacy.agreed import Notes
@@ -36,10 +34,7 @@ class Pace:
     def __init__(self, every: int | None, overlap: int | None):
         self._fixed, self._fixed_overlap = every is not None, overlap
         self.every, self.overlap = every or CHOICES[0], overlap or 0
-        self.step_seconds = self.exchange_seconds = self.waited_seconds = 0.0
         self._said = False
-        self._trained = 0.0  # seconds since the last exchange began, without waiting
-        self._resumed = self._began = self._arrived = time.perf_counter()
 
     @property
     def state(self) -> tuple[int, int]:
@@ -49,34 +44,6 @@ class Pace:
     @state.setter
     def state(self, state: tuple[int, int]) -> None:
         self.every, self.overlap = state
-
-    def resume(self) -> None:
-        """Steps begin."""
-        self._resumed = time.perf_counter()
-
-    def begin_exchange(self, steps: int) -> None:
-        """An exchange begins, so many steps after the last one."""
-        self._began = time.perf_counter()
-        self.step_seconds = (self._trained + self._began - self._resumed) / steps
-        self._trained, self._resumed, self._arrived = 0.0, self._began, 0.0
-
-    def watch(self, done: Callable[[], bool]) -> None:
-        """Notices when an exchange in the background has ended."""
-        if not self._arrived and done():
-            self._arrived = time.perf_counter()
-
-    def wait(self) -> None:
-        """The rank begins to wait for the exchange."""
-        now = time.perf_counter()
-        self._trained += now - self._resumed
-        self._resumed = now
-
-    def end_exchange(self) -> None:
-        """The rank has waited for the exchange, and steps begin."""
-        now = time.perf_counter()
-        self.exchange_seconds = (self._arrived or now) - self._began
-        self.waited_seconds += now - self._resumed
-        self._resumed = now
 
     def choose(self, notes: Notes) -> str | None:
         """Chooses from what the ranks have measured. Returns a sentence about a new choice."""

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import struct
-from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 
 import torch
 
 from nexus.errors import Error, NotFound
 from nexus.group import Group
 from nexus.torch.core.rank import log
+from nexus.torch.core.state import Background
 
 _HEADER = struct.Struct("<QQQ")  # version, bytes of the progress, number of tensors
 
@@ -49,8 +50,8 @@ class Snapshots:
 
     def __init__(self, group: Group):
         self._group = group
-        self._writer = ThreadPoolExecutor(1, "nexus-snapshots")
-        self._open: Future[None] | None = None
+        self._writer = Background("snapshots")
+        self.wait = self._writer.wait
 
     def newest(self) -> Snapshot | None:
         """Reads the newest snapshot of this rank on this worker."""
@@ -63,11 +64,7 @@ class Snapshots:
     def write(self, snapshot: Snapshot) -> None:
         """Begins to write a snapshot. The next exchange may only begin when it is on disk."""
         self.wait()
-        arguments = snapshot.version, snapshot.encode()
-        try:
-            self._open = self._writer.submit(self._save, *arguments)
-        except RuntimeError:  # the program is ending, and Python starts no thread
-            self._save(*arguments)
+        self._writer.submit(partial(self._save, snapshot.version, snapshot.encode()))
 
     def _save(self, version: int, data: bytearray) -> None:
         try:
@@ -75,9 +72,3 @@ class Snapshots:
         except Error as error:
             log.warning("cannot save the state of rank %d: %s. If the rank fails, it continues with the state of "
                         "another one", self._group.rank, error)
-
-    def wait(self) -> None:
-        """Waits until the last snapshot is on disk."""
-        writing, self._open = self._open, None
-        if writing:
-            writing.result()

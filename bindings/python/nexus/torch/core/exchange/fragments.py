@@ -21,7 +21,7 @@ import torch
 
 from nexus.torch.core.exchange import copies
 from nexus.torch.core.exchange.copies import Span
-from nexus.torch.core.model import ByName
+from nexus.torch.core.model import ByName, count_floats
 from nexus.torch.core.rank import replica
 from nexus.torch.core.state import SMALL_BYTES, Background, finished, is_power_of_two
 
@@ -31,12 +31,8 @@ _PIECE = 1 << 18  # elements that are converted at once
 _BUFFERS_MAX = 3  # two travel, and a GPU or a follower still reads the third
 
 
-def _size(tensor: torch.Tensor) -> int:
-    return tensor.numel() * (1 + tensor.is_complex())
-
-
 def count_elements(tensors: ByName) -> int:
-    return sum(map(_size, tensors.values()))
+    return sum(map(count_floats, tensors.values()))
 
 
 @dataclass(frozen=True, eq=False)
@@ -52,7 +48,7 @@ class Fragment:
     def spans(self) -> list[Span]:
         found, end = [], -self.start
         for name, tensor in self.tensors.items():
-            begin, end = end, end + _size(tensor)
+            begin, end = end, end + count_floats(tensor)
             if max(begin, 0) < min(end, len(self.base)):
                 found.append(Span(name, max(-begin, 0), slice(max(begin, 0), min(end, len(self.base)))))
         return found
@@ -203,7 +199,7 @@ class Fragments:
             start = 0
             for other in tensors.values():
                 if other is tensor:
-                    values = base[start:start + _size(tensor)].view((*tensor.shape, *[2] * tensor.is_complex()))
+                    values = base[start:start + count_floats(tensor)].view((*tensor.shape, *[2] * tensor.is_complex()))
                     return torch.complex(values[..., 0], values[..., 1]) if tensor.is_complex() else values
-                start += _size(other)
+                start += count_floats(other)
         return None

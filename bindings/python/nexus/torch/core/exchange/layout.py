@@ -15,14 +15,10 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.core.exchange.fragments import Fragments, count_elements
-from nexus.torch.core.model import ByName, Tensors, differ, sample
+from nexus.torch.core.model import Tensors, differ, sample
 
 T = TypeVar("T")
 _SAMPLE = "the sample of the extra entries"
-
-
-def _count(tensors: ByName) -> int:
-    return sum(tensor.numel() for tensor in tensors.values())
 
 
 class Layout:
@@ -37,9 +33,9 @@ class Layout:
         self._tensors = tensors
         entries = {name: tensors.extra[name] for name in tensors.former if name in tensors.extra}
         self.entries, self.is_lean = list(entries), bool(entries)
-        self._former_size = _count(tensors.averaged) + _count(entries)
+        self._former_size = count_elements(tensors.averaged) + count_elements(entries)
         self._sample = sample(entries.values()).mean(0).nan_to_num(0.0, 0.0, 0.0)
-        if len(self._sample) == _count(entries):
+        if len(self._sample) == count_elements(entries):
             self._sample = self._sample[1:]
         self.checksum = zlib.crc32(self._sample.numpy().tobytes()) | 1
         if entries:

@@ -26,6 +26,10 @@ def as_real(tensor: torch.Tensor) -> torch.Tensor:
     return torch.view_as_real(shards.local(tensor)) if tensor.is_complex() else shards.local(tensor)
 
 
+def count_floats(tensor: torch.Tensor) -> int:
+    return tensor.numel() * (1 + tensor.is_complex())
+
+
 def _name(models: Sequence[torch.nn.Module], index: int, name: str) -> str:
     """If the first model is a ``Sequential``, "1.weight" may be one of its own names."""
     if not index:
@@ -256,5 +260,3 @@ def mark_gradients(optimizers: Sequence[Any]) -> list[tuple[int, int]]:
 def drop_gradients(optimizers: Sequence[Any]) -> None:
     for tensor in optimized(optimizers).values():
         tensor.grad = None
-
-
