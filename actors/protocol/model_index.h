@@ -1,0 +1,65 @@
+/*  model_index - where the checkpoint of a training has the tensors of its model
+
+    A rank appends the index to its file .nexus-group/PROGRESS-RANK.state: JSON, the length of the
+    JSON (8 bytes, little-endian), and MODEL_INDEX_MAGIC. With it, a program finds the model without
+    PyTorch, and runs no pickle.
+
+        {"progress": 1200, "saved_ms": 1767000000000, "loss": 0.31, "final": false, "kind": "fixed",
+         "ranks": 2, "processes": 1, "tensors": [{"name": "0.weight", "dtype": "BF16",
+         "stored": "F32", "shape": [8, 4], "offset": 4096}]}
+
+    Unknown keys are ignored. The bytes come from a user's program, so nothing in them is trusted.
+    The functions use no file.
+*/
+#pragma once
+
+#include "runtime/record/record.h"
+
+#define MODEL_INDEX_MAGIC "NXMODEL\n"
+
+enum {
+    MODEL_INDEX_END_BYTES = 16, /* the length and the magic */
+    MODEL_INDEX_BYTES_MAX = 64 << 20,
+    MODEL_TENSORS_MAX = 200000
+};
+
+typedef enum { MODEL_FIXED, MODEL_ELASTIC, MODEL_SYNCHRONOUS } model_training_t;
+
+/*  A type of elements. There is one of each, so compare the pointers. */
+typedef struct {
+    const char *name; /* as in safetensors: "BF16" */
+    size_t bytes;
+} model_dtype_t;
+
+typedef struct {
+    const char *name;
+    const model_dtype_t *dtype;  /* in the model */
+    const model_dtype_t *stored; /* in the file: dtype, or F32 if that is F16 or BF16 */
+    record_ints_t shape;
+    uint64_t count;  /* of elements */
+    uint64_t offset; /* in the file; tied tensors have the same */
+} model_tensor_t;
+
+typedef struct {
+    uint64_t progress; /* as run.progress */
+    int64_t saved_ms;
+    double loss; /* finite */
+    bool has_loss;
+    bool final;
+    model_training_t kind;
+    uint64_t ranks, processes;
+    model_tensor_t *tensors; /* in the order of their names */
+    size_t tensor_count;
+} model_index_t;
+
+/*  Reads the last bytes of a file of file_size bytes; of a shorter file it reads none. The JSON is
+    the *ret_size bytes at *ret_offset. Returns -1 with NEXUS_NOT_FOUND if the file has no index (it
+    is of release 0.3.0 or earlier), or with NEXUS_CORRUPT. */
+int model_index_locate (const uint8_t end[MODEL_INDEX_END_BYTES], uint64_t file_size,
+                        uint64_t *ret_offset, size_t *ret_size, nexus_error_t *error);
+
+/*  Parses and checks the JSON, which is at `offset` of its file. Afterwards each tensor lies before
+    that offset, and has a name of its own. The result belongs to the arena. Returns -1 with
+    NEXUS_CORRUPT, or with NEXUS_EXHAUSTED if the arena is full. */
+int model_index_parse (const void *json, size_t size, uint64_t offset, arena_t *arena,
+                       model_index_t *ret_index, nexus_error_t *error);
