@@ -177,6 +177,8 @@ static void put_variables (page_t *self)
     put_variables_of (out, TASK_VARIABLE_PROCESSES);
     buffer_printf (out, "With `diloco` there are also these:\n\n");
     put_variables_of (out, TASK_VARIABLE_DILOCO);
+    buffer_printf (out, "With `resume` there is also this one:\n\n");
+    put_variables_of (out, TASK_VARIABLE_RESUMED);
 }
 
 static void put_files (page_t *self)

@@ -316,6 +316,7 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
             gpu_names_list_among (config->gpu_names, &place->gpus, out->visible_gpus, arena),
         [TASK_VALUE_PROCESSES] = number (arena, processes ? processes : gpus),
         [TASK_VALUE_DILOCO] = order->spec.diloco ? job_diloco_format_options (&order->spec, arena) : NULL,
+        [TASK_VALUE_RESUMED] = order->spec.resume,
     };
     put_inherited (config, arena, out);
     put_proxies (order, arena, out);

@@ -1,6 +1,7 @@
 /*  application - what the commands share while they are applied */
 #include "actors/ledger/application.h"
 
+#include "actors/ledger/apply_models.h"
 #include "actors/ledger/apply_sites.h"
 #include "actors/ledger/chains.h"
 #include "actors/ledger/sharing.h"
@@ -390,8 +391,10 @@ void application_update_phase (application_t *self, job_state_t *state, int64_t 
         application_free_port (self, job);
     }
     job->phase = (int)phase;
-    if (job_phase_ended (phase) && self->phase_before < (int)JOB_SUCCEEDED)
+    if (job_phase_ended (phase) && self->phase_before < (int)JOB_SUCCEEDED) {
         chains_note_end (self, job);
+        models_note_end (self, state);
+    }
     note_preparation (self, state);
     const bool is_idle =
         application_explain_hangs (self, state) || application_explain_no_progress (self, state);

@@ -1,5 +1,6 @@
 /*  apply - finds the function that applies a command */
 #include "actors/ledger/application.h"
+#include "actors/ledger/apply_models.h"
 #include "actors/ledger/apply_roots.h"
 #include "actors/ledger/apply_drills.h"
 #include "actors/ledger/apply_sites.h"
@@ -75,6 +76,9 @@ static const struct {
     {&size_shards_record, apply_size_shards},
     {&move_shard_record, apply_move_shard},
     {&purge_jobs_record, apply_purge_jobs},
+    {&want_model_record, apply_want_model},
+    {&hold_model_record, apply_hold_model},
+    {&drop_models_record, apply_drop_models},
 };
 
 static void settle (application_t *self, bool at_once)

@@ -1,7 +1,9 @@
 /*  apply_jobs - commands that submit, end and place jobs */
 #include "actors/ledger/application.h"
+#include "actors/ledger/apply_models.h"
 #include "actors/ledger/chains.h"
 #include "actors/ledger/sharing.h"
+#include "actors/protocol/cluster_version.h"
 #include "actors/protocol/constraints.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/gpu_range.h"
@@ -79,6 +81,13 @@ int apply_submit_job (application_t *self, const void *body)
     if (sharing_check_job (self, command->owner, &command->spec) ||
         application_check_secrets (self, command->owner, &command->spec.secrets))
         return -1;
+    resume_plan_t plan = {.origin.progress = -1};
+    nexus_error_t error;
+    if (job_is_resumed (&command->spec) &&
+        job_resume_plan (self->txn, &command->spec, &self->arena, &plan, &error)) {
+        self->fatal = error.code != NEXUS_CONFLICT && error.code != NEXUS_NOT_FOUND;
+        return nexus_error_set (self->error, error.code, "%s", error.text);
+    }
     uint64_t number = application_number (self, ledger_key_text (LEDGER_JOB_COUNT)) + 1;
     uint64_t tag = choose_tag (self, command);
     job_t job;
@@ -88,9 +97,12 @@ int apply_submit_job (application_t *self, const void *body)
     job.number = number;
     job.submitted_ms = command->time_ms;
     job.owner = command->owner;
+    job.keeps_models = application_has_version (self, CLUSTER_VERSION_0_4);
+    job.origin = plan.origin;
     const uint64_t count = job.id ? chains_submit (self, &job, command->clock_ms) : 0;
     if (!count)
         return -1;
+    models_note_start (self, job.id, &plan);
     application_put_number (self, ledger_key_text (LEDGER_JOB_COUNT), number + count - 1);
     if (tag)
         application_put_number (self, ledger_key_text (LEDGER_JOB_TAG), tag);

@@ -1,5 +1,6 @@
 /*  apply_purge - the command that marks ended jobs, so that the masters delete their files */
 #include "actors/ledger/application.h"
+#include "actors/ledger/apply_models.h"
 #include "actors/protocol/purge.h"
 
 #include <stdio.h>
@@ -36,6 +37,7 @@ static void purge_job (application_t *self, const char *id, const purge_jobs_t *
     for (size_t i = 0; i < state.task_count; i++)
         purge_task (self, &state.job, &state.tasks[i]);
     application_put_job (self, &state.job);
+    models_note_purge (self, &state.job);
 }
 
 /*  Writes the IDs that fit into the result, which the audit records. */

@@ -1,5 +1,6 @@
 /*  apply_reports - commands with reports of tasks, aggregators and metrics */
 #include "actors/ledger/application.h"
+#include "actors/ledger/apply_models.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/consent.h"
 #include "actors/protocol/constraints.h"
@@ -454,6 +455,7 @@ static int set_checkpoint (application_t *self, task_t *task, const run_files_t 
                                            .saved_ms = files->saved_ms,
                                            .left_out = files->left_out};
     application_put_task (self, task);
+    models_note_copy (self, files);
     return 0;
 }
 

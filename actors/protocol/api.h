@@ -281,7 +281,8 @@ RECORD_DECLARE (job_membership, JOB_MEMBERSHIP)
     F (UINT, bytes_pulled, _, .unit = "bytes", .doc = "Sum of the traffic from the aggregators.") \
     F (UINT, index, _, .since = 1, .doc = "Log index of this state. To wait for the next one, ask again with this index and wait.") \
     F (RECORD, membership, job_membership, .since = 2, .doc = "Of an elastic job. The events of its ranks tell who joined and who left.") \
-    F (RECORD, cost, cost_info, .since = 2, .doc = "What it has cost so far.")
+    F (RECORD, cost, cost_info, .since = 2, .doc = "What it has cost so far.") \
+    F (RECORD, models, model_list, .since = 4, .doc = "Its models on the masters.")
 RECORD_DECLARE (job_detail, JOB_DETAIL)
 
 #define LOG_QUERY(F) \

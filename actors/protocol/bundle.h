@@ -20,6 +20,7 @@
 #pragma once
 
 #include "actors/protocol/job.h"
+#include "actors/protocol/model.h"
 #include "runtime/array.h"
 #include "runtime/message.h"
 #include "storage/chunk_name.h"
@@ -156,7 +157,8 @@ RECORD_DECLARE (file_chunk, FILE_CHUNK)
     F (BYTES, data, _, .min = 1, .max = 262144, .doc = "The chunk.") \
     F (BOOL, local, _, .doc = "Only on this master: a master asks, which counts the copies.") \
     F (KEY, worker, _, .doc = "With local: the worker that has sent the chunk. Zero: a user.") \
-    F (KEY, name, _, .since = 2, .doc = "The chunk's name, if an actor of the same master has checked it. Ignored from other nodes.")
+    F (KEY, name, _, .since = 2, .doc = "The chunk's name, if an actor of the same master has checked it. Ignored from other nodes.") \
+    F (UINT, total, _, .since = 4, .unit = "bytes", .doc = "Size of the files that the worker sends with it; 0: unknown. No model gives way to what can never fit.")
 RECORD_DECLARE (file_chunk_put, FILE_CHUNK_PUT)
 
 /*  Asks which of these chunks must be sent. The reply is a file_chunks with their names. The other
@@ -177,7 +179,9 @@ RECORD_DECLARE (file_chunks, FILE_CHUNKS)
 
 /*  Checks that the masters have all files of a bundle, and that a job may have as many. A request
     to "chunks" on the same master. The reply is done or a failure. */
-#define BUNDLE_CHECK(F) F (KEY, bundle, _, .doc = "The bundle's name.")
+#define BUNDLE_CHECK(F) \
+    F (KEY, bundle, _, .doc = "The bundle's name.") \
+    F (STRING, part, _, .since = 4, .max = 63, .doc = "To \"checkpoints\": only this part of a copy (model.h).")
 RECORD_DECLARE (bundle_check, BUNDLE_CHECK)
 
 /*  Records in the ledger which bundle has the outputs of a run. A request of the run's worker to
@@ -191,7 +195,9 @@ RECORD_DECLARE (bundle_check, BUNDLE_CHECK)
     F (UINT, bytes, _, .since = 1, .unit = "bytes", .doc = "With checkpoint: size of the files.") \
     F (INT, saved_ms, _, .since = 1, .unit = "ms since 1970", .doc = "With checkpoint: when the newest file was written.") \
     F (STRING, left_out, _, .since = 2, .max = 200, .doc = "With checkpoint: what is not copied, and why.") \
-    F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on the worker. With them, bundle may be zero.")
+    F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on the worker. With them, bundle may be zero.") \
+    F (RECORD, model, saved_model, .since = 4, .doc = "With checkpoint: the new checkpoint of the training in the bundle, if it has a path. Without a kind, that has no index.") \
+    F (UINT, answers, _, .since = 4, .doc = "The model was saved after the request with this number; 0: after none.")
 RECORD_DECLARE (run_files, RUN_FILES)
 
 /*  ---- messages to "task_files" on the same worker -------------------------------------------- */
@@ -199,7 +205,9 @@ RECORD_DECLARE (run_files, RUN_FILES)
 /*  The checkpoints that one rank has written, as the masters have them. */
 #define RANK_COPY(F) \
     F (UINT, rank, _, .max = 4095, .doc = "The rank.") \
-    F (KEY, bundle, _, .doc = "The bundle's name.")
+    F (KEY, bundle, _, .doc = "The bundle's name.") \
+    F (UINT, age, _, .since = 4, .doc = "As of a former_copy; 0: it is of this job.") \
+    F (STRING, part, _, .since = 4, .max = 63, .doc = "Only this part of it counts (model.h); empty: all.")
 RECORD_DECLARE (rank_copy, RANK_COPY)
 
 /*  Asks for the checkpoints of all ranks of a job. A request of the worker of a rank to "checkpoints"
@@ -209,7 +217,7 @@ RECORD_DECLARE (rank_copy, RANK_COPY)
     F (UINT, rank, _, .max = 4095, .doc = "A rank that this worker runs.")
 RECORD_DECLARE (rank_copies_get, RANK_COPIES_GET)
 
-#define RANK_COPIES(F) F (RECORDS, copies, rank_copy, .max = 4096, .doc = "Of the ranks that have saved any.")
+#define RANK_COPIES(F) F (RECORDS, copies, rank_copy, .max = 8192, .doc = "Of the ranks that have saved any.")
 RECORD_DECLARE (rank_copies, RANK_COPIES)
 
 /*  Prepares the working directory of a rank. A new one gets the files of the job; one that an earlier
@@ -221,7 +229,7 @@ RECORD_DECLARE (rank_copies, RANK_COPIES)
     F (UINT, rank, _, .max = 4095, .doc = "The rank.") \
     F (KEY, checkpoint, _, .since = 1, .doc = "Without copies: the only bundle with checkpoints; zero: there is none.") \
     F (BOOL, replaces, _, .since = 1, .doc = "The checkpoint is newer than the directory, if that exists.") \
-    F (RECORDS, copies, rank_copy, .since = 2, .max = 4096, .doc = "The checkpoints of the job's ranks.") \
+    F (RECORDS, copies, rank_copy, .since = 2, .max = 8192, .doc = "The checkpoints of the job's ranks.") \
     F (STRINGS, paths, _, .since = 2, .max = 64, .doc = "Where checkpoints are: see checkpoint.copy.") \
     F (BOOL, no_snapshots, _, .since = 2, .doc = "The files of nexus_checkpoint_save are no part of them.") \
     F (BOOL, together, _, .since = 2, .doc = "Other ranks start now, too, and must find the same checkpoints.") \
@@ -252,7 +260,11 @@ RECORD_DECLARE (bundle_unpacked, BUNDLE_UNPACKED)
     F (KEY, known, _, .since = 1, .doc = "With checkpoints: the bundle that the ledger had when the rank started. It is not recorded again.") \
     F (BOOL, no_snapshots, _, .since = 2, .doc = "With checkpoints: the files of nexus_checkpoint_save are no part of them.") \
     F (BOOL, announce, _, .since = 2, .doc = "With checkpoints: record a bundle even if it is empty. A drain waits only for ranks that have one.") \
-    F (BOOL, resumes, _, .since = 2, .doc = "With outputs: this worker began to send them before its restart. NEXUS_CORRUPT: the files may be incomplete.")
+    F (BOOL, resumes, _, .since = 2, .doc = "With outputs: this worker began to send them before its restart. NEXUS_CORRUPT: the files may be incomplete.") \
+    F (BOOL, final, _, .since = 4, .doc = "With ended: the rank will not start again, so its newest model is copied however long that takes.") \
+    F (BOOL, only_model, _, .since = 4, .doc = "With final: nothing is copied unless there is a new model.") \
+    F (UINT, model_wanted, _, .since = 4, .doc = "With checkpoints: the last request for a fresh model that the rank has got ...") \
+    F (INT, wanted_ms, _, .since = 4, .unit = "ms since 1970", .doc = "... and when.")
 RECORD_DECLARE (bundle_pack, BUNDLE_PACK)
 
 #define BUNDLE_PACKED(F) \

@@ -11,6 +11,7 @@
 #include "actors/protocol/data.h"
 #include "actors/protocol/drill.h"
 #include "actors/protocol/failures.h"
+#include "actors/protocol/job_models.h"
 #include "actors/protocol/job_plan.h"
 #include "actors/protocol/job_waits.h"
 #include "actors/protocol/kept.h"
@@ -236,6 +237,9 @@ static const catalog_entry_t command_entries[] = {
     {&note_scaling_record, 0},
     {&expire_drain_record, 0},
     {&purge_jobs_record, 0},
+    {&want_model_record, 0},
+    {&hold_model_record, 0},
+    {&drop_models_record, 0},
     {&size_shards_record, 0},
     {&move_shard_record, 0},
     {&advance_departures_record, 0},

@@ -240,6 +240,7 @@ uint64_t job_needed_features (const job_spec_t *spec)
            (job_has_image (spec) ? WORKER_FEATURE_IMAGES : 0U) |
            (job_has_processes (spec) ? WORKER_FEATURE_PROCESSES : 0U) |
            (spec->diloco ? WORKER_FEATURE_DILOCO : 0U) |
+           (job_is_resumed (spec) ? WORKER_FEATURE_MODELS : 0U) |
            (spec->secrets.count ? WORKER_FEATURE_SECRETS : 0U) |
            (spec->gang.elastic ? WORKER_FEATURE_MERGE : 0U);
 }

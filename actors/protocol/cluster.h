@@ -46,6 +46,7 @@ enum {
     WORKER_FEATURE_IMAGES = 32768,      /* this also depends on its machine: see protection.no_images */
     WORKER_FEATURE_STACKS = 262144,     /* it answers stacks_read, and finds hangs */
     WORKER_FEATURE_DILOCO = 524288,     /* the field diloco of a job */
+    WORKER_FEATURE_MODELS = 1048576,    /* it reports models, and knows the field resume of a job */
 };
 
 /*  The first part of a drain, in which the worker gets no new work and keeps what it has. */
@@ -99,7 +100,7 @@ RECORD_DECLARE (protection, PROTECTION)
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
-    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic. 512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192: processes. 32768: images. 262144: stacks and hangs. 524288: jobs with diloco.") \
+    F (UINT, features, _, .since = 2, .doc = "What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic. 512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192: processes. 32768: images. 262144: stacks and hangs. 524288: jobs with diloco. 1048576: models and resumed jobs.") \
     F (KEY, credential, _, .since = 2, .doc = "The public key with which it authenticates; zero: its first one.") \
     F (KEY, next_credential, _, .since = 2, .doc = "During a rotation: the key that replaces that one, and is accepted too; else zero.") \
     F (INT, rotated_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When its key was last replaced; 0: never.") \
@@ -504,14 +505,18 @@ RECORD_DECLARE (rank_place, RANK_PLACE)
     F (RECORD, checkpoint, checkpoint_copy, .since = 1, .doc = "The checkpoint with which it starts.") \
     F (BOOL, replaces, _, .since = 1, .doc = "That checkpoint is newer than what the rank has left on this worker.") \
     F (BOOL, restarts, _, .since = 1, .doc = "If it ends now, its newest checkpoint is copied first: it starts again on another worker, or all ranks of the job start again.") \
-    F (RECORDS, copies, rank_copy, .since = 2, .max = 4096, .doc = "Until it has started again: the checkpoints of the job's ranks. They replace checkpoint.") \
+    F (RECORDS, copies, rank_copy, .since = 2, .max = 8192, .doc = "Until it has started again: the checkpoints of the job's ranks. They replace checkpoint.") \
     F (INT, submitted_ms, _, .since = 2, .unit = "ms since 1970", .doc = "When the job was submitted.") \
     F (STRING, owner, _, .since = 2, .max = 63, .doc = "The job's owner.") \
     F (BYTES, secrets, _, .since = 2, .max = 1048576, .flags = RECORD_SECRET, .doc = "The job's secrets: NAME=value and a zero byte for each.") \
     F (BOOL, hold, _, .since = 2, .doc = "Prepare it, but do not start its program: other ranks are not prepared yet.") \
     F (BOOL, finishing, _, .since = 2, .doc = "Its program has succeeded on this worker. A worker that was restarted only sends the outputs.") \
     F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "As of the job. No program starts in an image with another one.") \
-    F (BOOL, hangs, _, .since = 3, .doc = "Kill it, and report that as a failure.")
+    F (BOOL, hangs, _, .since = 3, .doc = "Kill it, and report that as a failure.") \
+    F (BOOL, job_ends, _, .since = 4, .doc = "With stop: the job ends without success. The rank is told so, and its last checkpoint is copied.") \
+    F (BOOL, keeps_last, _, .since = 4, .doc = "The masters keep checkpoints after the end of the job, so those of a rank that ends for good are copied.") \
+    F (BOOL, last_attempt, _, .since = 4, .doc = "If it fails, it has no restart left.") \
+    F (UINT, model_wanted, _, .since = 4, .doc = "As of the job.")
 RECORD_DECLARE (task_order, TASK_ORDER)
 #define SHARD_ORDER(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

@@ -12,8 +12,8 @@
 /*  0: 7317fe0 and older. 1: secrets; requirements and setup of jobs. 2: elastic jobs. 3: prices,
     preferences for sites, rotation of keys, anomalies and drills. 4: quotas, requirements of
     workers, dependencies, arrays and deadlines of drains. 5: purged jobs, time limits of
-    set-ups, the rules of failures.h, ranks without progress, and ephemeral workers. 6: jobs with diloco, and
-    the work of a standstill.
+    set-ups, the rules of failures.h, ranks without progress, and ephemeral workers. 6: jobs with diloco, the
+    work of a standstill, models, and resumed jobs.
 
     A feature names the release that brought it. With CLUSTER_VERSION, it would stop during each upgrade. */
 enum {

@@ -57,6 +57,12 @@ RECORD_DEFINE (job_stall, 0, 0, "What a job waits for.", JOB_STALL)
 #define RECORD_SELF model_size_t
 RECORD_DEFINE (model_size, 0, 0, "The size of the model that a job trains.", MODEL_SIZE)
 #undef RECORD_SELF
+#define RECORD_SELF former_copy_t
+RECORD_DEFINE (former_copy, 0, 0, "The checkpoints of a rank of a former job.", FORMER_COPY)
+#undef RECORD_SELF
+#define RECORD_SELF job_origin_t
+RECORD_DEFINE (job_origin, 0, 0, "What a resumed job begins with.", JOB_ORIGIN)
+#undef RECORD_SELF
 #define RECORD_SELF job_t
 RECORD_DEFINE (job, 0, 0, "A job as the cluster keeps it.", JOB)
 #undef RECORD_SELF
@@ -498,6 +504,11 @@ int job_spec_check (const job_spec_t *spec, arena_t *arena, record_faults_t *fau
     constraints_check (spec, arena, faults);
     dependencies_check (spec, arena, faults);
     job_array_check (spec, arena, faults);
+    if (job_is_resumed (spec) && spec->array && *spec->array)
+        record_fault (faults, arena, "array", 0, "a job with resume cannot be an array");
+    if (job_is_resumed (spec) && !job_checkpoint_files (spec).count)
+        record_fault (faults, arena, "checkpoint.dir", 0,
+                      "a job with resume gets its checkpoints in its own directory: remove this");
     check_size (spec, arena, faults);
     return faults->count == before ? 0 : -1;
 }

@@ -150,8 +150,15 @@ RECORD_DECLARE (diloco_options, DILOCO_OPTIONS)
     F (STRING, image, _, .since = 3, .max = 400, .doc = "An OCI image in which the ranks run: pytorch/pytorch:latest. The secret REGISTRY_LOGIN has USER:PASSWORD for its registry.") \
     F (UINT, hang_timeout_ms, _, .name = "hang_timeout", .def = "5m", .since = 3, .max = 31536000000, .unit = "ms", .doc = "A rank is restarted if it does nothing for so long while the others wait for it; 0: never.") \
     F (BOOL, diloco, _, .since = 4, .doc = "true: the Trainer of Hugging Face or Lightning that the command makes trains one model on all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer joins.") \
-    F (RECORD, diloco_options, diloco_options, .since = 4, .doc = "With diloco: the arguments of nexus.torch.diloco.")
+    F (RECORD, diloco_options, diloco_options, .since = 4, .doc = "With diloco: the arguments of nexus.torch.diloco.") \
+    F (STRING, resume, _, .since = 4, .max = 63, .doc = "ID of an ended job. This job begins with its model and its checkpoints, and gets those of its variables that env lacks. `nexus job resume` sets it.") \
+    F (INT, resume_at, _, .def = "-1", .since = 4, .min = -1, .doc = "With resume: the progress of the model to begin with; -1: the newest.")
 RECORD_DECLARE (job_spec, JOB_SPEC)
+
+static inline bool job_is_resumed (const job_spec_t *spec)
+{
+    return spec->resume && *spec->resume;
+}
 
 static inline bool job_has_image (const job_spec_t *spec)
 {
@@ -203,6 +210,19 @@ RECORD_DECLARE (job_stall, JOB_STALL)
     F (BOOL, merges, _, .since = 3, .doc = "true: the aggregators keep them, and merge the ranks' models. false: they add gradients.")
 RECORD_DECLARE (model_size, MODEL_SIZE)
 
+/*  What a resumed job begins with (job_resume.h). */
+enum { FORMER_COPIES_MAX = 4096 };
+#define FORMER_COPY(F) \
+    F (UINT, rank, _, .since = 4, .max = 4095, .doc = "The rank that has written them.") \
+    F (KEY, bundle, _, .since = 4, .doc = "The bundle with its checkpoints.") \
+    F (UINT, age, _, .since = 4, .doc = "1: of the job that was resumed. 2: of the job which that one has resumed, and so on.")
+RECORD_DECLARE (former_copy, FORMER_COPY)
+#define JOB_ORIGIN(F) \
+    F (INT, progress, _, .def = "-1", .since = 4, .min = -1, .doc = "Of the model; -1: it has none.") \
+    F (INT, saved_ms, _, .since = 4, .unit = "ms since 1970", .doc = "When that model was saved, or else the newest checkpoint.") \
+    F (RECORDS, copies, former_copy, .since = 4, .max = FORMER_COPIES_MAX, .doc = "The checkpoints of former jobs, the oldest job first.")
+RECORD_DECLARE (job_origin, JOB_ORIGIN)
+
 /*  A job in the ledger. */
 #define JOB(F) \
     F (STRING, id, _, .flags = RECORD_COLUMN, .max = 63, .doc = "NAME-NUMBER, after a restore NAME-TAG-NUMBER. Numbers grow with the cluster's jobs.") \
@@ -239,7 +259,10 @@ RECORD_DECLARE (model_size, MODEL_SIZE)
     F (RECORD, model, model_size, .since = 3, .doc = "The largest model that a rank has announced.") \
     F (UINT, shard_memory, _, .since = 3, .unit = "bytes", .doc = "What each aggregator and each second copy claims of its worker for that model; 0: nothing.") \
     F (INT, moved_clock_ms, _, .since = 3, .unit = "ms of the cluster clock", .doc = "When an aggregator last began to move to a worker that has joined; 0: never.") \
-    F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "sha256:... of its image, as the first worker has pulled it. All ranks get this one.")
+    F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "sha256:... of its image, as the first worker has pulled it. All ranks get this one.") \
+    F (BOOL, keeps_models, _, .since = 4, .doc = "When it was submitted, all masters had a release that keeps models.") \
+    F (UINT, model_wanted, _, .since = 4, .doc = "Number of the request for a fresh model that waits; 0: none does.") \
+    F (RECORD, origin, job_origin, .since = 4, .doc = "With resume: what it begins with.")
 RECORD_DECLARE (job, JOB)
 /*  Returns true if the job waits for the network. */
 bool job_is_stalled (const job_t *job);

@@ -4,6 +4,7 @@
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/drill.h"
 #include "actors/protocol/job_array.h"
+#include "actors/protocol/job_models.h"
 #include "actors/protocol/root.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
@@ -44,6 +45,7 @@ const char *const ledger_table_names[LEDGER_TABLES] = {
     [LEDGER_ARRAYS] = "arrays",
     [LEDGER_DEPENDENTS] = "dependents",
     [LEDGER_USERS] = "users",
+    [LEDGER_MODELS] = "models",
 };
 
 const record_t *ledger_table_record (ledger_table_t table)
@@ -71,6 +73,7 @@ const record_t *ledger_table_record (ledger_table_t table)
         [LEDGER_ROOTS] = &root_state_record,
         [LEDGER_ARRAYS] = &job_array_record,
         [LEDGER_USERS] = &user_record,
+        [LEDGER_MODELS] = &job_models_record,
     };
     return records[table];
 }

@@ -35,6 +35,7 @@
         dependents id of a job or an array, 0,    nothing
                    id of one that waits for it
         users      a user's name                  user (user.h)
+        models     job id                         job_models (job_models.h)
 
     Sizes in bytes are in parentheses. Numbers are big endian, so that rows sort by them. Numbers in
     values have 8 bytes.
@@ -84,6 +85,7 @@ typedef enum {
     LEDGER_ARRAYS,
     LEDGER_DEPENDENTS,
     LEDGER_USERS,
+    LEDGER_MODELS,
     LEDGER_TABLES
 } ledger_table_t;
 

@@ -8,7 +8,7 @@
 
 #include "actors/protocol/ledger.h"
 
-/*  In the table meta: the log index of the newest purge. */
+/*  In the table meta: the log index of the newest purge, or of models that were dropped for room. */
 #define LEDGER_LAST_PURGE "last_purge"
 
 enum {

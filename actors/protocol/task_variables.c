@@ -81,6 +81,8 @@ const task_variable_t task_variables[] = {
     {"PET_STANDALONE", TASK_VALUE_TEXT, DILOCO | DEFAULT, "`1`: a `torchrun` in the command takes a free port, so that several ranks can share a worker.", "1"},
     {"PET_LOCAL_ADDR", TASK_VALUE_TEXT, DILOCO | DEFAULT, "`127.0.0.1`: its processes meet there.", "127.0.0.1"},
     {"GLOO_SOCKET_IFNAME", TASK_VALUE_TEXT, DILOCO | DEFAULT, "`lo`.", "lo"},
+
+    {"NEXUS_RESUMED", TASK_VALUE_RESUMED, TASK_VARIABLE_RESUMED, "The ID of the former job, in all attempts."},
 };
 /* clang-format on */
 const size_t task_variables_count = sizeof (task_variables) / sizeof (task_variables[0]);
@@ -89,7 +91,8 @@ bool task_variable_is_set (const task_variable_t *variable, const job_spec_t *sp
 {
     return !(variable->flags & (spec->launch == LAUNCH_TORCHRUN ? PLAIN : TORCHRUN)) &&
            (!(variable->flags & SEVERAL) || job_has_processes (spec)) &&
-           (!(variable->flags & DILOCO) || spec->diloco);
+           (!(variable->flags & DILOCO) || spec->diloco) &&
+           (!(variable->flags & TASK_VARIABLE_RESUMED) || job_is_resumed (spec));
 }
 
 bool task_variable_is_reserved (const char *name, const job_spec_t *spec)

@@ -29,6 +29,7 @@ typedef enum {
     TASK_VALUE_GPUS,
     TASK_VALUE_PROCESSES,
     TASK_VALUE_DILOCO,
+    TASK_VALUE_RESUMED,
     TASK_VALUE_PROCESS, /* the launcher sets these two */
     TASK_VALUE_LOCAL_PORT,
     TASK_VALUES
@@ -39,7 +40,8 @@ enum {
     TASK_VARIABLE_TORCHRUN = 2, /* only with launch: torchrun */
     TASK_VARIABLE_PLAIN = 4,    /* only without it */
     TASK_VARIABLE_PROCESSES = 8, /* only with the field processes */
-    TASK_VARIABLE_DILOCO = 16    /* only with the field diloco */
+    TASK_VARIABLE_DILOCO = 16,   /* only with the field diloco */
+    TASK_VARIABLE_RESUMED = 32   /* only with the field resume */
 };
 
 typedef struct {

@@ -624,6 +624,8 @@ static const char *explain_absence (const cluster_state_t *cluster, const cluste
 
 static const char *name_newest_feature (const job_t *job)
 {
+    if (job_is_resumed (&job->spec))
+        return "resumed jobs";
     if (job->spec.diloco)
         return "jobs with diloco";
     if (job_has_image (&job->spec))

@@ -40,6 +40,8 @@ static job_spec_t make_shape (const job_spec_t *spec, record_pair_t *backend)
     shape.labels = (record_map_t){backend, backend->value != NULL};
     shape.requirements = job_needed_features (spec) & WORKER_FEATURE_SETUP ? "some" : "";
     shape.image = job_has_image (spec) ? "some" : "";
+    shape.resume = job_is_resumed (spec) ? "some" : "";
+    shape.resume_at = -1;
     shape.name = shape.workdir = shape.array = "";
     shape.command = shape.files = shape.outputs = shape.setup = none;
     shape.after = shape.after_any = shape.after_failure = none;

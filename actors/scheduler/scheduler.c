@@ -506,7 +506,7 @@ static int scheduler_start (void *state, context_t *ctx, const void *args, nexus
     const uint64_t others = 1u << LEDGER_META | 1u << LEDGER_KV | 1u << LEDGER_REQUESTS |
                             1u << LEDGER_EVENTS | 1u << LEDGER_COSTS | 1u << LEDGER_ANOMALIES |
                             1u << LEDGER_NETWORKS | 1u << LEDGER_METRICS | 1u << LEDGER_AUDIT |
-                            1u << LEDGER_AUDIT_HASHES;
+                            1u << LEDGER_AUDIT_HASHES | 1u << LEDGER_MODELS;
     const uint64_t all = (UINT64_C (1) << LEDGER_TABLES) - 1;
     context_send (ctx, &ledger, &ledger_subscribe_record,
                   &(ledger_subscribe_t){.on = true, .tables = all & ~others});

@@ -9,8 +9,7 @@
 
 /*  The folder for what a restart takes out of the checkpoints. No wildcard means it. */
 #define SET_ASIDE ".nexus-set-aside"
-/*  The folder of group_files.h. No wildcard means it. */
-#define GROUP_FOLDER ".nexus-group"
+/*  No wildcard means GROUP_FOLDER either. */
 
 /*  Returns the size of the part of path that the pattern matches: the path itself, or a folder that
     contains it. Returns 0 if there is none. */

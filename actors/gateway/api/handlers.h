@@ -17,6 +17,8 @@ int api_get_raft (call_t *call);
 int api_submit_job (call_t *call);
 int api_plan_job (call_t *call);
 int api_list_jobs (call_t *call);
+/*  Submits a job that is not the input of the call. */
+int api_submit_spec (call_t *call, const job_spec_t *spec);
 int api_get_job (call_t *call);
 int api_stop_job (call_t *call);
 int api_read_job_logs (call_t *call);

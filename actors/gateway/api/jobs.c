@@ -3,6 +3,7 @@
 
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/membership.h"
+#include "actors/gateway/api/models.h"
 #include "actors/gateway/api/sites.h"
 #include "actors/gateway/api/stacks.h"
 #include "actors/gateway/api/storage.h"
@@ -29,6 +30,7 @@ enum { FILES_MS = 40000 };
 
 /*  ---- submit ------------------------------------------------------------------ */
 
+/*  In these steps, call->state is the job_spec. */
 static int show_submitted (call_t *call)
 {
     job_t *job = call->output;
@@ -36,7 +38,7 @@ static int show_submitted (call_t *call)
         return 0;
     /*  This master's ledger lags, so return only what is certain. */
     job->id = call->value;
-    job->spec = *(const job_spec_t *)call->input;
+    job->spec = *(const job_spec_t *)call->state;
     job->phase = JOB_QUEUED;
     if (job_array_is_wanted (&job->spec))
         job->array_id = arena_printf (&call->arena, "%s" JOB_ARRAY_SUFFIX, job->id);
@@ -45,7 +47,7 @@ static int show_submitted (call_t *call)
 
 static int propose_job (call_t *call)
 {
-    submit_job_t command = {.spec = *(const job_spec_t *)call->input,
+    submit_job_t command = {.spec = *(const job_spec_t *)call->state,
                             .time_ms = context_wall_ms (call->ctx),
                             .owner = call->request->user};
     if (ledger_number (call->txn, LEDGER_CLUSTER_VERSION) >= JOB_WAITS_CLUSTER_VERSION)
@@ -55,6 +57,16 @@ static int propose_job (call_t *call)
 
 static int when_files_checked (call_t *call)
 {
+    const job_spec_t *spec = call->state;
+    const failure_t *failure = call_reply (call, failure);
+    job_t former;
+    if (failure && failure->code == NEXUS_CONFLICT && job_is_resumed (spec) &&
+        !call_find_job (call, spec->resume, &former))
+        return nexus_error_set (&call->error, NEXUS_CONFLICT,
+                                "the masters no longer have all files of job %s, which give way "
+                                "when they are full: send them again, with --files for %s",
+                                former.id,
+                                former.spec.files.count ? former.spec.files.items[0] : "each");
     return call_reply (call, done) ? propose_job (call) : call_reply_failed (call);
 }
 
@@ -120,13 +132,14 @@ static int check_trusted (call_t *call, const job_spec_t *spec)
     return 0;
 }
 
-int api_accept_job (call_t *call)
+static int accept_spec (call_t *call, const job_spec_t *given)
 {
-    job_spec_t *spec = arena_copy (&call->arena, call->input, sizeof (*spec));
+    job_spec_t *spec = call->state = arena_copy (&call->arena, given, sizeof (*spec));
     record_faults_t *faults = &call->faults;
     if (!spec)
         return nexus_error_set (&call->error, NEXUS_EXHAUSTED, "the job is too large");
-    call->input = spec;
+    if (job_is_resumed (spec) && api_accept_resume (call, spec))
+        return -1;
     if (job_input_accept (spec, &call->arena, faults))
         return nexus_error_set (&call->error, NEXUS_INVALID, "the job has %zu error%s: %s: %s",
                                 faults->count, faults->count == 1 ? "" : "s", faults->items[0].path,
@@ -163,9 +176,37 @@ int api_accept_job (call_t *call)
     return check_site_choice (call, spec);
 }
 
+int api_accept_job (call_t *call)
+{
+    if (accept_spec (call, call->input))
+        return -1;
+    call->input = call->state;
+    return 0;
+}
+
+static int when_origin_checked (call_t *call)
+{
+    const job_spec_t *spec = call->state;
+    const failure_t *failure = call_reply (call, failure);
+    if (failure && failure->code == NEXUS_CONFLICT)
+        return nexus_error_set (&call->error, NEXUS_NOT_FOUND,
+                                "the masters have lost the checkpoint of job %s; a backup does not "
+                                "contain checkpoints",
+                                spec->resume);
+    return call_reply (call, done) ? check_files (call, spec) : call_reply_failed (call);
+}
+
+int api_submit_spec (call_t *call, const job_spec_t *spec)
+{
+    if (accept_spec (call, spec))
+        return -1;
+    return job_is_resumed (spec) ? api_check_origin (call, call->state, when_origin_checked)
+                                 : check_files (call, call->state);
+}
+
 int api_submit_job (call_t *call)
 {
-    return api_accept_job (call) ? -1 : check_files (call, call->input);
+    return api_submit_spec (call, call->input);
 }
 
 static bool is_owner (const call_t *call, const job_t *job)
@@ -267,7 +308,8 @@ static int show_job (call_t *call)
     const cluster_view_t *view = call_reply (call, cluster_view);
     job_detail_t *detail = call->output;
     if (call_find_job (call, request->job_id, &detail->job) || read_detail (call, detail) ||
-        api_read_cost (call, detail->job.id, &detail->cost))
+        api_read_cost (call, detail->job.id, &detail->cost) ||
+        job_models_describe (call->txn, &detail->job, &call->arena, &detail->models, &call->error))
         return -1;
     api_hide_files (call, &detail->job);
     api_hide_stacks (call, detail);

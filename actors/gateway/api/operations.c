@@ -5,6 +5,7 @@
 #include "actors/gateway/api/drills.h"
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/job_arrays.h"
+#include "actors/gateway/api/models.h"
 #include "actors/gateway/api/roots.h"
 #include "actors/gateway/api/scaling.h"
 #include "actors/gateway/api/sessions.h"
@@ -76,6 +77,12 @@ const operation_t operations[] = {
       &job_query_record, &job_detail_record, READS, "Show a job, its ranks and its aggregators; with wait: as soon as it has changed" },
     { "stopJob", "POST /api/v1/jobs/{job_id}/stop", "jobs", API_SUBMITTER, api_stop_job,
       &job_name_record, &job_record, CONTINUES | AT_SITES, "Stop a job: its ranks are asked to stop, then killed" },
+    { "resumeJob", "POST /api/v1/jobs/{job_id}/resume", "jobs", API_SUBMITTER, api_resume_job,
+      &resume_request_record, &job_record, CREATES | AT_SITES, "Continue an ended job as a new one, from its model and its checkpoints. For other changes, submit a job with the field resume" },
+    { "listJobModels", "GET /api/v1/jobs/{job_id}/models", "jobs", API_VIEWER, api_list_job_models,
+      &job_query_record, &model_list_record, READS, "List the models that the masters keep of a job; with wait: as soon as the job has changed, or a requested model has come" },
+    { "refreshJobModel", "POST /api/v1/jobs/{job_id}/models/refresh", "jobs", API_SUBMITTER, api_refresh_job_model,
+      &job_name_record, &model_list_record, CONTINUES | AT_SITES, "Ask a running job for a fresh model. It is there when answered of the list has reached requested of this answer" },
     { "getJobArray", "GET /api/v1/job-arrays/{array_id}", "jobs", API_VIEWER, api_get_job_array,
       &job_array_query_record, &job_array_detail_record, READS, "Show how many jobs of an array wait, run and have ended; with wait: as soon as something has happened" },
     { "stopJobArray", "POST /api/v1/job-arrays/{array_id}/stop", "jobs", API_SUBMITTER, api_stop_job_array,

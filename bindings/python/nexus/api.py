@@ -733,6 +733,11 @@ class JobSpec(Record):
     all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer joins."""
     diloco_options: DilocoOptions = field(default_factory=DilocoOptions)
     """With diloco: the arguments of nexus.torch.diloco."""
+    resume: str = ""
+    """ID of an ended job. This job begins with its model and its checkpoints, and gets those of
+    its variables that env lacks. `nexus job resume` sets it."""
+    resume_at: int = 0
+    """With resume: the progress of the model to begin with; -1: the newest."""
 
     _converters = dict(resources=Resources.from_json, gang=Gang.from_json,
                        restart=RestartPolicy.from_json, stop=StopPolicy.from_json,
@@ -758,6 +763,32 @@ class ModelSize(Record):
     """Elements that the ranks exchange; 0: not known, or few."""
     merges: bool = False
     """true: the aggregators keep them, and merge the ranks' models. false: they add gradients."""
+
+
+@dataclass
+class FormerCopy(Record):
+    """The checkpoints of a rank of a former job."""
+
+    rank: int = 0
+    """The rank that has written them."""
+    bundle: str = ""
+    """The bundle with its checkpoints."""
+    age: int = 0
+    """1: of the job that was resumed. 2: of the job which that one has resumed, and so on."""
+
+
+@dataclass
+class JobOrigin(Record):
+    """What a resumed job begins with."""
+
+    progress: int = 0
+    """Of the model; -1: it has none."""
+    saved_ms: int = 0
+    """When that model was saved, or else the newest checkpoint. (ms since 1970)"""
+    copies: list[FormerCopy] = field(default_factory=list)
+    """The checkpoints of former jobs, the oldest job first."""
+
+    _converters = dict(copies=FormerCopy.from_json)
 
 
 @dataclass
@@ -841,8 +872,15 @@ class JobInfo(Record):
     cluster clock)"""
     image_digest: str = ""
     """sha256:... of its image, as the first worker has pulled it. All ranks get this one."""
+    keeps_models: bool = False
+    """When it was submitted, all masters had a release that keeps models."""
+    model_wanted: int = 0
+    """Number of the request for a fresh model that waits; 0: none does."""
+    origin: JobOrigin = field(default_factory=JobOrigin)
+    """With resume: what it begins with."""
 
-    _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json, model=ModelSize.from_json)
+    _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json, model=ModelSize.from_json,
+                       origin=JobOrigin.from_json)
 
 
 @dataclass
@@ -1232,6 +1270,62 @@ class CostInfo(Record):
 
 
 @dataclass
+class SavedModel(Record):
+    """A model of a training on the masters."""
+
+    progress: int = 0
+    """How far the training was, as run.progress counts."""
+    saved_ms: int = 0
+    """When a rank saved it. (ms since 1970)"""
+    has_loss: bool = False
+    """The training has told a finite loss."""
+    loss: float = 0.0
+    """That loss."""
+    final: bool = False
+    """The training had ended."""
+    kind: str = ""
+    """Of the training: fixed, elastic or synchronous."""
+    ranks: int = 0
+    """Ranks of the training."""
+    bytes: int = 0
+    """Size of its tensors, as they are downloaded. (bytes)"""
+    stored_bytes: int = 0
+    """Size of the checkpoint that contains it. (bytes)"""
+    bundle: str = ""
+    """The copy on the masters that has this checkpoint."""
+    path: str = ""
+    """Its path in that copy."""
+    from_job: str = ""
+    """The job that has saved it, if this job was resumed from it; else empty."""
+    held_clock_ms: int = 0
+    """Until when a download keeps it in the list; 0: none has. (ms of the cluster clock)"""
+
+
+@dataclass
+class ModelList(Record):
+    """The models of a job."""
+
+    models: list[SavedModel] = field(default_factory=list)
+    """The models that the masters have, the newest last."""
+    dropped: list[SavedModel] = field(default_factory=list)
+    """The last ones that were dropped to make room, or after files.keep."""
+    why_dropped: str = ""
+    """When and why that last happened; empty: never."""
+    note: str = ""
+    """Why the job has no model, or gets no newer one; else empty."""
+    ended: bool = False
+    """The job has ended, so no model follows."""
+    requested: int = 0
+    """Number of the last request for a fresh model; 0: there was none."""
+    answered: int = 0
+    """The newest model was saved after the requests up to this number."""
+    index: int = 0
+    """Log index of this state."""
+
+    _converters = dict(models=SavedModel.from_json, dropped=SavedModel.from_json)
+
+
+@dataclass
 class JobDetail(Record):
     """A job with its ranks and aggregators."""
 
@@ -1255,10 +1349,27 @@ class JobDetail(Record):
     """Of an elastic job. The events of its ranks tell who joined and who left."""
     cost: CostInfo = field(default_factory=CostInfo)
     """What it has cost so far."""
+    models: ModelList = field(default_factory=ModelList)
+    """Its models on the masters."""
 
     _converters = dict(job=JobInfo.from_json, tasks=Task.from_json, shards=Shard.from_json,
                        workers=WorkerRef.from_json, traffic=TaskTraffic.from_json,
-                       membership=JobMembership.from_json, cost=CostInfo.from_json)
+                       membership=JobMembership.from_json, cost=CostInfo.from_json,
+                       models=ModelList.from_json)
+
+
+@dataclass
+class ResumeRequest(Record):
+    """Which job continues, and with how many ranks."""
+
+    at: int = 0
+    """The progress of one of its models; -1: the newest."""
+    ranks: int = 0
+    """Ranks of the new job, or with max_ranks the fewest; 0: as before."""
+    max_ranks: int = 0
+    """With ranks: the new job is elastic, and grows up to this number."""
+    sites: list[str] = field(default_factory=list)
+    """Sites that may be used; empty: as before."""
 
 
 @dataclass
@@ -1788,7 +1899,8 @@ class Worker(Record):
     """What its version can do, as a sum. 1: requirements and setup. 2: secrets. 4: parcels
     between ranks. 8: merges and elastic jobs. 16: new keys. 32: drills. 64: a meter of traffic.
     512: restarts that keep its ranks. 1024: setup_timeout. 4096: sizes of models. 8192:
-    processes. 32768: images. 262144: stacks and hangs. 524288: jobs with diloco."""
+    processes. 32768: images. 262144: stacks and hangs. 524288: jobs with diloco. 1048576: models
+    and resumed jobs."""
     credential: str = ""
     """The public key with which it authenticates; zero: its first one."""
     next_credential: str = ""

@@ -15,11 +15,11 @@ from nexus.api import (Accounting, AnomalyList, ApiTokenList, AuditCheckpoints, 
                        JobDetail, JobInfo, JobLines, JobList, JobLogs, JobPlan, JobProfile,
                        JobSpecLaunch, JobSpecPlacement, JobSpecPrefer, JobStacks, JoinTokenEntry,
                        KvList, KvWritten, Master, MasterInfoList, MasterJoinResult, MetricList,
-                       MissingChunks, NewApiToken, PluginAdmission, PluginKey, PluginList,
-                       PurgeResult, RaftOverview, RestartResult, RootStatus, RotationList, Scaling,
-                       SecretInfo, SecretList, SessionTicket, SiteInfo, SiteList, StorageReport,
-                       TransferResult, UsageReport, UserInfo, UserList, Worker, WorkerList,
-                       WorkerPaths, WorkerStatus)
+                       MissingChunks, ModelList, NewApiToken, PluginAdmission, PluginKey,
+                       PluginList, PurgeResult, RaftOverview, RestartResult, RootStatus,
+                       RotationList, Scaling, SecretInfo, SecretList, SessionTicket, SiteInfo,
+                       SiteList, StorageReport, TransferResult, UsageReport, UserInfo, UserList,
+                       Worker, WorkerList, WorkerPaths, WorkerStatus)
 
 T = TypeVar("T")
 
@@ -170,8 +170,8 @@ class Operations:
                    preemptible: bool | None = None, setup_timeout: int | str | None = None,
                    processes: str | None = None, max_gpus: int | None = None,
                    image: str | None = None, hang_timeout: int | str | None = None,
-                   diloco: bool | None = None,
-                   diloco_options: Mapping[str, Any] | None = None) -> JobInfo:
+                   diloco: bool | None = None, diloco_options: Mapping[str, Any] | None = None,
+                   resume: str | None = None, resume_at: int | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -235,6 +235,9 @@ class Operations:
             model on all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer
             joins.
         diloco_options: With diloco: the arguments of nexus.torch.diloco.
+        resume: ID of an ended job. This job begins with its model and its checkpoints, and gets
+            those of its variables that env lacks. `nexus job resume` sets it.
+        resume_at: With resume: the progress of the model to begin with; -1: the newest.
         """
         return self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command, env=env,
                           workdir=workdir, resources=resources, gang=gang, priority=priority,
@@ -246,7 +249,8 @@ class Operations:
                           after=after, after_any=after_any, after_failure=after_failure,
                           array=array, preemptible=preemptible, setup_timeout=setup_timeout,
                           processes=processes, max_gpus=max_gpus, image=image,
-                          hang_timeout=hang_timeout, diloco=diloco, diloco_options=diloco_options)
+                          hang_timeout=hang_timeout, diloco=diloco, diloco_options=diloco_options,
+                          resume=resume, resume_at=resume_at)
 
     def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                   cursor: str | None = None, phase: str | None = None, reverse: bool | None = None,
@@ -290,8 +294,8 @@ class Operations:
                  preemptible: bool | None = None, setup_timeout: int | str | None = None,
                  processes: str | None = None, max_gpus: int | None = None,
                  image: str | None = None, hang_timeout: int | str | None = None,
-                 diloco: bool | None = None,
-                 diloco_options: Mapping[str, Any] | None = None) -> JobPlan:
+                 diloco: bool | None = None, diloco_options: Mapping[str, Any] | None = None,
+                 resume: str | None = None, resume_at: int | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -357,6 +361,9 @@ class Operations:
             model on all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer
             joins.
         diloco_options: With diloco: the arguments of nexus.torch.diloco.
+        resume: ID of an ended job. This job begins with its model and its checkpoints, and gets
+            those of its variables that env lacks. `nexus job resume` sets it.
+        resume_at: With resume: the progress of the model to begin with; -1: the newest.
         """
         return self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                           command=command, env=env, workdir=workdir, resources=resources, gang=gang,
@@ -369,7 +376,7 @@ class Operations:
                           after_failure=after_failure, array=array, preemptible=preemptible,
                           setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus,
                           image=image, hang_timeout=hang_timeout, diloco=diloco,
-                          diloco_options=diloco_options)
+                          diloco_options=diloco_options, resume=resume, resume_at=resume_at)
 
     def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                 wait: int | str | None = None) -> JobDetail:
@@ -386,6 +393,37 @@ class Operations:
     def stop_job(self, job_id: str) -> JobInfo:
         """Stop a job: its ranks are asked to stop, then killed."""
         return self._call(JobInfo.read, "POST", f"/api/v1/jobs/{quote(job_id)}/stop")
+
+    def resume_job(self, job_id: str, *, at: int | None = None, ranks: int | None = None,
+                   max_ranks: int | None = None, sites: Sequence[str] | None = None) -> JobInfo:
+        """Continue an ended job as a new one, from its model and its checkpoints. For other
+        changes, submit a job with the field resume.
+
+        at: The progress of one of its models; -1: the newest.
+        ranks: Ranks of the new job, or with max_ranks the fewest; 0: as before.
+        max_ranks: With ranks: the new job is elastic, and grows up to this number.
+        sites: Sites that may be used; empty: as before.
+        """
+        return self._call(JobInfo.read, "POST", f"/api/v1/jobs/{quote(job_id)}/resume", at=at,
+                          ranks=ranks, max_ranks=max_ranks, sites=sites)
+
+    def list_job_models(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
+                        wait: int | str | None = None) -> ModelList:
+        """List the models that the masters keep of a job; with wait: as soon as the job has
+        changed, or a requested model has come.
+
+        stale: Answer with what this master has, even if other masters know more.
+        index: With wait: answer when the job has changed since this index, or has ended. It comes
+            from an earlier answer.
+        wait: How long to wait for a change. (ms)
+        """
+        return self._call(ModelList.read, "GET", f"/api/v1/jobs/{quote(job_id)}/models",
+                          stale=stale, index=index, wait=wait)
+
+    def refresh_job_model(self, job_id: str) -> ModelList:
+        """Ask a running job for a fresh model. It is there when answered of the list has reached
+        requested of this answer."""
+        return self._call(ModelList.read, "POST", f"/api/v1/jobs/{quote(job_id)}/models/refresh")
 
     def get_job_array(self, array_id: str, *, stale: bool | None = None, index: int | None = None,
                       wait: int | str | None = None) -> JobArrayDetail:
@@ -1174,7 +1212,8 @@ class AsyncOperations:
                          processes: str | None = None, max_gpus: int | None = None,
                          image: str | None = None, hang_timeout: int | str | None = None,
                          diloco: bool | None = None,
-                         diloco_options: Mapping[str, Any] | None = None) -> JobInfo:
+                         diloco_options: Mapping[str, Any] | None = None, resume: str | None = None,
+                         resume_at: int | None = None) -> JobInfo:
         """Submit a job; a repeated Idempotency-Key returns the same job.
 
         name: Lower-case letters, digits and dashes; begins with a letter.
@@ -1238,6 +1277,9 @@ class AsyncOperations:
             model on all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer
             joins.
         diloco_options: With diloco: the arguments of nexus.torch.diloco.
+        resume: ID of an ended job. This job begins with its model and its checkpoints, and gets
+            those of its variables that env lacks. `nexus job resume` sets it.
+        resume_at: With resume: the progress of the model to begin with; -1: the newest.
         """
         return await self._call(JobInfo.read, "POST", "/api/v1/jobs", name=name, command=command,
                                 env=env, workdir=workdir, resources=resources, gang=gang,
@@ -1251,7 +1293,7 @@ class AsyncOperations:
                                 after_failure=after_failure, array=array, preemptible=preemptible,
                                 setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus,
                                 image=image, hang_timeout=hang_timeout, diloco=diloco,
-                                diloco_options=diloco_options)
+                                diloco_options=diloco_options, resume=resume, resume_at=resume_at)
 
     async def list_jobs(self, *, stale: bool | None = None, limit: int | None = None,
                         cursor: str | None = None, phase: str | None = None,
@@ -1298,8 +1340,8 @@ class AsyncOperations:
                        preemptible: bool | None = None, setup_timeout: int | str | None = None,
                        processes: str | None = None, max_gpus: int | None = None,
                        image: str | None = None, hang_timeout: int | str | None = None,
-                       diloco: bool | None = None,
-                       diloco_options: Mapping[str, Any] | None = None) -> JobPlan:
+                       diloco: bool | None = None, diloco_options: Mapping[str, Any] | None = None,
+                       resume: str | None = None, resume_at: int | None = None) -> JobPlan:
         """Show where a job would run, its cost and why other sites lose, or why it would wait.
         Nothing is submitted.
 
@@ -1365,6 +1407,9 @@ class AsyncOperations:
             model on all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer
             joins.
         diloco_options: With diloco: the arguments of nexus.torch.diloco.
+        resume: ID of an ended job. This job begins with its model and its checkpoints, and gets
+            those of its variables that env lacks. `nexus job resume` sets it.
+        resume_at: With resume: the progress of the model to begin with; -1: the newest.
         """
         return await self._call(JobPlan.read, "POST", "/api/v1/jobs/plan", stale=stale, name=name,
                                 command=command, env=env, workdir=workdir, resources=resources,
@@ -1378,7 +1423,7 @@ class AsyncOperations:
                                 after_failure=after_failure, array=array, preemptible=preemptible,
                                 setup_timeout=setup_timeout, processes=processes, max_gpus=max_gpus,
                                 image=image, hang_timeout=hang_timeout, diloco=diloco,
-                                diloco_options=diloco_options)
+                                diloco_options=diloco_options, resume=resume, resume_at=resume_at)
 
     async def get_job(self, job_id: str, *, stale: bool | None = None, index: int | None = None,
                       wait: int | str | None = None) -> JobDetail:
@@ -1395,6 +1440,39 @@ class AsyncOperations:
     async def stop_job(self, job_id: str) -> JobInfo:
         """Stop a job: its ranks are asked to stop, then killed."""
         return await self._call(JobInfo.read, "POST", f"/api/v1/jobs/{quote(job_id)}/stop")
+
+    async def resume_job(self, job_id: str, *, at: int | None = None, ranks: int | None = None,
+                         max_ranks: int | None = None,
+                         sites: Sequence[str] | None = None) -> JobInfo:
+        """Continue an ended job as a new one, from its model and its checkpoints. For other
+        changes, submit a job with the field resume.
+
+        at: The progress of one of its models; -1: the newest.
+        ranks: Ranks of the new job, or with max_ranks the fewest; 0: as before.
+        max_ranks: With ranks: the new job is elastic, and grows up to this number.
+        sites: Sites that may be used; empty: as before.
+        """
+        return await self._call(JobInfo.read, "POST", f"/api/v1/jobs/{quote(job_id)}/resume", at=at,
+                                ranks=ranks, max_ranks=max_ranks, sites=sites)
+
+    async def list_job_models(self, job_id: str, *, stale: bool | None = None,
+                              index: int | None = None, wait: int | str | None = None) -> ModelList:
+        """List the models that the masters keep of a job; with wait: as soon as the job has
+        changed, or a requested model has come.
+
+        stale: Answer with what this master has, even if other masters know more.
+        index: With wait: answer when the job has changed since this index, or has ended. It comes
+            from an earlier answer.
+        wait: How long to wait for a change. (ms)
+        """
+        return await self._call(ModelList.read, "GET", f"/api/v1/jobs/{quote(job_id)}/models",
+                                stale=stale, index=index, wait=wait)
+
+    async def refresh_job_model(self, job_id: str) -> ModelList:
+        """Ask a running job for a fresh model. It is there when answered of the list has reached
+        requested of this answer."""
+        return await self._call(ModelList.read, "POST",
+                                f"/api/v1/jobs/{quote(job_id)}/models/refresh")
 
     async def get_job_array(self, array_id: str, *, stale: bool | None = None,
                             index: int | None = None,
