@@ -11,9 +11,10 @@
     - If a chunk is missing or damaged here, it is fetched from another master.
     - Every few minutes, and when a master connects, it compares the store with the ledger. It
       fetches what jobs need, and deletes what no job has used for a week. A checkpoint is deleted
-      soon after a newer one has replaced it, or its job has ended.
+      soon after a newer one has replaced it, unless the ledger lists it as a model.
     - If the store or its disk is full, the files of jobs that have ended and of failed uploads are
       deleted at once. Outputs are only deleted by a purge (actors/protocol/purge.h).
+      Then models give way (actors/protocol/job_models.h).
     - The operator can limit the bandwidth of chunks that other nodes read.
 
     Receives: file_chunk_put, file_chunk_get, file_chunks_find, bundle_check, run_files,

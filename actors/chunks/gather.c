@@ -47,10 +47,13 @@ record_key_t *gather_list_chunks (const gather_t *self, size_t *ret_count)
         memcpy (names + 1, self->parts.data, self->parts.size);
     for (size_t i = 0; i < self->bundle.files.count; i++) {
         const record_bytes_t *chunks = &self->bundle.files.items[i].chunks;
+        if (!model_part_has (self->part, self->bundle.files.items[i].path))
+            continue;
         if (chunks->size)
             memcpy (names + count, chunks->data, chunks->size);
         count += chunks->size / sizeof (*names);
     }
+    total = count;
     qsort (names, total, sizeof (*names), compare_names);
     count = 0;
     for (size_t i = 0; i < total; i++)

@@ -13,6 +13,7 @@ typedef struct {
     record_key_t name; /* of the bundle */
     bool files;        /* false: it brings the list */
     bool local;        /* fail instead of fetching what the store lacks */
+    const char *part;  /* of a copy of checkpoints (model.h): no other files count; NULL: all */
     gather_stage_t stage;
     arena_t arena;
     record_bytes_t parts; /* the names of the list's chunks, if it has more than one */

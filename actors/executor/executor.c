@@ -2,6 +2,7 @@
 #include "actors/executor/executor.h"
 
 #include "actors/executor/memory_watch.h"
+#include "actors/protocol/gang.h"
 #include "actors/protocol/job_image.h"
 #include "actors/executor/setup/preparer.h"
 #include "actors/executor/shorten.h"
@@ -372,6 +373,14 @@ static void send_signal (context_t *ctx, const run_t *run, const char *name)
     context_send (ctx, &process, &process_signal_record, &order);
 }
 
+/*  Asks the training for a checkpoint. A signal that is sent afterwards finds the marker. */
+static void send_marker (context_t *ctx, const run_t *run, const char *name)
+{
+    address_t process = process_address ();
+    context_send (ctx, &process, &process_signal_record,
+                  &(process_signal_t){.id = run->id, .marker = name});
+}
+
 static void set_kill_timer (context_t *ctx, run_t *run, int64_t delay_ns)
 {
     run->kill_ns = context_now (ctx) + delay_ns;
@@ -396,6 +405,8 @@ static void stop_run (const executor_t *self, context_t *ctx, run_t *run)
         return;
     }
     int64_t grace_ms = run->sets_up ? PREPARER_GRACE_MS : run->grace_ms;
+    if (run->order && run->order->job_ends && !run->sets_up)
+        send_marker (ctx, run, GROUP_JOB_ENDS);
     send_signal (ctx, run, run->sets_up ? "TERM" : run->signal);
     set_kill_timer (ctx, run, MS_TO_NS (grace_ms));
 }
@@ -433,6 +444,11 @@ static bool pursue (executor_t *self, context_t *ctx, size_t i)
         if ((run->left || is_unwanted (self, run) || is_overdue (ctx, run)) && !run->stopping &&
             run->id)
             stop_run (self, ctx, run);
+        if (order && order->model_wanted > run->copies.model_wanted && run->id && !run->sets_up) {
+            run->copies.model_wanted = order->model_wanted;
+            run->copies.wanted_ms = context_wall_ms (ctx);
+            send_marker (ctx, run, GROUP_MODEL_WANTED);
+        }
         if (order && order->hangs && !run->stopping && run->id) {
             run->stopping = true;
             kill_left (ctx, run);
@@ -796,6 +812,41 @@ static void end_set_up (executor_t *self, context_t *ctx, run_t *run, const proc
     }
 }
 
+/*  Returns true if the rank is unlikely to start again. Only the masters know for sure. */
+static bool is_final (const run_t *run)
+{
+    const task_order_t *order = run->order;
+    if (!order || !order->keeps_last || order->attempt != run->state.attempt)
+        return false;
+    if (run->ending == TASK_SUCCEEDED) /* the training has had its checkpoints, if there is one */
+        return order->job_ends || (order->spec.aggregation.shards && !order->stop);
+    return order->job_ends ||
+           (run->ending == TASK_FAILED && (order->last_attempt || run->state.unrunnable ||
+                                           run->state.exit_code == GANG_EXIT_REFUSED));
+}
+
+/*  Copies what a rank has left, if it or a later job may start with that. Then stores its outputs. */
+static void copy_last (executor_t *self, context_t *ctx, run_t *run, const char *reason)
+{
+    const bool succeeded = run->ending == TASK_SUCCEEDED;
+    const bool restarts = !succeeded && run->order &&
+                          (run->order->restarts || (self->closing && !run->order->stop));
+    const bool final = is_final (run);
+    if (!run->copies.paths.count || self->kill_all || (!restarts && !final)) {
+        store_outputs (self, ctx, run, reason);
+        return;
+    }
+    set_phase (self, run, TASK_RUNNING, reason);
+    run->state.finishing = succeeded;
+    run->copies.ended = true;
+    run->copies.final = final;
+    run->copies.only_model = succeeded && !run->order->job_ends;
+    run->last_request = ask_to_copy (ctx, run,
+                                     self->closing ? CLOSING_COPY_TIMEOUT_MS
+                                     : final       ? COPY_TIMEOUT_MS
+                                                   : LAST_COPY_TIMEOUT_MS);
+}
+
 static void take_ended (executor_t *self, context_t *ctx, const process_ended_t *ended)
 {
     run_t *run = find_run (self, ended->id);
@@ -822,14 +873,7 @@ static void take_ended (executor_t *self, context_t *ctx, const process_ended_t 
         end_set_up (self, ctx, run, ended, reason);
         return;
     }
-    bool restarts = run->order && (run->order->restarts || (self->closing && !run->order->stop));
-    if (run->copies.paths.count && run->ending != TASK_SUCCEEDED && restarts && !self->kill_all) {
-        set_phase (self, run, TASK_RUNNING, reason);
-        run->copies.ended = true;
-        run->last_request =
-            ask_to_copy (ctx, run, self->closing ? CLOSING_COPY_TIMEOUT_MS : LAST_COPY_TIMEOUT_MS);
-    } else
-        store_outputs (self, ctx, run, reason);
+    copy_last (self, ctx, run, reason);
 }
 
 /*  Continues when the outputs of a task are stored, or can't be. The job's record says what is
@@ -1041,7 +1085,8 @@ static void adopt_run (executor_t *self, context_t *ctx, const adopted_run_t *fo
     note_gpus (run, &former->gpus);
     address_t files = address_local ("task_files", 0);
     if (former->copies_last)
-        run->last_request = ask_to_copy (ctx, run, LAST_COPY_TIMEOUT_MS);
+        run->last_request =
+            ask_to_copy (ctx, run, run->copies.final ? COPY_TIMEOUT_MS : LAST_COPY_TIMEOUT_MS);
     if (former->stores)
         run->store_request =
             context_request (ctx, &files, &bundle_pack_record, &run->outputs, OUTPUTS_TIMEOUT_MS);

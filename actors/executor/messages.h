@@ -59,7 +59,8 @@ RECORD_DECLARE (environment_released, ENVIRONMENT_RELEASED)
 /*  "executor" to "process": send this signal to every process of the task. */
 #define PROCESS_SIGNAL(F) \
     F (INT, id, _, .doc = "Number of the task.") \
-    F (STRING, signal, _, .max = 8, .doc = "TERM, KILL ...")
+    F (STRING, signal, _, .max = 8, .doc = "TERM, KILL ...") \
+    F (STRING, marker, _, .max = 63, .doc = "The empty file that is created first, if the task has a GROUP_FOLDER (model.h). With it, signal may be empty.")
 RECORD_DECLARE (process_signal, PROCESS_SIGNAL)
 
 /*  "process" to "logs": store what comes from this descriptor. "logs" closes it. */

@@ -15,16 +15,20 @@
 #include "actors/protocol/restart.h"
 #include "actors/protocol/session.h"
 #include "runtime/array.h"
+#include "storage/beneath.h"
 #include "transport/handover.h"
 
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
+#include <limits.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/prctl.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -488,6 +492,24 @@ static void signal_task (process_t *self, context_t *ctx, task_process_t *task, 
     schedule_check (self, ctx, CHECK_MS);
 }
 
+/*  Follows no link, and opens no file: the directory belongs to the task. */
+static void create_marker (const process_t *self, const task_process_t *task, const char *name)
+{
+    char path[PATH_MAX];
+    const char *ignored;
+    snprintf (path, sizeof (path), "%s/tasks/%s.%" PRIu64, self->args->launch.dir, task->job_id,
+              (uint64_t)task->rank);
+    int dir = open (path, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+    if (dir < 0)
+        return;
+    int folder = beneath_open_parent (dir, GROUP_FOLDER "/-", false, &ignored);
+    close (dir);
+    if (folder < 0)
+        return;
+    (void)mknodat (folder, name, S_IFREG | 0644, 0);
+    close (folder);
+}
+
 static void send_signal (process_t *self, context_t *ctx, const process_signal_t *order)
 {
     static const struct {
@@ -495,6 +517,9 @@ static void send_signal (process_t *self, context_t *ctx, const process_signal_t
         int number;
     } signals[] = {{"TERM", SIGTERM}, {"INT", SIGINT},   {"HUP", SIGHUP},
                    {"USR1", SIGUSR1}, {"USR2", SIGUSR2}, {"KILL", SIGKILL}};
+    for (size_t i = 0; order->marker && *order->marker && i < self->tasks.count; i++)
+        if (self->tasks.items[i].shim == order->id)
+            create_marker (self, &self->tasks.items[i], order->marker);
     for (size_t i = 0; order->signal && i < self->tasks.count; i++)
         for (size_t s = 0; s < sizeof (signals) / sizeof (signals[0]); s++)
             if (self->tasks.items[i].shim == order->id && self->tasks.items[i].control >= 0 &&

@@ -142,6 +142,8 @@ typedef ARRAY (spare_t) spares_t;
 
 static void list_spares (const job_models_t *row, int64_t clock_ms, spares_t *spares)
 {
+    if (row->emptied)
+        return;
     spare_t rest = {{.job_id = row->job_id}, REST_OF_ENDED, row->ended_clock_ms, row->own_bytes};
     for (size_t i = 0; i < row->models.count; i++) {
         const saved_model_t *model = &row->models.items[i];
@@ -156,7 +158,7 @@ static void list_spares (const job_models_t *row, int64_t clock_ms, spares_t *sp
                           model->saved_ms,
                           model->stored_bytes};
     }
-    if (row->ended_clock_ms && !row->emptied)
+    if (row->ended_clock_ms)
         *array_add (spares) = rest;
 }
 
@@ -187,6 +189,18 @@ size_t job_models_choose_drops (const job_models_t *rows, size_t count, int64_t 
     }
     array_free (&spares);
     return chosen;
+}
+
+uint64_t job_models_count_spare (const job_models_t *rows, size_t count)
+{
+    spares_t spares = {0};
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < count; i++)
+        list_spares (&rows[i], 0, &spares);
+    for (size_t i = 0; i < spares.count; i++)
+        bytes += spares.items[i].bytes;
+    array_free (&spares);
+    return bytes;
 }
 
 /*  ---- for users ----------------------------------------------------------------------------- */

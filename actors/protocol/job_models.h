@@ -87,6 +87,9 @@ void job_models_drop (job_models_t *self, size_t index, arena_t *arena);
 size_t job_models_choose_drops (const job_models_t *rows, size_t count, int64_t clock_ms,
                                 uint64_t bytes, model_drop_t *ret_drops, uint64_t *ret_bytes);
 
+/*  Returns the size of all that may give way. */
+uint64_t job_models_count_spare (const job_models_t *rows, size_t count);
+
 /*  Fills the list that users see. Its memory is in the arena. */
 int job_models_describe (tables_txn_t *txn, const job_t *job, arena_t *arena,
                          model_list_t *ret_list, nexus_error_t *error);

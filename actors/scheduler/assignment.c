@@ -141,13 +141,20 @@ static size_t count_local (const cluster_job_t *job, const record_key_t *worker)
     return count;
 }
 
-/*  Lists the checkpoints of all ranks in the order of a rank that is about to start again. The ranks of
-    one worker share the list. */
+/*  Lists the checkpoints of all ranks in the order of a rank that is about to start again, after those of
+    former jobs. The ranks of one worker share the list. */
 static void add_copies (const cluster_job_t *job, task_order_t *order, task_order_t *shared,
                         arena_t *arena)
 {
     if (!shared->copies.items) {
-        shared->copies.items = arena_alloc (arena, job->task_count * sizeof (rank_copy_t));
+        const job_origin_t *origin = &job->job.origin;
+        shared->copies.items =
+            arena_alloc (arena, (origin->copies.count + job->task_count) * sizeof (rank_copy_t));
+        for (size_t i = 0; shared->copies.items && i < origin->copies.count; i++) {
+            const former_copy_t *copy = &origin->copies.items[i];
+            shared->copies.items[shared->copies.count++] =
+                (rank_copy_t){copy->rank, copy->bundle, copy->age, PART_OWN};
+        }
         for (size_t i = 0; shared->copies.items && i < job->task_count; i++)
             if (job->tasks[i].checkpoint.saved_ms)
                 shared->copies.items[shared->copies.count++] =
@@ -199,7 +206,8 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
         if (checkpoint)
             order->checkpoint = *checkpoint;
         /*  Any rank that joins may have to restore the training. */
-        if (task->phase == TASK_ASSIGNED && (task->attempt || job_is_elastic (&job->job)))
+        if (task->phase == TASK_ASSIGNED &&
+            (task->attempt || job_is_elastic (&job->job) || job->job.origin.copies.count))
             add_copies (job, order, &shared, arena);
         if (!stop)
             order->secrets = job->secrets;
@@ -212,6 +220,10 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
         order->image_digest = job->job.image_digest;
         order->restarts = (job_restarts_together (&job->job) || task->leaving || task->strikes) &&
                           job->job.phase != JOB_STOPPING;
+        order->job_ends = job->job.phase == JOB_STOPPING && job->job.ending != JOB_SUCCEEDED;
+        order->keeps_last = true;
+        order->last_attempt = task->failures >= job->job.spec.restart.attempts;
+        order->model_wanted = job->job.model_wanted;
         if (gpus.count)
             order->place.gpus = gpus;
     }

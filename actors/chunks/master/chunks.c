@@ -25,6 +25,7 @@ static int chunks_start (void *state, context_t *ctx, const void *args, nexus_er
     chunks_t *self = state;
     address_t link = address_local ("link", 0);
     self->args = args;
+    arena_init (&self->collect.parts, 0, NULL, 0);
     chunk_store_config_t config = {.bytes_max = room_store_limit (self), .durable = true};
     self->store = chunk_store_open (self->args->dir, &config, error);
     if (!self->store)

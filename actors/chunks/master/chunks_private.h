@@ -4,6 +4,7 @@
         voters.c   the masters of the cluster, and when a majority of them has a chunk
         copy.c     stores chunks here and on the other masters
         room.c     how much more this master can store
+        spare.c    gives up models when the masters are full
         budget.c   how much of that one worker may take
         deliver.c  sends chunks
         search.c   finds out which chunks are missing
@@ -91,6 +92,9 @@ typedef struct {
     int64_t refused_ms;  /* when an upload was last refused, as chunk_store_now_ms; 0: never */
     int64_t made_ns;     /* when a comparison last made room */
     int64_t pause_ns;    /* no comparison makes room before, because the last one has not */
+    int64_t dropped_ns;  /* when spare.c last gave up models; 0: never */
+    uint64_t dropped_bytes; /* their size, with those shortly before */
+    uint64_t spare_bytes;   /* in the store of files: what models could free of its disk */
 } room_t;
 
 /*  Returns the limit for the store itself. A full master can still fetch lists of files. */
@@ -104,10 +108,22 @@ uint64_t room_for_job (const chunks_t *self);
 uint64_t room_for_run (const chunks_t *self);
 /*  Returns the same for a run now, without what is known not to give way. */
 uint64_t room_left_for_run (const chunks_t *self, context_t *ctx);
+/*  Returns true if the disk leaves less room than the operator's limit. */
+bool room_lacks_disk (const chunks_t *self);
 /*  Says what is full, what uses it, and what to do. The code is NEXUS_EXHAUSTED. */
 void room_explain (const chunks_t *self, nexus_error_t *error);
 /*  Notes that an upload was refused, so that its chunks give way. */
 void room_note_refusal (chunks_t *self);
+
+/*  ---- spare.c ------------------------------------------------------------------------------- */
+
+/*  Is called when the masters have no room for a chunk. Returns true if they are making some, so that the
+    sender should try again. */
+bool spare_give_way (chunks_t *self, context_t *ctx, const file_chunk_put_t *put);
+/*  Gives up what an ended job has left, after files.keep. */
+void spare_expire (context_t *ctx, const char *job_id);
+/*  Updates room.spare_bytes. */
+void spare_measure (chunks_t *self);
 
 /*  ---- budget.c ------------------------------------------------------------------------------ */
 
@@ -185,6 +201,7 @@ typedef struct {
 typedef struct {
     record_key_t name;
     need_t claim;
+    const char *part; /* as in gather_t */
 } claimed_bundle_t;
 
 typedef struct {
@@ -206,6 +223,7 @@ typedef struct {
     bool tight;       /* the store is full: fetch no files, and delete all that may give way */
     int64_t begun_ms; /* as chunk_store_now_ms */
     ARRAY (claimed_bundle_t) bundles; /* that jobs of the last week use */
+    arena_t parts;                    /* of these bundles */
     size_t next;
     gather_t *gather;             /* of the bundle before next: its list, and then ... */
     record_key_t *missing;        /* ... these chunks */
@@ -216,6 +234,7 @@ typedef struct {
     bool again;      /* something has changed meanwhile */
     /*  The newest purge that the last comparison has seen, and the newest whose chunks are deleted. */
     uint64_t purge_seen, purge_done;
+    int64_t purged_ns; /* when purge_done last changed */
     bool purge_pinned; /* a bundle of a purged job was checked a moment ago */
     uint64_t timer;  /* starts or continues a comparison */
 } collect_t;
@@ -224,6 +243,8 @@ typedef struct {
 void collect_soon (chunks_t *self, context_t *ctx, int64_t delay_ms);
 /*  Starts a comparison if a purge or a question of the gateway waits for one. */
 void collect_poll (chunks_t *self, context_t *ctx);
+/*  Returns true if the ledger has a purge whose chunks are not deleted yet. */
+bool collect_awaits_purge (const chunks_t *self);
 /*  Starts a comparison that makes room. It calls copy_resume at its end, in a later turn. */
 void collect_make_room (chunks_t *self, context_t *ctx);
 /*  Keeps the chunks of a bundle until the ledger can be expected to list it. */

@@ -14,15 +14,19 @@
     unused chunks stay. So one that the ledger has replaced is deleted at once, unless workers are
     reading checkpoints: a rank that starts may still need it.
 
+    Of a job that has ended, the models stay that the ledger lists, and the program's own checkpoints unless
+    the job has succeeded. A model is one file of a copy, so a claim can be on a part of a bundle.
+
     After a purge, the next comparison also lists the bundles of purged jobs, with the weakest claim of
     all. A chunk that has no other claim is deleted at once. If an upload has counted on that chunk, the
-    check of its bundle fails, as in a full store.
+    check of its bundle fails, as in a full store. Models that were dropped for room go in the same way.
 
     How long ago a job ended is measured with the cluster clock, because the time of day of masters
     can differ. */
 #include "actors/chunks/master/chunks_private.h"
 
 #include "actors/protocol/cluster_clock.h"
+#include "actors/protocol/job_models.h"
 #include "actors/protocol/purge.h"
 
 #include <stdlib.h>
@@ -65,18 +69,25 @@ static void drop_pin (collect_t *self, const record_key_t *bundle, int64_t check
         }
 }
 
-static void expire_pins (collect_t *self, context_t *ctx)
+static bool is_older (const pin_t *pin, const context_t *ctx, int64_t age_ms)
 {
-    while (
-        self->pins.count == PINS_MAX ||
-        (self->pins.count && context_now (ctx) - self->pins.items->checked_ns > MS_TO_NS (PIN_MS)))
-        array_remove (&self->pins, 0);
+    return context_now (ctx) - pin->checked_ns > MS_TO_NS (age_ms);
+}
+
+/*  The pin of a checkpoint stays as long as its chunks would. It tells that these are of no upload. */
+static void expire_pins (chunks_t *self, context_t *ctx)
+{
+    collect_t *collect = &self->collect;
+    const int64_t age_ms = self->args->checkpoints ? CHECKPOINT_UNUSED_MS : PIN_MS;
+    while (collect->pins.count == PINS_MAX ||
+           (collect->pins.count && is_older (collect->pins.items, ctx, age_ms)))
+        array_remove (&collect->pins, 0);
 }
 
 void collect_pin (chunks_t *self, context_t *ctx, const record_key_t *bundle)
 {
     drop_pin (&self->collect, bundle, INT64_MAX);
-    expire_pins (&self->collect, ctx);
+    expire_pins (self, ctx);
     *array_add (&self->collect.pins) = (pin_t){*bundle, chunk_store_now_ms (), context_now (ctx)};
 }
 
@@ -103,56 +114,100 @@ static bool is_purging (const collect_t *self)
     return self->purge_seen != self->purge_done;
 }
 
-static void add_bundle (collect_t *self, const record_key_t *bundle, need_t claim)
+static void add_part (collect_t *self, const record_key_t *bundle, const char *part, need_t claim)
 {
     if (record_key_is_zero (bundle))
         return;
-    if (self->bundles.count < BUNDLES_MAX)
-        *array_add (&self->bundles) = (claimed_bundle_t){*bundle, claim};
+    part = *part ? arena_strdup (&self->parts, part) : PART_ALL;
+    if (part && self->bundles.count < BUNDLES_MAX)
+        *array_add (&self->bundles) = (claimed_bundle_t){*bundle, claim, part};
     else
         self->incomplete = true;
 }
 
-static int add_job (chunks_t *self, tables_txn_t *txn, const job_t *job, nexus_error_t *error)
+static void add_bundle (collect_t *self, const record_key_t *bundle, need_t claim)
 {
-    const need_t of_run =
-        job->purged_ms ? claim_purged (job) : (need_t){USE_OUTPUTS, 0, job->number};
-    arena_t arena;
-    task_t *tasks = NULL;
-    size_t count = 0;
-    arena_init (&arena, 0, NULL, 0);
-    int rc = ledger_has_rows (txn, job->id)
-                 ? ledger_list_tasks (txn, job->id, &arena, &tasks, &count, error)
-                 : 0;
-    if (!self->args->checkpoints) {
-        bool ended = job_phase_ended ((job_phase_t)job->phase);
-        add_bundle (&self->collect, &job->spec.bundle,
-                    job->purged_ms
-                        ? of_run
-                        : (need_t){ended ? USE_OTHER : USE_JOBS, job->ended_ms, job->number});
-        drop_pin (&self->collect, &job->spec.bundle, job->submitted_ms);
-    }
-    for (size_t i = 0; !rc && i < count; i++)
-        if (self->args->checkpoints)
-            add_bundle (&self->collect, &tasks[i].checkpoint.bundle, of_run);
-        else
-            for (size_t k = 0; k < tasks[i].runs.count; k++)
-                add_bundle (&self->collect, &tasks[i].runs.items[k].outputs, of_run);
-    arena_reset (&arena);
-    return rc;
+    add_part (self, bundle, PART_ALL, claim);
+}
+
+static int list_tasks (tables_txn_t *txn, const job_t *job, arena_t *arena, task_t **ret_tasks,
+                       size_t *ret_count, nexus_error_t *error)
+{
+    *ret_count = 0;
+    return ledger_has_rows (txn, job->id)
+               ? ledger_list_tasks (txn, job->id, arena, ret_tasks, ret_count, error)
+               : 0;
 }
 
 static bool is_expired (const chunks_t *self, tables_txn_t *txn, const job_t *job)
 {
     int64_t clock_ms = (int64_t)ledger_number (txn, LEDGER_CLOCK);
-    int64_t keep_ms =
-        self->args->checkpoints && !job->purged_ms ? 0 : (int64_t)self->args->config->keep_ms;
-    return job_phase_ended ((job_phase_t)job->phase) && clock_ms - job->ended_clock_ms >= keep_ms;
+    return job_phase_ended ((job_phase_t)job->phase) &&
+           clock_ms - job->ended_clock_ms >= (int64_t)self->args->config->keep_ms;
+}
+
+static int add_files (chunks_t *self, tables_txn_t *txn, const job_t *job, arena_t *arena,
+                      nexus_error_t *error)
+{
+    const need_t of_run =
+        job->purged_ms ? claim_purged (job) : (need_t){USE_OUTPUTS, 0, job->number};
+    const bool ended = job_phase_ended ((job_phase_t)job->phase);
+    task_t *tasks = NULL;
+    size_t count = 0;
+    if (is_expired (self, txn, job) || (job->purged_ms && !is_purging (&self->collect)))
+        return 0;
+    int rc = list_tasks (txn, job, arena, &tasks, &count, error);
+    add_bundle (&self->collect, &job->spec.bundle,
+                job->purged_ms ? of_run
+                               : (need_t){ended ? USE_OTHER : USE_JOBS, job->ended_ms, job->number});
+    drop_pin (&self->collect, &job->spec.bundle, job->submitted_ms);
+    for (size_t i = 0; !rc && i < count; i++)
+        for (size_t k = 0; k < tasks[i].runs.count; k++)
+            add_bundle (&self->collect, &tasks[i].runs.items[k].outputs, of_run);
+    return rc;
+}
+
+static void add_models (collect_t *self, const saved_model_t *models, size_t count, need_t claim)
+{
+    for (size_t i = 0; i < count; i++)
+        add_part (self, &models[i].bundle, models[i].path, claim);
+}
+
+/*  Without a model, the checkpoints of the training may be those of an older release, which also resume. */
+static int add_checkpoints (chunks_t *self, context_t *ctx, tables_txn_t *txn, const job_t *job,
+                            arena_t *arena, nexus_error_t *error)
+{
+    collect_t *collect = &self->collect;
+    const bool ended = job_phase_ended ((job_phase_t)job->phase);
+    job_models_t row;
+    task_t *tasks = NULL;
+    size_t count = 0;
+    const int found = job_models_get (txn, job->id, arena, &row, error);
+    if (found < 0)
+        return -1;
+    const bool gone = job->purged_ms || row.emptied;
+    if (gone ? !is_purging (collect) || is_expired (self, txn, job) : ended && !found)
+        return 0;
+    if (is_expired (self, txn, job))
+        spare_expire (ctx, job->id);
+    const need_t claim = gone ? claim_purged (job) : (need_t){USE_OUTPUTS, 0, job->number};
+    add_models (collect, row.models.items, row.models.count, claim);
+    if (is_purging (collect))
+        add_models (collect, row.dropped.items, row.dropped.count, claim_purged (job));
+    const char *part = row.models.count && !gone ? PART_OWN : PART_ALL;
+    for (size_t i = 0; i < job->origin.copies.count; i++)
+        add_part (collect, &job->origin.copies.items[i].bundle, part, claim);
+    if (job->phase == JOB_SUCCEEDED && !gone)
+        return 0;
+    const int rc = list_tasks (txn, job, arena, &tasks, &count, error);
+    for (size_t i = 0; !rc && i < count; i++)
+        add_part (collect, &tasks[i].checkpoint.bundle, ended ? part : PART_ALL, claim);
+    return rc;
 }
 
 /*  Reads a page of jobs. *after is the last job of the page before, and then of this one. Returns
     the number of jobs, or -1. */
-static int64_t add_page (chunks_t *self, ledger_key_t *after, nexus_error_t *error)
+static int64_t add_page (chunks_t *self, context_t *ctx, ledger_key_t *after, nexus_error_t *error)
 {
     arena_t arena;
     void *items;
@@ -164,8 +219,11 @@ static int64_t add_page (chunks_t *self, ledger_key_t *after, nexus_error_t *err
                  : -1;
     for (size_t i = 0; !rc && i < count; i++) {
         const job_t *job = (const job_t *)items + i;
-        if (!is_expired (self, txn, job) && (!job->purged_ms || is_purging (&self->collect)))
-            rc = add_job (self, txn, job, error);
+        arena_t rows;
+        arena_init (&rows, 0, NULL, 0);
+        rc = self->args->checkpoints ? add_checkpoints (self, ctx, txn, job, &rows, error)
+                                     : add_files (self, txn, job, &rows, error);
+        arena_reset (&rows);
         *after = ledger_key_text (job->id);
     }
     tables_abort (&txn);
@@ -181,7 +239,7 @@ static int compare_bundles (const void *a, const void *b)
     return order ? order : (first < second) - (first > second);
 }
 
-/*  Keeps the strongest claim on each bundle. */
+/*  Keeps the strongest claim on each bundle, and after it those on other parts. */
 static void merge_bundles (collect_t *self)
 {
     claimed_bundle_t *items = self->bundles.items;
@@ -189,7 +247,8 @@ static void merge_bundles (collect_t *self)
     if (self->bundles.count)
         qsort (items, self->bundles.count, sizeof (*items), compare_bundles);
     for (size_t i = 0; i < self->bundles.count; i++)
-        if (!kept || !record_key_equal (&items[kept - 1].name, &items[i].name))
+        if (!kept || !record_key_equal (&items[kept - 1].name, &items[i].name) ||
+            (*items[kept - 1].part && strcmp (items[kept - 1].part, items[i].part) != 0))
             items[kept++] = items[i];
     self->bundles.count = kept;
 }
@@ -343,6 +402,7 @@ static void clear (collect_t *self)
 {
     end_gather (self);
     array_free (&self->bundles);
+    arena_reset (&self->parts);
     array_free (&self->keep);
     self->sorted = self->next = 0;
     self->running = self->tight = self->incomplete = self->purge_pinned = false;
@@ -354,8 +414,10 @@ static void finish (chunks_t *self, context_t *ctx)
     sweep_store (self, ctx);
     bool tight = collect->tight, retry = collect->incomplete || collect->again;
     const bool pinned = collect->purge_pinned && !collect->incomplete;
-    if (!collect->purge_pinned && !collect->incomplete)
+    if (is_purging (collect) && !collect->purge_pinned && !collect->incomplete) {
         collect->purge_done = collect->purge_seen;
+        collect->purged_ns = context_now (ctx);
+    }
     if (!pinned)
         usage_reply (self, ctx);
     clear (collect);
@@ -374,12 +436,15 @@ static int compare_name (const void *name, const void *bundle)
     return record_key_compare (name, &((const claimed_bundle_t *)bundle)->name);
 }
 
+/*  Returns the strongest claim on a bundle. */
 static const claimed_bundle_t *find_bundle (const collect_t *self, size_t count,
                                             const record_key_t *name)
 {
-    return count
-               ? bsearch (name, self->bundles.items, count, sizeof (claimed_bundle_t), compare_name)
-               : NULL;
+    const claimed_bundle_t *found =
+        count ? bsearch (name, self->bundles.items, count, sizeof (*found), compare_name) : NULL;
+    while (found && found > self->bundles.items && record_key_equal (&found[-1].name, name))
+        found--;
+    return found;
 }
 
 /*  The pin of a purged bundle is usually that of the purged job itself. But a new job may have the
@@ -399,8 +464,9 @@ static void drop_purged_pins (collect_t *self, context_t *ctx)
 }
 
 /*  Adds the pinned bundles to those of the ledger, which are merged. A checkpoint is replaced if the
-    ledger does not list it, but one that was checked well after it. */
-static void add_pins (chunks_t *self)
+    ledger does not list it, but one that was checked well after it. If the ledger lists it, only
+    the parts count that are listed. */
+static void add_pins (chunks_t *self, const context_t *ctx)
 {
     collect_t *collect = &self->collect;
     size_t listed = collect->bundles.count;
@@ -410,7 +476,8 @@ static void add_pins (chunks_t *self)
         const claimed_bundle_t *known = find_bundle (collect, listed, &pin->name);
         if (self->args->checkpoints && !replaced_ms && known)
             replaced_ms = NS_TO_MS (pin->checked_ns) - COMMIT_MS;
-        bool replaced = replaced_ms && NS_TO_MS (pin->checked_ns) <= replaced_ms;
+        bool replaced = (replaced_ms && NS_TO_MS (pin->checked_ns) <= replaced_ms) ||
+                        (self->args->checkpoints && is_older (pin, ctx, known ? COMMIT_MS : PIN_MS));
         add_bundle (collect, &pin->name,
                     (need_t){replaced ? USE_OTHER : USE_JOBS, pin->checked_ms,
                              known ? known->claim.job : 0});
@@ -425,6 +492,11 @@ static uint64_t read_last_purge (const chunks_t *self)
     return index;
 }
 
+bool collect_awaits_purge (const chunks_t *self)
+{
+    return read_last_purge (self) != self->collect.purge_done;
+}
+
 static void begin (chunks_t *self, context_t *ctx)
 {
     collect_t *collect = &self->collect;
@@ -436,17 +508,17 @@ static void begin (chunks_t *self, context_t *ctx)
     collect->purge_seen = read_last_purge (self);
     self->usage.covered = self->usage.waiting.count;
     while (count == PAGE)
-        count = add_page (self, &after, &error);
+        count = add_page (self, ctx, &after, &error);
     if (count < 0)
         log_warning (context_log (ctx), "the files of jobs can't be compared with the ledger",
                      LOG_TEXT ("why", error.text));
     collect->incomplete |= count < 0;
-    expire_pins (collect, ctx);
+    expire_pins (self, ctx);
     merge_bundles (collect);
     drop_purged_pins (collect, ctx);
     /*  Any other comparison keeps all files that were checked lately. */
     if (collect->tight || self->args->checkpoints || is_purging (collect)) {
-        add_pins (self);
+        add_pins (self, ctx);
         merge_bundles (collect);
     }
 }
@@ -505,6 +577,7 @@ void collect_timer (chunks_t *self, context_t *ctx)
     const claimed_bundle_t *bundle = &collect->bundles.items[collect->next++];
     collect->gather = memory_new (sizeof (gather_t));
     gather_init (collect->gather, &bundle->name);
+    collect->gather->part = bundle->part;
     collect->gather->local =
         is_purged (&bundle->claim) ||
         ((collect->tight || self->args->checkpoints) && bundle->claim.use == USE_OTHER);

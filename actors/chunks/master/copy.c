@@ -39,6 +39,17 @@ static bool may_be_stored_later (const chunks_t *self, const put_t *put)
     return voters_are_majority (&self->voters, set);
 }
 
+static void refuse (chunks_t *self, context_t *ctx, const put_t *put)
+{
+    if (spare_give_way (self, ctx, put->request->body)) {
+        context_reply_failure (ctx, put->request, NEXUS_UNAVAILABLE,
+                               "the masters are full, and drop models to make room: retry");
+        return;
+    }
+    context_reply_failure (ctx, put->request, NEXUS_EXHAUSTED, "%s", put->reason.text);
+    announce_refusal (self, ctx);
+}
+
 /*  Replies if a majority has the chunk, or can't have it any more. Returns whether it did. */
 static bool settle (chunks_t *self, context_t *ctx, size_t i)
 {
@@ -47,10 +58,9 @@ static bool settle (chunks_t *self, context_t *ctx, size_t i)
         context_reply (ctx, put->request, &done_record, &(done_t){0});
     else if (put->open || put->written)
         return false;
-    else if (put->reason.code == NEXUS_EXHAUSTED && !may_be_stored_later (self, put)) {
-        context_reply_failure (ctx, put->request, NEXUS_EXHAUSTED, "%s", put->reason.text);
-        announce_refusal (self, ctx);
-    } else
+    else if (put->reason.code == NEXUS_EXHAUSTED && !may_be_stored_later (self, put))
+        refuse (self, ctx, put);
+    else
         context_reply_failure (
             ctx, put->request, NEXUS_UNAVAILABLE, "too few masters could store the chunk: %s",
             put->reason.code ? put->reason.text : "the others are not connected; retry");

@@ -66,7 +66,8 @@ bool room_allows (const chunks_t *self, size_t size, bool from_worker)
 /*  With several masters, the others may have larger disks, and be a majority. */
 static uint64_t find_capacity (const chunks_t *self)
 {
-    uint64_t disk = chunk_store_bytes (self->store) + disk_room (self->args->dir, DISK_ROOM_MASTER);
+    uint64_t disk = chunk_store_bytes (self->store) + self->room.spare_bytes +
+                    disk_room (self->args->dir, DISK_ROOM_MASTER);
     return self->fetcher.alone ? least (find_limit (self), disk) : find_limit (self);
 }
 
@@ -90,15 +91,21 @@ uint64_t room_left_for_run (const chunks_t *self, context_t *ctx)
     /*  Jobs may have ended since the last comparison, unless that was a moment ago. */
     bool recent = context_now (ctx) < self->room.made_ns + MS_TO_NS (RECENT_MS);
     uint64_t needed = self->room.used[USE_OUTPUTS] + (recent ? self->room.used[USE_JOBS] : 0);
-    uint64_t all = least (room_find (self) + chunk_store_bytes (self->store), find_limit (self));
+    uint64_t all = least (room_find (self) + chunk_store_bytes (self->store) + self->room.spare_bytes,
+                          find_limit (self));
     uint64_t taken = self->args->checkpoints ? 0 : needed + find_room_for_jobs (self);
     return least (all - least (all, taken), room_for_run (self));
+}
+
+bool room_lacks_disk (const chunks_t *self)
+{
+    return find_room_on_disk (self) < find_room_in_limit (self);
 }
 
 void room_explain (const chunks_t *self, nexus_error_t *error)
 {
     const uint64_t *used = self->room.used;
-    bool disk = find_room_on_disk (self) < find_room_in_limit (self);
+    bool disk = room_lacks_disk (self);
     if (self->args->checkpoints) {
         nexus_error_set (error, NEXUS_EXHAUSTED,
                          "the space of a master for checkpoints is full (%s): %s",

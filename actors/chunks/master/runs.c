@@ -2,7 +2,7 @@
 #include "actors/chunks/master/chunks_private.h"
 
 #include "actors/protocol/consensus.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/job_models.h"
 
 #include <inttypes.h>
 
@@ -40,29 +40,46 @@ void runs_take_get (chunks_t *self, context_t *ctx, const message_t *message)
 }
 
 /*  Fails with NEXUS_CONFLICT if the job has ended: then a worker deletes its states (group_tidy.h). */
-static int check_running (tables_txn_t *txn, const char *id, arena_t *arena, nexus_error_t *error)
+static int check_running (tables_txn_t *txn, const char *id, arena_t *arena, job_t *job,
+                          nexus_error_t *error)
 {
-    job_t job;
-    int found = ledger_get_job (txn, id, arena, &job, error);
+    int found = ledger_get_job (txn, id, arena, job, error);
     if (found < 0)
         return -1;
-    if (!found || job_phase_ended ((job_phase_t)job.phase))
+    if (!found || job_phase_ended ((job_phase_t)job->phase))
         return nexus_error_set (error, NEXUS_CONFLICT, "job %.63s has ended", id);
     return 0;
+}
+
+typedef ARRAY (rank_copy_t) copies_t;
+
+/*  Adds where the checkpoint is with which a resumed training begins. */
+static void add_former (const job_t *job, const job_models_t *row, copies_t *copies)
+{
+    const saved_model_t *first = row->models.count ? row->models.items : NULL;
+    if (first && *first->from_job)
+        *array_add (copies) = (rank_copy_t){.bundle = first->bundle, .age = 1, .part = first->path};
+    for (size_t i = 0; !first && i < job->origin.copies.count; i++) {
+        const former_copy_t *copy = &job->origin.copies.items[i];
+        *array_add (copies) = (rank_copy_t){copy->rank, copy->bundle, copy->age, PART_ALL};
+    }
 }
 
 /*  The name of a bundle gives access to its files, so only the workers of the job learn it. */
 static void reply_copies (const chunks_t *self, context_t *ctx, const message_t *request)
 {
     const rank_copies_get_t *get = request->body;
-    ARRAY (rank_copy_t) copies = {0};
+    copies_t copies = {0};
+    job_t job;
+    job_models_t row;
     nexus_error_t error;
     arena_t arena;
     task_t *tasks;
     size_t count = 0;
     tables_txn_t *txn = tables_begin (self->args->tables, false, &error);
     arena_init (&arena, 0, NULL, 0);
-    int rc = !txn || check_running (txn, get->job_id, &arena, &error) ||
+    int rc = !txn || check_running (txn, get->job_id, &arena, &job, &error) ||
+             job_models_get (txn, get->job_id, &arena, &row, &error) < 0 ||
              ledger_list_tasks (txn, get->job_id, &arena, &tasks, &count, &error);
     if (!rc && (get->rank >= count || !task_is_placed (&tasks[get->rank]) ||
                 !record_key_equal (&tasks[get->rank].worker, &request->from.node)))
@@ -72,6 +89,8 @@ static void reply_copies (const chunks_t *self, context_t *ctx, const message_t 
     for (size_t i = 0; !rc && i < count; i++)
         if (tasks[i].checkpoint.saved_ms)
             *array_add (&copies) = (rank_copy_t){.rank = i, .bundle = tasks[i].checkpoint.bundle};
+    if (!rc)
+        add_former (&job, &row, &copies);
     if (rc)
         context_reply_failure (ctx, request, error.code, "%s", error.text);
     else

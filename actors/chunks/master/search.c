@@ -38,11 +38,13 @@ static void end_search (chunks_t *self, size_t i)
     array_remove (&self->searches, i);
 }
 
-/*  Returns the bundle that is checked, or zero. */
+/*  Returns the bundle that is checked as a whole, or zero. */
 static record_key_t find_bundle (const search_t *search)
 {
     const bundle_check_t *check = message_body (search->request, bundle_check);
     const run_files_t *run = message_body (search->request, run_files);
+    if (check && check->part && *check->part)
+        return (record_key_t){{0}};
     return check ? check->bundle : run ? run->bundle : (record_key_t){{0}};
 }
 
@@ -270,6 +272,8 @@ void search_take_find (chunks_t *self, context_t *ctx, const message_t *message)
         answer_local (self, ctx, message);
         return;
     }
+    if (find->names.size <= sizeof (record_key_t)) /* senders ask for the room in this way */
+        spare_measure (self);
     search_t *search = add_search (self, ctx, message);
     if (!search)
         return;
@@ -300,7 +304,7 @@ static int check_outputs (const chunks_t *self, const gather_t *gather, nexus_er
 
 static int check_job (const chunks_t *self, const gather_t *gather, nexus_error_t *error)
 {
-    uint64_t max = self->args->config->job_bytes;
+    uint64_t max = self->args->checkpoints ? BUNDLE_BYTES_MAX : self->args->config->job_bytes;
     max = max < BUNDLE_BYTES_MAX ? max : BUNDLE_BYTES_MAX;
     if (gather->bytes > max)
         return nexus_error_set (error, NEXUS_INVALID,
@@ -388,6 +392,7 @@ void search_take_check (chunks_t *self, context_t *ctx, const message_t *message
         return;
     search->gather = memory_new (sizeof (gather_t));
     gather_init (search->gather, run ? &run->bundle : &check->bundle);
+    search->gather->part = check ? check->part : NULL;
     advance (self, ctx, self->searches.count - 1);
 }
 

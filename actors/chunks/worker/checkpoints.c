@@ -42,6 +42,21 @@ static bool is_recorded (const bundle_entries_t *entries, const task_memory_t *m
     return true;
 }
 
+/*  Describes the new checkpoint of the training, if the copy has one. */
+static void note_model (checkpoints_t *self)
+{
+    upload_t *upload = &self->upload;
+    for (size_t i = 0; i < upload->entries.count; i++) {
+        const bundle_file_t *file = &upload->entries.items[i];
+        if (group_file_progress (file) < 0 || file->chunks.size)
+            continue;
+        self->has_group_file = true;
+        upload->run.model = group_file_describe (upload->outgoing.dir, file);
+        if (upload->run.model.saved_ms >= upload->order->wanted_ms)
+            upload->run.answers = upload->order->model_wanted;
+    }
+}
+
 static int choose (upload_t *upload, int64_t now_ms, nexus_error_t *error)
 {
     checkpoints_t *self = (checkpoints_t *)upload;
@@ -56,7 +71,7 @@ static int choose (upload_t *upload, int64_t now_ms, nexus_error_t *error)
                         .keep = request->checkpoints,
                         .no_snapshots = request->no_snapshots,
                         .ended = request->ended,
-                        .awaited = self->is_awaited,
+                        .awaited = self->is_awaited || request->final,
                         .now_ms = now_ms,
                         .memory = memory,
                         .arena = &upload->arena};
@@ -77,9 +92,9 @@ static int choose (upload_t *upload, int64_t now_ms, nexus_error_t *error)
     if (((!request->ended || self->empty) && is_recorded (&upload->entries, memory)) ||
         (self->empty && first && (!request->announce || request->ended) && !memory->copy.count))
         return 0;
-    for (size_t i = 0; i < upload->entries.count; i++)
-        self->has_group_file |= group_file_progress (&upload->entries.items[i]) >= 0 &&
-                                !upload->entries.items[i].chunks.size;
+    note_model (self);
+    if (request->only_model && !self->has_group_file)
+        return 0;
     bundle_entries_sort (&upload->entries);
     return outgoing_open (&upload->outgoing, &upload->entries, error) ? -1 : 1;
 }
@@ -170,7 +185,7 @@ upload_t *checkpoints_new (workspace_t *space, const message_t *request)
     checkpoints_t *self = upload_new (sizeof (*self), &checkpoints_policy, space, request);
     upload_t *upload = &self->upload;
     self->is_awaited = group_files_are_awaited (upload->outgoing.dir);
-    upload->keeps_turn = upload->order->ended;
+    upload->keeps_turn = upload->order->ended && !upload->order->final;
     upload->urgent = upload->order->ended || self->is_awaited;
     upload->bytes_per_second = (int64_t)space->args->config->checkpoint_bytes_per_second;
     upload->outgoing.live = upload->run.checkpoint = true;

@@ -26,7 +26,8 @@ enum {
 /*  One try to answer a request. */
 typedef struct {
     uint64_t question; /* to a master, in progress */
-    gather_t *lists;   /* of the copies of all ranks; NULL: no master has named them yet */
+    message_t *answer; /* its rank_copies */
+    gather_t *lists;   /* of these copies; NULL: no master has named them yet */
     size_t count;
     tree_writer_t writer; /* has an entry when the lists are there */
 } try_t;
@@ -53,6 +54,7 @@ static void end_try (group_fetch_t *fetch)
     for (size_t i = 0; i < current->count; i++)
         gather_free (&current->lists[i]);
     free (current->lists);
+    message_release (&current->answer);
     free (current);
     fetch->current = NULL;
 }
@@ -149,11 +151,14 @@ static void begin_try (group_fetcher_t *self, context_t *ctx, group_fetch_t *fet
     fetch->current->question = context_request (ctx, &to, &rank_copies_get_record, &get, ANSWER_MS);
 }
 
-/*  Fetches the lists, and chooses the file. Returns 1 while it waits, 0, or -1. */
+/*  Fetches the lists, and chooses the file. Any file of a job is newer than those of the jobs before it.
+    Returns 1 while it waits, 0, or -1. */
 static int choose_file (group_fetcher_t *self, context_t *ctx, group_fetch_t *fetch,
                         nexus_error_t *error)
 {
+    const rank_copy_t *copies = ((const rank_copies_t *)fetch->current->answer->body)->copies.items;
     const bundle_file_t *best = NULL;
+    uint64_t age = UINT64_MAX;
     int waiting = 0;
     for (size_t i = 0; i < fetch->current->count; i++) {
         gather_t *list = &fetch->current->lists[i];
@@ -166,12 +171,15 @@ static int choose_file (group_fetcher_t *self, context_t *ctx, group_fetch_t *fe
         for (size_t k = 0; !rc && k < list->bundle.files.count; k++) {
             const bundle_file_t *file = &list->bundle.files.items[k];
             int64_t progress = group_file_progress (file);
-            if (progress >= fetch->lowest && progress < fetch->below &&
-                progress > (best ? group_file_progress (best) : -1))
+            if (progress < 0 || progress >= fetch->below || copies[i].age > age ||
+                !model_part_has (copies[i].part, file->path))
+                continue;
+            if (!best || copies[i].age < age || progress > group_file_progress (best))
                 best = file;
+            age = copies[i].age;
         }
     }
-    if (best && !waiting)
+    if (best && !waiting && group_file_progress (best) >= fetch->lowest)
         *array_add (&fetch->current->writer.entries) = *best;
     return waiting;
 }
@@ -327,6 +335,7 @@ bool group_fetch_take_reply (group_fetcher_t *self, context_t *ctx, const messag
             fail_try (fetch, ctx, failure ? failure->text : "a master has sent a wrong answer");
             return true;
         }
+        current->answer = message_retain ((message_t *)reply);
         current->lists = memory_new ((answer->copies.count + 1) * sizeof (gather_t));
         for (; current->count < answer->copies.count; current->count++)
             gather_init (&current->lists[current->count],

@@ -2,7 +2,8 @@
 
     The rank asks with an empty file GROUP_FOLDER/wanted-LOWEST-BELOW. The worker renames it to
     fetching-LOWEST-BELOW, and puts the file of any rank with the highest progress in that range beside
-    it, if the masters have one. Then it deletes the request.
+    it, if the masters have one. Then it deletes the request. In a resumed job, the file of the former job counts
+    until the job has its own.
 
     A failure that may pass never ends a request: the rank would begin the training again.
 */

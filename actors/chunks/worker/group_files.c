@@ -3,6 +3,7 @@
 
 #include "actors/chunks/worker/listing.h"
 #include "actors/chunks/worker/saves.h"
+#include "actors/protocol/model_index.h"
 #include "storage/beneath.h"
 
 #include <fcntl.h>
@@ -13,8 +14,7 @@
 enum {
     PAUSE_MS = 600000,    /* longer only if the copies would take over a tenth of the time */
     REFUSED_MS = 60000,   /* the shortest pause after the masters were full */
-    LAST_COPY_MS = 10000, /* a rank that stops does not wait for a file that takes longer */
-    PROGRESS_DIGITS = 18
+    LAST_COPY_MS = 10000  /* a rank that restarts does not wait for a file that takes longer */
 };
 
 bool group_files_contain (const char *path)
@@ -25,15 +25,7 @@ bool group_files_contain (const char *path)
 
 int64_t group_file_progress (const bundle_file_t *entry)
 {
-    size_t size = strlen (GROUP_FOLDER "/");
-    if (entry->kind != BUNDLE_REGULAR || strncmp (entry->path, GROUP_FOLDER "/", size))
-        return -1;
-    const char *name = entry->path + size;
-    size_t digits = strspn (name, "0123456789");
-    if (!digits || digits > PROGRESS_DIGITS || name[digits] != '-')
-        return -1;
-    const char *rank = name + digits + 1;
-    return strcmp (rank + strspn (rank, "0123456789"), ".state") ? -1 : strtoll (name, NULL, 10);
+    return entry->kind == BUNDLE_REGULAR ? model_path_order (entry->path) : -1;
 }
 
 int group_files_list (const char *dir, arena_t *arena, bundle_entries_t *entries,
@@ -149,6 +141,54 @@ int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_e
     }
     array_free (&found);
     return rc;
+}
+
+static bool read_at (int fd, void *data, size_t size, uint64_t offset)
+{
+    return data && pread (fd, data, size, (off_t)offset) == (ssize_t)size;
+}
+
+static bool read_index (int fd, uint64_t file_size, arena_t *arena, model_index_t *ret_index)
+{
+    uint8_t end[MODEL_INDEX_END_BYTES];
+    nexus_error_t ignored;
+    uint64_t offset;
+    size_t size;
+    if (file_size < sizeof (end) || !read_at (fd, end, sizeof (end), file_size - sizeof (end)) ||
+        model_index_locate (end, file_size, &offset, &size, &ignored))
+        return false;
+    void *json = arena_alloc (arena, size);
+    return read_at (fd, json, size, offset) &&
+           !model_index_parse (json, size, offset, arena, ret_index, &ignored);
+}
+
+saved_model_t group_file_describe (const char *dir, const bundle_file_t *file)
+{
+    static const char *const kinds[] = {
+        [MODEL_FIXED] = "fixed", [MODEL_ELASTIC] = "elastic", [MODEL_SYNCHRONOUS] = "synchronous"};
+    saved_model_t model = {.stored_bytes = file->size};
+    model_index_t index;
+    arena_t arena;
+    int fd = strlen (file->path) <= 63 ? listing_open (dir, file->path) : -1;
+    if (fd < 0)
+        return model;
+    arena_init (&arena, (size_t)4 * MODEL_INDEX_BYTES_MAX, NULL, 0);
+    if (read_index (fd, file->size, &arena, &index)) {
+        model = (saved_model_t){.progress = index.progress,
+                                .saved_ms = index.saved_ms,
+                                .has_loss = index.has_loss,
+                                .loss = index.has_loss ? index.loss : 0,
+                                .final = index.final,
+                                .kind = kinds[index.kind],
+                                .ranks = index.ranks,
+                                .stored_bytes = file->size};
+        for (size_t i = 0; i < index.tensor_count; i++)
+            model.bytes += index.tensors[i].count * index.tensors[i].dtype->bytes;
+    }
+    model.path = file->path;
+    arena_reset (&arena);
+    close (fd);
+    return model;
 }
 
 void group_files_note (task_memory_t *memory, int64_t now_ms, int64_t busy_ms, bool refused)

@@ -25,7 +25,8 @@ typedef struct {
     bundle_entries_t deletions;    /* of all sources */
     ARRAY (save_item_t *) chosen;  /* versions of paths that may be in the result */
     ARRAY (save_item_t *) by_path; /* of one save */
-    bundle_entries_t successors;   /* for a save that is not whole, text is the one that is taken */
+    bundle_entries_t successors;   /* for a save that is not whole, text is the one that is taken, or NULL */
+    bundle_entries_t lacking;      /* series that have only saves that are not whole, as paths */
     bool *writers;                 /* for each source: it has a part in the saves of this series */
     bool *seen;                    /* the same for one save */
     size_t writers_max;            /* in one save */
@@ -346,10 +347,12 @@ static void merge_series (merge_t *self, save_t *saves, size_t count)
     }
     if (dropped && !taken && spare)
         take (self, taken = spare, true);
-    for (size_t i = first_dropped; taken && i < self->out->dropped.count; i++)
+    if (!taken && first_dropped < self->out->dropped.count)
+        *array_add (&self->lacking) = (bundle_file_t){.path = saves->series};
+    for (size_t i = first_dropped; i < self->out->dropped.count; i++)
         *array_add (&self->successors) =
             (bundle_file_t){.path = save_last_name (self->out->dropped.items[i].path),
-                            .text = save_last_name (taken->path)};
+                            .text = taken ? save_last_name (taken->path) : NULL};
     note_known (self, saves, count);
 }
 
@@ -373,7 +376,13 @@ static void redirect (const merge_t *self, bundle_file_t *link)
         size_t size = strcspn (name, "/");
         const bundle_file_t *successor =
             bundle_find (self->successors.items, self->successors.count, name, size);
-        if (successor) {
+        const bundle_file_t *former = bundle_find (
+            self->input->former.items, self->input->former.count, link->path, strlen (link->path));
+        if (successor && !successor->text && former && former->kind == BUNDLE_LINK) {
+            link->text = former->text;
+            return;
+        }
+        if (successor && successor->text) {
             link->text = arena_printf (self->input->arena, "%.*s%s%s", (int)(name - link->text),
                                        link->text, successor->text, name + size);
             return;
@@ -411,6 +420,28 @@ static void list_result (merge_t *self)
     }
 }
 
+static void add_former (merge_t *self)
+{
+    merged_t *out = self->out;
+    const size_t count = out->entries.count;
+    bundle_entries_sort (&self->lacking);
+    for (size_t i = 0; i < self->input->former.count; i++) {
+        bundle_file_t entry = self->input->former.items[i];
+        const char *series = save_series (self->input->patterns, entry.path, self->input->arena);
+        const bundle_entries_t newer = {out->entries.items, count, 0};
+        if (bundle_find (newer.items, count, entry.path, strlen (entry.path)) ||
+            is_below_data (&newer, entry.path) ||
+            (was_deleted (self, &entry) &&
+             !bundle_find (self->lacking.items, self->lacking.count, series, strlen (series))))
+            continue;
+        *array_add (&out->entries) = entry;
+        entry.chunks = (record_bytes_t){NULL, 0};
+        *array_add (&out->inherited) = entry;
+    }
+    bundle_entries_sort (&out->entries);
+    bundle_entries_sort (&out->inherited);
+}
+
 void merge_saves (const merge_input_t *input, merged_t *ret_merged)
 {
     merge_t self = {.input = input,
@@ -440,12 +471,14 @@ void merge_saves (const merge_input_t *input, merged_t *ret_merged)
                       count = saves_count_series (&self.saves, i));
     bundle_entries_sort (&self.successors);
     list_result (&self);
+    add_former (&self);
     bundle_entries_sort (&ret_merged->own);
     bundle_entries_sort (&ret_merged->series);
     bundle_entries_sort (&ret_merged->spared);
     saves_free (&self.saves);
     array_free (&self.deletions);
     array_free (&self.successors);
+    array_free (&self.lacking);
     array_free (&self.chosen);
     array_free (&self.by_path);
     free (self.writers);

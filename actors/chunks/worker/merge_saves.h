@@ -10,6 +10,7 @@
     - Ranks that restart one by one, and write the same paths with other content, don't share that
       series. Each gets its own. The same holds for the files of nexus_checkpoint_save.
     - The files of group_files.h stay on the masters, and in the copy of their rank.
+    - What a resumed job has begun with lies beneath all that: it stays until a rank replaces or deletes it.
 
     The result depends only on the arguments, so ranks that restart together get the same files.
 */
@@ -28,6 +29,7 @@ typedef struct {
     size_t count;
     size_t own; /* index of the source of the rank that starts; count: it has none */
     bool together;
+    bundle_entries_t former; /* the merged entries of the job that this one has resumed */
     arena_t *arena;
 } merge_input_t;
 

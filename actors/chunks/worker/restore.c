@@ -19,12 +19,14 @@ static bool is_local (const restore_t *self)
     return self->current && !self->request->together;
 }
 
-static void add_copy (restore_t *self, uint64_t rank, const record_key_t *bundle)
+static void add_copy (restore_t *self, const rank_copy_t *copy)
 {
-    if (record_key_is_zero (bundle) || (rank == self->request->rank && is_local (self)))
+    if (record_key_is_zero (&copy->bundle) ||
+        (copy->rank == self->request->rank && !copy->age && is_local (self)))
         return;
-    self->copies[self->count].rank = rank;
-    gather_init (&self->copies[self->count++].list, bundle);
+    self->copies[self->count].rank = copy->rank;
+    self->copies[self->count].age = copy->age;
+    gather_init (&self->copies[self->count++].list, &copy->bundle);
 }
 
 void restore_begin (restore_t *self)
@@ -32,9 +34,9 @@ void restore_begin (restore_t *self)
     const bundle_unpack_t *request = self->request;
     self->copies = memory_new ((request->copies.count + 1) * sizeof (restore_copy_t));
     for (size_t i = 0; i < request->copies.count; i++)
-        add_copy (self, request->copies.items[i].rank, &request->copies.items[i].bundle);
+        add_copy (self, &request->copies.items[i]);
     if (!request->copies.count)
-        add_copy (self, request->rank, &request->checkpoint);
+        add_copy (self, &(rank_copy_t){.rank = request->rank, .bundle = request->checkpoint});
 }
 
 void restore_free (restore_t *self)
@@ -91,25 +93,50 @@ static int read_directory (restore_t *self, int64_t now_ms, merge_source_t *sour
     return rc;
 }
 
-static int merge (restore_t *self, int64_t now_ms, nexus_error_t *error)
+/*  Merges the copies of one job. The result so far, which is that of the job before it, lies beneath. */
+static int merge_job (restore_t *self, const restore_copy_t *copies, size_t count, bool local,
+                      int64_t now_ms, nexus_error_t *error)
 {
-    merge_source_t *sources = memory_new ((self->count + 1) * sizeof (*sources));
+    merged_t former = self->merged;
+    merge_source_t *sources = memory_new ((count + 1) * sizeof (*sources));
     merge_input_t input = {.patterns = &self->request->paths,
                            .sources = sources,
-                           .count = self->count + is_local (self),
-                           .own = self->count,
+                           .count = count + local,
+                           .own = count,
                            .together = self->request->together,
+                           .former = former.entries,
                            .arena = self->arena};
-    int rc = is_local (self) ? read_directory (self, now_ms, &sources[self->count], error) : 0;
-    for (size_t i = 0; i < self->count; i++) {
-        const gather_t *list = &self->copies[i].list;
-        input.own = self->copies[i].rank == self->request->rank ? i : input.own;
+    int rc = local ? read_directory (self, now_ms, &sources[count], error) : 0;
+    for (size_t i = 0; i < count; i++) {
+        const gather_t *list = &copies[i].list;
+        input.own = copies[i].rank == self->request->rank ? i : input.own;
         sources[i].ended = !list->error.code && list->bundle.ended;
         if (!list->error.code)
             bundle_list (&list->bundle, &sources[i].entries);
     }
-    if (!rc)
+    if (!rc) {
         merge_saves (&input, &self->merged);
+        for (size_t i = 0; !self->request->attempt && !count && i < former.dropped.count; i++)
+            *array_add (&self->merged.dropped) = former.dropped.items[i];
+        merged_free (&former);
+    }
+    for (size_t i = 0; i < input.count; i++)
+        array_free (&sources[i].entries);
+    free (sources);
+    return rc;
+}
+
+/*  The copies are in the order of their jobs, and those of this job come last. */
+static int merge (restore_t *self, int64_t now_ms, nexus_error_t *error)
+{
+    size_t first = 0;
+    for (size_t end = 0; first < self->count && self->copies[first].age; first = end) {
+        while (end < self->count && self->copies[end].age == self->copies[first].age)
+            end++;
+        (void)merge_job (self, self->copies + first, end - first, false, now_ms, error);
+    }
+    if (merge_job (self, self->copies + first, self->count - first, is_local (self), now_ms, error))
+        return -1;
     for (size_t i = 0; i < self->count; i++)
         if (self->copies[i].list.error.code)
             *array_add (&self->merged.dropped) =
@@ -117,10 +144,7 @@ static int merge (restore_t *self, int64_t now_ms, nexus_error_t *error)
                                                       self->copies[i].rank),
                                 .kind = BUNDLE_LEFT_OUT,
                                 .text = "the masters have lost them"};
-    for (size_t i = 0; i < input.count; i++)
-        array_free (&sources[i].entries);
-    free (sources);
-    return rc;
+    return 0;
 }
 
 static const bundle_file_t *find_entry (const bundle_entries_t *entries, const char *path)

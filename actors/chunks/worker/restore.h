@@ -4,6 +4,7 @@
     directory lacks. What the result does not contain is moved to SET_ASIDE (listing.h) in the directory.
 
     A rank that restarts alone on its worker has newer files than its copy, so they take its place.
+    In a resumed job, the copies of each former job are merged first.
 */
 #pragma once
 
@@ -12,7 +13,7 @@
 #include "actors/chunks/worker/tree_writer.h"
 
 typedef struct {
-    uint64_t rank;
+    uint64_t rank, age; /* as in rank_copy_t */
     gather_t list;
 } restore_copy_t;
 

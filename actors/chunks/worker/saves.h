@@ -21,7 +21,7 @@ typedef struct {
     size_t keep; /* 0: everything, without any limit */
     bool no_snapshots;
     bool ended;   /* the rank writes no more */
-    bool awaited; /* it waits for the copy of its newest file of group_files.h */
+    bool awaited; /* its newest file of group_files.h must not be skipped */
     int64_t now_ms;
     const task_memory_t *memory;
     arena_t *arena;

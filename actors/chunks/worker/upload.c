@@ -165,7 +165,7 @@ static int send_chunk (upload_t *self, context_t *ctx, nexus_error_t *error)
     int64_t earliest_ns = context_now (ctx) - MS_TO_NS (PACE_MS);
     if (outgoing_load (&self->outgoing, piece, self->space->data, error))
         return -1;
-    file_chunk_put_t put = {.data = {self->space->data, piece->size}};
+    file_chunk_put_t put = {.data = {self->space->data, piece->size}, .total = self->total};
     upload_question_t *question = ask (self, ctx, &self->master, &file_chunk_put_record, &put);
     question->first = self->next;
     /*  The zeros of a sparse file travel once. */
@@ -293,6 +293,7 @@ void upload_begin (upload_t *self, context_t *ctx)
     if (self->state == UPLOAD_NEW) {
         rc = self->policy->choose (self, context_wall_ms (ctx), &error);
         self->result.left_out = listing_name_left_out (&self->entries, &self->arena);
+        self->total = outgoing_count_travelling (&self->outgoing);
     }
     if (rc <= 0) {
         upload_end (self, ctx, rc ? &error : NULL);

@@ -94,6 +94,7 @@ struct upload {
     int64_t overtaken_ns; /* when it was first overtaken after its last whole turn; 0: never */
 
     upload_state_t state;
+    uint64_t total;         /* size of the files that were chosen */
     ARRAY (uint64_t) rooms; /* the free bytes of each master that has answered, largest first */
     size_t rooms_asked;
     record_key_t master; /* that gets the chunks */
