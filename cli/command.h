@@ -60,6 +60,7 @@ extern const command_t command_job_fetch;
 extern const command_t command_job_exec;
 extern const command_t command_job_forward;
 extern const command_t command_job_stop;
+extern const command_t command_job_resume;
 extern const command_t command_job_purge;
 extern const command_t command_storage;
 extern const command_t command_worker_list;

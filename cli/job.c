@@ -217,6 +217,49 @@ static void print_time (const char *title, int64_t ms)
         printf ("%-11s%s\n", title, text);
 }
 
+/*  Prints the newest model, and what has become of others. A job without aggregators has no training, so
+    that it has no model is no news. */
+static void print_models (const job_detail_t *detail)
+{
+    const job_t *job = &detail->job;
+    const model_list_t *list = &detail->models;
+    if (job_is_resumed (&job->spec) && job->origin.progress >= 0)
+        printable_print (stdout, "%-11s%s, at progress %" PRId64 "\n", "Resumes", job->spec.resume,
+                         job->origin.progress);
+    else if (job_is_resumed (&job->spec))
+        printable_print (stdout, "%-11s%s\n", "Resumes", job->spec.resume);
+    if (job->purged_ms)
+        return;
+    if (list->models.count) {
+        const saved_model_t *model = &list->models.items[list->models.count - 1];
+        const int64_t age_ms = clock_wall_ms () - model->saved_ms;
+        printf ("%-11s%sprogress %" PRIu64, "Model", model->final ? "final, " : "", model->progress);
+        if (model->has_loss)
+            printf (", loss %.4g", model->loss);
+        printf (", %s, saved %s ago", figure_bytes (model->bytes).text,
+                figure_duration (age_ms > 0 ? age_ms : 0).text);
+        if (list->models.count > 1)
+            printf ("; %zu earlier", list->models.count - 1);
+        printable_print (stdout, " (to get it: nexus job model %s FILE)\n", job->id);
+    }
+    if (*list->why_dropped)
+        printable_print (stdout, "%-11s%s %s\n", "Dropped",
+                         list->models.count ? "earlier models were" : "its models and checkpoints were",
+                         list->why_dropped);
+    else if (!list->models.count && *list->note && list->ended && job->started_ms &&
+             job->spec.aggregation.shards)
+        printable_print (stdout, "%-11snone: %s\n", "Model", list->note);
+}
+
+/*  Returns true if the copies of the ranks are on the masters, and no model stands for them. */
+static bool shows_checkpoints (const job_detail_t *detail)
+{
+    const job_t *job = &detail->job;
+    return !job_phase_ended ((job_phase_t)job->phase) ||
+           (job->keeps_models && job->phase != JOB_SUCCEEDED && !job->purged_ms &&
+            !detail->models.models.count && !*detail->models.why_dropped);
+}
+
 /*  Prints with which checkpoints the ranks would start on other workers, and what these lack. */
 static void print_checkpoints (const job_detail_t *detail)
 {
@@ -397,7 +440,8 @@ static void print_job (const job_detail_t *detail, const usage_report_t *usage)
     job_memory_print (detail);
     usage_print_gpus (usage);
     site_print_cost (&detail->cost, job_phase_ended ((job_phase_t)job->phase));
-    if (!job_phase_ended ((job_phase_t)job->phase))
+    print_models (detail);
+    if (shows_checkpoints (detail))
         print_checkpoints (detail);
     puts ("Ranks");
     print_tasks (detail);

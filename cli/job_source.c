@@ -3,6 +3,7 @@
 
 #include "actors/protocol/job_input.h"
 #include "actors/protocol/job_processes.h"
+#include "actors/protocol/job_resume.h"
 #include "cli/client/files.h"
 #include "cli/client/job_backend.h"
 #include "cli/client/job_needs.h"
@@ -63,6 +64,7 @@ static const struct {
     {"setup", NULL, "setup"},
     {"setup-timeout", NULL, "setup_timeout"},
     {"hang-timeout", NULL, "hang_timeout"},
+    {"max-runtime", NULL, "max_runtime"},
     {"secret", NULL, "secrets", .adds = true},
     {"outputs", NULL, "outputs", .adds = true},
     {"checkpoints", "checkpoint", "copy", .adds = true},
@@ -72,6 +74,7 @@ enum { FIELDS = sizeof (fields) / sizeof (fields[0]) };
 /*  FILE, while it is read. */
 typedef struct {
     const options_t *options;
+    const char *verb; /* of the command: submit or resume */
     const char *file;
     program_t program;
     const char *main; /* the file of a program or a module; NULL: it is not on this machine */
@@ -86,7 +89,8 @@ typedef struct {
 
 static bool is_from_job_file (const reader_t *self, const char *option)
 {
-    return options_source (self->options, option) != OPTION_COMMAND_LINE;
+    return !options_known (self->options, option) ||
+           options_source (self->options, option) != OPTION_COMMAND_LINE;
 }
 
 /*  ---- programs ---------------------------------------------------------------------------- */
@@ -442,7 +446,7 @@ static void apply_options (reader_t *self, json_t *job)
         const char *option = fields[i].option, *section = fields[i].section;
         const record_t *record = &job_spec_record;
         json_t *object = job;
-        if (options_source (self->options, option) != OPTION_COMMAND_LINE)
+        if (is_from_job_file (self, option))
             continue;
         if (section) {
             record = record_find_field (record, section)->record;
@@ -488,8 +492,7 @@ static const char *find_option (const reader_t *self, const char *path)
         size_t size = (size_t)snprintf (field, sizeof (field), "%s%s%s", section ? section : "",
                                         section ? "." : "", fields[i].field);
         bool found = !strncmp (path, field, size) && (!path[size] || strchr (".[", path[size]));
-        if ((found || !strcmp (path, option)) &&
-            options_source (self->options, option) == OPTION_COMMAND_LINE)
+        if ((found || !strcmp (path, option)) && !is_from_job_file (self, option))
             return option;
     }
     return NULL;
@@ -513,7 +516,8 @@ static void name_options (reader_t *self)
 static void print_fault (const reader_t *self, const record_fault_t *fault)
 {
     if (fault->line == LINE_OF_OPTION) {
-        printable_print (stderr, "nexus job submit: --%s: %s\n", fault->path, fault->message);
+        printable_print (stderr, "nexus job %s: --%s: %s\n", self->verb, fault->path,
+                         fault->message);
         return;
     }
     printable_print (stderr, "%s:", strcmp (self->file, "-") ? self->file : "standard input");
@@ -690,9 +694,44 @@ static int read_source (reader_t *self, job_draft_t *source)
 
 int job_source_read (const options_t *options, arena_t *arena, job_draft_t *ret_source)
 {
-    reader_t reader = {.options = options, .file = options_argument (options, 0), .arena = arena};
+    reader_t reader = {
+        .options = options, .verb = "submit", .file = options_argument (options, 0), .arena = arena};
     (void)buffer_reserve (&reader.text, 1); /* an empty file is valid YAML */
     int rc = read_source (&reader, ret_source);
     buffer_free (&reader.text);
     return rc;
+}
+
+int job_source_resume (const options_t *options, const job_t *former, arena_t *arena,
+                       job_draft_t *ret_source)
+{
+    job_spec_t spec = job_resume_spec (former);
+    reader_t reader = {.options = options,
+                       .verb = "resume",
+                       .file = former->id,
+                       .script = words_find_script (&spec.command),
+                       .arena = arena};
+    nexus_error_t error;
+    spec.files = (record_strings_t){NULL, 0};
+    if (options_text (options, "at"))
+        spec.resume_at = (int64_t)options_number (options, "at");
+    json_t *job = record_to_json (&job_spec_record, &spec, RECORD_SHOW_SECRETS | RECORD_REQUEST);
+    apply_arguments (&reader, job);
+    apply_options (&reader, job);
+    const int rc = reader.faults.count || record_from_json (&job_spec_record, job, 0, arena,
+                                                            &ret_source->spec, &reader.faults);
+    json_decref (job);
+    if (rc) {
+        name_options (&reader);
+        for (size_t i = 0; i < reader.faults.count; i++)
+            if (!i || reader.faults.items[i].path != reader.faults.items[i - 1].path)
+                print_fault (&reader, &reader.faults.items[i]);
+        return EX_USAGE;
+    }
+    ret_source->named_files = ret_source->spec.files;
+    return options_text (options, "requirements") &&
+                   job_needs_add_requirements (ret_source, ret_source->spec.requirements, false,
+                                               arena, &error)
+               ? command_fail (&error)
+               : 0;
 }

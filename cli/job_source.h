@@ -56,6 +56,11 @@
     the arena. */
 int job_source_read (const options_t *options, arena_t *arena, job_draft_t *ret_source);
 
+/*  Does the same for a job that resumes another one. Its files are only those that the options name. The
+    masters check the result. */
+int job_source_resume (const options_t *options, const job_t *former, arena_t *arena,
+                       job_draft_t *ret_source);
+
 /*  Gives the job aggregators if one of the files that travel with it needs them. Call it after
     job_files_name. */
 void job_source_inspect (job_draft_t *source, const job_files_t *files, arena_t *arena);

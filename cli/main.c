@@ -87,6 +87,7 @@ const command_t *const commands[] = {
     &command_job_exec,
     &command_job_forward,
     &command_job_stop,
+    &command_job_resume,
     &command_job_purge,
     &command_worker_list,
     &command_worker_show,

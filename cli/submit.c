@@ -1,4 +1,6 @@
 /*  submit - nexus job submit: sends a job and its files */
+#include "cli/submit.h"
+
 #include "cli/client/job_backend.h"
 #include "cli/client/printable.h"
 #include "cli/client/upload.h"
@@ -9,6 +11,8 @@
 #include "cli/job_source.h"
 #include "cli/left_behind.h"
 #include "cli/watch.h"
+#include "runtime/clock.h"
+#include "runtime/record/units.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -93,6 +97,16 @@ static void explain_waiting (client_t *client, const char *id)
     arena_reset (&arena);
 }
 
+static void print_origin (const job_t *job)
+{
+    const int64_t age_ms = clock_wall_ms () - job->origin.saved_ms;
+    char what[60] = "its checkpoints";
+    if (job->origin.progress >= 0)
+        snprintf (what, sizeof (what), "its model at progress %" PRId64, job->origin.progress);
+    printable_print (stderr, "%s continues %s from %s, saved %s ago\n", job->id, job->spec.resume,
+                     what, figure_duration (age_ms > 0 ? age_ms : 0).text);
+}
+
 static int show_submitted (client_t *client, const options_t *options, client_response_t *response,
                            arena_t *arena)
 {
@@ -102,6 +116,8 @@ static int show_submitted (client_t *client, const options_t *options, client_re
         return command_fail (&error);
     const bool is_array = job.array_id && *job.array_id;
     print_submitted (options, response, is_array ? job.array_id : job.id);
+    if (job.origin.saved_ms)
+        print_origin (&job);
     if (is_array && options_flag (options, "wait"))
         return job_array_watch (client, job.array_id, options_time_ms (options, "timeout"),
                                 options_flag (options, "json"));
@@ -127,7 +143,7 @@ static int show_plan (client_t *client, const options_t *options, client_respons
     return 0;
 }
 
-static int send_job (client_t *client, const options_t *options, const job_spec_t *spec,
+int submit_send_job (client_t *client, const options_t *options, const job_spec_t *spec,
                      arena_t *arena)
 {
     const bool is_dry = options_flag (options, "dry-run");
@@ -164,7 +180,7 @@ static void inspect_files (void *owner, const job_files_t *files, const bundle_t
 static int submit (const options_t *options, arena_t *arena)
 {
     nexus_error_t error;
-    job_draft_t source;
+    job_draft_t source = {.folder = "."};
     int rc = job_source_read (options, arena, &source);
     client_t *client = rc ? NULL : client_new (options, &error);
     if (rc == 0 && !client)
@@ -177,7 +193,7 @@ static int submit (const options_t *options, arena_t *arena)
     if (rc == 0) {
         source.spec.files = source.named_files;
         job_backend_label (&source.spec, source.folder, arena);
-        rc = send_job (client, options, &source.spec, arena);
+        rc = submit_send_job (client, options, &source.spec, arena);
     }
     client_destroy (&client);
     return rc;

@@ -19,6 +19,7 @@ static const struct {
     { &command_job_metrics, "metrics,curve,job metric" },
     { &command_job_fetch, "fetch,download,cp,scp,job cp,job download,job outputs" },
     { &command_job_stop, "stop,kill,cancel,delete,rm,scancel,qdel,job cancel,job kill,job delete,job remove,job rm" },
+    { &command_job_resume, "continue,job continue,job requeue" },
     { &command_job_purge, "purge,prune,clean,gc,job prune,job clean" },
     { &command_storage, "df,du,disk,space" },
     { &command_worker_list, "node,nodes,workers,machines,hosts,sinfo,node list,node ls,worker ls" },

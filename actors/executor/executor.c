@@ -84,6 +84,7 @@ typedef struct {
     uint64_t copy_timer;    /* sends the next one */
     bool is_copy_awaited;   /* by the rank, since the last request: no pause is made */
     uint64_t last_request;  /* as copy_request, after its end: no process of it is left */
+    bool is_refused;        /* ... and the masters have refused it once */
 } run_t;
 
 typedef struct {
@@ -764,6 +765,13 @@ static void take_last_copied (executor_t *self, context_t *ctx, run_t *run, cons
     const failure_t *failure = message_body (reply, failure);
     char reason[sizeof (run->reason)], start[REASON_START], whole[2 * sizeof (reason)];
     run->last_request = 0;
+    /*  After the first refusal, a smaller copy follows. */
+    if (run->copies.final && !run->is_refused && !self->closing && failure &&
+        (failure->code == NEXUS_EXHAUSTED || failure->code == NEXUS_INVALID)) {
+        run->is_refused = true;
+        run->last_request = ask_to_copy (ctx, run, COPY_TIMEOUT_MS);
+        return;
+    }
     if (failure)
         snprintf (whole, sizeof (whole), "%s; its newest checkpoint is not copied: %s",
                   shorten_text (run->reason, start, sizeof (start)),
@@ -840,6 +848,7 @@ static void copy_last (executor_t *self, context_t *ctx, run_t *run, const char 
     run->state.finishing = succeeded;
     run->copies.ended = true;
     run->copies.final = final;
+    run->is_refused = false;
     run->copies.only_model = succeeded && !run->order->job_ends;
     run->last_request = ask_to_copy (ctx, run,
                                      self->closing ? CLOSING_COPY_TIMEOUT_MS

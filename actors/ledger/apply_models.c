@@ -156,10 +156,8 @@ int apply_drop_models (application_t *self, const void *body)
     for (size_t i = 0; i < command->drops.count; i++) {
         const model_drop_t *drop = &command->drops.items[i];
         job_models_t row;
-        job_t job;
         arena_reset (&self->scratch);
-        if (!get_row (self, drop->job_id, &row) || row.emptied ||
-            !application_get (self, LEDGER_JOBS, ledger_key_text (drop->job_id), &job))
+        if (!get_row (self, drop->job_id, &row) || row.emptied)
             continue;
         const char *what = record_key_is_zero (&drop->bundle)
                                ? drop_rest (self, &row)
@@ -170,9 +168,7 @@ int apply_drop_models (application_t *self, const void *body)
         put_row (self, &row);
         if (command->expired)
             continue;
-        /*  Clients take the state of a job's event for its phase. */
-        application_add_event (self, EVENT_JOB, job.id, -1,
-                               record_choice_name (&job_phase_choices, job.phase),
+        application_add_event (self, EVENT_JOB, drop->job_id, -1, "models_dropped",
                                arena_printf (&self->scratch, "%s %s", what, why));
         application_put_number (self, ledger_key_text (LEDGER_LAST_PURGE), self->index);
     }

@@ -158,7 +158,8 @@ RECORD_DECLARE (file_chunk, FILE_CHUNK)
     F (BOOL, local, _, .doc = "Only on this master: a master asks, which counts the copies.") \
     F (KEY, worker, _, .doc = "With local: the worker that has sent the chunk. Zero: a user.") \
     F (KEY, name, _, .since = 2, .doc = "The chunk's name, if an actor of the same master has checked it. Ignored from other nodes.") \
-    F (UINT, total, _, .since = 4, .unit = "bytes", .doc = "Size of the files that the worker sends with it; 0: unknown. No model gives way to what can never fit.")
+    F (UINT, total, _, .since = 4, .unit = "bytes", .doc = "Size of the files that the worker sends with it; 0: unknown. No model gives way to what can never fit.") \
+    F (UINT, left, _, .since = 4, .unit = "bytes", .doc = "About how much of that is still to come.")
 RECORD_DECLARE (file_chunk_put, FILE_CHUNK_PUT)
 
 /*  Asks which of these chunks must be sent. The reply is a file_chunks with their names. The other

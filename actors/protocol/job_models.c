@@ -179,10 +179,10 @@ size_t job_models_choose_drops (const job_models_t *rows, size_t count, int64_t 
         list_spares (&rows[i], clock_ms, &spares);
     if (spares.count)
         qsort (spares.items, spares.count, sizeof (spare_t), compare_spares);
-    /*  The next group is worth more, so it waits until this one has not been enough. */
+    /*  bytes is an estimate, so it is no reason to break a download. */
     for (*ret_bytes = 0; chosen < spares.count && chosen < MODEL_DROPS_MAX; chosen++) {
         const spare_t *spare = &spares.items[chosen];
-        if (chosen && (*ret_bytes + spare->bytes > bytes || spare->group != spare[-1].group))
+        if (chosen && (*ret_bytes >= bytes || spare->group >= GROUPS))
             break;
         ret_drops[chosen] = spare->drop;
         *ret_bytes += spare->bytes;

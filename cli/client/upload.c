@@ -204,14 +204,40 @@ static int find_files (client_t *client, const job_draft_t *source, job_files_t 
     return 0;
 }
 
+static bool has_path (const bundle_t *bundle, const char *path)
+{
+    return bundle_find (bundle->files.items, bundle->files.count, path, strlen (path)) ||
+           bundle_find (bundle->others.items, bundle->others.count, path, strlen (path));
+}
+
+/*  Adds the entries of base that the bundle lacks. */
+static bundle_t add_base (const bundle_t *bundle, const bundle_t *base, arena_t *arena)
+{
+    bundle_entries_t entries = {0};
+    bundle_list (base, &entries);
+    if (!entries.count)
+        return *bundle;
+    size_t kept = 0;
+    for (size_t i = 0; i < entries.count; i++)
+        if (!has_path (bundle, entries.items[i].path))
+            entries.items[kept++] = entries.items[i];
+    entries.count = kept;
+    bundle_list (bundle, &entries);
+    const bundle_t whole = bundle_of_entries (&entries, arena);
+    array_free (&entries);
+    return whole;
+}
+
 /*  Sends the chunks of the files, and those of the list. */
 static int send_files (upload_t *self, job_draft_t *source, upload_inspect_fn *inspect, void *owner,
                        job_files_t *files, nexus_error_t *error)
 {
     bundle_t bundle;
     job_files_observe (files, add_file_chunk, self);
-    if (job_files_name (files, &self->arena, &bundle, error) ||
-        bundle_encode (&bundle, add_list_chunk, self, &source->spec.bundle, error) ||
+    if (job_files_name (files, &self->arena, &bundle, error))
+        return -1;
+    const bundle_t whole = add_base (&bundle, &source->base, &self->arena);
+    if (bundle_encode (&whole, add_list_chunk, self, &source->spec.bundle, error) ||
         (self->unasked.count && send_missing (self, error)))
         return -1;
     progress_hide (self->progress, true);

@@ -24,6 +24,7 @@ static arena_t arena;
 static int64_t now_ms;
 static task_memory_t memories[RANKS];
 static merge_source_t copies[RANKS];
+static merged_t former; /* of the job that was resumed */
 static const char *dropped;
 static bool no_snapshots;
 
@@ -43,6 +44,7 @@ static int teardown (void **state)
     (void)state;
     for (size_t i = 0; i < RANKS; i++)
         array_free (&copies[i].entries);
+    merged_free (&former);
     arena_reset (&arena);
     temp_dir_remove (dir);
     return 0;
@@ -140,7 +142,8 @@ static const char *restart (size_t rank, bool together)
 {
     merged_t merged;
     const char *text = "";
-    merge_saves (&(merge_input_t){&patterns, copies, RANKS, rank, together, &arena}, &merged);
+    merge_saves (&(merge_input_t){&patterns, copies, RANKS, rank, together, &arena, former.entries},
+                 &merged);
     for (size_t i = 0; i < merged.entries.count; i++) {
         const bundle_file_t *entry = &merged.entries.items[i];
         if (entry->kind != BUNDLE_FOLDER)
@@ -326,6 +329,41 @@ static void test_a_rank_was_away (void **state)
     assert_non_null (strstr (restart (1, false), "step-4/model"));
 }
 
+/*  Ends the job, and begins one that resumes it. Only rank 0 of the new job writes. */
+static void resume (void)
+{
+    copy (0, true);
+    copy (1, true);
+    merge_saves (&(merge_input_t){&patterns, copies, RANKS, RANKS, true, &arena}, &former);
+    for (size_t rank = 0; rank < RANKS; rank++) {
+        array_free (&copies[rank].entries);
+        memories[rank] = (task_memory_t){.inherited = {former.inherited.items, former.inherited.count}};
+    }
+}
+
+static void test_a_resumed_job (void **state)
+{
+    (void)state;
+    save (0, "step-1/model.json config.json");
+    save (1, "step-1/rng");
+    assert_int_equal (symlink ("step-1", path_of (0, "latest")), 0);
+    touch (path_of (0, "latest"));
+    resume ();
+    expect_all_find ("config.json latest>step-1 step-1/model.json step-1/rng");
+
+    /*  The program deletes the former checkpoint for one that is not whole. */
+    delete_folder (0, "step-1");
+    write_sized (0, "step-2/model.json", "{", 1);
+    assert_int_equal (unlink (path_of (0, "latest")) || symlink ("step-2", path_of (0, "latest")), 0);
+    copy (0, true);
+    expect_all_find ("config.json latest>step-1 step-1/model.json step-1/rng");
+    assert_string_equal (dropped, "c/step-2 (not whole)");
+
+    save (0, "step-2/model.json");
+    copy (0, true);
+    expect_all_find ("config.json latest>step-2 step-2/model.json");
+}
+
 #define TEST(function) cmocka_unit_test_setup_teardown (function, setup, teardown)
 
 int main (void)
@@ -342,6 +380,7 @@ int main (void)
         TEST (test_old_and_large),
         TEST (test_ranks_that_share_nothing),
         TEST (test_a_rank_was_away),
+        TEST (test_a_resumed_job),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

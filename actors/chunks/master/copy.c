@@ -243,7 +243,9 @@ void copy_take_put (chunks_t *self, context_t *ctx, const message_t *message)
         context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
                                "this master stores too many chunks at once: retry");
     else
-        store (self, ctx, message, context_now (ctx) >= self->room.pause_ns);
+        store (self, ctx, message,
+               context_now (ctx) >= self->room.pause_ns ||
+                   (self->args->checkpoints && collect_awaits_purge (self)));
 }
 
 void copy_resume (chunks_t *self, context_t *ctx)

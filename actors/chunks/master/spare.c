@@ -66,17 +66,17 @@ void spare_expire (context_t *ctx, const char *job_id)
     propose (ctx, &(model_drop_t){.job_id = job_id}, 1, true);
 }
 
-/*  The master does not know how much the sender still needs. So each drop doubles what has given way. */
+/*  If the sender does not tell how much it needs, each drop doubles what has given way. */
 static bool drop_more (chunks_t *self, context_t *ctx, const job_models_t *rows, size_t count,
-                       int64_t clock_ms)
+                       int64_t clock_ms, uint64_t needed)
 {
     room_t *room = &self->room;
     model_drop_t drops[MODEL_DROPS_MAX];
     uint64_t bytes = 0;
     if (context_now (ctx) - room->dropped_ns > MS_TO_NS (STREAK_MS))
         room->dropped_bytes = 0;
-    const size_t chosen =
-        job_models_choose_drops (rows, count, clock_ms, room->dropped_bytes, drops, &bytes);
+    needed = needed ? needed : room->dropped_bytes;
+    const size_t chosen = job_models_choose_drops (rows, count, clock_ms, needed, drops, &bytes);
     if (!chosen)
         return false;
     log_info (context_log (ctx), "the masters are full: dropping models that no running job needs",
@@ -107,7 +107,7 @@ bool spare_give_way (chunks_t *self, context_t *ctx, const file_chunk_put_t *put
     arena_init (&arena, 0, NULL, 0);
     const size_t count = read_rows (self, &arena, &rows, &clock_ms);
     const bool gives =
-        count && (is_settling (self, ctx) || drop_more (self, ctx, rows, count, clock_ms));
+        count && (is_settling (self, ctx) || drop_more (self, ctx, rows, count, clock_ms, put->left));
     arena_reset (&arena);
     return gives;
 }

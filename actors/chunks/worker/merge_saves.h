@@ -29,8 +29,8 @@ typedef struct {
     size_t count;
     size_t own; /* index of the source of the rank that starts; count: it has none */
     bool together;
-    bundle_entries_t former; /* the merged entries of the job that this one has resumed */
     arena_t *arena;
+    bundle_entries_t former; /* the merged entries of the job that this one has resumed */
 } merge_input_t;
 
 /*  All lists are sorted. */

@@ -165,7 +165,10 @@ static int send_chunk (upload_t *self, context_t *ctx, nexus_error_t *error)
     int64_t earliest_ns = context_now (ctx) - MS_TO_NS (PACE_MS);
     if (outgoing_load (&self->outgoing, piece, self->space->data, error))
         return -1;
-    file_chunk_put_t put = {.data = {self->space->data, piece->size}, .total = self->total};
+    const uint64_t passed = (uint64_t)self->next * CHUNK_BYTES_MAX;
+    file_chunk_put_t put = {.data = {self->space->data, piece->size},
+                            .total = self->total,
+                            .left = self->total > passed ? self->total - passed : 0};
     upload_question_t *question = ask (self, ctx, &self->master, &file_chunk_put_record, &put);
     question->first = self->next;
     /*  The zeros of a sparse file travel once. */

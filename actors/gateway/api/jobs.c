@@ -383,25 +383,23 @@ int api_stop_job (call_t *call)
 
 /*  ---- metrics ----------------------------------------------------------------------- */
 
+enum { FORMER_JOBS_MAX = 64 }; /* whose points a resumed job shows */
+
+typedef struct {
+    metric_point_t point;
+    size_t age; /* 0: of the job itself; 1: of the job that it has resumed, and so on */
+} aged_point_t;
+
 typedef struct {
     const metric_query_t *query;
     arena_t *arena;
-    ARRAY (metric_point_t) points;
-    size_t begin; /* of the metric that is being read */
+    ARRAY (aged_point_t) points;
+    size_t age;        /* of the job that is being read */
+    int64_t until_ms;  /* its later points are of a training that was given up ... */
+    int64_t last_step; /* ... except that of this step, which is reported after the checkpoint */
     nexus_error_t *error;
     bool failed;
 } points_t;
-
-/*  Keeps the newest points of the metric that is being read. */
-static void cut_points (points_t *self)
-{
-    size_t count = self->points.count - self->begin;
-    if (count <= self->query->limit)
-        return;
-    metric_point_t *to = self->points.items + self->begin;
-    memmove (to, to + (count - self->query->limit), self->query->limit * sizeof (*to));
-    self->points.count = self->begin + self->query->limit;
-}
 
 static bool collect_point (void *context, slice_t key, slice_t value)
 {
@@ -410,39 +408,84 @@ static bool collect_point (void *context, slice_t key, slice_t value)
     metric_point_t point;
     self->failed = record_decode (&metric_point_record, value.data, value.size, self->arena, &point,
                                   self->error) != 0;
-    if (self->failed || point.step < self->query->from_step || batch_count_is_name (point.name))
-        return !self->failed;
-    if (self->points.count > self->begin &&
-        strcmp (self->points.items[self->begin].name, point.name) != 0) {
-        cut_points (self);
-        self->begin = self->points.count;
+    if (!self->failed && !batch_count_is_name (point.name) &&
+        (point.time_ms <= self->until_ms || (int64_t)point.step == self->last_step))
+        *array_add (&self->points) = (aged_point_t){point, self->age};
+    return !self->failed;
+}
+
+static void collect_job (call_t *call, const char *job_id, points_t *points)
+{
+    ledger_key_t prefix = ledger_key_job (job_id);
+    if (*points->query->name) {
+        prefix = ledger_key_metric (job_id, points->query->name, 0);
+        prefix.size -= 8;
     }
-    *array_add (&self->points) = point;
-    return true;
+    tables_each (call->txn, LEDGER_METRICS, ledger_slice (&prefix), (slice_t){NULL, 0},
+                 collect_point, points);
+}
+
+/*  The reverse order of a metric_list, with all points of a job before those of the former one. */
+static int compare_points (const void *a, const void *b)
+{
+    const aged_point_t *x = a, *y = b;
+    int order = strcmp (y->point.name, x->point.name);
+    if (!order && x->age != y->age)
+        return x->age < y->age ? -1 : 1;
+    return order ? order : (x->point.step < y->point.step) - (x->point.step > y->point.step);
+}
+
+/*  Keeps the newest points of each metric. Those of a former job end where the next job begins. Returns them
+    in the order of a metric_list, at the end of room. */
+static size_t choose_points (points_t *self, metric_point_t *room)
+{
+    const aged_point_t *items = self->points.items;
+    size_t count = self->points.count, at = count, taken = 0;
+    const metric_point_t *last = NULL;
+    if (count)
+        qsort (self->points.items, count, sizeof (*items), compare_points);
+    for (size_t i = 0; i < count; i++) {
+        const metric_point_t *point = &items[i].point;
+        if (!last || strcmp (last->name, point->name) != 0)
+            taken = 0;
+        else if (point->step >= last->step)
+            continue;
+        last = point;
+        if (point->step >= self->query->from_step && taken++ < self->query->limit)
+            room[--at] = *point;
+    }
+    return count - at;
 }
 
 int api_read_job_metrics (call_t *call)
 {
     const metric_query_t *query = call->input;
     metric_list_t *list = call->output;
-    points_t points = {.query = query, .arena = &call->arena, .error = &call->error};
+    points_t points = {.query = query,
+                       .arena = &call->arena,
+                       .until_ms = INT64_MAX,
+                       .last_step = -1,
+                       .error = &call->error};
     job_t job;
     if (call_find_job (call, query->job_id, &job))
         return -1;
-    ledger_key_t prefix = ledger_key_job (job.id);
-    if (*query->name) {
-        prefix = ledger_key_metric (job.id, query->name, 0);
-        prefix.size -= 8;
+    collect_job (call, job.id, &points);
+    for (job_t later = job;
+         !points.failed && job_is_resumed (&later.spec) && points.age++ < FORMER_JOBS_MAX;) {
+        if (later.origin.saved_ms < points.until_ms) {
+            points.until_ms = later.origin.saved_ms;
+            points.last_step = later.origin.progress;
+        }
+        collect_job (call, later.spec.resume, &points);
+        points.failed |= call_find_job (call, later.spec.resume, &later) != 0;
     }
-    tables_each (call->txn, LEDGER_METRICS, ledger_slice (&prefix), (slice_t){NULL, 0},
-                 collect_point, &points);
-    cut_points (&points);
+    const size_t count = points.points.count;
+    metric_point_t *room = arena_alloc (&call->arena, (count + 1) * sizeof (*room));
     list->job_id = job.id;
-    list->points.count = points.points.count;
-    list->points.items = arena_copy (&call->arena, points.points.items,
-                                     points.points.count * sizeof (metric_point_t));
+    list->points.count = room ? choose_points (&points, room) : 0;
+    list->points.items = room ? room + count - list->points.count : NULL;
     array_free (&points.points);
-    if (!points.failed && (!list->points.count || list->points.items))
+    if (!points.failed && room)
         return 0;
     return nexus_error_set (&call->error, NEXUS_EXHAUSTED,
                             "the metrics of job %s cannot be read or do not fit into memory; ask "

@@ -27,7 +27,7 @@ from nexus._client.records import Response
 from nexus.api import JobPlan
 from nexus.api import Drill
 from nexus.job_arrays import AsyncSubmittedArray, SubmittedArray, submit_array
-from nexus.jobs import AsyncSubmittedJob, Job, SubmittedJob, plan, submit
+from nexus.jobs import AsyncSubmittedJob, Job, SubmittedJob, plan, resume, submit
 
 T = TypeVar("T")
 Path = str | os.PathLike[str]
@@ -98,6 +98,17 @@ class AsyncClient(AsyncOperations):
         Raises :class:`Invalid` with all errors of the job.
         """
         return AsyncSubmittedJob(self._connection, await submit(self._connection, job, files))
+
+    async def resume(self, job_id: str, *, at: int | None = None, files: Path | Sequence[Path] = (),
+                     **fields: Any) -> AsyncSubmittedJob:
+        """Continues a stopped, failed or timed-out job as a new one, from its model and its checkpoints.
+
+        at: The progress of an earlier model. None: the newest.
+        files: Files and folders of this machine. They replace those with the same paths, and the others stay.
+        fields: What changes: ``ranks``, ``cpu``, ``memory`` and ``gpus`` as in :class:`Job`, or any field of a
+            job file, such as ``sites=["lab"]``. An elastic job stays elastic.
+        """
+        return self.job(await resume(self._connection, job_id, at, files, fields))
 
     async def submit_array(self, job: Job | Path | Mapping[str, Any], *,
                            files: Path | Sequence[Path] = ()) -> AsyncSubmittedArray:
@@ -175,6 +186,17 @@ class Client(Operations):
         """
         return SubmittedJob(AsyncSubmittedJob(
             self._connection, run(submit(self._connection, job, files))))
+
+    def resume(self, job_id: str, *, at: int | None = None, files: Path | Sequence[Path] = (),
+               **fields: Any) -> SubmittedJob:
+        """Continues a stopped, failed or timed-out job as a new one, from its model and its checkpoints.
+
+        at: The progress of an earlier model. None: the newest.
+        files: Files and folders of this machine. They replace those with the same paths, and the others stay.
+        fields: What changes: ``ranks``, ``cpu``, ``memory`` and ``gpus`` as in :class:`Job`, or any field of a
+            job file, such as ``sites=["lab"]``. An elastic job stays elastic.
+        """
+        return self.job(run(resume(self._connection, job_id, at, files, fields)))
 
     def submit_array(self, job: Job | Path | Mapping[str, Any], *,
                      files: Path | Sequence[Path] = ()) -> SubmittedArray:

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 
 from nexus._client import download, job_backend, job_exec, job_files, job_needs, kept, missing_outputs, notebook, upload
-from nexus._client import fetch as _fetch, module as _module, program as _program
+from nexus._client import fetch as _fetch, job_resume, module as _module, program as _program
 from nexus._client.client import Connection, iterate, run
 from nexus._client.documents import Document, read_text
 from nexus._client.job_forward import Forward
@@ -347,6 +347,19 @@ async def submit(connection: Connection, job: Job | str | os.PathLike[str] | Map
                  files: Paths) -> str:
     """Sends a job and its files. Returns the job's ID."""
     return (await send_job(connection, job, files, as_array=False)).id
+
+
+async def resume(connection: Connection, job_id: str, at: int | None, files: Paths, fields: Mapping[str, Any]) -> str:
+    """Continues an ended job. Returns the ID of the new one."""
+    _check_times({name: fields.get(name, 0) for name in (*_LIMITS, "restart", "stop")})
+    changes = dict(fields)
+    if "ranks" in changes:
+        changes["gang"] = _make_gang(changes.pop("ranks"))
+    if "gpus" in changes:
+        changes["gpus"], changes["max_gpus"] = _read_range("gpus", changes["gpus"]) or (changes["gpus"], 0)
+    resources = {name: changes.pop(name) for name in ("cpu", "memory", "gpus") if name in changes}
+    changes["resources"] = {**resources, **changes.get("resources", {})}
+    return await job_resume.resume(connection, job_id, at, _listed(files), changes, _plain)
 
 
 async def plan(connection: Connection, job: Job | str | os.PathLike[str] | Mapping[str, Any],

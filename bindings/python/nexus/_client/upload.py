@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from time import monotonic
@@ -85,8 +85,9 @@ def _name_file(path: Path, fd: int, status: os.stat_result, cache: hash_cache.En
             cache.put(first, b"".join(names))
 
 
-def name_pieces(files: Found) -> Iterator[Piece]:
-    """Yields the chunks of the files, then those of their list. The last one names the bundle."""
+def name_pieces(files: Found, base: Sequence[File] = ()) -> Iterator[Piece]:
+    """Yields the chunks of the files, then those of their list. The last one names the bundle. It also has
+    the entries of base that the files do not replace."""
     entries, others, has_grown = [], [], False
     for target in sorted(files, key=str.encode):
         path, names = files[target], bytearray()
@@ -104,7 +105,10 @@ def name_pieces(files: Found) -> Iterator[Piece]:
     for target, other in sorted(files.others.items(), key=lambda item: item[0].encode()):
         mode, mtime_ms = _describe(other.source.lstat())
         others.append(File(target, mode, 0, b"", mtime_ms, LINK if other.link else FOLDER, other.link))
-    for chunk in bundle.encode(entries, others):
+    for entry in base:
+        if entry.path not in files and entry.path not in files.others:
+            (others if entry.kind in (FOLDER, LINK) else entries).append(entry)
+    for chunk in bundle.encode(*(sorted(part, key=lambda entry: entry.path.encode()) for part in (entries, others))):
         yield Piece(name_of(chunk), len(chunk), chunk)
 
 
@@ -123,11 +127,11 @@ def _measure(files: Found, limit: int) -> int:
 
 
 class _Upload:
-    def __init__(self, connection: Connection, files: Found, progress: Progress):
+    def __init__(self, connection: Connection, files: Found, progress: Progress, base: Sequence[File] = ()):
         self.transfer = Transfer(connection, self._send)
         self.bundle = b""
         self._connection, self._progress = self.transfer.connection, progress
-        self._pieces = name_pieces(files)
+        self._pieces = name_pieces(files, base)
         self._seen: set[bytes] = set()
 
     def _read_some(self, seconds: float) -> list[Piece] | None:
@@ -193,13 +197,13 @@ class _Upload:
         self._progress.count(moved=sum(piece.size for piece in pieces if not isinstance(piece.source, bytes)))
 
 
-async def send(connection: Connection, files: Found) -> str:
+async def send(connection: Connection, files: Found, base: Sequence[File] = ()) -> str:
     """Sends the chunks that the masters don't have. Returns the name of the bundle."""
     limit = (await connection.find_missing_chunks(hashes=["00" * NAME])).job_size  # a question needs a chunk
     total = await connection.transport.call(lambda: _measure(files, limit))
     if left_out := files.describe_left_out():
         logger.warning("%s", left_out)
     with Progress("reading", "sent", total) as progress:
-        upload = _Upload(connection, files, progress)
+        upload = _Upload(connection, files, progress, base)
         await upload.transfer.run(len(files) + total // CHUNK, upload.produce)
     return upload.bundle.hex()
