@@ -205,28 +205,24 @@ uint64_t job_models_count_spare (const job_models_t *rows, size_t count)
 
 /*  ---- for users ----------------------------------------------------------------------------- */
 
-/*  Returns why the worker of a rank does not copy its newest checkpoint, or NULL. */
-static const char *explain_rank (tables_txn_t *txn, const task_t *task, arena_t *arena)
+/*  Returns why the masters have refused the newest checkpoint of a rank, or NULL. */
+static const char *explain_refusal (const task_t *task, arena_t *arena)
 {
-    worker_t worker;
     const char *refusal = strstr (task->reason, "checkpoint is not copied: ");
     if (refusal)
         return arena_printf (arena, "the newest checkpoint is not on the masters:%s",
                              strchr (refusal, ':') + 1);
-    if (strstr (task->checkpoint.left_out, GROUP_FOLDER))
-        return "the masters have no room for the newest checkpoint: raise files.checkpoints";
-    if (task->checkpoint.saved_ms &&
-        ledger_get (txn, LEDGER_WORKERS, ledger_key_node (&task->worker), arena, &worker, NULL) > 0 &&
-        !(worker.features & WORKER_FEATURE_MODELS))
-        return arena_printf (arena,
-                             "worker %s has release 0.3.0 or an earlier one, which reports no "
-                             "models: upgrade it",
-                             worker.name);
-    return NULL;
+    return strstr (task->checkpoint.left_out, GROUP_FOLDER)
+               ? "the masters have no room for the newest checkpoint: raise files.checkpoints"
+               : NULL;
 }
 
-static const char *explain_none (const job_t *job, const job_models_t *row, arena_t *arena)
+/*  Returns why no model can come as the job runs now, or NULL. */
+static const char *explain_obstacle (tables_txn_t *txn, const job_state_t *state,
+                                     const job_models_t *row, arena_t *arena)
 {
+    const job_t *job = &state->job;
+    worker_t worker;
     if (*job->spec.checkpoint.dir)
         return arena_printf (arena,
                              "its checkpoints are in %.200s/%s (checkpoint.dir), and are not "
@@ -235,32 +231,68 @@ static const char *explain_none (const job_t *job, const job_models_t *row, aren
     if (row->unindexed)
         return "its ranks have the package nexus of release 0.3.0 or an earlier one, whose "
                "checkpoints do not say where the model is";
+    for (size_t i = 0; !row->models.count && i < state->task_count; i++)
+        if (state->tasks[i].checkpoint.saved_ms &&
+            ledger_get (txn, LEDGER_WORKERS, ledger_key_node (&state->tasks[i].worker), arena,
+                        &worker, NULL) > 0 &&
+            !(worker.features & WORKER_FEATURE_MODELS))
+            return arena_printf (arena,
+                                 "worker %s has release 0.3.0 or an earlier one, which reports no "
+                                 "models: upgrade it",
+                                 worker.name);
+    return NULL;
+}
+
+static const char *explain_none (const job_t *job)
+{
+    if (!job->started_ms)
+        return "it has not started";
     if (!job->keeps_models)
         return "it was submitted while a master had release 0.3.0 or an earlier one, which keeps "
                "no models";
-    if (!job->started_ms)
-        return "it has not started";
     if (job_phase_ended ((job_phase_t)job->phase))
         return "it has saved no checkpoint of a training with nexus.torch or --diloco";
     return "it has not saved a checkpoint of a training with nexus.torch or --diloco yet";
+}
+
+static int read_job (tables_txn_t *txn, const job_t *job, arena_t *arena, job_state_t *ret_state,
+                     job_models_t *ret_row, nexus_error_t *error)
+{
+    *ret_state = (job_state_t){.job = *job};
+    if (job_models_get (txn, job->id, arena, ret_row, error) < 0)
+        return -1;
+    return job->started_ms ? ledger_list_tasks (txn, job->id, arena, &ret_state->tasks,
+                                                &ret_state->task_count, error)
+                           : 0;
+}
+
+int job_models_check_fresh (tables_txn_t *txn, const job_t *job, arena_t *arena,
+                            nexus_error_t *error)
+{
+    job_models_t row;
+    job_state_t state;
+    if (read_job (txn, job, arena, &state, &row, error))
+        return -1;
+    const char *why = explain_obstacle (txn, &state, &row, arena);
+    return why ? nexus_error_set (error, NEXUS_NOT_FOUND, "job %s has no model: %s", job->id, why)
+               : 0;
 }
 
 int job_models_describe (tables_txn_t *txn, const job_t *job, arena_t *arena,
                          model_list_t *ret_list, nexus_error_t *error)
 {
     job_models_t row;
-    task_t *tasks = NULL;
-    size_t count = 0;
-    if (job_models_get (txn, job->id, arena, &row, error) < 0 ||
-        (job->started_ms && ledger_list_tasks (txn, job->id, arena, &tasks, &count, error)))
+    job_state_t state;
+    if (read_job (txn, job, arena, &state, &row, error))
         return -1;
     const char *note = job->purged_ms ? purge_describe (job, arena) : NULL;
     if (!note && row.emptied)
         note = arena_printf (arena, "its models and checkpoints were %s", row.why_dropped);
-    for (size_t i = 0; !note && i < count; i++)
-        note = explain_rank (txn, &tasks[i], arena);
+    note = note ? note : explain_obstacle (txn, &state, &row, arena);
+    for (size_t i = 0; !note && i < state.task_count; i++)
+        note = explain_refusal (&state.tasks[i], arena);
     if (!note)
-        note = row.models.count ? "" : explain_none (job, &row, arena);
+        note = row.models.count ? "" : explain_none (job);
     *ret_list = (model_list_t){.models = {row.models.items, job->purged_ms ? 0 : row.models.count},
                                .dropped = {row.dropped.items, row.dropped.count},
                                .why_dropped = row.why_dropped,

@@ -90,6 +90,10 @@ size_t job_models_choose_drops (const job_models_t *rows, size_t count, int64_t 
 /*  Returns the size of all that may give way. */
 uint64_t job_models_count_spare (const job_models_t *rows, size_t count);
 
+/*  Returns -1 with the reason if the job cannot deliver a model, so that a request would wait in vain. */
+int job_models_check_fresh (tables_txn_t *txn, const job_t *job, arena_t *arena,
+                            nexus_error_t *error);
+
 /*  Fills the list that users see. Its memory is in the arena. */
 int job_models_describe (tables_txn_t *txn, const job_t *job, arena_t *arena,
                          model_list_t *ret_list, nexus_error_t *error);

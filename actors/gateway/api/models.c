@@ -48,6 +48,8 @@ int api_refresh_job_model (call_t *call)
         return -1;
     if (job_phase_ended ((job_phase_t)job.phase))
         return describe (call, job.id);
+    if (job_models_check_fresh (call->txn, &job, &call->arena, &call->error))
+        return -1;
     return call_propose (call, &want_model_record, &(want_model_t){job.id}, show_requested);
 }
 
