@@ -155,7 +155,7 @@ const command_t command_job_purge = {
     .name = "job purge",
     .arguments = "[ID...]",
     .summary = "Delete the files and outputs of ended jobs",
-    .details = "This deletes the files, the outputs and the checkpoints of jobs or arrays from all "
+    .details = "This deletes the files, outputs, models and checkpoints of jobs or arrays from all "
                "masters, and cannot be undone. The records, logs and metrics of the jobs stay. You "
                "may purge the jobs that you may stop. nexus storage shows which jobs take space.",
     .example = "nexus job purge train-1 sweep-7-array\n"

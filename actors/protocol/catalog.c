@@ -237,12 +237,12 @@ static const catalog_entry_t command_entries[] = {
     {&note_scaling_record, 0},
     {&expire_drain_record, 0},
     {&purge_jobs_record, 0},
-    {&want_model_record, 0},
-    {&hold_model_record, 0},
-    {&drop_models_record, 0},
     {&size_shards_record, 0},
     {&move_shard_record, 0},
     {&advance_departures_record, 0},
+    {&want_model_record, 0},
+    {&hold_model_record, 0},
+    {&drop_models_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

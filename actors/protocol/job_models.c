@@ -22,6 +22,9 @@ RECORD_DEFINE (model_drop, 0, 0, "A model, or the checkpoints of a job, that the
 #define RECORD_SELF drop_models_t
 RECORD_DEFINE (drop_models, 1062, 0, "Give up models and checkpoints that no running job needs.", DROP_MODELS)
 #undef RECORD_SELF
+#define RECORD_SELF model_list_query_t
+RECORD_DEFINE (model_list_query, 0, 0, "Whose models to list.", MODEL_LIST_QUERY)
+#undef RECORD_SELF
 #define RECORD_SELF resume_request_t
 RECORD_DEFINE (resume_request, 0, 0, "Which job continues, and with how many ranks.", RESUME_REQUEST)
 #undef RECORD_SELF

@@ -59,6 +59,12 @@ RECORD_DECLARE (drop_models, DROP_MODELS)
 
 /*  ---- the API --------------------------------------------------------------------------- */
 
+#define MODEL_LIST_QUERY(F) \
+    F (STRING, job_id, _, .since = 4, .max = 511, .doc = "The job's id.") \
+    F (UINT, index, _, .since = 4, .doc = "With wait: answer when the job has changed since this index, or has ended. It comes from an earlier answer.") \
+    F (UINT, wait_ms, _, .since = 4, .name = "wait", .max = 30000, .unit = "ms", .doc = "How long to wait for a change.")
+RECORD_DECLARE (model_list_query, MODEL_LIST_QUERY)
+
 #define RESUME_REQUEST(F) \
     F (STRING, job_id, _, .since = 4, .max = 511, .doc = "The job that has ended.") \
     F (INT, at, _, .since = 4, .def = "-1", .min = -1, .doc = "The progress of one of its models; -1: the newest.") \

@@ -49,7 +49,8 @@ static void test_variables (void **state)
             const char *text = check_variable (variable->name, launch, &arena);
             bool free = (variable->flags & TASK_VARIABLE_DEFAULT) ||
                         ((variable->flags & TASK_VARIABLE_TORCHRUN) && launch == LAUNCH_PLAIN);
-            if (variable->flags & (TASK_VARIABLE_PROCESSES | TASK_VARIABLE_DILOCO))
+            if (variable->flags &
+                (TASK_VARIABLE_PROCESSES | TASK_VARIABLE_DILOCO | TASK_VARIABLE_RESUMED))
                 continue;
             if (free ? *text != 0
                      : !strstr (text, variable->name) || !strstr (text, "set by Nexus"))
@@ -59,6 +60,7 @@ static void test_variables (void **state)
     assert_non_null (strstr (check_variable ("RANK", LAUNCH_TORCHRUN, &arena), "RANK is set"));
     assert_string_equal (check_variable ("NEXUS_DILOCO", LAUNCH_PLAIN, &arena), "");
     assert_true (task_variable_is_reserved ("NEXUS_DILOCO", &(job_spec_t){.diloco = true}));
+    assert_true (task_variable_is_reserved ("NEXUS_RESUMED", &(job_spec_t){.resume = "a-1"}));
     assert_non_null (strstr (check_variable ("", LAUNCH_PLAIN, &arena), "no name"));
     assert_non_null (strstr (check_variable ("A=B", LAUNCH_PLAIN, &arena), "no name"));
     arena_reset (&arena);

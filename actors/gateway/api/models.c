@@ -19,12 +19,12 @@ static int describe (call_t *call, const char *job_id)
 
 static int show_models (call_t *call)
 {
-    return describe (call, ((const job_query_t *)call->input)->job_id);
+    return describe (call, ((const model_list_query_t *)call->input)->job_id);
 }
 
 int api_list_job_models (call_t *call)
 {
-    const job_query_t *query = call->input;
+    const model_list_query_t *query = call->input;
     const int rc = show_models (call);
     return rc || !query->wait_ms ? rc
                                  : call_ask_change (call, query->job_id, query->index,

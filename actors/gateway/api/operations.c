@@ -80,7 +80,7 @@ const operation_t operations[] = {
     { "resumeJob", "POST /api/v1/jobs/{job_id}/resume", "jobs", API_SUBMITTER, api_resume_job,
       &resume_request_record, &job_record, CREATES | AT_SITES, "Continue an ended job as a new one, from its model and its checkpoints. For other changes, submit a job with the field resume" },
     { "listJobModels", "GET /api/v1/jobs/{job_id}/models", "jobs", API_VIEWER, api_list_job_models,
-      &job_query_record, &model_list_record, READS, "List the models that the masters keep of a job; with wait: as soon as the job has changed, or a requested model has come" },
+      &model_list_query_record, &model_list_record, READS, "List the models that the masters keep of a job; with wait: as soon as the job has changed, or a requested model has come" },
     { "refreshJobModel", "POST /api/v1/jobs/{job_id}/models/refresh", "jobs", API_SUBMITTER, api_refresh_job_model,
       &job_name_record, &model_list_record, CONTINUES | AT_SITES, "Ask a running job for a fresh model. It is there when answered of the list has reached requested of this answer" },
     { "getJobArray", "GET /api/v1/job-arrays/{array_id}", "jobs", API_VIEWER, api_get_job_array,
