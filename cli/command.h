@@ -57,6 +57,7 @@ extern const command_t command_job_top;
 extern const command_t command_job_stack;
 extern const command_t command_job_metrics;
 extern const command_t command_job_fetch;
+extern const command_t command_job_model;
 extern const command_t command_job_exec;
 extern const command_t command_job_forward;
 extern const command_t command_job_stop;

@@ -84,6 +84,7 @@ const command_t *const commands[] = {
     &command_job_stack,
     &command_job_metrics,
     &command_job_fetch,
+    &command_job_model,
     &command_job_exec,
     &command_job_forward,
     &command_job_stop,

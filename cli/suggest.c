@@ -18,6 +18,7 @@ static const struct {
     { &command_job_watch, "watch,wait,follow,job wait,job follow,job attach" },
     { &command_job_metrics, "metrics,curve,job metric" },
     { &command_job_fetch, "fetch,download,cp,scp,job cp,job download,job outputs" },
+    { &command_job_model, "model,models,weights,job models,job weights,job export" },
     { &command_job_stop, "stop,kill,cancel,delete,rm,scancel,qdel,job cancel,job kill,job delete,job remove,job rm" },
     { &command_job_resume, "continue,job continue,job requeue" },
     { &command_job_purge, "purge,prune,clean,gc,job prune,job clean" },

@@ -127,10 +127,11 @@ static int read_tensor (parser_t *self, const json_t *json, model_tensor_t *tens
     tensor->name = arena_strdup (self->arena, name);
     tensor->dtype = find_dtype (json_object_get (json, "dtype"));
     tensor->stored = find_dtype (json_object_get (json, "stored"));
-    bool narrows =
-        tensor->stored == &dtypes[0] && (tensor->dtype == &dtypes[1] || tensor->dtype == &dtypes[2]);
+    bool narrows = tensor->stored == &dtypes[0] &&
+                   (tensor->dtype == &dtypes[1] || tensor->dtype == &dtypes[2]);
     if (!tensor->dtype || (tensor->stored != tensor->dtype && !narrows))
-        return fail (self, "a dtype of safetensors, stored as itself, or F16 or BF16 stored as F32");
+        return fail (self,
+                     "a dtype of safetensors, stored as itself, or F16 or BF16 stored as F32");
     if (read_shape (self, json_object_get (json, "shape"), tensor))
         return -1;
     tensor->offset = (uint64_t)json_integer_value (offset);

@@ -231,6 +231,8 @@ static size_t receive_header (char *data, size_t one, size_t size, void *context
     copy_header (data, size, "x-nexus-missing:", &response->missing);
     if (strncasecmp (line, "x-nexus-next-offset:", 20) == 0)
         response->next_offset = strtoull (line + 20, NULL, 10);
+    else if (strncasecmp (line, "x-nexus-size:", 13) == 0)
+        response->size = strtoull (line + 13, NULL, 10);
     else if (strncasecmp (line, "x-nexus-end:", 12) == 0)
         response->end = strstr (line, "true") != NULL;
     else if (strncasecmp (line, "x-nexus-more:", 13) == 0)
@@ -360,7 +362,7 @@ static CURLcode send_once (client_t *self, const target_t *target, int connect_m
     curl_easy_getinfo (curl, CURLINFO_RESPONSE_CODE, &response->status);
     curl_slist_free_all (headers);
     curl_slist_free_all (connect_to);
-    return code;
+    return request->takes_part && response->status == 200 && response->body.size ? CURLE_OK : code;
 }
 
 /*  ---- errors ---------------------------------------------------------------------------- */

@@ -28,6 +28,7 @@ typedef struct {
     size_t body_size;
     const char *body_type; /* NULL: application/json */
     const char *if_match;  /* NULL: no condition */
+    bool takes_part;       /* a body that breaks off counts as far as it has come */
 } client_request_t;
 
 /*  A response. Release it with client_response_free. */
@@ -39,6 +40,7 @@ typedef struct {
     uint64_t version;     /* ETag of an entry of the key-value store */
     char *next;           /* X-Nexus-Next; NULL: none */
     bool more;            /* X-Nexus-More: true */
+    uint64_t size;        /* X-Nexus-Size */
     char *missing;        /* X-Nexus-Missing; NULL: none */
 } client_response_t;
 

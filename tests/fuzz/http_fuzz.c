@@ -4,6 +4,7 @@
     its query comes back the same through uri_escape. A request is read the same way,
     however its bytes were cut, and no line of its head hides another one.
 */
+#include "actors/gateway/http/download.h"
 #include "actors/gateway/http/parser.h"
 #include "actors/gateway/http/routes.h"
 #include "actors/gateway/http/uri.h"
@@ -107,6 +108,20 @@ static void try_requests (const char *text, size_t size)
     assert (whole.body != HTTP_COMPLETE || whole.used == cut.used || whole.content == 0);
 }
 
+/*  The text is a Range, and after a line break an If-Range. */
+static void try_range (char *text)
+{
+    arena_t arena = {0};
+    download_t download = {0};
+    model_file_query_t query = {.model = ""};
+    const char *range = strsep (&text, "\n");
+    download_begin (&download, range, text ? text : "", &query, &arena);
+    assert (strlen (query.model) <= MODEL_ID_MAX);
+    (void)download_continue (&download, &(model_file_piece_t){.size = 1000}, &query);
+    assert (download.status == 416 || query.offset + download.bytes <= 1000);
+    arena_reset (&arena);
+}
+
 int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
 {
     char *text = malloc (size + 1);
@@ -116,6 +131,7 @@ int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
     text[size] = 0;
     try_target (text);
     try_requests (text, size);
+    try_range (text);
     free (text);
     return 0;
 }

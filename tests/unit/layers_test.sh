@@ -42,6 +42,8 @@ for actor in actors/*/; do
     others=$(ls actors | grep -vE "^($name|protocol)$" | paste -sd'|')
     # The communicator runs beside the contributor in a rank, and shares its kernels and deadlines.
     [ "$name" != collective ] || others="${others/aggregator|/}|aggregator/shard"
+    # The gateway converts the tensors of a download with the same kernels.
+    [ "$name" != gateway ] || others="${others/aggregator|/}|aggregator/(shard|contributor|coordinator|cuda)"
     check "$actor" "actors/($others)/"
 done
 check actors/protocol 'actors/(agent|aggregator|election|executor|gateway|ledger|node|registry|scheduler|snapshots)/'

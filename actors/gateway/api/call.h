@@ -15,6 +15,7 @@
 
 #include "actors/gateway/api/job_index.h"
 #include "actors/gateway/api/master_states.h"
+#include "actors/gateway/api/model_reader.h"
 #include "actors/gateway/api/operations.h"
 #include "actors/protocol/ledger.h"
 #include "runtime/array.h"
@@ -44,6 +45,7 @@ struct call {
     record_faults_t faults; /* all errors of the input, if there are several */
     tables_txn_t *txn;
     const master_states_t *masters;
+    open_models_t *open_models;
     const char *master; /* this master's name */
     const char *value;  /* after call_propose: what the command returned */
     const roots_t *roots;

@@ -152,6 +152,7 @@ void calls_start (calls_t *self, context_t *ctx, const message_t *message)
     call->root = self->roots ? roots_current (self->roots) : NULL;
     call->api_names = self->api_names;
     call->jobs = &self->jobs;
+    call->open_models = &self->open_models;
     arena_init (&call->arena, CALL_BYTES_MAX, NULL, 0);
     if (decode (call)) {
         end (self, call);
@@ -280,4 +281,5 @@ void calls_stop (calls_t *self, context_t *ctx)
         array_free (lists[i]);
     }
     job_index_free (&self->jobs);
+    open_models_free (&self->open_models);
 }

@@ -24,6 +24,7 @@ typedef struct {
     recorder_t *recorder;
     callers_t callers;
     job_index_t jobs;
+    open_models_t open_models;
     call_list_t waiting;     /* wait for answers to their questions */
     call_list_t unconfirmed; /* need the next read barrier */
     call_list_t confirming;  /* wait for the read barrier that was requested */

@@ -115,6 +115,7 @@ static void gateway_timer (void *state, context_t *ctx, uint64_t timer, uint64_t
     master_reports_tick (&self->reports, ctx, self->args->tables, &self->masters);
     measure_ledger (self, ctx);
     recorder_work (&self->recorder, ctx, self->args->tables);
+    open_models_expire (&self->calls.open_models, ctx);
     callers_tick (&self->calls.callers, ctx, self->args->tables);
     context_after (ctx, MS_TO_NS (MASTER_STATES_PERIOD_MS), TICK);
 }

@@ -20,6 +20,7 @@
 #include "actors/protocol/chunk_batch.h"
 #include "actors/protocol/command.h"
 #include "actors/protocol/invitation.h"
+#include "actors/protocol/model_download.h"
 #include "actors/protocol/job_plan.h"
 #include "actors/protocol/plugin.h"
 #include "actors/protocol/restart.h"
@@ -81,6 +82,8 @@ const operation_t operations[] = {
       &resume_request_record, &job_record, CREATES | AT_SITES, "Continue an ended job as a new one, from its model and its checkpoints. For other changes, submit a job with the field resume" },
     { "listJobModels", "GET /api/v1/jobs/{job_id}/models", "jobs", API_VIEWER, api_list_job_models,
       &model_list_query_record, &model_list_record, READS, "List the models that the masters keep of a job; with wait: as soon as the job has changed, or a requested model has come" },
+    { "readModelFile", "GET /api/v1/jobs/{job_id}/model", "jobs", API_VIEWER, api_read_model_file,
+      &model_file_query_record, &model_file_piece_record, READS, "Download a model of a job as a safetensors file, or a range of it. The ID of a model is its bundle in the list" },
     { "refreshJobModel", "POST /api/v1/jobs/{job_id}/models/refresh", "jobs", API_SUBMITTER, api_refresh_job_model,
       &job_name_record, &model_list_record, CONTINUES | AT_SITES, "Ask a running job for a fresh model. It is there when answered of the list has reached requested of this answer" },
     { "getJobArray", "GET /api/v1/job-arrays/{array_id}", "jobs", API_VIEWER, api_get_job_array,

@@ -2,6 +2,7 @@
 #include "actors/gateway/http/connection.h"
 
 #include <errno.h>
+#include <inttypes.h>
 #include <string.h>
 #include <sys/socket.h>
 
@@ -148,7 +149,7 @@ static int read_body (http_connection_t *self)
 static void append_piece (http_connection_t *self, const uint8_t *data, size_t size)
 {
     buffer_t *out = &self->out;
-    bool chunked = self->head.http_1_1;
+    bool chunked = self->chunked;
     if (chunked && size)
         buffer_printf (out, "%zx\r\n", size);
     buffer_append (out, data, size);
@@ -170,6 +171,7 @@ void http_connection_answer (http_connection_t *self, const http_answer_t *answe
 {
     buffer_t *out = &self->out;
     bool closes = answer->closes || self->head.closes;
+    self->chunked = answer->more && !answer->total && self->head.http_1_1;
     buffer_clear (out);
     buffer_printf (out, "HTTP/1.1 %u %s\r\n", answer->status, answer->reason);
     for (size_t i = 0; i < answer->headers.count; i++) {
@@ -182,14 +184,16 @@ void http_connection_answer (http_connection_t *self, const http_answer_t *answe
         ; /* has no content: RFC 9110, section 8.6 */
     else if (!answer->more)
         buffer_printf (out, "Content-Length: %zu\r\n", answer->size);
-    else if (self->head.http_1_1)
+    else if (answer->total)
+        buffer_printf (out, "Content-Length: %" PRIu64 "\r\n", answer->total);
+    else if (self->chunked)
         buffer_printf (out, "Transfer-Encoding: chunked\r\n");
     buffer_printf (out, "%s\r\n", closes ? "Connection: close\r\n" : "");
     self->answer = *answer;
-    self->more = answer->more;
+    self->more = answer->more && !self->without_content;
     if (self->without_content)
         self->answer.size = 0;
-    if (answer->more) {
+    if (self->more) {
         append_piece (self, answer->data, answer->size);
         release_answer (self);
     } else if (out->size + self->answer.size <= TLS_RECORD_BYTES_MAX) {

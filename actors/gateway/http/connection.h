@@ -42,8 +42,9 @@ typedef struct {
     size_t size;
     void (*release) (void *owner); /* may be NULL */
     void *owner;
-    bool closes; /* close the connection after this response */
-    bool more;   /* data is the first piece of the content */
+    bool closes;    /* close the connection after this response */
+    bool more;      /* data is the first piece of the content */
+    uint64_t total; /* with more: bytes of all pieces; 0: unknown */
 } http_answer_t;
 
 typedef struct {
@@ -57,7 +58,8 @@ typedef struct {
     const char *fault;
     buffer_t out; /* the response's head, and a short content */
     http_answer_t answer;
-    bool more; /* the content has more pieces than this one */
+    bool more;    /* the content has more pieces than this one */
+    bool chunked; /* the pieces are sent with their sizes */
     size_t sent, thrown;
 } http_connection_t;
 

@@ -18,7 +18,7 @@ enum { ARENA_BYTES_MAX = 128 << 20 };
 
 const char *const http_exchange_headers[] = {"content-type",  "accept",   "idempotency-key",
                                              "x-nexus-after", "if-match", "last-event-id",
-                                             "user-agent"};
+                                             "user-agent",    "range",    "if-range"};
 
 static const char *find_header (const http_exchange_t *self, const char *name)
 {
@@ -236,6 +236,9 @@ static void read_headers (http_exchange_t *self, void *input)
                             find_header (self, "x-nexus-after"), &self->arena, &self->faults);
     if (self->route.if_match)
         read_if_match (self, input);
+    if (self->route.form->download)
+        download_begin (&self->download, find_header (self, "range"),
+                        find_header (self, "if-range"), input, &self->arena);
     if (choice->accept && strstr (find_header (self, "accept"), choice->accept))
         *(bool *)((char *)input +
                   route_field (self->route.operation->input, choice->field)->offset) = true;
@@ -363,6 +366,14 @@ static const char *media_type (const http_exchange_t *self)
     return chosen ? form->choice.media_type : form->media_type;
 }
 
+static void prepare_next_call (http_exchange_t *self)
+{
+    http_exchange_add_header (self, "X-Accel-Buffering", "no"); /* nginx would hold pieces back */
+    buffer_clear (&self->input);
+    record_encode (self->route.operation->input, self->value, &self->input);
+    self->call.input = (record_bytes_t){self->input.data, self->input.size};
+}
+
 /*  Continues a stream, and prepares the next call. */
 static void respond_piece (http_exchange_t *self, const void *output, unsigned flags)
 {
@@ -376,10 +387,19 @@ static void respond_piece (http_exchange_t *self, const void *output, unsigned f
         stream_write_nothing (self->stream, &response->body);
     if (!response->more)
         stream_write_end (self->stream, &response->body);
-    http_exchange_add_header (self, "X-Accel-Buffering", "no"); /* nginx would hold pieces back */
-    buffer_clear (&self->input);
-    record_encode (self->route.operation->input, self->value, &self->input);
-    self->call.input = (record_bytes_t){self->input.data, self->input.size};
+    prepare_next_call (self);
+}
+
+/*  The body has the piece already. */
+static void continue_download (http_exchange_t *self, const model_file_piece_t *piece)
+{
+    self->response.more = download_continue (&self->download, piece, self->value);
+    self->response.status = self->download.status;
+    self->call.stale = true; /* the model is chosen, so the next pieces need no read barrier */
+    http_exchange_add_header (self, "Accept-Ranges", "bytes");
+    if (*self->download.range)
+        http_exchange_add_header (self, "Content-Range", self->download.range);
+    prepare_next_call (self);
 }
 
 /*  Returns the flags for record_to_json. The command of version 0.1.0 rejects an answer with a field
@@ -419,6 +439,8 @@ static void respond_output (http_exchange_t *self, const record_bytes_t *encoded
             (const void *)((const char *)output +
                            route_field (record, form->response_field)->offset);
         buffer_append (&self->response.body, bytes->data, bytes->size);
+        if (form->download)
+            continue_download (self, output);
         return;
     }
     respond_json (self, record_to_json (record, output, flags),

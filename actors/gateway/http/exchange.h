@@ -4,8 +4,8 @@
                                 prepares the response
         http_exchange_end       prepares the response from the answer
 
-    If the client follows something (stream.h), http_exchange_end prepares the next piece of the
-    response, and the next call.
+    If the client follows something (stream.h) or downloads a file (download.h), http_exchange_end
+    prepares the next piece of the response, and the next call.
 
         http_exchange_free      releases the memory
 
@@ -13,6 +13,7 @@
 */
 #pragma once
 
+#include "actors/gateway/http/download.h"
 #include "actors/gateway/http/routes.h"
 #include "actors/gateway/http/stream.h"
 #include "runtime/message.h"
@@ -58,6 +59,7 @@ typedef struct {
     buffer_t input; /* the same, encoded for call */
     const follow_t *follow;
     stream_t stream; /* STREAM_NONE: the response is one output */
+    download_t download;
     arena_t output;
     record_faults_t faults;
     arena_t arena;
@@ -66,7 +68,7 @@ typedef struct {
 /*  The request headers that an exchange uses. The caller may omit all others, except for a request
     to a plugin (plugin_exchange.h). */
 extern const char *const http_exchange_headers[];
-enum { HTTP_EXCHANGE_HEADERS = 7 };
+enum { HTTP_EXCHANGE_HEADERS = 9 };
 
 /*  Starts with a request. Returns true if the caller must ask self->question, or false if the
     response is complete. */

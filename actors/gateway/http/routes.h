@@ -44,6 +44,7 @@ typedef struct {
     const char *response_field; /* of the output: the response's body. NULL: the body is JSON */
     route_choice_t choice;
     route_header_t headers[ROUTE_HEADERS_MAX];
+    bool download; /* see download.h */
 } route_form_t;
 
 typedef struct {

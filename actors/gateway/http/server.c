@@ -178,7 +178,8 @@ static void send_response (http_t *self, request_t *request)
     http_answer_t answer = {.status = (unsigned)response->status,
                             .data = response->body.data,
                             .size = response->body.size,
-                            .more = response->more};
+                            .more = response->more,
+                            .total = request->exchange.download.bytes};
     record_map_t headers = {response->headers, response->header_count};
     respond (self, request, &answer, response->content_type, &headers);
 }

@@ -3071,6 +3071,18 @@ class Problem(Record):
 
 
 @dataclass
+class ModelFile(Content):
+    """The answer of read_model_file."""
+
+    model: str = ""
+    """The ID of the model."""
+    size: int = 0
+    """Bytes of the whole file."""
+
+    _headers = dict(model="X-Nexus-Model", size="X-Nexus-Size")
+
+
+@dataclass
 class JobLogs(Content):
     """The answer of read_job_logs."""
 

@@ -19,13 +19,13 @@ from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 
 from nexus._client import download, job_backend, job_exec, job_files, job_needs, kept, missing_outputs, notebook, upload
-from nexus._client import fetch as _fetch, job_resume, module as _module, program as _program
+from nexus._client import fetch as _fetch, job_resume, model as _model, module as _module, program as _program
 from nexus._client.client import Connection, iterate, run
 from nexus._client.documents import Document, read_text
 from nexus._client.job_forward import Forward
 from nexus._client.records import Response, check_empty
 from nexus._printable import escape_record
-from nexus.api import JobDetail, JobInfo, JobPlan, MetricPoint
+from nexus.api import JobDetail, JobInfo, JobPlan, MetricPoint, SavedModel
 from nexus.errors import Deadline, Error, Invalid, NotFound, Unavailable
 
 T = TypeVar("T")
@@ -605,6 +605,15 @@ class AsyncSubmittedJob:
             logger.warning("%s%s", missing, place)
         return await download.download(self._connection, files, Path(directory))
 
+    async def models(self) -> list[SavedModel]:
+        """Returns the models that the masters keep of the training, the newest last."""
+        return (await _model.read_list(self._connection, self.id)).models
+
+    async def model(self, path: str | os.PathLike[str], *, at: int | None = None, fresh: bool = False,
+                    timeout: float | None = None) -> SavedModel:
+        """See :meth:`SubmittedJob.model`."""
+        return await _model.take(self._connection, self.id, Path(path), at=at, fresh=fresh, timeout=timeout)
+
 
 class SubmittedJob:
     """A job of the cluster."""
@@ -687,6 +696,24 @@ class SubmittedJob:
         another content.
         """
         return run(self._job.fetch(directory, rank=rank))
+
+    def models(self) -> list[SavedModel]:
+        """Returns the models that the masters keep of the training, the newest last."""
+        return run(self._job.models())
+
+    def model(self, path: str | os.PathLike[str], *, at: int | None = None, fresh: bool = False,
+              timeout: float | None = None) -> SavedModel:
+        """Writes the newest model of the training as a safetensors file. Returns its progress, time and loss.
+
+        The file is written or replaced only when it is whole. The same call continues a broken download.
+
+        at: Take the earlier model with this progress.
+        fresh: Let the running job save its model now, and wait for that one.
+        timeout: Seconds to wait for it at most. Then :class:`Deadline` is raised.
+
+        Raises :class:`NotFound`, with the reason, if there is no such model.
+        """
+        return run(self._job.model(path, at=at, fresh=fresh, timeout=timeout))
 
     def curve(self, *names: str) -> None:
         """Shows a curve of these metrics in a notebook, and updates it until the job ends. Without

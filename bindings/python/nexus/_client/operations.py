@@ -15,7 +15,7 @@ from nexus.api import (Accounting, AnomalyList, ApiTokenList, AuditCheckpoints, 
                        JobDetail, JobInfo, JobLines, JobList, JobLogs, JobPlan, JobProfile,
                        JobSpecLaunch, JobSpecPlacement, JobSpecPrefer, JobStacks, JoinTokenEntry,
                        KvList, KvWritten, Master, MasterInfoList, MasterJoinResult, MetricList,
-                       MissingChunks, ModelList, NewApiToken, PluginAdmission, PluginKey,
+                       MissingChunks, ModelFile, ModelList, NewApiToken, PluginAdmission, PluginKey,
                        PluginList, PurgeResult, RaftOverview, RestartResult, RootStatus,
                        RotationList, Scaling, SecretInfo, SecretList, SessionTicket, SiteInfo,
                        SiteList, StorageReport, TransferResult, UsageReport, UserInfo, UserList,
@@ -419,6 +419,22 @@ class Operations:
         """
         return self._call(ModelList.read, "GET", f"/api/v1/jobs/{quote(job_id)}/models",
                           stale=stale, index=index, wait=wait)
+
+    def read_model_file(self, job_id: str, *, stale: bool | None = None, model: str | None = None,
+                        offset: int | str | None = None,
+                        length: int | str | None = None) -> ModelFile:
+        """Download a model of a job as a safetensors file, or a range of it. The ID of a model is
+        its bundle in the list.
+
+        stale: Answer with what this master has, even if other masters know more.
+        model: The ID of one of its models; empty: the newest. An offset needs it, so that no file
+            has parts of two models.
+        offset: Where to begin. (bytes)
+        length: How much at most; 0: the rest. Only HTTPS sends more than 1 MiB in one answer.
+            (bytes)
+        """
+        return self._call(ModelFile.read, "GET", f"/api/v1/jobs/{quote(job_id)}/model", stale=stale,
+                          model=model, offset=offset, length=length)
 
     def refresh_job_model(self, job_id: str) -> ModelList:
         """Ask a running job for a fresh model. It is there when answered of the list has reached
@@ -1467,6 +1483,22 @@ class AsyncOperations:
         """
         return await self._call(ModelList.read, "GET", f"/api/v1/jobs/{quote(job_id)}/models",
                                 stale=stale, index=index, wait=wait)
+
+    async def read_model_file(self, job_id: str, *, stale: bool | None = None,
+                              model: str | None = None, offset: int | str | None = None,
+                              length: int | str | None = None) -> ModelFile:
+        """Download a model of a job as a safetensors file, or a range of it. The ID of a model is
+        its bundle in the list.
+
+        stale: Answer with what this master has, even if other masters know more.
+        model: The ID of one of its models; empty: the newest. An offset needs it, so that no file
+            has parts of two models.
+        offset: Where to begin. (bytes)
+        length: How much at most; 0: the rest. Only HTTPS sends more than 1 MiB in one answer.
+            (bytes)
+        """
+        return await self._call(ModelFile.read, "GET", f"/api/v1/jobs/{quote(job_id)}/model",
+                                stale=stale, model=model, offset=offset, length=length)
 
     async def refresh_job_model(self, job_id: str) -> ModelList:
         """Ask a running job for a fresh model. It is there when answered of the list has reached

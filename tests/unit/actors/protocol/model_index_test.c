@@ -8,7 +8,7 @@
 #include <cmocka.h>
 
 #define FACTS "'progress': 12, 'saved_ms': 34, 'kind': 'elastic', 'ranks': 2, 'processes': 1"
-#define TENSOR(name, dtype, stored, shape, offset)                                          \
+#define TENSOR(name, dtype, stored, shape, offset)                                              \
     "{'name': '" name "', 'dtype': '" dtype "', 'stored': '" stored "', 'shape': [" shape "], " \
     "'offset': " offset "}"
 #define INDEX(tensors) "{" FACTS ", 'tensors': [" tensors "]}"

@@ -1,0 +1,28 @@
+/*  model - chooses a model of a job, and downloads it into a file
+
+    The file gets its name when it is whole. Until then it is PATH.part, which grows at its end. Its
+    first bytes name its model, so a later download knows whether it can continue there. The Python
+    package does the same, and each continues the other's work.
+*/
+#pragma once
+
+#include "actors/protocol/model.h"
+#include "cli/client/client.h"
+
+typedef struct {
+    const char *job_id;
+    int64_t at;         /* the progress of the model; -1: the newest */
+    bool fresh;         /* a running job saves a new one first */
+    int64_t timeout_ms; /* of the wait for it; 0: none */
+    bool stale;         /* see client_set_stale */
+    const char *path;
+} model_order_t;
+
+/*  Gets the models of a job. Their memory is in the arena. */
+int model_read_list (client_t *client, const char *job_id, arena_t *arena, model_list_t *ret_list,
+                     nexus_error_t *error);
+
+/*  Writes or replaces the file. Tells on standard error what it waits for, and how far it is. The memory
+    of *ret_model is in the arena. */
+int model_take (client_t *client, const model_order_t *order, arena_t *arena,
+                saved_model_t *ret_model, nexus_error_t *error);
