@@ -121,6 +121,13 @@ async function searchAndDownload() {
   await page.click("Download", ".output button");
   const log = (await readDownload("write-1.log")).replace(/^\S+ \S+ /gm, "");
   assert(log.includes(`${TEXT} Needle\n${sequence(50000)}`), "the log differs");
+
+  await page.click("Models", ".tabs a");
+  await page.hasRow("Models", { Progress: 7, Loss: 0.5, Size: "2.9 MiB" });
+  await fitsPhone();
+  await page.click("Download", ".facts button");
+  const model = await readDownload("write-1-7.safetensors");
+  assert(model.replace(/^.*\]\}\} */s, "") === "abc".repeat(1000000), "the model differs");
 }
 
 try {

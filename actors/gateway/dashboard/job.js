@@ -7,6 +7,7 @@ import { useResource } from "./live.js";
 import { Log } from "./log.js";
 import { hasRun, ranksOf, Shares } from "./membership.js";
 import { useCurves } from "./metrics.js";
+import { Models, NewestModel } from "./models.js";
 import { isZero, Outputs, storedRuns } from "./outputs.js";
 import { Paths } from "./paths.js";
 import { Profile } from "./profile.js";
@@ -134,6 +135,7 @@ const PARTS = [
   ["paths", "Paths"],
   ["events", "Events"],
   ["outputs", "Outputs"],
+  ["models", "Models"],
   ["specification", "Specification"],
 ];
 
@@ -147,6 +149,7 @@ export function Job({ id, part }) {
   const { job, tasks, membership } = data;
   const { gang } = job.spec;
   const over = ended(phase);
+  const model = data.models?.models.at(-1);
   const usual = gang.elastic ? "shares" : over || !data.shards.length ? "events" : "time";
   const chosen = part ?? (!over && data.shards.length && job.stall.reason ? "paths" : usual);
   const address = (name) => `#/jobs/${encodeURIComponent(id)}/${name}`;
@@ -177,6 +180,7 @@ export function Job({ id, part }) {
       data.bytes_pushed > 0 && ["Gradients", `${bytes(data.bytes_pushed)} out, ${bytes(data.bytes_pulled)} in`],
       data.cost.bytes > 0 && ["Between sites", bytes(data.cost.bytes)],
       data.cost.priced && [over ? "Cost" : "Cost so far", describeCost(data.cost, over)],
+      !!model && ["Model", html`<${NewestModel} job=${id} model=${model} />`],
       job.restarts > 0 && ["Restarts", job.restarts],
     ]} />
     ${tasks.filter((task) => task.hang?.found).slice(0, HANGS_SHOWN).map((task) => html`<${Hang} key=${task.rank} task=${task} />`)}
@@ -193,6 +197,7 @@ export function Job({ id, part }) {
       ${chosen === "paths" && html`<${Paths} job=${id} />`}
       ${chosen === "events" && html`<${Events} job=${id} />`}
       ${chosen === "outputs" && html`<${Outputs} job=${job} tasks=${tasks} />`}
+      ${chosen === "models" && html`<${Models} job=${id} list=${data.models} />`}
       ${chosen === "specification" && html`<${Specification} job=${job} />`}
     </section>`;
 }
