@@ -3,6 +3,7 @@
 #include "actors/protocol/purge.h"
 #include "cli/client/download.h"
 #include "cli/client/missing_outputs.h"
+#include "cli/client/model.h"
 #include "cli/client/old_checkpoints.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
@@ -57,6 +58,7 @@ typedef struct {
     size_t members, unfinished, empty; /* of an array: all, not ended, and ended without outputs */
     size_t purged;                     /* of its other members */
     const char *purge;                 /* describes the first one */
+    const saved_model_t *model;        /* that arrives, too; NULL: none */
 } fetch_t;
 
 /*  ---- planning ---------------------------------------------------------------------------- */
@@ -353,6 +355,8 @@ static int plan (fetch_t *self, const job_detail_t *detail, nexus_error_t *error
     if (detail->job.purged_ms)
         return nexus_error_set (error, NEXUS_NOT_FOUND, "%s",
                                 purge_describe (&detail->job, &self->arena));
+    if (!detail->job.spec.outputs.count && self->model)
+        return 1;
     if (!detail->job.spec.outputs.count) {
         if (rank < detail->tasks.count)
             missing_outputs_print_place (detail, &detail->tasks.items[rank]);
@@ -386,16 +390,20 @@ static int plan (fetch_t *self, const job_detail_t *detail, nexus_error_t *error
                                : "there is nothing to fetch yet; to wait for the end: nexus job "
                                  "watch %s",
                          self->id);
-    return found > 0;
+    return found || self->model;
 }
 
 static int plan_job (fetch_t *self, nexus_error_t *error)
 {
     job_detail_t detail;
-    return client_fetch (self->client, client_path (self->client, "/api/v1/jobs/{}", self->id),
-                         NULL, &job_detail_record, &self->arena, &detail, error)
-               ? -1
-               : plan (self, &detail, error);
+    if (client_fetch (self->client, client_path (self->client, "/api/v1/jobs/{}", self->id), NULL,
+                      &job_detail_record, &self->arena, &detail, error))
+        return -1;
+    /*  A training that has not reached its end has not reached its own save either. */
+    if (detail.models.models.count && detail.models.ended && detail.job.phase != JOB_SUCCEEDED &&
+        !self->members && options_source (self->options, "rank") == OPTION_UNSET)
+        self->model = &detail.models.models.items[detail.models.models.count - 1];
+    return plan (self, &detail, error);
 }
 
 /*  ---- arrays ------------------------------------------------------------------------------ */
@@ -451,6 +459,36 @@ static int plan_array (fetch_t *self, nexus_error_t *error)
 
 /*  ---- the whole --------------------------------------------------------------------------- */
 
+/*  Adds the model as an entry that has arrived. A failure beside outputs is only a warning, because
+    scripts for earlier releases ask for the outputs alone. */
+static int add_model (fetch_t *self, nexus_error_t *error)
+{
+    const char *path = arena_printf (&self->arena, "%s/model.safetensors", self->dir_name);
+    const model_order_t order = {.job_id = self->id, .at = -1, .path = path};
+    const bool unchanged = model_is_in_file (self->model, path);
+    saved_model_t model = *self->model;
+    struct stat status;
+    int rc = 0;
+    download_make_dir (self->dir_name);
+    if (!unchanged && !options_flag (self->options, "force") && !lstat (path, &status))
+        rc = nexus_error_set (error, NEXUS_EXISTS,
+                              "%s exists and has another content; --force replaces it", path);
+    else if (!unchanged)
+        rc = model_take (self->client, &order, &self->arena, &model, error);
+    if (rc && !self->entries.count)
+        return -1;
+    if (rc) {
+        printable_print (stderr, "nexus: warning: the model has not arrived: %s\n", error->text);
+        return 0;
+    }
+    printable_print (stderr,
+                     "nexus: %s has not succeeded; its last model, at progress %" PRIu64 ", is %s\n",
+                     self->id, model.progress, path);
+    *array_add (&self->entries) =
+        (download_entry_t){.path = path, .file = {.size = model.bytes}, .unchanged = unchanged};
+    return 0;
+}
+
 static int sum_up (fetch_t *self, nexus_error_t *error)
 {
     uint64_t files = 0, bytes = 0, unchanged = 0;
@@ -481,7 +519,8 @@ static int sum_up (fetch_t *self, nexus_error_t *error)
 static void make_default_dir (const fetch_t *self)
 {
     const char *id = options_argument (self->options, 0);
-    if (self->entries.count && !options_argument (self->options, 1) && !mkdir (id, 0777))
+    if ((self->entries.count || self->model) && !options_argument (self->options, 1) &&
+        !mkdir (id, 0777))
         (void)setxattr (id, "user.nexus.fetched", id, strlen (id), 0);
 }
 
@@ -492,7 +531,8 @@ static int fetch (fetch_t *self, nexus_error_t *error)
         return -1;
     make_default_dir (self);
     if (download_files (self->client, self->dir_name, options_flag (self->options, "force"),
-                        self->entries.items, self->entries.count, error))
+                        self->entries.items, self->entries.count, error) ||
+        (self->model && add_model (self, error)))
         return -1;
     return sum_up (self, error);
 }
@@ -523,7 +563,8 @@ const command_t command_job_fetch = {
         "also if the worker is gone. If a rank has run on several workers, the files of all "
         "are fetched; of files with the same path, the one that was written last. Older "
         "checkpoints that it has left on another worker arrive in the folder "
-        "earlier-checkpoints.\n\n"
+        "earlier-checkpoints. Of a training that has ended without success, the last model arrives "
+        "as DIR/model.safetensors, except with --rank or for an array.\n\n"
         "The files of rank N are written into DIR/rank-N, or with --rank directly into DIR. "
         "For an array, each member that has ended has such a folder, DIR/index-N. "
         "The default of DIR is ID. Nothing is written outside of DIR, and no file is "

@@ -201,18 +201,23 @@ static int find_targets (download_t *self, download_entry_t *entries, size_t cou
     return 0;
 }
 
-/*  Opens the directory. With create, creates it and the folders above. */
-static int open_dir (download_t *self, bool create, nexus_error_t *error)
+void download_make_dir (const char *dir)
 {
-    char *path = arena_strdup (&self->arena, self->dir_name);
-    for (char *slash = strchr (path + (*path != 0), '/'); create && slash;
-         slash = strchr (slash + 1, '/')) {
+    char *path = memory_copy_text (dir);
+    for (char *slash = strchr (path + (*path != 0), '/'); slash; slash = strchr (slash + 1, '/')) {
         *slash = 0;
         (void)mkdir (path, 0777);
         *slash = '/';
     }
+    (void)mkdir (path, 0777);
+    free (path);
+}
+
+static int open_dir (download_t *self, bool create, nexus_error_t *error)
+{
+    const char *path = self->dir_name;
     if (create)
-        (void)mkdir (path, 0777);
+        download_make_dir (path);
     self->dir = open (path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (self->dir >= 0 || (!create && errno == ENOENT))
         return 0;

@@ -28,6 +28,9 @@ typedef struct {
 int download_bundle (client_t *client, const download_source_t *source, const record_key_t *name,
                      arena_t *arena, bundle_t *ret_bundle, nexus_error_t *error);
 
+/*  Creates a directory and the folders above it, as far as it can. */
+void download_make_dir (const char *dir);
+
 /*  Writes the entries, those of the masters first. Fails before it writes anything if the disk is
     too full, or if, without force, a file has another content. If the cluster cannot deliver some
     files, they get an error, and the result is still 0. */

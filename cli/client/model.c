@@ -12,6 +12,7 @@
 #include "runtime/durable_file.h"
 #include "runtime/record/units.h"
 #include "storage/chunk_name.h"
+#include "storage/little_endian.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -24,6 +25,8 @@
 #define USUAL_WAIT "a rank saves it at its next exchange, and its worker copies it to the masters"
 
 enum {
+    LENGTH_BYTES = 8, /* before the header of a file */
+    ID_OFFSET = LENGTH_BYTES + sizeof (MODEL_FILE_START) - 1,
     WAIT_MS = 20000,
     REMIND_MS = 60000, /* between two lines about the same wait */
     ATTEMPTS = 5,      /* if the model is replaced just before a master holds it */
@@ -114,11 +117,11 @@ static int wait_for_fresh (client_t *client, const model_order_t *order, nexus_e
     return rc;
 }
 
-static bool is_in_part (const saved_model_t *model, const part_t *part)
+static bool has_id (const saved_model_t *model, const char *id)
 {
-    char id[sizeof (part->id)];
-    return !strcmp (part->id,
-                    sodium_bin2hex (id, sizeof (id), model->bundle.bytes, sizeof (model->bundle)));
+    char own[MODEL_ID_MAX + 1];
+    sodium_bin2hex (own, sizeof (own), model->bundle.bytes, sizeof (model->bundle));
+    return memcmp (own, id, MODEL_ID_MAX) == 0;
 }
 
 static const saved_model_t *choose (const model_list_t *list, const model_order_t *order,
@@ -127,7 +130,7 @@ static const saved_model_t *choose (const model_list_t *list, const model_order_
     const saved_model_t *models = list->models.items;
     const bool continues = order->at < 0 && !order->fresh && !list->ended && part->recent;
     for (size_t i = 0; continues && i + 1 < list->models.count; i++)
-        if (is_in_part (&models[i], part)) {
+        if (has_id (&models[i], part->id)) {
             printable_print (stderr,
                              "nexus: continuing with the model in %s, although the job has a "
                              "newer one\n",
@@ -144,9 +147,23 @@ static int fail_write (const char *path, nexus_error_t *error)
     return nexus_error_set (error, NEXUS_IO, "cannot write %s: %s", path, strerror (errno));
 }
 
+bool model_is_in_file (const saved_model_t *model, const char *path)
+{
+    char start[ID_OFFSET + MODEL_ID_MAX];
+    struct stat status;
+    const int fd = open (path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+    if (fd < 0)
+        return false;
+    const bool same =
+        read (fd, start, sizeof (start)) == sizeof (start) && !fstat (fd, &status) &&
+        has_id (model, start + ID_OFFSET) &&
+        (uint64_t)status.st_size == LENGTH_BYTES + get_u64 ((uint8_t *)start) + model->bytes;
+    close (fd);
+    return same;
+}
+
 static int open_part (part_t *self, const char *path, nexus_error_t *error)
 {
-    enum { ID_OFFSET = 8 + sizeof (MODEL_FILE_START) - 1 };
     struct stat status;
     struct stat named;
     if (stat (path, &status) == 0 && !S_ISREG (status.st_mode))

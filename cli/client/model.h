@@ -22,6 +22,9 @@ typedef struct {
 int model_read_list (client_t *client, const char *job_id, arena_t *arena, model_list_t *ret_list,
                      nexus_error_t *error);
 
+/*  Returns whether a file is the whole download of this model. */
+bool model_is_in_file (const saved_model_t *model, const char *path);
+
 /*  Writes or replaces the file. Tells on standard error what it waits for, and how far it is. The memory
     of *ret_model is in the arena. */
 int model_take (client_t *client, const model_order_t *order, arena_t *arena,

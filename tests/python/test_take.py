@@ -124,10 +124,19 @@ def test_the_life_of_a_model(cluster, training):
     training.job.stop()
     assert cluster.wait(training.id) == "cancelled"
     assert training.job.model("a", fresh=True).progress == 30 and read(Path("a").read_bytes())[1] == third
+    assert training.job.fetch("got/python") == [Path("got/python/model.safetensors").resolve()]
+    assert "(1 unchanged)" in cluster.nexus("job", "fetch", training.id, "got/python")
+    cluster.nexus("job", "fetch", training.id, "got/command")
+    fetched, = training.job.fetch("got/command")
+    assert fetched.read_bytes() == Path("a").read_bytes()
+    fetched.write_bytes(fetched.read_bytes()[:-1])
+    with pytest.raises(nexus.Exists):
+        training.job.fetch("got/command")
+    assert not cluster.nexus("job", "fetch", training.id, "got/command", check=False)
     cluster.nexus("job", "purge", training.id)
     with pytest.raises(nexus.NotFound, match="was purged"):
         training.job.model("b")
-    assert sorted(os.listdir()) == ["a", "offers", f"{training.id}.safetensors"]
+    assert sorted(os.listdir()) == ["a", "got", "offers", f"{training.id}.safetensors"]
 
 
 def test_every_master_serves_ranges_of_one_model(cluster, client, training):

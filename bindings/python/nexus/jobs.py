@@ -580,7 +580,8 @@ class AsyncSubmittedJob:
                     rank: int | None = None) -> list[Path]:
         """Gets the files that the job has kept (its ``outputs``), and returns their paths.
 
-        directory: Gets a folder ``rank-N`` for each rank.
+        directory: Gets a folder ``rank-N`` for each rank. If a training has ended without success, also its
+            last model, as ``model.safetensors``.
         rank: Get only the files of this rank, and write them directly into the directory.
 
         Raises :class:`NotFound` if there are none, and :class:`Exists` if a file exists with
@@ -599,11 +600,20 @@ class AsyncSubmittedJob:
             for file in await _fetch.read_outputs(self._connection, task):
                 file.path = file.path if rank is not None else f"rank-{task.rank}/{file.path}"
                 files.append(file)
-        if not files:
+        has_model = detail.models.models and detail.models.ended and detail.job.phase != "succeeded" and rank is None
+        if not files and not has_model:
             raise NotFound(f"job {self.id} has kept no files; {missing or 'outputs=[...] says which it keeps'}{place}")
         if missing:
             logger.warning("%s%s", missing, place)
-        return await download.download(self._connection, files, Path(directory))
+        paths = await download.download(self._connection, files, Path(directory))
+        try:
+            if has_model:
+                paths.append(await _model.fetch(self._connection, self.id, detail.models.models[-1], Path(directory)))
+        except (Error, OSError) as error:
+            if not files:
+                raise
+            logger.warning("the model has not arrived: %s", error)  # programs for earlier releases want the outputs
+        return paths
 
     async def models(self) -> list[SavedModel]:
         """Returns the models that the masters keep of the training, the newest last."""
@@ -689,7 +699,8 @@ class SubmittedJob:
               rank: int | None = None) -> list[Path]:
         """Gets the files that the job has kept (its ``outputs``), and returns their paths.
 
-        directory: Gets a folder ``rank-N`` for each rank.
+        directory: Gets a folder ``rank-N`` for each rank. If a training has ended without success, also its
+            last model, as ``model.safetensors``.
         rank: Get only the files of this rank, and write them directly into the directory.
 
         Raises :class:`NotFound` if there are none, and :class:`Exists` if a file exists with

@@ -17,7 +17,7 @@ from nexus import _durable_file
 from nexus._client.bundle import CHUNK
 from nexus._client.progress import Progress
 from nexus._client.transfer import adapt
-from nexus.errors import Conflict, Corrupt, Deadline, Invalid, NotFound, Unavailable
+from nexus.errors import Conflict, Corrupt, Deadline, Exists, Invalid, NotFound, Unavailable
 
 if TYPE_CHECKING:
     from nexus._client.client import Connection
@@ -169,3 +169,25 @@ async def take(connection: Connection, job_id: str, target: Path, *, at: int | N
     finally:
         part.close()
     return model
+
+
+def _is_there(target: Path, model: SavedModel) -> bool:
+    """Returns whether the file is the whole download of this model. Raises if it is another one."""
+    if not os.path.lexists(target):
+        target.parent.mkdir(parents=True, exist_ok=True)
+        return False
+    if target.is_file():
+        with target.open("rb") as stream:
+            start = stream.read(START)
+        if model.bundle.encode() in start and target.stat().st_size == 8 + int.from_bytes(start[:8], "little") + model.bytes:
+            return True
+    raise Exists(f"{target} exists and has another content; choose another directory")
+
+
+async def fetch(connection: Connection, job_id: str, model: SavedModel, directory: Path) -> Path:
+    """Puts the last model of a job that has not succeeded beside its outputs."""
+    target = await connection.transport.call(directory.resolve) / "model.safetensors"
+    if not await connection.transport.call(partial(_is_there, target, model)):
+        await take(connection, job_id, target, at=None, fresh=False, timeout=None)
+    logger.warning("%s has not succeeded; its last model, at progress %d, is %s", job_id, model.progress, target)
+    return target
