@@ -79,6 +79,17 @@ def test_a_step_of_a_replica_has_a_unit_for_each_process(monkeypatch, process, e
     assert [len(step) for step in leases.steps] == [2]  # the repeated unit does not count
 
 
+@pytest.mark.parametrize("calls_each", [False, True])
+def test_the_batches_of_a_step_are_counted_whoever_accumulates_them(calls_each):
+    tally = Tally()
+    for number in range(1, 9):
+        tally.begin_batch(None)
+        if calls_each or not number % 4:
+            tally.end_step(True, has_written=not number % 4)
+            tally.take_pending()
+    assert tally.period == 4
+
+
 def test_all_ranks_draw_the_same_order_and_each_pass_another():
     one, other = (Batches(DataLoader(range(30), 4, shuffle=True), 2) for _ in range(2))
     assert one.order(0) != one.order(1) == other.order(1)
@@ -280,10 +291,12 @@ def train(folder, story, epochs=6, accumulation=1, workers=0):
     run = nexus.torch.diloco(model, optimizer, loader, every=4)
     next(iter(loader))
     scheduler, decay = linear(optimizer, epochs * len(loader) // accumulation), StepLR(optimizer, 1, 1.0)
+    iteration = 0
     for epoch in range(epochs):
         samples = []
         for index, (x, y, numbers) in enumerate(loader):
             loss(model, x, y).backward()
+            iteration += 1
             samples += numbers.tolist()
             if (index + 1) % accumulation == 0:
                 optimizer.step()
@@ -369,6 +382,7 @@ def test_a_rank_joins_and_one_is_killed_and_the_last_rank_0_saves_the_final_mode
     logs = finish(cluster, submit(cluster, train, str(tmp_path), "relay"))
     check_samples(logs, 6, repeats=BATCHES)
     check_schedule(logs)
+    assert "counts only the steps of rank 0 in iteration" in logs[0, 0]
     assert {step[0] for step in steps(logs[1, 0])} == {2, 4, 5} and not steps(logs[0, 1])
     assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final")
     assert lines(logs[0, 1], "final")[0].endswith(f" {6 * BATCHES} 6")

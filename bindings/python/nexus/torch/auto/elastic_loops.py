@@ -18,6 +18,7 @@ from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
 from nexus.torch.auto.replay import Replay
 from nexus.torch.auto.run import ScriptRun
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step, replace_iteration
+from nexus.torch.auto.variables import shorten
 from nexus.torch.core.data import division, loaders
 from nexus.torch.core.model import drop_gradients, shards
 from nexus.torch.core.rank import Refusal, log, replica, task_path
@@ -130,7 +131,7 @@ class LoaderLoop(_OwnLoop):
         before, batches = len(loader), driver.prepare(loader)
         assert batches is not None
         warn_of_schedulers(driver.holders.optimizers, before, len(loader))
-        self._batches = batches
+        self._batches, self._has_warned = batches, False
         self._lines: set[Any] = set()  # that have trained
         self._pass: Pass | None = None
         self._on_step: Callable[[], None] | None = None  # of an iteration that is no pass yet
@@ -165,12 +166,23 @@ class LoaderLoop(_OwnLoop):
                         "remove the code that resumes", self._run.rank, skipped, newest)
         return min(skipped, newest)
 
+    def _warn_of_counter(self, before: dict[str, int], batches: int, steps: int, progress: int) -> None:
+        """A pass has ended. The arguments are from its beginning."""
+        driver, now = self._driver, self._replay.variables.read_counts()
+        batches, steps, progress = driver.tally.batches - batches, driver.steps - steps, driver.progress - progress
+        names = shorten(name for name, first in before.items() if now.get(name, first) - first in (batches, steps))
+        if names and not self._has_warned and 2 < steps and batches * replica.size < 0.9 * progress:
+            self._has_warned = True
+            log.warning("the script counts only the steps of rank %d in %s, but len(loader) counts those of all ranks. If a schedule or "
+                        "a limit depends on that count, use run.progress", driver.rank, ", ".join(names))
+
     def _iterate(self) -> Iterator[Any]:
         driver, line = self._driver, self._find_line()
         driver.raise_postponed()
         if not self._pass:
             self._replay.begin()
         variables, given = self._replay.read(), 0
+        counts = self._replay.variables.read_counts(), driver.tally.batches, driver.steps, driver.progress
         own: Pass | None = None
 
         def on_step() -> None:
@@ -199,6 +211,7 @@ class LoaderLoop(_OwnLoop):
                     if own.is_closed:
                         raise Refusal("the script trains with two iterators of the loader at the same time, but with "
                                       "gang.elastic each one is a pass of the group: make a second loader for one of them")
+            self._warn_of_counter(*counts)
         except GeneratorExit:
             if own and frames.left_on_purpose():
                 driver.leave_pass(own.end)

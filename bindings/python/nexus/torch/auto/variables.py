@@ -6,6 +6,7 @@ A restarted rank gets those that the training has changed, at the place in the s
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -75,6 +76,11 @@ class Variables:
         """Returns the present numbers and modules. That is cheap enough for each step."""
         return {f"{scope}:{name}": value for scope, variables in frames.find_scopes() for name, value in variables.items()
                 if is_number(value) or isinstance(value, torch.nn.Module)}
+
+    def read_counts(self) -> dict[str, int]:
+        """Returns the integers that may count steps over several passes. One that is 0 may begin anew in each."""
+        return {name: value for name, value in self.read().items()
+                if type(value) is int and (value or re.search("step|iter", name.rpartition(":")[2]))}
 
     def begin(self) -> None:
         """The training has not changed anything yet."""

@@ -19,7 +19,7 @@ class Tally:
         self.steps_outside = 0  # steps without a batch, since the last batch
         self.has_batch = self.has_stepped = self.is_void = False  # the last two: the present batch
         self.seconds: deque[float] = deque(maxlen=15)  # of the last batches
-        self.period = 1  # the batches of the last step that has trained
+        self.period, self._unwritten = 1, 0  # the batches of the last step that has changed the weights, and those since
         self._pending: list[Lease | None] = []  # batches whose gradients wait for a step
         self._began: float | None = None  # None: the rank has done other things since its last batch
 
@@ -47,9 +47,12 @@ class Tally:
         if not self.has_batch:
             self.is_void, self.steps_outside = is_returning, self.steps_outside + 1
 
-    def end_step(self, counts: bool) -> None:
+    def end_step(self, counts: bool, has_written: bool = True) -> None:
+        """has_written: the weights have changed. A framework may leave the accumulation of gradients to its script."""
         self.has_stepped, self.steps = True, self.steps + counts
-        self.period = len(self._pending) // replica.size or self.period
+        self._unwritten += len(self._pending) // replica.size
+        if self._unwritten and (has_written or len(self._pending) > replica.size):
+            self.period, self._unwritten = self._unwritten, 0
 
     def set_steps(self, steps: int) -> None:
         self.steps = steps
