@@ -32,7 +32,7 @@ class Model(torch.nn.Module):
         self.batches += 1
         if "release-" in nexus.__file__:
             time.sleep(0.1)  # a rank spends only a share of its time on snapshots
-            if self.batches == 45:
+            if self.batches == 45 and "CALM" not in os.environ:
                 os.kill(os.getpid(), 9)
         return {"loss": (self.net(x) - labels).square().mean()}
 
@@ -84,7 +84,7 @@ def test_the_next_attempt_continues_with_this_release(cluster, function, is_elas
     old, gang = built.stdout.strip(), {"min": 1, "max": 1, "elastic": True} if is_elastic else {"min": 2}
     choose = f'[ "$NEXUS_ATTEMPT" != 0 ] || export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}"; exec "$@"'
     command = ["sh", "-c", choose, "sh", sys.executable, "-c", f"import {__name__}; {__name__}.{function.__name__}()"]
-    calm, *_ = cluster.run(function, ranks=gang["min"], gang=gang)
+    calm, *_ = cluster.run(function, ranks=gang["min"], gang=gang, command=command, env={"CALM": "1"})  # it keeps its order of the data
     upgraded = cluster.run(function, ranks=gang["min"], gang=gang, command=command, restart={"attempts": 1, "delay": "100ms"})
     pattern = r"^final \d+ \S+" if is_elastic else "^final .*"  # only a fixed job promises the same bits
     for text in upgraded:
