@@ -251,6 +251,26 @@ int nexus_timeline_begin (nexus_elastic_t *elastic, const void *saved, size_t si
                    participant_begin_timeline (participant, saved, size, ret_timeline, error));
 }
 
+int nexus_timeline_begin_at (nexus_elastic_t *elastic, uint64_t seed, uint64_t number,
+                             uint64_t batches, uint64_t done, uint64_t before, const void *note,
+                             size_t note_size, uint64_t *ret_timeline, nexus_error_t *error)
+{
+    if (number >= COORDINATION_PASSES_MAX || batches > COORDINATION_BATCHES_MAX || done > batches ||
+        before > COORDINATION_COUNT_MAX || note_size > COORDINATION_NOTE_MAX ||
+        (note_size && !note))
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "expected a pass as for nexus_pass_begin, of which at most all "
+                                "batches are done");
+    participant_t *participant =
+        check_pointer ("ret_timeline", ret_timeline, error) < 0 ? NULL : lock (elastic, error);
+    if (!participant)
+        return -1;
+    const group_counters_t counters = {.seed = seed, .passes = number, .before = before};
+    const pass_opening_t opening = {number + 1, batches, true, {note, note_size}};
+    return unlock (elastic->group, participant_begin_timeline_at (participant, &counters, &opening,
+                                                                  done, ret_timeline, error));
+}
+
 int nexus_timeline_publish (nexus_elastic_t *elastic, nexus_error_t *error)
 {
     participant_t *participant = lock (elastic, error);

@@ -127,6 +127,13 @@ NEXUS_EXPORT int nexus_elastic_state (nexus_elastic_t *elastic, void *data, size
     damaged, and with NEXUS_INVALID if it is of another model. */
 NEXUS_EXPORT int nexus_timeline_begin (nexus_elastic_t *elastic, const void *saved, size_t size,
                                        uint64_t *ret_timeline, nexus_error_t *error);
+/*  Does the same for a training that had no coordinator so far. Its pass with this number is open, has
+    this note and so many batches, and the first `done` of them are merged. before: the progress
+    without these. */
+NEXUS_EXPORT int nexus_timeline_begin_at (nexus_elastic_t *elastic, uint64_t seed, uint64_t number,
+                                          uint64_t batches, uint64_t done, uint64_t before,
+                                          const void *note, size_t note_size,
+                                          uint64_t *ret_timeline, nexus_error_t *error);
 /*  Says that the founder has set the parameters. status.timeline changes for all ranks. */
 NEXUS_EXPORT int nexus_timeline_publish (nexus_elastic_t *elastic, nexus_error_t *error);
 /*  Says that the parameters of a timeline are gone. A founder is chosen again. */

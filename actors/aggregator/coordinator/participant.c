@@ -125,6 +125,24 @@ int participant_begin_timeline (participant_t *self, const void *saved, size_t s
     return 0;
 }
 
+int participant_begin_timeline_at (participant_t *self, const group_counters_t *counters,
+                                   const pass_opening_t *opening, uint64_t done,
+                                   uint64_t *ret_timeline, nexus_error_t *error)
+{
+    position_t position = {.counters = *counters};
+    buffer_t saved = {0};
+    position.counters.timeline = 1;
+    position.counters.model = self->model;
+    position.counters.fragments = self->fragments;
+    position_copy_opening (&position.opening, opening);
+    intervals_add (&position.done, 0, position_place (counters->passes, done));
+    position_save (&position, &saved);
+    const int rc = participant_begin_timeline (self, saved.data, saved.size, ret_timeline, error);
+    position_free (&position);
+    buffer_free (&saved);
+    return rc;
+}
+
 int participant_publish_timeline (participant_t *self, nexus_error_t *error)
 {
     const group_counters_t known = self->position.counters;

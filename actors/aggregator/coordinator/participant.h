@@ -105,6 +105,10 @@ participant_status_t participant_status (participant_t *self);
 
 int participant_begin_timeline (participant_t *self, const void *saved, size_t size,
                                 uint64_t *ret_timeline, nexus_error_t *error);
+/*  done: the first batches of the open pass. */
+int participant_begin_timeline_at (participant_t *self, const group_counters_t *counters,
+                                   const pass_opening_t *opening, uint64_t done,
+                                   uint64_t *ret_timeline, nexus_error_t *error);
 int participant_publish_timeline (participant_t *self, nexus_error_t *error);
 void participant_lose_timeline (participant_t *self, uint64_t timeline);
 /*  Begins to train in this timeline, if it is the current one. 0: stops. */

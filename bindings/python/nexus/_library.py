@@ -158,6 +158,7 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_elastic_propose", c.c_int, _elastic, _struct),
     ("nexus_elastic_state", c.c_int, _elastic, _data, _count, c.POINTER(c.c_size_t)),
     ("nexus_timeline_begin", c.c_int, _elastic, _data, _count, _out_u64),
+    ("nexus_timeline_begin_at", c.c_int, _elastic, *[c.c_uint64] * 5, _data, _count, _out_u64),
     ("nexus_timeline_publish", c.c_int, _elastic),
     ("nexus_timeline_lost", c.c_int, _elastic, _u64),
     ("nexus_pass_begin", c.c_int, _elastic, _u64, _u64, _data, _count),

@@ -221,6 +221,15 @@ class Coordinator:
         self._locked("nexus_timeline_begin", saved, len(saved or b""), c.byref(number))
         return number.value
 
+    def begin_timeline_at(self, seed: int, number: int, batches: int, done: int, before: int, note: bytes) -> int:
+        """The same for a training that had no coordinator so far. A pass is open, as after :meth:`begin_pass`.
+
+        done: its first batches, which are merged. before: the progress without these.
+        """
+        timeline, counts = c.c_uint64(), {"seed": seed, "number": number, "batches": batches, "done": done, "before": before}
+        self._locked("nexus_timeline_begin_at", *map(_unsigned, counts, counts.values()), note, len(note), c.byref(timeline))
+        return timeline.value
+
     def publish_timeline(self) -> None:
         """Says that the founder has set the parameters. ``status.timeline`` changes for all, and here at once."""
         self._locked("nexus_timeline_publish")
