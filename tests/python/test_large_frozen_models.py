@@ -122,7 +122,8 @@ def test_a_lean_training_is_not_restored_with_a_rank_of_release_0_2_0(tmp_path, 
         exchange.join(lambda: None)
         exchange.save(dict, True)
 
-    monkeypatch.setattr(streaming, "GroupCheckpoint", fake_job.GroupCheckpoint)
+    monkeypatch.setattr(streaming.checkpoints, "open_checkpoint", lambda group, _: fake_job.GroupCheckpoint(group))
+    monkeypatch.setattr(streaming, "job_ends", lambda: False)
     fake_job.Job(tmp_path, 2, start).run()
     monkeypatch.setattr(joining.Joining, "_lost", lambda self: notes.Note(notes.Kind.LOST, True, is_set=not self._rank))
     with pytest.raises(nexus.Invalid, match="rank 1 runs release 0.2.0, which would exchange 0.weight.absmax"):

@@ -12,16 +12,17 @@ HELD = "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed,
 DATA = "division, fingerprints, by batch, deals, trained"
 KEYS = {
     Snapshot: f"{HELD}, {DATA}, holders, generators, own, rest, batches, since, total, pace, same rates, release, sums, given, steps, "
-              "position, gradients, over, script, early, at step, ended, framework, trainer, callbacks, loop, objects",
-    SynchronousSnapshot: f"{HELD}, {DATA}, model, frozen, gradients, steps, seed, agreed, position, details, script, epochs, old, checkpoint",
+              "position, gradients, over, script, early, at step, ended, framework, trainer, callbacks, loop, objects, schedule",
+    SynchronousSnapshot: f"{HELD}, {DATA}, model, frozen, gradients, steps, seed, agreed, position, details, script, epochs, old, checkpoint, "
+                         "schedule",
     SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies",
     SavedScript: "variables, idle, history",
     AtStep: "variables, generators",
     store.Result: "base, buffers, notes, seconds",
     checkpoints.Checkpoint: "state, result, end",
-    timeline.Checkpoint: "model, shapes, position, base, buffers, late, time, state",
+    timeline.Checkpoint: "model, shapes, position, base, buffers, late, time, state, own",
     notes.Note: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
-                "fingerprint, thawed",
+                "fingerprint, thawed, claims",
 }
 
 

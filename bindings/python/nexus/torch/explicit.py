@@ -253,6 +253,8 @@ class DiLoCo(Run):
         others: modules that no optimizer trains, such as a reference model, by name. They are saved if they change.
 
         Returns nothing but to a restarted rank of a fixed job: that dict, and under "ended" whether ``finish`` was called.
+        In a job that resumes one of another size, "resized" says how many times its former batches a rank has in an epoch, and
+        "steps" at which step it continues. That follows from ``total``.
         """
         models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
         if not models and not optimizers:

@@ -6,12 +6,16 @@ import functools
 import gc
 import re
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Any
 
 import torch
 
 from nexus.errors import Invalid
+from nexus.torch.auto import frames
 from nexus.torch.auto.changes import Changes
+from nexus.torch.auto.variables import is_number
+from nexus.torch.core.model import shards
 from nexus.torch.core.rank import log
 from nexus.torch.core.state import Holders, plain
 
@@ -93,6 +97,14 @@ class FoundHolders(Holders):
     @property
     def batch(self) -> int:
         return self.changes.batch
+
+    def read_loss(self) -> float | None:
+        """Otherwise its variable of that name has the loss of one batch."""
+        found = (value for _, variables in frames.find_scopes() if is_number(value := variables.get("loss")))
+        with suppress(RuntimeError):  # it is an output of a CUDA graph that has run again
+            if self._loss is None and (loss := next(found, None)) is not None:
+                return float(shards.local(loss) if isinstance(loss, torch.Tensor) else loss)
+        return super().read_loss()
 
     def forget(self) -> None:
         self._found = None

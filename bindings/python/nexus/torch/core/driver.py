@@ -20,7 +20,8 @@ from nexus.group import Group
 from nexus.torch.core import start
 from nexus.torch.core.data import Share, Stream, find_length
 from nexus.torch.core.outcome import SavedModel, ScheduleWatch
-from nexus.torch.core.rank import own_folder, replica
+from nexus.torch.core.rank import RESUMED, own_folder, replica
+from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.state import Holders, State
 
 
@@ -158,7 +159,7 @@ class JobDriver(Driver):
 
     def __init__(self, group: Group, options: start.Options, holders: Holders, make_loop: Callable[[Any], Loop]):
         self.group, self._options = group, options
-        self.rank, self.world, self.attempt = group.rank, group.world_size, group.attempt
+        self.rank, self.world, self.attempt = group.rank, group.world_size, group.attempt + bool(RESUMED)
         self._saved_model, self._schedule = SavedModel(own_folder() / "began"), ScheduleWatch(holders, not self.rank)
         self._total = 0.0  # the steps of the whole training, if a framework tells them
         self._error: BaseException | None = None  # that the script has not got yet
@@ -186,7 +187,8 @@ class JobDriver(Driver):
 
     def _outlive_signal(self) -> None:
         """A script that asks whether it must stop ends by itself, so the signal must not end it first."""
-        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL and threading.current_thread() is threading.main_thread():
+        present = signal.getsignal(signal.SIGTERM)
+        if (present == signal.SIG_DFL or isinstance(present, LastModel)) and threading.current_thread() is threading.main_thread():
             signal.signal(signal.SIGTERM, lambda *_: None)
 
     def leave_pass(self, end: Callable[[], None]) -> None:

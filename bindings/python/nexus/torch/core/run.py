@@ -20,7 +20,7 @@ from nexus.torch.core.state import Holders
 class Run:
     """A training on the ranks of a job. Outside a job, there is one rank, and nothing is exchanged.
 
-    rank, world: this rank, and how many there are. attempt: how often this rank was started before.
+    rank, world: this rank, and how many there are. attempt: how often this rank was started before; a job that it resumes counts once.
     steps: how many steps this rank has done, also before a restart.
     state: the dict of named state, which a restarted rank gets back.
     process, processes: in a job with ``processes``, this one among those of its rank, and how many there are.
@@ -76,6 +76,8 @@ class Run:
     def report(self, **values: float) -> None:
         """Reports measured values of this step, for example ``report(loss=0.3)``. ``nexus job
         metrics`` shows them."""
+        if "loss" in values and not self.is_void:
+            self._driver.holders.note_loss(values["loss"])
         self._driver.report(values)
 
     def step(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import zlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, cast
@@ -16,7 +17,7 @@ from nexus.errors import Invalid
 from nexus.group import CODECS, Group, choose, join
 from nexus.torch.core.exchange import INTERVALS, Wishes
 from nexus.torch.core.model import same_model, shards
-from nexus.torch.core.rank import ending, log, replica, show_log, versions
+from nexus.torch.core.rank import RESUMED, ending, log, replica, show_log, versions
 from nexus.torch.core.state import generators
 
 _joined: list[Group] = []  # a process has one run
@@ -135,4 +136,4 @@ def seed_rank(rank: int) -> None:
 def seed_attempt(seed: int, rank: int, attempt: int) -> None:
     """The same in an elastic job, where a restarted rank repeats nothing. seed: that of the script."""
     if rank or attempt:
-        generators.seed(hash((seed, rank, attempt)) % 2**63)
+        generators.seed(hash((seed + zlib.crc32(RESUMED.encode()), rank, attempt)) % 2**63)

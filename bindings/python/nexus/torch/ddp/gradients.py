@@ -236,6 +236,8 @@ class Gradients:
 
     def _exchange(self) -> None:
         """Sends the notes, waits for the results, and writes them into the buckets."""
+        if self._rounds:
+            self._rounds.begin()
         while True:
             checksum = 1 + self._checksum() % 64  # small: sums are exact
             writes = bool(self._rounds and self._rounds.wants_checkpoint())

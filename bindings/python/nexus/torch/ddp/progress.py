@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from copy import deepcopy
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -14,11 +15,12 @@ from torch.utils.data import DataLoader
 
 from nexus.group import Group
 from nexus.torch.core import start
-from nexus.torch.core.data import Data, Owner, Passes, Position, Share, Stream
-from nexus.torch.core.model import ByName, read_gradients, tensors_of
-from nexus.torch.core.rank import log
-from nexus.torch.core.state import (Held, Holders, SavedScript, State, SynchronousSnapshot, generators, is_stateful, loading, plain,
-                                    tell_restored, write_gradients)
+from nexus.torch.core.data import Data, Owner, Passes, Position, Share, Stream, resize_data
+from nexus.torch.core.model import ByName, Tensors, read_gradients, tensors_of
+from nexus.torch.core.rank import RESUMED, has_past, log
+from nexus.torch.core.state import (Held, Holders, ModelIndex, SavedRates, SavedScript, State, SynchronousSnapshot, generators, is_stateful,
+                                    loading, plain, read_model, schedules, tell_restored, write_gradients)
+from nexus.torch.core.state.snapshots import Schedule
 from nexus.torch.ddp.diary import Diary
 from nexus.torch.ddp.frozen import Frozen
 
@@ -73,13 +75,15 @@ class Progress:
         self._end_of_pass: Held | None = None  # until the next pass has made a step
         self._started = -1  # the last pass in its diary
         self._finished = 0  # batches of this pass, with all that the loop does with them
+        self._former: Schedule | None = None  # of a job of another size, until the first pass begins
+        self._rates: SavedRates | None = None  # then: those for this job
         self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
         self.steps, self.can_save, self.has_old_rank, self.returning = 0, True, False, False
 
     def agree(self, all_are_new: bool) -> bool:
         """Agrees with all ranks how the data is divided. Returns whether rank 0 was restarted before that: then all ranks
         were, or none has trained. all_are_new: none runs release 0.3.0 or an earlier one, which would not compare a stream."""
-        own = self._data.seed + _RESTARTED * bool(self._group.attempt)
+        own = self._data.seed + _RESTARTED * has_past(self._group)
         is_restarted, seed = divmod(int(self._group.broadcast(torch.tensor([own], device="cpu"))), _RESTARTED)
         self._data = Data(self._group, seed)
         if all_are_new and (stream := self._data.deal(self._loader)):
@@ -93,7 +97,14 @@ class Progress:
         """Divides the data. saved: of another rank or of a checkpoint. on_restored: is called when the model has changed."""
         self._on_restored = on_restored
         if saved:
-            self._saved, self._data = saved, Data(self._group, saved.seed, saved if saved.agreed or saved.deals is not None else None)
+            data = saved if saved.agreed or saved.deals is not None else None
+            if saved.schedule and saved.schedule.width != self._group.world_size:
+                position = Position(*saved.position, **saved.details).resize(saved.schedule.width / self._group.world_size)
+                saved.position, saved.details, saved.gradients = (position.number, position.given), {**saved.details, "pending": 0}, {}
+                self._former = saved.schedule
+            if not self._former or resize_data(saved):  # otherwise the ranks have just compared their data
+                self._data = Data(self._group, saved.seed, data)
+            self._saved = saved
             self.has_old_rank, self._epochs, self._frozen.sums = saved.has_old_rank, saved.epochs, dict(saved.frozen)
             self.returning = saved.steps > 0  # if all ranks have failed before a checkpoint, they share the state of one that begins
             self._script.expect(saved.script)
@@ -169,7 +180,27 @@ class Progress:
             frozen=self._frozen.sums, gradients=self._gradients, steps=self.steps, seed=self._data.seed, agreed=self._data.is_agreed,
             position=(position.number, position.given), script=self._script.describe(self._variables, True), epochs=self._epochs,
             details={name: getattr(position, name) for name in ("ended", "unused", "pending", "period")},
-            has_old_rank=self.has_old_rank, is_checkpoint=is_checkpoint).to_dict()
+            has_old_rank=self.has_old_rank, is_checkpoint=is_checkpoint,
+            schedule=schedules.describe(self.holders, self._group.world_size) if is_checkpoint else None).to_dict()
+
+    @cached_property
+    def _tensors(self) -> Tensors:
+        return Tensors.find([self._model], 1, False)
+
+    def index_model(self, stored: State) -> ModelIndex:
+        """Says where a result of ``read`` has the model."""
+        saved, world = SynchronousSnapshot.from_dict(stored), self._group.world_size
+        index = ModelIndex(self._tensors, "synchronous", world, saved.steps * world, saved.schedule.loss if saved.schedule else None)
+        changed = {one.data_ptr() for one in self.holders.untrained.read().values() if isinstance(one, torch.Tensor)}
+        self._tensors.refresh([self._model], ())
+        keys = {id(tensor): key for key, tensor in tensors_of(self._model).items()}
+        index.add({name: saved.model.get(keys.get(id(one), "")) for name, one in {**self._tensors.frozen, **self._tensors.own}.items()
+                   if name in self._tensors.own or one.data_ptr() in changed}, {})
+        return index
+
+    def check_model(self, path: Path) -> None:
+        if RESUMED:
+            read_model(path, self._tensors)
 
     def _read_holders(self) -> Held:
         held = self.holders.read()
@@ -195,6 +226,10 @@ class Progress:
         self.holders.forget()
         if self._passes.position.number >= 0:
             return
+        if former := self._former:
+            resizing = schedules.Resizing(self.holders, former, self._saved.position[0], former.width / self._group.world_size)
+            resizing.move_counters(self._saved.script.variables, self._saved.steps)
+            self._former, self._rates = None, resizing.move_rates()
         epochs = self._script.find_epochs()
         if self._saved.is_checkpoint and any(epochs.get(name, first) != first for name, first in self._epochs.items()):
             log.info("the script of rank %d resumes by itself, so the checkpoint of Nexus is not used", self._group.rank)
@@ -245,6 +280,8 @@ class Progress:
         self._position = self._target()
         saved, self._saved, self.returning = self._saved, SynchronousSnapshot(), False
         self.holders.write(saved)
+        if self._rates:
+            schedules.write_rates(self.holders, self._rates)
         self.steps, self._gradients = saved.steps, saved.gradients
         write_gradients(self.holders.optimizers, self._gradients)
         self._passes.position = replace(self._position)

@@ -30,6 +30,7 @@ import torch
 from nexus.errors import Deadline, NotFound
 from nexus.group import Group
 from nexus.torch.core.rank import Refusal, log
+from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.state import GroupCheckpoint, State, SynchronousSnapshot, loading, pack, unpack
 from nexus.torch.ddp.loans import Loans
 from nexus.torch.ddp.progress import Progress
@@ -45,7 +46,8 @@ class Rounds:
 
     def __init__(self, group: Group, progress: Progress, loans: Loans):
         self._group, self.progress, self._loans = group, progress, loans
-        self._checkpoint = GroupCheckpoint(group)
+        self._checkpoint = GroupCheckpoint(group, progress.index_model)
+        self._last_model, self._is_in_exchange = None if group.rank else LastModel(self._save_last), False
         self._lost = torch.zeros(group.world_size, dtype=torch.float32, device="cpu")  # 1 for each rank that has lost its state
         self._asking = self._has_final = False
         self._is_equal = self._all_are_new = False  # the result of ``equalize``
@@ -103,6 +105,7 @@ class Rounds:
         found = self._checkpoint.newest()
         if not found:
             return {}
+        self.progress.check_model(self._checkpoint.path)
         log.info("rank %d has read the checkpoint of step %d", self._group.rank, SynchronousSnapshot.from_dict(found[1]).steps)
         return found[1]
 
@@ -118,6 +121,22 @@ class Rounds:
 
     # ---- a round ----
 
+    def _save_last(self) -> bool:
+        """The job ends. Only during an exchange is it sure that no optimizer changes the model."""
+        progress = self.progress
+        if progress.returning or self._has_final or progress.steps <= self._checkpoint.written:
+            return True
+        if self._is_in_exchange:
+            with progress.saving():
+                self._checkpoint.write(progress.steps, progress.read(is_checkpoint=True))
+        return self._is_in_exchange
+
+    def begin(self) -> None:
+        """This rank has the gradients for a round."""
+        self._is_in_exchange = True
+        if self._last_model:
+            self._last_model.offer()
+
     def wants_checkpoint(self, ending: bool = False) -> bool:
         """Returns whether this rank announces a checkpoint. ending: its script has ended."""
         is_due = not self._has_final if ending else self._checkpoint.is_due()
@@ -132,7 +151,9 @@ class Rounds:
         if writes:
             with self.progress.saving():
                 self._checkpoint.write(self.progress.steps, self.progress.read(is_checkpoint=True))
-        return self.vote(announced)
+        counts = self.vote(announced)
+        self._is_in_exchange = not counts
+        return counts
 
     def write_final(self) -> None:
         """Returns when a rank that starts anywhere finds the state of this one."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 import time
+import zlib
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
@@ -23,6 +24,7 @@ from nexus.torch.core.state import generators
 
 #: A unit of a lease: that lease, the pass whose order it is in, and its number in that order.
 Unit = tuple[Lease | None, int, int]
+NO_ORDER = zlib.crc32(b"[]")  # in a note: the order of the pass is not known
 _REREAD_S = 20.0  # for which a rank reads a stream again, to reach the batches of a lost rank
 
 

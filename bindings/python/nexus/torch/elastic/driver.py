@@ -13,8 +13,9 @@ from nexus.errors import Invalid
 from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import division, loaders, make_whole
-from nexus.torch.core.rank import Refusal, ending, log, replica
-from nexus.torch.core.state import Holders, SavedVariables
+from nexus.torch.core.rank import Refusal, ending, job_ends, log, replica
+from nexus.torch.core.state import Holders, SavedVariables, Snapshot
+from nexus.torch.elastic import conversion
 from nexus.torch.elastic.batches import Batches, StreamBatches, Unit, divide_units
 from nexus.torch.elastic.first_step import FirstStep
 from nexus.torch.elastic.free import FreePasses
@@ -64,11 +65,12 @@ class Driver(driver.JobDriver):
         self._script_seed, self.seed = torch.initial_seed(), replica.lead("the seed", start.draw_order_seed)
         self.tally = Tally()
         self._leased: tuple[Any, Batches | StreamBatches] | None = None  # the arguments of the last ``lease``, and their data
+        self._batches_of_pass: Batches | StreamBatches | None = None  # the last result of ``prepare``
         self._epoch: Epoch | None = None  # its result
         self._step = ExitStack()  # ends the present step of a framework
         super().__init__(group, options, holders, make_loop)
         self.rates = Rates(holders, self.tally, lambda: self._learner.status.progress, self.loop.note_scheduler)
-        self.stop_signal = StopSignal(lambda: self.is_attached and self._learner.is_unmerged)
+        self.stop_signal = StopSignal(lambda: self.is_attached and (self._learner.is_unmerged or self._has_last_model()))
         replica.is_stopping = lambda: self.stop_signal.has_come or group.stopping
 
     def _join(self) -> None:
@@ -78,6 +80,9 @@ class Driver(driver.JobDriver):
         ending.call_at_exit(self.group, lambda: self._end_script(self._finish_at_exit), lambda: self._learner.is_unmerged or self.tally.has_batch)
         if replica.size == 1:
             ending.call_at_any_exit(self._learner.drain_after_error)
+
+    def _has_last_model(self) -> bool:
+        return self._learner.status.is_leader and not self.is_finished and job_ends()
 
     def note_entry(self) -> None:
         if torch.initial_seed() == self._script_seed:  # the script has seeded the generators again
@@ -150,12 +155,17 @@ class Driver(driver.JobDriver):
     def prepare(self, loader: Any, size: int = 1, limit: int | None = None) -> Batches | StreamBatches | None:
         """Returns the data of a loader, or of a number of batches, in units of a size. None: a stream has no known end."""
         if isinstance(loader, int):
-            return StreamBatches(repeat(None), size, loader)
+            self._batches_of_pass = StreamBatches(repeat(None), size, loader)
+            return self._batches_of_pass
         division.require_whole(loader, self.rank, self.world)
         length = limit or loaders.find_length(loader)
-        if loaders.can_divide(loader):
-            return Batches(loader, self.world, size, length)
-        return StreamBatches(loader, size, length) if length else None
+        self._batches_of_pass = (Batches(loader, self.world, size, length) if loaders.can_divide(loader) else
+                                 StreamBatches(loader, size, length) if length else None)
+        return self._batches_of_pass
+
+    def convert(self, saved: Snapshot) -> tuple[Note, int, int]:
+        note, done = conversion.convert(saved, self.holders, self._batches_of_pass, self._total)
+        return note, len(self._batches_of_pass or ()), done
 
     def lease(self, loader: Any, number: int, size: int, limit: int | None) -> Epoch:
         if not self._leased or self._leased[0] != (loader, size, limit, loaders.find_length(loader)):
@@ -189,7 +199,8 @@ class Driver(driver.JobDriver):
         return changed, self._learner.note, max(status.passes, status.note_pass, 0)
 
     def skip_to_newest(self) -> None:
-        self.epoch = self._member.skip_to_newest()
+        fixed = self._learner.peek()
+        self.epoch = conversion.find_first_pass(fixed, self._total) if fixed else self._member.skip_to_newest()
 
     def skip_to_end(self) -> None:
         if self._epoch is not None:

@@ -18,10 +18,10 @@ from nexus.elastic import Coordinator, Pace, Status
 from nexus.errors import Conflict, Error, Invalid, NoAggregators, NotFound, Unavailable
 from nexus.group import Group
 from nexus.torch.core.exchange import Layout, copies, count_elements, recipe
-from nexus.torch.core.model import UNDONE, Loads, Tensors, Undoing, differ, explain_drift, same_model, sample
-from nexus.torch.core.rank import Refusal, log, replica
+from nexus.torch.core.model import UNDONE, Loads, Tensors, Undoing, count_steps_written, differ, explain_drift, same_model, sample
+from nexus.torch.core.rank import RESUMED, Refusal, log, replica
 from nexus.torch.core.start import Options
-from nexus.torch.core.state import Held, Holders, JointState, has_only_schedulers, loading
+from nexus.torch.core.state import Held, Holders, JointState, Snapshot, has_only_schedulers, loading
 from nexus.torch.elastic.late import Late, agree_on_checksum
 from nexus.torch.elastic.merger import ATTRIBUTES, Merger
 from nexus.torch.elastic.notes import Note
@@ -49,6 +49,9 @@ class Owner(Protocol):
     def total(self) -> int | None:
         """The batches of the whole training, if they are known."""
 
+    def convert(self, saved: Snapshot) -> tuple[Note, int, int]:
+        """As that of a :class:`Source`."""
+
     def note_entry(self) -> None:
         """The model has got the parameters of the group."""
 
@@ -65,7 +68,8 @@ class Learner:
         self._loads, self._undoing = Loads(holders.models), Undoing(tensors.trained)
         copies.follow(tensors)
         state = JointState("state", lambda: self.read_state().to_dict(), has_followers=False)
-        parts = cache(lambda: self._meet(state))
+        self.read_joint_state, self.read_loss, self.convert = state.read, holders.read_loss, owner.convert
+        parts = cache(self._meet)
         self.coordinator = replica.mirror("coordinator", lambda: parts()[0], silent=_STATEMENTS)
         self._merger = replica.mirror("merger", lambda: parts()[1], ATTRIBUTES, ("find",))
         self._timeline = replica.mirror("timeline", lambda: parts()[2])
@@ -75,12 +79,12 @@ class Learner:
         self._entered, self._proposed = 0, -1  # the cycles in which this rank has last done that
         self._described: recipe.Choice | None = None
         self._common: torch.Tensor | None = None  # a sample of the weights, as the last pass has left them
-        self._trained = 0  # batches since this rank started
+        self._trained = self._writes = 0  # batches since this rank started; to the weights before this step
         self._trains = self._is_drained = False  # it takes part in the rounds; it has sent all because it must stop
         self.is_unmerged = False  # the model has batches that the group lacks
         self.is_finished = False  # the script may do with its model what it wants
 
-    def _meet(self, state: JointState) -> tuple[Coordinator, Merger, Timeline]:
+    def _meet(self) -> tuple[Coordinator, Merger, Timeline]:
         layout = Layout(self._tensors)
         self._group.announce_model(len(layout.fragments.base), merges=True)
         facts = [*map(same_model.checksum, self._holders.models), len(layout.fragments.base)]
@@ -96,12 +100,16 @@ class Learner:
                           "call torch.manual_seed before the model is made") from None
         late = Late(self._group, coordinator, self._tensors, sums, layout.fragments)
         return (coordinator, Merger(self._group, coordinator, layout.fragments, late, self._options.codec),
-                Timeline(self._group, coordinator, layout, late, model, _hash(facts), state.read))
+                Timeline(self._group, coordinator, layout, late, model, _hash(facts), self._tensors, self))
 
     @property
     def timeline(self) -> int:
         """The timeline of the model; 0: it is still that of the script."""
         return self._merger.timeline
+
+    def peek(self) -> Snapshot | None:
+        """Returns the position of a fixed job that this rank will continue. It cannot enter before it has its data."""
+        return self._timeline.peek() if RESUMED and not self.timeline else None
 
     def enter(self) -> bool:
         """Gives the model the parameters of the group, unless it has them. Returns whether that has changed it."""
@@ -211,11 +219,12 @@ class Learner:
             log.info("parameters have thawed: rank %d exchanges %d more tensors", self._group.rank, len(thawed))
         self._holders.untrained.begin()
         self._undoing.before_step()
+        self._writes = count_steps_written(self._holders.optimizers)
 
     def after_step(self, is_last: bool) -> bool:
         """Returns whether the step has changed the group's model. is_last: of the optimizers."""
         trains = not self._tally.is_void and self.timeline > 0
-        self._tally.end_step(trains and is_last)
+        self._tally.end_step(trains and is_last, count_steps_written(self._holders.optimizers) != self._writes)
         if trains:
             self.report_trained()
             self.status, self._common = self.coordinator.status(), None
@@ -338,7 +347,7 @@ class Learner:
         self.require_timeline(timeline)
         self.is_unmerged = False
         self._tally.stop_clock()
-        if self._timeline.is_due(self.update()):
+        if self._timeline.is_due(self.update(), is_merged=True):
             self._timeline.save(self.status)
         if not self._is_drained:
             self._stop_signal.obey()
@@ -357,6 +366,9 @@ class Learner:
         if self.is_unmerged and not self._loads:
             self.settle(request=True)
             log.info("rank %d stops, and has sent all that it has learned", self._group.rank)
+            self._timeline.save(self.status, waits=True)
+        elif self.timeline and not self.is_finished:
+            self._land()
             self._timeline.save(self.status, waits=True)
         if self._stop_signal.is_fatal:
             self.coordinator.close()

@@ -6,16 +6,9 @@ import zlib
 from dataclasses import dataclass, field, replace
 
 from nexus.torch.core.rank import Refusal
-from nexus.torch.core.state import Record, SavedVariables, State, Thawed, pack, unpack
+from nexus.torch.core.state import Record, SavedRates, SavedVariables, State, Thawed, pack, unpack
 
 _BYTES_MAX = 64 << 10
-
-
-@dataclass
-class SavedRates(Record):
-    groups: list[State] = field(default_factory=list)  # of the optimizers; some schedulers also change the momentum
-    kinds: list[str] = field(default_factory=list)  # the classes of the schedulers
-    states: list[State] = field(default_factory=list)
 
 
 @dataclass

@@ -15,12 +15,11 @@ from nexus.torch.core.data import GIVE_ALL, Kind
 from nexus.torch.core.model import drop_gradients
 from nexus.torch.core.rank import log, replica
 from nexus.torch.core.state import SavedVariables
-from nexus.torch.elastic.batches import Batches, Leases, StreamBatches, Unit
+from nexus.torch.elastic.batches import NO_ORDER, Batches, Leases, StreamBatches, Unit
 from nexus.torch.elastic.member import Member
 from nexus.torch.elastic.notes import Note
 
 _VOID_STEPS_MAX = 3
-_NO_ORDER = zlib.crc32(b"[]")  # of a stream whose first batch is not known
 
 
 class Pass:
@@ -107,7 +106,7 @@ class Pass:
         self._member.arrive(note if self._member.returning else None)
         self._rates.write(note.rates)
         self._rates.follow(note.progress)
-        if self._own and self._own.order != note.order != _NO_ORDER and self.number < 2:
+        if self._own and self._own.order != note.order != NO_ORDER and self.number < 2:
             log.warning("the %s gives rank %d another order than other ranks, so a pass repeats some samples and "
                         "misses others: let it draw from the generators of torch, numpy or random, and not keep what it has shuffled",
                         "sampler" if isinstance(self._batches, Batches) else "stream", self._member.rank)

@@ -6,23 +6,17 @@ import math
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from nexus.torch.core.rank import log, replica
-from nexus.torch.core.state import Holders, last_step, plain
-from nexus.torch.elastic.notes import SavedRates
+from nexus.torch.core.state import Holders, SavedRates, last_step
+from nexus.torch.core.state.schedules import count_steps, read_rates, write_rates
 from nexus.torch.elastic.tally import Tally
 
 #: The rate of a rank whose optimizer begins anew rises over so many steps, but at most over this share of the training.
 WARM_UP_STEPS, WARM_UP_SHARE = 30, 0.1
-
-
-def _count_steps(state: dict[str, Any]) -> int:
-    """Returns how often a scheduler has stepped. A chain of schedulers does not count itself."""
-    return int(state.get("last_epoch", max(map(_count_steps, state.get("_schedulers", ())), default=0)))
 
 
 @dataclass
@@ -116,8 +110,8 @@ class Rates:
     def _warn_of_end(self, scheduler: Any, beyond: int, end: int) -> None:
         if beyond > 10 + end // 10 and not self._has_warned:
             self._has_warned = True
-            log.warning("the ranks together have passed the %d steps of the %s. In an elastic job, a loop that ends after "
-                        "a number of steps must compare it with run.progress", end, type(scheduler).__name__)
+            log.warning("the ranks together have passed the %d steps of the %s. In an elastic job it must count the steps of "
+                        "all processes of all ranks, and a loop that ends after a number of steps must compare that with run.progress", end, type(scheduler).__name__)
 
     def follow(self, origin: int) -> None:
         """A pass begins. origin: the progress to which the present state of the schedulers belongs."""
@@ -138,47 +132,40 @@ class Rates:
         """Surrounds a step of a loop whose schedulers run as written. Takes back their steps, and makes those of the group."""
         before = self.read()
         schedulers = [(one, state) for one, state in zip(self.schedulers, before.states) if self.follows(one) and not hasattr(one, "patience")]
-        starts = [min(_count_steps(state), (last_step(one) or 2**63) - 1) for one, state in schedulers]
+        starts = [min(count_steps(state), (last_step(one) or 2**63) - 1) for one, state in schedulers]
         for (scheduler, state), start in zip(schedulers, starts):
-            if start < _count_steps(state):  # at its end, OneCycleLR refuses a step
+            if start < count_steps(state):  # at its end, OneCycleLR refuses a step
                 scheduler.load_state_dict({**state, "last_epoch": start})
         for optimizer in self._holders.optimizers:
             self.lower(optimizer)
         try:
             yield
         finally:
-            calls = [_count_steps(one.state_dict()) - start for (one, _), start in zip(schedulers, starts)]
+            calls = [count_steps(one.state_dict()) - start for (one, _), start in zip(schedulers, starts)]
             self.raise_again(self._tally.has_stepped)
             for (scheduler, state), count, start in zip(schedulers, calls, starts):
-                if count > 0 or start < _count_steps(state):
+                if count > 0 or start < count_steps(state):
                     scheduler.load_state_dict(state)
             if any(count > 0 for count in calls):
-                self._write_groups(before)
+                write_rates(self._holders, SavedRates(before.groups))
             for (scheduler, _), count in zip(schedulers, calls):
                 for _ in range(count):
                     self.step(scheduler)
 
     # ---- what ranks tell each other ----
 
-    def _groups(self) -> list[dict[str, Any]]:
-        return [group for optimizer in self._holders.optimizers for group in optimizer.param_groups]
-
     def read(self) -> SavedRates:
-        names = ("lr", "momentum", "betas")
-        return SavedRates([plain({name: deepcopy(group[name]) for name in names if name in group}) for group in self._groups()],
-                          [type(one).__name__ for one in self.schedulers], [plain(one.state_dict()) for one in self.schedulers])
+        return read_rates(self._holders)
 
     def write(self, state: SavedRates) -> None:
         """Takes what ``read`` has returned on another rank."""
         kinds = [type(scheduler).__name__ for scheduler in self.schedulers]
         if kinds == state.kinds:
             self._compare_metrics(state.states)
-            for scheduler, saved in zip(self.schedulers, state.states):
-                scheduler.load_state_dict(saved)
         else:
             log.warning("this rank has the schedulers %s, and another one has %s, so their learning rates may differ: "
                         "make the schedulers before the training loop", kinds, state.kinds)
-        self._write_groups(state)
+        write_rates(self._holders, state if kinds == state.kinds else SavedRates(state.groups))
 
     def _compare_metrics(self, states: list[dict[str, Any]]) -> None:
         pairs = [(one.best, saved["best"]) for one, saved in zip(self.schedulers, states)
@@ -190,14 +177,6 @@ class Rates:
                 log.warning("the ranks give their scheduler different values, such as %.4g and %.4g, and the rate follows "
                             "one of them. A rank trains only some batches of a pass, so its sum divided by len(loader) "
                             "depends on its speed: give the scheduler the result of a test of the model", *others[0])
-
-    def _write_groups(self, state: SavedRates) -> None:
-        for group, saved in zip(self._groups(), state.groups):
-            for name, value in saved.items():
-                if hasattr(group.get(name), "fill_"):  # a compiled step knows this tensor
-                    group[name].fill_(float(value))
-                else:
-                    group[name] = value
 
     # ---- the warm-up ----
 

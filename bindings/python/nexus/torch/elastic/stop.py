@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import signal
-import sys
 import threading
 from collections.abc import Callable
 from types import FrameType
 from typing import Any
 
 from nexus.torch.core.rank import replica
+from nexus.torch.core.rank.last_model import die
 
 
 class StopSignal:
@@ -40,7 +40,7 @@ class StopSignal:
         self.has_come = True
         if not callable(self._former):
             if os.getpid() != self._process:
-                self._die()
+                die()
             elif replica.process:  # it only serves its leader now, and the end of that must not look like a fault
                 os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
             elif not self._has_work():
@@ -60,12 +60,4 @@ class StopSignal:
     def obey(self) -> None:
         """Ends the process as the signal would have done. Exit code 0 would mean that the training is finished."""
         if self.is_fatal:
-            self._die()
-
-    @staticmethod
-    def _die() -> None:
-        try:
-            sys.stdout.flush()
-        finally:
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            os.kill(os.getpid(), signal.SIGTERM)
+            die()

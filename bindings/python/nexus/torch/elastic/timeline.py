@@ -6,19 +6,22 @@ The founder begins with the newest checkpoint of the group. If there is none, it
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Protocol
 
 from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragment, Layout
-from nexus.torch.core.rank import Refusal, log
-from nexus.torch.core.state import GroupCheckpoint, Held, Record
+from nexus.torch.core.exchange import Fragment, Fragments, Layout
+from nexus.torch.core.model import ByName, Tensors
+from nexus.torch.core.rank import RESUMED, Refusal, job_ends, log
+from nexus.torch.core.state import GroupCheckpoint, Held, ModelIndex, Record, SavedScript, Snapshot, State, read_model
+from nexus.torch.elastic.conversion import FixedCheckpoint
 from nexus.torch.elastic.late import Late, SavedLots
+from nexus.torch.elastic.notes import Note
 
 _NOTICE_S = 15.0
+_NO_MODEL = "the lowest rank has not given the model to the aggregators yet"
 #: So many ranks write the final checkpoint, beside the leader: the script of any one may still test the model.
 _FINAL_WRITERS = 3
 #: They wait for its copy at most so long. A minute after the end of rank 0, they are stopped.
@@ -35,6 +38,23 @@ class Checkpoint(Record):
     late: SavedLots = field(default_factory=SavedLots)
     time: float = 0.0
     state: Held | None = None
+    own: ByName = field(default_factory=dict)  # buffers that are not exchanged
+
+
+class Source(Protocol):
+    """What only the learner knows."""
+
+    def read_joint_state(self) -> dict[str, Any]:
+        """Returns what the checkpoints contain beside the model and the position."""
+
+    def read_loss(self) -> float | None: ...
+
+    def convert(self, saved: Snapshot) -> tuple[Note, int, int]:
+        """Returns the note with which a fixed training continues, the units of its pass, and those that are done."""
+
+
+def _is_fixed(stored: State) -> bool:
+    return "result" in stored
 
 
 class Waiting:
@@ -54,21 +74,31 @@ class Waiting:
 
 
 class Timeline:
-    """model: the hash that the coordinator has got. shapes: the same without the values of frozen parameters.
-    read_state: returns what the checkpoints contain beside the model and the position."""
+    """model: the hash that the coordinator has got. shapes: the same without the values of frozen parameters."""
 
     def __init__(self, group: Group, coordinator: Coordinator, layout: Layout, late: Late, model: int, shapes: int,
-                 read_state: Callable[[], dict[str, Any]]):
-        self._read_state, self._late, self._shapes = read_state, late, shapes
+                 tensors: Tensors, source: Source):
+        self._source, self._late, self._shapes, self._tensors = source, late, shapes, tensors
         self._group, self._coordinator, self._fragments, self._model = group, coordinator, layout.fragments, model
         self._layout = layout
         self._saved = 0  # the progress of the last checkpoint
-        self._checkpoint = GroupCheckpoint(group)
+        self._checkpoint = GroupCheckpoint(group, self._index)
+
+    def peek(self) -> Snapshot | None:
+        """Waits for a timeline or a founder. Returns the position of a fixed job, if this rank will continue that."""
+        wait, status = Waiting(self._coordinator, self._group.rank, _NO_MODEL), self._coordinator.status()
+        while not status.is_founder and not status.timeline:
+            status = wait()
+        stored = self.read_newest() if status.is_founder else {}
+        if not _is_fixed(stored):
+            return None
+        saved = FixedCheckpoint.from_dict(stored).state
+        return Snapshot(position=saved.position, script=saved.script and SavedScript(), framework=saved.framework, schedule=saved.schedule)
 
     def enter(self) -> int:
         """Fills the base. Returns the number of its timeline."""
         coordinator = self._coordinator
-        wait = Waiting(coordinator, self._group.rank, "the lowest rank has not given the model to the aggregators yet")
+        wait = Waiting(coordinator, self._group.rank, _NO_MODEL)
         status = coordinator.status()
         while True:
             try:
@@ -110,6 +140,9 @@ class Timeline:
         for fragment in fragments:
             self._group.release_base(fragment.name)
         self._saved, stored = self._checkpoint.newest() or (0, {})
+        model = read_model(self._checkpoint.path, self._tensors) if stored and RESUMED else None
+        if _is_fixed(stored):
+            return self._continue_fixed(FixedCheckpoint.from_dict(stored).state, model)
         found = Checkpoint.from_dict(stored)
         if stored:
             if found.model != self._model and found.shapes != self._shapes:
@@ -132,6 +165,26 @@ class Timeline:
                         "all later batches again", self._coordinator.status().progress, max(time.time() - found.time, 0))
         return number
 
+    def _continue_fixed(self, saved: Snapshot, model: ByName | None) -> int:
+        if model is None or not saved.schedule:
+            raise Refusal("the checkpoint is of a fixed job of release 0.3.0 or an earlier one: continue it with the ranks that it had")
+        note, units, done = self._source.convert(saved)
+        self._fragments.fill(model)
+        number = self._coordinator.begin_timeline_at(saved.division[0] if saved.division else 0, note.number if units else 0, units, done,
+                                                     note.progress, note.encode())
+        self._transfer(number, create=True)
+        self._late.enter(number, SavedLots())
+        if thawed := [name for name in self._tensors.frozen if name in model]:
+            lot = Fragments(self._tensors.select_frozen(thawed), {}, "converted", self._fragments)
+            lot.fill(model)
+            lot.write_model()
+            self._late.thaw(thawed)
+        self._coordinator.publish_timeline()
+        self._saved = note.progress + done
+        log.info("the fixed training of %d processes continues as an elastic one: its step %d counts as the progress %d",
+                 saved.schedule.width, saved.steps, self._saved)
+        return number
+
     def read_newest(self) -> dict[str, Any]:
         """Returns the content of the newest checkpoint, or nothing."""
         return (self._checkpoint.newest() or (0, {}))[1]
@@ -140,8 +193,9 @@ class Timeline:
         """Returns whether this rank writes the checkpoints, and the group has trained since the last one."""
         return status.is_leader and status.progress > self._saved
 
-    def is_due(self, status: Status) -> bool:
-        return self._is_unsaved(status) and self._checkpoint.is_due() and bool(self._coordinator.state())
+    def is_due(self, status: Status, is_merged: bool = False) -> bool:
+        """is_merged: the rank has sent all that it has learned."""
+        return self._is_unsaved(status) and (self._checkpoint.is_due() or is_merged and job_ends()) and bool(self._coordinator.state())
 
     def save(self, status: Status, waits: bool = False) -> None:
         """Begins to write a checkpoint. No merge may be on its way, and later ones start when the base is copied. The
@@ -150,7 +204,7 @@ class Timeline:
             fragments, self._saved = self._fragments, status.progress
             steady = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.thawed)]
             self._checkpoint.start(status.progress, self._describe(position), steady, fragments.background)
-        if waits:
+        if waits or job_ends():
             self._checkpoint.wait()
 
     def finish(self, status: Status) -> None:
@@ -164,4 +218,12 @@ class Timeline:
 
     def _describe(self, position: bytes) -> dict[str, Any]:
         return Checkpoint(self._model, self._shapes, position, self._fragments.base, self._fragments.buffers.base, self._late.describe(),
-                          time.time(), Held.from_dict(self._read_state())).to_dict()
+                          time.time(), Held.from_dict(self._source.read_joint_state()), dict(self._tensors.own)).to_dict()
+
+    def _index(self, stored: State) -> ModelIndex:
+        found, status = Checkpoint.from_dict(stored), self._coordinator.status()
+        index = ModelIndex(self._tensors, "elastic", max(status.ranks, 1), status.progress, self._source.read_loss())
+        for tensors, base in ((self._tensors.trained, found.base), (self._tensors.averaged, found.buffers), *self._late.list_bases()):
+            index.add_base(tensors, base)
+        index.add(found.own, found.state.untrained if found.state else {})
+        return index

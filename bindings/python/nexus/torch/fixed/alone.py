@@ -10,7 +10,8 @@ from nexus.group import Group
 from nexus.torch.core import start
 from nexus.torch.core.exchange import INTERVALS, Wishes, copies
 from nexus.torch.core.model import Tensors
-from nexus.torch.core.state import GroupCheckpoint, State, is_power_of_two
+from nexus.torch.core.rank import job_ends
+from nexus.torch.core.state import State, is_power_of_two
 from nexus.torch.fixed import checkpoints
 from nexus.torch.fixed.checkpoints import Checkpoint
 from nexus.torch.fixed.exchange import Check, Clock, Exchange, Signs
@@ -19,16 +20,21 @@ from nexus.torch.fixed.store import Result, Store
 
 class Alone(Exchange):
     def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes):
-        self._store, self._checkpoint, self._tensors = store, GroupCheckpoint(group), tensors
+        self._store, self._checkpoint, self._tensors = store, checkpoints.open_checkpoint(group, tensors), tensors
+        self._group = group
         self._pace, self._clock = SimpleNamespace(every=wishes.every or INTERVALS[0], state=None), Clock()
         self.seed = start.draw_order_seed()
 
     @property
+    def _wants_checkpoint(self) -> bool:
+        return self._checkpoint.is_due() or job_ends()
+
+    @property
     def wants_state(self) -> bool:
-        return self._store.has_time_for_snapshot or self._checkpoint.is_due()
+        return self._store.has_time_for_snapshot or self._wants_checkpoint
 
     def join(self, compare_models: Callable[[], None]) -> State:
-        trail = checkpoints.prefer_newer(self._checkpoint, self._store, self._store.find_trail(), 0)
+        trail = checkpoints.prefer_newer(self._checkpoint, self._store, self._store.find_trail(), self._group, self._tensors)
         self.version = trail.first if trail else 0
         return self._store.read_snapshot(trail.first) if trail else {}
 
@@ -41,8 +47,15 @@ class Alone(Exchange):
     def save(self, read: Callable[[], State], can_continue: bool) -> None:
         if can_continue and self._store.has_time_for_snapshot:
             self._store.start_snapshot(self.version, read, Result())
-        if can_continue and self.version and self._checkpoint.is_due():
+        if can_continue and self.version and self._wants_checkpoint:
             self._checkpoint.start(self.version, Checkpoint(read(), Result()).to_dict())
+
+    def save_now(self, read: Callable[[], State]) -> None:
+        if job_ends() and self.version:
+            self._checkpoint.write(self.version, Checkpoint(read(), Result()).to_dict())
+
+    def save_last(self) -> None:
+        checkpoints.write_last(self._checkpoint, self._store, self._tensors, self.version)
 
     def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
         self._store.settle()

@@ -5,8 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from nexus.errors import IoError
-from nexus.torch.core.rank import log
-from nexus.torch.core.state import GroupCheckpoint, Record, Snapshot, State, loading, reseed
+from nexus.group import Group
+from nexus.torch.core.exchange import Fragments, count_elements
+from nexus.torch.core.model import ByName, Tensors
+from nexus.torch.core.rank import RESUMED, Refusal, log, replica
+from nexus.torch.core.state import GroupCheckpoint, ModelIndex, Record, Snapshot, State, loading, read_model, reseed
+from nexus.torch.core.state.joint_state import list_processes
 from nexus.torch.fixed.notes import Note, Notes, repeat
 from nexus.torch.fixed.store import Mark, Result, Store, Trail
 
@@ -16,6 +20,21 @@ class Checkpoint(Record):
     state: State  # a stored snapshot
     result: Result
     end: bytes | None = None  # in the final one: the note with which its rank has said that it has finished
+
+
+def open_checkpoint(group: Group, tensors: Tensors) -> GroupCheckpoint:
+    def describe(stored: State) -> ModelIndex:
+        found = Checkpoint.from_dict(stored)
+        snapshot, said = Snapshot.from_dict(found.state), Notes(found.result.notes or b"").training.values()
+        batches = max((note.batches for note in said), default=(snapshot.batches or 0) + snapshot.since)
+        index = ModelIndex(tensors, "fixed", group.world_size, batches * group.world_size * replica.size,
+                           snapshot.schedule.loss if snapshot.schedule else None)
+        index.add_base(tensors.trained, found.result.base)
+        index.add_base(tensors.averaged, found.result.buffers)
+        index.add(snapshot.own, snapshot.untrained)
+        return index
+
+    return GroupCheckpoint(group, describe)
 
 
 def write_final(checkpoint: GroupCheckpoint, note: Note, state: State, result: Result) -> None:
@@ -60,12 +79,56 @@ def adopt(store: Store, cycle: int, state: State, result: Result, rank: int | No
     return Trail(cycle, cycle, 0.0)
 
 
-def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None, rank: int) -> Trail | None:
+def _drop_unmerged(snapshot: Snapshot, tensors: Tensors) -> None:
+    """The snapshot gets another base than it had."""
+    snapshot.own = {name: one for name, one in snapshot.own.items() if name not in tensors.exchanged}
+    snapshot.batches, snapshot.since, snapshot.has_unsent = (snapshot.batches or 0) + snapshot.since, 0, False
+
+
+def write_last(checkpoint: GroupCheckpoint, store: Store, tensors: Tensors, cycle: int = 0, result: Result | None = None) -> None:
+    """The job ends. Writes the newest result, which is this one or that in the log, with the newest snapshot. That may be older."""
+    checkpoint.wait()
+    if checkpoint.written >= cycle > 0:
+        return
+    store.settle()
+    if not (trail := store.find_trail()) or max(cycle if result else 0, trail.last) <= checkpoint.written:
+        return
+    if not result or cycle <= trail.last:
+        cycle, result = trail.last, store.read_result(trail.last)
+    state = dict(store.read_snapshot(trail.first))
+    for one in list_processes(state) if cycle > trail.first else ():
+        _drop_unmerged(snapshot := Snapshot.from_dict(one), tensors)
+        one.update(snapshot.to_dict())
+    if result.size == count_elements(tensors.trained):  # otherwise parameters are joining
+        checkpoint.write(cycle, Checkpoint(state, result).to_dict())
+
+
+def _convert(found: Checkpoint, model: ByName, tensors: Tensors, fragments: Fragments | None) -> None:
+    """One rank has its model in its snapshot, and several have it in the base. fragments: None for one rank."""
+    for one in list_processes(found.state):
+        snapshot = Snapshot.from_dict(one)
+        _drop_unmerged(snapshot, tensors)
+        snapshot.own, snapshot.pace = {name: model[name] for name in tensors.own if name in model}, None
+        snapshot.given = [name for name in tensors.frozen if name in model]
+        snapshot.untrained.update({f"given {name}": model[name] for name in snapshot.given})
+        one.update(snapshot.to_dict())
+    if fragments:
+        fragments.fill(model)
+    found.result = Result(fragments.base, fragments.buffers.base, b"") if fragments else Result()
+
+
+def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None, group: Group, tensors: Tensors,
+                 fragments: Fragments | None = None) -> Trail | None:
     """Takes the checkpoint if it is newer than the files of this rank."""
     cycle, found = _read_newest(checkpoint)
     if not found or trail and trail.last >= cycle:
         return trail
-    snapshot = Snapshot.from_dict(found.state)
+    snapshot, rank = Snapshot.from_dict(found.state), group.rank
+    if RESUMED and (model := read_model(checkpoint.path, tensors)) is None:
+        if len(Notes(found.result.notes or b"").ranks) != group.world_size * bool(fragments):
+            raise Refusal(f"the checkpoint of {RESUMED} is of release 0.3.0 or an earlier one: resume it with the ranks that it had")
+    elif RESUMED and model and bool(fragments) != bool(found.result.size):
+        _convert(found, model, tensors, fragments)
     log.info("rank %d has read the checkpoint of step %d", rank, snapshot.steps)
     tell_skipped(rank, snapshot.since if rank else 0)
     return adopt(store, cycle, found.state, found.result, rank or None)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import cache
 from typing import Any
 
 import torch
@@ -12,11 +13,14 @@ import torch
 from nexus.errors import Invalid, Unavailable
 from nexus.group import Group
 from nexus.torch.core import driver, start
-from nexus.torch.core.data import Data, Share, Stream
+from nexus.torch.core.data import Data, Position, Share, Stream, resize_data
 from nexus.torch.core.model import ByName, shards
 from nexus.torch.core.rank import THIS_RELEASE, ending, log, replica, task_path
-from nexus.torch.core.state import Holders, SavedData, Snapshot, State, generators, tell_restored, write_gradients
+from nexus.torch.core.state import Holders, SavedData, SavedRates, Snapshot, State, generators, schedules, tell_restored, write_gradients
+from nexus.torch.core.state.schedules import Resizing
+from nexus.torch.core.state.snapshots import Schedule
 from nexus.torch.fixed.learner import Learner
+from nexus.torch.fixed.pace import resize_pace
 
 
 class Loop(driver.Loop):
@@ -47,13 +51,21 @@ class Driver(driver.JobDriver):
         self.saved: Snapshot | None = None
         self._has_stepped = self._accumulates = False  # the present batch has a step; the last one had none
         self._has_paused = True  # since a merge, the script may have done other things than steps
-        self._has_saved = False
+        self._has_saved, self._width = False, group.world_size * replica.size
+        self._former: Schedule | None = None  # of a job of another size, until ``saved`` is converted
+        self._move_rates: Callable[[], SavedRates] | None = None  # then: returns those for this job
         super().__init__(group, options, holders, make_loop)
 
     def _join(self) -> None:
         learner = self._learner = Learner(self.group, self._options, self.holders, self)
         saved = learner.join()
-        self._data = Data(self.group, learner.exchange.seed, saved or (SavedData() if learner.release == 1 else None),
+        data = saved or (SavedData() if learner.release == 1 else None)
+        if saved and saved.schedule and saved.schedule.width != self._width:
+            self._former, data = saved.schedule, resize_data(saved)
+            if saved.position:
+                saved.position = Position(*saved.position).resize(saved.schedule.width / self._width).encode()
+                saved.gradients = {}
+        self._data = Data(self.group, saved.division[0] if saved and saved.division else learner.exchange.seed, data,
                           learner.release == THIS_RELEASE)
         self.saved = saved if learner.exchange.version else None  # otherwise the script reaches that state itself
         if self.attempt and not saved:
@@ -65,6 +77,31 @@ class Driver(driver.JobDriver):
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
         super().attach(models, optimizers, total)
         self._learner.refresh()
+        if total:
+            self._resize()
+
+    @property
+    def former_width(self) -> int | None:
+        """The processes of all ranks in the saved state, if they were others."""
+        schedule = self.saved and self.saved.schedule
+        return schedule.width if schedule and schedule.width != self._width else None
+
+    def _resize(self) -> None:
+        """Converts the counts of a job of another size. The script has made its schedulers."""
+        saved, former, self._former = self.saved, self._former, None
+        if not (saved and former):
+            return
+        ratio, steps, batches = former.width / self._width, saved.steps, (saved.batches or 0) + saved.since
+        has_data = bool(saved.position) or saved.framework is not None
+        resizing = Resizing(self.holders, former, saved.position[0] if saved.position else 0, ratio if has_data else 1, self._total)
+        self._move_rates, saved.steps, saved.same_rates, saved.total = cache(resizing.move_rates), round(steps * resizing.scale), False, 0.0
+        saved.batches = saved.steps if saved.framework is not None else round(batches * ratio) - saved.since
+        saved.pace = resize_pace(saved.pace, saved.batches)
+        for variables in [one.variables for one in (saved.script, saved.at_step) if one]:
+            resizing.move_counters(variables, steps, batches)
+        if not self.rank:
+            log.info("the training had %d processes and has %d now, so its step %d counts as step %d%s", former.width, self._width, steps,
+                     saved.steps, ". The rest of this pass has another order" * (bool(saved.position) and 1 in (former.width, self._width)))
 
     @property
     def version(self) -> int:
@@ -72,6 +109,8 @@ class Driver(driver.JobDriver):
 
     @property
     def progress(self) -> int:
+        if self.saved and self._former:
+            return ((self.saved.batches or 0) + self.saved.since) * self._former.width
         if self.saved:  # a loop without a loader begins at the saved step
             batches = (self.saved.batches or self.steps) + self.saved.since
         else:
@@ -115,6 +154,7 @@ class Driver(driver.JobDriver):
     def begin_pass(self) -> None:
         self.raise_postponed()
         self.holders.forget()
+        self._resize()
         self._learner.exchange.resume()
         self._has_paused = False
 
@@ -184,7 +224,8 @@ class Driver(driver.JobDriver):
     def read_state(self) -> State:
         held = self.holders.read()
         snapshot = Snapshot(**vars(replace(held, optimizers=None, found=None, also=None)), **vars(self._data.save()), steps=self.steps,
-                            holders=[*(held.optimizers or ()), *(held.found or ()), *(held.also or ())], generators=generators.get())
+                            holders=[*(held.optimizers or ()), *(held.found or ()), *(held.also or ())], generators=generators.get(),
+                            schedule=schedules.describe(self.holders, self._width, self._total))
         self._learner.describe(snapshot)
         self.loop.describe(snapshot, self._learner.exchange.is_asked and not replica.process)
         return snapshot.to_dict()
@@ -196,8 +237,12 @@ class Driver(driver.JobDriver):
 
     def load(self, saved: Snapshot) -> None:
         """Gives the script a state. Only ``restore`` thaws parameters, because the script may still do that."""
+        self._resize()
+        rates = self._move_rates and self._move_rates()
         self._learner.load_model(saved)
         self.holders.write(saved.find_held(len(self.holders.optimizers), len(self.holders.also)))
+        if rates:
+            schedules.write_rates(self.holders, rates)
         if saved.gradients is not None or not self.loop.is_framework:
             write_gradients(self.holders.optimizers, saved.gradients)
         self._learner.load_counts(saved)
@@ -208,6 +253,7 @@ class Driver(driver.JobDriver):
         """A restarted script is where it was. Undoes what it did on its way there. changes: of the saved state."""
         if not self.saved:
             return
+        self._resize()
         saved = replace(self.saved, **changes)
         self.holders.write_thawed(saved.thawed)
         self.load(saved)

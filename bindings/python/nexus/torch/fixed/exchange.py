@@ -99,12 +99,12 @@ class Exchange:
 
     @property
     def pace_state(self) -> Any:
-        """Belongs into the saved state."""
+        """Belongs into the saved state. None: that has none."""
         return self._pace.state
 
     @pace_state.setter
     def pace_state(self, state: Any) -> None:
-        self._pace.state = state
+        self._pace.state = state or self._pace.state
 
     @property
     def waited_seconds(self) -> float:
@@ -139,6 +139,12 @@ class Exchange:
     def save(self, read: Callable[[], State], can_continue: bool) -> None:
         """Saves the state after an exchange, and gives it to ranks that have moved. can_continue: a restarted loop
         could continue at this moment."""
+
+    def save_now(self, read: Callable[[], State]) -> None:
+        """If the job ends, writes a checkpoint between two exchanges."""
+
+    def save_last(self) -> None:
+        """The job ends: writes the newest common model into a checkpoint. The script may be anywhere."""
 
     def write_model(self) -> None:
         """Copies the common parameters into the model."""

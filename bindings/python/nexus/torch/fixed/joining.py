@@ -25,6 +25,7 @@ from nexus.errors import Corrupt
 from nexus.group import Group
 from nexus.torch.core import start
 from nexus.torch.core.exchange import Fragment, Push, Rule
+from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import Refusal, log, patience_s
 from nexus.torch.core.state import GroupCheckpoint, loading
 from nexus.torch.fixed import checkpoints, handover
@@ -45,8 +46,8 @@ class Place:
 
 
 class Joining:
-    def __init__(self, group: Group, board: Board, base: Base, store: Store, checkpoint: GroupCheckpoint, codec: str):
-        self._group, self._rank, self._codec = group, group.rank, codec
+    def __init__(self, group: Group, board: Board, base: Base, store: Store, checkpoint: GroupCheckpoint, codec: str, tensors: Tensors):
+        self._group, self._rank, self._codec, self._tensors = group, group.rank, codec, tensors
         self._board, self._base, self._store, self._checkpoint = board, base, store, checkpoint
         self._trail = store.find_trail()
         self._has_base = False
@@ -155,7 +156,8 @@ class Joining:
 
     def _offer(self, lost: Notes) -> Note:
         if not self._rank or not any(note.has_state for note in lost.ranks.values()):
-            self._trail = checkpoints.prefer_newer(self._checkpoint, self._store, self._trail, self._rank)
+            self._trail = checkpoints.prefer_newer(self._checkpoint, self._store, self._trail, self._group, self._tensors,
+                                                   self._base.fragments)
         is_first, layout = not self._group.attempt and not self._restores, self._base.layout
         note = Note(Kind.OFFER, generation=0 if is_first else int.from_bytes(os.urandom(4), "little"),
                     seed=start.draw_order_seed(), checksum=layout.checksum)

@@ -10,12 +10,16 @@ from nexus.group import Group
 from nexus.torch.core.exchange import copies, count_elements
 from nexus.torch.core.model import UNDONE, ByName, Tensors, Undoing, Watch, sketch
 from nexus.torch.core.rank import THIS_RELEASE, Refusal, log, replica
+from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.start import Options
 from nexus.torch.core.state import Holders, JointState, Snapshot, State, is_power_of_two, last_step, loading, select_own
 from nexus.torch.fixed.checks import Checks, compare_models
 from nexus.torch.fixed.choose import choose_exchange
 from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Exchange, Signs
 from nexus.torch.fixed.frozen import Frozen
+
+#: When the job is stopped, the ranks train on for at most so long, to reach the next exchange.
+_LAST_EXCHANGE_S = 3.0
 
 
 class Owner(Protocol):
@@ -45,7 +49,7 @@ class Learner:
         copies.follow(self._tensors)
         self._state = JointState("state", owner.read_state)
         self.exchange: Exchange = replica.mirror(
-            "exchange", lambda: choose_exchange(group, self._tensors, options.wishes, options.codec), ATTRIBUTES, ("resume", "find"))
+            "exchange", lambda: choose_exchange(group, self._tensors, options.wishes, options.codec), ATTRIBUTES, ("resume", "find", "save_last"))
         self._frozen, self._checks = Frozen(group, self._tensors), Checks(group, holders)
         self._watch, self._undoing = Watch(holders.models, self._tensors.trained), Undoing(self._tensors.trained)
         self.release = THIS_RELEASE  # the oldest one with which a rank has begun the training
@@ -56,7 +60,8 @@ class Learner:
         self._has_unsent = False  # it has left something in the model
         self.is_unsaved = False  # it has ended, and wants a call of ``save``
         self.is_over = False  # the training has ended, or an exchange has failed
-        self._has_warned = False
+        self._has_warned = self._is_saving = self._has_stopped = False
+        self._leaves = False  # the job ends, and the last exchange has ended
 
     def join(self) -> Snapshot | None:
         """Gives the model the parameters of the group. Returns the state of this rank if it was restarted."""
@@ -72,9 +77,15 @@ class Learner:
         self._holders.untrained.watch(self._tensors)
         self._frozen.keep(self._holders.untrained, saved)
         self._watch.begin(True)
+        self._last_model = LastModel(self._save_last, _LAST_EXCHANGE_S)
         release = saved.release if saved else replica.lead("the release", lambda: self.release)
         self.release = 1 if self.exchange.has_old_ranks else release
         return saved
+
+    def _save_last(self) -> bool:
+        if not self._group.rank and not self._is_saving:
+            self.exchange.save_last()
+        return not self._is_saving and (self._leaves or not replica.process)  # the leader may need its followers
 
     def refresh(self) -> None:
         """Follows the tensors that the script has replaced, and the modules that a trainer has wrapped."""
@@ -99,7 +110,8 @@ class Learner:
 
     def count_batch(self) -> None:
         self.since += 1
-        if self.since >= self.exchange.every and not self._travels and not self.is_over:
+        is_last = self._last_model.is_waiting and self._group.world_size == replica.size == 1  # it needs no other rank
+        if (self.since >= self.exchange.every or is_last) and not self._travels and not self.is_over:
             self._begin(is_closing=False)
         self._advance(hurry=False)
 
@@ -173,6 +185,7 @@ class Learner:
                 self._watch.begin(False)
             return
         self._has_unsent, self.is_unsaved = not exchange.is_common, exchange.wants_state
+        self._leaves = self._last_model.is_waiting
         if applies:
             self._watch.begin(exchange.is_common)
         if exchange.learned_the_same and not self._has_warned:
@@ -196,8 +209,15 @@ class Learner:
     def save(self, can_continue: bool, is_first: bool = False) -> None:
         """can_continue: a restarted loop could continue at this moment. is_first: no step has been made yet."""
         if self.is_unsaved or is_first:
-            self.is_unsaved = False
+            self.is_unsaved, self._is_saving = False, True
             self.exchange.save(self._state.read, can_continue)
+            self._is_saving = False
+        if self._leaves and can_continue:
+            self._last_model.offer()
+        elif can_continue and not (self._group.rank or self._has_stopped or self._travels) and replica.has_to_stop():
+            self._has_stopped = self._is_saving = True  # a script that handles the signal itself may end before the next exchange
+            self.exchange.save_now(self._state.read)
+            self._is_saving = False
 
     def load_model(self, saved: Snapshot) -> None:
         self.refresh()

@@ -32,7 +32,10 @@ class Framework(Loop):
         self._read, saved = read or self._read, self._driver.saved
         if not saved:
             return {}
-        return {**(saved.framework or {}), **{key: value for key in (*_FIELDS, "ended") if (value := getattr(saved, key)) is not None}}
+        found = {**(saved.framework or {}), **{key: value for key in (*_FIELDS, "ended") if (value := getattr(saved, key)) is not None}}
+        if width := self._driver.former_width:
+            found.update(resized=width / self._driver.world / replica.size, steps=saved.steps)
+        return found
 
     def describe(self, snapshot: Snapshot, for_others: bool) -> None:
         position = dict(self._read()) if self._read else {}

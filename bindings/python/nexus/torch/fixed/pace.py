@@ -20,6 +20,11 @@ class _SavedPace(Record):
     times: list[tuple[float, float]]
 
 
+def resize_pace(state: dict[str, Any] | None, batches: int) -> dict[str, Any]:
+    """Returns the state with which a job of another size begins. It measures its own times."""
+    return _SavedPace(_SavedPace.from_dict(state).choice if state else astuple(Choice(1, 0, 1, 0)), batches, []).to_dict()
+
+
 class Pace:
     """The present choice. Its steps follow from the notes alone, so all ranks have the same. Its outer optimizer counts on the leader."""
 

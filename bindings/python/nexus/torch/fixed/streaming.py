@@ -15,8 +15,8 @@ from nexus.errors import Corrupt, Deadline
 from nexus.group import Group
 from nexus.torch.core.exchange import Layout, Wishes
 from nexus.torch.core.model import Tensors
-from nexus.torch.core.rank import Refusal, log
-from nexus.torch.core.state import GroupCheckpoint, Snapshot, State, loading, write_state
+from nexus.torch.core.rank import Refusal, job_ends, log
+from nexus.torch.core.state import Snapshot, State, loading, write_state
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base, checksum
 from nexus.torch.fixed.exchange import Check, Clock, Cycle, Exchange, Signs
@@ -44,7 +44,7 @@ class Streaming(Exchange):
         self._base, self._board = Base(group, Layout(tensors)), Board(group)
         self._fragments = self._base.fragments
         group.announce_model(len(self._fragments.base), merges=True)
-        self._checkpoint = GroupCheckpoint(group)
+        self._checkpoint, self._tensors = checkpoints.open_checkpoint(group, tensors), tensors
         self._pace, self._clock = Pace(wishes, group.world_size), Clock()
         self.seed = 0
         self._logged = 0  # the last cycle that was in the log when this rank joined
@@ -65,7 +65,7 @@ class Streaming(Exchange):
         return self._base.layout.level
 
     def join(self, compare_models: Callable[[], None]) -> State:
-        joining = Joining(self._group, self._board, self._base, self._store, self._checkpoint, self._codec)
+        joining = Joining(self._group, self._board, self._base, self._store, self._checkpoint, self._codec, self._tensors)
         place = joining.find_place(compare_models)
         trail, notes = place.trail, place.notes
         self._clock = Clock()
@@ -187,7 +187,7 @@ class Streaming(Exchange):
 
     @property
     def _wants_checkpoint(self) -> bool:
-        return not (self._group.rank or self._replayed or self._has_final) and self.version > 0 and self._checkpoint.is_due()
+        return not (self._group.rank or self._replayed or self._has_final) and self.version > 0 and (self._checkpoint.is_due() or job_ends())
 
     @property
     def wants_state(self) -> bool:
@@ -204,6 +204,14 @@ class Streaming(Exchange):
                 self._checkpoint.start(self.version, checkpoints.Checkpoint(read(), result).to_dict(), [result.base, result.buffers],
                                        self._fragments.background)
             self._wants_snapshot = False
+
+    def save_now(self, read: Callable[[], State]) -> None:
+        if job_ends() and self.version and not (self._replayed or self._has_final):
+            self._checkpoint.write(self.version, checkpoints.Checkpoint(read(), self._result()).to_dict())
+
+    def save_last(self) -> None:
+        is_steady = not (self._window or self._replayed)
+        checkpoints.write_last(self._checkpoint, self._store, self._tensors, self.version * is_steady, self._result() if is_steady else None)
 
     def _help(self, read: Callable[[], State] | None) -> None:
         path = self._store.folder.with_suffix(".sent")

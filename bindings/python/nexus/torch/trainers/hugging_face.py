@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import logging
+import math
 import os
 import sys
 import tempfile
@@ -128,6 +129,13 @@ class _Fixed(_Hooks):
         if not saved:
             return train(checkpoint)
         state = json.loads(saved["trainer"])
+        if "resized" in saved:
+            args, length = trainer.args, find_length(trainer.get_train_dataloader()) or 0
+            total = args.max_steps if args.max_steps > 0 else math.ceil(args.num_train_epochs * -(-length // args.gradient_accumulation_steps))
+            state["global_step"] = self._run.attach(trainer.model, trainer.optimizer, total=total)["steps"]
+            if total == state["max_steps"] and not self._run.rank:
+                log.warning("max_steps counts the steps of one rank, and the trainer finds its place in the data by its step. So at "
+                            "this size it %s samples", "repeats some" if saved["resized"] > 1 else "leaves out some")
         if state.get("best_model_checkpoint") and not Path(state["best_model_checkpoint"]).is_dir():
             self._warn_of_best(trainer.args)
         if saved.get("stream"):  # the trainer takes each epoch of a stream without a length for max_steps long

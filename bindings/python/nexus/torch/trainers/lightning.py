@@ -152,7 +152,18 @@ class _Fixed(_Hooks):
         return [thing for thing in things if thing is not None and thing is not self]
 
     def _read(self) -> dict[str, Any]:
-        return {"loop": self._trainer.fit_loop.state_dict(), "objects": [thing.state_dict() for thing in self._stateful()]}
+        return {"loop": self._trainer.fit_loop.state_dict(), "objects": [thing.state_dict() for thing in self._stateful()],
+                "epoch": self._trainer.current_epoch}
+
+    def _resize(self, ratio: float) -> None:
+        """Converts the counts of a job of another size."""
+        loop, size = self._trainer.fit_loop.epoch_loop, self._trainer.accumulate_grad_batches
+        scale = self._run.steps / max(loop._batches_that_stepped, 1)
+        steps = loop.automatic_optimization.optim_progress.optimizer.step, loop.manual_optimization.optim_step_progress
+        for progress, unit in ((loop.batch_progress, size), *((one, 1) for one in steps)):
+            vars(progress.total).update({name: round(count * scale) for name, count in vars(progress.total).items()})
+            vars(progress.current).update({name: int(count * ratio) // unit * unit for name, count in vars(progress.current).items()})
+        loop._batches_that_stepped = self._run.steps
 
     def _load_objects(self) -> None:
         for thing, state in zip(self._stateful(), self._saved.get("objects", ())):
@@ -193,6 +204,8 @@ class _Fixed(_Hooks):
         self._run.start()
         if self._saved:
             trainer.fit_loop.load_state_dict(self._saved["loop"])
+            if "resized" in self._saved:
+                self._resize(self._saved["resized"])
             if self._saved["ended"]:
                 self._load_objects()
                 trainer.should_stop = True
@@ -217,6 +230,11 @@ class _Fixed(_Hooks):
             self._report(trainer)
         if any(trainer.global_step % steps == 0 for steps in self._find_intervals()):
             self._run.merge()
+
+    def on_exception(self, trainer: Any, module: Any, error: BaseException) -> None:
+        """After the stop signal the trainer ends between two batches. The run saves its state there."""
+        if type(error).__name__ == "SIGTERMException" and not self._accumulates and not self._called:
+            self._run.begin_step()
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
         self._accumulates = False

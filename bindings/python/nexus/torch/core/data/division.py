@@ -73,6 +73,11 @@ def require_whole(loader: Any, rank: int, world: int) -> None:
                       f"would not be trained: {GIVE_ALL}")
 
 
+def resize_data(saved: SavedData) -> SavedData | None:
+    """Returns what holds for another number of ranks. If the script divides its data, the ranks compare it again."""
+    return None if saved.division and saved.division[1] or not saved.fingerprints else saved
+
+
 class Data:
     """The shares of a rank.
 

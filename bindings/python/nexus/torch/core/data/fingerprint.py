@@ -95,7 +95,7 @@ class Fingerprint:
             return found
         if self.chosen != other.chosen:
             return Difference(Kind.SPLIT if self.has_split and other.has_split else Kind.OTHER)
-        if self.part != other.part:
+        if self.part != other.part and self.described and other.described:  # a single rank has described nothing
             return Difference(Kind.OTHER)
         return Difference(Kind.ORDER) if self.ordered != other.ordered else None
 
@@ -107,7 +107,7 @@ class Fingerprint:
         chance = 1 - len(unlike) / max(pairs, 1)  # that different samples agree, as labels do
         if not samples and not blocks:
             is_blind = chance > 0.5 and not self.random_fields | other.random_fields
-            return Difference(Kind.OTHER) if is_blind and self.described != other.described else None
+            return Difference(Kind.OTHER) if is_blind and 0 != self.described != other.described != 0 else None
         detail = "the arrays of the datasets differ"
         if samples:
             place = _choose_places(self.size)[samples[0]]

@@ -25,6 +25,10 @@ class Position:
     pending: int = 0  # batches since the last step: their gradients are accumulated
     period: int = 1  # the most batches that a step has needed
 
+    def resize(self, ratio: float) -> Position:
+        """Returns the same place in the data for ranks that have so many times the batches. It follows a step."""
+        return replace(self, given=int((self.given - self.pending) * ratio) // self.period * self.period, pending=0)
+
     def encode(self) -> list[Any]:
         return [getattr(self, one.name) for one in fields(self)]
 

@@ -21,7 +21,7 @@ import torch
 
 from nexus.torch.core.exchange import copies
 from nexus.torch.core.exchange.copies import Span
-from nexus.torch.core.model import ByName, count_floats
+from nexus.torch.core.model import ByName, as_real, count_floats
 from nexus.torch.core.rank import replica
 from nexus.torch.core.state import SMALL_BYTES, Background, finished, is_power_of_two
 
@@ -179,6 +179,12 @@ class Fragments:
         """Copies the base into the model."""
         for fragment in self:
             self.write(fragment, fragment.base)
+
+    def fill(self, values: ByName) -> None:
+        """Gives the base those of these whole tensors that it has."""
+        for fragment in self:
+            for name, first, place in (span for span in fragment.spans if span.name in values):
+                fragment.base[place] = as_real(values[name]).reshape(-1)[first:first + place.stop - place.start]
 
     def read_each(self) -> Iterator[tuple[Fragment, torch.Tensor]]:
         """Yields the fragments of the parameters with the model's values."""

@@ -51,6 +51,21 @@ def _list_entries(models: Sequence[torch.nn.Module]) -> Iterator[tuple[str, torc
             for name, tensor in model.state_dict(keep_vars=True).items() if isinstance(tensor, torch.Tensor))
 
 
+def _list_wrappers(models: Sequence[torch.nn.Module]) -> list[str]:
+    """Returns how the names in those parts begin that DDP or ``torch.compile`` has wrapped, the innermost first."""
+    kinds = torch.nn.DataParallel, torch.nn.parallel.DistributedDataParallel
+    return sorted((_name(models, index, path + ("." if path else "") + inner) + "." for index, model in enumerate(models)
+                   for path, module in model.named_modules() for inner, _ in module.named_children()
+                   if inner == "_orig_mod" or isinstance(module, kinds)), key=len, reverse=True)
+
+
+def _unwrap_name(name: str, wrappers: list[str]) -> str:
+    for start in (one.replace(_RECOMPUTED, "") for one in wrappers):
+        if name.startswith(start):
+            name = start[:start.rfind(".", 0, -1) + 1] + name[len(start):]
+    return name
+
+
 def _identify(tensor: torch.Tensor) -> Any:
     """Is equal for tensors in the same memory. A module may put views into its ``state_dict``, under any name."""
     with suppress(RuntimeError):  # sparse tensors and some subclasses have no address
@@ -92,6 +107,7 @@ class Tensors:
     former: list[str] = field(default_factory=list)  # the names of those that release 0.2.0 averages, with the buffers
     joined: set[str] = field(default_factory=set)  # the frozen ones that are exchanged now, because some have thawed
     outside: set[str] = field(default_factory=set)  # the trained ones that are in no model
+    public: dict[str, str] = field(default_factory=dict)  # by each name that the model has without wrappers: the name here
 
     @property
     def exchanged(self) -> ByName:
@@ -113,13 +129,14 @@ class Tensors:
         """Divides the tensors of the models and other ones that the optimizers train, and checks that they can be
         exchanged."""
         found = Tensors(alone=world == 1)
-        seen: set[int] = set()
+        seen: dict[int, str] = {}
+        wrappers = _list_wrappers(models)
         registered = {_identify(tensor) for model in models for tensor in (*model.parameters(), *model.buffers())}
         registered.update(map(_identify, optimized(optimizers).values()))
         for name, tensor in _list_entries(models):
-            if id(tensor) in seen:
+            found.public[_unwrap_name(name, wrappers)] = seen.setdefault(id(tensor), name)
+            if seen[id(tensor)] != name:
                 continue
-            seen.add(id(tensor))
             if isinstance(tensor, torch.nn.Parameter) or _identify(tensor) in registered:
                 found._place(name, tensor, isinstance(tensor, torch.nn.Parameter), average_buffers)
                 if name in found.averaged:
@@ -130,7 +147,7 @@ class Tensors:
                     found.former.append(name)
         for name, tensor in optimized(optimizers).items():
             if id(tensor) not in seen:
-                seen.add(id(tensor))
+                seen[id(tensor)] = found.public[name] = name
                 found._place(name, tensor, True, False)
                 found.outside.add(name)
         return found
@@ -255,6 +272,11 @@ def read_gradients(optimizers: Sequence[Any]) -> ByName:
 def mark_gradients(optimizers: Sequence[Any]) -> list[tuple[int, int]]:
     """Returns what a backward pass changes."""
     return [(id(one), one._version) for one in read_gradients(optimizers).values()]
+
+
+def count_steps_written(optimizers: Sequence[Any]) -> int:
+    """Returns what a step changes, unless it writes through ``data``."""
+    return sum(shards.local(one)._version for optimizer in optimizers for group in optimizer.param_groups for one in group["params"][:1])
 
 
 def drop_gradients(optimizers: Sequence[Any]) -> None:

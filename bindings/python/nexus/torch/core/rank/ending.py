@@ -83,7 +83,7 @@ def explain_unfinished_return(rank: int, name: str = "run") -> Invalid:
                    f"training is. A script must not skip epochs to resume, and must not stop early while {name}.replaying is true")
 
 
-def call_at_any_exit(function: Callable[[], None]) -> None:
+def call_at_any_exit(function: Callable[[], object]) -> None:
     """Calls a function also after an exception, but not in a fork. It comes before the functions of earlier calls."""
     process = os.getpid()
     atexit.register(lambda: function() if os.getpid() == process else None)

@@ -8,6 +8,18 @@ from pathlib import Path
 from nexus.group import Group
 
 OWN_FOLDER = ".nexus-group"
+#: The job that this one continues, if any.
+RESUMED = os.environ.get("NEXUS_RESUMED", "")
+
+
+def has_past(group: Group) -> bool:
+    """Returns whether the training may have begun before this process."""
+    return bool(group.attempt or RESUMED)
+
+
+def job_ends() -> bool:
+    """Returns whether the worker stops this rank because the whole job ends."""
+    return (own_folder() / "job-ends").exists()
 
 
 def task_path(group: Group, name: str) -> Path:

@@ -21,8 +21,9 @@ import torch
 
 from nexus.errors import Cancelled, Corrupt
 from nexus.group import Group
-from nexus.torch.core.rank import OWN_FOLDER, log, own_folder, patience_s
+from nexus.torch.core.rank import OWN_FOLDER, has_past, log, own_folder, patience_s
 from nexus.torch.core.state.background import SMALL_BYTES, Background
+from nexus.torch.core.state.model_index import Describe
 from nexus.torch.core.state.state_file import Draft, read_state
 
 _NAME = re.compile(r"(\d+)-(\d+)\.state")  # progress, rank
@@ -51,17 +52,23 @@ def checkpoint_folder() -> Path:
 
 
 class GroupCheckpoint:
-    """Any rank may write one. The one with the highest progress counts."""
+    """Any rank may write one. The one with the highest progress counts.
 
-    def __init__(self, group: Group):
-        self._group = group
+    describe: says where a state has the model. written: the progress of the last one. path: of the last result of ``newest``.
+    """
+
+    path: Path
+
+    def __init__(self, group: Group, describe: Describe | None = None):
+        self._group, self._describe, self.written = group, describe, 0
+        self._wanted, self._is_final = own_folder() / "model-wanted", False
         own, named = Path(os.environ["NEXUS_TASK_FILE"]).parent, checkpoint_folder()
         self._is_shared = named.parent.resolve() != own.resolve()
         self._folder = (named if self._is_shared else own) / OWN_FOLDER
         self._began, self._background = time.monotonic(), Background("checkpoints")
         self._due, self._writing_s, self._is_written = self._began + _FIRST_S, 0.0, False
         # The ranks of an elastic job can begin late, but never before rank 0.
-        self._is_beginning = group.attempt == 0 and (group.rank == 0 or not getattr(group, "min_ranks", 0))
+        self._is_beginning = not has_past(group) and (group.rank == 0 or not getattr(group, "min_ranks", 0))
         if self._is_beginning and (self._folder / "final").exists():  # of an earlier job with the same ID
             shutil.rmtree(self._folder, ignore_errors=True)
         with suppress(OSError):  # it tells the worker to delete the states of this rank when the job has ended
@@ -70,7 +77,7 @@ class GroupCheckpoint:
     def is_due(self) -> bool:
         """Tells whether it is time for :meth:`write`. The answer depends on the clock, so ranks do not agree on it.
         The worker limits the share of the uplink by itself: it skips files."""
-        return time.monotonic() >= self._due and self._background.is_idle
+        return (time.monotonic() >= self._due or self._wanted.exists()) and self._background.is_idle
 
     def write(self, progress: int, state: dict[str, Any]) -> bool:
         """Writes a state of plain values and tensors, and deletes all older ones of this rank except one. Logs a
@@ -88,6 +95,8 @@ class GroupCheckpoint:
                 draft.copy_steady()
                 copied.set()
                 draft.finish()
+                if is_wanted and not self._is_shared:
+                    (self._folder / "send").touch()
                 end(None)
             except OSError as error:
                 end(error)
@@ -105,10 +114,11 @@ class GroupCheckpoint:
 
         self.wait()
         began, copied, self._is_beginning = time.monotonic(), threading.Event(), False
-        path = self._folder / f"{progress}-{self._group.rank}.state"
+        path, is_wanted, self.written = self._folder / f"{progress}-{self._group.rank}.state", self._wanted.exists(), progress
         try:
+            self._wanted.unlink(missing_ok=True)
             self._delete_own(spare=self._list_own()[:1])
-            made = Draft(path, state, steady)
+            made = Draft(path, state, steady, lambda offsets: self._describe(state).encode(offsets, self._is_final) if self._describe else b"")
         except OSError as error:
             return end(error)
         if made.size < SMALL_BYTES:
@@ -128,7 +138,7 @@ class GroupCheckpoint:
 
         A rank that has a file with the same progress on its disk takes that one. seconds: shortens the wait;
         with 0, the worker copies the file while the rank goes on."""
-        began, seconds = time.monotonic(), min(seconds, patience_s())
+        began, seconds, self._is_final = time.monotonic(), min(seconds, patience_s()), True
         if not self.write(progress, state):
             return
         try:
@@ -195,7 +205,8 @@ class GroupCheckpoint:
             if progress < lowest:
                 break
             try:
-                return progress, read_state(path)
+                state, self.path = read_state(path), path
+                return progress, state
             except FileNotFoundError:  # its rank has replaced it on a shared disk
                 return self._read_newest(damaged, lowest)
             except Corrupt as error:

@@ -81,6 +81,7 @@ class Holders:
         self.optimizers, self.also = list(optimizers), list(also)
         self.named, self.untrained = NamedState({} if state is None else state), Untrained([])
         self.libraries: dict[str, Any] = {}
+        self._loss: Any = None
 
     def take(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
         self.untrained.models, self.optimizers = list(models), list(optimizers)
@@ -98,6 +99,13 @@ class Holders:
     def batch(self) -> int:
         """A checksum of an early batch, as far as the variables of the script show it; 0: not known."""
         return 0
+
+    def note_loss(self, loss: Any) -> None:
+        self._loss = loss.detach() if isinstance(loss, torch.Tensor) else loss
+
+    def read_loss(self) -> float | None:
+        """Returns the last one that the script has reported."""
+        return None if self._loss is None else float(self._loss)
 
     def forget(self) -> None:
         """The script may have made more of them."""

@@ -14,7 +14,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.core.model import sample, shards
-from nexus.torch.core.rank import replica
+from nexus.torch.core.rank import RESUMED, replica
 from nexus.torch.core.state.snapshots import State, reseed
 from nexus.torch.core.state.state_file import Keys, Scattered, convert, plain, write_parts
 
@@ -110,8 +110,15 @@ class JointState:
                        "name the same state in all processes")
 
 
+def list_processes(state: State) -> list[State]:
+    """Returns the state of each process in a saved one."""
+    return [state, *state.get("followers", ())]
+
+
 def select_own(state: State) -> State:
     """Returns the state of this process in a saved one. Raises :class:`Invalid` if it is of a replica of another size."""
+    if state and RESUMED and len(followers := state.get("followers", ())) + 1 != replica.size:
+        state = {**state, "followers": [{**(followers[0] if followers else state), "seed offset": one} for one in range(1, replica.size)]}
     if state and len(state.get("followers", ())) + 1 != replica.size:
         raise Invalid(f"the saved state is that of a rank with {len(state.get('followers', ())) + 1} processes, and this rank "
                       f"has {replica.size}: give the job another checkpoint.dir, or the same number of processes")

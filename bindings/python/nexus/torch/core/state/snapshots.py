@@ -118,6 +118,24 @@ class AtStep(Record):
 
 
 @dataclass
+class SavedRates(Record):
+    groups: list[State] = field(default_factory=list)  # of the optimizers; some schedulers also change the momentum
+    kinds: list[str] = field(default_factory=list)  # the classes of the schedulers
+    states: list[State] = field(default_factory=list)
+
+
+@dataclass
+class Schedule(Record):
+    """What a job of another size needs to continue: see schedules.py."""
+
+    width: int  # the processes of all ranks
+    total: float  # the steps of the training, if a framework has told them
+    rates: SavedRates
+    ends: list[int]  # of the schedulers; 0: not known
+    loss: float | None = None
+
+
+@dataclass
 class Snapshot(Held, SavedData):
     """A rank of a fixed job, after an exchange."""
 
@@ -138,6 +156,7 @@ class Snapshot(Held, SavedData):
     given: list[str] = field(default_factory=list)
     # The driver and a loop over a loader add these.
     steps: int = 0
+    schedule: Schedule | None = None
     position: Any = ()  # the fields of a Position
     gradients: ByName | None = None  # that are accumulated
     is_over: bool | None = None  # the explicit loop has finished
@@ -178,6 +197,7 @@ class SynchronousSnapshot(Held, SavedData):
     epochs: dict[str, int] = field(default_factory=dict)  # some variables, as the first pass began
     has_old_rank: bool = True  # some run release 0.1.0
     is_checkpoint: bool | None = None
+    schedule: Schedule | None = None
 
 
 def reseed(stored: State, offset: int) -> None:

@@ -118,13 +118,14 @@ def _pad(size: int) -> int:
 class _Describer(pickle.Pickler):
     """Encodes a state. Of a tensor it encodes only the type, the shape and the place.
 
-    tensors: each with its offset. size: of them all.
+    tensors: each with its offset. size: of them all. offsets: the same by the ``id`` of each in the state.
     """
 
     def __init__(self, out: io.BytesIO):
         super().__init__(out, protocol=4)
         self.tensors: list[tuple[torch.Tensor | Scattered, int]] = []
         self.size = 0
+        self.offsets: dict[int, int] = {}
         self._offsets: dict[Any, int] = {}
 
     def persistent_id(self, thing: Any) -> Any:
@@ -134,7 +135,7 @@ class _Describer(pickle.Pickler):
             shareable = thing.flags.writeable and all(stride >= 0 for stride in thing.strides)
             return "array", torch.from_numpy(thing if shareable else thing.copy())
         if isinstance(thing, Scattered):
-            return self._place(thing, id(thing), thing.nbytes)
+            return self._place(thing, thing, id(thing), thing.nbytes)
         if not isinstance(thing, torch.Tensor):
             return None
         if shards.is_sharded(thing):
@@ -144,13 +145,14 @@ class _Describer(pickle.Pickler):
         values = thing if is_mapped(thing) else shards.local(thing)
         is_repeatable = replica.size > 1 and type(values) is torch.Tensor  # the processes have many equal tensors
         key = (values.device, values.data_ptr(), values.dtype, values.shape, values.stride()) if is_repeatable else id(values)
-        return self._place(values, key, values.numel() * values.element_size())
+        return self._place(thing, values, key, values.numel() * values.element_size())
 
-    def _place(self, tensor: torch.Tensor | Scattered, key: Any, size: int) -> Any:
+    def _place(self, thing: Any, tensor: torch.Tensor | Scattered, key: Any, size: int) -> Any:
         if key not in self._offsets:
             self._offsets[key] = self.size
             self.tensors.append((tensor, self.size))
             self.size += size + _pad(size)
+        self.offsets[id(thing)] = self._offsets[key]
         return "tensor", str(tensor.dtype).split(".")[1], tuple(tensor.shape), self._offsets[key]
 
 
@@ -187,15 +189,18 @@ class Draft:
     """A state on its way into a file. The constructor copies the tensors into PATH.partial, and then they may change.
     Another thread may do the rest. Each step raises OSError, and then deletes the file.
 
-    steady: tensors that stay as they are until ``copy_steady``.
+    steady: tensors that stay as they are until ``copy_steady``. make_end: gets the offsets in the file by the ``id`` of each
+    tensor, and returns bytes that follow them.
     """
 
-    def __init__(self, path: Path, state: dict[str, Any], steady: Sequence[torch.Tensor] = ()):
+    def __init__(self, path: Path, state: dict[str, Any], steady: Sequence[torch.Tensor] = (),
+                 make_end: Callable[[dict[int, int]], bytes] = lambda _: b""):
         self._path, self._partial, out = path, path.with_name(path.name + ".partial"), io.BytesIO()
         describer = _Describer(out)
         describer.dump(plain(state))
         self._described, start = out.tell(), _HEADER.size + out.tell() + _pad(_HEADER.size + out.tell())
-        self.size, addresses = start + describer.size, {tensor.data_ptr() for tensor in steady}
+        end = make_end({key: start + offset for key, offset in describer.offsets.items()})
+        self.size, addresses = start + describer.size + len(end), {tensor.data_ptr() for tensor in steady}
         self._tensors: list[torch.Tensor] = []
         self._steady: list[tuple[int, int, int, int]] = []
         parts: list[tuple[int, int, int, int]] = []
@@ -211,6 +216,8 @@ class Draft:
             with self._partial.open("wb") as file:
                 file.write(bytes(_HEADER.size) + out.getvalue())
                 file.truncate(self.size)
+                file.seek(self.size - len(end))
+                file.write(end)
             self._copy(parts)
         self._tensors = self._tensors if self._steady else []
 

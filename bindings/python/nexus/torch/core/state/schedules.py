@@ -1,0 +1,97 @@
+"""Reads and writes the learning rates, and moves a schedule to a job of another size.
+
+With twice the ranks an epoch has half the steps. A script that computes its schedule from ``len(loader)`` then makes a curve of half
+the length, and must continue at half the step. One with a constant number of steps must not. The ends of its schedulers tell which.
+"""
+
+from __future__ import annotations
+
+import warnings
+from copy import deepcopy
+from dataclasses import replace
+from typing import Any
+
+from nexus.torch.core.state.holders import Holders, last_step
+from nexus.torch.core.state.snapshots import SavedRates, SavedVariables, Schedule
+from nexus.torch.core.state.state_file import plain
+
+
+def count_steps(state: dict[str, Any]) -> int:
+    """Returns how often a scheduler has stepped. A chain of schedulers does not count itself."""
+    return int(state.get("last_epoch", max(map(count_steps, state.get("_schedulers", ())), default=0)))
+
+
+def _list_groups(holders: Holders) -> list[dict[str, Any]]:
+    return [group for optimizer in holders.optimizers for group in optimizer.param_groups]
+
+
+def read_rates(holders: Holders) -> SavedRates:
+    names, schedulers = ("lr", "momentum", "betas"), holders.schedulers
+    return SavedRates([plain({name: deepcopy(group[name]) for name in names if name in group}) for group in _list_groups(holders)],
+                      [type(one).__name__ for one in schedulers], [plain(one.state_dict()) for one in schedulers])
+
+
+def write_rates(holders: Holders, rates: SavedRates) -> None:
+    for scheduler, state in zip(holders.schedulers, rates.states):
+        scheduler.load_state_dict(deepcopy(state))
+    for group, saved in zip(_list_groups(holders), rates.groups):
+        for name, value in saved.items():
+            if hasattr(group.get(name), "fill_"):  # a compiled step knows this tensor
+                group[name].fill_(float(value))
+            else:
+                group[name] = value
+
+
+def _find_end(scheduler: Any) -> int:
+    """Of a function, that is the largest integer that it uses."""
+    values = [last_step(scheduler), *map(_find_end, getattr(scheduler, "_schedulers", ()))]
+    for function in (one for one in getattr(scheduler, "lr_lambdas", ()) if hasattr(one, "__code__")):
+        values += [*(cell.cell_contents for cell in function.__closure__ or ()), *map(function.__globals__.get, function.__code__.co_names),
+                   *function.__code__.co_consts]
+    return max(value for value in [0, *values] if type(value) is int)
+
+
+def describe(holders: Holders, width: int, total: float = 0) -> Schedule:
+    return Schedule(width, total, read_rates(holders), list(map(_find_end, holders.schedulers)), holders.read_loss())
+
+
+class Resizing:
+    """saved: of the former job, after so many passes. total: the steps that a framework tells now.
+
+    scale: the steps of this job for each one of that. default: the same, if nothing tells it.
+    """
+
+    def __init__(self, holders: Holders, saved: Schedule, passes: int, default: float, total: float = 0):
+        holders.forget()
+        self._holders, self._saved, self._passes = holders, saved, passes
+        self._counts = list(map(count_steps, saved.rates.states))
+        ends = [(total, saved.total), *((_find_end(one), end) for one, end, count in zip(holders.schedulers, saved.ends, self._counts)
+                                        if end >= count > passes + 1)]
+        self.scale: float = next((now / then for now, then in ends if now and then), default)
+
+    def move_rates(self, back: float = 0) -> SavedRates:
+        """Returns the saved ones for the schedulers of this job. These stay as they are, and must not be restored yet.
+        back: the schedulers that step within passes stay behind by this share of their former steps."""
+        holders, saved, fresh = self._holders, self._saved.rates, read_rates(self._holders)
+        if fresh.kinds != saved.kinds or self.scale == 1 and not back or max(self._counts, default=0) <= self._passes + 1:
+            return saved
+        inner = [id(one) for scheduler in holders.schedulers for one in getattr(scheduler, "_schedulers", ())]
+        events = sorted((step / target, number) for number, (one, count) in enumerate(zip(holders.schedulers, self._counts))
+                        if id(one) not in inner and not hasattr(one, "patience")
+                        for target in [round(count * (self.scale - back)) if count > self._passes + 1 else count]
+                        for step in range(count_steps(fresh.states[number]), target))
+        schedulers, fresh = holders.schedulers, deepcopy(fresh)
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # no optimizer has made these steps
+            for _, number in events:
+                schedulers[number].step()
+        moved = deepcopy(read_rates(holders))
+        write_rates(holders, fresh)
+        return replace(moved, states=[old if hasattr(one, "patience") else new for one, old, new in zip(schedulers, saved.states, moved.states)])
+
+    def move_counters(self, variables: SavedVariables, *counts: int) -> None:
+        """Changes the variables of a script that have counted one of these: its steps, and its batches."""
+        for name, first in variables.first.items():
+            value = variables.numbers.get(name)
+            if type(value) is int and value - first > self._passes + 1 and any(abs(value - first - count) <= 1 for count in counts):
+                variables.numbers[name] = first + round((value - first) * self.scale)
