@@ -5,6 +5,7 @@
 #include "actors/protocol/dependencies.h"
 #include "actors/protocol/drill.h"
 #include "actors/protocol/job_array.h"
+#include "actors/protocol/job_models.h"
 #include "actors/protocol/root.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"
@@ -324,6 +325,19 @@ static int check_cost (void *context, slice_t key, slice_t value)
                             (int)key.size, (const char *)key.data);
 }
 
+static int check_models (void *context, slice_t key, slice_t value)
+{
+    check_t *self = context;
+    job_models_t row;
+    if (read_row (self, LEDGER_MODELS, value, &row))
+        return -1;
+    return tables_get (self->txn, LEDGER_JOBS, key, NULL) &&
+                   tables_get (self->txn, LEDGER_ACTIVE, key, NULL) == !row.ended_clock_ms
+               ? 0
+               : VIOLATION (self->error, "table models: job %.*s is missing, or its end is wrong",
+                            (int)key.size, (const char *)key.data);
+}
+
 typedef struct {
     arena_t *arena;
     bool used[GPUS_MAX], shared;
@@ -610,6 +624,7 @@ static int check_jobs (check_t *self)
     return check_rows (self, LEDGER_JOBS, "", check_job) ||
                    check_rows (self, LEDGER_META, LEDGER_PORTS "/", count_port) ||
                    check_rows (self, LEDGER_COSTS, "", check_cost) ||
+                   check_rows (self, LEDGER_MODELS, "", check_models) ||
                    check_rows (self, LEDGER_ARRAYS, "", check_array) ||
                    check_count (self, LEDGER_ACTIVE, self->active) ||
                    check_count (self, LEDGER_TASKS, self->tasks) ||

@@ -127,3 +127,4 @@ expect 0 "^Model +progress 20,.*1 earlier" "$nexus" job show "$hungry"
 expect 0 "^Dropped +its models and checkpoints were dropped on .* needed the room" "$nexus" job show "$large"
 expect 66 "were dropped on" "$nexus" job resume "$large"
 expect 0 "$large.*models_dropped" "$nexus" events
+"$nexus" backup ledger.backup >/dev/null
