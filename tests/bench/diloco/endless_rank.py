@@ -1,0 +1,33 @@
+"""A rank of model_bench: trains as rank.py does, until it is stopped. It prints the time when each round begins."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+
+import torch
+
+import nexus.torch
+
+LAYERS = 30
+
+
+def main(millions: float, every: int, step_seconds: float) -> None:
+    width = round((millions * 1e6 / LAYERS) ** 0.5)
+    model = torch.nn.Sequential(*(torch.nn.Linear(width, width) for _ in range(LAYERS)))
+    optimizer = torch.optim.AdamW(model.parameters(), fused=True)
+    for parameter in model.parameters():
+        parameter.grad = torch.randn_like(parameter)
+    loader = torch.utils.data.DataLoader(range(100_000))
+    nexus.torch.diloco(model, optimizer, loader, every=every)
+    for step, _ in enumerate(loader):
+        began = time.monotonic()
+        if step % every == 0:
+            print("round", time.time(), flush=True)
+        optimizer.step()
+        time.sleep(max(0.0, began + step_seconds - time.monotonic()))
+
+
+if __name__ == "__main__":
+    main(*json.loads(sys.argv[1]))
