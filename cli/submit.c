@@ -45,6 +45,11 @@ static int fail_submit (const client_t *client, const options_t *options,
             stderr);
         return nexus_code_exit (NEXUS_CONFLICT);
     }
+    if (problem->errors.count && !strcmp (problem->errors.items->path, "resume") &&
+        strstr (problem->errors.items->message, "unknown field")) {
+        fputs ("nexus: resumed jobs need this release on all masters: upgrade them first\n", stderr);
+        return nexus_code_exit (NEXUS_CONFLICT);
+    }
     if (error->code != NEXUS_INVALID || !problem->errors.count)
         return command_fail (error);
     for (size_t i = 0; i < problem->errors.count; i++) {

@@ -241,8 +241,9 @@ static const char *explain_obstacle (tables_txn_t *txn, const job_state_t *state
             !(worker.features & WORKER_FEATURE_MODELS))
             return arena_printf (arena,
                                  "worker %s has release 0.3.0 or an earlier one, which reports no "
-                                 "models: upgrade it",
-                                 worker.name);
+                                 "models%s",
+                                 worker.name,
+                                 job_phase_ended ((job_phase_t)job->phase) ? "" : ": upgrade it");
     return NULL;
 }
 
