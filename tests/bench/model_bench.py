@@ -2,7 +2,7 @@
 
 For each number of parameters (default: 25 and 250 million), two ranks train with DiLoCo and AdamW. A step takes a fixed
 time, as on a GPU. The benchmark takes models while they train, and again after it has stopped the job.
-The default needs 20 GiB of memory and 40 GB in TMPDIR. TORCH_PYTHON must name a Python with PyTorch 2.
+The default needs about 20 GiB of memory and 50 GB in TMPDIR. TORCH_PYTHON must name a Python with PyTorch 2.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from contextlib import chdir, suppress
 from itertools import pairwise
 from pathlib import Path
 
-from accuracy.cluster import BUILD, PYTHON, Job, local_cluster, nexus
+from accuracy.cluster import BUILD, ENDED, PYTHON, Job, local_cluster, nexus
 from files_bench import Server, Step
 
 RANK = Path(__file__).parent.absolute() / "diloco/endless_rank.py"
@@ -30,7 +30,7 @@ WAYS = {"nexus job model": [], "nexus job model --fresh": ["--fresh"]}
 def wait_for_rounds(job: Job, more: int) -> list[float]:
     """Waits until so many more rounds have begun. Returns when each one has."""
     now = time.time()
-    while job.phase() in ("queued", "starting", "running"):
+    while job.phase() not in ENDED:
         with suppress(RuntimeError):  # the rank has not started
             begins = [float(text) for text in re.findall(r"round (\S+)\n", nexus("job", "logs", job.id, "--rank", "0"))]
             if sum(begin > now for begin in begins) >= more:
@@ -86,6 +86,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/bench/run model", description=__doc__)
     parser.add_argument("millions", type=float, nargs="*")
     parser.add_argument("--repeats", type=int, default=3, help="of each command during the training")
+    parser.add_argument("--sgd", action="store_true", help="instead of AdamW: smaller checkpoints, for a smaller disk")
     parser.add_argument("--quick", action="store_true", help="2 million parameters, short rounds, and no repetition")
     options = parser.parse_args()
     os.environ["PYTHONPATH"] = str(BUILD / "python")
@@ -93,7 +94,7 @@ def main() -> None:
         every, step_seconds = 10, 0.1 if options.quick else max(0.3, millions / 125)
         print(f"\n{millions:g} million parameters, an exchange after {every} steps of {step_seconds:g} s", flush=True)
         with tempfile.TemporaryDirectory(prefix="nexus-bench-") as folder, chdir(folder), local_cluster(2):
-            job = Job([PYTHON, str(RANK), json.dumps([millions, every, step_seconds])], gang={"min": 2},
+            job = Job([PYTHON, str(RANK), json.dumps([millions, every, step_seconds, options.sgd])], gang={"min": 2},
                       aggregation={"shards": 2})
             try:
                 measure_training(job, 1 if options.quick else options.repeats)

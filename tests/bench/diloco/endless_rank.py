@@ -13,10 +13,10 @@ import nexus.torch
 LAYERS = 30
 
 
-def main(millions: float, every: int, step_seconds: float) -> None:
+def main(millions: float, every: int, step_seconds: float, sgd: bool) -> None:
     width = round((millions * 1e6 / LAYERS) ** 0.5)
     model = torch.nn.Sequential(*(torch.nn.Linear(width, width) for _ in range(LAYERS)))
-    optimizer = torch.optim.AdamW(model.parameters(), fused=True)
+    optimizer = (torch.optim.SGD if sgd else torch.optim.AdamW)(model.parameters(), fused=True)
     for parameter in model.parameters():
         parameter.grad = torch.randn_like(parameter)
     loader = torch.utils.data.DataLoader(range(100_000))
