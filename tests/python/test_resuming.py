@@ -228,7 +228,7 @@ def test_a_stopped_training_continues_at_another_size(cluster, tmp_path, how, be
         assert batches[int(share * len(batches))][2] == pytest.approx(0.005 * (1 - share), abs=0.0003), log
     result, expected = float(re.findall("^result (.*)", log, re.MULTILINE)[0]), measure(train_alone())
     print(how, before, after, "batches off:", wrong, "loss:", result, expected)
-    assert result < 1.01 * expected
+    assert result < (1.05 if "x" in after else 1.02) * expected  # more processes make fewer steps
 
 
 @nightly

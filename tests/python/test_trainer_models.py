@@ -18,7 +18,7 @@ import nexus.torch
 pytestmark = pytest.mark.nightly
 load_file = pytest.importorskip("safetensors.torch").load_file
 ROOT = Path(__file__).parents[2]
-HUB = Path(os.environ.get("HF_HOME", Path.home() / ".cache/huggingface"), "hub")  # before a fixture replaces the folder for caches
+HUB = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "nexus/programs/hub")  # before a fixture replaces the folder for caches
 TEXT = "Nexus keeps the model of a training, so that nothing is lost."
 
 
@@ -45,10 +45,9 @@ def fine_tune(source, is_lora):
 @pytest.mark.parametrize("is_lora", [True, False])
 def test_the_manual_leads_from_a_running_job_to_from_pretrained(cluster, tmp_path, monkeypatch, is_lora):
     transformers = pytest.importorskip("transformers")
-    try:
-        source = pytest.importorskip("huggingface_hub").snapshot_download("distilbert/distilgpt2", local_files_only=True, cache_dir=HUB)
-    except OSError:
+    if not (weights := next(HUB.glob("models--distilbert--distilgpt2/snapshots/*/model.safetensors"), None)):
         pytest.skip("tests/programs/fetch has not got the pretrained models")
+    source = str(weights.parent)
     job = cluster.submit(fine_tune, source, is_lora, ranks=2 if is_lora else 1)
     began = time.monotonic()
     while cluster.logs(job, 0).count("grad_norm") < 4:
@@ -68,10 +67,18 @@ def test_the_manual_leads_from_a_running_job_to_from_pretrained(cluster, tmp_pat
     cluster.wait(job)
 
 
+class Sum(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.a, self.b, self.c = (nn.Parameter(torch.zeros(3 << 20)) for _ in range(3))  # three fragments
+
+    def forward(self, _):
+        return self.a.sum() + self.b.sum() + self.c.sum()
+
+
 def count(is_synchronous):
     """Each step adds 1 to all weights, and each exchange is a plain mean. So a whole model has one value."""
-    model = nn.ParameterList(torch.zeros(3 << 20) for _ in range(3))  # three fragments
-    model.forward = lambda: sum(one.sum() for one in model)
+    model = Sum()
     optimizer, loader = torch.optim.SGD(model.parameters(), 1, maximize=True), torch.utils.data.DataLoader(range(6000))
     if is_synchronous:
         model = nexus.torch.DistributedDataParallel(model, optimizer, loader)
@@ -79,7 +86,7 @@ def count(is_synchronous):
         nexus.torch.diloco(model, optimizer, loader, every=4, outer_lr=1, outer_momentum=0)
     for number, _ in enumerate(loader):
         optimizer.zero_grad()
-        model().backward()
+        model(None).backward()
         optimizer.step()
         print("step", number)
         time.sleep(0.1)
@@ -109,7 +116,7 @@ def test_a_model_that_is_taken_during_failures_is_whole(cluster, tmp_path, kind)
         cluster.kill(job, victim) if isinstance(victim, int) else kill_node(cluster, victim)
         assert taking.wait(240) == 0, cluster.logs(job, 0)
         tensors = load_file(tmp_path / "model")
-        assert list(tensors) == ["0", "1", "2"]
+        assert list(tensors) == ["a", "b", "c"]
         values.append(torch.cat(list(tensors.values())).unique().tolist())
     cluster.nexus("job", "stop", job)
     assert cluster.wait(job) == "cancelled"
