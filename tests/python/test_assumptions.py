@@ -294,6 +294,7 @@ def count_steps(method, slow_disk=False):
             step(net, optimizer, batch)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("method", "slow_disk"), [
     ("diloco", False),
     pytest.param("diloco", True, marks=pytest.mark.nightly),
@@ -366,6 +367,7 @@ def keep_the_best(method):
     print("final")
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("method", ["diloco", pytest.param("ddp", marks=pytest.mark.nightly)])
 def test_a_rank_may_load_its_best_model(cluster, method):
     assert finals(cluster.run(keep_the_best, method)) == {"final"}
@@ -383,6 +385,7 @@ def make_mistake(kind):
             step(net, optimizer, batch)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("kind, text", [
     pytest.param("cycle", "steps without batches of the loader", marks=pytest.mark.nightly),
     pytest.param("short", "each rank has trained alone", marks=pytest.mark.nightly),
@@ -392,6 +395,7 @@ def test_loops_that_cannot_end_with_one_model(cluster, kind, text):
     assert text in failure(cluster, make_mistake, kind)
 
 
+@pytest.mark.nightly
 def test_a_quorum_is_refused(cluster):
     assert "remove the quorum" in reason(cluster, make_mistake, "", aggregation={"shards": 1, "quorum": 1})
 
@@ -424,6 +428,7 @@ def fail_after_break(kill, method):
     show(model)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("method", ["ddp", pytest.param("diloco", marks=pytest.mark.nightly)])
 def test_a_rank_that_fails_after_a_break_does_not_train_again(cluster, method):
     printed = cluster.run(fail_after_break, True, method, restart=RESTART)

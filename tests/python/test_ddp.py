@@ -189,6 +189,7 @@ def reduce_in_place(store: str) -> None:
     print("done")
 
 
+@pytest.mark.nightly
 def test_buckets_are_reduced_in_place(cluster: Cluster, tmp_path: Path) -> None:
     assert all("done" in text for text in cluster.run(reduce_in_place, str(tmp_path / "store")))
 

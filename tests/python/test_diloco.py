@@ -196,6 +196,7 @@ def learn_the_same() -> None:
         learn(model, optimizer, batch(0, step))
 
 
+@pytest.mark.nightly
 def test_the_same_data_on_all_ranks(cluster: Cluster) -> None:
     printed = cluster.run(learn_the_same)
     assert printed[0].count("they train on the same data") == 1
@@ -253,6 +254,7 @@ def embed() -> None:
     print("final", run.steps, run.version, digest(model))
 
 
+@pytest.mark.nightly
 def test_sparse_gradients_and_frozen_layers(cluster: Cluster) -> None:
     printed = [find(text, "final") for text in cluster.run(embed)]
     assert printed[0] == printed[1] and printed[0].startswith("final 10 4 ")

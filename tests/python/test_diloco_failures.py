@@ -55,6 +55,7 @@ def test_a_rank_without_its_state_gets_that_of_another(cluster: Cluster, tmp_pat
     assert "rank 1 continues at step" in cluster.logs(job, 1)
 
 
+@pytest.mark.nightly
 def test_a_rank_moves_after_the_aggregator_of_the_start_is_gone(cluster: Cluster, tmp_path: Path) -> None:
     holds = make_holds(tmp_path, (0, 0, 38), (1, 0, 38))
     job = cluster.submit(train, 40, 0, 7, None, str(tmp_path), restart=RESTART)

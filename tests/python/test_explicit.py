@@ -387,6 +387,7 @@ def framework(deaths):
     show(model, run.progress, loss(model.eval(), *DATA.tensors).item() < 0.5)
 
 
+@pytest.mark.nightly
 def test_the_framework_of_the_manual(cluster, capsys):
     framework([])
     assert capsys.readouterr().out.endswith(" 96 True\n")

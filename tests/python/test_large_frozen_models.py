@@ -233,12 +233,14 @@ def test_ranks_that_have_made_different_entries_get_those_of_rank_0_or_stop(clus
     cluster.nexus("job", "cancel", job, check=False)
 
 
+@pytest.mark.nightly
 def test_an_elastic_job_neither_sends_nor_saves_constant_entries(cluster):
     job = cluster.submit(train, gang={**ELASTIC, "min": 2})
     assert len(set(results(cluster, job))) == 1
     assert largest(cluster, job, "traffic") < SCALES and 0 < largest(cluster, job, "largest file") < SCALES
 
 
+@pytest.mark.nightly
 def test_ddp_sends_only_the_tensors_that_differ(cluster):
     job, restarted = cluster.submit(train_synchronously, True), cluster.submit(train_synchronously, False, True, restart=RESTART)
     assert len({*results(cluster, job), *results(cluster, restarted)}) == 1

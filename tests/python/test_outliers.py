@@ -155,6 +155,7 @@ def jump_together():
     assert all(bool((tensor > 9e3).all()) for tensor in model.parameters())
 
 
+@pytest.mark.nightly
 def test_ranks_may_jump_together(cluster):
     cluster.run(jump_together)
 

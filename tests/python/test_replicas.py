@@ -191,6 +191,7 @@ def misuse(kind):
             run.merge()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("kind, fields, text", [
     pytest.param("no wrapper", {"processes": 2}, "processes 0 and 1 of a rank have different values in 1.weight", marks=pytest.mark.nightly),
     ("no wrapper", {"processes": 2, "ranks": 1}, "wrap the model in PyTorch's DistributedDataParallel"),

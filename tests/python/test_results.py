@@ -140,6 +140,7 @@ class Counted(IterableDataset):
         return iter(range(128))
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("workers", [0, pytest.param(1, marks=pytest.mark.nightly)])
 def test_a_loop_that_slices_a_stream_keeps_all_of_it(cluster, workers):
     printed = cluster.run(slice_a_stream, workers, restart=RESTART)
@@ -218,6 +219,7 @@ def repeat_batches_until_stopped():
     print("the loop has seen the stop")
 
 
+@pytest.mark.nightly
 def test_equal_batches_show_through_dropout_and_a_loop_sees_the_stop(cluster):
     job = cluster.submit(repeat_batches_until_stopped)
     cluster.wait_for(job, 0, "they train on the same data")

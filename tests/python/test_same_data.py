@@ -190,6 +190,7 @@ def split_anew(method):
             step(net, optimizer, batch)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("method", ["diloco", pytest.param("ddp", marks=pytest.mark.nightly)])
 def test_another_split_after_a_restart_stops_the_job(cluster, method):
     assert "the restarted rank 1 has another split" in reason(cluster, split_anew, method, restart=RESTART)
