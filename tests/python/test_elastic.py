@@ -293,10 +293,10 @@ def train(folder, story, epochs=6, accumulation=1, workers=0):
     scheduler, decay = linear(optimizer, epochs * len(loader) // accumulation), StepLR(optimizer, 1, 1.0)
     iteration = 0
     for epoch in range(epochs):
-        samples = []
+        samples, seen = [], 0
         for index, (x, y, numbers) in enumerate(loader):
             loss(model, x, y).backward()
-            iteration += 1
+            iteration, seen = iteration + 1, seen + 1
             samples += numbers.tolist()
             if (index + 1) % accumulation == 0:
                 optimizer.step()
@@ -306,6 +306,7 @@ def train(folder, story, epochs=6, accumulation=1, workers=0):
                     tell(folder, (epoch, index))
                 optimizer.zero_grad()
                 samples = []
+        assert seen  # also after a pass that a late rank repeats
         decay.step()
         with torch.no_grad():
             model.eval()

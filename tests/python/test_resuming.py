@@ -47,6 +47,15 @@ def test_a_schedule_continues_at_the_same_place_of_its_curve(curve, total, scale
     assert moved == schedules.read_rates(schedule(CURVES[curve], total, round(100 * scale)))
 
 
+@pytest.mark.parametrize("given", [0, 1, 800, 802, 1699])
+def test_the_last_step_is_that_of_the_schedule(given):
+    """A pass has 3,400 batches: 1,700 for each of two ranks, and 1,134 for each of three."""
+    curve, moved = CURVES["one cycle"], given * 2 // 3
+    resizing = schedules.Resizing(schedule(curve, 3 * 1134, 0), schedules.describe(schedule(curve, 3 * 1700, 1700 + given), 2), 1, 2 / 3)
+    resizing.align(1700 + given, given, moved)
+    assert schedules.count_steps(resizing.move_rates().states[0]) == 1134 + moved
+
+
 def test_only_what_counts_steps_is_moved():
     by_pass = lambda one, _: StepLR(one, 2)
     saved = schedules.describe(schedule(by_pass, 0, 3), 2)

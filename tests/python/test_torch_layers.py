@@ -63,7 +63,7 @@ def find_tricks(beginning):
 
 
 def test_only_the_two_lines_guess():
-    assert not list(find_tricks(("core/", "fixed/", "elastic/", "legacy/", "explicit.py")))
+    assert list(find_tricks(("core/", "fixed/", "elastic/", "legacy/", "explicit.py"))) == ["sys.excepthook"]  # after the stop signal
     assert {"gc", "sys._getframe", "optimizer.step", "torch.save"} <= set(find_tricks("auto/"))
 
 

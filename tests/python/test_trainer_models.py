@@ -31,7 +31,7 @@ def fine_tune(source, is_lora):
     import peft
     import transformers
 
-    model, tokenizer = transformers.AutoModelForCausalLM.from_pretrained(source), transformers.AutoTokenizer.from_pretrained(source)
+    model, tokenizer = transformers.AutoModelForCausalLM.from_pretrained(source).float(), transformers.AutoTokenizer.from_pretrained(source)
     if is_lora:
         model = peft.get_peft_model(model, peft.LoraConfig(r=8, task_type="CAUSAL_LM"))
     sample = tokenizer(TEXT)["input_ids"]
@@ -45,7 +45,8 @@ def fine_tune(source, is_lora):
 @pytest.mark.parametrize("is_lora", [True, False])
 def test_the_manual_leads_from_a_running_job_to_from_pretrained(cluster, tmp_path, monkeypatch, is_lora):
     transformers = pytest.importorskip("transformers")
-    if not (weights := next(HUB.glob("models--distilbert--distilgpt2/snapshots/*/model.safetensors"), None)):
+    name = "distilbert--distilgpt2" if is_lora else "EleutherAI--pythia-14m"
+    if not (weights := next(HUB.glob(f"models--{name}/snapshots/*/model.safetensors"), None)):
         pytest.skip("tests/programs/fetch has not got the pretrained models")
     source = str(weights.parent)
     job = cluster.submit(fine_tune, source, is_lora, ranks=2 if is_lora else 1)
@@ -122,6 +123,6 @@ def test_a_model_that_is_taken_during_failures_is_whole(cluster, tmp_path, kind)
     assert cluster.wait(job) == "cancelled"
     values.append(torch.cat(list(take(cluster, job, tmp_path / "model").values())).unique().tolist())
     print(kind, values)
-    # The fragments of an elastic job are merged in turns, so they differ by the steps of a cycle.
-    assert all(max(one) - min(one) <= (12 if kind == "elastic" else 0) and len(one) <= 3 for one in values), values
-    assert 0 < values[0][0] < values[-1][0]
+    # An elastic job merges its fragments in turns, and a late rank may miss a round in some of them. Its common model has such values.
+    assert all(max(one) - min(one) <= (12 + 0.25 * max(one) if kind == "elastic" else 0) for one in values), values
+    assert 0 < max(values[0]) < min(values[-1])

@@ -181,6 +181,7 @@ class LoaderLoop(_OwnLoop):
         driver.raise_postponed()
         if not self._pass:
             self._replay.begin()
+        self._replay.begin_pass()
         variables, given = self._replay.read(), 0
         counts = self._replay.variables.read_counts(), driver.tally.batches, driver.steps, driver.progress
         own: Pass | None = None
@@ -303,6 +304,7 @@ class FreeLoop(_OwnLoop):
         passes.end_pass()
         if not passes.has_begun:
             self._replay.begin()
+        self._replay.begin_pass()
         if hasattr(stream, "iteration"):  # Accelerate passes it on to data that shuffles itself
             stream.set_epoch(hash((passes.number, driver.rank, driver.attempt)) % 2**31)
         try:

@@ -26,6 +26,7 @@ class Replay:
         self._models, self._marker = models, marker
         self.variables = Variables(models)
         self._first: Values = {}
+        self._before_pass: Values = {}
         self.files = Files()
         self._has_trained = marker.exists()
 
@@ -37,6 +38,9 @@ class Replay:
         """The training has not changed any variable yet."""
         self.variables.begin()
         self._first = self.variables.describe().numbers
+
+    def begin_pass(self) -> None:
+        self._before_pass = {name: value for name, value in self.variables.read().items() if type(value) is int}
 
     def read(self) -> SavedVariables:
         """Returns the numbers that the training has changed, and the names of such copies of the model."""
@@ -62,7 +66,9 @@ class Replay:
                 numbers[name] = value if has_files or first is None else first
             elif isinstance(first, int) and 0 <= value - first < passes:
                 numbers[name] = first
-        self._write(saved, numbers)
+        present = self.variables.read()  # what the pass itself has counted stays: the script may divide by it
+        self._write(saved, {name: value for name, value in numbers.items()
+                            if name not in self._before_pass or present.get(name) is self._before_pass[name]})
 
     def arrive(self, saved: SavedVariables, others: Sequence[Any]) -> None:
         """The script is where the group is. others: objects with a state, such as moving averages."""

@@ -76,6 +76,7 @@ class Progress:
         self._started = -1  # the last pass in its diary
         self._finished = 0  # batches of this pass, with all that the loop does with them
         self._former: Schedule | None = None  # of a job of another size, until the first pass begins
+        self._given = 0, 0  # the batches of the open pass, in that job and in this one
         self._rates: SavedRates | None = None  # then: those for this job
         self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
         self.steps, self.can_save, self.has_old_rank, self.returning = 0, True, False, False
@@ -99,7 +100,9 @@ class Progress:
         if saved:
             data = saved if saved.agreed or saved.deals is not None else None
             if saved.schedule and saved.schedule.width != self._group.world_size:
-                position = Position(*saved.position, **saved.details).resize(saved.schedule.width / self._group.world_size)
+                before = Position(*saved.position, **saved.details)
+                position = before.resize(saved.schedule.width / self._group.world_size)
+                self._given = (0, 0) if before.ended else (before.given, position.given)
                 saved.position, saved.details, saved.gradients = (position.number, position.given), {**saved.details, "pending": 0}, {}
                 self._former = saved.schedule
             if not self._former or resize_data(saved):  # otherwise the ranks have just compared their data
@@ -228,6 +231,7 @@ class Progress:
             return
         if former := self._former:
             resizing = schedules.Resizing(self.holders, former, self._saved.position[0], former.width / self._group.world_size)
+            resizing.align(self._saved.steps, *self._given)
             resizing.move_counters(self._saved.script.variables, self._saved.steps)
             self._former, self._rates = None, resizing.move_rates()
         epochs = self._script.find_epochs()

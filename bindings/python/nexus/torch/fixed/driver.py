@@ -53,6 +53,7 @@ class Driver(driver.JobDriver):
         self._has_paused = True  # since a merge, the script may have done other things than steps
         self._has_saved, self._width = False, group.world_size * replica.size
         self._former: Schedule | None = None  # of a job of another size, until ``saved`` is converted
+        self._given = 0, 0  # the batches of the open pass, in that job and in this one
         self._move_rates: Callable[[], SavedRates] | None = None  # then: returns those for this job
         super().__init__(group, options, holders, make_loop)
 
@@ -63,8 +64,9 @@ class Driver(driver.JobDriver):
         if saved and saved.schedule and saved.schedule.width != self._width:
             self._former, data = saved.schedule, resize_data(saved)
             if saved.position:
-                saved.position = Position(*saved.position).resize(saved.schedule.width / self._width).encode()
-                saved.gradients = {}
+                before = Position(*saved.position)
+                after = before.resize(saved.schedule.width / self._width)
+                saved.position, saved.gradients, self._given = after.encode(), {}, (0, 0) if before.ended else (before.given, after.given)
         self._data = Data(self.group, saved.division[0] if saved and saved.division else learner.exchange.seed, data,
                           learner.release == THIS_RELEASE)
         self.saved = saved if learner.exchange.version else None  # otherwise the script reaches that state itself
@@ -94,6 +96,8 @@ class Driver(driver.JobDriver):
         ratio, steps, batches = former.width / self._width, saved.steps, (saved.batches or 0) + saved.since
         has_data = bool(saved.position) or saved.framework is not None
         resizing = Resizing(self.holders, former, saved.position[0] if saved.position else 0, ratio if has_data else 1, self._total)
+        if saved.position:
+            resizing.align(batches, *self._given)
         self._move_rates, saved.steps, saved.same_rates, saved.total = cache(resizing.move_rates), round(steps * resizing.scale), False, 0.0
         saved.batches = saved.steps if saved.framework is not None else round(batches * ratio) - saved.since
         saved.pace = resize_pace(saved.pace, saved.batches)
@@ -101,7 +105,8 @@ class Driver(driver.JobDriver):
             resizing.move_counters(variables, steps, batches)
         if not self.rank:
             log.info("the training had %d processes and has %d now, so its step %d counts as step %d%s", former.width, self._width, steps,
-                     saved.steps, ". The rest of this pass has another order" * (bool(saved.position) and 1 in (former.width, self._width)))
+                     saved.steps, ". Its sums over this pass have another number of batches" * bool(self._given[0])
+                     + ", and the rest has another order" * (bool(self._given[0]) and 1 in (former.width, self._width)))
 
     @property
     def version(self) -> int:

@@ -160,9 +160,12 @@ class _Fixed(_Hooks):
         loop, size = self._trainer.fit_loop.epoch_loop, self._trainer.accumulate_grad_batches
         scale = self._run.steps / max(loop._batches_that_stepped, 1)
         steps = loop.automatic_optimization.optim_progress.optimizer.step, loop.manual_optimization.optim_step_progress
+        done = int(loop.batch_progress.current.completed * ratio) // size  # steps of this epoch
+        fitting = self._run.steps - self._trainer.current_epoch * -(-self._trainer.num_training_batches // size)
+        done = fitting if 0 <= fitting and abs(fitting - done) <= 2 else done  # a scheduler may refuse a step beyond its end
         for progress, unit in ((loop.batch_progress, size), *((one, 1) for one in steps)):
             vars(progress.total).update({name: round(count * scale) for name, count in vars(progress.total).items()})
-            vars(progress.current).update({name: int(count * ratio) // unit * unit for name, count in vars(progress.current).items()})
+            vars(progress.current).update(dict.fromkeys(vars(progress.current), done * unit))
         loop._batches_that_stepped = self._run.steps
 
     def _load_objects(self) -> None:

@@ -32,7 +32,7 @@ class LastModel:
 
     def __init__(self, save: Callable[[], bool], seconds: float = 0):
         self._save, self._seconds, self._process, self.is_waiting = save, seconds, os.getpid(), False
-        call_at_any_exit(self._try)
+        call_at_any_exit(self._end)
         if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL and threading.current_thread() is threading.main_thread():
             signal.signal(signal.SIGTERM, self)
 
@@ -42,6 +42,11 @@ class LastModel:
             self.is_waiting = job_ends() and not self._save()
         return not self.is_waiting
 
+    def _end(self) -> None:
+        self._try()
+        if self._seconds < 0:
+            die()
+
     def __call__(self, *_: object) -> None:
         if not isinstance(signal.getsignal(signal.SIGTERM), LastModel):  # a handler of the script passes it on
             return
@@ -50,6 +55,7 @@ class LastModel:
         if self._seconds < 0:  # it has come before
             return self.offer()
         seconds, self._seconds, self.is_waiting = self._seconds, -1, True
+        sys.excepthook = lambda *_: None  # the signal has ended the workers of a loader, and that ends the script
         timer = threading.Timer(seconds, signal.pthread_kill, (threading.get_ident(), signal.SIGTERM))
         timer.daemon = True
         timer.start()

@@ -69,6 +69,12 @@ class Resizing:
                                         if end >= count > passes + 1)]
         self.scale: float = next((now / then for now, then in ends if now and then), default)
 
+    def align(self, batches: int, given: int, moved: int) -> None:
+        """Lets the steps fit the position in the open pass, which was rounded: a scheduler may refuse a step beyond its end.
+        batches: of the former job. given, moved: those in that pass, then and now."""
+        if self.scale != 1 and batches:
+            self.scale = (round((batches - given) * self.scale) + moved) / batches
+
     def move_rates(self, back: float = 0) -> SavedRates:
         """Returns the saved ones for the schedulers of this job. These stay as they are, and must not be restored yet.
         back: the schedulers that step within passes stay behind by this share of their former steps."""
