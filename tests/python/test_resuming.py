@@ -229,6 +229,7 @@ def test_a_stopped_training_continues_at_another_size(cluster, tmp_path, how, be
     job = resume(cluster, first, after)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0) + cluster.logs(job, 1)
 
+    assert max(one["progress"] for one in list_models(cluster, job)) >= EPOCHS * len(DATA) / BATCH - 4  # the final model
     batches, log = sorted(map(json.loads, read_batches(tmp_path))), cluster.logs(job, 0)
     counts = Counter(number for _, numbers, _ in batches for number in numbers)
     wrong = sum(abs(counts[number] - EPOCHS) for number in range(len(DATA))) / BATCH

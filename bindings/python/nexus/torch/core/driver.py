@@ -210,4 +210,4 @@ class JobDriver(Driver):
             raise Invalid(f"the last exchange has failed: {self._error!r}")
         parameters = finish()
         if not self.rank and not replica.process:
-            self._saved_model.tell(parameters, self.is_elastic and self.attempt > 0)
+            self._saved_model.tell(parameters, self.is_elastic and self.group.attempt > 0)

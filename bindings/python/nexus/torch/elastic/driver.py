@@ -13,7 +13,7 @@ from nexus.errors import Invalid
 from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import division, loaders, make_whole
-from nexus.torch.core.rank import Refusal, ending, job_ends, log, replica
+from nexus.torch.core.rank import RESUMED, Refusal, ending, job_ends, log, replica
 from nexus.torch.core.state import Holders, SavedVariables, Snapshot
 from nexus.torch.elastic import conversion
 from nexus.torch.elastic.batches import Batches, StreamBatches, Unit, divide_units
@@ -89,7 +89,8 @@ class Driver(driver.JobDriver):
             start.seed_attempt(self._script_seed, self.rank, self.attempt)
         if progress := self._learner.status.progress:
             self.rates.warm_up(int(self._total))
-            log.info("rank %d joins after %d batches of the group, with a new optimizer that warms up", self.rank, progress)
+            log.info("rank %d joins after %d batches of the group%s", self.rank, progress,
+                     ", with a new optimizer that warms up" * (not RESUMED or self.group.attempt > 0))
 
     def _arrive(self, note: Note | None) -> None:
         self.loop.arrive(note)

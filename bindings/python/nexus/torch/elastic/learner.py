@@ -19,15 +19,16 @@ from nexus.errors import Conflict, Error, Invalid, NoAggregators, NotFound, Unav
 from nexus.group import Group
 from nexus.torch.core.exchange import Layout, copies, count_elements, recipe
 from nexus.torch.core.model import UNDONE, Loads, Tensors, Undoing, count_steps_written, differ, explain_drift, same_model, sample
-from nexus.torch.core.rank import RESUMED, Refusal, log, replica
+from nexus.torch.core.rank import RESUMED, Refusal, job_ends, log, replica
 from nexus.torch.core.start import Options
 from nexus.torch.core.state import Held, Holders, JointState, Snapshot, has_only_schedulers, loading
+from nexus.torch.elastic.conversion import FixedCheckpoint
 from nexus.torch.elastic.late import Late, agree_on_checksum
 from nexus.torch.elastic.merger import ATTRIBUTES, Merger
 from nexus.torch.elastic.notes import Note
 from nexus.torch.elastic.stop import StopSignal
 from nexus.torch.elastic.tally import Tally
-from nexus.torch.elastic.timeline import Checkpoint, Timeline, Waiting
+from nexus.torch.elastic.timeline import Checkpoint, Timeline, Waiting, is_fixed
 
 _AGE_MAX = 2  # cycles
 #: Calls of the coordinator that only the leader of a replica makes.
@@ -81,6 +82,7 @@ class Learner:
         self._common: torch.Tensor | None = None  # a sample of the weights, as the last pass has left them
         self._trained = self._writes = 0  # batches since this rank started; to the weights before this step
         self._trains = self._is_drained = False  # it takes part in the rounds; it has sent all because it must stop
+        self._is_last = False  # the job ends, so a checkpoint also has the optimizers, for a job that resumes it
         self.is_unmerged = False  # the model has batches that the group lacks
         self.is_finished = False  # the script may do with its model what it wants
 
@@ -193,13 +195,20 @@ class Learner:
         """Returns what checkpoints have beside the model. Schedulers travel in notes, because each rank takes them at each pass."""
         named, self._tensors.joined = self._holders.named, self._merger.joined
         return Held(named={name: saved for name, saved in named.read().items() if not has_only_schedulers(named.values[name])},
-                    untrained=self._holders.untrained.read())
+                    untrained=self._holders.untrained.read(), optimizers=self._holders.read_common_optimizers() if self._is_last else None)
 
     def fetch_state(self, note: Note) -> Held | None:
         """Returns that of the newest checkpoint, if the note may lack a part of it."""
         # The note of the first pass cannot know yet whether the training changes frozen parameters.
         may_have_more = note.has_more or not note.number and (self._tensors.frozen or self._holders.untrained.others)
-        return Checkpoint.from_dict(loading.mark(self._timeline.read_newest())).state if self.status.progress and may_have_more else None
+        if not self.status.progress or not (may_have_more or RESUMED and not self._group.attempt):
+            return None
+        stored = loading.mark(self._timeline.read_newest())
+        if not is_fixed(stored):
+            return Checkpoint.from_dict(stored).state
+        saved = FixedCheckpoint.from_dict(stored).state
+        return Held(saved.holders[:len(self._holders.optimizers)],
+                    named=saved.named, untrained=saved.untrained)
 
     def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
         if not self.timeline:
@@ -347,7 +356,8 @@ class Learner:
         self.require_timeline(timeline)
         self.is_unmerged = False
         self._tally.stop_clock()
-        if self._timeline.is_due(self.update(), is_merged=True):
+        self._is_last = replica.lead("the end of the job", job_ends)
+        if self._timeline.is_due(self.update(), self._is_last):
             self._timeline.save(self.status)
         if not self._is_drained:
             self._stop_signal.obey()
@@ -369,6 +379,7 @@ class Learner:
             self._timeline.save(self.status, waits=True)
         elif self.timeline and not self.is_finished:
             self._land()
+            self._is_last = replica.lead("the end of the job", job_ends)
             self._timeline.save(self.status, waits=True)
         if self._stop_signal.is_fatal:
             self.coordinator.close()

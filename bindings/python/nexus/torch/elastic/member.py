@@ -8,7 +8,8 @@ from typing import Any
 
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import log
-from nexus.torch.core.state import Held, Holders, count_bytes, flatten, tell_restored
+from nexus.torch.core.state import Held, Holders, SavedRates, count_bytes, flatten, tell_restored
+from nexus.torch.core.state.schedules import write_rates
 from nexus.torch.elastic.learner import Learner
 from nexus.torch.elastic.notes import Note
 from nexus.torch.elastic.rates import Rates
@@ -71,6 +72,11 @@ class Member:
             return
         self.holders.write_thawed(note.thawed)
         held = self._load(note)
+        if held.optimizers and self.holders.read_common_optimizers():
+            groups = SavedRates(self.rates.read().groups)
+            self.holders.write_optimizers(held.optimizers, bool(note.thawed))
+            write_rates(self.holders, groups)
+            self.rates.end_warm_up()
         if self.learner.status.progress:
             tell_restored(self.rank, replace(held, kinds=[type(one).__name__ for one in self.rates.schedulers],
                                              unsaved=[*note.unsaved, *["the objects of also"] * bool(self.holders.also)]), has_generators=False)

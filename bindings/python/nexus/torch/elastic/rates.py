@@ -186,6 +186,9 @@ class Rates:
         self._told_total = total
         self._warm_steps = {id(optimizer): 0 for optimizer in self._holders.optimizers}
 
+    def end_warm_up(self) -> None:
+        self._warm_steps = {}
+
     def lower(self, optimizer: Any) -> None:
         """Gives the optimizer the rates for its next step."""
         steps = self._warm_steps.get(id(optimizer), WARM_UP_STEPS) + 1

@@ -53,7 +53,7 @@ class Source(Protocol):
         """Returns the note with which a fixed training continues, the units of its pass, and those that are done."""
 
 
-def _is_fixed(stored: State) -> bool:
+def is_fixed(stored: State) -> bool:
     return "result" in stored
 
 
@@ -90,7 +90,7 @@ class Timeline:
         while not status.is_founder and not status.timeline:
             status = wait()
         stored = self.read_newest() if status.is_founder else {}
-        if not _is_fixed(stored):
+        if not is_fixed(stored):
             return None
         saved = FixedCheckpoint.from_dict(stored).state
         return Snapshot(position=saved.position, script=saved.script and SavedScript(), framework=saved.framework, schedule=saved.schedule)
@@ -141,7 +141,7 @@ class Timeline:
             self._group.release_base(fragment.name)
         self._saved, stored = self._checkpoint.newest() or (0, {})
         model = read_model(self._checkpoint.path, self._tensors) if stored and RESUMED else None
-        if _is_fixed(stored):
+        if is_fixed(stored):
             return self._continue_fixed(FixedCheckpoint.from_dict(stored).state, model)
         found = Checkpoint.from_dict(stored)
         if stored:
@@ -193,9 +193,8 @@ class Timeline:
         """Returns whether this rank writes the checkpoints, and the group has trained since the last one."""
         return status.is_leader and status.progress > self._saved
 
-    def is_due(self, status: Status, is_merged: bool = False) -> bool:
-        """is_merged: the rank has sent all that it has learned."""
-        return self._is_unsaved(status) and (self._checkpoint.is_due() or is_merged and job_ends()) and bool(self._coordinator.state())
+    def is_due(self, status: Status, is_last: bool = False) -> bool:
+        return self._is_unsaved(status) and (self._checkpoint.is_due() or is_last) and bool(self._coordinator.state())
 
     def save(self, status: Status, waits: bool = False) -> None:
         """Begins to write a checkpoint. No merge may be on its way, and later ones start when the base is copied. The

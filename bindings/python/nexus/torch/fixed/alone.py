@@ -59,7 +59,7 @@ class Alone(Exchange):
 
     def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
         self._store.settle()
-        # At its exit, the script may have given up in the middle of a batch. Then it must continue from the snapshot.
-        if self.version and threading.main_thread().is_alive():
-            self._checkpoint.write_final(self.version, Checkpoint(read(), Result()).to_dict(), seconds=0)
+        at_exit = not threading.main_thread().is_alive()
+        if self.version or at_exit:
+            self._checkpoint.write_final(self.version + at_exit, Checkpoint(read(), Result(), at_exit=at_exit or None).to_dict(), seconds=0)
         return True

@@ -20,6 +20,7 @@ class Checkpoint(Record):
     state: State  # a stored snapshot
     result: Result
     end: bytes | None = None  # in the final one: the note with which its rank has said that it has finished
+    at_exit: bool | None = None  # of a single rank. Its script may have given up within a batch, so a snapshot counts before it.
 
 
 def open_checkpoint(group: Group, tensors: Tensors) -> GroupCheckpoint:
@@ -121,7 +122,7 @@ def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None,
                  fragments: Fragments | None = None) -> Trail | None:
     """Takes the checkpoint if it is newer than the files of this rank."""
     cycle, found = _read_newest(checkpoint)
-    if not found or trail and trail.last >= cycle:
+    if not found or trail and (trail.last >= cycle or found.at_exit):
         return trail
     snapshot, rank = Snapshot.from_dict(found.state), group.rank
     if RESUMED and (model := read_model(checkpoint.path, tensors)) is None:

@@ -174,6 +174,15 @@ class Holders:
         return replace(self.read_objects(), optimizers=list(map(_read_optimizer, self.optimizers)), unsaved=self.find_unsaved(),
                        thawed=self.read_thawed(), libraries={name: one.state_dict() for name, one in self.libraries.items()})
 
+    def read_common_optimizers(self) -> list[Any] | None:
+        """Returns their states if a rank of any size can take them."""
+        return None if any(map(_find_local, self.optimizers)) else list(map(_read_optimizer, self.optimizers))
+
+    def write_optimizers(self, states: Sequence[Any], has_thawed: bool) -> None:
+        for optimizer, state in zip(self.optimizers, states):
+            if not has_thawed or len(state["param_groups"]) == len(optimizer.param_groups):  # or it gets them later
+                _write_optimizer(optimizer, state)
+
     def match_found(self, count: int, kinds: list[str] | None) -> list[Any]:
         """Returns the objects for so many saved states of ``found``."""
         return []
@@ -184,9 +193,7 @@ class Holders:
         if len(also) != len(self.also):
             raise Invalid(f"also: the saved state has {len(also)} objects, but the restarted script has {len(self.also)}")
         things = self.match_found(len(found), held.kinds)
-        for optimizer, state in zip(self.optimizers, held.optimizers or ()):
-            if not held.thawed or len(state["param_groups"]) == len(optimizer.param_groups):  # or it gets them later
-                _write_optimizer(optimizer, state)
+        self.write_optimizers(held.optimizers or (), bool(held.thawed))
         libraries = [(self.libraries[name], state) for name, state in (held.libraries or {}).items()]
         for thing, state in [*zip(things, found), *zip(self.also, also), *libraries]:
             loading.load_into(thing, state)

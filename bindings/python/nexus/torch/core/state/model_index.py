@@ -93,7 +93,7 @@ def read_model(path: Path, tensors: Tensors) -> ByName | None:
               if name not in found or name not in present or name in tensors.learned and found[name].shape != present[name].shape]
     if others:
         raise Refusal(f"the checkpoint is of another model: it differs in {name_some(others)}. Continue with the model and the "
-                      "frozen parameters that the training had, or submit a new job with another checkpoint.dir")
+                      "frozen parameters that the training had, or submit a new job")
     return found
 
 

@@ -6,6 +6,7 @@ the length, and must continue at half the step. One with a constant number of st
 
 from __future__ import annotations
 
+import re
 import warnings
 from copy import deepcopy
 from dataclasses import replace
@@ -96,8 +97,11 @@ class Resizing:
         return replace(moved, states=[old if hasattr(one, "patience") else new for one, old, new in zip(schedulers, saved.states, moved.states)])
 
     def move_counters(self, variables: SavedVariables, *counts: int) -> None:
-        """Changes the variables of a script that have counted one of these: its steps, and its batches."""
+        """Changes the variables of a script that have counted one of these: its steps, and its batches. In the first pass only
+        the name tells them from a count of that pass."""
         for name, first in variables.first.items():
+            if not self._passes and not re.search("step|iter", name.rpartition(":")[2]):
+                continue
             value = variables.numbers.get(name)
             if type(value) is int and value - first > self._passes + 1 and any(abs(value - first - count) <= 1 for count in counts):
                 variables.numbers[name] = first + round((value - first) * self.scale)
