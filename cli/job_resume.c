@@ -8,6 +8,7 @@
 #include "cli/submit.h"
 #include "cli/watch.h"
 
+#include <poll.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -112,13 +113,29 @@ static record_strings_t join_names (const record_strings_t *former, const record
     return all;
 }
 
+/*  nexus job stop returns before the job has saved its last model, so this waits for that. */
+static int fetch_former (client_t *client, const char *id, arena_t *arena, job_detail_t *detail,
+                         nexus_error_t *error)
+{
+    for (bool has_said = false;; has_said = true) {
+        if (client_fetch (client, client_path (client, "/api/v1/jobs/{}", id), NULL,
+                          &job_detail_record, arena, detail, error))
+            return -1;
+        if (detail->job.phase != JOB_STOPPING)
+            return 0;
+        if (!has_said)
+            printable_print (stderr, "nexus: waiting until %s has stopped\n", id);
+        arena_reset (arena);
+        (void)poll (NULL, 0, 500);
+    }
+}
+
 static int resume (client_t *client, const options_t *options, arena_t *arena)
 {
     nexus_error_t error;
     job_detail_t detail;
     job_draft_t draft = {.folder = "."};
-    if (client_fetch (client, client_path (client, "/api/v1/jobs/{}", options_argument (options, 0)),
-                      NULL, &job_detail_record, arena, &detail, &error))
+    if (fetch_former (client, options_argument (options, 0), arena, &detail, &error))
         return command_fail (&error);
     const job_spec_t *former = &detail.job.spec;
     const int rc = job_source_resume (options, &detail.job, arena, &draft);
