@@ -105,8 +105,8 @@ class Driver(driver.JobDriver):
             resizing.move_counters(variables, steps, batches)
         if not self.rank:
             log.info("the training had %d processes and has %d now, so its step %d counts as step %d%s", former.width, self._width, steps,
-                     saved.steps, ". Its sums over this pass have another number of batches" * bool(self._given[0])
-                     + ", and the rest has another order" * (bool(self._given[0]) and 1 in (former.width, self._width)))
+                     saved.steps, ". A mean over this pass may be wrong" * bool(self._given[0])
+                     + ". The rest of the pass has another order" * (bool(self._given[0]) and 1 in (former.width, self._width)))
 
     @property
     def version(self) -> int:
