@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # docs/reference.md, docs/nexus.proto and the Python client are what the code's tables say; links of the
-# page lead somewhere; links.md shows the frame that the code makes, monitoring.md names every metric,
+# page lead somewhere; links.md shows the frame that the code makes, metrics.md names every metric,
 # troubleshooting.md shows messages that exist, and links between pages lead somewhere.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -28,7 +28,7 @@ shown=$(sed -n '/^```frame$/,/^```$/p' docs/internals/links.md | grep -v '^```' 
     { echo "docs/internals/links.md: the frame is not that of golden.txt"; bad=1; }
 
 for metric in $(grep -rh '"nexus_' --include='*.c' actors transport storage runtime | grep -v dlsym | grep -oE '"nexus_[a-z_]+"' | tr -d '"' | sort -u); do
-    grep -q "$metric" docs/operate/monitoring.md || { echo "docs/operate/monitoring.md: nothing about $metric"; bad=1; }
+    grep -q "$metric" docs/details/metrics.md || { echo "docs/details/metrics.md: nothing about $metric"; bad=1; }
 done
 
 # The first column has constant parts of messages. In the source a message may be several literals.

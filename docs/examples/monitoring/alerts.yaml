@@ -1,4 +1,4 @@
-# Alerts for a Nexus cluster. docs/operate/monitoring.md#metrics explains the metrics.
+# Alerts for a Nexus cluster. docs/details/metrics.md explains the metrics.
 groups:
   - name: nexus-masters
     rules:
