@@ -317,6 +317,7 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
         [TASK_VALUE_PROCESSES] = number (arena, processes ? processes : gpus),
         [TASK_VALUE_DILOCO] = order->spec.diloco ? job_diloco_format_options (&order->spec, arena) : NULL,
         [TASK_VALUE_RESUMED] = order->spec.resume,
+        [TASK_VALUE_GRACE] = number (arena, order->spec.stop.grace_ms / 1000),
     };
     put_inherited (config, arena, out);
     put_proxies (order, arena, out);

@@ -21,6 +21,7 @@ const task_variable_t task_variables[] = {
     {"NEXUS_WORLD_SIZE", TASK_VALUE_WORLD, 0, "Number of ranks."},
     {"NEXUS_LOCAL_RANK", TASK_VALUE_RANK_ON_WORKER, 0, "Number of this rank among the job's ranks on this worker, from 0."},
     {"NEXUS_ATTEMPT", TASK_VALUE_ATTEMPT, 0, "How many times this rank was started before."},
+    {"NEXUS_STOP_GRACE", TASK_VALUE_GRACE, DEFAULT, "`stop.grace` in whole seconds: the time from the stop signal until the rank is killed."},
     {"PYTHONUNBUFFERED", TASK_VALUE_TEXT, DEFAULT, "`1`: the output of Python programs is in the log at once.", "1"},
     {"PYTHONHASHSEED", TASK_VALUE_TEXT, DEFAULT, "`0`: a set of strings has the same order in all ranks, attempts and jobs.", "0"},
     {"OMP_NUM_THREADS", TASK_VALUE_THREADS, DEFAULT, "CPU cores of the rank, divided by its `processes`; at least 1."},

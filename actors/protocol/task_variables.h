@@ -30,6 +30,7 @@ typedef enum {
     TASK_VALUE_PROCESSES,
     TASK_VALUE_DILOCO,
     TASK_VALUE_RESUMED,
+    TASK_VALUE_GRACE,
     TASK_VALUE_PROCESS, /* the launcher sets these two */
     TASK_VALUE_LOCAL_PORT,
     TASK_VALUES

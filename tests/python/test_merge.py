@@ -28,6 +28,13 @@ def check_nesterov(group: nexus.Group) -> None:
         momentum = 0.9 * momentum + mean
         wanted -= 0.7 * (mean + 0.9 * momentum)
         assert numpy.allclose(base, wanted, atol=1e-5)
+    assert numpy.allclose(read_momentum(group, "plain"), momentum, atol=1e-5)
+
+
+def read_momentum(group: nexus.Group, name: str, timeline: int = 0) -> numpy.ndarray:
+    found = numpy.full(COUNT, 7, "float32")
+    group.base(found, name=f"{name} (outer momentum)", timeline=timeline, create=False)
+    return found
 
 
 def check_codec(group: nexus.Group, codec: str) -> None:
@@ -102,6 +109,7 @@ def take_part() -> None:
                          timeline=2, round=1, grace=600, expected=range(4)).wait()
     assert merged == nexus.Merged(1, late=False, rejected=False)
     assert numpy.allclose(base, steps_of(0, 0) - 3, atol=0.05)
+    assert numpy.allclose(read_momentum(group, "model", timeline=2), 3, atol=0.05)
 
 
 def test_an_elastic_job_needs_no_vacant_rank(cluster: Cluster) -> None:

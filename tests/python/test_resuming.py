@@ -193,14 +193,13 @@ def train_alone():
     return model
 
 
-def submit(cluster, folder, how, ranks):
+def submit(cluster, ranks, *program):
     least, _, most = ranks.partition("x")[0].partition(":")
     gang = {"min": int(least), "max": int(most), "elastic": True} if most else {"min": int(least)}
-    return cluster.submit(train, str(folder), how, gang=gang, **{"processes": 2} if "x" in ranks else {})
+    return cluster.submit(*program, gang=gang, **{"processes": 2} if "x" in ranks else {})
 
 
-def stop_in_the_middle(cluster, folder, how, ranks):
-    job = submit(cluster, folder, how, ranks)
+def stop_in_the_middle(cluster, folder, job):
     cluster.wait_for(job, 0, "middle")
     cluster.nexus("job", "stop", job)
     assert cluster.wait(job) == "cancelled"
@@ -210,7 +209,7 @@ def stop_in_the_middle(cluster, folder, how, ranks):
 
 def resume(cluster, job, ranks):
     printed = cluster.nexus("job", "resume", job, "--ranks", ranks.partition("x")[0], *["--processes", "2"] * ("x" in ranks))
-    return next(name for name in re.findall(r"train-\d+", printed) if name != job)
+    return next(name for name in re.findall(r"(?:train|slide)-\d+", printed) if name != job)
 
 
 def list_models(cluster, job):
@@ -223,7 +222,7 @@ def list_models(cluster, job):
 def test_a_stopped_training_continues_at_another_size(cluster, tmp_path, how, before, after):
     if how in ("trainer", "lightning"):
         pytest.importorskip("transformers" if how == "trainer" else how)
-    first = stop_in_the_middle(cluster, tmp_path, how, before)
+    first = stop_in_the_middle(cluster, tmp_path, submit(cluster, before, train, str(tmp_path), how))
     trained, newest = len(read_batches(tmp_path)), max(list_models(cluster, first), key=lambda one: one["progress"])
     assert trained - 60 <= newest["progress"] <= trained and 0 < newest["loss"] < 5
     job = resume(cluster, first, after)
@@ -244,7 +243,36 @@ def test_a_stopped_training_continues_at_another_size(cluster, tmp_path, how, be
 @nightly
 @pytest.mark.parametrize(("how", "ranks"), [("lines", "2"), ("lines", "1:2"), ("ddp", "2")])
 def test_another_model_is_refused(cluster, tmp_path, how, ranks):
-    first = stop_in_the_middle(cluster, tmp_path, how, ranks)
+    first = stop_in_the_middle(cluster, tmp_path, submit(cluster, ranks, train, str(tmp_path), how))
     (tmp_path / "wider").touch()
     job = resume(cluster, first, ranks)
     assert cluster.wait(job) == "failed" and "the checkpoint is of another model: it differs in 0.weight" in cluster.nexus("job", "show", job)
+
+
+def slide(folder):
+    """In the first job, the weight grows by 1 in each step of each rank. Afterwards only the outer momentum moves it."""
+    model, is_resumed = nn.Linear(1, 1, bias=False), Path(folder, "resumed").exists()
+    optimizer = torch.optim.SGD(model.parameters(), 1)
+    with nexus.torch.DiLoCo(model, optimizer, every=2, outer_lr=1, outer_momentum=0.8) as run:
+        for step, _ in enumerate(run.batches(DataLoader(range(1200)))):
+            if step == 0:
+                print("first", model.weight.item())
+            if step == 100:
+                print("middle")
+            model.weight.grad = torch.full((1, 1), 0.0 if is_resumed else -1.0)
+            optimizer.step()
+            time.sleep(0.002 if is_resumed else 0.03)
+            run.step()
+    print("last", model.weight.item())
+
+
+@nightly
+@pytest.mark.parametrize(("before", "after"), [("2", "3"), ("2", "1:2"), ("1:2", "1:2")])
+def test_the_outer_momentum_continues(cluster, tmp_path, before, after):
+    first = stop_in_the_middle(cluster, tmp_path, submit(cluster, before, slide, str(tmp_path)))
+    job = resume(cluster, first, after)
+    assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
+    log = cluster.logs(job, 0) + cluster.logs(job, 1)  # either may begin first
+    began, ended = (min(map(float, re.findall(f"^{word} (.*)", log, re.MULTILINE))) for word in ("first", "last"))
+    # A cycle has two steps, so the momentum is 2 / (1 - 0.8). It moves the weight by 0.8 ** 2 / (1 - 0.8) times that.
+    assert ended - began == pytest.approx(32, rel=0.3 if ":" in before else 0.001), cluster.logs(first, 0)

@@ -14,6 +14,7 @@ from conftest import NEXUS
 from torch import nn
 
 import nexus.torch
+from nexus.torch.core.state import GroupCheckpoint
 
 pytestmark = pytest.mark.nightly
 load_file = pytest.importorskip("safetensors.torch").load_file
@@ -77,9 +78,17 @@ class Sum(nn.Module):
         return self.a.sum() + self.b.sum() + self.c.sum()
 
 
-def count(is_synchronous):
+def count(is_synchronous, folder):
     """Each step adds 1 to all weights, and each exchange is a plain mean. So a whole model has one value."""
-    model = Sum()
+    model, start = Sum(), GroupCheckpoint.start
+
+    def tell(self, progress, state, *rest):
+        if "base" in state:
+            with Path(folder, f"{os.getpid()}.common").open("a") as file:
+                print(state["base"].unique().tolist(), file=file)
+        start(self, progress, state, *rest)
+
+    GroupCheckpoint.start = tell
     optimizer, loader = torch.optim.SGD(model.parameters(), 1, maximize=True), torch.utils.data.DataLoader(range(6000))
     if is_synchronous:
         model = nexus.torch.DistributedDataParallel(model, optimizer, loader)
@@ -106,7 +115,7 @@ def kill_node(cluster, name):
 @pytest.mark.parametrize("kind", ["fixed", "synchronous", "elastic"])
 def test_a_model_that_is_taken_during_failures_is_whole(cluster, tmp_path, kind):
     gang = {"min": 1, "max": 2, "elastic": True} if kind == "elastic" else {"min": 2}
-    job, dice = cluster.submit(count, kind == "synchronous", gang=gang, restart={"attempts": 20, "delay": "100ms"}), random.Random(kind)
+    job, dice = cluster.submit(count, kind == "synchronous", str(tmp_path), gang=gang, restart={"attempts": 20, "delay": "100ms"}), random.Random(kind)
     cluster.wait_for(job, 0, "step 9")
     values = []
     for victim in dice.sample([0, 1, "w1", "w2", "leader"], 5):
@@ -123,6 +132,7 @@ def test_a_model_that_is_taken_during_failures_is_whole(cluster, tmp_path, kind)
     assert cluster.wait(job) == "cancelled"
     values.append(torch.cat(list(take(cluster, job, tmp_path / "model").values())).unique().tolist())
     print(kind, values)
-    # An elastic job merges its fragments in turns, and a late rank may miss a round in some of them. Its common model has such values.
-    assert all(max(one) - min(one) <= (12 + 0.25 * max(one) if kind == "elastic" else 0) for one in values), values
+    # An elastic job merges its fragments in turns, so its common model has several values. Its ranks have told them.
+    told = "".join(path.read_text() for path in tmp_path.glob("*.common"))
+    assert all(f"{one}\n" in told if kind == "elastic" else len(one) == 1 for one in values), values
     assert 0 < max(values[0]) < min(values[-1])

@@ -134,6 +134,7 @@ int participant_begin_timeline_at (participant_t *self, const group_counters_t *
     position.counters.timeline = 1;
     position.counters.model = self->model;
     position.counters.fragments = self->fragments;
+    position.counters.opened = self->fragments; /* the founder may use round 1 to set a momentum */
     position_copy_opening (&position.opening, opening);
     intervals_add (&position.done, 0, position_place (counters->passes, done));
     position_save (&position, &saved);

@@ -4,6 +4,7 @@
 #include "actors/aggregator/shard/admission.h"
 #include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/lates.h"
+#include "actors/aggregator/shard/momentum.h"
 #include "runtime/planted.h"
 
 #include <stdio.h>
@@ -81,6 +82,22 @@ static intake_t send_result (const arrival_t *in, const place_t *place)
     return nothing;
 }
 
+/*  Returns false unless the push reads the momentum of parameters that are here. */
+static bool send_momentum (const arrival_t *in)
+{
+    char name[TENSOR_NAME_MAX + 1];
+    round_terms_t terms;
+    if (!momentum_is_read (in->push, name, &terms))
+        return false;
+    const store_t *store = &in->part->store;
+    place_t place = series_newest (store_find_series (store, &terms),
+                                   (size_t)(in->push->chunk / store->args.parts));
+    if (place.round)
+        momentum_send (in->part, in->ctx, in->push,
+                       series_slot (place.series, place.local)->arrays[SLOT_STATE]);
+    return place.round;
+}
+
 static intake_t take_read (const arrival_t *in, const place_t *newest)
 {
     const round_terms_t *terms = &in->push->terms;
@@ -89,7 +106,7 @@ static intake_t take_read (const arrival_t *in, const place_t *newest)
     if (in->part->args->relay)
         return (intake_t){.kind = INTAKE_READ};
     if (!newest->round)
-        return reply (in, CHUNK_MISSING);
+        return send_momentum (in) ? nothing : reply (in, CHUNK_MISSING);
     place_t place = wanted ? series_place (newest->series, wanted - 1, newest->local) : *newest;
     if (place.round && place.round->state == ROUND_DONE)
         return send_result (in, &place);

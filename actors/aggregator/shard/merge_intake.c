@@ -3,6 +3,7 @@
 
 #include "actors/aggregator/shard/intake.h"
 #include "actors/aggregator/shard/merge_math.h"
+#include "actors/aggregator/shard/momentum.h"
 #include "runtime/planted.h"
 
 #include <math.h>
@@ -97,6 +98,22 @@ static void take_set (const merge_arrival_t *in)
         deliver (in, chunk);
 }
 
+/*  Returns false unless the push reads the momentum of parameters that are here. */
+static bool send_momentum (const merge_arrival_t *in)
+{
+    char name[TENSOR_NAME_MAX + 1];
+    round_terms_t terms;
+    if (!momentum_is_read (in->push, name, &terms))
+        return false;
+    const merge_store_t *store = &in->merges->store;
+    const merged_chunk_t *chunk =
+        merge_store_find_chunk (store, merge_store_find (store, &terms), in->push->chunk);
+    if (!chunk || chunk->tensor->terms.timeline != terms.timeline)
+        return false;
+    momentum_send (in->part, in->ctx, in->push, chunk->state.moments);
+    return true;
+}
+
 static void take_read (const merge_arrival_t *in)
 {
     bool is_offered = in->tensor && in->tensor->is_offered;
@@ -104,7 +121,7 @@ static void take_read (const merge_arrival_t *in)
         deliver (in, in->chunk);
     else if (is_offered && context_now (in->ctx) - in->merges->offered_ns < MS_TO_NS (OFFER_MS))
         reply (in, CHUNK_PENDING, "the parameters that another rank sends to a new aggregator");
-    else
+    else if (!send_momentum (in))
         reply (in, CHUNK_MISSING, NULL);
 }
 

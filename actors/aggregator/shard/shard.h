@@ -51,6 +51,7 @@
         merge_store                        merged chunks by name, and their memory
         standby  intake  replication       the second copy; pushes of members; messages to the other copy
         admission  lates                   whether a contribution counts; gradients that came too late
+        momentum                           lets a rank read that of the outer optimizer
         answers  compute  legacy
         spilling                           arrays that wait in a file
         part                               what all roles have

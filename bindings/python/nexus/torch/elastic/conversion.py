@@ -15,6 +15,7 @@ from nexus.torch.elastic.notes import Note
 class FixedCheckpoint(Record):
     state: Snapshot
     result: object = None  # only such a one has it
+    momentum: object = None
 
 
 @dataclass

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragment, Fragments, Layout
+from nexus.torch.core.exchange import Fragment, Fragments, Layout, momentum
 from nexus.torch.core.model import ByName, Tensors
 from nexus.torch.core.rank import RESUMED, Refusal, job_ends, log
 from nexus.torch.core.state import GroupCheckpoint, Held, ModelIndex, Record, SavedScript, Snapshot, State, read_model
@@ -39,6 +39,7 @@ class Checkpoint(Record):
     time: float = 0.0
     state: Held | None = None
     own: ByName = field(default_factory=dict)  # buffers that are not exchanged
+    momentum: Any = None  # of the outer optimizer, if the job ends
 
 
 class Source(Protocol):
@@ -129,6 +130,12 @@ class Timeline:
         else:
             self._layout.read(lambda: transfer(self._fragments.buffers))
 
+    def _create(self, timeline: int, kept: Any) -> None:
+        """kept: the outer momentum. That of a fixed job in which parameters have thawed has another layout."""
+        self._transfer(timeline, create=True)
+        for fragment in self._fragments.trained if kept is not None and len(kept) == len(self._fragments.base) else ():
+            momentum.give(self._group, self._fragments, fragment, fragment.name, kept, 1, timeline=timeline, round=1)
+
     def _check_entries(self) -> None:
         if self._layout.has_other_entries:
             raise Refusal(f"rank {self._group.rank} has other values than the group in {self._layout.entries[0]} or a "
@@ -142,7 +149,7 @@ class Timeline:
         self._saved, stored = self._checkpoint.newest() or (0, {})
         model = read_model(self._checkpoint.path, self._tensors) if stored and RESUMED else None
         if is_fixed(stored):
-            return self._continue_fixed(FixedCheckpoint.from_dict(stored).state, model)
+            return self._continue_fixed(FixedCheckpoint.from_dict(stored), model)
         found = Checkpoint.from_dict(stored)
         if stored:
             if found.model != self._model and found.shapes != self._shapes:
@@ -157,7 +164,7 @@ class Timeline:
             if self._group.attempt:
                 log.warning("there is no checkpoint yet, so the training begins anew")
         number = self._coordinator.begin_timeline(found.position)
-        self._transfer(number, create=True)
+        self._create(number, found.momentum)
         self._late.enter(number, found.late)
         self._coordinator.publish_timeline()
         if stored:  # the number in the file's name also counts batches that were not merged
@@ -165,14 +172,15 @@ class Timeline:
                         "all later batches again", self._coordinator.status().progress, max(time.time() - found.time, 0))
         return number
 
-    def _continue_fixed(self, saved: Snapshot, model: ByName | None) -> int:
+    def _continue_fixed(self, found: FixedCheckpoint, model: ByName | None) -> int:
+        saved = found.state
         if model is None or not saved.schedule:
             raise Refusal("the checkpoint is of a fixed job of release 0.3.0 or an earlier one: continue it with the ranks that it had")
         note, units, done = self._source.convert(saved)
         self._fragments.fill(model)
         number = self._coordinator.begin_timeline_at(saved.division[0] if saved.division else 0, note.number if units else 0, units, done,
                                                      note.progress, note.encode())
-        self._transfer(number, create=True)
+        self._create(number, found.momentum)
         self._late.enter(number, SavedLots())
         if thawed := [name for name in self._tensors.frozen if name in model]:
             lot = Fragments(self._tensors.select_frozen(thawed), {}, "converted", self._fragments)
@@ -202,7 +210,8 @@ class Timeline:
         if self._is_unsaved(status) and (position := self._coordinator.state()):
             fragments, self._saved = self._fragments, status.progress
             steady = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.thawed)]
-            self._checkpoint.start(status.progress, self._describe(position), steady, fragments.background)
+            kept = momentum.read(self._group, fragments, lambda one: one.name, status.timeline) if job_ends() else None
+            self._checkpoint.start(status.progress, self._describe(position, kept), steady + [kept] * (kept is not None), fragments.background)
         if waits or job_ends():
             self._checkpoint.wait()
 
@@ -215,9 +224,9 @@ class Timeline:
             # A checkpoint from the last cycle has the same progress, but an older position.
             self._checkpoint.write_final(status.progress + 1, self._describe(position), _FINAL_S if rank else 0)
 
-    def _describe(self, position: bytes) -> dict[str, Any]:
+    def _describe(self, position: bytes, kept: Any = None) -> dict[str, Any]:
         return Checkpoint(self._model, self._shapes, position, self._fragments.base, self._fragments.buffers.base, self._late.describe(),
-                          time.time(), Held.from_dict(self._source.read_joint_state()), dict(self._tensors.own)).to_dict()
+                          time.time(), Held.from_dict(self._source.read_joint_state()), dict(self._tensors.own), kept).to_dict()
 
     def _index(self, stored: State) -> ModelIndex:
         found, status = Checkpoint.from_dict(stored), self._coordinator.status()

@@ -34,7 +34,7 @@ class Alone(Exchange):
         return self._store.has_time_for_snapshot or self._wants_checkpoint
 
     def join(self, compare_models: Callable[[], None]) -> State:
-        trail = checkpoints.prefer_newer(self._checkpoint, self._store, self._store.find_trail(), self._group, self._tensors)
+        trail, _ = checkpoints.prefer_newer(self._checkpoint, self._store, self._store.find_trail(), self._group, self._tensors)
         self.version = trail.first if trail else 0
         return self._store.read_snapshot(trail.first) if trail else {}
 

@@ -10,7 +10,7 @@ import torch
 from nexus._call import Call
 from nexus.errors import Corrupt, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragment, Layout, Push, Rule
+from nexus.torch.core.exchange import Fragment, Layout, Push, Rule, momentum
 from nexus.torch.core.state import loading
 from nexus.torch.fixed.notes import Notes
 from nexus.torch.fixed.store import Result
@@ -122,3 +122,10 @@ class Base:
 
     def send(self, push: Push, rule: Rule, weight: float, measures: bool = False) -> None:
         push.start(self._group, self._name(push.fragment), rule, weight, measures)
+
+    def read_momentum(self) -> torch.Tensor | None:
+        return momentum.read(self._group, self.fragments, self._name)
+
+    def give_momentum(self, fragment: Fragment, whole: torch.Tensor | None, weight: float) -> None:
+        """The buffers have none, but all fragments need the same version."""
+        momentum.give(self._group, self.fragments, fragment, self._name(fragment), None if fragment is self.fragments.buffers else whole, weight)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Any
 
 from nexus.errors import IoError
 from nexus.group import Group
@@ -21,6 +22,12 @@ class Checkpoint(Record):
     result: Result
     end: bytes | None = None  # in the final one: the note with which its rank has said that it has finished
     at_exit: bool | None = None  # of a single rank. Its script may have given up within a batch, so a snapshot counts before it.
+    momentum: Any = None  # of the outer optimizer, if the job ends
+
+    @property
+    def steady(self) -> list[Any]:
+        """The tensors that the script does not change."""
+        return [one for one in (self.result.base, self.result.buffers, self.momentum) if one is not None]
 
 
 def open_checkpoint(group: Group, tensors: Tensors) -> GroupCheckpoint:
@@ -119,11 +126,11 @@ def _convert(found: Checkpoint, model: ByName, tensors: Tensors, fragments: Frag
 
 
 def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None, group: Group, tensors: Tensors,
-                 fragments: Fragments | None = None) -> Trail | None:
-    """Takes the checkpoint if it is newer than the files of this rank."""
+                 fragments: Fragments | None = None) -> tuple[Trail | None, Any]:
+    """Takes the checkpoint if it is newer than the files of this rank. Returns the trail, and its outer momentum or None."""
     cycle, found = _read_newest(checkpoint)
     if not found or trail and (trail.last >= cycle or found.at_exit):
-        return trail
+        return trail, None
     snapshot, rank = Snapshot.from_dict(found.state), group.rank
     if RESUMED and (model := read_model(checkpoint.path, tensors)) is None:
         if len(Notes(found.result.notes or b"").ranks) != group.world_size * bool(fragments):
@@ -132,4 +139,4 @@ def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None,
         _convert(found, model, tensors, fragments)
     log.info("rank %d has read the checkpoint of step %d", rank, snapshot.steps)
     tell_skipped(rank, snapshot.since if rank else 0)
-    return adopt(store, cycle, found.state, found.result, rank or None)
+    return adopt(store, cycle, found.state, found.result, rank or None), found.momentum if RESUMED else None

@@ -52,6 +52,7 @@ class Joining:
         self._trail = store.find_trail()
         self._has_base = False
         self._restores = 0
+        self._momentum: torch.Tensor | None = None  # of the checkpoint that this rank offers
         self._is_cut_off = False  # an earlier attempt may have sent the note of a cycle, but not all fragments
 
     def find_place(self, compare_models: Callable[[], None]) -> Place:
@@ -156,8 +157,8 @@ class Joining:
 
     def _offer(self, lost: Notes) -> Note:
         if not self._rank or not any(note.has_state for note in lost.ranks.values()):
-            self._trail = checkpoints.prefer_newer(self._checkpoint, self._store, self._trail, self._group, self._tensors,
-                                                   self._base.fragments)
+            self._trail, self._momentum = checkpoints.prefer_newer(self._checkpoint, self._store, self._trail, self._group,
+                                                                   self._tensors, self._base.fragments)
         is_first, layout = not self._group.attempt and not self._restores, self._base.layout
         note = Note(Kind.OFFER, generation=0 if is_first else int.from_bytes(os.urandom(4), "little"),
                     seed=start.draw_order_seed(), checksum=layout.checksum)
@@ -168,7 +169,7 @@ class Joining:
             raise Refusal(f"rank {old[0]} runs release 0.2.0, which would exchange {layout.entries[0]}, and this training has "
                           "begun without that: upgrade the worker of that rank")
         return note._replace(has_state=True, cycle=self._trail.last, checksum=checksum, is_set=layout.is_lean,
-                             seed=note.seed | layout.level << SEED_BITS)
+                             seed=note.seed | layout.level << SEED_BITS, outer_momentum=self._momentum is not None)
 
     def _load_own(self) -> int:
         """Gives the base the last result in the files of this rank. Returns its checksum."""
@@ -179,18 +180,16 @@ class Joining:
 
     def _restore(self, notes: Notes, compare_models: Callable[[], None]) -> bool:
         """Gives the aggregators the newest offer. Returns whether this rank has that state."""
-        offers = {rank: note for rank, note in notes.ranks.items() if note.has_state}
         self._restores += 1
-        if not offers:
+        if (donor := notes.donor) is None:
             self._begin(notes, compare_models)
             return True
-        donor = max(offers, key=lambda rank: (offers[rank].cycle, -rank))
-        best, trail = offers[donor], self._trail
+        best, trail = notes.ranks[donor], self._trail
         follows = bool(trail and trail.last == best.cycle and self._load_own() == best.checksum)
         self._base.layout.choose(best.is_lean)
         self._base.set_level(best.level)
         self._set_parameters(notes.ranks[0].generation, donor,
-                             self._store.read_result(best.cycle) if follows and donor == self._rank else None)
+                             self._store.read_result(best.cycle) if follows and donor == self._rank else None, notes.has_momentum)
         self._has_base = self._base.checksum() == best.checksum  # not if the donor has lost its files since its offer
         if not self._has_base and self._restores >= _RESTORES_MAX:
             raise Corrupt(f"the aggregators have not got the parameters of rank {donor} in {self._restores} attempts")
@@ -214,7 +213,7 @@ class Joining:
         self._store.clear()
         self._store.remember("generation", Mark(self._base.generation))
 
-    def _set_parameters(self, generation: int, donor: int, result: Result | None) -> None:
+    def _set_parameters(self, generation: int, donor: int, result: Result | None, has_momentum: bool = False) -> None:
         """New parameters are those of rank 0. Another donor adds its result to zeros, which changes no bit."""
         base, fragments = self._base, self._base.fragments
         base.release()
@@ -226,4 +225,6 @@ class Joining:
             base.send(push := Push(fragments, fragment, lambda _: None, sent), Rule(), float(donor == self._rank))
             push.wait()
             fragments.release(fragment, sent)
-        base.version = int(donor > 0)
+        for fragment in fresh if has_momentum else ():
+            base.give_momentum(fragment, self._momentum, float(not self._rank))
+        base.version = int(donor > 0 or has_momentum)

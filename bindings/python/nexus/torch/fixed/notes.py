@@ -100,6 +100,18 @@ class Notes:
         return bool(self.with_state)
 
     @property
+    def has_momentum(self) -> bool:
+        """Whether the aggregators have an outer momentum from training after these notes. Rank 0 may offer one."""
+        if self.is_cycle:
+            return bool(self.training) and not self.is_set
+        return self.donor == 0 and bool(self.ranks[0].outer_momentum)
+
+    @property
+    def donor(self) -> int | None:
+        """Among offers: the rank with the newest state, if any has one."""
+        return max((rank for rank, note in self.ranks.items() if note.has_state), key=lambda rank: (self.ranks[rank].cycle, -rank), default=None)
+
+    @property
     def leader(self) -> int:
         """The rank that speaks for a cycle, and gives its state to lost ranks."""
         return min(self.with_state)

@@ -70,7 +70,7 @@ class Streaming(Exchange):
         trail, notes = place.trail, place.notes
         self._clock = Clock()
         self.seed = (notes.first if notes.is_cycle else notes.ranks[0]).seed % 2**SEED_BITS
-        self._has_momentum = bool(notes.training) and not notes.is_set
+        self._has_momentum = notes.has_momentum
         if not trail:
             return {}
         self.version, self._logged = trail.first, trail.last
@@ -168,7 +168,7 @@ class Streaming(Exchange):
             return
         self._ahead = None
         self._base.version = notes.first.version + bool(notes.training)
-        self._has_momentum = bool(notes.training) and not notes.is_set
+        self._has_momentum = notes.has_momentum
         if notes.first.grows:
             self._wants_snapshot = True  # the log begins again there
         elif self._pace.is_fixed or self.every >= _LOGGED_STEPS_MIN:
@@ -193,6 +193,10 @@ class Streaming(Exchange):
     def wants_state(self) -> bool:
         return self._wants_snapshot or self._wants_checkpoint or self.is_asked
 
+    def _describe(self, read: Callable[[], State]) -> checkpoints.Checkpoint:
+        keeps = self._has_momentum and self._notes.is_cycle and self._notes.first.outer_momentum and job_ends()
+        return checkpoints.Checkpoint(read(), self._result(), momentum=self._base.read_momentum() if keeps else None)
+
     def save(self, read: Callable[[], State], can_continue: bool) -> None:
         with self._clock.paused():
             if self.is_asked:
@@ -200,14 +204,13 @@ class Streaming(Exchange):
             if can_continue and self._wants_snapshot:
                 self._store.start_snapshot(self.version, read, self._result())
             if can_continue and self._wants_checkpoint:
-                result = self._result()
-                self._checkpoint.start(self.version, checkpoints.Checkpoint(read(), result).to_dict(), [result.base, result.buffers],
-                                       self._fragments.background)
+                found = self._describe(read)
+                self._checkpoint.start(self.version, found.to_dict(), found.steady, self._fragments.background)
             self._wants_snapshot = False
 
     def save_now(self, read: Callable[[], State]) -> None:
         if job_ends() and self.version and not (self._replayed or self._has_final):
-            self._checkpoint.write(self.version, checkpoints.Checkpoint(read(), self._result()).to_dict())
+            self._checkpoint.write(self.version, self._describe(read).to_dict())
 
     def save_last(self) -> None:
         is_steady = not (self._window or self._replayed)
