@@ -71,6 +71,11 @@ static int choose_model (const job_t *former, const job_models_t *row, const job
     plan->model = job_models_find (row->models.items, row->models.count, spec->resume_at);
     if (!plan->model && spec->resume_at >= 0)
         return refuse_progress (row, spec->resume_at, arena, error);
+    if (former->phase == JOB_SUCCEEDED && row->models.count < 2)
+        return nexus_error_set (error, NEXUS_CONFLICT,
+                                "job %s has succeeded, so nothing is left to do. To run it again, "
+                                "submit it",
+                                former->id);
     if (former->phase == JOB_SUCCEEDED && plan->model == newest)
         return nexus_error_set (error, NEXUS_CONFLICT,
                                 "job %s has succeeded, so nothing is left to do. To go back, name "

@@ -67,7 +67,7 @@ def test_the_ranks_learn_one_model(cluster: Cluster) -> None:
     printed = cluster.run(train, ranks=3)
     assert len({find(text, "final") for text in printed}) == 1
     assert int(find(printed[0], "epoch 2").split()[-1]) > 800  # plain means give about 875 at any interval, chance 300
-    assert "3 ranks share the data: 25 batches in each pass instead of 75" in printed[0]
+    assert "3 ranks share the data: 25 batches in each epoch instead of 75" in printed[0]
     assert "the ranks exchange" in printed[0]
 
 

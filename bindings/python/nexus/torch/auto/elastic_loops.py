@@ -211,7 +211,7 @@ class LoaderLoop(_OwnLoop):
                     yield batch
                     if own.is_closed:
                         raise Refusal("the script trains with two iterators of the loader at the same time, but with "
-                                      "gang.elastic each one is a pass of the group: make a second loader for one of them")
+                                      "gang.elastic each one is an epoch of the group: make a second loader for one of them")
             self._warn_of_counter(*counts)
         except GeneratorExit:
             if own and frames.left_on_purpose():

@@ -21,7 +21,7 @@ from nexus.torch.auto.variables import Variables
 from nexus.torch.core import start
 from nexus.torch.core.data import Position, can_divide
 from nexus.torch.core.model import ByName, read_gradients
-from nexus.torch.core.rank import log, uncompiled
+from nexus.torch.core.rank import RESUMED, log, uncompiled
 from nexus.torch.core.state import AtStep, SavedScript, Snapshot, State, generators
 from nexus.torch.fixed.driver import Driver, Loop
 
@@ -53,8 +53,8 @@ class LoaderLoop(Loop):
             call_after_step(optimizer, self.count_step, self._before_step)
         if saved:
             self._script.files.spare()  # also before the first pass: a script may save its first model as the best one
-            log.info("rank %d was restarted. It runs the script again, but skips most batches before step %d: "
-                     "ignore the losses that it prints again", run.rank, saved.steps)
+            log.info("rank %d %s. It runs the script again, but skips most batches before step %d: ignore the losses that it "
+                     "prints again", run.rank, "continues the training" if RESUMED else "was restarted", saved.steps)
         elif share and not run.rank:
             warn_of_schedulers(holders.optimizers, before, len(loader))
 

@@ -95,7 +95,7 @@ class Replay:
     def end(self) -> None:
         """The script may save again."""
         if written := self.files.release():
-            log.warning("on its way to where the group is, the script has written %s. What stands there for earlier passes "
+            log.warning("on its way to where the group is, the script has written %s. What stands there for earlier epochs "
                         "comes from the newest model: guard that code with `if not run.replaying`, or use the class "
-                        "nexus.torch.DiLoCo, which repeats no pass", ", ".join(written[:10]) + " and more" * (len(written) > 10))
+                        "nexus.torch.DiLoCo, which repeats no epoch", ", ".join(written[:10]) + " and more" * (len(written) > 10))
         self._marker.touch()

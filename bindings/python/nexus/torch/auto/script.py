@@ -72,7 +72,7 @@ class Script:
         self.variables.write(self._saved, integers=False)  # the script keeps its best model; it counts the passes
         if not self._warned:
             self._warned = True
-            log.warning("the model after pass %d was not kept, so the script sees a later one there. It may "
+            log.warning("the model after epoch %d was not kept, so the script sees a later one there. It may "
                         "stop early or save a wrong checkpoint: guard that code with \"if not run.replaying\"", number + 1)
 
     def restore(self) -> None:

@@ -79,14 +79,14 @@ class Pass:
             self._rates.search()
             order = zlib.crc32(repr(batches.order(self.number)).encode())
             if isinstance(batches, StreamBatches) and not self.number and len(set(replica.gather("the stream", order))) > 1:
-                log.warning("the processes of rank %d read different streams, so a pass misses samples: give each process all "
+                log.warning("the processes of rank %d read different streams, so an epoch misses samples: give each process all "
                             "the data, because Nexus divides it", self._member.rank)
             self._own = self._member.make_note(self.number, learner.status.progress, variables=self._variables,
                                           data=batches.identity, fingerprint=batches.fingerprint, order=order)
         if not self.is_over:
             learner.catch_up()
             learner.coordinator.begin_pass(self.number, len(batches), self._own.encode())
-            learner.wait_until(lambda status: status.note_pass >= self.number, "the coordinator has not begun the pass")
+            learner.wait_until(lambda status: status.note_pass >= self.number, "the coordinator has not begun the epoch")
 
     def _compare_data(self, note: Note) -> None:
         learner, found = self._learner, self._batches.compare(note.data, note.fingerprint)
@@ -107,7 +107,7 @@ class Pass:
         self._rates.write(note.rates)
         self._rates.follow(note.progress)
         if self._own and self._own.order != note.order != NO_ORDER and self.number < 2:
-            log.warning("the %s gives rank %d another order than other ranks, so a pass repeats some samples and "
+            log.warning("the %s gives rank %d another order than other ranks, so an epoch repeats some samples and "
                         "misses others: let it draw from the generators of torch, numpy or random, and not keep what it has shuffled",
                         "sampler" if isinstance(self._batches, Batches) else "stream", self._member.rank)
 
@@ -131,7 +131,7 @@ class Pass:
         learner = self._learner
         while not self.is_over and not self._leases.fill():
             learner.report_trained()  # accumulated gradients: the pass cannot end without their batches
-            learner.wait_until(lambda _: self.is_over or self._leases.fill(), "other ranks have the last batches of the pass")
+            learner.wait_until(lambda _: self.is_over or self._leases.fill(), "other ranks have the last batches of the epoch")
             if self._timeline != learner.timeline:
                 self.open()
         return not self.is_over
@@ -177,7 +177,7 @@ class Pass:
             learner.report_trained()
             if not self.is_over:
                 learner.coordinator.end_pass(self.number)
-            learner.wait_until(lambda _: self.is_over, "the coordinator has not ended the pass")
+            learner.wait_until(lambda _: self.is_over, "the coordinator has not ended the epoch")
             learner.require_timeline(self._timeline)
             learner.settle(request=False)
             self._is_settled = True

@@ -175,7 +175,7 @@ class Rates:
             self._disagreements += 1
             if self._disagreements == 2:
                 log.warning("the ranks give their scheduler different values, such as %.4g and %.4g, and the rate follows "
-                            "one of them. A rank trains only some batches of a pass, so its sum divided by len(loader) "
+                            "one of them. A rank trains only some batches of an epoch, so its sum divided by len(loader) "
                             "depends on its speed: give the scheduler the result of a test of the model", *others[0])
 
     # ---- the warm-up ----

@@ -189,8 +189,7 @@ class Timeline:
             self._late.thaw(thawed)
         self._coordinator.publish_timeline()
         self._saved = note.progress + done
-        log.info("the fixed training of %d processes continues as an elastic one: its step %d counts as the progress %d",
-                 saved.schedule.width, saved.steps, self._saved)
+        log.info("the fixed training continues as an elastic one: its step %d counts as the progress %d", saved.steps, self._saved)
         return number
 
     def read_newest(self) -> dict[str, Any]:

@@ -104,9 +104,9 @@ class Driver(driver.JobDriver):
         for variables in [one.variables for one in (saved.script, saved.at_step) if one]:
             resizing.move_counters(variables, steps, batches)
         if not self.rank:
-            log.info("the training had %d processes and has %d now, so its step %d counts as step %d%s", former.width, self._width, steps,
-                     saved.steps, ". A mean over this pass may be wrong" * bool(self._given[0])
-                     + ". The rest of the pass has another order" * (bool(self._given[0]) and 1 in (former.width, self._width)))
+            log.info("the number of processes was %d and is %d now, so its step %d counts as step %d%s", former.width, self._width, steps,
+                     saved.steps, ". A mean over this epoch may be wrong" * bool(self._given[0])
+                     + ". The rest of the epoch has another order" * (bool(self._given[0]) and 1 in (former.width, self._width)))
 
     @property
     def version(self) -> int:

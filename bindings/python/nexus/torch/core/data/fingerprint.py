@@ -38,7 +38,7 @@ class Kind(Enum):
     SPLIT = ("{one} has another split of the data than {other}, so the model would be trained on its test data. Give the "
              "split a seed: random_split(..., generator=torch.Generator().manual_seed(0)), or seed the generator that "
              "shuffles the indices")
-    ORDER = ("{one} has the samples in another order than {other}, so a pass repeats some and misses others: seed the "
+    ORDER = ("{one} has the samples in another order than {other}, so an epoch repeats some and misses others: seed the "
              "generator that shuffles the indices")
 
 

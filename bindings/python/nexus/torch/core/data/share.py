@@ -286,7 +286,7 @@ def agree(group: Group, loader: Any, seed: int, together: int = 1) -> Division:
     if not division.own:
         division.fingerprints = division.fingerprints[:1]
         if first:
-            log.info("%d ranks share the data: %d batches in each pass instead of %d", world,
+            log.info("%d ranks share the data: %d batches in each epoch instead of %d", world,
                      len(_make_share(base, 0, world, division, 1, together)), len(base))
         return division
     if first and sampler:
@@ -297,7 +297,7 @@ def agree(group: Group, loader: Any, seed: int, together: int = 1) -> Division:
                     ". After a split without a seed, each rank trains on the test data of the others: write "
                     "train_test_split(..., seed=0)" * (len(set(lengths)) == 1))
     if first and min(lengths) < max(lengths):
-        log.warning("the ranks have %d to %d batches, and each takes %d of them in a pass", min(lengths),
+        log.warning("the ranks have %d to %d batches, and each takes %d of them in an epoch", min(lengths),
                     max(lengths), min(lengths))
     division.batches = min(lengths)
     return division
