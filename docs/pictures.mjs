@@ -8,6 +8,7 @@ const WIDE = { width: 1280, height: 800, scale: 1.5 };
 const PICTURES = [
   ["dashboard-overview", "#/", WIDE],
   ["dashboard-job", `#/jobs/${job}`, { ...WIDE, dark: true }],
+  ["dashboard-training", `#/jobs/${job}`, { ...WIDE, height: 564, dark: true }], // for the README
   ["dashboard-phone", `#/jobs/${job}`, { width: 360, height: 740, scale: 2 }],
 ];
 

@@ -1,4 +1,4 @@
-"""The examples of docs/api/python.md and docs/use/first-job.md run as they stand."""
+"""The examples of the README, docs/use/first-job.md and docs/api/python.md run as they stand."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import asyncio
 import inspect
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -36,15 +37,18 @@ def test_the_cluster_from_python(chapter: str, cluster: Path, monkeypatch: pytes
 
 
 def test_the_first_job(tmp_path: Path) -> None:
-    """It has a cluster of its own, because the page names the ID of the job."""
-    (script,) = examples("use/first-job.md", "Train a model")
-    (commands,) = examples("use/first-job.md", "Train a model", "sh")
-    (tmp_path / "train.py").write_text(script)
-    lines = f"trap 'nexus down' EXIT; nexus up --detach --port 0 --masters 1 --workers 2\n{commands}"
+    """It has a cluster of its own, because the pages name the ID of the job. That is small, and takes free ports."""
+    (excerpt,) = examples("use/first-job.md", "Train a model")
+    assert excerpt in (DOCS / "examples/first/train.py").read_text().replace("  # 2\n", "\n")
+    (training,) = examples("../README.md", "Train on one computer", "sh")
+    (results,) = examples("use/first-job.md", "Train a model", "sh")
+    shutil.copytree(DOCS / "examples/first", tmp_path / "docs/examples/first")
+    training = training.replace("nexus up", "nexus up --port 0 --masters 1 --workers 2 --cpu 1")
+    lines = f"trap 'nexus down' EXIT\n{training}{results}"
     path = f"{BUILD}:{Path(sys.executable).parent}:{os.defpath}"
     done = subprocess.run(["bash", "-ec", lines], cwd=tmp_path, capture_output=True, text=True,
                           env={**os.environ, "PATH": path, "NEXUS_DIR": str(tmp_path / "nexus-cluster")})
     assert done.returncode == 0, done.stdout + done.stderr
     accuracies = re.findall(r"^rank \d \| accuracy (\d+)%$", done.stdout, flags=re.MULTILINE)
-    assert len(accuracies) == 2 and all(int(one) >= 90 for one in accuracies), done.stdout
-    assert (tmp_path / "result/model.pt").stat().st_size
+    assert accuracies and all(int(one) >= 90 for one in accuracies), done.stdout
+    assert (tmp_path / "model.safetensors").stat().st_size

@@ -1,0 +1,30 @@
+"""The first training of the README. It makes its own data, and needs only PyTorch."""
+
+import argparse
+
+import torch
+
+import nexus.torch  # 1
+
+parser = argparse.ArgumentParser()
+parser.add_argument("--epochs", type=int, default=10)
+epochs = parser.parse_args().epochs
+
+torch.manual_seed(0)
+points = torch.randn(4096, 2)
+inside = (points.norm(dim=1) < 1.2).long()  # the task: is a point inside a circle?
+loader = torch.utils.data.DataLoader(torch.utils.data.TensorDataset(points, inside), batch_size=64, shuffle=True)
+
+model = torch.nn.Sequential(torch.nn.Linear(2, 32), torch.nn.ReLU(), torch.nn.Linear(32, 2))
+optimizer = torch.optim.AdamW(model.parameters(), lr=0.01)
+run = nexus.torch.diloco(model, optimizer, loader)  # 2
+
+for epoch in range(epochs):
+    for x, y in loader:
+        optimizer.zero_grad()
+        loss = torch.nn.functional.cross_entropy(model(x), y)
+        loss.backward()
+        optimizer.step()
+        run.report(loss=loss.item())  # optional: for the curve in the dashboard
+
+print(f"accuracy {(model(points).argmax(1) == inside).float().mean():.0%}")
