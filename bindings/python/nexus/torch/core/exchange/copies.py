@@ -6,6 +6,7 @@ script's stream. They need no memory there beyond one piece, and the next step c
 
 from __future__ import annotations
 
+import ctypes
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
@@ -19,6 +20,8 @@ from nexus.torch.core.state import Background
 
 _PIECE, _GPU_PIECE = 1 << 17, 1 << 22  # elements: they fit into a processor's cache; they are worth a kernel
 _pinned: dict[int, torch.Tensor] = {}  # by address. The driver knows them, so they must not be freed.
+_memcmp = ctypes.CDLL(None).memcmp
+_memcmp.argtypes = ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t
 
 
 class Span(NamedTuple):
@@ -37,9 +40,17 @@ def _write(piece: torch.Tensor, values: torch.Tensor) -> None:
     piece.copy_(values.to(piece.device, non_blocking=piece.is_cuda))
 
 
+def _has_same_bytes(one: torch.Tensor, other: torch.Tensor) -> bool:
+    """Both are contiguous. PyTorch needs several times as long."""
+    return type(one) is torch.Tensor and not _memcmp(one.data_ptr(), other.data_ptr(), one.numel() * one.element_size())
+
+
 def _apply(piece: torch.Tensor, sent: torch.Tensor, base: torch.Tensor, compares: bool = False) -> torch.Tensor | None:
     """Weights of 16 bits get these values as the model had them, and will have them."""
     sent, base = (one.to(piece.device, non_blocking=piece.is_cuda).to(piece.dtype) for one in (sent, base))
+    if compares and piece.device.type == "cpu" and _has_same_bytes(piece, sent):
+        piece.copy_(base)
+        return None
     is_same = (piece == sent).all() if compares else None
     if piece.element_size() < 4:
         piece.copy_(piece.float().sub_(sent).add_(base))
