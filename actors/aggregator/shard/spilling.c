@@ -4,7 +4,7 @@
 #include "runtime/planted.h"
 
 /*  Memory is given back after new versions of so many bytes, and this share of the shard. */
-enum { GIVE_BACK_BYTES = 8 << 20, GIVE_BACK_SHARE = 32 };
+enum { GIVE_BACK_BYTES = 32 << 20, GIVE_BACK_SHARE = 32 };
 
 payload_t *spilling_new (const void *data, size_t size)
 {
