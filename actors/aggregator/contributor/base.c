@@ -15,7 +15,9 @@ void base_begin (base_t *self, const float *data, const round_terms_t *terms, ui
 {
     uint64_t chunks = chunk_total (terms->count, chunk_bytes);
     free (self->versions);
+    free (self->omits_hash);
     *self = (base_t){.data = data,
+                     .omits_hash = memory_new (chunks * sizeof (bool)),
                      .versions = memory_new (chunks * sizeof (*self->versions)),
                      .chunks = chunks,
                      .chunk_elements = chunk_elements (chunk_bytes),
@@ -47,6 +49,7 @@ void base_release (base_t *self)
 void base_free (base_t *self)
 {
     free (self->versions);
+    free (self->omits_hash);
     *self = (base_t){0};
 }
 
@@ -61,9 +64,10 @@ static size_t find_size (const base_t *self, uint64_t chunk)
 void base_describe (const base_t *self, chunk_push_t *push)
 {
     push->base_version = self->versions[push->chunk];
-    push->hash = self->data ? chunk_hash (self->data + push->chunk * self->chunk_elements,
-                                          find_size (self, push->chunk))
-                            : 0;
+    push->hash = self->data && !self->omits_hash[push->chunk]
+                     ? chunk_hash (self->data + push->chunk * self->chunk_elements,
+                                   find_size (self, push->chunk))
+                     : 0;
 }
 
 chunk_push_t base_describe_offer (const base_t *self, uint64_t chunk)

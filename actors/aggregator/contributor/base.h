@@ -13,6 +13,7 @@ typedef struct {
     const float *data;  /* NULL: there is none, or the program has taken it back */
     bool is_read;       /* all chunks have their versions */
     uint64_t *versions; /* by chunk */
+    bool *omits_hash;   /* by chunk: the shard has said that the next merge needs none */
     uint64_t chunks, chunk_elements;
     uint64_t sequence; /* merges of this process */
     /*  Of the rounds that have made the even and the odd versions. Their texts are the owner's. */

@@ -200,6 +200,7 @@ void merges_take_result (exchange_t *self, context_t *ctx, const flight_t *fligh
 {
     open_t *open = flight->open;
     base_set_version (&open->series->base, flight->chunk, result->step, &open->call->terms);
+    open->series->base.omits_hash[flight->chunk] = result->needs_no_hash;
     open->call->rejected |= result->rejected;
     open->missing_ns = 0;
     for (size_t i = 0; open->call->terms.timeline && i < self->open.count; i++)

@@ -4,6 +4,7 @@
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
 #include "actors/aggregator/kernels/optimizer.h"
+#include "actors/aggregator/kernels/versions.h"
 #include "actors/aggregator/shard/compute.h"
 #include "runtime/planted.h"
 #include "actors/aggregator/shard/spilling.h"
@@ -20,13 +21,13 @@
 float *merge_math_decode (size_t count, data_codec_t codec, const payload_t *payload,
                           const char **ret_fault)
 {
-    float *x = memory_new (count * sizeof (float));
+    float *x = memory_grow (NULL, count * sizeof (float) + 1);
     const char *fault = NULL;
     unsigned wild = 0;
     if (!payload || codec_decode (codec, payload->data, payload->size, count, x) < 0)
         fault = "the payload is damaged, or has another size than the chunk";
-    for (size_t i = 0; i < count; i++)
-        wild |= !(fabsf (x[i]) <= ELEMENT_MAX);
+    else
+        EACH (i, count, wild |= !(fabsf (x[i]) <= ELEMENT_MAX););
     if (!fault && wild && !PLANTED (NAN_COUNTS))
         fault = "it contains NaN, infinity or a number above 1e24: training has diverged there";
     if (!fault)
@@ -118,6 +119,14 @@ static void drop_changes (chunk_state_t *state, size_t kept)
     }
 }
 
+/*  Only ranks that get changes need it. */
+static uint64_t find_hash (chunk_state_t *state)
+{
+    if (!state->hash)
+        state->hash = chunk_hash (state->parameters->data, state->parameters->size);
+    return state->hash;
+}
+
 /*  Takes the payload over. More changes would be larger than the parameters. */
 static void keep_change (chunk_state_t *state, data_codec_t codec, payload_t *payload)
 {
@@ -125,13 +134,13 @@ static void keep_change (chunk_state_t *state, data_codec_t codec, payload_t *pa
     room = room < MERGE_CHANGES_MAX && !PLANTED (CHANGES_PILE_UP) ? room : MERGE_CHANGES_MAX;
     drop_changes (state, codec == state->change_codec && room ? room - 1 : 0);
     state->change_codec = codec;
-    state->changes[state->change_count++] = (change_t){payload, state->hash};
+    state->changes[state->change_count++] = (change_t){payload, find_hash (state)};
 }
 
-size_t merge_math_count_changes (const chunk_state_t *state, const asker_t *asker)
+size_t merge_math_count_changes (chunk_state_t *state, const asker_t *asker)
 {
     uint64_t behind = state->version - asker->version;
-    if (!behind && asker->hash == state->hash)
+    if (!behind && asker->hash && asker->hash == find_hash (state))
         return 0;
     if (asker->version >= state->version || behind > state->change_count)
         return SIZE_MAX;
@@ -156,7 +165,7 @@ static void take_parameters (chunk_state_t *state, payload_t *parameters, uint64
     payload_release (&state->parameters); /* ranks may still read it */
     state->parameters = parameters;
     state->version = version;
-    state->hash = chunk_hash (parameters->data, parameters->size);
+    state->hash = 0;
 }
 
 void merge_math_set (part_t *part, merged_chunk_t *chunk, const void *parameters, uint64_t version)

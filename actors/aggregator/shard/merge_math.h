@@ -27,6 +27,6 @@ void merge_math_apply (part_t *part, merged_chunk_t *chunk, const merge_step_t *
 
 /*  Returns how many of the last changes lead from the parameters of a rank to the newest ones;
     SIZE_MAX if they are not kept. */
-size_t merge_math_count_changes (const chunk_state_t *state, const asker_t *asker);
+size_t merge_math_count_changes (chunk_state_t *state, const asker_t *asker);
 /*  Returns the last changes, at least one, as one payload. */
 payload_t *merge_math_join_changes (part_t *part, const chunk_state_t *state, size_t count);

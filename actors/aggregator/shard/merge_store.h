@@ -29,7 +29,8 @@ typedef struct {
 typedef struct {
     uint64_t stamp;        /* names this state */
     payload_t *parameters; /* NULL: there is no state */
-    uint64_t version, hash;
+    uint64_t version;
+    uint64_t hash; /* of the parameters; 0: not computed yet */
     uint64_t first_version; /* that a rank has given */
     uint64_t round;         /* the last one that was closed */
     bool restored;          /* it was read from disk, and no step has followed */

@@ -28,7 +28,7 @@ static void send_answer (part_t *part, context_t *ctx, const asker_t *asker,
 static void send_version (part_t *part, context_t *ctx, merged_chunk_t *chunk, const asker_t *asker,
                           int64_t waited_ns)
 {
-    const chunk_state_t *state = &chunk->state;
+    chunk_state_t *state = &chunk->state;
     const member_t *member = find_member (part, asker);
     if (!member)
         return;
@@ -47,6 +47,10 @@ static void send_version (part_t *part, context_t *ctx, merged_chunk_t *chunk, c
     if (kept && kept->tally.sequence == asker->sequence)
         kept->is_told = true;
     result.is_change = !changes || (changes != SIZE_MAX && part_is_remote (part, &member->node));
+    /*  A collector compares hashes, too. */
+    result.needs_no_hash = record_key_is_zero (&member->collector) &&
+                           (!part_is_remote (part, &member->node) ||
+                            (state->version > state->first_version && !state->change_count));
     if (!result.is_change) {
         payload = payload_retain (state->parameters);
     } else if (changes) {

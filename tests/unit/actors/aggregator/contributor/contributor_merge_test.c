@@ -357,7 +357,8 @@ static void test_each_chunk_has_its_version (void **state)
             floats (2, 3));
     answer (f, 1, (chunk_result_t){.step = VERSION + 1, .is_change = true, .late = true}, NULL);
     for (size_t chunk = 2; chunk < CHUNKS; chunk++)
-        answer (f, chunk, (chunk_result_t){.step = 40, .rejected = chunk == 2}, floats (1, 9));
+        answer (f, chunk, (chunk_result_t){.step = 40, .rejected = chunk == 2, .needs_no_hash = true},
+                floats (1, 9));
     expect_end (f, NEXUS_OK, "");
     assert_true (f->call.version == VERSION + 1 && f->call.late && f->call.rejected);
     assert_true (f->base[0] == 7 && f->base[CHUNK_FLOATS] == 1 && f->base[f->shape - 1] == 9);
@@ -366,6 +367,7 @@ static void test_each_chunk_has_its_version (void **state)
     start (f);
     take (f, PUSH_CONTRIBUTE);
     assert_true (f->pushes[0].base_version == VERSION + 2 && f->pushes[0].sequence == 2);
+    assert_true (f->pushes[1].hash && !f->pushes[2].hash);
     assert_true (!f->payloads[0] && f->pushes[0].weight == 0 && f->sent[0] == 7);
     answer (f, 0, (chunk_result_t){.step = VERSION + 4, .is_change = true, .changes = 1},
             floats (1, 3));

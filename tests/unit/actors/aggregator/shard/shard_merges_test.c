@@ -252,11 +252,16 @@ static void test_changes (void **state)
         merge (&f, 1, round, round == 5, 1);
         const chunk_result_t *result = expect (&f, 1, CHUNK_DONE);
         assert_int_equal (result->rejected, round == 5);
+        assert_false (result->needs_no_hash);
         assert_int_equal (result->changes, round < 8 ? round : 0);
         assert_int_equal (harness_message (f.h)->payload->size,
                           round < 8 ? round * codec_bound (CODEC_INT4, ELEMENTS) : first->size);
         f.push.hash = 0;
     }
+    f.push.terms.codec = CODEC_NONE;
+    f.push.base_version = 8;
+    merge_alone (&f, 9, 1);
+    assert_true (expect (&f, 0, CHUNK_DONE)->needs_no_hash);
     payload_release (&first);
     tear_down (&f);
 }
