@@ -1,7 +1,7 @@
 /*  rules - finds anomalies in traffic, refusals and connections
 
     Four rules are here. The fifth, new_place, needs no time, and its memory must last. So the ledger
-    applies it (apply_anomalies.c). docs/operate/monitoring.md has all thresholds.
+    applies it (apply_anomalies.c). docs/details/anomalies.md has all thresholds.
 
         rules_note_traffic (&rules, "w1", &traffic);      whenever something is seen
         rules_end_minute (&rules);                        once a minute

@@ -6,7 +6,7 @@
         prefer: fast    near, distance, inside, master, cost, load, name
         prefer: cheap   near, cost, distance, inside, master, load, name
 
-    Pure. docs/operate/sites.md explains the rules to users, who must be able to calculate the result.
+    Pure. docs/details/placement.md explains the rules to users, who must be able to calculate them.
 */
 #pragma once
 
