@@ -9,6 +9,7 @@ from pathlib import Path
 CACHE = Path(os.environ.get("USER_CACHE_HOME") or os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "nexus", "programs")
 PRETRAINED = {
     "language": "EleutherAI/pythia-14m",
+    "manual": "distilbert/distilgpt2",  # for the examples of docs/
     "translator": "google-t5/t5-small",
     "encoder": "sentence-transformers/all-MiniLM-L6-v2",
     "whisper": "openai/whisper-tiny",
