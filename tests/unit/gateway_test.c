@@ -1032,6 +1032,22 @@ static void test_lines_are_waited_for (void **state)
     expect_lines (answer (fixture, asked), "1.1 1970-01-01T00:00:01.000Z new\n", "false");
 }
 
+static void test_a_follower_does_not_wait_for_a_run_without_a_log (void **state)
+{
+    fixture_t *fixture = *state;
+    put_job (fixture, "mnist-1", 1, JOB_FAILED);
+    put_run (fixture, 0, 11);
+    record_pair_t query[] = {{"wait", "5s"}, {"attempt", "0"}};
+    uint64_t asked = ask_lines (fixture, query, 2, true);
+    give_lines (fixture, 11, NULL, 0, false); /* the copy: nothing has arrived yet */
+    assert_non_null (harness_expect (fixture->harness, log_lines_read));
+    assert_int_equal (harness_message (fixture->harness)->to.node.bytes[0], 11);
+    log_position_t none = {.begun = true, .missing = true};
+    harness_reply (fixture->harness, harness_message (fixture->harness), &log_lines_record,
+                   &(log_lines_t){.runs = {&none, 1}});
+    assert_string_equal (header (answer (fixture, asked), "X-Nexus-Next"), "");
+}
+
 static void test_a_job_is_shown_when_it_changes (void **state)
 {
     fixture_t *fixture = *state;
@@ -1724,6 +1740,7 @@ int main (void)
         TEST (logs),
         TEST (lines_of_all_ranks),
         TEST (lines_are_waited_for),
+        TEST (a_follower_does_not_wait_for_a_run_without_a_log),
         TEST (a_job_is_shown_when_it_changes),
         TEST (metrics_of_a_job),
         TEST (workers),

@@ -47,6 +47,7 @@ typedef struct {
     const char *missing; /* the first reason why output can't be read */
     size_t missing_count;
     bool waited;
+    bool skips_copy; /* a follower asks the workers, not this master's copy */
     time_t second; /* the last one that was written as text */
     char second_text[32];
 } reading_t;
@@ -266,7 +267,7 @@ static int ask_source (call_t *call, const reading_t *self, size_t i, uint64_t w
     const lines_query_t *query = call->input;
     const record_key_t *key = &self->sources[i].key;
     /*  Followers share this master's copy, so that a line leaves its worker once. */
-    bool here = record_key_is_zero (key) || query->wait_ms;
+    bool here = record_key_is_zero (key) || (query->wait_ms && !self->skips_copy);
     address_t to = here ? address_local ("logs", 0) : address_remote (key, "logs", 0);
     uint64_t share = 2 * query->max / self->source_count;
     log_lines_read_t read = {.job_id = self->job.id,
@@ -293,12 +294,25 @@ static int ask_sources (call_t *call, const reading_t *self, uint64_t wait_ms)
     return rc;
 }
 
+/*  Returns whether the end of an ended run was not read. If the run was stopped before it began, it
+    has no log, and so the copy never gets an end. Only its worker can tell that. */
+static bool lacks_an_end (const reading_t *self)
+{
+    for (size_t r = 0; r < self->rank_count; r++) {
+        const rank_t *rank = &self->ranks[r];
+        if (rank->source && !rank->copy && *rank->run->ending && !rank->position.end)
+            return true;
+    }
+    return false;
+}
+
 /*  Waits for a line, for the end of a run, or for a change of the job, such as the start of a
     rank. */
 static int wait_for_lines (call_t *call, reading_t *self)
 {
     uint64_t wait_ms = ((const lines_query_t *)call->input)->wait_ms;
     self->waited = true;
+    self->skips_copy = false;
     drop_ended_runs (self);
     call_any (call);
     if (ask_sources (call, self, wait_ms) < 0)
@@ -490,8 +504,12 @@ static int merge_answers (call_t *call)
     }
     for (size_t r = 0; r < self->rank_count; r++)
         open |= continue_rank (call, &self->ranks[r], &output->more);
-    if (!output->text.size && !output->more && open && query->wait_ms && !self->waited)
-        return wait_for_lines (call, self);
+    if (!output->text.size && !output->more && open && query->wait_ms && !self->waited) {
+        if (self->skips_copy || !lacks_an_end (self))
+            return wait_for_lines (call, self);
+        self->skips_copy = true;
+        return ask_sources (call, self, 0);
+    }
     output->next = open ? encode_positions (call, self) : "";
     output->missing = self->missing_count > 1
                           ? arena_printf (&call->arena, "%s (and %zu more)", self->missing,
