@@ -177,6 +177,8 @@ add_custom_target (accuracy_bench)
 add_dependencies (accuracy_bench nexus-fashion-mnist)
 add_dependencies (accuracy_bench wan_emulator)
 
+add_custom_target (rivals_bench)
+
 add_custom_target (diloco_bench)
 add_dependencies (diloco_bench wan_emulator)
 

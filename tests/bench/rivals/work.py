@@ -1,0 +1,90 @@
+"""The work that every system does, and the diary that each learner keeps of it.
+
+A step is a real forward pass, backward pass and update, padded by sleep to a fixed length. It also moves one element of the
+parameter ``marks`` that no other step touches. So a model shows whose steps it contains, and no figure comes from a system's own counters.
+"""
+
+import gzip
+import json
+import os
+import socket
+import time
+from pathlib import Path
+
+import torch
+
+BATCH = 16
+SLOTS = 8192  # marks of a machine: one for each tenth of a second, so that a restarted learner uses new ones
+SETTINGS = json.loads(os.environ.get("RIVALS", "{}"))
+
+
+def read_data(part):
+    def read(name, header):
+        return torch.frombuffer(bytearray(gzip.decompress(Path(SETTINGS["data"], name).read_bytes())), dtype=torch.uint8)[header:]
+
+    return read(f"{part}-images-idx3-ubyte.gz", 16).view(-1, 784), read(f"{part}-labels-idx1-ubyte.gz", 8).long()
+
+
+def scale(images):
+    return (images.float() - 73) / 90
+
+
+def make_net(width, seed=0):
+    """It has two halves, for a system that lets the script choose the fragments."""
+    torch.manual_seed(seed)
+    linear, relu, chain = torch.nn.Linear, torch.nn.ReLU, torch.nn.Sequential
+    return chain(chain(linear(784, width), relu(), linear(width, width), relu()),
+                 chain(linear(width, width * 26 // 19), relu(), linear(width * 26 // 19, 10)))
+
+
+def make_optimizer(model):
+    return torch.optim.SGD(model.parameters(), lr=0.01, momentum=0.9, fused=True)
+
+
+class Learner:
+    """has_exchanged: since the last step. Only a learner that sends no marks must set it."""
+
+    def __init__(self):
+        self.machine, self.folder = int(socket.gethostname()[1:]), Path(SETTINGS["folder"])
+        self.model = make_net(SETTINGS["width"])
+        self._marks = self.model[1].marks = torch.nn.Parameter(torch.zeros(3 * SLOTS))
+        self.optimizer = make_optimizer(self.model)
+        self.optimizer.register_step_post_hook(self._pad)  # runs before the hook in which torchft exchanges
+        self.has_exchanged = False
+        self._images, self._labels = read_data("train")
+        self._random = torch.Generator().manual_seed(self.machine * 100_000 + os.getpid())
+        self._known, self._slot, self._note = torch.zeros(3 * SLOTS, dtype=torch.bool), -1, {}
+        self._diary = open(self.folder / f"m{self.machine}.jsonl", "a", buffering=1)
+
+    def step(self):
+        began = time.time()
+        present = self._marks.detach().abs() > 1e-5
+        gained = [slot for slot in (present & ~self._known).nonzero().flatten().tolist() if slot // SLOTS != self.machine - 1]
+        self._known |= present
+        self._slot = max(self._slot + 1, (self.machine - 1) * SLOTS + int((began - SETTINGS["origin"]) * 10))
+        self._note = {"at": began, "slot": self._slot, "gained": gained, "merged": bool(gained) or self.has_exchanged,
+                      "length": SETTINGS["step"] * (3 if self.machine == 3 and (self.folder / "slow").exists() else 1)}
+        self.has_exchanged = False
+        batch = torch.randint(len(self._labels), (BATCH,), generator=self._random)
+        self.optimizer.zero_grad()
+        loss = torch.nn.functional.cross_entropy(self.model(scale(self._images[batch])), self._labels[batch])
+        (loss - self._marks[self._slot]).backward()
+        self.optimizer.step()
+
+    def _pad(self, *_):
+        self._diary.write(json.dumps(self._note) + "\n")
+        time.sleep(max(self._note["at"] + self._note["length"] - time.time(), 0))
+
+    def average_forever(self, checkpoint, save):
+        """Local SGD over torch.distributed, for launchers that restart all ranks from a checkpoint."""
+        from torch.distributed.algorithms.model_averaging.utils import average_parameters
+
+        if checkpoint:
+            state = torch.load(checkpoint)
+            self.model.load_state_dict(state["model"])
+            self.optimizer.load_state_dict(state["optimizer"])
+        while True:
+            for _ in range(SETTINGS["every"]):
+                self.step()
+            average_parameters(self.model.parameters(), None)
+            save({"model": self.model.state_dict(), "optimizer": self.optimizer.state_dict()})

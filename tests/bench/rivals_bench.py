@@ -1,0 +1,172 @@
+"""rivals_bench - the same training under Nexus, torchft, torchrun and Ray Train
+
+docs/benchmarks.md describes the method. In rivals/, work.py is the training, systems.py and learn_*.py set the systems up,
+trial.py measures times, and quality.py accuracy.
+"""
+
+import argparse
+import json
+import math
+import os
+import signal
+import statistics
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+from accuracy.cluster import BUILD
+from accuracy.fashion import DATA
+from rivals import quality, trial
+from rivals.systems import SYSTEMS
+
+
+class Variant(NamedTuple):
+    """step: seconds. every: steps of a cycle; None: Nexus chooses. warm_up: cycles. seconds: the least length of the calm scenario."""
+
+    title: str
+    systems: tuple[str, ...] = tuple(SYSTEMS)
+    scenarios: tuple[str, ...] = ("calm",)
+    width: int = 1900
+    step: float = 0.15
+    every: int | None = 20
+    mbit: int = 0
+    warm_up: int = 1
+    seconds: float = 15
+
+
+#: A run has made a scenario if it has this figure.
+SCENARIOS = {"calm": "useful", "slow": "slow", "vanish": "stand"}
+VARIANTS = {
+    "base": Variant("10 million parameters", scenarios=tuple(SCENARIOS)),
+    "defaults": Variant("Nexus's defaults", ("fixed", "elastic"), every=None, warm_up=4),
+    "link": Variant("100 Mbit/s", mbit=100, warm_up=2),
+    "large": Variant("100 million parameters", width=6340, step=1.5, every=10, seconds=25),
+    "accuracy": Variant("accuracy", tuple(quality.METHODS), ()),
+}
+ROWS = (("useful", "useful steps, % of the ideal", 0), ("pause", "pause of an exchange, s", 2),
+        ("processor", "processor time of a step, ms", 0), ("between", "loss between exchanges, ms a step", 1),
+        ("every", "steps of a cycle", 0), ("sent", "sent in a cycle, MB", 0), ("memory", "memory, GB", 1),
+        ("slow", "one learner 3 times slower: useful steps, %", 0), ("stand", "a machine vanishes: the others stand, s", 1))
+
+
+def format_range(values, digits, middle=statistics.median, at_least=0.0):
+    """An infinite value is a wait whose end was not seen."""
+    if not values:
+        return ""
+    usual, low, high = (f"over {int(at_least)}" if math.isinf(one) else f"{round(one, digits) + 0:.{digits}f}"
+                        for one in (middle(values), min(values), max(values)))
+    return usual if low == high else f"{usual} ({low} to {high})"
+
+
+def describe_times(runs):
+    at_least = min((run["at least"] for run in runs if "at least" in run), default=0)
+    cells = {title: format_range([run[key] for run in runs if key in run], digits, at_least=at_least) for key, title, digits in ROWS}
+    counts = [sum(key in run for run in runs) for key in SCENARIOS.values()]
+    return {**cells, "runs": str(len(runs)) + (f" ({counts[1]} slower, {counts[2]} vanish)" if set(counts) - {0, len(runs)} else "")}
+
+
+def describe_accuracy(runs, plain):
+    """plain: the runs of the plain mean. A seed has the same weights and batches with every method, so the seeds are compared in pairs."""
+    cells = {}
+    for stage in quality.STAGES:
+        key = f"accuracy {stage}"
+        seeds = [statistics.mean(same) for same in zip(*(run[key] for run in runs))]
+        gains = [own - other for own, other in zip(seeds, plain[0][key])] if plain and runs != plain else []
+        cells[f"test accuracy after {stage:,} steps of each, %"] = format_range(seeds, 1, statistics.mean)
+        cells[f"after {stage:,}: beside the plain mean, ± standard error"] = \
+            f"{statistics.mean(gains):+.1f} ± {statistics.stdev(gains) / len(gains)**0.5:.1f}" if gains else ""
+        cells[f"after {stage:,}: steps of all learners"] = format_range([run[f"steps {stage}"] for run in runs], 0)
+    return cells
+
+
+def print_table(name, runs):
+    found = {system: own for system in VARIANTS[name].systems if (own := select(runs, name, system))}
+    if name == "accuracy":
+        columns = {quality.TITLES.get(system) or SYSTEMS[system].title: describe_accuracy(own, found.get("torchrun"))
+                   for system, own in found.items()}
+    else:
+        columns = {SYSTEMS[system].title: describe_times(own) for system, own in found.items()}
+    if columns:
+        rows = [[title, *(cells[title] for cells in columns.values())] for title in next(iter(columns.values()))]
+        for row in [[VARIANTS[name].title, *columns], ["---"] * (len(columns) + 1), *(row for row in rows if any(row[1:]))]:
+            print("| " + " | ".join(row) + " |")
+        print()
+
+
+def select(runs, variant, system):
+    return [run for run in runs if (run["variant"], run["system"]) == (variant, system)]
+
+
+def parse_options():
+    def names(known):
+        def parse(text):
+            if unknown := [name for name in text.split(",") if name not in known]:
+                raise argparse.ArgumentTypeError(f"there is no {unknown[0]!r}: choose from {', '.join(known)}")
+            return text.split(",")
+
+        return {"type": parse, "default": list(known), "metavar": "NAMES", "help": f"of {','.join(known)}; default: all"}
+
+    parser = argparse.ArgumentParser(prog="tests/bench/run rivals", description="""Runs the same training under Nexus and its rivals,
+        and prints tables of all runs in the results. All variants but accuracy need root and a quiet machine.""")
+    parser.add_argument("--variants", **names(VARIANTS))
+    parser.add_argument("--systems", **names({**SYSTEMS, **quality.METHODS}))
+    parser.add_argument("--scenarios", **names(SCENARIOS))
+    parser.add_argument("--repeats", type=int, default=3, metavar="N",
+                        help="make runs until the results have so many of each; 0 only prints; default: 3, and 1 for accuracy")
+    parser.add_argument("--results", type=Path, default=BUILD / "rivals", metavar="FOLDER",
+                        help="keeps each finished run as a line of runs.jsonl, and the newest logs; default: %(default)s")
+    parser.add_argument("--again", action="store_true", help="first remove the selected variants of the selected systems from the results")
+    parser.add_argument("--patience", type=float, default=45, metavar="SECONDS", help="wait so long after a machine has vanished; default: 45")
+    options = parser.parse_args()
+    if options.repeats and not Path(DATA).exists():
+        parser.exit(69, f"{parser.prog}: {DATA} is missing: cmake/packages build bench installs it\n")
+    if options.repeats and os.geteuid() and options.variants != ["accuracy"]:
+        parser.exit(77, f"{parser.prog}: the machines are namespaces, which need root: use sudo, or --variants accuracy\n")
+    return options
+
+
+def measure(options, name, system, runs, repeat):
+    """Makes a run unless the results have enough. Returns its figures: none if it was not needed, and None if it has failed."""
+    variant = VARIANTS[name]
+    scenarios = [one for one in variant.scenarios if one in options.scenarios and (one != "vanish" or SYSTEMS[system].merges)
+                 and sum(SCENARIOS[one] in run for run in runs) <= repeat]
+    if not (scenarios or name == "accuracy" and not runs and not repeat):
+        return {}
+    environment = subprocess.check_output([Path(__file__).parents[1] / "pypi", "rivals"], text=True).strip()
+    settings = {"environment": environment, "data": str(DATA)}
+    if name == "accuracy":
+        return quality.run(system, settings)
+    return trial.run({**settings, **variant._asdict(), "system": system, "scenarios": scenarios, "patience": options.patience},
+                     options.results / f"{name}-{system}")
+
+
+def main():
+    options, has_failed = parse_options(), False
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that clusters and folders are removed
+    options.results.mkdir(parents=True, exist_ok=True)
+    path = options.results / "runs.jsonl"
+    runs = [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
+    chosen = [(name, system) for name in options.variants for system in options.systems if system in VARIANTS[name].systems]
+    if options.again:
+        runs = [run for run in runs if (run["variant"], run["system"]) not in chosen]
+        path.write_text("".join(json.dumps(run) + "\n" for run in runs))
+    for repeat in range(options.repeats):
+        for name, system in chosen[::-1 if repeat % 2 else 1]:  # so that a drift of the machine's speed favours none
+            began, figures = time.time(), measure(options, name, system, select(runs, name, system), repeat)
+            if figures is None:
+                has_failed = True
+                print(f"{name}, {system}: failed; see {options.results}/{name}-{system}", file=sys.stderr)
+            elif figures:
+                runs.append({"variant": name, "system": system, **figures})
+                with open(path, "a") as file:
+                    print(json.dumps(runs[-1]), file=file)
+                print(f"{name}, {system}: {time.time() - began:.0f} s", file=sys.stderr)
+    for name in options.variants:
+        print_table(name, runs)
+    return has_failed
+
+
+if __name__ == "__main__":
+    sys.exit(main())
