@@ -117,7 +117,7 @@ static void cut_both (simulator_t *self, const sim_partition_t *partition, int b
 
 static uint64_t add_partition (simulator_t *self, uint64_t from, uint64_t to, bool one_way)
 {
-    assert (self->partition_count < PARTITIONS_MAX);
+    assert (self->partition_count < PARTITIONS_MAX && self->node_count <= SIMULATOR_NODES_MAX);
     sim_partition_t partition = {++self->partition_id, from, to, one_way};
     self->partitions[self->partition_count++] = partition;
     if (self->trace)
@@ -149,14 +149,14 @@ void simulator_heal (simulator_t *self)
 {
     while (self->partition_count)
         remove_partition (self, self->partition_count - 1);
-    for (size_t i = 0; i < (size_t)SIMULATOR_NODES_MAX * SIMULATOR_NODES_MAX; i++)
+    for (size_t i = 0; i < (size_t)self->node_room * self->node_room; i++)
         self->links[i].clogged_until = 0;
 }
 
 int64_t simulator_backlog_end (const simulator_t *self)
 {
     int64_t end = 0;
-    for (size_t i = 0; i < (size_t)SIMULATOR_NODES_MAX * SIMULATOR_NODES_MAX; i++)
+    for (size_t i = 0; i < (size_t)self->node_room * self->node_room; i++)
         if (self->links[i].last_arrival > end)
             end = self->links[i].last_arrival;
     return end;

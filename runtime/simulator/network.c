@@ -11,13 +11,17 @@
 #include <stdlib.h>
 #include <string.h>
 
+#define SITE_DELAY_MS 0.3
+
 static sim_link_t *link_of (simulator_t *self, unsigned from, unsigned to)
 {
     sim_link_t *link = sim_link (self, from, to);
     if (!link->known) {
         /* The delay of a link is between a third of the setting and all of it, because distances
            differ. */
-        double delay = self->settings[SIMULATOR_DELAY_MS];
+        const unsigned site = self->nodes[from].site;
+        double delay = site && site == self->nodes[to].site ? SITE_DELAY_MS
+                                                            : self->settings[SIMULATOR_DELAY_MS];
         link->delay_ms = delay / 3 + random_real (&self->network) * delay * 2 / 3;
         link->known = true;
     }

@@ -158,8 +158,7 @@ simulator_t *simulator_new (uint64_t seed, const simulator_profile_t *profile)
     memory_reserve (NULL);
     simulator_t *self = memory_new (sizeof *self);
     self->refusals = memory_refusals ();
-    size_t links = (size_t)SIMULATOR_NODES_MAX * SIMULATOR_NODES_MAX;
-    self->links = memory_new (links * sizeof *self->links);
+    simulator_reserve (self, SIMULATOR_NODES_MAX);
     self->seed = seed;
     self->timers = timers_new ();
     self->pending = pending_new (1);
@@ -199,6 +198,8 @@ void simulator_destroy (simulator_t **self_p)
     buffer_free (&self->text);
     free (self->ready);
     free (self->links);
+    free (self->nodes);
+    key_table_free (&self->by_key);
     free (self);
     *self_p = NULL;
 }
@@ -226,16 +227,27 @@ void simulator_set (simulator_t *self, simulator_setting_t setting, double value
             sim_disk_configure (self->nodes[i].disk, &config);
 }
 
+void simulator_reserve (simulator_t *self, unsigned nodes)
+{
+    assert (!self->node_count);
+    free (self->nodes);
+    free (self->links);
+    self->node_room = nodes;
+    self->nodes = memory_new (nodes * sizeof *self->nodes);
+    self->links = memory_new ((size_t)nodes * nodes * sizeof *self->links);
+}
+
 unsigned simulator_add_node (simulator_t *self, const simulator_node_t *config)
 {
-    assert (self->node_count < SIMULATOR_NODES_MAX && !self->running);
-    assert (sim_find_node (self, &config->key) < 0);
+    assert (self->node_count < self->node_room && !self->running);
     unsigned number = self->node_count++;
     sim_node_t *node = &self->nodes[number];
     snprintf (node->name, sizeof node->name, "%s", config->name);
     node->sim = self;
     node->key = config->key;
     node->role = config->role;
+    node->site = config->site;
+    key_table_add (&self->by_key, &node->key, node);
     node->boot = config->boot;
     node->boot_context = config->context;
     node->metrics = metrics_new ();
@@ -450,11 +462,10 @@ uint64_t simulator_digest (const simulator_t *self)
 
 int sim_find_node (const simulator_t *self, const record_key_t *key)
 {
-    for (unsigned i = 0; i < self->node_count; i++)
-        if (record_key_equal (&self->nodes[i].key, key) &&
-            !(self->copy.exists && i == self->copy.node))
-            return (int)i;
-    return -1;
+    const sim_node_t *node = key_table_find (&self->by_key, key);
+    return node && !(self->copy.exists && node == &self->nodes[self->copy.node])
+               ? (int)(node - self->nodes)
+               : -1;
 }
 
 void *simulator_state (const simulator_t *self, unsigned node, const char *actor, uint64_t instance)

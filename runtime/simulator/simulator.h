@@ -122,8 +122,12 @@ typedef struct {
     role_t role;             /* as authenticated by the links of other nodes */
     simulator_boot_fn *boot; /* NULL: only actors spawned by hand; no restart after a crash */
     void *context;
+    unsigned site; /* links within a site have the delay of a LAN; 0: none */
 } simulator_node_t;
 
+/*  Raises the limit of nodes, before the first one is added. Sets of nodes are bit masks, so such a
+    simulation can have neither partitions, nor seeded faults, nor copies. */
+void simulator_reserve (simulator_t *self, unsigned nodes);
 /*  Returns the node's number: 0, 1, 2 ... The limit is SIMULATOR_NODES_MAX. */
 unsigned simulator_add_node (simulator_t *self, const simulator_node_t *node);
 

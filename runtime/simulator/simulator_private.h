@@ -12,6 +12,7 @@
 #include "runtime/array.h"
 #include "runtime/claim.h"
 #include "runtime/dead_letter.h"
+#include "runtime/key_table.h"
 #include "runtime/simulator/simulator.h"
 #include "runtime/pending.h"
 #include "runtime/random.h"
@@ -90,6 +91,7 @@ typedef struct {
     simulator_t *sim;
     record_key_t key;
     role_t role;
+    unsigned site;
     simulator_boot_fn *boot;
     void *boot_context;
     bool up, paused;
@@ -156,9 +158,10 @@ struct simulator {
     timers_t *timers;
     timer_list_t events; /* owned by the simulator */
     pending_t *pending;
-    sim_node_t nodes[SIMULATOR_NODES_MAX];
-    unsigned node_count;
-    sim_link_t *links; /* [from * SIMULATOR_NODES_MAX + to] */
+    sim_node_t *nodes;
+    unsigned node_count, node_room;
+    key_table_t by_key; /* the nodes */
+    sim_link_t *links;  /* [from * node_room + to] */
     sim_actor_t *buckets[ACTOR_BUCKETS];
     sim_actor_t **ready; /* a ring buffer */
     size_t ready_first, ready_count, ready_capacity;
@@ -200,7 +203,7 @@ void sim_trace_message (simulator_t *self, unsigned node, const char *event,
                         const message_t *message, const char *note);
 static inline sim_link_t *sim_link (simulator_t *self, unsigned from, unsigned to)
 {
-    return &self->links[from * SIMULATOR_NODES_MAX + to];
+    return &self->links[(size_t)from * self->node_room + to];
 }
 /*  Returns a node's number, or -1. */
 int sim_find_node (const simulator_t *self, const record_key_t *key);
