@@ -13,6 +13,8 @@
     B (STALL_UNNOTICED,     "stall-unnoticed",     "all wait for a rank that tests its model",               "actors/aggregator/coordinator/timing.c, timing_patience_ns") \
     B (EXPECT_SLOW_RANKS,   "expect-slow-ranks",   "each round waits for the slowest rank",                  "actors/aggregator/coordinator/rounds.c, rounds_plan") \
     B (NO_TAKE_OVER,        "no-take-over",        "idle ranks wait for the leases of a slow one",           "actors/aggregator/coordinator/grants.c, take_over") \
+    B (TAKE_OVER_ONCE,      "take-over-once",      "a rank keeps all that it has taken over",                "actors/aggregator/coordinator/grants.c, take_over") \
+    B (STEP_BEGINS_AT_LEASE, "step-begins-at-lease", "the time after the optimizer's step is not measured",  "actors/aggregator/coordinator/participant.c, participant_next_lease") \
     B (ROUNDS_FALL_BACK,    "rounds-fall-back",    "an older round replaces a newer one",                    "actors/aggregator/coordinator/position.c, position_join") \
     B (JOIN_ANY_TIMELINE,   "join-any-timeline",   "batches of a lost timeline count after a restore",       "actors/aggregator/coordinator/position.c, position_join") \
     B (SAVE_UNMERGED,       "save-unmerged",       "a restore takes trained batches for merged ones",        "actors/aggregator/coordinator/position.c, position_save; actors/aggregator/coordinator/position.c, position_restore") \

@@ -4,6 +4,7 @@
     all the time. The tests here add faults, and check "no waiting" and "the end".
     NEXUS_SEEDS sets the number of seeds, NEXUS_SEED selects one, and NEXUS_VERBOSE prints the
     figures of each run. */
+#include "actors/aggregator/coordinator/machine.h"
 #include "coordinator_world.h"
 #include "runtime/planted.h"
 #include "find_planted.h"
@@ -15,6 +16,7 @@
 typedef struct {
     double seconds, speed,
         repeats; /* speed: distinct batches, as a share of the live ranks' capacity */
+    double longest_wait; /* in seconds, for a lease or the end of a pass */
     uint64_t rejected, timelines, cycles;
     bool is_complete; /* the last model of rank 0 contains all batches */
 } outcome_t;
@@ -39,6 +41,7 @@ static outcome_t complete (world_t *world, int64_t limit_s)
     outcome_t outcome = {.seconds = (double)world->end_ns / 1e9,
                          .speed = batches / world->capacity,
                          .repeats = (double)world->trained / batches - 1,
+                         .longest_wait = (double)world->longest_wait_ns / 1e9,
                          .rejected = world->rejected,
                          .timelines = world->timelines,
                          .cycles = world->cycles,
@@ -47,10 +50,10 @@ static outcome_t complete (world_t *world, int64_t limit_s)
         outcome.is_complete &= covers (plan, &world->results[i].batches, &all);
     if (getenv ("NEXUS_VERBOSE"))
         printf ("seed %d: %.1f s, speed %.3f, repeats %.3f, %d cycles, %d rejected, %d timelines, "
-                "%zu processes, %d checkpoints\n",
+                "%zu processes, %d checkpoints, longest wait %.1f s\n",
                 (int)simulator_seed (world->sim), outcome.seconds, outcome.speed, outcome.repeats,
                 (int)outcome.cycles, (int)outcome.rejected, (int)outcome.timelines, world->count,
-                (int)world->checkpoints);
+                (int)world->checkpoints, outcome.longest_wait);
     if (world->fault[0] || !world->is_done[0])
         fail_msg ("seed %d: %s", (int)simulator_seed (world->sim),
                   world->fault[0] ? world->fault : "the job does not end");
@@ -228,6 +231,55 @@ static void idle_ranks_take_over_from_a_rank_that_has_become_slow (void **state)
     run_for (world, SECONDS (24));
     world->plan.step_ms[1] = 1500;
     assert_true (complete (world, 100).seconds < 24 + 210 / 34.0 + 5);
+}
+
+/*  A program reports a batch at the optimizer's step. It may spend nearly all its time after that. */
+static void no_rank_waits_for_more_than_three_steps_at_the_end_of_a_pass (void **state)
+{
+    (void)state;
+    static const double tails[] = {0, 0.5, 0.9975};
+    for (uint64_t seed = 1; seed <= 12; seed++) {
+        const plan_t plan = {.passes = 1,
+                             .batches = 200 + 17 * seed,
+                             .fragments = 1,
+                             .every = seed % 4 < 2 ? 20 : 1,
+                             .min_ranks = 1,
+                             .waits = seed % 2,
+                             .step_ms = {400, 400, 400, 400},
+                             .delay_ms = 1,
+                             .tail = tails[seed % 3]};
+        world_t *world = new_world (seed, &plan);
+        for (size_t rank = 1; rank < RANKS; rank++) /* processes do not start together */
+            world->current[rank]->pause_ns = MS_TO_NS (draw (world, 8000));
+        run_for (world, SECONDS (20));
+        for (size_t rank = 0; rank < RANKS; rank++)
+            assert_in_range (participant_of (world->current[rank])->timing.steps.unit_ns,
+                             MS_TO_NS (360), MS_TO_NS (440));
+        const outcome_t outcome = complete (world, 200);
+        assert_true (outcome.is_complete && outcome.longest_wait < 3 * 0.4);
+        assert_true (outcome.repeats < 0.02);
+    }
+}
+
+static void batches_are_taken_over_again_if_the_taker_becomes_slow (void **state)
+{
+    (void)state;
+    const plan_t plan = {1, 400, 1, 2000, 1, .step_ms = {100, 100, 100, 100}, .delay_ms = 1};
+    world_t *world = new_world (1, &plan);
+    run_for (world, SECONDS (1));
+    world->plan.step_ms[1] = 1500;
+    const machine_t *machine = simulator_state (
+        world->sim, 0, COORDINATION_COORDINATOR, shard_instance ("job", 0)); /* its first field */
+    const peer_t *const peers = machine->peers.items;
+    while (!peers[1].yielded.count && !world->is_done[0])
+        run_for (world, MS_TO_NS (50));
+    const interval_t taken = peers[1].yielded.items[peers[1].yielded.count - 1];
+    size_t taker = 0;
+    while (!intervals_size_within (&peers[taker].leased, taken.stop - 1, taken.stop))
+        assert_true (++taker < RANKS);
+    assert_true (peers[taker].held > 10);
+    world->plan.step_ms[taker] = 1500;
+    assert_true (complete (world, 100).longest_wait < 4 * 1.5);
 }
 
 /*  ---- coordinators and timelines ------------------------------------------------------------- */
@@ -431,6 +483,8 @@ static const struct CMUnitTest tests[] = {
     cmocka_unit_test (one_rank_merges_after_each_step_if_every_is_1),
     cmocka_unit_test (no_leases_below_min_unless_a_rank_has_finished),
     cmocka_unit_test (idle_ranks_take_over_from_a_rank_that_has_become_slow),
+    cmocka_unit_test (no_rank_waits_for_more_than_three_steps_at_the_end_of_a_pass),
+    cmocka_unit_test (batches_are_taken_over_again_if_the_taker_becomes_slow),
     cmocka_unit_test (a_rank_of_a_lost_timeline_changes_nothing),
     cmocka_unit_test (the_loss_of_both_coordinators_costs_no_work),
     cmocka_unit_test (a_frozen_or_testing_rank_delays_nobody),

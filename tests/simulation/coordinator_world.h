@@ -37,6 +37,7 @@ typedef struct {
     double first_step_ms;  /* in addition, once in each process */
     double test_ms[RANKS]; /* after each pass */
     double delay_ms;       /* of messages, one way */
+    double tail;           /* share of a step that follows its report, as a wait for a GPU does */
 } plan_t;
 
 typedef struct world world_t;
@@ -66,6 +67,8 @@ typedef struct {
     int64_t view_ns;      /* when it gets the newest view; 0: it has it */
     int64_t disturbed_ns; /* when it was frozen or cut off last */
     int64_t pause_ns;     /* it tests its model for so long after its next step */
+    int64_t tail_ns;      /* of the current step */
+    int64_t idle_ns;      /* since when it waits for a lease; 0: it does not */
 
     participant_status_t seen;
     uint64_t timeline, founding, pass;
@@ -111,6 +114,7 @@ struct world {
 
     uint64_t trained, rejected, timelines, checkpoints, passes, cycles;
     double capacity; /* batches that the live ranks could have trained */
+    int64_t longest_wait_ns; /* of a rank that has trained, for a lease or the end of its pass */
     int64_t end_ns;
     char fault[200];
 };
@@ -440,12 +444,17 @@ static int64_t begin_step (process_t *self, int64_t now_ns)
         batches += lease.stop - lease.start;
     }
     self->is_in_step = self->leases.count;
+    self->idle_ns = self->is_in_step ? 0 : self->idle_ns ? self->idle_ns : now_ns;
+    if (self->idle_ns && self->has_stepped && now_ns - self->idle_ns > self->world->longest_wait_ns)
+        self->world->longest_wait_ns = now_ns - self->idle_ns;
     if (!self->is_in_step)
         return 0;
     const double first_ms = self->has_stepped ? 0 : plan->first_step_ms;
+    const double step_ms =
+        plan->step_ms[self->rank] * (0.9 + (double)draw (self->world, 201) / 1000);
     self->has_stepped = true;
-    return to_ns (first_ms +
-                  plan->step_ms[self->rank] * (0.9 + (double)draw (self->world, 201) / 1000));
+    self->tail_ns = to_ns (step_ms * plan->tail);
+    return to_ns (first_ms + step_ms) - self->tail_ns;
 }
 
 static void finish (process_t *self)
@@ -461,8 +470,11 @@ static int64_t advance (process_t *self, context_t *ctx)
 {
     const plan_t *plan = &self->world->plan;
     const int64_t now_ns = context_now (ctx), pause_ns = self->pause_ns;
-    if (self->is_in_step)
+    if (self->is_in_step) {
         end_step (self, now_ns);
+        if (self->tail_ns)
+            return self->tail_ns;
+    }
     participant_touch (participant_of (self), now_ns);
     if (!join_timeline (self, simulator_now (self->world->sim)))
         return self->founding ? MS_TO_NS (300) : 0;
@@ -477,6 +489,7 @@ static int64_t advance (process_t *self, context_t *ctx)
     const participant_status_t status = read_status (self);
     if (self->drains || !self->is_in_pass || status.passes > self->pass) {
         self->leases.count = self->used = 0;
+        self->idle_ns = 0;
         if (!status.is_merged)
             return 0;
         if (self->is_in_pass && !self->drains) {

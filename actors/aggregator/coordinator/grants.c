@@ -22,6 +22,7 @@ void grants_count (grants_t *self, peers_t *peers, const position_t *position)
     intervals_sort (&covered);
     for (peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
         intervals_subtract (&peer->leased, &covered);
+        intervals_subtract (&peer->yielded, &covered);
         intervals_append (peer->is_healthy ? &leased : &stalled, &peer->leased);
     }
     intervals_sort (&leased);
@@ -51,6 +52,7 @@ static bool wants_lease (const peer_t *peer)
 static void add_lease (peer_t *peer, interval_t range)
 {
     intervals_add (&peer->leased, range.start, range.stop);
+    intervals_remove (&peer->yielded, range.start, range.stop);
     peer->held += range.stop - range.start;
     peer_change_leases (peer);
 }
@@ -101,7 +103,7 @@ typedef struct {
     double needs_ns; /* for its leases that no other rank has taken */
 } slowest_t;
 
-static slowest_t find_slowest (const grants_t *self, peers_t *peers, int64_t now_ns)
+static slowest_t find_slowest (peers_t *peers, int64_t now_ns)
 {
     slowest_t slowest = {0};
     for (peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
@@ -109,7 +111,7 @@ static slowest_t find_slowest (const grants_t *self, peers_t *peers, int64_t now
         for (size_t i = 0; peer->is_healthy && i < peer->leased.count; i++) {
             const interval_t *range = &peer->leased.items[i];
             own += range->stop - range->start -
-                   intervals_size_within (&self->taken, range->start, range->stop);
+                   intervals_size_within (&peer->yielded, range->start, range->stop);
         }
         const double needs_ns = (double)own * peer->batch_ns - (double)(now_ns - peer->heard_ns);
         if (needs_ns > slowest.needs_ns)
@@ -119,8 +121,9 @@ static slowest_t find_slowest (const grants_t *self, peers_t *peers, int64_t now
 }
 
 /*  Moves the last batches of the slowest rank to an idle one, so that both finish together. They are
-    trained twice only if the slow rank has already handed them to its loader. */
-static bool take_over (grants_t *self, const slowest_t *slowest, peer_t *idle)
+    trained twice only if the slow rank has already handed them to its loader. Speeds change, so
+    another rank may take them from the new one. */
+static bool take_over (const slowest_t *slowest, peer_t *idle)
 {
     peer_t *slow = slowest->peer;
     const double gain_ns = slowest->needs_ns - 2 * (double)idle->state.trip_ns;
@@ -128,16 +131,18 @@ static bool take_over (grants_t *self, const slowest_t *slowest, peer_t *idle)
         return false;
     intervals_t own = {0};
     intervals_assign (&own, &slow->leased);
-    intervals_subtract (&own, &self->taken);
+    intervals_subtract (&own, &slow->yielded);
     const interval_t range = intervals_take_last (
         &own, (uint64_t)fmax (1, fmin (gain_ns / (slow->batch_ns + idle->batch_ns),
                                        (double)COORDINATION_BATCHES_MAX)));
     array_free (&own);
     intervals_remove (&slow->leased, range.start, range.stop);
     peer_change_leases (slow);
-    intervals_add (&self->taken, range.start, range.stop);
-    self->taken.count = least_of (self->taken.count, COORDINATION_GROUP_RANGES_MAX);
+    intervals_add (&slow->yielded, range.start, range.stop);
+    slow->yielded.count = least_of (slow->yielded.count, COORDINATION_RANK_RANGES_MAX);
     add_lease (idle, range);
+    if (PLANTED (TAKE_OVER_ONCE))
+        intervals_add (&idle->yielded, range.start, range.stop);
     return true;
 }
 
@@ -151,20 +156,19 @@ void grants_make (grants_t *self, peers_t *peers, const position_t *position, in
                    choose_size (peers, peer, position->counters.pace.every, untrained));
     if (self->free.count || self->stalled.count)
         return;
-    slowest_t slowest = find_slowest (self, peers, now_ns);
+    slowest_t slowest = find_slowest (peers, now_ns);
     int takings = 0;
     for (peer_t *peer = peers->items; peer < end && slowest.peer && takings < TAKINGS_MAX; peer++)
-        if (wants_lease (peer) && !peer->held && take_over (self, &slowest, peer)) {
-            slowest = find_slowest (self, peers, now_ns);
+        if (wants_lease (peer) && !peer->held && take_over (&slowest, peer)) {
+            slowest = find_slowest (peers, now_ns);
             takings++;
         }
 }
 
-void grants_clear (grants_t *self, peers_t *peers)
+void grants_clear (peers_t *peers)
 {
-    self->taken.count = 0;
     for (peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
-        peer->held = peer->leased.count = peer->lease_serial = 0;
+        peer->held = peer->leased.count = peer->yielded.count = peer->lease_serial = 0;
 }
 
 void grants_free (grants_t *self)
@@ -172,5 +176,4 @@ void grants_free (grants_t *self)
     array_free (&self->untrained);
     array_free (&self->free);
     array_free (&self->stalled);
-    array_free (&self->taken);
 }

@@ -17,13 +17,12 @@ typedef struct {
         untrained; /* up to the end of the open pass: neither done nor in a healthy rank's model */
     intervals_t free;    /* of these: what no rank has */
     intervals_t stalled; /* of these: what only ranks have that are not healthy */
-    intervals_t taken;   /* what idle ranks have taken from slow ones in this pass */
 } grants_t;
 
-/*  Derives the first three sets, and removes from each rank's leases what others have trained. */
+/*  Derives the sets, and removes from each rank's leases what others have trained. */
 void grants_count (grants_t *self, peers_t *peers, const position_t *position);
 /*  Gives leases to the ranks that want some. Call it after grants_count. */
 void grants_make (grants_t *self, peers_t *peers, const position_t *position, int64_t now_ns);
 /*  Ends all leases, at the end of a pass or of a timeline. */
-void grants_clear (grants_t *self, peers_t *peers);
+void grants_clear (peers_t *peers);
 void grants_free (grants_t *self);

@@ -109,7 +109,7 @@ static void take_position (machine_t *self, const group_position_t *other)
     const uint64_t timeline = counters->timeline, passes = counters->passes;
     position_join (&self->position, other);
     if (counters->timeline != timeline || counters->passes != passes)
-        grants_clear (&self->grants, &self->peers);
+        grants_clear (&self->peers);
     for (size_t rank = 0; counters->timeline != timeline && rank < self->peers.count; rank++)
         self->peers.items[rank].unmerged.count = 0;
     if (other->counters.timeline == counters->timeline && other->counters.pace.every &&
@@ -199,7 +199,7 @@ static bool end_pass (machine_t *self)
     if (ends == counters->passes || (closes && !self->rounds.may_open_cycle))
         return false;
     position_end_passes (position, ends, !is_complete);
-    grants_clear (&self->grants, &self->peers);
+    grants_clear (&self->peers);
     if (closes)
         counters->closing = counters->opened += counters->fragments;
     return true;

@@ -190,10 +190,12 @@ void participant_train (participant_t *self, uint64_t timeline, int64_t now_ns)
     stint->credit = stint->wants_round = stint->lates = 0;
     stint->holdings.queued.count = stint->holdings.issued.count = 0;
     stint->holdings.unmerged.count = 0;
-    if (trains)
-        self->timing.active_ns = self->timing.step_ns = now_ns;
-    else
+    if (trains) {
+        self->timing.active_ns = now_ns;
+        timing_begin_step (&self->timing, now_ns);
+    } else {
         stint->base_round = self->position.counters.opened;
+    }
     sends_init (&stint->sends, trains ? self->fragments : 0, stint->base_round, self->batches);
     self->is_due = true;
 }
@@ -264,6 +266,15 @@ static bool wants_lease (const participant_t *self)
                most_of (most_of (QUEUE_BATCHES_MIN, 2 * self->width), ahead);
 }
 
+static participant_lease_t wait_for_lease (participant_t *self, int64_t now_ns)
+{
+    if (!self->stint.holdings.issued.count) {
+        self->timing.lacks_lease = true;
+        timing_begin_wait (&self->timing, now_ns);
+    }
+    return (participant_lease_t){0};
+}
+
 void participant_begin_pass (participant_t *self, const pass_opening_t *pass, int64_t now_ns)
 {
     stint_t *stint = &self->stint;
@@ -274,6 +285,10 @@ void participant_begin_pass (participant_t *self, const pass_opening_t *pass, in
     position_copy_opening (&stint->pass, pass);
     stint->holdings.issued.count = stint->holdings.queued.count = 0;
     stint->is_working = self->is_due = true;
+    if (pass->batches) { /* what the program does between two passes is no step */
+        timing_begin_step (&self->timing, now_ns);
+        wait_for_lease (self, now_ns);
+    }
     self->sends_position |=
         pass->note.size > SMALL_NOTE && pass->begun > self->position.opening.begun;
     check_fit (self);
@@ -294,12 +309,15 @@ participant_lease_t participant_next_lease (participant_t *self, int64_t now_ns)
     holdings_t *holdings = &self->stint.holdings;
     participant_touch (self, now_ns);
     if (!takes_leases (self))
-        return (participant_lease_t){0};
+        return wait_for_lease (self, now_ns);
     self->stint.is_working = true;
     if (!holdings->queued.count || holdings->issued.count >= ISSUED_MAX || is_stale (self))
-        return (participant_lease_t){0};
-    if (!holdings->issued.count)
-        self->timing.step_ns = now_ns;
+        return wait_for_lease (self, now_ns);
+    if (self->timing.lacks_lease)
+        timing_end_wait (&self->timing, now_ns);
+    self->timing.lacks_lease = false;
+    if (!holdings->issued.count && PLANTED (STEP_BEGINS_AT_LEASE))
+        timing_begin_step (&self->timing, now_ns);
     const bool wanted = wants_lease (self);
     /*  The first samples may be far too short. */
     const uint64_t size = self->timing.steps.count > 2 ? PIECE_NS / self->timing.steps.unit_ns : 1;
@@ -438,6 +456,7 @@ participant_round_t participant_next_round (participant_t *self, int64_t now_ns)
     stint_t *stint = &self->stint;
     duties_t duties = find_duties (self);
     participant_touch (self, now_ns);
+    timing_begin_wait (&self->timing, now_ns);
     if (stint->trains && !sends_owes (&stint->sends, &duties)) {
         open_rounds (self);
         duties = find_duties (self);

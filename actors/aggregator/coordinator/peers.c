@@ -11,6 +11,7 @@ void peer_reset (peer_t *self)
 {
     array_free (&self->unmerged);
     array_free (&self->leased);
+    array_free (&self->yielded);
     *self = (peer_t){0};
 }
 

@@ -21,6 +21,7 @@ typedef struct {
 
     intervals_t leased;
     uint64_t held; /* batches that it will train, also those that others have trained meanwhile */
+    intervals_t yielded; /* what idle ranks have taken from it; its reports name those that it has issued */
 
     bool is_due;           /* it needs a directive */
     uint64_t serial;       /* of its last directive */

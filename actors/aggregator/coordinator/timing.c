@@ -34,11 +34,30 @@ static void add_sample (samples_t *self, int64_t ns, uint64_t units)
     self->unit_ns = most_of (1, sum_ns / most_of (1, sum_units));
 }
 
+void timing_begin_wait (timing_t *self, int64_t now_ns)
+{
+    self->wait_ns = self->wait_ns ? self->wait_ns : now_ns;
+}
+
+void timing_end_wait (timing_t *self, int64_t now_ns)
+{
+    if (!self->wait_ns)
+        return;
+    self->step_ns += now_ns - self->wait_ns;
+    self->wait_ns = now_ns; /* it may wait for more */
+}
+
+void timing_begin_step (timing_t *self, int64_t now_ns)
+{
+    self->step_ns = now_ns;
+    self->wait_ns = 0;
+}
+
 void timing_end_step (timing_t *self, uint64_t batches, int64_t now_ns)
 {
     self->short_ns += now_ns - self->step_ns;
     self->short_batches += batches;
-    self->step_ns = now_ns;
+    timing_begin_step (self, now_ns);
     if (self->short_ns < SAMPLE_NS_MIN)
         return;
     add_sample (&self->steps, self->short_ns, self->short_batches);
@@ -53,7 +72,7 @@ void timing_end_merge (timing_t *self, const fragment_sends_t *fragment, bool is
     const int64_t took_ns = now_ns - fragment->begun_ns, grace_ns = (int64_t)fragment->grace_ns;
     add_sample (&self->deliveries, took_ns - (took_ns > grace_ns && !is_late ? grace_ns : 0), 1);
     if (fragment->waits)
-        self->step_ns = now_ns;
+        timing_end_wait (self, now_ns);
 }
 
 void timing_add_trip (timing_t *self, int64_t ns)

@@ -20,12 +20,19 @@ typedef struct {
     samples_t steps; /* their units are batches */
     samples_t deliveries, trips;
     int64_t active_ns; /* the last call of the program */
-    int64_t step_ns;   /* when the current step began */
+    int64_t step_ns;   /* when the current step began, plus its waits so far */
+    int64_t wait_ns;   /* since when the program may be waiting; 0: it works */
+    bool lacks_lease;  /* it has found none, and has no batch */
     int64_t short_ns;  /* of steps that were too short for a sample */
     uint64_t short_batches;
     uint64_t fragment_bytes; /* the actor sets it; it serves until a merge is measured */
 } timing_t;
 
+/*  A step lasts from one report of batches to the next, because a program also works after its report. Only
+    its waits for a lease or a merge do not count. The program is ready for them when it asks for either. */
+void timing_begin_wait (timing_t *self, int64_t now_ns);
+void timing_end_wait (timing_t *self, int64_t now_ns);
+void timing_begin_step (timing_t *self, int64_t now_ns);
 void timing_end_step (timing_t *self, uint64_t batches, int64_t now_ns);
 void timing_end_merge (timing_t *self, const fragment_sends_t *fragment, bool is_late,
                        int64_t now_ns);
