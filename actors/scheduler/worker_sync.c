@@ -8,6 +8,7 @@
 #include "actors/protocol/task_memory.h"
 #include "actors/scheduler/assignment.h"
 #include "actors/scheduler/choose_workers.h"
+#include "actors/scheduler/view_pace.h"
 #include "runtime/rate_limit.h"
 
 enum {
@@ -52,6 +53,7 @@ struct peer {
     uint64_t version; /* of that assignment; 0: none was sent */
     uint64_t session; /* of the worker that got it */
     int64_t sent_ns;
+    view_pace_t pace;
     uint64_t states_request; /* proposals in flight; 0: none */
     uint64_t metrics_request;
     const message_t *metrics; /* the worker's request for metrics_request, retained; or NULL */
@@ -331,7 +333,8 @@ static bool must_wait (const worker_sync_t *self, const context_t *ctx, const pe
 {
     if (!peer->version || is_behind (self, ctx, peer))
         return false;
-    if (peer->is_unconfirmed && self->unconfirmed > UNCONFIRMED_MAX)
+    if ((peer->is_unconfirmed && self->unconfirmed > UNCONFIRMED_MAX) ||
+        NS_TO_MS (context_now (ctx)) < peer->pace.look_ms)
         return true;
     return self->is_busy && context_now (ctx) - peer->sent_ns < MS_TO_NS (BUSY_MS) &&
            !is_starting_rank (worker);
@@ -345,12 +348,18 @@ static void send_assignment (worker_sync_t *self, context_t *ctx, peer_t *peer,
     arena_t arena;
     assignment_t out;
     bool behind = is_behind (self, ctx, peer);
+    const int64_t now_ms = NS_TO_MS (context_now (ctx));
+    if (behind || !peer->version || peer->session != worker->worker.session)
+        peer->pace = (view_pace_t){0};
     arena_init (&arena, MEMORY_MAX, NULL, 0);
     if (assignment_make (cluster, worker, clock_ms, &arena, &out, &next_ms))
         log_error (context_log (ctx),
                    "not enough memory for the assignment of a worker: it gets no new ranks",
                    LOG_TEXT ("worker", worker->worker.name));
-    else if (update_sent (self, peer, &out, worker->worker.session) || behind) {
+    else if (view_pace_defers (&peer->pace, &out, &peer->key, now_ms)) {
+        const int64_t renews_ms = clock_ms + peer->pace.renews_ms - now_ms;
+        next_ms = renews_ms < next_ms ? renews_ms : next_ms;
+    } else if (update_sent (self, peer, &out, worker->worker.session) || behind) {
         out.version = peer->version;
         for (size_t i = 0; i < out.groups.count; i++)
             out.groups.items[i].version = peer->version;

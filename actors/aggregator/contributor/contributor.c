@@ -412,7 +412,9 @@ static void contributor_timer (void *state, context_t *ctx, uint64_t timer, uint
     contributor_t *self = state;
     int64_t now = context_now (ctx);
     bool whole = self->exchange.has_view && self->exchange.view.complete && !self->join;
-    if (now - self->exchange.asked_at >= MS_TO_NS (whole ? 10000 : 1000))
+    /*  The answer grows with the ranks, so a large job asks less often. */
+    const int64_t again_ms = 10000 * (1 + (int64_t)self->exchange.view.members.count / 128);
+    if (now - self->exchange.asked_at >= MS_TO_NS (whole ? again_ms : 1000))
         exchange_ask_view (&self->exchange, ctx);
     report_wait (self, ctx);
     check_join (self, ctx);

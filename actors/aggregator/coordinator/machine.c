@@ -10,6 +10,7 @@ enum {
     /*  A rank gets larger sets after this time for each interval and each rank: 0.5 MB/s in all. */
     RANGE_NS = 10000,
     LEADER_RANKS = 10, /* the leader gets them as often as if there were so many ranks */
+    TOLD_RANKS = 128,  /* in a larger job, a rank that comes or goes is no news for all */
 };
 #define RECOVERY_NS INT64_C (5000000000)
 
@@ -310,11 +311,12 @@ static bool decide_for_all (machine_t *self, int64_t now_ns)
     const uint64_t limit = self->rounds.limit;
     const headline_t before = self->headline;
     decide (self, now_ns);
+    const uint64_t training = least_of (self->peers.training, TOLD_RANKS);
     self->headline = (headline_t){.timeline = position_timeline (&self->position),
                                   .passes = counters->passes,
                                   .begun = self->position.opening.begun,
                                   .opened = counters->opened,
-                                  .training = self->peers.training,
+                                  .training = training,
                                   .is_closed = self->is_closed,
                                   .founder = self->timelines.founder,
                                   .leader = self->peers.leader};
