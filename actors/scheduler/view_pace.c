@@ -1,6 +1,7 @@
 #include "actors/scheduler/view_pace.h"
 
 #include "runtime/fnv.h"
+#include "runtime/key_table.h"
 
 #include <string.h>
 
@@ -8,7 +9,7 @@ enum {
     SMALL_HOSTS = 32, /* a job on so few workers is not paced */
     /*  For each worker of the job. So what the leader does in a second grows only as the job does. */
     LOOK_MS = 1,
-    RENEW_MS = 60,
+    RENEW_MS = 300,
 };
 
 static bool is_paced (const group_view_t *view)
@@ -33,22 +34,39 @@ static uint64_t add_record (uint64_t digest, const record_t *kind, const void *v
     return digest;
 }
 
-/*  The collectors of a site are on its first workers that have a rank and a lane (aggregator/level.h). */
+static uint64_t add_ranks_of_site (uint64_t digest, const group_view_t *view, const char *site)
+{
+    key_table_t near = {0};
+    for (group_host_t *host = view->hosts.items; host < view->hosts.items + view->hosts.count;
+         host++)
+        if (strcmp (host->site, site) == 0 && !key_table_find (&near, &host->node))
+            key_table_add (&near, &host->node, host);
+    for (size_t i = 0; i < view->members.count; i++)
+        if (key_table_find (&near, &view->members.items[i].node))
+            digest = add_record (digest, &group_member_record, &view->members.items[i]);
+    key_table_free (&near);
+    return digest;
+}
+
+/*  The collectors of a site are on its first workers that have a rank and a lane (aggregator/level.h).
+    A collector waits for the ranks of its site, so it must learn at once that one is lost. */
 static uint64_t add_hosts (uint64_t digest, const group_view_t *view, const record_key_t *worker)
 {
     const group_host_t *const end = view->hosts.items + view->hosts.count;
     const group_host_t *own = view->hosts.items;
     size_t collectors = 0;
+    bool collects = false;
     while (own < end && !record_key_equal (&own->node, worker))
         own++;
     for (const group_host_t *host = view->hosts.items; own < end && host < end; host++) {
-        const bool may_collect =
-            collectors < view->aggregation.shards && strcmp (host->site, own->site) == 0;
+        const bool is_near = strcmp (host->site, own->site) == 0;
+        const bool may_collect = is_near && collectors < view->aggregation.shards;
         collectors += may_collect && *host->endpoint && !has_shard (view, &host->node);
+        collects |= may_collect && host == own;
         if (may_collect || host == own || !record_key_is_zero (&host->next_credential))
             digest = add_record (digest, &group_host_record, host);
     }
-    return digest;
+    return collects ? add_ranks_of_site (digest, view, own->site) : digest;
 }
 
 static uint64_t add_view (uint64_t digest, const group_view_t *view, const record_key_t *worker)

@@ -3,7 +3,7 @@
     An assignment has a view of all ranks and workers of its job, and each rank that comes or goes changes
     it. So the leader's traffic would grow with the third power of the workers. But a worker without an
     aggregator needs little of that view at once: its own ranks, the aggregators, and the collectors of
-    its site. It gets the rest after a pause that grows with the job.
+    its site. A collector also needs the ranks of its site. It gets the rest after a pause that grows with the job.
 
     Pure functions. Times are in ms, of one clock.
 */

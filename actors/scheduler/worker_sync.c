@@ -11,6 +11,8 @@
 #include "actors/scheduler/view_pace.h"
 #include "runtime/rate_limit.h"
 
+#include <sodium.h>
+
 enum {
     RESEND_MS = 300, /* after this time, a worker that does not follow gets its assignment again */
     /*  If more workers have not confirmed their assignments, the masters or the network are overloaded.
@@ -49,7 +51,8 @@ struct peer {
     int64_t assign_ms;     /* by the cluster clock: when a back-off ends; 0: none does */
     uint64_t states_index; /* of its last changes: until they are visible, they look new */
     worker_gate_t gate;
-    buffer_t sent;    /* its last assignment, encoded with version 0 */
+    /*  The hash of its last assignment, encoded with version 0. A copy would grow with the job. */
+    uint8_t sent[crypto_generichash_BYTES];
     uint64_t version; /* of that assignment; 0: none was sent */
     uint64_t session; /* of the worker that got it */
     int64_t sent_ns;
@@ -302,14 +305,13 @@ static bool update_sent (worker_sync_t *self, peer_t *peer, const assignment_t *
                          uint64_t session)
 {
     buffer_t bytes = {0};
+    uint8_t hash[sizeof (peer->sent)];
     record_encode (&assignment_record, assignment, &bytes);
-    if (peer->version && peer->session == session && bytes.size == peer->sent.size &&
-        !memcmp (bytes.data, peer->sent.data, bytes.size)) {
-        buffer_free (&bytes);
+    crypto_generichash (hash, sizeof (hash), bytes.data, bytes.size, NULL, 0);
+    buffer_free (&bytes);
+    if (peer->version && peer->session == session && !memcmp (hash, peer->sent, sizeof (hash)))
         return false;
-    }
-    buffer_free (&peer->sent);
-    peer->sent = bytes;
+    memcpy (peer->sent, hash, sizeof (hash));
     peer->session = session;
     peer->version = self->term << 32 | ++self->counter;
     return true;
@@ -517,7 +519,6 @@ static void destroy_peer (worker_sync_t *self, context_t *ctx, peer_t *peer)
     forget_unclear (peer);
     if (peer->report)
         message_release ((message_t **)&peer->report);
-    buffer_free (&peer->sent);
     free (peer);
 }
 

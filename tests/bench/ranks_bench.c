@@ -280,8 +280,9 @@ static void start_cluster (uint64_t seed, unsigned nodes)
     run_for (2000);
 }
 
-/*  Returns the batches that the machines could have trained. */
-static double train (unsigned cycles)
+/*  Returns the batches that the machines could have trained. ret_busy: the share of those that they have
+    trained, until 95 % of the epoch. */
+static double train (unsigned cycles, double *ret_busy)
 {
     training_t *training = &world.training;
     const int64_t begun_ns = simulator_now (training->sim);
@@ -297,6 +298,8 @@ static double train (unsigned cycles)
         for (; loss_ns <= now_ns; loss_ns += interval_ns)
             lose_machine ();
         capacity += advance ();
+        if ((double)training->trained < 0.95 * (double)training->batches)
+            *ret_busy = (double)training->trained / capacity;
         if ((now_ns - begun_ns) % MS_TO_NS (CYCLE_MS / 2) == 0)
             fprintf (stderr, "%.0f s: %u ranks, %.1f %% of the epoch, at %.1f %% of the speed\n",
                      (double)(now_ns - begun_ns) / 1e9, count_training (),
@@ -323,7 +326,7 @@ int main (int argc, char **argv)
 {
     const training_t *training = &world.training;
     world.count = read_number (argc, argv, 1, 100, 2 * SITES);
-    const unsigned cycles = read_number (argc, argv, 2, 5, 1);
+    const unsigned cycles = read_number (argc, argv, 2, 3, 1);
     const unsigned nodes = MASTERS + 2 * world.count + (cycles + 32) * (world.count / 100 + 1);
     setvbuf (stdout, NULL, _IOLBF, 0);
     start_cluster (read_number (argc, argv, 3, 1, 1), nodes);
@@ -336,10 +339,12 @@ int main (int argc, char **argv)
     }
     printf ("%u ranks train %.1f s after the submission\n", world.count, (double)start_ms / 1e3);
     load_watch (training->sim, nodes);
-    const double capacity = train (cycles);
+    double busy = 0;
+    const double capacity = train (cycles, &busy);
     const double useful = (double)(training->batches - training->dropped);
-    printf ("useful work: %.1f %%; lost or repeated: %.1f %%; rejected pushes: %llu\n\n",
-            100 * useful / capacity, 100 * ((double)training->trained - useful) / capacity,
+    printf ("useful work: %.1f %% before the end of the epoch, and %.1f %% with it\n"
+            "rejected pushes: %llu\n\n",
+            100 * busy * useful / (double)training->trained, 100 * useful / capacity,
             (unsigned long long)training->rejected);
     printf ("%-24s %10s %10s %10s %10s\n", "the busiest", "messages/s", "kB/s", "CPU ms/s", "MB");
     load_print (training->sim, "master", 0, MASTERS, argc > 4);

@@ -57,7 +57,7 @@ static void news_of_other_ranks_comes_after_a_pause (void **state)
     lose_last_worker ();
     assert_true (defers (OWN, 1100));
     assert_int_equal (job.pace.look_ms, 1199);
-    assert_in_range (job.pace.renews_ms, 4000, 7000);
+    assert_in_range (job.pace.renews_ms, 16000, 31000);
     assert_false (defers (OWN, job.pace.renews_ms));
 }
 
@@ -95,12 +95,23 @@ static void what_a_worker_needs_comes_at_once (void **state)
     assert_true (defers (OWN, 1700));
 }
 
+static void a_collector_gets_the_news_of_its_site (void **state)
+{
+    (void)state;
+    begin (1);
+    job.members[50].key.bytes[0]++;
+    assert_true (defers (1, 1100));
+    lose_last_worker ();
+    assert_false (defers (1, 1200));
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (news_of_other_ranks_comes_after_a_pause),
         cmocka_unit_test (aggregators_fixed_jobs_and_small_jobs_get_all_news),
         cmocka_unit_test (what_a_worker_needs_comes_at_once),
+        cmocka_unit_test (a_collector_gets_the_news_of_its_site),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
