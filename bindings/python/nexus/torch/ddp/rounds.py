@@ -5,7 +5,7 @@ the parameters and the state of the optimizer are the same on each rank. Therefo
 gradients ends with a vote, and is a *round*:
 
 1. The ranks exchange their gradients.
-2. If rank 0 has announced a checkpoint with them, it writes it.
+2. If rank 0 has announced a checkpoint with them, it copies its state into a file, which the background finishes.
 3. Each rank says whether it has lost its state. If none has, the round counts.
 4. Otherwise a rank that has its state sends it to all, and the exchange is repeated. By then the
    restarted rank has a gradient, too. If all have lost it, rank 0 sends the newest checkpoint.
@@ -124,6 +124,7 @@ class Rounds:
     def _save_last(self) -> bool:
         """The job ends. Only during an exchange is it sure that no optimizer changes the model."""
         progress = self.progress
+        self._checkpoint.wait()
         if progress.returning or self._has_final or progress.steps <= self._checkpoint.written:
             return True
         if self._is_in_exchange:
@@ -150,7 +151,7 @@ class Rounds:
             self.progress.keep_generators()
         if writes:
             with self.progress.saving():
-                self._checkpoint.write(self.progress.steps, self.progress.read(is_checkpoint=True))
+                self._checkpoint.start(self.progress.steps, self.progress.read(is_checkpoint=True))
         counts = self.vote(announced)
         self._is_in_exchange = not counts
         return counts
