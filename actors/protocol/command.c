@@ -97,7 +97,7 @@ RECORD_DEFINE (shrink_job, 240, 0, "Take workers from an elastic job.", SHRINK_J
 int worker_refuse_name (const char *name, const char *why, nexus_error_t *error)
 {
     return nexus_error_set (error, NEXUS_EXISTS,
-                            "there is a worker \"%s\" with another key: choose another name, or "
-                            "remove it first. It is not replaced, because %s",
+                            "there is a worker \"%s\" with another key: choose another name with "
+                            "--name, or remove it first. It is not replaced, because %s",
                             name, why);
 }

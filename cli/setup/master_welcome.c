@@ -78,16 +78,15 @@ static int create_admin (attempt_t *self, cluster_access_t *access, nexus_error_
 static void print_commands (attempt_t *self, const join_token_t *token)
 {
     char *text = join_token_text (token);
-    putchar ('\n');
+    printf ("\nTo add a worker where Nexus is installed, run this on its machine:\n\n"
+            "  nexus worker --master %s --isolate --token %s\n\n",
+            shell_word (&self->arena, shared_url (self)), text);
     install_line_print (stdout, install_line_make (self->client, NULL, &self->arena), text,
                         shell_word (&self->arena, self->dir));
-    printf ("To add a worker where Nexus is installed, run this on its machine:\n\n"
-            "  nexus worker --master %s --isolate --token %s\n\n"
-            "The token is secret. It is valid for %d workers and %d hours; nexus worker token "
+    printf ("The token is secret. It is valid for %d workers and %d hours; nexus worker token "
             "prints another one.\n"
             "To add a master: nexus master invite HOST\n\n",
-            shell_word (&self->arena, shared_url (self)), text, WORKER_TOKEN_USES,
-            WORKER_TOKEN_HOURS);
+            WORKER_TOKEN_USES, WORKER_TOKEN_HOURS);
     join_token_text_free (&text);
 }
 
