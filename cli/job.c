@@ -390,6 +390,19 @@ static void print_missed_gpus (const job_detail_t *detail)
             }
 }
 
+static void print_resizing (const job_t *job)
+{
+    const job_resizing_t *resizing = &job->resizing;
+    if (!resizing->size)
+        return;
+    printf ("%-11s%" PRIu64 " rank%s (%" PRIu64 " to %" PRIu64 ")\n", "Size", resizing->size,
+            resizing->size == 1 ? "" : "s", job->spec.gang.min, job->spec.gang.max);
+    if (*resizing->change)
+        printable_print (stdout, "%-11s%s\n", "Resized", resizing->change);
+    if (*resizing->delay && job->phase == JOB_RUNNING)
+        printable_print (stdout, "%-11s%s\n", "Growth", resizing->delay);
+}
+
 static void print_job (const job_detail_t *detail, const usage_report_t *usage)
 {
     const job_t *job = &detail->job;
@@ -400,7 +413,8 @@ static void print_job (const job_detail_t *detail, const usage_report_t *usage)
     putchar ('\n');
     if (!job_phase_ended ((job_phase_t)job->phase))
         print_lost_workers (detail);
-    if (job->spec.gang.elastic && !job_phase_ended ((job_phase_t)job->phase))
+    print_resizing (job);
+    if (job_has_vacancies (&job->spec) && !job_phase_ended ((job_phase_t)job->phase))
         printf ("%-11s%s\n", "Size", membership_name_size (&detail->membership).text);
     print_resources (&job->spec);
     print_missed_gpus (detail);
@@ -450,7 +464,7 @@ static void print_job (const job_detail_t *detail, const usage_report_t *usage)
         print_shards (detail);
     }
     membership_print_shares (&detail->membership, SIZE_MAX);
-    if (!job->spec.gang.elastic) /* its changes follow */
+    if (!job_has_vacancies (&job->spec)) /* its changes follow */
         print_runs (detail);
     job_stack_print_hangs (detail);
     print_where_reason_is (detail);
@@ -481,7 +495,7 @@ static int show_job (client_t *client, const char *path)
         usage = usage_fetch (client, "jobs", detail.job.id, &arena);
     if (rc == 0)
         print_job (&detail, &usage);
-    if (rc == 0 && detail.job.spec.gang.elastic) {
+    if (rc == 0 && job_has_vacancies (&detail.job.spec)) {
         event_list_t changes = membership_fetch_changes (client, detail.job.id, &arena);
         membership_print_changes (&changes, detail.job.id, CHANGES_SHOWN);
         if (!changes.events.count) /* the masters keep events only for some time */

@@ -679,14 +679,6 @@ static int read_source (reader_t *self, job_draft_t *source)
         return command_fail (&error);
     if (is_program)
         choose_defaults (self, source);
-    if (source->spec.gang.elastic && source->spec.launch == LAUNCH_TORCHRUN) {
-        record_fault (&self->faults, self->arena, "ranks", LINE_OF_OPTION,
-                      "%s uses init_process_group, which needs all ranks, so the job cannot be "
-                      "elastic (gang.elastic): use --ranks N, or train with nexus.torch.diloco. If "
-                      "the program does not call it, add --launch plain",
-                      self->file);
-        return print_faults (self);
-    }
     print_notes (self, source);
     job_needs_explain_secrets (&source->spec);
     return 0;

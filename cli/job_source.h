@@ -15,7 +15,7 @@
 /* clang-format off */
 #define JOB_FIELD_OPTIONS \
     {"module", 'm', .doc = "Run FILE as python3 -m does: it is the name of a module, such as package.train. If its package is in the current folder, that travels with the job."}, \
-    {"ranks", 'r', "N[:MAX]", .doc = "Start N ranks together. With N:MAX the job is elastic: it starts with at least N ranks, grows up to MAX when workers appear, and shrinks when they go. Default: 1."}, \
+    {"ranks", 'r', "N[:MAX]", .doc = "Start N ranks together. With N:MAX the job is elastic: it starts with at least N ranks, grows up to MAX when workers appear, and shrinks when they go; with --launch torchrun, all ranks restart for that. Default: 1."}, \
     {"cpu", 0, "CORES", .doc = "Reserve this many CPU cores for each rank. Default: 1."}, \
     {"gpus", 0, "N[:MAX]", .doc = "Reserve N GPUs for each rank. With N:MAX, each rank of an elastic job takes what its worker has free, from N up to MAX."}, \
     {"processes", 0, "N", .refuses_empty = true, .doc = "Start the program N times in each rank, as torchrun --standalone does. gpu: once for each GPU of the rank."}, \

@@ -64,12 +64,15 @@ static int fetch_state (reader_t *self, rank_state_t *state, nexus_error_t *erro
     for (size_t i = 0; rc == 0 && i < detail.tasks.count; i++)
         if (detail.tasks.items[i].rank == self->rank)
             task = &detail.tasks.items[i];
+    for (size_t i = 0; rc == 0 && i < detail.retired.count; i++)
+        if (detail.retired.items[i].rank == self->rank)
+            task = &detail.retired.items[i];
     if (rc == 0 && !task)
         rc = nexus_error_set (error, NEXUS_NOT_FOUND, "job %s has no rank %" PRIu64, self->id,
                               self->rank);
     if (rc == 0) {
         bool placed = !record_key_is_zero (&task->worker);
-        state->ranks = detail.tasks.count;
+        state->ranks = detail.tasks.count + detail.retired.count;
         state->job_ended = job_phase_ended ((job_phase_t)detail.job.phase);
         state->ran = placed || task->runs.count;
         state->attempt = task_latest_attempt (task);

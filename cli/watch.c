@@ -27,7 +27,7 @@ enum {
     SHORT_MS = 200,
     OUTAGE_MS = 60000,
     LINES = 6,
-    LINE_SIZE = 400
+    LINE_SIZE = 1024
 };
 
 /*  The latest state, as the masters reported it. */

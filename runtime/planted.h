@@ -21,6 +21,7 @@
 #include "runtime/planted/gang.h"
 #include "runtime/planted/merge.h"
 #include "runtime/planted/p2p.h"
+#include "runtime/planted/resize.h"
 #include "runtime/planted/root.h"
 #include "runtime/planted/rotation.h"
 #include "runtime/planted/sharing.h"
@@ -84,6 +85,7 @@ typedef enum {
     PLANTED_SHARING,      PLANTED_SHARING_BUGS (PLANTED_ID)
     PLANTED_CHAINS,       PLANTED_CHAINS_BUGS (PLANTED_ID)
     PLANTED_SIZING,       PLANTED_SIZING_BUGS (PLANTED_ID)
+    PLANTED_RESIZE,       PLANTED_RESIZE_BUGS (PLANTED_ID)
     PLANTED_DIAL,         PLANTED_DIAL_BUGS (PLANTED_ID)
     PLANTED_COUNT
 } planted_t;

@@ -324,6 +324,7 @@ static uint64_t sum_copies (const task_order_t *order)
 static void ask_for_files (context_t *ctx, run_t *run, const task_order_t *order)
 {
     address_t files = address_local ("task_files", 0);
+    const bool is_resizable = job_is_resizable (&order->spec);
     bundle_unpack_t unpack = {.bundle = order->spec.bundle,
                               .job_id = order->job_id,
                               .rank = order->rank,
@@ -331,7 +332,9 @@ static void ask_for_files (context_t *ctx, run_t *run, const task_order_t *order
                               .copies = {order->copies.items, order->copies.count},
                               .paths = run->copies.paths,
                               .no_snapshots = run->copies.no_snapshots,
-                              .together = order->spec.launch == LAUNCH_TORCHRUN && order->world > 1,
+                              .together = is_resizable ||
+                                          (order->spec.launch == LAUNCH_TORCHRUN && order->world > 1),
+                              .keep = is_resizable ? order->spec.checkpoint.keep : 0,
                               .attempt = order->attempt,
                               .submitted_ms = order->submitted_ms,
                               .outputs = order->spec.outputs};

@@ -5,6 +5,7 @@
 #include "actors/ledger/apply_drills.h"
 #include "actors/ledger/apply_sites.h"
 #include "actors/ledger/chains.h"
+#include "actors/ledger/resize.h"
 #include "actors/ledger/sharing.h"
 #include "actors/protocol/anomaly.h"
 #include "actors/protocol/cluster_version.h"
@@ -73,6 +74,7 @@ static const struct {
     {&renew_membership_record, apply_renew_membership},
     {&set_user_record, apply_set_user},
     {&preempt_job_record, apply_preempt_job},
+    {&resize_job_record, apply_resize_job},
     {&size_shards_record, apply_size_shards},
     {&move_shard_record, apply_move_shard},
     {&purge_jobs_record, apply_purge_jobs},

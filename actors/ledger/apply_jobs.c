@@ -2,6 +2,7 @@
 #include "actors/ledger/application.h"
 #include "actors/ledger/apply_models.h"
 #include "actors/ledger/chains.h"
+#include "actors/ledger/resize.h"
 #include "actors/ledger/sharing.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/constraints.h"
@@ -216,13 +217,14 @@ static bool has_all_parts (application_t *self, const job_state_t *state, const 
     return found == parts;
 }
 
-/*  Checks the first placement, which decides the size of the job: it needs an aggregator for each
+/*  Checks a placement that decides the size of the job: it needs an aggregator for each
     part of the parameters, and the ranks from 0 on without a gap, at least gang.min of them. */
-static int check_gang (application_t *self, const job_state_t *state, const place_job_t *plan)
+static int check_gang (application_t *self, const job_state_t *state, const place_job_t *plan,
+                       bool is_open)
 {
     if (!plan->tasks.count && !plan->shards.count)
         return stale (self, state->job.id, "it places nothing");
-    if (state->job.epoch)
+    if (state->job.epoch && !is_open)
         return 0;
     for (size_t i = 0; i < plan->tasks.count; i++)
         if (plan->tasks.items[i].number >= plan->tasks.count)
@@ -394,15 +396,18 @@ int apply_place_job (application_t *self, const void *body)
     if (job->epoch != plan->epoch || job->blocked || job->phase == JOB_STOPPING ||
         job_phase_ended ((job_phase_t)job->phase))
         return stale (self, job->id, "the job has changed");
+    const bool is_open = resize_open (self, &state);
     if (check_waiting (self, &state, plan->tasks.items, plan->tasks.count, false) ||
         check_waiting (self, &state, plan->shards.items, plan->shards.count, true) ||
-        check_gang (self, &state, plan) || check_wanted (self, &state, plan) ||
+        check_gang (self, &state, plan, is_open) || check_wanted (self, &state, plan) ||
         check_copies (self, &state, plan) || check_workers (self, &state, plan) ||
         sharing_check_plan (self, &state, plan) ||
         (!job->epoch && job_restarts_together (job) && application_lease_port (self, job)))
         return -1;
 
     application_add_rows (self, &state, plan->tasks.count);
+    if (is_open || (!job->epoch && job_is_resizable (&job->spec)))
+        resize_take_plan (self, &state, plan);
     for (size_t i = 0; i < plan->tasks.count; i++) {
         const place_t *place = &plan->tasks.items[i];
         task_t *task = &state.tasks[place->number];

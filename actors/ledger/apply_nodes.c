@@ -100,7 +100,7 @@ static bool can_be_copied (application_t *self, const job_state_t *state, const 
 static bool stops_first (const job_t *job, const task_t *task, const workers_t *others)
 {
     return others->count && task->phase == TASK_RUNNING &&
-           (job_is_elastic (job) || job_is_preempted (job) ||
+           (job->spec.gang.elastic || job_is_preempted (job) ||
             !record_key_is_zero (&task->checkpoint.bundle));
 }
 

@@ -1,6 +1,7 @@
 /*  apply_reports - commands with reports of tasks, aggregators and metrics */
 #include "actors/ledger/application.h"
 #include "actors/ledger/apply_models.h"
+#include "actors/ledger/resize.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/consent.h"
 #include "actors/protocol/constraints.h"
@@ -450,6 +451,7 @@ static int set_checkpoint (application_t *self, task_t *task, const run_files_t 
                                 "this worker does not run attempt %" PRIu64 " of rank %" PRIu64
                                 " of job %.63s",
                                 files->attempt, files->rank, files->job_id);
+    resize_note_copy (self, task, files);
     task->checkpoint = (checkpoint_copy_t){.bundle = files->bundle,
                                            .bytes = files->bytes,
                                            .saved_ms = files->saved_ms,

@@ -12,6 +12,7 @@
     Each start has another port, because ranks of the last start, or the kernel, may still use the
     old one. */
 #include "actors/ledger/application.h"
+#include "actors/ledger/resize.h"
 
 /*  Below the ports that Linux gives to outgoing connections (32768) and Kubernetes to services
     (30000). */
@@ -53,6 +54,7 @@ void application_restart_together (application_t *self, job_state_t *state, int6
     if (!job_restarts_together (job) || !job_may_start (job, state->tasks, state->task_count))
         return;
     job->restarts++;
+    resize_note_start (self, job);
     application_lease_port (self, job); /* succeeds, because the job gives one back */
     for (size_t i = 0; i < state->task_count; i++) {
         task_t *task = &state->tasks[i];
@@ -75,7 +77,7 @@ void application_rejoin (application_t *self, const job_state_t *state, task_t *
 
 void application_wait_together (application_t *self, job_state_t *state)
 {
-    const job_t *job = &state->job;
+    job_t *job = &state->job;
     bool waits = false;
     if (!job_restarts_together (job) || job->phase == JOB_STOPPING)
         return;
@@ -87,6 +89,8 @@ void application_wait_together (application_t *self, job_state_t *state)
         }
         waits |= task->phase == TASK_WAITING;
     }
+    /*  The ranks of a job that grows keep their workers until the last one has stopped. */
+    waits |= job->resizing.opens && job_may_start (job, state->tasks, state->task_count);
     for (size_t i = 0; waits && i < state->task_count; i++) {
         task_t *task = &state->tasks[i];
         if (task->phase != TASK_ASSIGNED || task_is_restarting (job, task))
@@ -95,6 +99,11 @@ void application_wait_together (application_t *self, job_state_t *state)
         task->runs.count--; /* this run has never begun */
         application_put_task (self, task);
     }
+    if (!resize_is_open (job, state->tasks, state->task_count))
+        return;
+    job->resizing.opens = false;
+    for (size_t i = 0; i < state->shard_count; i++) /* they know the number of ranks */
+        application_free_shard (self, &state->shards[i]);
 }
 
 void application_forgive (application_t *self, job_state_t *state, const record_key_t *worker)

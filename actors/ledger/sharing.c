@@ -13,6 +13,7 @@
 #include "actors/protocol/gang.h"
 #include "actors/protocol/gpu_range.h"
 #include "actors/protocol/job_waits.h"
+#include "actors/protocol/resize.h"
 #include "runtime/array.h"
 #include "actors/protocol/sizing.h"
 #include "runtime/planted.h"
@@ -115,6 +116,8 @@ static size_t count_needed (const job_state_t *state)
     size_t waiting = 0;
     if (job_is_elastic (&state->job))
         return gang_count (&state->job, state->tasks, state->task_count).missing;
+    if (resize_is_open (&state->job, state->tasks, state->task_count))
+        return (size_t)state->job.spec.gang.min;
     for (size_t i = 0; i < state->task_count; i++)
         waiting += state->tasks[i].phase == TASK_WAITING || state->tasks[i].lost;
     return waiting;

@@ -282,7 +282,8 @@ RECORD_DECLARE (job_membership, JOB_MEMBERSHIP)
     F (UINT, index, _, .since = 1, .doc = "Log index of this state. To wait for the next one, ask again with this index and wait.") \
     F (RECORD, membership, job_membership, .since = 2, .doc = "Of an elastic job. The events of its ranks tell who joined and who left.") \
     F (RECORD, cost, cost_info, .since = 2, .doc = "What it has cost so far.") \
-    F (RECORD, models, model_list, .since = 4, .doc = "Its models on the masters.")
+    F (RECORD, models, model_list, .since = 4, .doc = "Its models on the masters.") \
+    F (RECORDS, retired, task, .since = 4, .max = 4096, .doc = "With launch: torchrun and gang.elastic: the ranks beyond its present size.")
 RECORD_DECLARE (job_detail, JOB_DETAIL)
 
 #define LOG_QUERY(F) \

@@ -198,7 +198,8 @@ RECORD_DECLARE (bundle_check, BUNDLE_CHECK)
     F (STRING, left_out, _, .since = 2, .max = 200, .doc = "With checkpoint: what is not copied, and why.") \
     F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on the worker. With them, bundle may be zero.") \
     F (RECORD, model, saved_model, .since = 4, .doc = "With checkpoint: the new checkpoint of the training in the bundle, if it has a path. Without a kind, that has no index.") \
-    F (UINT, answers, _, .since = 4, .doc = "The model was saved after the request with this number; 0: after none.")
+    F (UINT, answers, _, .since = 4, .doc = "The model was saved after the request with this number; 0: after none.") \
+    F (UINT, unused_age, _, .since = 4, .doc = "With checkpoint: the job no longer needs its former copies of this age or older; 0: unknown.")
 RECORD_DECLARE (run_files, RUN_FILES)
 
 /*  ---- messages to "task_files" on the same worker -------------------------------------------- */
@@ -236,7 +237,8 @@ RECORD_DECLARE (rank_copies, RANK_COPIES)
     F (BOOL, together, _, .since = 2, .doc = "Other ranks start now, too, and must find the same checkpoints.") \
     F (UINT, attempt, _, .since = 2, .doc = "The attempt that starts.") \
     F (INT, submitted_ms, _, .since = 2, .unit = "ms since 1970", .doc = "Tells jobs with the same ID apart; 0: unknown.") \
-    F (STRINGS, outputs, _, .since = 3, .max = 256, .doc = "The job's outputs: the worker notes which of them the attempt finds.")
+    F (STRINGS, outputs, _, .since = 3, .max = 256, .doc = "The job's outputs: the worker notes which of them the attempt finds.") \
+    F (UINT, keep, _, .since = 4, .doc = "checkpoint.keep, if former copies that are not needed may be dropped; else 0.")
 RECORD_DECLARE (bundle_unpack, BUNDLE_UNPACK)
 
 #define BUNDLE_UNPACKED(F) \

@@ -20,6 +20,7 @@
 #include "actors/protocol/profile.h"
 #include "actors/protocol/purge.h"
 #include "actors/protocol/replica.h"
+#include "actors/protocol/resize.h"
 #include "actors/protocol/restart.h"
 #include "actors/protocol/rotation.h"
 #include "actors/protocol/api.h"
@@ -234,6 +235,7 @@ static const catalog_entry_t command_entries[] = {
     {&advance_drill_record, 0},
     {&set_user_record, 0},
     {&preempt_job_record, 0},
+    {&resize_job_record, 0},
     {&note_scaling_record, 0},
     {&expire_drain_record, 0},
     {&purge_jobs_record, 0},

@@ -240,9 +240,9 @@ uint64_t job_needed_features (const job_spec_t *spec)
            (job_has_image (spec) ? WORKER_FEATURE_IMAGES : 0U) |
            (job_has_processes (spec) ? WORKER_FEATURE_PROCESSES : 0U) |
            (spec->diloco ? WORKER_FEATURE_DILOCO : 0U) |
-           (job_is_resumed (spec) ? WORKER_FEATURE_MODELS : 0U) |
+           (job_is_resumed (spec) || job_is_resizable (spec) ? WORKER_FEATURE_MODELS : 0U) |
            (spec->secrets.count ? WORKER_FEATURE_SECRETS : 0U) |
-           (spec->gang.elastic ? WORKER_FEATURE_MERGE : 0U);
+           (job_has_vacancies (spec) ? WORKER_FEATURE_MERGE : 0U);
 }
 
 bool worker_has_features (const worker_t *worker, const job_spec_t *spec)
@@ -252,7 +252,7 @@ bool worker_has_features (const worker_t *worker, const job_spec_t *spec)
 
 bool worker_can_host (const worker_t *worker, const job_spec_t *spec)
 {
-    return *worker->lane && (!spec->gang.elastic || worker->features & WORKER_FEATURE_MERGE) &&
+    return *worker->lane && (!job_has_vacancies (spec) || worker->features & WORKER_FEATURE_MERGE) &&
            !constraints_find_missing_label (&spec->constraints, &worker->labels);
 }
 

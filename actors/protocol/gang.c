@@ -11,7 +11,7 @@ enum { CHUNK_BYTES_MAX = 2 << 20 }; /* the whole state of a merged chunk must fi
 
 bool job_is_elastic (const job_t *job)
 {
-    return job->spec.gang.elastic;
+    return job_has_vacancies (&job->spec);
 }
 
 bool gang_may_place (const gang_counts_t *counts, uint64_t rank)
@@ -72,16 +72,10 @@ void gang_check (const job_spec_t *spec, arena_t *arena, record_faults_t *faults
         record_fault (faults, arena, "gang.max", 0,
                       "an elastic job (gang.elastic) needs the most ranks that it may get: set it, "
                       "or use --ranks MIN:MAX");
-    if (backend && !strcmp (backend, JOB_BACKEND_NEXUS))
+    if (job_has_vacancies (spec) && backend && !strcmp (backend, JOB_BACKEND_NEXUS))
         record_fault (faults, arena, "labels", 0,
-                      "a job on the backend nexus cannot be elastic (gang.elastic), because its "
-                      "collectives need all ranks: use a fixed number of ranks, or train with "
-                      "nexus.torch.diloco");
-    else if (spec->launch == LAUNCH_TORCHRUN)
-        record_fault (faults, arena, "launch", 0,
-                      "a job with launch: torchrun cannot be elastic (gang.elastic), because its "
-                      "process group needs all ranks: use a fixed number of ranks, or train with "
-                      "nexus.torch.diloco");
+                      "the collectives of the backend nexus need all ranks, so these must restart "
+                      "together to change their number (gang.elastic): set launch: torchrun");
     if (spec->aggregation.quorum > spec->gang.min)
         record_fault (faults, arena, "aggregation.quorum", 0,
                       "%" PRIu64

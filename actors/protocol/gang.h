@@ -42,6 +42,7 @@ typedef struct {
     bool has_succeeded; /* rank 0 has */
 } gang_counts_t;
 
+/*  False with launch: torchrun, for which resize.h has the rules. */
 bool job_is_elastic (const job_t *job);
 gang_counts_t gang_count (const job_t *job, const task_t *tasks, size_t count);
 

@@ -43,6 +43,9 @@ void gpu_range_check (const job_spec_t *spec, arena_t *arena, record_faults_t *f
         record_fault (faults, arena, "max_gpus", 0,
                       "the most GPUs of a rank (%" PRIu64 ") are below the fewest (%" PRIu64 ")",
                       spec->max_gpus, spec->resources.gpus);
+    else if (job_has_gpu_range (spec) && job_is_resizable (spec))
+        record_fault (faults, arena, "max_gpus", 0,
+                      "with launch: torchrun all ranks have the same number of GPUs: give one number");
     else if (job_has_gpu_range (spec) && !spec->gang.elastic)
         record_fault (faults, arena, "max_gpus", 0,
                       "all ranks of a fixed job have the same number of GPUs: give one number, or "

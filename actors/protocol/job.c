@@ -63,6 +63,9 @@ RECORD_DEFINE (former_copy, 0, 0, "The checkpoints of a rank of a former job.", 
 #define RECORD_SELF job_origin_t
 RECORD_DEFINE (job_origin, 0, 0, "What a resumed job begins with.", JOB_ORIGIN)
 #undef RECORD_SELF
+#define RECORD_SELF job_resizing_t
+RECORD_DEFINE (job_resizing, 0, 0, "The size of a job that changes it by restarts.", JOB_RESIZING)
+#undef RECORD_SELF
 #define RECORD_SELF job_t
 RECORD_DEFINE (job, 0, 0, "A job as the cluster keeps it.", JOB)
 #undef RECORD_SELF

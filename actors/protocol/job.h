@@ -24,7 +24,7 @@ enum { GPUS_MAX = 1024 }; /* on a worker */
 #define GANG(F) \
     F (UINT, min, _, .def = "1", .min = 1, .max = 4096, .doc = "Ranks that must run together: all of them or none. An elastic job waits while it has fewer.") \
     F (UINT, max, _, .max = 4096, .doc = "Ranks at most; 0: as many as min. An elastic job needs it.") \
-    F (BOOL, elastic, _, .since = 2, .doc = "true: the job grows and shrinks between min and max while it runs. false: its size is fixed when it starts.")
+    F (BOOL, elastic, _, .since = 2, .doc = "true: the job grows and shrinks between min and max while it runs; with launch: torchrun, all ranks restart for that. false: its size is fixed when it starts.")
 RECORD_DECLARE (gang, GANG)
 
 #define RESTART(F) \
@@ -160,6 +160,18 @@ static inline bool job_is_resumed (const job_spec_t *spec)
     return spec->resume && *spec->resume;
 }
 
+/*  Returns true if ranks join and leave while the others run (gang.h). */
+static inline bool job_has_vacancies (const job_spec_t *spec)
+{
+    return spec->gang.elastic && spec->launch != LAUNCH_TORCHRUN;
+}
+
+/*  Returns true if the job changes its size by a restart of all ranks (resize.h). */
+static inline bool job_is_resizable (const job_spec_t *spec)
+{
+    return spec->gang.elastic && spec->launch == LAUNCH_TORCHRUN;
+}
+
 static inline bool job_has_image (const job_spec_t *spec)
 {
     return spec->image && *spec->image;
@@ -215,13 +227,29 @@ enum { FORMER_COPIES_MAX = 4096 };
 #define FORMER_COPY(F) \
     F (UINT, rank, _, .since = 4, .max = 4095, .doc = "The rank that has written them.") \
     F (KEY, bundle, _, .since = 4, .doc = "The bundle with its checkpoints.") \
-    F (UINT, age, _, .since = 4, .doc = "1: of the job that was resumed. 2: of the job which that one has resumed, and so on.")
+    F (UINT, age, _, .since = 4, .doc = "1: of the job that was resumed, or of this job's last size. 2: of the job or size before that, and so on.")
 RECORD_DECLARE (former_copy, FORMER_COPY)
 #define JOB_ORIGIN(F) \
     F (INT, progress, _, .def = "-1", .since = 4, .min = -1, .doc = "Of the model; -1: it has none.") \
     F (INT, saved_ms, _, .since = 4, .unit = "ms since 1970", .doc = "When that model was saved, or else the newest checkpoint.") \
-    F (RECORDS, copies, former_copy, .since = 4, .max = FORMER_COPIES_MAX, .doc = "The checkpoints of former jobs, the oldest job first.")
+    F (RECORDS, copies, former_copy, .since = 4, .max = FORMER_COPIES_MAX, .doc = "The checkpoints of former jobs and sizes, the oldest first.")
 RECORD_DECLARE (job_origin, JOB_ORIGIN)
+
+/*  What a job that changes its size by restarts has measured (resize.h). */
+#define JOB_RESIZING(F) \
+    F (UINT, size, _, .since = 4, .max = 4096, .doc = "Its ranks now; 0: it has not started.") \
+    F (STRING, change, _, .since = 4, .max = 200, .doc = "How and why the size has last changed; empty: never.") \
+    F (UINT, room, _, .since = 4, .max = 4096, .doc = "How many ranks would fit; 0: no more than it has.") \
+    F (INT, room_clock_ms, _, .since = 4, .unit = "ms of the cluster clock", .doc = "With room: since when more ranks fit.") \
+    F (STRING, delay, _, .since = 4, .max = 400, .doc = "With room: why it does not grow yet.") \
+    F (BOOL, opens, _, .since = 4, .doc = "When all ranks have stopped, it is placed again.") \
+    F (INT, begun_clock_ms, _, .since = 4, .unit = "ms of the cluster clock", .doc = "When its last start began.") \
+    F (INT, first_saved_clock_ms, _, .since = 4, .unit = "ms of the cluster clock", .doc = "When the masters got the first checkpoint of rank 0 since then; 0: not yet.") \
+    F (INT, saved_clock_ms, _, .since = 4, .unit = "ms of the cluster clock", .doc = "When they got the newest one.") \
+    F (UINT, interval_ms, _, .since = 4, .unit = "ms", .doc = "Time between the last two; 0: unknown.") \
+    F (UINT, grown_from, _, .since = 4, .max = 4096, .doc = "Its size before it last restarted to grow.") \
+    F (UINT, setbacks, _, .since = 4, .max = 6, .doc = "Such restarts in a row after which no larger size has lasted for 10 minutes.")
+RECORD_DECLARE (job_resizing, JOB_RESIZING)
 
 /*  A job in the ledger. */
 #define JOB(F) \
@@ -262,7 +290,8 @@ RECORD_DECLARE (job_origin, JOB_ORIGIN)
     F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "sha256:... of its image, as the first worker has pulled it. All ranks get this one.") \
     F (BOOL, keeps_models, _, .since = 4, .doc = "When it was submitted, all masters had a release that keeps models.") \
     F (UINT, model_wanted, _, .since = 4, .doc = "Number of the request for a fresh model that waits; 0: none does.") \
-    F (RECORD, origin, job_origin, .since = 4, .doc = "With resume: what it begins with.")
+    F (RECORD, origin, job_origin, .since = 4, .doc = "With resume, or after a change of its size: what it begins with.") \
+    F (RECORD, resizing, job_resizing, .since = 4, .doc = "With launch: torchrun and gang.elastic: its size.")
 RECORD_DECLARE (job, JOB)
 /*  Returns true if the job waits for the network. */
 bool job_is_stalled (const job_t *job);
@@ -370,7 +399,8 @@ RECORD_DECLARE (hang, HANG)
     F (INT, idle_since_ms, _, .since = 3, .unit = "ms since 1970", .doc = "Since when its training has made no progress, if that is unusually long; else 0.") \
     F (BOOL, blocked, _, .since = 3, .doc = "With idle_since_ms: it waits in a call, for other ranks or for aggregators.") \
     F (RECORD, standstill, standstill, .since = 3, .doc = "Whether it waits, or does nothing.") \
-    F (RECORD, hang, hang, .since = 3, .doc = "Its last hang.")
+    F (RECORD, hang, hang, .since = 3, .doc = "Its last hang.") \
+    F (BOOL, retired, _, .since = 4, .doc = "Its number is beyond the present size of a job with launch: torchrun and gang.elastic. It is vacant, too.")
 RECORD_DECLARE (task, TASK)
 
 /*  Returns true if the rank uses resources of a worker: it is assigned or running. */

@@ -81,7 +81,7 @@ static int choose_model (const job_t *former, const job_models_t *row, const job
                                 "job %s has succeeded, so nothing is left to do. To go back, name "
                                 "an earlier model with --at: nexus job model %s --list",
                                 former->id, former->id);
-    if (plan->model && spec->gang.elastic && strcmp (plan->model->kind, "synchronous") == 0)
+    if (plan->model && job_has_vacancies (spec) && strcmp (plan->model->kind, "synchronous") == 0)
         return nexus_error_set (error, NEXUS_CONFLICT,
                                 "job %s trains synchronously, so it cannot become elastic: use "
                                 "--ranks N",
@@ -120,6 +120,21 @@ static int list_copies (const job_state_t *former, bool goes_back, arena_t *aren
     return 0;
 }
 
+static bool saves_elsewhere (const job_spec_t *spec)
+{
+    return *spec->checkpoint.dir && (!spec->checkpoint.copy.count || spec->aggregation.shards);
+}
+
+/*  A member of an array would lose its index. */
+bool job_resume_will_work (const job_t *job, const task_t *tasks, size_t count)
+{
+    size_t copies = job->origin.copies.count;
+    for (size_t i = 0; i < count; i++)
+        copies += tasks[i].checkpoint.saved_ms && tasks[i].checkpoint.bytes;
+    return job->keeps_models && !*job->array_id && !saves_elsewhere (&job->spec) &&
+           (copies || job->origin.progress >= 0) && copies <= FORMER_COPIES_MAX;
+}
+
 static int check_former (const job_t *job, const job_models_t *row, arena_t *arena,
                          nexus_error_t *error)
 {
@@ -135,7 +150,7 @@ static int check_former (const job_t *job, const job_models_t *row, arena_t *are
         return nexus_error_set (error, NEXUS_NOT_FOUND,
                                 "the models and checkpoints of job %s were %s", job->id,
                                 row->why_dropped);
-    if (*policy->dir && (!policy->copy.count || job->spec.aggregation.shards))
+    if (saves_elsewhere (&job->spec))
         return nexus_error_set (error, NEXUS_CONFLICT,
                                 "the checkpoints of job %s are in %.200s/%s (checkpoint.dir), not "
                                 "on the masters: submit a job that reads them there",

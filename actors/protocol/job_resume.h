@@ -19,6 +19,9 @@ job_spec_t job_resume_spec (const job_t *former);
     and an elastic gang. If Nexus has chosen the number of aggregators, it chooses again. */
 void job_resume_complete (job_spec_t *spec, const job_spec_t *former, arena_t *arena);
 
+/*  Returns true if a job that has not ended can be resumed after a stop, from the checkpoints that the masters have. */
+bool job_resume_will_work (const job_t *job, const task_t *tasks, size_t count);
+
 /*  Finds what the job continues from. Returns -1 with an error for users if it cannot, or with NEXUS_CORRUPT.
     The plan is in the arena. */
 int job_resume_plan (tables_txn_t *txn, const job_spec_t *spec, arena_t *arena,

@@ -268,7 +268,7 @@ int ledger_make_rows (job_state_t *state, arena_t *arena, nexus_error_t *error)
             record_init (&task_record, &state->tasks[i]);
         state->tasks[i].job_id = state->job.id;
         state->tasks[i].rank = i;
-        state->tasks[i].vacant = spec->gang.elastic;
+        state->tasks[i].vacant = job_has_vacancies (spec);
     }
     for (size_t i = 0; i < state->shard_count; i++) {
         record_init (&shard_record, &state->shards[i]);
@@ -298,10 +298,26 @@ static int list_rows (tables_txn_t *txn, ledger_table_t table, const char *job, 
     return 0;
 }
 
+static size_t count_present (const task_t *tasks, size_t count)
+{
+    while (count && tasks[count - 1].retired)
+        count--;
+    return count;
+}
+
+int ledger_list_all_tasks (tables_txn_t *txn, const char *job, arena_t *arena, task_t **ret_tasks,
+                           size_t *ret_count, nexus_error_t *error)
+{
+    return list_rows (txn, LEDGER_TASKS, job, arena, (void **)ret_tasks, ret_count, error);
+}
+
 int ledger_list_tasks (tables_txn_t *txn, const char *job, arena_t *arena, task_t **ret_tasks,
                        size_t *ret_count, nexus_error_t *error)
 {
-    return list_rows (txn, LEDGER_TASKS, job, arena, (void **)ret_tasks, ret_count, error);
+    if (ledger_list_all_tasks (txn, job, arena, ret_tasks, ret_count, error))
+        return -1;
+    *ret_count = count_present (*ret_tasks, *ret_count);
+    return 0;
 }
 
 int ledger_list_shards (tables_txn_t *txn, const char *job, arena_t *arena, shard_t **ret_shards,
@@ -316,6 +332,7 @@ static int read_rows (tables_txn_t *txn, job_state_t *state, arena_t *arena, nex
     if (ledger_list (txn, LEDGER_TASKS, &prefix, NULL, 0, arena, (void **)&state->tasks,
                      &state->task_count, error))
         return -1;
+    state->task_count = count_present (state->tasks, state->task_count);
     if (!state->task_count && state->job.phase == JOB_QUEUED && !state->job.epoch)
         return ledger_make_rows (state, arena, error);
     return ledger_list (txn, LEDGER_SHARDS, &prefix, NULL, 0, arena, (void **)&state->shards,

@@ -136,6 +136,9 @@ int ledger_get_job_state (tables_txn_t *txn, const char *id, arena_t *arena, job
                           nexus_error_t *error);
 int ledger_list_tasks (tables_txn_t *txn, const char *job, arena_t *arena, task_t **ret_tasks,
                        size_t *ret_count, nexus_error_t *error);
+/*  Also lists the retired ranks (resize.h). */
+int ledger_list_all_tasks (tables_txn_t *txn, const char *job, arena_t *arena, task_t **ret_tasks,
+                           size_t *ret_count, nexus_error_t *error);
 int ledger_list_shards (tables_txn_t *txn, const char *job, arena_t *arena, shard_t **ret_shards,
                         size_t *ret_count, nexus_error_t *error);
 /*  Makes the ranks and aggregators of a new job. Returns -1 if the arena is full. */

@@ -31,9 +31,9 @@ static int check_task (const job_t *job, const task_t *task, size_t rank, nexus_
         wrong = "waits for a worker, but has one";
     else if (task->lost && !placed)
         wrong = "is lost, but was not placed";
-    else if (task->vacant && (placed || !job->spec.gang.elastic))
+    else if (task->vacant && (placed || !job_has_vacancies (&job->spec)))
         wrong = "is vacant, but is placed, or its job is not elastic";
-    else if (!task->vacant && task->phase == TASK_WAITING && job->spec.gang.elastic)
+    else if (!task->vacant && task->phase == TASK_WAITING && job_has_vacancies (&job->spec))
         wrong = "waits for a worker, but is not vacant";
     else if (job_phase_ended ((job_phase_t)job->phase) && placed)
         wrong = "is placed, but the job has ended";
@@ -108,7 +108,10 @@ int ledger_check_job (const job_state_t *state, nexus_error_t *error)
     if (state->task_count < job->spec.gang.min)
         return VIOLATION (error, "job %s: %zu ranks, but gang.min is %" PRIu64, job->id,
                           state->task_count, job->spec.gang.min);
-    if (job->spec.gang.elastic && state->task_count != job->spec.gang.max)
+    if (job_is_resizable (&job->spec) && job->epoch && state->task_count != job->resizing.size)
+        return VIOLATION (error, "job %s: %zu ranks, but its size is %" PRIu64, job->id,
+                          state->task_count, job->resizing.size);
+    if (job_has_vacancies (&job->spec) && state->task_count != job->spec.gang.max)
         return VIOLATION (error, "job %s: %zu ranks, but it is elastic, and gang.max is %" PRIu64,
                           job->id, state->task_count, job->spec.gang.max);
     for (size_t i = 0; i < state->task_count; i++)
@@ -593,7 +596,8 @@ static int check_job (void *context, slice_t key, slice_t value)
     self->active += active;
     const bool has_rows = ledger_has_rows (self->txn, id);
     self->rowless += !has_rows;
-    self->tasks += has_rows ? state.task_count : 0;
+    const job_spec_t *spec = &state.job.spec;
+    self->tasks += has_rows * (job_is_resizable (spec) ? (size_t)spec->gang.max : state.task_count);
     self->shards += has_rows ? state.shard_count : 0;
     return 0;
 }

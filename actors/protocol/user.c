@@ -160,6 +160,8 @@ size_t user_count_ranks (const job_t *job, const task_t *tasks, size_t count)
         const size_t needed = gang_count (job, tasks, count).needed;
         return placed > needed ? placed : needed;
     }
+    if (job_is_resizable (&job->spec))
+        return (size_t)job->resizing.size;
     /*  Ranks that have succeeded run again if the others restart. */
     return job_restarts_together (job) ? count : placed + waiting;
 }

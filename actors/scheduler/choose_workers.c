@@ -247,6 +247,19 @@ static void place_ranks (cluster_state_t *cluster, const cluster_job_t *job, boo
     }
 }
 
+/*  Ranks that have returned to their workers may leave numbers out. The highest ranks get these. */
+static void close_gaps (const share_t *share, place_job_t *plan)
+{
+    size_t gap = 0;
+    for (size_t i = 0; i < plan->tasks.count; i++) {
+        if (plan->tasks.items[i].number < plan->tasks.count)
+            continue;
+        while (share->planned[gap])
+            gap++;
+        plan->tasks.items[i].number = gap++;
+    }
+}
+
 /*  Gives the ranks of the plan, from first on, the free GPUs of their workers. Each gets one in turn, so
     that they share a worker or a quota evenly. */
 static void add_gpus (cluster_state_t *cluster, const cluster_job_t *job, size_t first,
@@ -626,6 +639,8 @@ static const char *name_newest_feature (const job_t *job)
 {
     if (job_is_resumed (&job->spec))
         return "resumed jobs";
+    if (job_is_resizable (&job->spec))
+        return "ranges of ranks with launch: torchrun";
     if (job->spec.diloco)
         return "jobs with diloco";
     if (job_has_image (&job->spec))
@@ -741,6 +756,8 @@ static bool place (cluster_state_t *cluster, const cluster_job_t *job, wish_t wi
         fill_ranks (cluster, job, wish.least, wish.most, &share, plan);
     else if (!wish.only_hosts)
         place_ranks (cluster, job, wish.lost, allowed, &share, plan);
+    if (job->is_open)
+        close_gaps (&share, plan);
     bool ranks = plan->tasks.count >= wish.least;
     bool has_memory = !ranks || survey_hosts (cluster, job, &share, arena);
     if (ranks && has_memory && place_shards (cluster, job, &share, plan)) {

@@ -7,6 +7,7 @@
 #include "actors/scheduler/cluster_state.h"
 
 #include "actors/protocol/cluster_version.h"
+#include "actors/protocol/resize.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/host_memory.h"
 #include "actors/scheduler/resources.h"
@@ -340,12 +341,25 @@ static cluster_job_t *read_record (cluster_state_t *self, tables_txn_t *txn, con
     return NULL;
 }
 
+static int read_ranks (cluster_job_t *job, tables_txn_t *txn, nexus_error_t *error)
+{
+    const size_t size = (size_t)job->job.resizing.size;
+    if (ledger_list_all_tasks (txn, job->job.id, &job->arena, &job->tasks, &job->task_count, error))
+        return -1;
+    job->is_open = resize_is_open (&job->job, job->tasks, size);
+    if (job->is_open)
+        resize_reopen (job->tasks, job->task_count);
+    else if (size)
+        job->task_count = size;
+    return 0;
+}
+
 /*  Takes over a job of read_record. */
 static int load_job (cluster_state_t *self, cluster_job_t *job, tables_txn_t *txn,
                      nexus_error_t *error)
 {
     const char *id = job->job.id;
-    if (ledger_list_tasks (txn, id, &job->arena, &job->tasks, &job->task_count, error) ||
+    if (read_ranks (job, txn, error) ||
         (job->job.spec.aggregation.shards &&
          ledger_list_shards (txn, id, &job->arena, &job->shards, &job->shard_count, error))) {
         destroy_job (job);
@@ -372,7 +386,7 @@ cluster_job_t *cluster_load_entry (cluster_state_t *self, queue_entry_t *entry, 
 static int index_job (cluster_state_t *self, const cluster_job_t *job, nexus_error_t *error)
 {
     const job_spec_t *spec = &job->job.spec;
-    const bool vacant = spec->gang.elastic;
+    const bool vacant = job_has_vacancies (spec);
     while (self->blank_tasks[vacant].count < (spec->gang.max ? spec->gang.max : spec->gang.min)) {
         task_t *task = array_add (&self->blank_tasks[vacant]);
         record_init (&task_record, task);
@@ -519,7 +533,7 @@ static int begin_plan (cluster_state_t *self, nexus_error_t *error)
     self->has_elastic_job = false;
     for (size_t i = 0; i < self->job_count; i++) {
         cluster_job_t *job = self->jobs[i];
-        const bool is_elastic = job_is_elastic (&job->job);
+        const bool is_elastic = job->job.spec.gang.elastic;
         self->has_elastic_job |= is_elastic;
         if (!job->waits && !job->grace_ms && !is_elastic)
             continue;

@@ -119,7 +119,7 @@ size_t cluster_ranks_needed (const cluster_job_t *job, bool lost)
         waiting += cluster_rank_waits (job, i, lost || is_elastic);
     if (is_elastic)
         return waiting < job->counts.missing ? waiting : job->counts.missing;
-    return job->job.epoch ? waiting : (size_t)job->job.spec.gang.min;
+    return job->job.epoch && !job->is_open ? waiting : (size_t)job->job.spec.gang.min;
 }
 
 static void count_waiting (cluster_job_t *job)
@@ -214,7 +214,7 @@ void cluster_expand_entry (const cluster_state_t *self, const queue_entry_t *ent
                                 .stall = {"", ""},
                                 .array_id = "",
                                 .yields_to = ""},
-                        .tasks = self->blank_tasks[shape->gang.elastic].items,
+                        .tasks = self->blank_tasks[job_has_vacancies (shape)].items,
                         .task_count = (size_t)(shape->gang.max ? shape->gang.max : shape->gang.min),
                         .shards = self->blank_shards.items,
                         .shard_count = job_count_shards (shape),

@@ -83,6 +83,7 @@ struct cluster_job {
     gang_counts_t counts; /* if it is elastic */
     bool lacks_workers; /* some ranks or parts of the parameters have no worker */
     bool waits;         /* ... or their worker is lost, or the second copy of a part has none */
+    bool is_open;       /* it has run, and may get any size (resize.h); tasks has gang.max ranks */
     bool is_watched;    /* it is among the jobs of the cluster */
     wait_reason_t reason;       /* in its record */
     queue_question_t *question; /* during a plan (queue.h); or NULL */

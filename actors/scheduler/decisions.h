@@ -1,6 +1,7 @@
 /*  decisions - the result of a plan: what the scheduler proposes next */
 #pragma once
 
+#include "actors/protocol/resize.h"
 #include "actors/scheduler/cluster_state.h"
 
 enum { QUEUE_DECISIONS_MAX = 512 };
@@ -9,10 +10,11 @@ enum { QUEUE_DECISIONS_MAX = 512 };
     and clock_ms of the commands. */
 typedef struct {
     const cluster_job_t *job;
-    bool placed, shrinks, moves;
+    bool placed, shrinks, moves, resizes;
     place_job_t places;  /* if placed */
     shrink_job_t shrink; /* if it shrinks */
     place_t move;        /* if it moves an aggregator */
+    resize_job_t resize; /* if it resizes */
     const cluster_job_t *yields_to; /* the whole job is preempted for this one; or NULL */
     wait_reason_t reason;           /* otherwise */
     const char *message;

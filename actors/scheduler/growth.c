@@ -4,6 +4,7 @@
 #include "actors/protocol/sizing.h"
 #include "actors/scheduler/choose_workers.h"
 #include "actors/scheduler/gang_limits.h"
+#include "actors/scheduler/resizing.h"
 #include "actors/scheduler/shares.h"
 #include "actors/scheduler/spread.h"
 #include "runtime/planted.h"
@@ -150,6 +151,8 @@ static bool lacks_copies (const cluster_job_t *job)
 static bool plan_job (growth_t *self, cluster_job_t *job, queue_decision_t *decision)
 {
     *decision = (queue_decision_t){.job = job};
+    if (job_is_resizable (&job->job.spec))
+        return resizing_plan (self->cluster, job, self->clock_ms, &self->next_ms, decision);
     const bool is_elastic = job_is_elastic (&job->job);
     decision->shrinks = is_elastic && leave_silent_workers (self, job, &decision->shrink);
     if (decision->shrinks)
@@ -210,7 +213,7 @@ int64_t growth_plan (cluster_state_t *cluster, int64_t clock_ms, arena_t *arena,
         const job_t *job = &cluster->jobs[i]->job;
         if (sizing_restarts (job)) /* it holds no aggregators until its ranks fit, too */
             continue;
-        if (job_is_elastic (job)
+        if (job->spec.gang.elastic
                 ? job->epoch && job->phase != JOB_STOPPING && !job_is_yielding (job)
                 : lacks_copies (cluster->jobs[i]))
             jobs[count++] =

@@ -10,6 +10,8 @@
     - It makes room for rank 0.
     - It spreads aggregators over the workers that have joined (spread.h).
 
+    With launch: torchrun, resizing.h decides in place of these rules.
+
     It also replaces the copies of aggregators that any preempted job loses while it is queued.
 
     Pure: it depends on the cluster state and the cluster clock. actors/protocol/gang.h has the rules.

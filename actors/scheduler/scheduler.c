@@ -11,6 +11,7 @@
 #include "actors/scheduler/preview.h"
 #include "actors/scheduler/queue.h"
 #include "actors/scheduler/reach_table.h"
+#include "actors/scheduler/resizing.h"
 #include "actors/scheduler/scaling_watch.h"
 #include "actors/scheduler/worker_sync.h"
 
@@ -23,6 +24,7 @@ enum {
     DEPTH = 2048,
     TRIES_PER_MS = 50,
     QUESTIONS_MAX = 64, /* about waiting jobs, for one plan */
+    CAUSE_MAX = 500,    /* bytes of a message */
     /*  Lag of the cluster clock while there is an elastic job: its times begin at that clock. */
     ELASTIC_LAG_MS = 5000,
     MEMORY_MAX = 1 << 30
@@ -195,6 +197,8 @@ static void plan (scheduler_t *self, context_t *ctx)
                              .clock_ms = clock_ms};
         decision->places.time_ms = decision->shrink.time_ms = context_wall_ms (ctx);
         decision->places.clock_ms = decision->shrink.clock_ms = clock_ms;
+        decision->resize.time_ms = context_wall_ms (ctx);
+        decision->resize.clock_ms = clock_ms;
         /*  A job that has run is not held up: its ranks wait for what is placed. */
         if (decision->placed && !decision->job->job.started_ms &&
             reach_table_test (&self->reach, ctx, &self->cluster, &decision->places))
@@ -204,6 +208,8 @@ static void plan (scheduler_t *self, context_t *ctx)
             worker_sync_expect (&self->workers, &decision->places);
         } else if (decision->shrinks)
             propose_plan (self, ctx, &shrink_job_record, &decision->shrink);
+        else if (decision->resizes)
+            propose_plan (self, ctx, &resize_job_record, &decision->resize);
         else if (decision->moves)
             propose_plan (self, ctx, &move_shard_record,
                           &(move_shard_t){decision->job->job.id, decision->job->job.epoch,
@@ -328,6 +334,41 @@ static job_wait_cause_t describe_answer (const queue_decision_t *answer)
     return (job_wait_cause_t){wait_reason_name (answer->reason), answer->message};
 }
 
+/*  The advice has the last word, so the cause is cut if both do not fit. */
+static job_wait_cause_t add_advice (job_wait_cause_t cause, const job_t *job, const char *advice,
+                                    arena_t *arena)
+{
+    const char *text = *cause.reason ? cause.message : job->message;
+    size_t size = strnlen (text, CAUSE_MAX - strlen (". ") - strlen (advice));
+    while (size && ((uint8_t)text[size] & 0xc0) == 0x80) /* within a character */
+        size--;
+    const char *message = arena_printf (arena, "%.*s. %s", (int)size, text, advice);
+    return message ? (job_wait_cause_t){*cause.reason ? cause.reason : job->reason, message} : cause;
+}
+
+static void find_causes (scheduler_t *self, context_t *ctx, queue_question_t *questions,
+                         size_t count, arena_t *arena, job_wait_cause_t *causes)
+{
+    const char **advice = (const char **)memory_new ((count + 1) * sizeof (*advice));
+    if (self->leadership.leading && begin_answer (self, ctx)) {
+        for (size_t i = 0; i < count; i++) {
+            const cluster_job_t *job = cluster_find_job (&self->cluster, questions[i].job_id);
+            advice[i] = job && job->waits ? resizing_advise (&self->cluster, job, arena) : NULL;
+        }
+        queue_explain (&self->cluster, &self->reservation, cluster_clock_ms (&self->clock, ctx),
+                       questions, count, arena);
+    }
+    for (size_t i = 0; i < count; i++) {
+        const queue_decision_t *answer = &questions[i].answer;
+        causes[i] = describe_answer (answer);
+        if (advice[i] && !answer->placed && answer->reason != WAIT_PREEMPTING)
+            causes[i] =
+                add_advice (causes[i], &cluster_find_job (&self->cluster, questions[i].job_id)->job,
+                            advice[i], arena);
+    }
+    free ((void *)advice);
+}
+
 static const record_strings_t *ids_of (const message_t *question)
 {
     return &((const job_waits_get_t *)question->body)->job_ids;
@@ -352,11 +393,7 @@ static void answer_waits (scheduler_t *self, context_t *ctx)
     for (size_t i = 0, next = 0; i < self->questions.count; i++)
         for (size_t k = 0; k < ids_of (self->questions.items[i])->count; k++)
             questions[next++].job_id = ids_of (self->questions.items[i])->items[k];
-    if (self->leadership.leading && begin_answer (self, ctx))
-        queue_explain (&self->cluster, &self->reservation, cluster_clock_ms (&self->clock, ctx),
-                       questions, count, &arena);
-    for (size_t i = 0; i < count; i++)
-        causes[i] = describe_answer (&questions[i].answer);
+    find_causes (self, ctx, questions, count, &arena, causes);
     for (size_t i = 0, next = 0; i < self->questions.count; i++) {
         const job_waits_t waits = {{causes + next, ids_of (self->questions.items[i])->count}};
         context_reply (ctx, self->questions.items[i], &job_waits_record, &waits);

@@ -312,11 +312,15 @@ size_t shares_count_allowed (const shares_t *self, const cluster_job_t *job)
 {
     const account_t *account = find_account (self, job->job.owner);
     const bool is_queued = job->job.phase == JOB_QUEUED;
-    if (!account || (!is_queued && !job_is_elastic (&job->job)))
-        return job->task_count;
-    const size_t allowed =
-        count_prepaid (job) + user_count_fitting (&account->limits, &account->promised,
-                                                  &job->job.spec.resources, job->task_count);
+    const bool is_resizable = job_is_resizable (&job->job.spec);
+    const size_t most = is_resizable ? (size_t)job->job.spec.gang.max : job->task_count;
+    if (!account || (!is_queued && !job->job.spec.gang.elastic))
+        return most;
+    const size_t more =
+        user_count_fitting (&account->limits, &account->promised, &job->job.spec.resources, most);
+    if (is_resizable && !is_queued) /* a restart replaces all its ranks */
+        return job->job.resizing.size + more < most ? (size_t)job->job.resizing.size + more : most;
+    const size_t allowed = count_prepaid (job) + more;
     return is_queued || allowed > job->counts.missing ? allowed : job->counts.missing;
 }
 
@@ -325,7 +329,7 @@ void shares_take (shares_t *self, const cluster_job_t *job, size_t ranks)
     account_t *account = find_account (self, job->job.owner);
     const size_t prepaid = count_prepaid (job);
     if (!account || ranks <= prepaid ||
-        (job->job.phase != JOB_QUEUED && !job_is_elastic (&job->job)))
+        (job->job.phase != JOB_QUEUED && !job->job.spec.gang.elastic))
         return;
     add_use (self, account, job, ranks - prepaid);
     account->started_ms = self->clock_ms;

@@ -303,7 +303,7 @@ def test_programs(master, files, expected):
     ("4:2", [4, 2], "", "MAX is below MIN"),
     ("2:", "2:", "", "from 1 to 4096"),
     ("1:2:3", (1, 2, 3), "", "from 1 to 4096"),
-    ("2:4", (2, 4), "init_process_group()", "cannot be elastic"),
+    ("2:4", (2, 4), "init_process_group()", {"gang.elastic": True, "launch": "torchrun"}),
 ])
 def test_a_range_of_ranks(master, text, ranks, program, expected):
     save({"a.py": program})

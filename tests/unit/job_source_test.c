@@ -147,8 +147,7 @@ static void test_what_cannot_be_elastic_is_refused (void **state)
 {
     (void)state;
     static const char *const cases[][2] = {
-        {"launch: torchrun", "3: launch: a job with launch: torchrun cannot be elastic"},
-        {"labels: {backend: nexus}", "3: labels: a job on the backend nexus cannot be elastic"},
+        {"labels: {backend: nexus}", "3: labels: the collectives of the backend nexus need all"},
         {"aggregation: {quorum: 3}", "3: aggregation.quorum: 3 ranks complete a round"},
         {"aggregation: {chunk_size: 4MiB}", "3: aggregation.chunk_size: an elastic job"},
         {"aggregation: {verify: 5}", "3: aggregation.verify: "},
@@ -161,8 +160,10 @@ static void test_what_cannot_be_elastic_is_refused (void **state)
         assert_non_null (strstr (said, cases[i][1]));
     }
     put ("ddp.py", "dist.init_process_group ('gloo')", 0644);
-    assert_int_equal (PARSE ("ddp.py", "--ranks", "2:4"), EX_USAGE);
-    assert_non_null (strstr (said, "--ranks: ddp.py uses init_process_group"));
+    assert_int_equal (PARSE ("ddp.py", "--ranks", "2:4"), 0);
+    assert_int_equal (PARSE ("ddp.py", "--ranks", "2:4", "--launch", "torchrun", "--gpus", "1:2"),
+                      EX_USAGE);
+    assert_non_null (strstr (said, "all ranks have the same number of GPUs"));
     assert_int_equal (PARSE ("ddp.py", "--ranks", "2:4", "--launch", "plain"), 0);
 }
 

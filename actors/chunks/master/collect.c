@@ -135,7 +135,7 @@ static int list_tasks (tables_txn_t *txn, const job_t *job, arena_t *arena, task
 {
     *ret_count = 0;
     return ledger_has_rows (txn, job->id)
-               ? ledger_list_tasks (txn, job->id, arena, ret_tasks, ret_count, error)
+               ? ledger_list_all_tasks (txn, job->id, arena, ret_tasks, ret_count, error)
                : 0;
 }
 

@@ -53,11 +53,14 @@ static int check_running (tables_txn_t *txn, const char *id, arena_t *arena, job
 
 typedef ARRAY (rank_copy_t) copies_t;
 
-/*  Adds where the checkpoint is with which a resumed training begins. */
+/*  Adds where the checkpoint is with which a resumed training begins, or one that has a new size. */
 static void add_former (const job_t *job, const job_models_t *row, copies_t *copies)
 {
     const saved_model_t *first = row->models.count ? row->models.items : NULL;
-    if (first && *first->from_job)
+    const bool is_resizable = job_is_resizable (&job->spec);
+    if (first && is_resizable)
+        first += row->models.count - 1;
+    if (first && (*first->from_job || is_resizable))
         *array_add (copies) = (rank_copy_t){.bundle = first->bundle, .age = 1, .part = first->path};
     for (size_t i = 0; !first && i < job->origin.copies.count; i++) {
         const former_copy_t *copy = &job->origin.copies.items[i];

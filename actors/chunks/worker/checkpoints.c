@@ -86,6 +86,7 @@ static int choose (upload_t *upload, int64_t now_ms, nexus_error_t *error)
     if (rc)
         return -1;
     upload->run.saved_ms = find_saved_ms (&upload->entries);
+    upload->run.unused_age = memory->unused_age;
     self->empty = !upload->run.saved_ms;
     upload->entries.count = self->empty ? 0 : upload->entries.count;
     bool first = record_key_is_zero (&memory->recorded);

@@ -490,3 +490,26 @@ int choose_saves (const save_look_t *look, bundle_entries_t *copy, bundle_entrie
     saves_free (&self.saves);
     return rc ? -1 : 0;
 }
+
+void choose_kept (const bundle_entries_t *entries, const record_strings_t *patterns, size_t keep,
+                  arena_t *arena, bundle_entries_t *kept)
+{
+    choice_t self = {.found = *entries, .saves = {.patterns = patterns, .arena = arena}};
+    const saves_t *saves = &self.saves;
+    uint64_t older = 0;
+    for (size_t i = 0; i < entries->count; i++)
+        if (save_is_data (&entries->items[i]) && !save_is_log (entries->items[i].path))
+            saves_add (&self.saves, NOW, &entries->items[i]);
+    saves_group (&self.saves);
+    for (size_t i = 0, place = 0; i < saves->saves.count; i++) {
+        const save_t *save = &saves->saves.items[i];
+        place = i && strcmp (save[-1].series, save->series) == 0 ? place + 1 : 0;
+        const bool required = place < keep || is_linked (&self, save);
+        for (size_t k = 0; !required && k < save->all.count; k++)
+            older += save->all.items[k].entry.size / CHUNK_BYTES_MAX + 1;
+        for (size_t k = 0; (required || older <= OLDER_COST_MAX) && k < save->all.count; k++)
+            *array_add (kept) = save->all.items[k].entry;
+    }
+    bundle_entries_sort (kept);
+    saves_free (&self.saves);
+}

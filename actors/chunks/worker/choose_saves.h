@@ -17,3 +17,7 @@
     busy gets the value for task_memory.busy. */
 int choose_saves (const save_look_t *look, bundle_entries_t *copy, bundle_entries_t *busy,
                   nexus_error_t *error);
+
+/*  Appends those of the merged entries that these rules would keep, sorted and without logs. */
+void choose_kept (const bundle_entries_t *entries, const record_strings_t *patterns, size_t keep,
+                  arena_t *arena, bundle_entries_t *kept);

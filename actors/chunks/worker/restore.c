@@ -93,6 +93,13 @@ static int read_directory (restore_t *self, int64_t now_ms, merge_source_t *sour
     return rc;
 }
 
+static void add_entries (bundle_entries_t *all, const bundle_entries_t *more)
+{
+    for (size_t i = 0; i < more->count; i++)
+        *array_add (all) = more->items[i];
+    bundle_entries_sort (all);
+}
+
 /*  Merges the copies of one job. The result so far, which is that of the job before it, lies beneath. */
 static int merge_job (restore_t *self, const restore_copy_t *copies, size_t count, bool local,
                       int64_t now_ms, nexus_error_t *error)
@@ -118,12 +125,44 @@ static int merge_job (restore_t *self, const restore_copy_t *copies, size_t coun
         merge_saves (&input, &self->merged);
         for (size_t i = 0; !self->request->attempt && !count && i < former.dropped.count; i++)
             *array_add (&self->merged.dropped) = former.dropped.items[i];
+        /*  The directory may have files of an earlier size, such as its part of a save that is not whole. */
+        add_entries (&self->merged.series, &former.series);
+        add_entries (&self->merged.spared, &former.spared);
         merged_free (&former);
     }
     for (size_t i = 0; i < input.count; i++)
         array_free (&sources[i].entries);
     free (sources);
     return rc;
+}
+
+static bool has_any (const restore_copy_t *copy, const bundle_entries_t *wanted)
+{
+    bundle_entries_t entries = {0};
+    bool has = copy->list.error.code; /* then it is unknown */
+    if (!has)
+        bundle_list (&copy->list.bundle, &entries);
+    for (size_t i = 0; i < entries.count && !has; i++) {
+        const bundle_file_t *entry = &entries.items[i];
+        const bundle_file_t *found =
+            bundle_find (wanted->items, wanted->count, entry->path, strlen (entry->path));
+        has = found && save_is_same (found, entry);
+    }
+    array_free (&entries);
+    return has;
+}
+
+/*  Returns the age from which on the former copies add nothing that a rank would copy. They are merged now. */
+static uint64_t find_unused_age (const restore_t *self, size_t count)
+{
+    bundle_entries_t kept = {0};
+    size_t oldest = 0;
+    choose_kept (&self->merged.entries, &self->request->paths, (size_t)self->request->keep,
+                 self->arena, &kept);
+    while (oldest + 1 < count && !has_any (&self->copies[oldest], &kept))
+        oldest++;
+    array_free (&kept);
+    return self->copies[oldest].age + 1;
 }
 
 /*  The copies are in the order of their jobs, and those of this job come last. */
@@ -135,6 +174,8 @@ static int merge (restore_t *self, int64_t now_ms, nexus_error_t *error)
             end++;
         (void)merge_job (self, self->copies + first, end - first, false, now_ms, error);
     }
+    if (first && self->request->keep)
+        self->unused_age = find_unused_age (self, first);
     if (merge_job (self, self->copies + first, self->count - first, is_local (self), now_ms, error))
         return -1;
     for (size_t i = 0; i < self->count; i++)
@@ -249,6 +290,7 @@ int restore_apply (restore_t *self, nexus_error_t *error)
 {
     const merged_t *merged = &self->merged;
     self->memory = (task_memory_t){.submitted_ms = self->memory.submitted_ms,
+                                   .unused_age = self->unused_age,
                                    .copy = {merged->own.items, merged->own.count},
                                    .inherited = {merged->inherited.items, merged->inherited.count}};
     if (!self->unwanted.count && !self->writer.entries.count)

@@ -4,7 +4,7 @@
     directory lacks. What the result does not contain is moved to SET_ASIDE (listing.h) in the directory.
 
     A rank that restarts alone on its worker has newer files than its copy, so they take its place.
-    In a resumed job, the copies of each former job are merged first.
+    The copies of each former job, and of each former size of this one, are merged first.
 */
 #pragma once
 
@@ -27,6 +27,7 @@ typedef struct {
     size_t count;
     bool planned;
     merged_t merged;
+    uint64_t unused_age;       /* as of run_files */
     bundle_entries_t unwanted; /* in the directory */
     tree_writer_t writer;
     const char *left_out; /* for bundle_unpacked */

@@ -19,7 +19,8 @@
     F (INT, group_sent_ms, _, .doc = "When the last file of group_files.h was recorded or refused.") \
     F (INT, group_busy_ms, _, .min = 0, .max = 1000000000000, .doc = "For how long it was on its way.") \
     F (BOOL, group_refused, _, .doc = "The masters had no room for it.") \
-    F (INT, group_before_ms, _, .min = 0, .max = 1000000000000, .doc = "group_busy_ms of the file before it.")
+    F (INT, group_before_ms, _, .min = 0, .max = 1000000000000, .doc = "group_busy_ms of the file before it.") \
+    F (UINT, unused_age, _, .doc = "As of run_files, when this run began.")
 RECORD_DECLARE (task_memory, TASK_MEMORY)
 /* clang-format on */
 

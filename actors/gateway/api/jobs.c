@@ -150,6 +150,9 @@ static int accept_spec (call_t *call, const job_spec_t *given)
         return -1;
     if (spec->diloco && cluster_version_require (call, CLUSTER_VERSION_0_4, "jobs with diloco"))
         return -1;
+    if (job_is_resizable (spec) &&
+        cluster_version_require (call, CLUSTER_VERSION_0_4, "ranges of ranks with launch: torchrun"))
+        return -1;
     if (job_has_image (spec) && cluster_version_require (call, CLUSTER_VERSION_0_3, "images"))
         return -1;
     if (job_needed_features (spec) & WORKER_FEATURE_PROCESSES &&
@@ -259,9 +262,14 @@ static int add_worker_ref (call_t *call, const record_key_t *key, const char *na
 
 static int read_detail (call_t *call, job_detail_t *detail)
 {
-    if (ledger_list_tasks (call->txn, detail->job.id, &call->arena, &detail->tasks.items,
-                           &detail->tasks.count, &call->error) ||
-        ledger_list_shards (call->txn, detail->job.id, &call->arena, &detail->shards.items,
+    const size_t size = (size_t)detail->job.resizing.size;
+    if (ledger_list_all_tasks (call->txn, detail->job.id, &call->arena, &detail->tasks.items,
+                               &detail->tasks.count, &call->error))
+        return -1;
+    detail->retired.items = detail->tasks.items + size;
+    detail->retired.count = size ? detail->tasks.count - size : 0;
+    detail->tasks.count -= detail->retired.count;
+    if (ledger_list_shards (call->txn, detail->job.id, &call->arena, &detail->shards.items,
                             &detail->shards.count, &call->error) ||
         membership_read (call->txn, &detail->job, detail->tasks.items, detail->tasks.count,
                          &call->arena, &detail->membership, &call->error))

@@ -229,7 +229,7 @@ static int read_ranks (call_t *call, reading_t *self)
     const lines_query_t *query = call->input;
     task_t *tasks;
     size_t count;
-    if (ledger_list_tasks (call->txn, self->job.id, &call->arena, &tasks, &count, &call->error))
+    if (ledger_list_all_tasks (call->txn, self->job.id, &call->arena, &tasks, &count, &call->error))
         return -1;
     if (query->rank >= 0 && (size_t)query->rank >= count)
         return nexus_error_set (&call->error, NEXUS_NOT_FOUND, "job %s has no rank %" PRIi64,

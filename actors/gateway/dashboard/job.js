@@ -107,7 +107,7 @@ function summary(tasks) {
 function describeSize({ job, tasks, membership }) {
   const { gang } = job.spec;
   if (!gang.elastic) return plural(tasks.length || gang.min, "rank");
-  return ended(job.phase) ? ranksOf(gang) : `${membership.running} (min ${gang.min}, max ${gang.max})`;
+  return ended(job.phase) ? ranksOf(gang) : `${job.resizing?.size || membership.running} (min ${gang.min}, max ${gang.max})`;
 }
 
 const describeCost = (cost, over) =>
@@ -150,7 +150,8 @@ export function Job({ id, part }) {
   const { gang } = job.spec;
   const over = ended(phase);
   const model = data.models?.models.at(-1);
-  const usual = gang.elastic ? "shares" : over || !data.shards.length ? "events" : "time";
+  const hasShares = gang.elastic && job.spec.launch !== "torchrun";
+  const usual = hasShares ? "shares" : over || !data.shards.length ? "events" : "time";
   const chosen = part ?? (!over && data.shards.length && job.stall.reason ? "paths" : usual);
   const address = (name) => `#/jobs/${encodeURIComponent(id)}/${name}`;
   return html`
@@ -191,7 +192,7 @@ export function Job({ id, part }) {
     </div>
     <${Usage} path=${path} />
     <section class="panel">
-      <${Tabs} items=${gang.elastic ? [["shares", "Shares"], ...PARTS] : PARTS} chosen=${chosen} address=${address} label="Details" />
+      <${Tabs} items=${hasShares ? [["shares", "Shares"], ...PARTS] : PARTS} chosen=${chosen} address=${address} label="Details" />
       ${chosen === "shares" && html`<${Shares} membership=${membership} />`}
       ${chosen === "time" && html`<${Profile} job=${id} runs=${phase === "running"} />`}
       ${chosen === "paths" && html`<${Paths} job=${id} />`}

@@ -513,8 +513,8 @@ class Gang(Record):
     max: int = 0
     """Ranks at most; 0: as many as min. An elastic job needs it."""
     elastic: bool = False
-    """true: the job grows and shrinks between min and max while it runs. false: its size is
-    fixed when it starts."""
+    """true: the job grows and shrinks between min and max while it runs; with launch: torchrun,
+    all ranks restart for that. false: its size is fixed when it starts."""
 
 
 @dataclass
@@ -774,7 +774,8 @@ class FormerCopy(Record):
     bundle: str = ""
     """The bundle with its checkpoints."""
     age: int = 0
-    """1: of the job that was resumed. 2: of the job which that one has resumed, and so on."""
+    """1: of the job that was resumed, or of this job's last size. 2: of the job or size before
+    that, and so on."""
 
 
 @dataclass
@@ -786,9 +787,40 @@ class JobOrigin(Record):
     saved_ms: int = 0
     """When that model was saved, or else the newest checkpoint. (ms since 1970)"""
     copies: list[FormerCopy] = field(default_factory=list)
-    """The checkpoints of former jobs, the oldest job first."""
+    """The checkpoints of former jobs and sizes, the oldest first."""
 
     _converters = dict(copies=FormerCopy.from_json)
+
+
+@dataclass
+class JobResizing(Record):
+    """The size of a job that changes it by restarts."""
+
+    size: int = 0
+    """Its ranks now; 0: it has not started."""
+    change: str = ""
+    """How and why the size has last changed; empty: never."""
+    room: int = 0
+    """How many ranks would fit; 0: no more than it has."""
+    room_clock_ms: int = 0
+    """With room: since when more ranks fit. (ms of the cluster clock)"""
+    delay: str = ""
+    """With room: why it does not grow yet."""
+    opens: bool = False
+    """When all ranks have stopped, it is placed again."""
+    begun_clock_ms: int = 0
+    """When its last start began. (ms of the cluster clock)"""
+    first_saved_clock_ms: int = 0
+    """When the masters got the first checkpoint of rank 0 since then; 0: not yet. (ms of the
+    cluster clock)"""
+    saved_clock_ms: int = 0
+    """When they got the newest one. (ms of the cluster clock)"""
+    interval_ms: int = 0
+    """Time between the last two; 0: unknown. (ms)"""
+    grown_from: int = 0
+    """Its size before it last restarted to grow."""
+    setbacks: int = 0
+    """Such restarts in a row after which no larger size has lasted for 10 minutes."""
 
 
 @dataclass
@@ -877,10 +909,12 @@ class JobInfo(Record):
     model_wanted: int = 0
     """Number of the request for a fresh model that waits; 0: none does."""
     origin: JobOrigin = field(default_factory=JobOrigin)
-    """With resume: what it begins with."""
+    """With resume, or after a change of its size: what it begins with."""
+    resizing: JobResizing = field(default_factory=JobResizing)
+    """With launch: torchrun and gang.elastic: its size."""
 
     _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json, model=ModelSize.from_json,
-                       origin=JobOrigin.from_json)
+                       origin=JobOrigin.from_json, resizing=JobResizing.from_json)
 
 
 @dataclass
@@ -1152,6 +1186,9 @@ class Task(Record):
     """Whether it waits, or does nothing."""
     hang: Hang = field(default_factory=Hang)
     """Its last hang."""
+    retired: bool = False
+    """Its number is beyond the present size of a job with launch: torchrun and gang.elastic. It
+    is vacant, too."""
 
     _converters = dict(runs=TaskRun.from_json, checkpoint=CheckpointCopy.from_json,
                        standstill=Standstill.from_json, hang=Hang.from_json)
@@ -1351,11 +1388,13 @@ class JobDetail(Record):
     """What it has cost so far."""
     models: ModelList = field(default_factory=ModelList)
     """Its models on the masters."""
+    retired: list[Task] = field(default_factory=list)
+    """With launch: torchrun and gang.elastic: the ranks beyond its present size."""
 
     _converters = dict(job=JobInfo.from_json, tasks=Task.from_json, shards=Shard.from_json,
                        workers=WorkerRef.from_json, traffic=TaskTraffic.from_json,
                        membership=JobMembership.from_json, cost=CostInfo.from_json,
-                       models=ModelList.from_json)
+                       models=ModelList.from_json, retired=Task.from_json)
 
 
 @dataclass

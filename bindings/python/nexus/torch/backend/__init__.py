@@ -42,7 +42,7 @@ def _join_fixed() -> groups.Group:
     if group.min_ranks:
         ending.show_errors()
         raise ending.Refusal("torch.distributed needs all ranks, but the job is elastic (gang.elastic, --ranks MIN:MAX): "
-                             "add --processes and use nexus.torch.diloco, or use --ranks N")
+                             "add --processes and use nexus.torch.diloco, or add --launch torchrun")
     return group
 
 
