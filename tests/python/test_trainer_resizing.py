@@ -11,6 +11,7 @@ import torch
 import torch.distributed as dist
 from test_resizing import detail, machines, submit, wait_for_copies, worker_of  # noqa: F401  (a fixture)
 
+pytestmark = pytest.mark.nightly
 BATCH = 12  # of all ranks together
 INPUTS = torch.randn(20 * BATCH, 6, generator=torch.Generator().manual_seed(0))
 TARGETS = INPUTS.sum(1, keepdim=True).tanh()
@@ -110,7 +111,6 @@ def wait_for_checkpoint(cluster, job, size):
         time.sleep(0.5)
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize(("script", "backend"), [(hugging_face, None), (sharded, "gloo"), (sharded, "nexus")])
 def test_a_training_continues_at_each_size(machines, tmp_path, script, backend):  # noqa: F811
     pytest.importorskip("torch.distributed.fsdp._fully_shard" if backend else "transformers")

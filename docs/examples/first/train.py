@@ -1,4 +1,5 @@
 """The first training of the README. It makes its own data, and needs only PyTorch."""
+# mypy: allow-untyped-calls
 
 import argparse
 
@@ -19,7 +20,7 @@ model = torch.nn.Sequential(torch.nn.Linear(2, 32), torch.nn.ReLU(), torch.nn.Li
 optimizer = torch.optim.AdamW(model.parameters(), lr=0.01)
 run = nexus.torch.diloco(model, optimizer, loader)  # 2
 
-for epoch in range(epochs):
+for _ in range(epochs):
     for x, y in loader:
         optimizer.zero_grad()
         loss = torch.nn.functional.cross_entropy(model(x), y)

@@ -2,6 +2,8 @@
 
 import json
 import random
+from collections.abc import Iterator
+from typing import Any
 
 import torch
 from peft import LoraConfig, get_peft_model
@@ -21,7 +23,7 @@ ORDERS = ["{name} wants {count} {item}.", "Please send {count} {item} to {name}.
           "Pack {count} {item} for {name}."]
 
 
-def make_samples(tokenizer):
+def make_samples(tokenizer: Any) -> Iterator[dict[str, list[int]]]:
     for _ in range(4000):
         name, item, count = random.choice(NAMES), random.choice(ITEMS), random.randrange(len(COUNTS))
         order = tokenizer.encode(random.choice(ORDERS).format(name=name, count=COUNTS[count], item=item))
@@ -29,7 +31,7 @@ def make_samples(tokenizer):
         yield {"input_ids": order + answer, "labels": [-100] * len(order) + answer}  # only the answer counts for the loss
 
 
-def main():
+def main() -> None:
     set_seed(0)  # all ranks must make the same data
     tokenizer = AutoTokenizer.from_pretrained(BASE, pad_token="<|endoftext|>")
     samples = list(make_samples(tokenizer))

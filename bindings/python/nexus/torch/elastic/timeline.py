@@ -210,7 +210,7 @@ class Timeline:
             fragments, self._saved = self._fragments, status.progress
             steady = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.thawed)]
             kept = momentum.read(self._group, fragments, lambda one: one.name, status.timeline) if job_ends() else None
-            self._checkpoint.start(status.progress, self._describe(position, kept), steady + [kept] * (kept is not None), fragments.background)
+            self._checkpoint.start(status.progress, self._describe(position, kept), steady if kept is None else [*steady, kept], fragments.background)
         if waits or job_ends():
             self._checkpoint.wait()
 

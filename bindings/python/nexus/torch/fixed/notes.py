@@ -109,7 +109,8 @@ class Notes:
     @property
     def donor(self) -> int | None:
         """Among offers: the rank with the newest state, if any has one."""
-        return max((rank for rank, note in self.ranks.items() if note.has_state), key=lambda rank: (self.ranks[rank].cycle, -rank), default=None)
+        offers = [(-note.cycle, rank) for rank, note in self.ranks.items() if note.has_state]
+        return min(offers)[1] if offers else None
 
     @property
     def leader(self) -> int:
