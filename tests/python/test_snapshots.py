@@ -19,8 +19,8 @@ KEYS = {
     SavedScript: "variables, idle, history",
     AtStep: "variables, generators",
     store.Result: "base, buffers, notes, seconds",
-    checkpoints.Checkpoint: "state, result, end, at exit",
-    timeline.Checkpoint: "model, shapes, position, base, buffers, late, time, state, own",
+    checkpoints.Checkpoint: "state, result, end, at exit, momentum",
+    timeline.Checkpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own",
     notes.Note: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
                 "fingerprint, thawed, claims",
 }
