@@ -296,7 +296,7 @@ int job_models_describe (tables_txn_t *txn, const job_t *job, arena_t *arena,
     for (size_t i = 0; !note && i < state.task_count; i++)
         note = explain_refusal (&state.tasks[i], arena);
     if (!note && job->phase == JOB_STOPPING && job->keeps_models && job->started_ms)
-        note = "it is stopping, and may still save one, for which --fresh waits";
+        note = "it is stopping, and may still save one. Use --fresh to wait for it";
     if (!note)
         note = row.models.count ? "" : explain_none (job);
     *ret_list = (model_list_t){.models = {row.models.items, job->purged_ms ? 0 : row.models.count},

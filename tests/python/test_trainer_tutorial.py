@@ -34,7 +34,7 @@ def wait(condition, seconds=600):
 
 
 def shape(text):
-    """Leaves out what differs between two runs: numbers outside the model's JSON, the widths of columns, and who has which rank."""
+    """Leaves out what differs between two runs: numbers outside the model's JSON, the widths of columns, and the worker of each rank."""
     text = re.sub(r'(?<!"count": )\d[\d.e-]*(ms|s|m\d+s)?', "N", text)
     return re.sub(r" +", " ", re.sub(r"worker [abc]\b", "worker W", text))
 

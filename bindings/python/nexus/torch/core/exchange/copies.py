@@ -41,7 +41,7 @@ def _write(piece: torch.Tensor, values: torch.Tensor) -> None:
 
 
 def _has_same_bytes(one: torch.Tensor, other: torch.Tensor) -> bool:
-    """Both are contiguous. PyTorch needs several times as long."""
+    """Both tensors must be contiguous. memcmp is faster than the comparison of PyTorch."""
     return type(one) is torch.Tensor and not _memcmp(one.data_ptr(), other.data_ptr(), one.numel() * one.element_size())
 
 

@@ -1,4 +1,4 @@
-"""Takes the momentum of the outer optimizer from the aggregators of a job that ends to those of the job that continues it."""
+"""Reads the momentum of the outer optimizer when a job ends, and sets it in the job that resumes it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _GRACE_SHARE = 0.25  # the model itself needs the rest
 
 
 def _map_array(count: int) -> torch.Tensor:
-    """It is in a file, because a rank that ran out of memory now would lose the newest model."""
+    """The array is in a file. Otherwise the rank could run out of memory, and lose the newest model."""
     with tempfile.TemporaryFile(dir=own_folder()) as file:
         os.posix_fallocate(file.fileno(), 0, 4 * count)
         return torch.frombuffer(mmap.mmap(file.fileno(), 4 * count), dtype=torch.float32)
