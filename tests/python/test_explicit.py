@@ -414,3 +414,25 @@ def test_the_script_of_the_manual(cluster, tmp_path, ranks):
     printed = cluster.nexus("job", "submit", str(tmp_path / "train.py"), "--ranks", ranks, "--outputs", "model.pt", "--wait",
                             "--env", f"PATH={Path(sys.executable).parent}:{os.defpath}")
     assert "best loss 0.00" in cluster.logs(re.findall(r"train-\d+", printed)[0], 0)
+
+
+def slide(steps):
+    """Each step adds 0.001 to the weight. Prints how far the last ten steps have moved it, and a whole cycle before them."""
+    model = nn.Linear(1, 1, bias=False)
+    optimizer, weights = torch.optim.SGD(model.parameters(), 0.001), []
+    with nexus.torch.DiLoCo(model, optimizer, every=100) as run:
+        for _ in run.batches(steps):
+            weights.append(model.weight.item())
+            model.weight.grad = torch.full((1, 1), -1.0)
+            optimizer.step()
+            time.sleep(0.002)
+            run.step()
+    print("moved", model.weight.item() - weights[-10], weights[-10] - weights[-110])
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("ranks", "gang"), [(2, {"min": 2}), (1, {"min": 1, "max": 1, "elastic": True})])
+def test_the_short_last_cycle_of_an_epoch_gets_no_whole_step_of_momentum(cluster, ranks, gang):
+    printed = cluster.run(slide, ranks * 1520, ranks=ranks, gang=gang)
+    last, whole = map(float, re.search("moved (.*) (.*)", printed[0]).groups())
+    assert whole > 0.2 and 0.1 * whole < last < 0.4 * whole, printed[0]

@@ -126,3 +126,20 @@ def test_a_line_says_what_was_measured_and_chosen():
     assert lines(train(0.1))[0] == ("a step takes 100 ms and an exchange 10 ms; from step 1 the ranks exchange after each "
                                     "step (9.1% of the time), with outer rate 1 and momentum 0")
     assert "every 150 steps, in the background" in lines(train(30))[-1]
+
+
+@pytest.mark.parametrize("momentum", [0.1, 0.5, 0.8])
+@pytest.mark.parametrize("steps", [0, 1, 10, 14])
+def test_a_short_cycle_moves_the_model_less_and_keeps_the_speed_of_the_training(momentum, steps):
+    rate, kept = recipe.fit_to_cycle(Wishes(), 0.8, momentum, steps, [20, 20, 2])
+    assert rate / (1 - kept) == pytest.approx(0.8 / (1 - momentum))
+    assert momentum < kept < 1 and 0.8 * steps / 20 < rate < 0.8
+    if momentum == 0.8:
+        assert rate * kept**2 <= (steps / 20 + 0.1) * 0.8 * kept  # the step that the old momentum makes
+
+
+@pytest.mark.parametrize(("wishes", "momentum", "steps", "recent"), [
+    ({}, 0.8, 20, [20, 2, 20]), ({}, 0.8, 5, [5, 5, 5]), ({}, 0.8, 18, [21]), ({}, 0.8, 1, []), ({}, 0.8, 0, [0]), ({}, 0.0, 1, [20]),
+    ({"outer_lr": 0.8}, 0.5, 1, [20]), ({"outer_momentum": 0.5}, 0.5, 1, [20])])
+def test_usual_cycles_plain_means_and_the_choice_of_the_script_stay(wishes, momentum, steps, recent):
+    assert recipe.fit_to_cycle(Wishes(**wishes), 0.8, momentum, steps, recent) == (0.8, momentum)

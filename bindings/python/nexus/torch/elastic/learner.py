@@ -101,7 +101,7 @@ class Learner:
             raise Invalid(f"{error}. Compare the sizes and types of the tensors on the ranks. If parameters are frozen, "
                           "call torch.manual_seed before the model is made") from None
         late = Late(self._group, coordinator, self._tensors, sums, layout.fragments)
-        return (coordinator, Merger(self._group, coordinator, layout.fragments, late, self._options.codec),
+        return (coordinator, Merger(self._group, coordinator, layout.fragments, late, self._options.wishes, self._options.codec),
                 Timeline(self._group, coordinator, layout, late, model, _hash(facts), self._tensors, self))
 
     @property

@@ -6,13 +6,14 @@ from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import pairwise
 
 import torch
 
 from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragment, Fragments, Push, Rule, outliers
+from nexus.torch.core.exchange import RECENT_CYCLES, Fragment, Fragments, Push, Rule, Wishes, fit_to_cycle, outliers
 from nexus.torch.elastic.late import Late
 
 BUFFERS = 2  # fragments that travel at the same time
@@ -28,6 +29,7 @@ class _Flight:
     """A round on its way. pushes: of its fragment, and perhaps of buffers and thawed parameters. steps: since it began."""
 
     round: Round
+    rule: Rule
     pushes: list[Push]
     steps: int = 0
 
@@ -42,11 +44,13 @@ class Merger:
     timeline: whose parameters the base has; 0: none. sends: how often each fragment was sent.
     """
 
-    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, late: Late, codec: str):
+    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, late: Late, wishes: Wishes, codec: str):
         self._late, self.thaw, self.follow_late = late, late.thaw, partial(late.follow, waits=True)
         self._group, self._coordinator, self._fragments, self._codec = group, coordinator, fragments, codec
         self._flights: list[_Flight] = []
         self._seconds: deque[float] = deque(maxlen=5)
+        self._wishes, self._steps = wishes, 0
+        self._sent_at = [deque([0], maxlen=RECENT_CYCLES + 1) for _ in fragments.trained]  # the steps at the last sends of each
         self.timeline = 0
         self.sends = [0] * len(fragments.trained)
 
@@ -70,6 +74,7 @@ class Merger:
         return any(flight.round.waits and flight.steps >= ahead for flight in self._flights)
 
     def count_step(self) -> None:
+        self._steps += 1
         for flight in self._flights:
             flight.steps += 1
 
@@ -87,11 +92,11 @@ class Merger:
                 parts.append((self._fragments, self._fragments.buffers))
             parts += [(lot, fragment) for lot in self._late.thawed for fragment in lot.trained[round.fragment::len(self.sends)]]
             pushes = [Push(owner, fragment, partial(self._check, fragment)) for owner, fragment in parts]
-            weight = self._coordinator.send(round)
-            self._flights.append(_Flight(round, pushes))
+            weight, rule = self._coordinator.send(round), self._make_rule(round)
+            self._flights.append(_Flight(round, rule, pushes))
             self.sends = [count + (number == round.fragment) for number, count in enumerate(self.sends)]
             for push in pushes:
-                push.start(self._group, push.fragment.name, self._rule(round), weight, timeline=self.timeline, round=round.number,
+                push.start(self._group, push.fragment.name, rule, weight, timeline=self.timeline, round=round.number,
                            grace=round.grace, expected=round.expected)
 
     def _check(self, fragment: Fragment, sent: torch.Tensor) -> outliers.Jump | None:
@@ -102,8 +107,12 @@ class Merger:
                 raise jump.refusal()
         return jump
 
-    def _rule(self, round: Round) -> Rule:
-        return Rule(round.learning_rate, round.momentum, self._codec)
+    def _make_rule(self, round: Round) -> Rule:
+        """The first push of a round sets its rule. A cycle that is short for one rank is short for all."""
+        sent_at = self._sent_at[round.fragment]
+        *recent, steps = (later - earlier for earlier, later in pairwise([*sent_at, self._steps]))
+        sent_at.append(self._steps)
+        return Rule(*fit_to_cycle(self._wishes, round.learning_rate, round.momentum, steps, recent), self._codec)
 
     def collect(self) -> None:
         """Gives the model the results that have arrived."""
@@ -111,7 +120,7 @@ class Merger:
         for flight in [one for one in self._flights if all(push.done() for push in one.pushes)]:
             results = [push.wait() for push in flight.pushes]
             for push in flight.pushes:
-                push.check_result(self._rule(flight.round))
+                push.check_result(flight.rule)
             began, ended = flight.pushes[0].span
             self._seconds.append(ended - began)
             self._flights.remove(flight)

@@ -6,7 +6,7 @@ import statistics
 from dataclasses import astuple, dataclass
 from typing import Any
 
-from nexus.torch.core.exchange import Choice, Situation, Wishes, choose, describe
+from nexus.torch.core.exchange import RECENT_CYCLES, Choice, Situation, Wishes, choose, describe, fit_to_cycle
 from nexus.torch.core.state import Record
 from nexus.torch.fixed.notes import Notes
 
@@ -18,6 +18,7 @@ class _SavedPace(Record):
     choice: tuple[Any, ...]
     batches: int
     times: list[tuple[float, float]]
+    recent: list[int] | None = None
 
 
 def resize_pace(state: dict[str, Any] | None, batches: int) -> dict[str, Any]:
@@ -34,6 +35,7 @@ class Pace:
         self.is_fixed = wishes.every is not None
         self.batches = 0  # before the last exchange
         self._times: list[tuple[float, float]] = []  # of a step and of an exchange, in the last cycles
+        self._recent: list[int] = []  # the batches of the last cycles
         self._described: Choice | None = None
 
     @property
@@ -42,12 +44,17 @@ class Pace:
 
     @property
     def state(self) -> dict[str, Any]:
-        return _SavedPace(astuple(self.choice), self.batches, self._times).to_dict()
+        return _SavedPace(astuple(self.choice), self.batches, self._times, self._recent).to_dict()
 
     @state.setter
     def state(self, state: dict[str, Any]) -> None:
         saved = _SavedPace.from_dict(state)
-        self.choice, self.batches, self._times = Choice(*saved.choice), saved.batches, saved.times
+        self.choice, self.batches, self._times, self._recent = Choice(*saved.choice), saved.batches, saved.times, saved.recent or []
+
+    def fit(self, batches: int) -> tuple[float, float]:
+        """Returns the outer rate and momentum, if the present cycle ends after so many batches."""
+        recent = [min(one, self.every) for one in self._recent]
+        return fit_to_cycle(self._wishes, self.choice.outer_lr, self.choice.outer_momentum, batches, recent)
 
     def choose(self, notes: Notes, fragments: int, inner: tuple[int, float]) -> str | None:
         """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""
@@ -56,6 +63,7 @@ class Pace:
         if exchange and len(said) == self._ranks:
             self._times = [*self._times, (max(note.step_seconds for note in said), exchange)][-_SMOOTHED:]
         step, exchange = (statistics.median(times) for times in zip(*self._times or [(0.0, 0.0)]))
+        self._recent = [*self._recent, max(notes.first.batches - self.batches, 0)][-RECENT_CYCLES:]
         self.batches = notes.first.batches
         situation = Situation(self.batches, notes.first.total or None, self._ranks, step, exchange, fragments, *inner)
         self.choice = choose(self._wishes, situation)

@@ -114,7 +114,7 @@ class Streaming(Exchange):
             choice = self._pace.choice
             notes, result = self._find_repeated()
             if not notes:
-                rule = (choice.outer_lr, choice.outer_momentum) if self._has_momentum else choice.first_step
+                rule = self._pace.fit(cycle.batches) if self._has_momentum else choice.first_step
                 note = self._note(
                     Kind.TRAINING, cycle.signs, has_state=self._store.has_time_for_snapshot, is_set=cycle.is_set,
                     is_closing=cycle.is_closing, checksum=cycle.learned, batches=self._pace.batches + cycle.batches,

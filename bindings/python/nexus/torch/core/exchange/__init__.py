@@ -4,7 +4,7 @@ from nexus.torch.core.exchange.fragments import Fragment, Fragments, count_eleme
 from nexus.torch.core.exchange.layout import Layout
 from nexus.torch.core.exchange.outliers import largest
 from nexus.torch.core.exchange.push import Push, Rule
-from nexus.torch.core.exchange.recipe import INTERVALS, Choice, Situation, Wishes, choose, describe, format_duration
+from nexus.torch.core.exchange.recipe import INTERVALS, RECENT_CYCLES, Choice, Situation, Wishes, choose, describe, fit_to_cycle, format_duration
 
-__all__ = ["Choice", "Fragment", "Fragments", "INTERVALS", "Layout", "Push", "Rule", "Situation", "Wishes", "choose", "count_elements",
-           "describe", "format_duration", "largest"]
+__all__ = ["Choice", "Fragment", "Fragments", "INTERVALS", "Layout", "Push", "RECENT_CYCLES", "Rule", "Situation", "Wishes", "choose",
+           "count_elements", "describe", "fit_to_cycle", "format_duration", "largest"]

@@ -2,17 +2,19 @@
 
 All functions are pure, so ranks that know the same make the same choice.
 
-Four observations shape the rules (``tests/bench/run accuracy language`` measures the result):
+Five observations shape the rules (``tests/bench/run accuracy language`` measures the result):
 - What ranks lose by drifting apart early in a training, later exchanges do not repair. So cycles begin short.
 - A result that arrives some steps late costs about as much as a much longer cycle. So ranks wait during the start.
 - The mean of the ranks' changes is less noisy than each, and allows longer steps. Outer momentum makes them, but it
   harms while the model changes quickly. So it begins at 0.
 - In cycles of a few steps it adds to the momentum of the inner optimizer, and the model oscillates. So it stays low there.
+- A whole step of momentum after a cycle that was cut short, as at the end of an epoch, overshoots. So the step is cut too.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 #: The possible numbers of steps in a cycle, after the start.
@@ -31,6 +33,8 @@ LEAP_MAX = 4
 RISE_STEPS, RISE_TOTAL, RISE_CYCLES = (100, 700), 1500, 12
 #: The outer rate and momentum, if the script gives only the other one.
 OUTER_LR, OUTER_MOMENTUM = 0.8, 0.5
+#: A cycle is short if it has less than this share of the steps of the longest among so many cycles before it.
+SHORT_SHARE, RECENT_CYCLES = 0.75, 3
 
 
 @dataclass(frozen=True)
@@ -121,6 +125,19 @@ def choose(wishes: Wishes, situation: Situation) -> Choice:
     """Returns the next cycle. With ``wishes.every`` it does not depend on times."""
     every, overlap = _cycle(wishes, situation)
     return Choice(every, min(overlap, every - 1), *_outer(wishes, situation, every))
+
+
+def fit_to_cycle(wishes: Wishes, rate: float, momentum: float, steps: int, recent: Sequence[int]) -> tuple[float, float]:
+    """Returns the outer rate and momentum for a cycle that has turned out to have so many steps. recent: those of the cycles before.
+
+    After a short one the model moves less, and the momentum fades less. ``rate / (1 - momentum)`` stays the same, and so does
+    the speed of a steady training. Without momentum, nothing changes.
+    """
+    share = steps / max(recent) if any(recent) else 1
+    if share >= SHORT_SHARE or wishes.outer_lr is not None or wishes.outer_momentum is not None:
+        return rate, momentum
+    cut = (1 - share) * (1 - (1 - momentum)**2)
+    return rate * (1 - cut), momentum + cut * (1 - momentum)
 
 
 def format_duration(seconds: float) -> str:
