@@ -23,6 +23,7 @@ enum {
     GROWTH_PER_MS = 4 << 20, /* bytes; about what two threads can fill */
     /*  After work, a pause that is so many times as long as the processor time that it took. */
     REST_FACTOR = 50,
+    CALM_REST_FACTOR = 250, /* the task has no limit, and does not seem to pass its peak */
     URGENT_REST_FACTOR = 4
 };
 
@@ -115,7 +116,8 @@ static uint64_t update_bytes (watcher_t *self, const context_t *ctx, watched_t *
     /*  The bound does not show pages that are copied on write, so time alone is a reason, too. */
     int64_t factor = URGENT_REST_FACTOR;
     if (!crosses_limit (task, estimate)) /* many tasks must leave time for an urgent one */
-        factor = REST_FACTOR + URGENT_REST_FACTOR * (int64_t)self->tasks.count;
+        factor = (task->limit || estimate > task->peak ? REST_FACTOR : CALM_REST_FACTOR) +
+                 URGENT_REST_FACTOR * (int64_t)self->tasks.count;
     if (!is_exact && context_now (ctx) < task->measured_ns + factor * task->cost_ns)
         return estimate;
     task->bytes = is_exact ? bound : measure (self, task, files);
