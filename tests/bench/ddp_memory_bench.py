@@ -2,7 +2,7 @@
 
 Two ranks on two workers train a model with 126 million parameters (480 MiB) with AdamW. The figures are the peak resident
 memory of each rank, with libnexus and with the memory that it shares with its worker. It needs 9 GiB.
-The time of a step is the median of the last four: in the first ones memory is allocated, and Nexus writes a checkpoint.
+The first three steps allocate memory, and are left out. The mean of the others includes what the checkpoints of Nexus cost.
 TORCH_PYTHON names the Python of the ranks.
 """
 
@@ -22,7 +22,7 @@ from pathlib import Path
 BUILD = Path(os.environ["NEXUS_BUILD"]).absolute()
 SYSTEMS = {"gloo": "gloo", "Nexus": "nexus", "Nexus, without optimizer and loader": "plain",
            "DDP of PyTorch, backend nexus": "backend"}
-LAYERS, STEPS = 30, 10
+LAYERS, STEPS = 30, 30
 
 
 def train(system: str, width: int, store: str) -> None:
@@ -91,8 +91,8 @@ def main() -> None:
         train(options.rank_of, options.width, options.store)
         return
     millions = LAYERS * options.width * (options.width + 1) / 1e6
-    print(f"| DDP, {millions:.0f} million parameters | peak of the larger rank, GiB | of the other | step, s | slowest, s |")
-    print("| --- " * 5 + "|")
+    print(f"| DDP, {millions:.0f} million parameters | peak of the larger rank, GiB | of the other | median step, s | mean, s | slowest, s |")
+    print("| --- " * 6 + "|")
     with tempfile.TemporaryDirectory() as temporary:
         folder = f"{temporary}/nexus"
         run_nexus(folder, "up", "--port", "0", "--masters", "1", "--workers", "2", "--cpu", "1", "--detach", "--dir", folder)
@@ -100,7 +100,8 @@ def main() -> None:
             for name, system in SYSTEMS.items():
                 if options.only in (None, system):
                     (first, *steps), (second, *_) = sorted(measure(folder, system, options.width), reverse=True)
-                    print(f"| {name} | {first:.2f} | {second:.2f} | {statistics.median(steps[-4:]):.2f} | {max(steps):.2f} |", flush=True)
+                    figures = first, second, statistics.median(steps[3:]), statistics.mean(steps[3:]), max(steps)
+                    print(f"| {name} |", *(f"{one:.2f} |" for one in figures), flush=True)
         finally:
             run_nexus(folder, "down", "--dir", folder)
 
