@@ -42,7 +42,7 @@ VARIANTS = {
     "base": Variant("10 million parameters", scenarios=tuple(SCENARIOS)),
     "defaults": Variant("Nexus's defaults", ("fixed", "elastic"), every=None, warm_up=4),
     "link": Variant("100 Mbit/s", mbit=100, warm_up=2),
-    "large": Variant("100 million parameters", width=6340, step=1.5, every=10, seconds=25),
+    "large": Variant("100 million parameters", width=6340, step=2, every=10),
     "accuracy": Variant("accuracy", tuple(quality.METHODS), ()),
 }
 ROWS = (("useful", "useful steps, % of the ideal", 0), ("pause", "pause of an exchange, s", 2),
@@ -64,7 +64,7 @@ def describe_times(runs):
     at_least = min((run["at least"] for run in runs if "at least" in run), default=0)
     cells = {title: format_range([run[key] for run in runs if key in run], digits, at_least=at_least) for key, title, digits in ROWS}
     counts = [sum(key in run for run in runs) for key in SCENARIOS.values()]
-    return {**cells, "runs": str(len(runs)) + (f" ({counts[1]} slower, {counts[2]} vanish)" if set(counts) - {0, len(runs)} else "")}
+    return {**cells, "runs": str(counts[0]) + (f" ({counts[1]} slower, {counts[2]} vanish)" if set(counts) - {0, counts[0]} else "")}
 
 
 def describe_accuracy(runs, plain):

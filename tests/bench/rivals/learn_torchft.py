@@ -1,4 +1,4 @@
-"""A learner of torchft, with the outer optimizer and the timeouts of its README and its example of DiLoCo.
+"""A learner of torchft, with the outer optimizer of its example of DiLoCo. The short timeouts follow that too; the defaults are 60 s.
 
 With the argument "streaming", the halves of the model travel in turn, each in the background for a quarter of a cycle.
 """
@@ -21,8 +21,9 @@ def restore(state):
     inner.load_state_dict(state["inner"])
 
 
+group_seconds, manager_seconds = (10, 30) if work.WILL_VANISH else (60, 60)
 manager = torchft.Manager(
-    pg=torchft.ProcessGroupGloo(timeout=timedelta(seconds=10)), timeout=timedelta(seconds=30),
+    pg=torchft.ProcessGroupGloo(timeout=timedelta(seconds=group_seconds)), timeout=timedelta(seconds=manager_seconds),
     state_dict=lambda: {"model": model.state_dict(), "inner": inner.state_dict()}, load_state_dict=restore,
     replica_id=f"learner_{learner.machine}", min_replica_size=1, use_async_quorum=False,
     init_sync=False)  # all learners begin with the same seed

@@ -1,4 +1,4 @@
-"""A learner under torchrun. gloo's own timeout would be 30 minutes."""
+"""A learner under torchrun. gloo's own timeout is 30 minutes."""
 
 from datetime import timedelta
 
@@ -15,5 +15,5 @@ def save(state):
         path.with_suffix(".new").replace(path)
 
 
-torch.distributed.init_process_group("gloo", timeout=timedelta(seconds=10))
+torch.distributed.init_process_group("gloo", timeout=timedelta(seconds=10) if work.WILL_VANISH else None)
 learner.average_forever(path.exists() and path, save)

@@ -1,11 +1,17 @@
 """How each system is started. The scripts learn_*.py have the rest of its settings."""
 
+import json
 import os
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
 from rivals.machines import LEARNERS, Machines, need
+
+
+def will_vanish(machines):
+    """Only then the rivals get short timeouts. Otherwise they have their defaults, which a slow link or a large model does not exceed."""
+    return "vanish" in json.loads(machines.environment["RIVALS"])["scenarios"]
 
 
 def start_nexus(machines, ranks):
@@ -32,14 +38,16 @@ def start_torchft(machines, *arguments):
 def start_torchrun(machines):
     # If the rendezvous and the ranks share a store, restarted ranks may find stale addresses in it.
     machines.environment["TORCH_DISABLE_SHARE_RDZV_TCP_STORE"] = "1"
+    short = ["--rdzv-conf=last_call_timeout=5,keep_alive_interval=2"] if will_vanish(machines) else []  # defaults: 30 and 5
     for n in LEARNERS:
         machines.start(n, "torchrun", "--nnodes=2:3", "--nproc-per-node=1", "--max-restarts=10", "--rdzv-backend=c10d", "--rdzv-id=job",
-                       "--rdzv-endpoint=m1:29400", "--rdzv-conf=last_call_timeout=5,keep_alive_interval=2", "learn_torchrun.py")
+                       "--rdzv-endpoint=m1:29400", *short, "learn_torchrun.py")
 
 
 def start_ray(machines):
-    machines.environment.update(RAY_USAGE_STATS_ENABLED="0", RAY_TMPDIR=machines.environment["TMPDIR"], RAY_health_check_period_ms="1000",
-                                RAY_health_check_timeout_ms="2000", RAY_health_check_failure_threshold="3")
+    machines.environment.update(RAY_USAGE_STATS_ENABLED="0", RAY_TMPDIR=machines.environment["TMPDIR"])
+    if will_vanish(machines):  # defaults: 3000, 10000 and 5
+        machines.environment.update(RAY_health_check_period_ms="1000", RAY_health_check_timeout_ms="2000", RAY_health_check_failure_threshold="3")
     machines.start(0, "ray", "get-auth-token", "--generate").wait()
     ray = "ray", "start", "--disable-usage-stats", "--object-store-memory=200000000"
     head = machines.start(0, *ray, "--head", "--node-ip-address=10.77.0.10", "--num-cpus=0", "--include-dashboard=false")

@@ -37,6 +37,12 @@ class Diaries:
         """Returns when m1 began its first step after an exchange."""
         return next((note["at"] for note in self.read(1, after) if note["merged"]), None)
 
+    def align(self, machine, moment, seconds):
+        """Returns the nearest start of a cycle of this learner within so many seconds, or else that of its next step."""
+        starts = [note["at"] for note in self.read(machine, moment - seconds, moment + seconds) if note["merged"]]
+        following = next((note["at"] for note in self.read(machine, moment, moment + seconds)), moment)
+        return min(starts, key=lambda start: abs(start - moment), default=following)
+
     def select_useful(self, notes):
         """Returns the steps that have reached the model of another learner."""
         gained = {slot for n in LEARNERS for note in self.read(n) for slot in note["gained"]}
@@ -65,13 +71,16 @@ class Trial:
 
     def _rate(self, began, ended):
         """Returns the useful steps, in percent of those that learners of these speeds would make without any loss."""
-        notes = [self._diaries.read(n, began, ended) for n in LEARNERS]
-        ideal = sum((ended - began) / statistics.mean(note["length"] for note in own or self._diaries.read(n))
-                    for n, own in zip(LEARNERS, notes))
-        useful = steps = [note for own in notes for note in own]
-        if self._system.merges:
-            until(lambda: self._diaries.select_useful(steps) == steps, self._settings["patience"])
-            useful = self._diaries.select_useful(steps)
+        diaries, notes, ideal = self._diaries, {}, 0.0
+        for n in LEARNERS:
+            first, last = (diaries.align(n, one, (ended - began) / 4) for one in (began, ended))
+            notes[n] = diaries.read(n, first, last)
+            ideal += (last - first) / statistics.mean(note["length"] for note in notes[n] or diaries.read(n))
+        useful = [note for own in notes.values() for note in own]
+        if self._system.merges:  # a step is lost if a later one arrives without it
+            until(lambda: all(diaries.select_useful(diaries.read(n, own[-1]["at"])) for n, own in notes.items() if own),
+                  self._settings["patience"])
+            useful = diaries.select_useful(useful)
         return 100 * len(useful) / ideal
 
     def _count(self):
@@ -124,12 +133,14 @@ def run(settings, logs):
     with tempfile.TemporaryDirectory(prefix="", dir="/tmp") as folder:  # short, for the paths of Ray's sockets
         for script in [HERE / "work.py", *HERE.glob("learn_*.py")]:
             shutil.copy(script, folder)
-        done = subprocess.run(["unshare", "--net", "--pid", "--mount", "--mount-proc", "--kill-child", sys.executable, "-c",
-                               f"import sys; sys.path.insert(0, {str(HERE.parent)!r}); from rivals import trial; trial.main()"],
-                              input=json.dumps({**settings, "folder": folder}), stdout=subprocess.PIPE, text=True)
-        logs.mkdir(exist_ok=True)
-        for path in Path(folder).glob("m[0-3].*"):
-            shutil.copy(path, logs)
+        try:
+            done = subprocess.run(["unshare", "--net", "--pid", "--mount", "--mount-proc", "--kill-child", sys.executable, "-c",
+                                   f"import sys; sys.path.insert(0, {str(HERE.parent)!r}); from rivals import trial; trial.main()"],
+                                  input=json.dumps({**settings, "folder": folder}), stdout=subprocess.PIPE, text=True)
+        finally:
+            logs.mkdir(exist_ok=True)
+            for path in Path(folder).glob("m[0-3].*"):
+                shutil.copy(path, logs)
     return None if done.returncode else json.loads(done.stdout)
 
 

@@ -16,6 +16,7 @@ import torch
 BATCH = 16
 SLOTS = 8192  # marks of a machine: one for each tenth of a second, so that a restarted learner uses new ones
 SETTINGS = json.loads(os.environ.get("RIVALS", "{}"))
+WILL_VANISH = "vanish" in SETTINGS.get("scenarios", ())  # see will_vanish in systems.py
 
 
 def read_data(part):
