@@ -34,7 +34,7 @@ expect 0 "json-3" "$nexus" job submit "$work/job.json"
 # Only the owner can read a join token, also if the shell created the file.
 (umask 022 && "$nexus" worker token >"$work/join-token")
 [ "$(stat -c %a "$work/join-token")" = 600 ] || fail "others may read the join token"
-open=$(find "$dir" -ignore_readdir_race -type f -perm /077 ! -name '*-cert.pem' ! -name boot)
+open=$(find_live "$dir" -type f -perm /077 ! -name '*-cert.pem' ! -name boot)
 [ -z "$open" ] || fail "others may read $open"
 
 # A viewer sees that a password is set, but not its value.

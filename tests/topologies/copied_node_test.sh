@@ -18,9 +18,7 @@ until_true 20 "both ranks run" both_run
 # copy NODE: starts a copy of the node at another address.
 copy() {
     rm -rf "$work/copy"
-    kill -STOP "$(pid_of "$1")" # otherwise the ledger of the copy may be newer than its log
-    cp -a "$dir/$1" "$work/copy"
-    kill -CONT "$(pid_of "$1")"
+    while_paused "$1" cp -a "$dir/$1" "$work/copy" # otherwise the ledger of the copy may be newer than its log
     rm -f "$work/copy/node.lock" "$work/copy/agent.sock"
     sed -i -e "s|$dir/$1|$work/copy|" -e '/^ *bind:/s|127.0.0.1|127.0.0.2|' -e 's|^api:|&\n  bind: 127.0.0.2|' "$work"/copy/*er.yaml
 }

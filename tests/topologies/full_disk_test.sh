@@ -30,7 +30,7 @@ expect 0 "" "$nexus" job submit run.sh --files data --outputs result --wait
 "$nexus" job fetch run-1 >/dev/null
 cmp data run-1/rank-0/result || fail "the outputs are damaged"
 until_true 60 "m2 has a copy of the output" test -d "$dir/m2/logs/run-1/0.0"
-stored=$(find "$dir/m1/logs" "$dir/m1/chunks" -type f)
+stored=$(find_live "$dir/m1/logs" "$dir/m1/chunks" -type f)
 [ -z "$stored" ] || fail "m1 has stored files or output: $stored"
 [ "$(free)" -gt 15000 ] || fail "only $(free) KiB are left to m1"
 [ "$(pid_of m1)" = "$before" ] || fail "m1 has ended: $(grep error "$dir/m1/node.log")"

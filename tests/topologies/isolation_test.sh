@@ -75,7 +75,7 @@ attack() {
         exit 77
     fi
     rm -f "$work"/own.* "$work"/pid.* "$work"/done.*
-    find "$dir" -ignore_readdir_race -type f >"$work/secrets"
+    find_live "$dir" -type f >"$work/secrets"
     [ "$(wc -l <"$work/secrets")" -gt 10 ] || fail "where are the cluster's files?"
     cat "$dir"/*/node.lock "$dir/supervisor.pid" >"$work/nodes"
     chmod a+r "$work/secrets" "$work/nodes"

@@ -68,3 +68,28 @@ field() { grep -oE "\"$1\": ?(\"[^\"]*\"|-?[0-9.]+|true|false)" | head -1 | sed 
 leader() { "$nexus" status --json | field leader; }
 phase() { "$nexus" job show "$1" --json | field phase; }
 pid_of() { cat "$dir/$1/node.lock"; }
+
+# A running node renames and deletes files, and cp and find fail if one vanishes under them.
+
+# while_paused NODE COMMAND...: runs the command while the node stands still. A signal reaches its threads one by one.
+while_paused() {
+    local pid result=0
+    pid=$(pid_of "$1")
+    kill -STOP "$pid"
+    until_true 60 "$1 stands still" has_stopped "$pid"
+    "${@:2}" || result=$?
+    kill -CONT "$pid"
+    return $result
+}
+has_stopped() { awk '/^State:/ && $2 !~ /[TtZX]/ { exit 1 }' /proc/"$1"/task/*/status; }
+
+# find_live ARGUMENT...: prints the result of the first find that has no error. -ignore_readdir_race misses folders.
+find_live() {
+    local found
+    for _ in {1..20}; do
+        found=$(find "$@" 2>/dev/null) || continue
+        [ -z "$found" ] || echo "$found"
+        return 0
+    done
+    find "$@"
+}

@@ -48,7 +48,7 @@ fi
 
 # A copy of the worker is told the real addresses of both.
 add_public other 13
-cp -a "$dir/w1" "$work/copy"
+while_paused w1 cp -a "$dir/w1" "$work/copy"
 sed -i "s|$dir/w1|$work/copy|" "$work/copy/worker.yaml"
 expect 80 'connected from 198\.51\.100\.12:[0-9]+, and this process from 198\.51\.100\.13:[0-9]+' \
     at other timeout 30 "$nexus" worker --config "$work/copy/worker.yaml"

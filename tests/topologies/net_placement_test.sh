@@ -78,7 +78,7 @@ expect 0 "^hold would wait \(InsufficientCapacity\): needs 10 ranks" "$nexus" jo
 stop "$blocker"
 
 # Dry runs and refusals change nothing. Each master answers, also those that do not lead.
-state() { "$nexus" job list --json | ask '[job["id"] for job in a["jobs"]]'; find "$dir"/m?/chunks -type f | sort; }
+state() { "$nexus" job list --json | ask '[job["id"] for job in a["jobs"]]'; find_live "$dir"/m?/chunks -type f | sort; }
 before=$(state)
 echo "import nexus" >train.py
 for port in 7441 7442 7443; do

@@ -51,7 +51,7 @@ expect 0 "admin .* inviteMaster +m3 " on m1 nexus audit list
 cmp "$(master_dir m1)/root.key" "$(master_dir m3)/root.key"
 
 # Secrets stay in files that only their owner can read, and out of the ledger, the audit and the logs.
-open=$(find "$work/homes" "$dir/m1/node.log" -ignore_readdir_race -type f -perm /077 \
+open=$(find_live "$work/homes" "$dir/m1/node.log" -type f -perm /077 \
     ! -name api-cert.pem ! -path '*/master.d/*/*')
 [ -z "$open" ] || fail "others can read $open"
 /usr/bin/python3 - "${command##* }" "$(master_dir m1)" "$dir" <<'P' || fail "a secret was stored"

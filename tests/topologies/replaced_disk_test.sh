@@ -85,10 +85,7 @@ says_so() { grep -q "this master acknowledged entry [0-9]*, and its log ends bef
 has_started() { says_so || api_has_it; }
 put_back() { rm -rf "$dir/$other/log" "$dir/$other/ledger" && mv "$work/log" "$work/ledger" "$dir/$other/"; }
 for round in $(seq 10); do
-    kill -STOP "$(pid_of "$other")"
-    cp -a "$dir/$other/log" "$work/log"
-    cp -a "$dir/$other/ledger" "$work/ledger"
-    kill -CONT "$(pid_of "$other")"
+    while_paused "$other" cp -a "$dir/$other/log" "$dir/$other/ledger" "$work/"
     until_true 30 "$other takes part again" takes_part "$other"
     term=$(terms)
     for i in $(seq 5); do "$nexus" kv put "since/$i" "$round" >/dev/null; done

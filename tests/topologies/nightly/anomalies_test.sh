@@ -44,7 +44,7 @@ guess_tokens() {
 guess_tokens &
 wan_started+=($!)
 # A copy of a worker whose key was replaced.
-cp -a "$dir/wd" "$dir/old"
+while_paused wd cp -a "$dir/wd" "$dir/old"
 "$nexus" worker rotate wd
 sed -i "s|$dir/wd|$dir/old|" "$dir/old/worker.yaml"
 start_at d "$build/nexus" worker --config "$dir/old/worker.yaml"
