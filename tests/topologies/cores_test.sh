@@ -36,14 +36,18 @@ control_is_idle() {
 ranks() { pgrep -f "^$build/tests/adder 1000000 $work/end"; }
 has_two_ranks() { [ "$(ranks | wc -l)" = 2 ]; }
 
-# check NAME: the threads of this name encrypt.
+# check NAME: the threads of this name encrypt. A rank dials, and so names the thread of each flow. On a worker, libzmq
+# gives a flow to the thread with the fewest connections, idle ones included, so both flows of a rank can get the same.
 check() {
-    local job pid worker
+    local job pid worker workers
     start_cluster --masters 1 --workers 2 --sites 1 >/dev/null
     job=$("$nexus" job submit "$work/job.yaml")
     until_true 60 "two ranks" has_two_ranks
-    for pid in $(ranks) "$(pid_of w1)" "$(pid_of w2)"; do
-        until_true 100 "two threads $1 of process $pid that encrypt" share "$pid" "$1" 20
+    workers=("$(pid_of w1)" "$(pid_of w2)")
+    for pid in $(ranks) "${workers[@]}"; do
+        if [[ $1 != IO/* || " ${workers[*]} " != *" $pid "* ]]; then
+            until_true 100 "two threads $1 of process $pid that encrypt" share "$pid" "$1" 20
+        fi
         until_true 100 "an idle control thread in process $pid" control_is_idle "$pid"
     done
     for worker in w1 w2; do
