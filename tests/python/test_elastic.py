@@ -549,9 +549,9 @@ def test_a_late_rank_does_not_prolong_a_loop_over_steps(cluster, tmp_path, how):
 
 def share_a_stream(folder, accumulation, is_late):
     """The stream has no length, and is equal on all ranks."""
+    model, optimizer, _ = make()  # the first optimizer takes seconds, in which the other rank could finish
     if RANK and is_late:
         wait_for(folder, "middle")
-    model, optimizer, _ = make()
     loader = DataLoader(type("Same", (IterableDataset,), {"__iter__": lambda _: iter(NUMBERED)})(), 4)
     run = nexus.torch.diloco(model, optimizer, loader)
     scheduler, numbers = linear(optimizer, 4 * 2 * BATCHES // accumulation), []

@@ -46,6 +46,10 @@ if "NEXUS_RESUMED" in os.environ:
     progress = max(int(path.name.split("-")[0]) for path in folder.glob("*.state"))
     print("resumes", os.environ["NEXUS_RESUMED"], "at", progress, sorted(os.listdir(own)), os.environ["WORD"],
           Path("a.txt").read_text().strip(), Path("b.txt").read_text().strip(), *sys.argv[1:])
+    marks = [Path(os.environ["MARKS"], f"{group.job}.{rank}") for rank in range(group.world_size)]
+    marks[group.rank].touch()
+    while not all(map(Path.exists, marks)):  # a slow rank would get the next file of rank 0
+        time.sleep(0.02)
 if group.rank == 0:
     save()
 while not stop:
@@ -61,20 +65,24 @@ if group.rank == 0 and (folder / "job-ends").exists():
     (own / f"after-{progress}").write_text("the program's own")
 PY
 echo first >a.txt && echo first >b.txt
-echo '{name: train, command: [/usr/bin/python3, rank.py], files: [rank.py, a.txt, b.txt], env: {WORD: kept},
+echo '{name: train, command: [/usr/bin/python3, rank.py], files: [rank.py, a.txt, b.txt], env: {WORD: kept, MARKS: '"$work"'},
        resources: {cpu: 0.1}, aggregation: {shards: 0}}' >job.yaml
 shows() { "$nexus" job show "$1" | grep -E "$2"; }
 says() { "$nexus" job logs "$1" --rank "$2" | grep -F "$3"; }
 has_ended() { [[ $(phase "$1") == @(cancelled|failed) ]]; }
 stop() { "$nexus" job stop "$1" >/dev/null && until_true 60 "$1 ends" has_ended "$1"; }
 python() { /usr/bin/python3 -c "import nexus; client = nexus.Client(); $1"; }
+# Of two values within a second, only the later one may be stored. So the test waits for each.
+has_curve() { [ "$(python "print(*(int(p.value) for p in client.read_job_metrics('$1').points))")" = "$2" ]; }
 
 first=$("$nexus" job submit job.yaml)
 until_true 60 "the first model is listed" shows "$first" "^Model +progress 10, loss 0.1, 512 B, saved"
+until_true 60 "the first point" has_curve "$first" 10
 expect 0 "^10 20 True" python "
 asked = answer = client.refresh_job_model('$first')
 while answer.answered < asked.requested: answer = client.list_job_models('$first', index=answer.index, wait='20s')
 print(*(model.progress for model in answer.models), asked.requested > asked.answered)"
+until_true 60 "the second point" has_curve "$first" "10 20"
 expect 75 "has not ended" "$nexus" job resume "$first"
 stop "$first"
 expect 0 "^Model +progress 30, .*2 earlier" "$nexus" job show "$first"
@@ -97,7 +105,6 @@ expect 66 "was purged" "$nexus" job resume "$first"
 "$nexus" worker undrain w1 >/dev/null
 until_true 60 "a new rank has all" says "$second" 1 "resumes $first at 30 ['after-30'] kept first second --more"
 until_true 60 "an earlier model comes alone" says "$earlier" 0 "resumes $first at 20 [] kept first third"
-has_curve() { [ "$(python "print(*(int(p.value) for p in client.read_job_metrics('$1').points))")" = "$2" ]; }
 until_true 60 "the curve goes on from the chosen model" has_curve "$earlier" "10 20 1030"
 
 # A rank that fails for good leaves its last file, too.
@@ -105,6 +112,7 @@ touch "$dir/w1/tasks/$earlier.0/fail"
 until_true 60 "the job fails" has_ended "$earlier"
 expect 0 "^Model +progress 40," "$nexus" job show "$earlier"
 expect 75 "synchronously, so it cannot become elastic" "$nexus" job resume "$earlier" --ranks 1:2
+until_true 60 "rank 0 has resumed, too" shows "$second" "^Model +progress 40,"
 stop "$second"
 third=$(python "print(client.resume_job('$second', ranks=1).id)")
 until_true 60 "checkpoints of two jobs arrive" says "$third" 0 "resumes $second at 50 ['after-30', 'after-50']"
