@@ -5,7 +5,7 @@
     docs/internals/simulation.md. The test fails if no seed finds a bug, or if a seed fails without a bug. In
     other builds it only checks that these bugs cannot be turned on.
 
-        planted_test [NAME ...]     test only these bugs
+        planted_test [NAME ...]     test only these bugs, and search from the first seed
 */
 #include "cli/simulate/simulation.h"
 #include "cli/simulate/seeds.h"
@@ -18,6 +18,13 @@
 #include <time.h>
 
 enum { SOUND_SEEDS = 12, SEEDS_MAX = 2500 };
+
+/*  Few seeds find these bugs, so the one that did is tried first. After a change of the simulation
+    it may find nothing. The search then begins at the first seed, and prints the new one. */
+static const uint64_t known_seeds[PLANTED_AGGREGATION] = {
+    [PLANTED_TRUNCATE_KEEPS_WRITES] = 1101,
+    [PLANTED_LEASE_FORGOTTEN] = 905,
+};
 
 /*  Odd seeds have five masters, and even ones have three. */
 static unsigned masters_of (uint64_t seed)
@@ -49,12 +56,12 @@ static void ended (void *context, uint64_t seed, const void *report, const char 
     snprintf (hunt->text, sizeof hunt->text, "%s", error);
 }
 
-static void hunt (uint64_t seeds_max, hunt_t *ret_hunt)
+static void hunt (uint64_t first, uint64_t last, hunt_t *ret_hunt)
 {
     nexus_error_t error;
     *ret_hunt = (hunt_t){0};
-    seeds_t seeds = {.first = 1,
-                     .last = seeds_max,
+    seeds_t seeds = {.first = first,
+                     .last = last,
                      .report_size = sizeof (simulation_report_t),
                      .until_failed = true,
                      .run = run,
@@ -74,14 +81,17 @@ static const char *what (const char *text)
 }
 
 /*  Returns 1 if no seed finds the bug. */
-static int find (planted_t id)
+static int find (planted_t id, uint64_t known_seed)
 {
     const planted_bug_t *bug = planted_bug (id);
     struct timespec begin, end;
-    hunt_t found;
+    hunt_t found = {0};
     clock_gettime (CLOCK_MONOTONIC, &begin);
     planted_plant (bug->name, NULL);
-    hunt (SEEDS_MAX, &found);
+    if (known_seed)
+        hunt (known_seed, known_seed, &found);
+    if (!found.seed)
+        hunt (1, SEEDS_MAX, &found);
     planted_plant (NULL, NULL);
     clock_gettime (CLOCK_MONOTONIC, &end);
     printf ("| `%s` | %s | ", bug->name, bug->doc);
@@ -108,7 +118,7 @@ static int try_all (int argc, char **argv)
 {
     hunt_t sound;
     int missed = 0;
-    hunt (SOUND_SEEDS, &sound);
+    hunt (1, SOUND_SEEDS, &sound);
     if (sound.seed) {
         printf ("seed %" PRIu64 " fails without any planted bug: %s\n", sound.seed, sound.text);
         return 1;
@@ -117,7 +127,7 @@ static int try_all (int argc, char **argv)
             "| --- | --- | --- | --- | --- | --- |\n");
     for (planted_t id = PLANTED_NONE + 1; id < PLANTED_AGGREGATION; id++)
         if (is_wanted (planted_bug (id)->name, argc, argv))
-            missed += find (id);
+            missed += find (id, argc < 2 ? known_seeds[id] : 0);
     if (missed)
         printf ("%d planted bugs were not found\n", missed);
     return missed ? 1 : 0;
