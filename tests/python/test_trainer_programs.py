@@ -141,7 +141,13 @@ def check(name, setting, folder, monkeypatch, pretrained):
     shutil.rmtree(folder)  # pytest would keep the checkpoints of all trials
 
 
-@pytest.mark.parametrize("name, setting", catalog.select(SEED, 8), ids=str)
+# The full tier has each fault once, each kind of job twice, and Accelerate, Lightning and TRL.
+USUAL = {("none", True), ("kill", True), ("drain", False), ("stop", False)}
+
+
+@pytest.mark.parametrize("name, setting", [
+    pytest.param(name, setting, marks=() if (setting.fault, setting.elastic) in USUAL else pytest.mark.nightly)
+    for name, setting in catalog.select(SEED, 8)], ids=str)
 def test_tiny(name, setting, tmp_path, monkeypatch):
     check(name, setting, tmp_path, monkeypatch, pretrained=False)
 

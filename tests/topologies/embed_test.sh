@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # The embedding example runs a whole cluster in one program, ends cleanly and has no memory leaks.
-#   embed_test.sh BUILD_DIRECTORY
+#   embed_test.sh BUILD_DIRECTORY [valgrind]
+# Without valgrind, only the preset asan finds leaks.
 set -euo pipefail
 build=$(cd "${1:?a build directory}" && pwd)
 [ -x "$build/nexus-embed" ] || { echo "nexus-embed is not built"; exit 1; }
@@ -10,6 +11,8 @@ trap 'rm -rf "$work"' EXIT
 checker=()
 if grep -q '^NEXUS_SANITIZE:STRING=.' "$build/CMakeCache.txt"; then
     echo "sanitized: valgrind is left out, LeakSanitizer looks for leaks"
+elif [ "${2:-}" != valgrind ]; then
+    echo "only the nightly tier uses valgrind"
 elif command -v valgrind >/dev/null; then
     checker=(valgrind --quiet --leak-check=full --show-leak-kinds=all --errors-for-leak-kinds=all --error-exitcode=9)
 else
