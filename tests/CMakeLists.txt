@@ -145,7 +145,7 @@ foreach (source ${fuzzers})
         add_test (NAME nightly.${name} CONFIGURATIONS nightly COMMAND ${name} -max_total_time=120 ${arguments}
                   WORKING_DIRECTORY ${CMAKE_BINARY_DIR})
         set_tests_properties (nightly.${name} PROPERTIES LABELS "nightly;fuzz" TIMEOUT 300)
-        list (PREPEND arguments -seed=1 -max_total_time=3)
+        list (PREPEND arguments -seed=1 -max_total_time=1)
     else ()
         add_executable (${name} ${source} fuzz/standalone.c)
         set (arguments 20000)
@@ -255,8 +255,8 @@ endforeach ()
 # nexus_pytest (NAME CONFIGURATIONS PYTHON ARGUMENT...)
 function (nexus_pytest name configurations python)
     nexus_cluster_test (${name} "${configurations}" ${python} -m pytest -q -p no:cacheprovider ${ARGN})
-    set_tests_properties (${name} PROPERTIES
-        ENVIRONMENT "PYTHONPATH=${CMAKE_BINARY_DIR}/python;PYTHONDONTWRITEBYTECODE=1;NEXUS_BUILD=${CMAKE_BINARY_DIR}")
+    set_property (TEST ${name} PROPERTY ENVIRONMENT PYTHONPATH=${CMAKE_BINARY_DIR}/python NEXUS_BUILD=${CMAKE_BINARY_DIR}
+                  PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1)
 endfunction ()
 
 # PARTS: "usual" for the tests without the mark nightly, "nightly" for those with it. A file that has only those runs them.

@@ -12,7 +12,7 @@ set (slow "nightly\\.(seeds|install_pip|install_debian|old_libraries|net_portabl
      "nightly\\.(torch2|python|conda|newest)\\..*" "(conda|newest)\\..*" "(nightly\\.)?lint"
      "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_trainer.*"
      "(torch2|python)\\.test_(diloco.*|ddp.*|elastic|torch_distributed|checkpoints|compile)"
-     "topology\\.(training|images|embed|same_bits|relays|nccl|net_site_views|all_keys|snapshot|stored_releases|released_programs|upgrade)_test"
+     "topology\\.(training|images|same_bits|relays|nccl|net_site_views|all_keys|snapshot|stored_releases|released_programs|upgrade)_test"
      "simulation\\.(election|masters|control|admission|breaks)_test" "unit\\.(raft_log_faults|cuda_codec)_test"
      fuzz.command_fuzz)
 
@@ -53,6 +53,10 @@ set (long_under_sanitizers "fuzz\\..*" topology.torchrun_test "simulation\\.(bre
 if (NEXUS_SANITIZE STREQUAL thread)
     set (long_under_sanitizers unit.shard_memory_test unit.queue_index_test unit.planner_test)
 endif ()
+
+# Under sanitizers these mostly wait, for timers or for the disk. They start first, and take half the slots of the others.
+set (waiting "topology\\.(chaos|files|jobs|net_threads)_test"
+     "unit\\.(raft_log_faults|link_flows|link_dial|snapshot_masters|paths|tunnel_host)_test")
 
 function (nexus_find_tests result entry)
     get_directory_property (tests TESTS)
@@ -103,5 +107,9 @@ function (nexus_assign_tiers)
         nexus_set_for_tests (".*_fuzz" PROCESSORS 6)
     elseif (NEXUS_SANITIZE)
         nexus_set_for_tests (".*" PROCESSORS 4)
+        foreach (entry ${waiting})
+            nexus_set_for_tests (${entry} PROCESSORS 2)
+            nexus_set_for_tests (${entry} COST 100000)
+        endforeach ()
     endif ()
 endfunction ()

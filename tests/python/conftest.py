@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import atexit
+import gc
 import json
 import os
 import re
@@ -24,6 +26,8 @@ QUICK_START = "import atexit, gc, sys; gc.set_threshold(100_000); atexit.registe
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    gc.set_threshold(100_000)  # as in QUICK_START: this process imports PyTorch, too
+    atexit.register(gc.freeze)
     config.addinivalue_line("markers", "nightly: takes minutes or is a further variant, and runs only with ctest -C nightly")
 
 

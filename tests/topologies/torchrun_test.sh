@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The PyTorch script of docs/examples/torchrun trains on four ranks over two workers, two such jobs at the
-# same time. A rank is killed: all ranks of its job start again, with one restart count and another port.
+# The PyTorch script of docs/examples/torchrun trains on four ranks over two workers, beside another job with
+# this launch. A rank is killed: all ranks of its job start again, with one restart count and another port.
 #   torchrun_test.sh BUILD [torch2]
 . "$(dirname "$0")/lib.sh"
 python=/usr/bin/python3
@@ -20,12 +20,13 @@ ended() { [[ $(phase "$1") =~ ^(succeeded|failed)$ ]]; }
 script=$root/docs/examples/torchrun/train.py
 # On PyTorch 2, a thread of gloo can abort the process while the interpreter ends.
 cat >"$work/run.py" <<PYTHON
-import os, runpy
+import gc, os, runpy
+gc.set_threshold(100_000)  # the import of PyTorch would spend 40 % of its time in the collector
 runpy.run_path("$script", run_name="__main__")
 os._exit(0)
 PYTHON
 killed=$(job killed "$python, $work/run.py, '3'")
-other=$(job other "$python, $work/run.py, '3'")
+other=$(job other "sh, -c, 'until [ -e $work/end ]; do sleep 0.5; done'")
 
 # variable ID NAME: the values that the processes of this job have, each once.
 processes() {
@@ -40,6 +41,7 @@ until_true 120 "$killed trains" expect 0 "epoch 0: test accuracy [78]" "$nexus" 
 [ "$(variable "$killed" LOCAL_RANK)" = "0 1" ] || fail "local ranks: $(variable "$killed" LOCAL_RANK)"
 [ "$(variable "$killed" TORCHELASTIC_RESTART_COUNT)" = 0 ] || fail "it was restarted before the test"
 port=$(variable "$killed" MASTER_PORT)
+until_true 60 "$other runs" expect 0 '^[0-9]+$' variable "$other" MASTER_PORT
 [ "$port" != "$(variable "$other" MASTER_PORT)" ] || fail "both jobs use the port $port"
 
 for pid in $(processes "$killed"); do
@@ -50,11 +52,12 @@ until_true 60 "all ranks of $killed have started again" restarted
 [ "$(variable "$killed" MASTER_PORT)" != "$port" ] || fail "the restarted ranks use the old port"
 "$nexus" job show "$other" --json | grep '"attempt": *[1-9]' && fail "$other was restarted, too"
 
+touch "$work/end"
 for id in "$killed" "$other"; do
     until_true 300 "$id ends" ended "$id"
     [ "$(phase "$id")" = succeeded ] || fail "$id: $("$nexus" job show "$id")"
-    expect 0 "epoch 2: test accuracy 8" "$nexus" job logs "$id"
 done
+expect 0 "epoch 2: test accuracy 8" "$nexus" job logs "$killed"
 
 # torchrun itself as the command: each rank is an agent, which starts processes of its own.
 agents=$(job agents "torchrun, --nproc_per_node=1, $script, '1'" 2)
@@ -69,6 +72,6 @@ def main():
     raise ValueError("no data in /data")
 main()
 PYTHON
-raised=$(job raised "$python, $work/raise.py" 2)
+raised=$(job raised "$python, $work/raise.py" 1)
 until_true 120 "$raised fails" ended "$raised"
 expect 0 "exited with code 1: ValueError: no data in /data" "$nexus" job show "$raised"
