@@ -89,6 +89,14 @@ static int choose_model (const job_t *former, const job_models_t *row, const job
     return 0;
 }
 
+bool job_resume_needs_last_rank (const job_t *job, const task_t *tasks, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        if (tasks[i].checkpoint.saved_ms)
+            return job_restarts_together (job) && !tasks[count - 1].checkpoint.saved_ms;
+    return false;
+}
+
 /*  Lists the copies of the former job after those with which it has begun. Its own are newer than an earlier
     model, so they stay behind then. */
 static int list_copies (const job_state_t *former, bool goes_back, arena_t *arena,
@@ -103,6 +111,9 @@ static int list_copies (const job_state_t *former, bool goes_back, arena_t *aren
         origin->copies.items[i] = before->copies.items[i];
         origin->copies.items[origin->copies.count++].age++;
     }
+    if (!goes_back && job_resume_needs_last_rank (&former->job, former->tasks, former->task_count))
+        origin->copies.items[origin->copies.count++] =
+            (former_copy_t){.rank = former->task_count - 1, .age = 1};
     for (size_t i = 0; !goes_back && i < former->task_count; i++) {
         const checkpoint_copy_t *copy = &former->tasks[i].checkpoint;
         if (!copy->saved_ms)
@@ -132,7 +143,8 @@ bool job_resume_will_work (const job_t *job, const task_t *tasks, size_t count)
     for (size_t i = 0; i < count; i++)
         copies += tasks[i].checkpoint.saved_ms && tasks[i].checkpoint.bytes;
     return job->keeps_models && !*job->array_id && !saves_elsewhere (&job->spec) &&
-           (copies || job->origin.progress >= 0) && copies <= FORMER_COPIES_MAX;
+           (copies || job->origin.progress >= 0) &&
+           copies + job_resume_needs_last_rank (job, tasks, count) <= FORMER_COPIES_MAX;
 }
 
 static int check_former (const job_t *job, const job_models_t *row, arena_t *arena,

@@ -22,6 +22,10 @@ void job_resume_complete (job_spec_t *spec, const job_spec_t *former, arena_t *a
 /*  Returns true if a job that has not ended can be resumed after a stop, from the checkpoints that the masters have. */
 bool job_resume_will_work (const job_t *job, const task_t *tasks, size_t count);
 
+/*  Returns true if a list of the copies of these ranks also needs the last rank, with a zero bundle. Without it, a
+    worker would not know how many ranks have written the checkpoints (merge_saves.h). */
+bool job_resume_needs_last_rank (const job_t *job, const task_t *tasks, size_t count);
+
 /*  Finds what the job continues from. Returns -1 with an error for users if it cannot, or with NEXUS_CORRUPT.
     The plan is in the arena. */
 int job_resume_plan (tables_txn_t *txn, const job_spec_t *spec, arena_t *arena,

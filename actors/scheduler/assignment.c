@@ -3,6 +3,7 @@
 
 #include "actors/protocol/gpu_range.h"
 #include "actors/protocol/hang.h"
+#include "actors/protocol/job_resume.h"
 #include "actors/protocol/preparation.h"
 #include "actors/protocol/sizing.h"
 #include "actors/scheduler/stalls.h"
@@ -159,6 +160,9 @@ static void add_copies (const cluster_job_t *job, task_order_t *order, task_orde
             if (job->tasks[i].checkpoint.saved_ms)
                 shared->copies.items[shared->copies.count++] =
                     (rank_copy_t){.rank = i, .bundle = job->tasks[i].checkpoint.bundle};
+        if (shared->copies.items &&
+            job_resume_needs_last_rank (&job->job, job->tasks, job->task_count))
+            shared->copies.items[shared->copies.count++] = (rank_copy_t){.rank = job->task_count - 1};
     }
     order->copies = shared->copies;
 }

@@ -26,6 +26,7 @@ static task_memory_t memories[RANKS];
 static merge_source_t copies[RANKS];
 static merged_t former; /* of the job that was resumed */
 static const char *dropped;
+static size_t uncopied; /* further ranks, of which the masters have nothing */
 static bool no_snapshots;
 
 static int setup (void **state)
@@ -35,6 +36,7 @@ static int setup (void **state)
     arena_init (&arena, 0, NULL, 0);
     now_ms = 1000000;
     no_snapshots = false;
+    uncopied = 0;
     memset (memories, 0, sizeof (memories));
     return 0;
 }
@@ -142,7 +144,8 @@ static const char *restart (size_t rank, bool together)
 {
     merged_t merged;
     const char *text = "";
-    merge_saves (&(merge_input_t){&patterns, copies, RANKS, rank, together, &arena, former.entries},
+    merge_saves (&(merge_input_t){&patterns, copies, RANKS, rank, together, &arena, former.entries,
+                                  RANKS + uncopied},
                  &merged);
     for (size_t i = 0; i < merged.entries.count; i++) {
         const bundle_file_t *entry = &merged.entries.items[i];
@@ -364,6 +367,34 @@ static void test_a_resumed_job (void **state)
     expect_all_find ("config.json latest>step-2 step-2/model.json");
 }
 
+static void test_a_rank_is_lost_before_its_first_copy (void **state)
+{
+    (void)state;
+    save (0, "step-1/a");
+    save (1, "step-1/b");
+    resume ();
+    delete_folder (0, "step-1");
+    save (0, "step-2/a config.json");
+    save (1, "step-2/b");
+    rest ();
+    uncopied = 1;
+    expect_all_find ("config.json step-1/a step-1/b");
+    assert_string_equal (dropped, "c/step-2 (not whole)");
+    uncopied = 2; /* one of two replicas writes */
+    expect_all_find ("config.json step-2/a step-2/b");
+
+    uncopied = 1;
+    save (0, "step-3/a step-4/a");
+    save (1, "step-3/b step-4/b");
+    rest ();
+    expect_all_find ("config.json step-1/a step-1/b");
+    now_ms += 60000; /* a copy would have arrived by now */
+    save (0, "step-5/a");
+    save (1, "step-5/b");
+    rest ();
+    assert_non_null (strstr (restart (0, true), "step-5/a step-5/b"));
+}
+
 #define TEST(function) cmocka_unit_test_setup_teardown (function, setup, teardown)
 
 int main (void)
@@ -381,6 +412,7 @@ int main (void)
         TEST (test_ranks_that_share_nothing),
         TEST (test_a_rank_was_away),
         TEST (test_a_resumed_job),
+        TEST (test_a_rank_is_lost_before_its_first_copy),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

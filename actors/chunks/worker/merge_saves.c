@@ -8,6 +8,8 @@
 
 /*  A rank that has ended is no longer waited for when it has missed so many saves. */
 enum { MISSED_MAX = 2 };
+/*  The first copy of a rank that writes has arrived after more saves than that, and after this time. */
+enum { FIRST_COPY_MS = 60000 };
 
 /*  The states of a save. A marked item is deleted. */
 enum {
@@ -31,6 +33,7 @@ typedef struct {
     bool *seen;                    /* the same for one save */
     size_t writers_max;            /* in one save */
     bool shared;                   /* the ranks share this series */
+    bool lacks_writer;             /* no copy has a part of one of its writers */
 } merge_t;
 
 static bool counts (const merge_t *self, const save_item_t *item)
@@ -97,6 +100,38 @@ static bool find_writers (merge_t *self, const save_t *save)
     return collides;
 }
 
+/*  Returns true if the ranks have only begun to write a series. Saves that they have inherited do not count. */
+static bool is_young (const save_t *saves, size_t count)
+{
+    int64_t first_ms = INT64_MAX, last_ms = 0;
+    size_t written = 0;
+    for (const save_t *save = saves; save < saves + count; save++) {
+        bool is_written = false;
+        for (size_t i = 0; i < save->all.count; i++)
+            is_written |= save->all.items[i].entry.kind != BUNDLE_REMOVED;
+        if (!is_written)
+            continue;
+        written++;
+        first_ms = save->changed_ms < first_ms ? save->changed_ms : first_ms;
+        last_ms = save->changed_ms > last_ms ? save->changed_ms : last_ms;
+    }
+    return written <= MISSED_MAX || (uint64_t)last_ms - (uint64_t)first_ms < FIRST_COPY_MS;
+}
+
+/*  Returns true if a rank has most likely written parts too, and was lost before it had copied one. */
+static bool misses_writer (const merge_t *self, const save_t *saves, size_t count)
+{
+    const merge_input_t *input = self->input;
+    const size_t ranks = input->ranks > input->count ? input->ranks : input->count;
+    size_t writers = 0;
+    for (size_t i = 0; i < input->count; i++) {
+        if (!self->writers[i] && input->sources[i].ended)
+            return false;
+        writers += self->writers[i];
+    }
+    return input->together && writers < ranks && 2 * writers > ranks && is_young (saves, count);
+}
+
 /*  Finds out who writes a series, and whether the ranks share it. */
 static void study_series (merge_t *self, const save_t *saves, size_t count)
 {
@@ -112,6 +147,7 @@ static void study_series (merge_t *self, const save_t *saves, size_t count)
     /*  If no save has parts of all of them, they are not meant to: node-0, node-1. */
     if (writers > self->writers_max)
         memset (self->writers, 0, sources * sizeof (bool));
+    self->lacks_writer = self->shared && misses_writer (self, saves, count);
 }
 
 /*  ---- deletions ----------------------------------------------------------------------------- */
@@ -237,7 +273,7 @@ static bool lacks_part (const merge_t *self, const save_t *saves, size_t count, 
         if (missed <= MISSED_MAX || self->input->together)
             return true;
     }
-    return false;
+    return self->lacks_writer;
 }
 
 /*  Returns true if a rank has overwritten its part, and that of another one is nearer in time to the

@@ -5,6 +5,8 @@
       a rank that has helped to write the others of its series is missing, or a file is missing that
       Trainer or torch.distributed.checkpoint always writes. So is one that
       torch.distributed.checkpoint has overwritten, if the copy of a rank has the version before.
+    - A rank can be lost before its first copy. If most ranks that restart together have parts in the first
+      saves of a series, the others count as writers too, unless one of them has ended without a part.
     - If no whole save of a series is left then, the newest one that was deleted is brought back.
     - A link to a save that is not whole leads to the newest whole one of its series.
     - Ranks that restart one by one, and write the same paths with other content, don't share that
@@ -31,6 +33,7 @@ typedef struct {
     bool together;
     arena_t *arena;
     bundle_entries_t former; /* the merged entries of the job that this one has resumed */
+    size_t ranks;            /* including those without a source; 0: each has one */
 } merge_input_t;
 
 /*  All lists are sorted. */

@@ -100,6 +100,16 @@ static void add_entries (bundle_entries_t *all, const bundle_entries_t *more)
     bundle_entries_sort (all);
 }
 
+/*  The last rank of each job or size is listed, also if it has no copy. */
+static size_t count_ranks (const bundle_unpack_t *request, uint64_t age)
+{
+    size_t ranks = 0;
+    for (size_t i = 0; i < request->copies.count; i++)
+        if (request->copies.items[i].age == age && request->copies.items[i].rank >= ranks)
+            ranks = (size_t)request->copies.items[i].rank + 1;
+    return ranks;
+}
+
 /*  Merges the copies of one job. The result so far, which is that of the job before it, lies beneath. */
 static int merge_job (restore_t *self, const restore_copy_t *copies, size_t count, bool local,
                       int64_t now_ms, nexus_error_t *error)
@@ -112,6 +122,7 @@ static int merge_job (restore_t *self, const restore_copy_t *copies, size_t coun
                            .own = count,
                            .together = self->request->together,
                            .former = former.entries,
+                           .ranks = count ? count_ranks (self->request, copies->age) : 0,
                            .arena = self->arena};
     int rc = local ? read_directory (self, now_ms, &sources[count], error) : 0;
     for (size_t i = 0; i < count; i++) {

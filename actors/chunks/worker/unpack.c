@@ -330,7 +330,8 @@ static bool is_overtaken (const bundle_unpack_t *request, const origins_t *origi
 {
     bool has_gap = origins->run && origins->run < request->attempt;
     for (size_t i = 0; has_gap && i < request->copies.count; i++)
-        if (request->copies.items[i].rank == request->rank && !request->copies.items[i].age)
+        if (request->copies.items[i].rank == request->rank && !request->copies.items[i].age &&
+            !record_key_is_zero (&request->copies.items[i].bundle))
             return !record_key_equal (&request->copies.items[i].bundle, &memory->recorded);
     return false;
 }
